@@ -159,6 +159,17 @@ def parse_bind(text):
     return {"source": source, "target": target, "readonly": readonly}
 
 
+def parse_root(text):
+    root = os.path.realpath(text)
+    if re.search(r"[,:\\]", root):
+        raise LabError(f"invalid root {root}: the path of an overlay cannot contain a comma, colon or backslash")
+    for program in ("corosync", "pacemakerd", "cibadmin"):
+        if not os.path.lexists(f"{root}/usr/sbin/{program}"):
+            raise LabError(f"invalid root {root}: it has no /usr/sbin/{program}; install Pacemaker there "
+                           "(`make setup` for this machine, ocf-tests/with-pacemaker3 for Debian 13)")
+    return root
+
+
 def new_configuration(args):
     names = args.names.split(",") if args.names else list(NAMES[:args.nodes])
     if not 1 <= len(names) <= 30 or (not args.names and len(names) != args.nodes):
@@ -187,7 +198,7 @@ def new_configuration(args):
         "common": {"init": args.init, "authkey": uuid.uuid4().hex, "token": args.token,
                    "rings": args.rings, "cluster": not args.no_cluster, "stonith": args.stonith,
                    "properties": properties, "binds": [parse_bind(bind) for bind in args.bind],
-                   "root": os.path.realpath(args.root)},
+                   "root": parse_root(args.root)},
     }
 
 
@@ -213,6 +224,14 @@ def spawn_supervisor(directory, log_path):
     with os.fdopen(read_end) as pipe:
         text = pipe.read()
     return "" if text == "ok" else text or f"the supervisor did not start, see {log_path}"
+
+
+def check_pacemaker(name, node, release):
+    """Fail unless a node has that release of Pacemaker: 3 stands for any 3.x, 3.0 for any 3.0.x."""
+    found = in_node(name, node, ["pacemakerd", "--version"]).stdout.partition("\n")[0]
+    if not f"{found}.".startswith(f"Pacemaker {release}."):
+        raise LabError(f"{node} has {found or 'no Pacemaker that runs'}, not Pacemaker {release}; "
+                       "remove the lab with `lab down` and choose another --root")
 
 
 def cmd_up(args):
@@ -246,6 +265,8 @@ def cmd_up(args):
                 clean_up(args.name, keep=not created or bool(os.environ.get("LAB_DEBUG")))
                 raise LabError(error)
     conf = load_json(f"{run_directory(args.name)}/state/lab.json")
+    if args.pacemaker:
+        check_pacemaker(args.name, conf["nodes"][0]["name"], args.pacemaker)
     if conf["common"]["cluster"] and not args.no_wait:
         dc = wait_for_cluster(args.name, None, args.timeout)
         print(f"lab {args.name} is up: {len(conf['nodes'])} nodes, DC {dc}, "
@@ -479,7 +500,10 @@ def build_parser():
                      help="loop: /dev/vdb...; file: /srv/disks/disk0.img...")
     sub.add_argument("--bind", action="append", default=[], metavar="SRC[:DST][:ro]",
                      help="share a path of this machine with every node")
-    sub.add_argument("--root", default="/", help="system that the nodes boot, with Pacemaker (default: this machine's)")
+    sub.add_argument("--root", default=os.environ.get("LAB_ROOT") or "/", metavar="DIR",
+                     help="system that the nodes boot, with Pacemaker (default: $LAB_ROOT or this machine's)")
+    sub.add_argument("--pacemaker", default=os.environ.get("LAB_PACEMAKER"), metavar="RELEASE",
+                     help="fail unless the nodes have this release, such as 3 or 2.1 (default: $LAB_PACEMAKER)")
     sub.add_argument("--token", type=int, default=1000, help="corosync token timeout in ms")
     sub.add_argument("--boot-delay", type=float, default=3.0, metavar="SECONDS",
                      help="time from a reboot or fence power-on to the boot (default: 3)")
