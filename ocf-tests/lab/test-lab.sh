@@ -112,6 +112,32 @@ test_bind() {
     [[ -e $scratch/shared/file ]] || die "down removed a shared file"
 }
 
+# refuses TEXT COMMAND...
+refuses() {
+    local text=$1 said
+    shift
+    said=$("$@" 2>&1) && die "$* succeeded"
+    [[ $said == *"$text"* ]] || die "$*: $said"
+}
+
+test_root() {
+    local root release
+    mkdir "$scratch/empty" "$scratch/a,b"
+    refuses "has no /usr/sbin/corosync" lab up --root "$scratch/empty"
+    LAB_ROOT=$scratch/missing refuses "invalid root $scratch/missing" lab up
+    refuses "comma" lab up --root "$scratch/a,b"
+    assert_clean
+    root=$("$here/../with-pacemaker3")
+    LAB_ROOT=$root lab up -n 1 --pacemaker 3
+    on alice crm_mon -1 | grep 'Current DC: alice (version 3\.' >/dev/null
+    on alice touch /etc/written
+    [[ ! -e $root/etc/written ]] || die "a node wrote to the cached system"
+    for release in 2 3.1 30; do
+        LAB_PACEMAKER=$release refuses "not Pacemaker $release;" lab up
+    done
+    lab down
+}
+
 test_persistence() {
     lab up -n 3
     on bob sh -c 'echo kept > /root/file; echo lost > /tmp/file; echo kept > /srv/file'
