@@ -85,14 +85,14 @@ commit
 """
 
 
-def expected_constraint(admitted):
+def expected_constraint(admitted, role):
     """What the CIB holds while only these nodes may be promoted (`spec/fence-peer.md` §7)."""
     prefix, clone = "drbd-fence-by-handler-r0", "ms_r0"
     expressions = "".join(
         f'<expression attribute="#uname" operation="ne" value="{node}" '
         f'id="{prefix}-expr-{NODES[node]}-{clone}"/>' for node in sorted(admitted, key=NODES.get))
     return (f'<rsc_location rsc="{clone}" id="{prefix}-{clone}">'
-            f'<rule role="Master" score="-INFINITY" id="{prefix}-rule-{clone}">'
+            f'<rule role="{role}" score="-INFINITY" id="{prefix}-rule-{clone}">'
             f'{expressions}</rule></rsc_location>')
 
 
@@ -231,6 +231,12 @@ class Cluster:
         constraints = parse(self.on(node, "cibadmin", "-Q", "-o", "constraints", timeout=20).stdout)
         found = constraints.find(f"rsc_location[@id='{CONSTRAINT}']")
         return None if found is None else ElementTree.tostring(found, encoding="unicode")
+
+    def promoted_role(self, node):
+        """The role's name in a constraint: schemas from 4.0 on (Pacemaker 3.0) have no `Master`."""
+        cib = parse(self.on(node, "cibadmin", "-Q", "--no-children", timeout=20).stdout)
+        major = int(cib.get("validate-with").removeprefix("pacemaker-").split(".")[0])
+        return "Promoted" if major >= 4 else "Master"
 
     def banned(self, node, victim):
         return any(ban.get("node") == victim and ban.get("resource") == "ms_r0"
