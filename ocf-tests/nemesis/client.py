@@ -33,9 +33,11 @@ class Order(enum.StrEnum):
 
 
 class Client:
-    def __init__(self, ident: int, seed: str, chunks: list[int], zero: float) -> None:
+    def __init__(self, ident: int, seed: str, chunks: list[int], zero: float, primary_only: bool) -> None:
         self.rng = random.Random(seed)
         self.chunks = chunks
+        # Fencing keeps a stale node from being promoted, not from reading as Secondary.
+        self.primary_only = primary_only
         self.numbers = itertools.count(ident * NUMBERS_PER_CLIENT + 1)
         self.order = Order.PAUSE
         self._zero = zero
@@ -57,7 +59,7 @@ class Client:
             time.sleep(0.1)
             while self.order == Order.PAUSE or self.now() < wake and self.order != Order.READ_BACK:
                 time.sleep(0.1)
-            self._use_device(read_only=self.rng.random() < 0.1)
+            self._use_device(read_only=not self.primary_only and self.rng.random() < 0.1)
 
     def _use_device(self, read_only: bool) -> None:
         try:
@@ -92,6 +94,8 @@ class Opener:
         client, rng = self._client, self._client.rng
         reading_back = client.order == Order.READ_BACK
         buffer = _aligned_buffer()
+        if client.primary_only and not reading_back and not self._write(buffer, rng.choice(client.chunks), 1):
+            return
         if not all(self._read(buffer, first, blocks.CHUNK) for first in client.chunks):
             return
         if reading_back:

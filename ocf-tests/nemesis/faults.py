@@ -6,7 +6,7 @@ import random
 import signal
 import threading
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from clients import Clients
@@ -44,6 +44,18 @@ class Faults:
         aim = Aim(node, peer, node if node in self._layout.replicas else peer, step.seconds, rng)
         self.spawn(lambda: getattr(self, step.kind)(aim))
 
+    def spawn(self, function: Callable[[], None]) -> None:
+        def run() -> None:
+            try:
+                function()
+            except Exception as error:
+                self._cluster.log(traceback.format_exc())
+                self.errors.append(error)
+
+        thread = threading.Thread(target=run, daemon=True)
+        thread.start()
+        self._threads.append(thread)
+
     def heal(self) -> None:
         """Cut all faults short."""
         self._healing.set()
@@ -80,10 +92,10 @@ class Faults:
         self._nodes.undo(aim.node)
 
     def freeze(self, aim: Aim) -> None:
-        with self._recorded("freeze", [aim.node]):
-            if self._nodes.freeze(aim.node):
-                self._healing.wait(aim.seconds * 1.5)
-                self._nodes.thaw(aim.node)
+        began = self._cluster.now()
+        if self._nodes.freeze(aim.node):
+            self._last("freeze", [aim.node], aim.seconds * 1.5, began)
+            self._nodes.thaw(aim.node)
 
     def isolate(self, aim: Aim) -> None:
         self._partition("isolate", [aim.node], self._layout.peers(aim.node), aim.seconds)
@@ -151,9 +163,10 @@ class Faults:
 
     def _outage(self, kind: str, nodes: list[str], rng: random.Random, seconds: float) -> None:
         def boot_later(node: str, delay: float) -> None:
-            self._last(kind, [node], delay)
+            self._last(kind, [node], delay, began)
             self._nodes.boot(node)
 
+        began = self._cluster.now()
         were_on = self._nodes.power_off(nodes, rng)
         for node in rng.sample(were_on, len(were_on)):
             self.spawn(functools.partial(boot_later, node, seconds))
@@ -162,19 +175,19 @@ class Faults:
     def _partition(self, kind: str, one: list[str], other: list[str], seconds: float) -> None:
         partition: dict[str, object] = {"groups": [one, other], "one_way": kind == "oneway"}
         title = f"{','.join(one)} {'->' if kind == 'oneway' else '|'} {','.join(other)}"
-        with self._recorded(kind, one + other):
-            with self._network:
-                self._partitions.append(partition)
-                self._cluster.ask_lab("partition", **partition)
-                self._cluster.log(f"partition {title}")
-            self._healing.wait(seconds * 1.5)
-            with self._network:
-                # The lab can only remove all partitions at once.
-                self._partitions.remove(partition)
-                self._cluster.ask_lab("heal")
-                for remaining in self._partitions:
-                    self._cluster.ask_lab("partition", **remaining)
-                self._cluster.log(f"healed {title}")
+        began = self._cluster.now()
+        with self._network:
+            self._partitions.append(partition)
+            self._cluster.ask_lab("partition", **partition)
+            self._cluster.log(f"partition {title}")
+        self._last(kind, one, seconds * 1.5, began, other)
+        with self._network:
+            # The lab can only remove all partitions at once.
+            self._partitions.remove(partition)
+            self._cluster.ask_lab("heal")
+            for remaining in self._partitions:
+                self._cluster.ask_lab("partition", **remaining)
+            self._cluster.log(f"healed {title}")
 
     def _command(self, node: str, command: str, target: str, seconds: float, *undos: Undo) -> None:
         if not self._nodes.takes_commands(node):
@@ -192,25 +205,10 @@ class Faults:
         yield
         self._clients.resume(node)
 
-    @contextlib.contextmanager
-    def _recorded(self, kind: str, nodes: list[str]) -> Iterator[None]:
-        fault = Fault(kind, nodes, self._cluster.now())
+    def _last(self, kind: str, nodes: list[str], seconds: float, began: float | None = None,
+              others: Sequence[str] = ()) -> None:
+        """Record a fault that is in effect, and wait until its time is up."""
+        fault = Fault(kind, nodes, began or self._cluster.now(), others=list(others))
         self._history.faults.append(fault)
-        yield
+        self._healing.wait(seconds)
         fault.ended = self._cluster.now()
-
-    def _last(self, kind: str, nodes: list[str], seconds: float) -> None:
-        with self._recorded(kind, nodes):
-            self._healing.wait(seconds)
-
-    def spawn(self, function: Callable[[], None]) -> None:
-        def run() -> None:
-            try:
-                function()
-            except Exception as error:
-                self._cluster.log(traceback.format_exc())
-                self.errors.append(error)
-
-        thread = threading.Thread(target=run, daemon=True)
-        thread.start()
-        self._threads.append(thread)

@@ -53,6 +53,11 @@ class Fault:
     nodes: list[str]
     began: float
     ended: float = NEVER
+    # The other side of a partition.
+    others: list[str] = field(default_factory=list)
+
+    def separates(self, one: str, other: str) -> bool:
+        return one in self.nodes and other in self.others or other in self.nodes and one in self.others
 
 
 @dataclass

@@ -9,16 +9,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from history import NEVER, DiskChange, History, Kind, Read, Violation, Write
-from timeline import Timeline
+from timeline import GENERATION, Timeline
 
 LIST = Path(__file__).resolve().parent.parent / "known-failures.txt"
 
 # A log line is stamped when the node's syslog receives it, which can be later than a client's next operation.
 LOG_DELAY = 0.5
-# With the default ping-int and ping-timeout an engine detects a silent peer within this time.
-DETECTION_TIME = 12
 _OLD_DATA = (Kind.LOST, Kind.STALE, Kind.WENT_BACK)
-_SEPARATING_FAULTS = ("isolate", "cut", "oneway", "freeze")
 # After these, clients work on a stale replica, and the data has two branches.
 _FORKING = ("diskless-vote", "stale-replica-promotable")
 
@@ -40,7 +37,7 @@ def classify(history: History, violations: list[Violation], listed: set[str]) ->
     for index, violation in enumerate(violations):
         if names[index] is None and violation.kind in _OLD_DATA and violation.missed:
             names[index] = forks.get(violation.missed.opener)
-        elif violation.kind == Kind.SPLIT_BRAIN:
+        elif names[index] is None and violation.kind == Kind.SPLIT_BRAIN:
             names[index] = next(iter(forks.values()), None)
     return names
 
@@ -51,22 +48,20 @@ class Evidence:
         self._timeline = Timeline(history)
 
     def deposed_primary_read(self, violation: Violation) -> bool:
-        """The reader was a Primary that was cut off and had not detected it yet, and it completed no further write."""
+        """The reader was cut off from all its peers, had not detected it yet, and completed no further write."""
         read, write, timeline = violation.witness, violation.missed, self._timeline
-        if violation.kind != Kind.DEPOSED_READ or not read or not write:
+        if (violation.kind not in (Kind.DEPOSED_READ, Kind.LOST) or not isinstance(read, Read) or read.from_disk
+                or not write or write.node == read.node):
             return False
-        cut_off = any(fault.kind in _SEPARATING_FAULTS and read.node in fault.nodes and fault.began < write.ended
-                      for fault in self._history.faults)
+        meanwhile = timeline.moments(write.ended, read.began)
+        peers = [peer for peer in timeline.nodes if timeline.connected(read.node, peer, read.began)]
+        unaware = all(timeline.state(read.node, "quorum", at) == "yes" and timeline.connected(read.node, peer, at)
+                      for at in meanwhile for peer in peers)
+        cut_off = all(self._silenced(read.node, peer, write.ended) for peer in peers)
         dropped = any(not timeline.connected(write.node, read.node, at)
                       for at in timeline.moments(write.began, write.ended + LOG_DELAY))
-        before = read.began - LOG_DELAY
-        unaware = all(timeline.state(read.node, "quorum", at) == "yes" and timeline.state(read.node, "role", at) == "Primary"
-                      for at in timeline.moments(min(write.ended, before), before))
-        # A node that keeps its quorum after it has lost the link to its successor is a different failure.
-        detects_later = timeline.connected(read.node, write.node, before) or any(
-            timeline.state(read.node, "quorum", at) != "yes" for at in timeline.moments(before, read.ended + DETECTION_TIME))
         wrote = any(own.ok and own.opener == read.opener and own.began > write.ended for own in self._history.writes)
-        return cut_off and dropped and unaware and detects_later and not wrote
+        return bool(peers) and unaware and cut_off and dropped and not wrote
 
     def flush_after_lost_cache(self, violation: Violation) -> bool:
         """While its opener lived on, power cuts took the write from every disk that had it, before any flush."""
@@ -91,22 +86,22 @@ class Evidence:
 
     def diskless_vote(self, violation: Violation) -> bool:
         """A stale replica had quorum beside a node whose disk had the write, and was not attached."""
-        write, block, timeline = violation.missed, violation.block, self._timeline
-        if not write or block is None:
-            return False
-        for stale, at in self._stale_but_current(violation):
-            holders = [node for node in timeline.replicas
-                       if timeline.connected(stale, node, at) and timeline.holds(node, write, block, at)]
-            if holders and not any(timeline.has_disk(node, at) for node in holders):
-                return True
-        return False
+        if violation.kind == Kind.SPLIT_BRAIN:
+            # No read need show it: the new generation on the stale replica is enough.
+            return any(self._only_on_missing_disk(state.node, write, write.first, state.at)
+                       for state in self._history.states
+                       if state.name == GENERATION and self._is_current(state.node, state.at)
+                       for write in self._history.writes if write.ok and write.ended < state.at)
+        write, block = violation.missed, violation.block
+        return write is not None and block is not None and any(
+            self._only_on_missing_disk(stale, write, block, at) for stale, at in self._stale_but_current(violation))
 
     def stale_replica_promotable(self, violation: Violation) -> bool:
         """A stale replica served the read while a connected neighbour had it down as Outdated."""
         read, timeline = violation.witness, self._timeline
         return read is not None and any(
-            stale == read.node and at >= read.began and timeline.connected(stale, node, at)
-            and timeline.connected(node, stale, at) and timeline.state(node, "pdsk", at, stale) == "Outdated"
+            stale == read.node and at >= read.began and timeline.linked(stale, node, at)
+            and timeline.state(node, "pdsk", at, stale) == "Outdated"
             for stale, at in self._stale_but_current(violation) for node in timeline.nodes)
 
     def _stale_but_current(self, violation: Violation) -> Iterator[tuple[str, float]]:
@@ -116,13 +111,29 @@ class Evidence:
             return
         for at, node in itertools.product((*timeline.moments(write.ended, read.ended), read.began), timeline.replicas):
             # A replica that reconnects is UpToDate until the handshake finds out; that moment does not count.
-            current = all(timeline.state(node, "disk", moment) == "UpToDate"
-                          and timeline.state(node, "quorum", moment) == "yes"
-                          for moment in timeline.moments(at, min(at + LOG_DELAY, read.began)))
+            current = all(self._is_current(node, moment) for moment in timeline.moments(at, min(at + LOG_DELAY, read.began)))
             if (current and timeline.content(node, block, at) == read.numbers[block - read.first]
                     and (node == read.node or any(timeline.connected(read.node, node, moment)
                                                   for moment in timeline.moments(at, read.ended)))):
                 yield node, at
+
+    def _is_current(self, node: str, at: float) -> bool:
+        return self._timeline.state(node, "disk", at) == "UpToDate" and self._timeline.state(node, "quorum", at) == "yes"
+
+    def _only_on_missing_disk(self, node: str, write: Write, block: int, at: float) -> bool:
+        """Whether, among a node and its connected peers, just disks that are not attached have the write."""
+        timeline = self._timeline
+        holders = [other for other in timeline.replicas
+                   if (other == node or timeline.linked(node, other, at)) and timeline.holds(other, write, block, at)]
+        return bool(holders) and not any(timeline.has_disk(other, at) for other in holders)
+
+    def _silenced(self, node: str, peer: str, at: float) -> bool:
+        """Whether a fault broke the node's current connection to the peer without closing it."""
+        since = self._timeline.since(node, "conn", at, peer)
+        return any(fault.began < at and fault.ended > since - LOG_DELAY
+                   and (fault.separates(node, peer) or fault.kind == "freeze" and node in fault.nodes
+                        or fault.kind in ("freeze", "power", "blackout") and peer in fault.nodes)
+                   for fault in self._history.faults)
 
     def _losses(self, write: Write, block: int) -> Iterator[DiskChange | None]:
         """For each disk that has stored the write: the change that took it away again, if any."""

@@ -11,6 +11,8 @@ from history import NEVER, DiskChange, History, StateChange, Write
 
 # The nemesis records a change with this name when an engine is gone: all its states are void from then on.
 STOPPED = "stopped"
+# The engine started a new data generation.
+GENERATION = "generation"
 
 _LOG_LINE = re.compile(r"(?P<time>\d{4}-\S+) .*? r0(?:/0)?(?: (?P<peer>\w+))?: (?P<text>.*)")
 _TRANSITION = re.compile(r"(?<!\S)(role|disk|quorum|conn|pdsk|repl)\( \w+ -> (\w+) \)")
@@ -23,6 +25,8 @@ def parse_log(node: str, syslog: str, epoch: float) -> Iterator[StateChange]:
             at = datetime.datetime.fromisoformat(match["time"]).timestamp() - epoch
             for name, value in _TRANSITION.findall(match["text"]):
                 yield StateChange(node, at, name, match["peer"] or "", value)
+            if generation := re.match(r"new current UUID: (\w+)", match["text"]):
+                yield StateChange(node, at, GENERATION, "", generation[1])
 
 
 class Timeline:
@@ -43,8 +47,16 @@ class Timeline:
         change, stop = self._last_state(node, name, peer, at), self._last_state(node, STOPPED, "", at)
         return change.value if change and not (stop and stop.at >= change.at) else ""
 
+    def since(self, node: str, name: str, at: float, peer: str = "") -> float:
+        change = self._last_state(node, name, peer, at)
+        return change.at if change else -NEVER
+
     def connected(self, node: str, peer: str, at: float) -> bool:
         return self.state(node, "conn", at, peer) == "Connected"
+
+    def linked(self, one: str, other: str, at: float) -> bool:
+        """Whether both ends agree: one of them can take seconds to detect a broken connection."""
+        return self.connected(one, other, at) and self.connected(other, one, at)
 
     def has_disk(self, node: str, at: float) -> bool:
         return self.state(node, "disk", at) in ("Inconsistent", "Outdated", "Consistent", "UpToDate")

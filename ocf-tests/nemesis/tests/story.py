@@ -36,8 +36,8 @@ class Story:
         self.state(one, at, other, conn=conn)
         self.state(other, at, one, conn=conn)
 
-    def fault(self, kind, node, at):
-        self.history.faults.append(Fault(kind, [node], at))
+    def fault(self, kind, node, at, others=()):
+        self.history.faults.append(Fault(kind, [node], at, others=list(others)))
 
     def kinds(self):
         return [violation.kind for violation in checker.check(self.history)]

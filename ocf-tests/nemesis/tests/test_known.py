@@ -35,34 +35,43 @@ class ListTest(unittest.TestCase):
 
 
 class DeposedPrimaryReadTest(unittest.TestCase):
-    def story(self, fault="isolate"):
+    def story(self, cut_from=("bob", "charlie"), reader=1):
         story = healthy()
-        story.state("alice", 0, role="Primary")
         old = story.write(1, 1)
-        story.fault(fault, "alice", 2)
+        story.fault("cut", "alice", 2, cut_from)
         story.state("bob", 3, "alice", conn="NetworkFailure")
         story.write(2, 4)
         story.flush(2, 5)
-        story.read(1, 8, old)
+        story.read(reader, 8, old)
         return story
 
     def test_known(self):
         self.assertEqual(self.story().names(), ["deposed-primary-read"])
 
+    def test_known_for_a_new_opener(self):
+        self.assertEqual(self.story(reader=4).names(), ["deposed-primary-read"])
+
     def test_not_if_the_name_is_not_listed(self):
         self.assertEqual(self.story().names(listed=set()), [None])
 
-    def test_not_if_the_reader_was_not_cut_off(self):
-        self.assertEqual(self.story(fault="detach").names(), [None])
+    def test_not_if_the_reader_still_reached_a_peer(self):
+        self.assertEqual(self.story(cut_from=["bob"]).names(), [None])
 
     def test_not_after_the_reader_has_lost_quorum(self):
         story = self.story()
         story.state("alice", 6, quorum="no")
         self.assertEqual(story.names(), [None])
 
-    def test_not_if_the_reader_keeps_quorum_without_its_successor(self):
+    def test_not_if_the_reader_keeps_quorum_without_peers(self):
         story = self.story()
-        story.state("alice", 3, "bob", conn="NetworkFailure")
+        for peer in ("bob", "charlie"):
+            story.state("alice", 3, peer, conn="NetworkFailure")
+        self.assertEqual(story.names(), [None])
+
+    def test_not_after_the_reader_has_reconnected(self):
+        story = self.story()
+        story.link("alice", "bob", 6, "Connecting")
+        story.link("alice", "bob", 7, "Connected")
         self.assertEqual(story.names(), [None])
 
     def test_not_if_the_reader_completes_another_write(self):
@@ -144,6 +153,11 @@ class StaleReplicaTest(unittest.TestCase):
         story.link("alice", "bob", 4, "Connected")
         self.assertEqual(story.names(), [None])
 
+    def test_no_diskless_vote_from_a_node_that_is_gone(self):
+        story = self.diskless_vote()
+        story.state("alice", 4, **{timeline.STOPPED: ""})
+        self.assertEqual(story.names(), [None])
+
     def test_no_diskless_vote_if_the_reader_was_inconsistent(self):
         story = self.diskless_vote()
         story.state("bob", 3.5, disk="Inconsistent")
@@ -161,6 +175,15 @@ class StaleReplicaTest(unittest.TestCase):
         self.assertEqual(story.names(), ["diskless-vote", None, None])
         story.write(2, 7, block=BLOCK + 1)
         self.assertEqual(story.names(), ["diskless-vote", "diskless-vote", None])
+
+    def test_a_split_brain_is_known_if_the_vote_let_the_stale_replica_start_a_generation(self):
+        story = self.diskless_vote()
+        story.history.reads.clear()
+        story.history.observe(Kind.SPLIT_BRAIN, "")
+        story.state("bob", 3.5, **{timeline.GENERATION: "A"})
+        self.assertEqual(story.names(), [None])
+        story.state("bob", 5, **{timeline.GENERATION: "B"})
+        self.assertEqual(story.names(), ["diskless-vote"])
 
     def test_stale_replica_promotable(self):
         story = self.story()
