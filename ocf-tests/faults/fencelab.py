@@ -233,7 +233,7 @@ class Cluster:
         return None if found is None else ElementTree.tostring(found, encoding="unicode")
 
     def promoted_role(self, node):
-        """The role's name in a constraint: schemas from 4.0 on (Pacemaker 3.0) have no `Master`."""
+        """The role in the handler's constraint: `Promoted` from schema 4.0 on (docs/fencing.md, `--role`)."""
         cib = parse(self.on(node, "cibadmin", "-Q", "--no-children", timeout=20).stdout)
         major = int(cib.get("validate-with").removeprefix("pacemaker-").split(".")[0])
         return "Promoted" if major >= 4 else "Master"
