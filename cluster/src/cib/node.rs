@@ -4,7 +4,7 @@
 use super::xml::Element;
 use super::{Cib, is_true};
 
-/// A node of the configuration.
+/// A node of the cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Node<'a> {
     element: &'a Element,
@@ -19,6 +19,12 @@ impl<'a> Node<'a> {
     #[must_use]
     pub fn is_ping(&self) -> bool {
         self.element.get("type") == Some("ping")
+    }
+
+    /// Whether it has an entry in `<nodes>`. A remote or guest node gets one only with its first permanent attribute.
+    #[must_use]
+    pub fn is_configured(&self) -> bool {
+        self.element.name == "node"
     }
 
     /// A permanent attribute; `#uname` is the name.
@@ -66,7 +72,8 @@ impl NodeState {
             expected: element.get("expected").map(str::to_owned),
             ha_dead: element.get("ha") == Some("dead"),
             remote: element.get("remote_node").is_some_and(is_true),
-            fenced: element.get("node_fenced").is_some_and(is_true),
+            // The time of the fencing, reset to 0 when the node returns.
+            fenced: element.get("node_fenced").and_then(presence) == Some(true),
         }
     }
 }
@@ -81,10 +88,42 @@ fn presence(text: &str) -> Option<bool> {
 }
 
 impl Cib {
-    /// The nodes of the configuration.
+    /// The nodes of the configuration, then the remote and guest nodes that only the status section lists.
     pub fn nodes(&self) -> impl Iterator<Item = Node<'_>> {
-        let nodes = self.configuration("nodes").into_iter().flat_map(|nodes| nodes.named("node"));
-        nodes.filter_map(|element| Some(Node { element, id: element.id()?, name: element.get("uname")? }))
+        let configured = || self.configuration("nodes").into_iter().flat_map(|nodes| nodes.named("node"));
+        let remote = self.node_states().filter(move |state| {
+            state.get("remote_node").is_some_and(is_true) && configured().all(|node| node.id() != state.id())
+        });
+        configured()
+            .chain(remote)
+            .filter_map(|element| Some(Node { element, id: element.id()?, name: element.get("uname")? }))
+    }
+
+    fn node_states(&self) -> impl Iterator<Item = &Element> {
+        self.root().child("status").into_iter().flat_map(|status| status.named("node_state"))
+    }
+
+    /// The cluster node that runs the connection resource of this remote or guest node, according to the resource
+    /// history. Its controller acts for the remote node.
+    #[must_use]
+    pub fn connection_host(&self, remote: &str) -> Option<&str> {
+        let last = format!("{remote}_last_0");
+        let started = |op: &Element| {
+            op.id() == Some(&last)
+                && op.get("rc-code") == Some("0")
+                && matches!(
+                    op.get("operation"),
+                    Some("start" | "migrate_from" | "monitor" | "reload" | "reload-agent")
+                )
+        };
+        let runs_it = |state: &&Element| {
+            let history =
+                state.at(&["lrm", "lrm_resources"]).into_iter().flat_map(|all| all.named("lrm_resource"));
+            history
+                .filter(|resource| resource.id() == Some(remote) && resource.get("type") == Some("remote"))
+                .any(|resource| resource.named("lrm_rsc_op").any(started))
+        };
+        self.node_states().find(runs_it)?.get("uname")
     }
 
     /// The node of that name: exactly, else without regard to case, else the only one whose name and this
@@ -110,9 +149,7 @@ impl Cib {
     #[must_use]
     pub fn node_state(&self, name: &str) -> Option<NodeState> {
         let id = self.nodes().find(|node| node.name == name).map(|node| node.id);
-        self.root()
-            .child("status")?
-            .named("node_state")
+        self.node_states()
             .find(|state| match state.get("uname") {
                 Some(uname) => uname.eq_ignore_ascii_case(name),
                 None => id.is_some() && state.id() == id,

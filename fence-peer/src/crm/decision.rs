@@ -84,7 +84,7 @@ pub fn will_fence(state: Option<&NodeState>, fencing: Fencing) -> bool {
 }
 
 /// Table §3.4 for a peer of which this is known. A peer that is `banned` from joining is not reachable,
-/// whatever its controller says; a remote node has no controller to ask.
+/// whatever its controller says. For a remote node the controller that holds its connection is asked.
 #[must_use]
 pub fn look(state: Option<&NodeState>, fencing: Fencing) -> Look {
     let Some(known) = state else {
@@ -100,7 +100,8 @@ pub fn look(state: Option<&NodeState>, fencing: Fencing) -> Look {
         return match known.in_ccm {
             Some(false) if known.fenced => Look::Is(PeerState::Fenced),
             Some(false) => Look::Is(PeerState::Unreachable),
-            _ => Look::Wait,
+            Some(true) => Look::Ask,
+            None => Look::Wait,
         };
     }
     if online {

@@ -20,6 +20,8 @@ pub struct Disks {
     pub sees_primary: bool,
     /// The peers, by node id and name where they are known.
     pub peers: Vec<Peer>,
+    /// Mask of the node ids that are configured without a disk, connected or not.
+    pub clients: u32,
 }
 
 /// One volume.
@@ -97,7 +99,13 @@ impl Disks {
             }
         });
         let connected = |c: &&ConnectionStatus| c.connection_state == ConnectionState::Connected;
+        let clients = status.connections.iter().filter(|connection| {
+            let devices = &connection.peer_devices;
+            !devices.is_empty() && devices.iter().all(|device| device.peer_client)
+        });
+        let bit = |c: &ConnectionStatus| 1_u32.checked_shl(u32::try_from(c.peer_node_id).ok()?);
         Self {
+            clients: clients.filter_map(bit).fold(0, |mask, bit| mask | bit),
             volumes: volumes.collect(),
             primary: status.role == Role::Primary,
             sees_primary: status.connections.iter().filter(connected).any(|c| c.peer_role == Role::Primary),

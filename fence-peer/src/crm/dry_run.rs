@@ -9,7 +9,7 @@ use palisade_cluster::handler::{NODE_ID_MAX, UpToDateNodes};
 
 use super::decision::{Facts, Look, PeerState, decide, when_time_is_over};
 use super::disks::{Disks, Peer};
-use super::fence::{Existing, Fence};
+use super::fence::{Existing, Fence, OUTSIDER_LOST};
 use super::{Broken, Context, Verdict};
 use crate::outcome::Outcome;
 
@@ -58,6 +58,13 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), Broken> {
     let mut fence = Fence::new(context);
     let read = fence.reader.read()?;
     let plan = fence.plan(read)?;
+    if plan.only_outsider_lost && !matches!(plan.existing, Existing::Rejects | Existing::Foreign) {
+        let outcome = Outcome::PeerFenced;
+        return Ok((
+            format!("  answer: exit {} ({}), {OUTSIDER_LOST}\n", outcome.code(), outcome.meaning()),
+            outcome,
+        ));
+    }
     let looks = fence.looks(&plan);
     let (answers, quorum, _) = fence.ask_everybody(&plan, &looks);
     let mut text = String::new();

@@ -29,6 +29,10 @@ const WRITE_LIMIT: Duration = Duration::from_secs(10);
 /// Pause before the next attempt, if the CIB changed during a write.
 const RETRY: Duration = Duration::from_millis(40);
 
+/// Why no constraint is needed.
+pub(super) const OUTSIDER_LOST: &str =
+    "the lost peer has no disk and is not a cluster node: nothing to fence";
+
 /// Fences and says how it ended.
 pub(super) fn run(context: &Context<'_>) -> Verdict {
     Fence::new(context).run().unwrap_or_else(|broken| Verdict::bad(Outcome::Undecided, broken.to_string()))
@@ -79,6 +83,8 @@ pub(super) struct Plan {
     pub(super) members: Members,
     pub(super) wanted: Location,
     pub(super) existing: Existing,
+    /// The lost peer is a diskless node outside the cluster, and every other node has current data.
+    pub(super) only_outsider_lost: bool,
     /// The cluster did not answer; this is an old or local copy.
     dc_lost: bool,
 }
@@ -158,7 +164,12 @@ impl<'a> Fence<'a> {
         };
         let context = self.context;
         let target = context.target(&cib)?;
-        let members = Members::for_fencing(&cib, context.environment, &context.host, || context.own_name())?;
+        let outsiders = context.outsiders(&cib);
+        let members =
+            Members::for_fencing(&cib, context.environment, &context.host, outsiders, || context.own_name())?;
+        let lost = context.environment.peer_node_id().ok().flatten();
+        let only_outsider_lost =
+            members.excluded.is_empty() && lost.is_some_and(|id| outsiders & (1 << id) != 0);
         let (wanted, complaint) = desired(&cib, context.options, &context.ids(&target), &members);
         let existing = judge(&cib, &members, &wanted);
         let unknown = members.excluded.iter().filter(|member| !member.known);
@@ -169,7 +180,7 @@ impl<'a> Fence<'a> {
                 tracing::warn!("{says}");
             }
         }
-        Ok(Plan { cib, members, wanted, existing, dc_lost })
+        Ok(Plan { cib, members, wanted, existing, only_outsider_lost, dc_lost })
     }
 
     /// The peer that was lost, by the name that DRBD has for it; mostly it is the cluster's as well.
@@ -198,9 +209,12 @@ impl<'a> Fence<'a> {
         }
     }
 
-    /// What an existing constraint decides alone (§3.2).
+    /// What is decided without a look at the peers (§3.2).
     fn settled_by(&self, plan: &Plan) -> Option<Verdict> {
         match plan.existing {
+            Existing::None | Existing::Narrow(_) | Existing::Suitable if plan.only_outsider_lost => {
+                Some(Verdict::good(Outcome::PeerFenced, OUTSIDER_LOST))
+            }
             Existing::None | Existing::Narrow(_) => None,
             Existing::Suitable => {
                 Some(self.recheck(plan, Outcome::PeerFenced, "suitable constraint already placed"))
@@ -232,7 +246,17 @@ impl<'a> Fence<'a> {
             if plan.dc_lost {
                 return Look::Is(PeerState::DcUnreachable);
             }
-            look(plan.cib.node_state(name).as_ref(), fencing)
+            let state = plan.cib.node_state(name);
+            match look(state.as_ref(), fencing) {
+                // Without a known connection host there is no controller to ask; the scheduler enforces the constraint.
+                Look::Ask
+                    if state.is_some_and(|state| state.remote)
+                        && plan.cib.connection_host(name).is_none() =>
+                {
+                    Look::Is(PeerState::Reachable)
+                }
+                look => look,
+            }
         };
         plan.members.excluded.iter().map(|member| (member.name.clone(), of(&member.name))).collect()
     }
@@ -284,18 +308,17 @@ impl<'a> Fence<'a> {
         let early = self.early.take().filter(|early| early.asked.elapsed() < EARLY_MAX);
         let (mut asked, quorum) =
             early.map_or_else(|| (None, tool.ask_quorum()), |early| (early.controller, early.quorum));
-        let question = |name: &String| match asked.take_if(|asked| asked.node() == name) {
-            Some(asked) => asked,
-            None => tool.ask_controller(name, ASK_LIMIT),
+        let question = |name: &String| {
+            let controller = plan.cib.connection_host(name).unwrap_or(name);
+            let early = asked.take_if(|asked| asked.node() == controller);
+            (name.clone(), early.unwrap_or_else(|| tool.ask_controller(controller, ASK_LIMIT)))
         };
-        let questions: Vec<Question> = nodes.map(question).collect();
+        let questions: Vec<(String, Question)> = nodes.map(question).collect();
         let disks = self.context.disks();
         let quorum = has_quorum(&plan.cib, &quorum);
         let deadline = Deadline::after(self.node_deadline.left().clamp(Duration::from_secs(1), ASK_LIMIT));
-        let answered = |question: Question| {
-            let node = question.node().to_owned();
-            question.is_answered(deadline.left()).then_some(node)
-        };
+        let answered =
+            |(name, question): (String, Question)| question.is_answered(deadline.left()).then_some(name);
         (questions.into_iter().filter_map(answered).collect(), quorum, disks)
     }
 

@@ -63,9 +63,17 @@ fn resolve(cib: &Cib, id: Option<u8>, names: &str) -> Vec<Member> {
     all.into_iter().filter(|member| member.known || !some_known).collect()
 }
 
+/// Mask of the node ids of the resource that the cluster does not know.
+pub fn unknown_to_cluster(cib: &Cib, environment: &Environment) -> u32 {
+    let unknown =
+        |(id, names): &(u8, String)| resolve(cib, Some(*id), names).iter().all(|member| !member.known);
+    environment.nodes().into_iter().filter(unknown).fold(0, |mask, (id, _)| mask | 1 << id)
+}
+
 impl Members {
     /// Splits the nodes for fencing. `host` is this machine's name; `own_name` asks the cluster for the name
-    /// of this node and is called only if that host name is not one of the cluster's.
+    /// of this node and is called only if that host name is not one of the cluster's. `outsiders` is a mask of
+    /// node ids that need no fencing.
     ///
     /// # Errors
     /// If DRBD's mask or ids make no sense, or this node is not among those with current data.
@@ -73,6 +81,7 @@ impl Members {
         cib: &Cib,
         environment: &Environment,
         host: &str,
+        outsiders: u32,
         own_name: impl FnOnce() -> Option<String>,
     ) -> Result<Self, MembersError> {
         let own_id = environment.my_node_id().map_err(MembersError::NodeId)?;
@@ -85,15 +94,15 @@ impl Members {
                 }
                 let lost = environment.peer_node_id().map_err(MembersError::NodeId)?;
                 // A peer was lost. If the mask does not tell which one, its node id does.
-                let full = environment.nodes().keys().all(|id| mask & (1 << id) != 0);
+                let full = environment.nodes().keys().all(|id| (mask | outsiders) & (1 << id) != 0);
                 let mask = lost.filter(|id| full && *id != own_id).map_or(mask, |id| mask & !(1 << id));
-                Self::by_mask(cib, environment, own_id, mask, own_name)
+                Self::by_mask(cib, environment, own_id, mask, outsiders, own_name)
             }
             UpToDateNodes::Absent => Self::by_name(cib, environment, own_id, host, own_name),
         }
     }
 
-    /// Splits by node ids.
+    /// Splits by node ids. `outsiders` are neither included nor excluded.
     ///
     /// # Errors
     /// If the own node id has no name.
@@ -102,6 +111,7 @@ impl Members {
         environment: &Environment,
         own_id: u8,
         mask: u32,
+        outsiders: u32,
         own_name: impl FnOnce() -> Option<String>,
     ) -> Result<Self, MembersError> {
         let nodes = environment.nodes();
@@ -114,7 +124,7 @@ impl Members {
                 included.extend(own.iter().cloned());
             } else if mask & (1 << id) != 0 {
                 included.extend(resolve(cib, Some(*id), names));
-            } else {
+            } else if outsiders & (1 << id) == 0 {
                 excluded.extend(resolve(cib, Some(*id), names));
             }
         }
@@ -142,7 +152,8 @@ impl Members {
             excluded = resolve(cib, Some(id), names);
         }
         if excluded.is_empty() {
-            let mut others = cib.nodes().filter(|node| !node.is_ping() && !is_own(node.name));
+            let mut others =
+                cib.nodes().filter(|node| node.is_configured() && !node.is_ping() && !is_own(node.name));
             if let (Some(node), None) = (others.next(), others.next()) {
                 excluded.push(Member { id: None, name: node.name.to_owned(), known: true });
             }

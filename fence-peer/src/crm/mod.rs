@@ -12,6 +12,7 @@
 //! The environment tells which DRBD called, whatever name was used. What differs from the scripts is in
 //! `docs/deviations.md`.
 
+use std::cell::OnceCell;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
@@ -91,6 +92,8 @@ struct Context<'a> {
     resource: &'a str,
     tool: CibTool,
     host: String,
+    /// [`Disks::clients`], read at most once.
+    clients: OnceCell<u32>,
 }
 
 /// The fence handlers.
@@ -120,7 +123,14 @@ pub fn test(call: &Call) -> Outcome {
 
 fn context<'a>(options: &'a Options, environment: &'a Environment, resource: &'a str) -> Context<'a> {
     let host = nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned());
-    Context { options, environment, resource, tool: CibTool, host: host.unwrap_or_default() }
+    Context {
+        options,
+        environment,
+        resource,
+        tool: CibTool,
+        host: host.unwrap_or_default(),
+        clients: OnceCell::new(),
+    }
 }
 
 fn run(call: &Call, work: impl FnOnce(&Context<'_>) -> Verdict) -> Outcome {
@@ -181,6 +191,16 @@ fn conclude(context: &Context<'_>, verdict: &Verdict, waited: Duration, spent: D
 impl Context<'_> {
     fn disks(&self) -> Result<Option<Disks>, palisade_control::BackendError> {
         Disks::read(self.resource, self.environment, ENGINE_LIMIT)
+    }
+
+    /// Mask of the diskless nodes outside the cluster, such as a tiebreaker. The cluster can neither fence nor promote
+    /// them, and they hold no data that could diverge, so there is nothing to wait for.
+    fn outsiders(&self, cib: &Cib) -> u32 {
+        let unknown = members::unknown_to_cluster(cib, self.environment);
+        if unknown == 0 {
+            return 0;
+        }
+        unknown & self.clients.get_or_init(|| self.disks().ok().flatten().map_or(0, |disks| disks.clients))
     }
 
     /// Whether DRBD 8.4 called.

@@ -62,7 +62,7 @@ fn table_3_4_row_by_row() {
         ),
         ("membership not said", missing, Wait, is(PeerState::Unreachable)),
         ("banned, controller answers", state(true, true, "banned", Some("member")), Wait, Wait),
-        ("remote, there", remote(true, false), Wait, Wait),
+        ("remote, there", remote(true, false), Ask, Ask),
         ("remote, gone", remote(false, false), is(PeerState::Unreachable), is(PeerState::Unreachable)),
         ("remote, fenced", remote(false, true), is(PeerState::Fenced), is(PeerState::Fenced)),
     ];
@@ -197,7 +197,7 @@ fn environment(mask: &str) -> Environment {
 
 fn wanted(mask: &str) -> (Members, Location) {
     let options = Parsed::new(&[], &environment(mask), false).options;
-    let members = Members::for_fencing(&cib(""), &environment(mask), "alice", || None).unwrap();
+    let members = Members::for_fencing(&cib(""), &environment(mask), "alice", 0, || None).unwrap();
     let (location, complaint) = desired(&cib(""), &options, &Ids::new("p", "r0", "ms"), &members);
     assert_eq!(complaint, None);
     (members, location)
@@ -222,7 +222,8 @@ fn weakness_1_03b_table_3_2_by_meaning() {
 
 #[test]
 fn masks_that_make_no_sense_are_errors() {
-    let of = |mask: &str| Members::for_fencing(&cib(""), &environment(mask), "alice", || None).unwrap_err();
+    let of =
+        |mask: &str| Members::for_fencing(&cib(""), &environment(mask), "alice", 0, || None).unwrap_err();
     assert_eq!(of("0x4"), MembersError::NotUpToDate);
     assert_eq!(of("5"), MembersError::Mask("5".into()));
 }
@@ -297,6 +298,7 @@ proptest! {
         let local = [LocalData::Worse, LocalData::Consistent, LocalData::UpToDate][usize::from(local)];
         let connected = (1_u8..).zip(&peers).filter_map(|(id, data)| Some(peer(id, (*data)?)));
         let disks = Disks {
+ clients: 0,
             volumes: vec![Volume { number: 0, local, diskless: false }],
             primary: true,
             sees_primary: false,
@@ -352,6 +354,7 @@ proptest! {
 #[test]
 fn everybody_up_to_date_needs_somebody() {
     let of = |peers: &[(u8, PeerData)]| Disks {
+        clients: 0,
         volumes: vec![Volume { number: 0, local: LocalData::UpToDate, diskless: false }],
         primary: true,
         sees_primary: false,
@@ -382,8 +385,14 @@ fn data_of_a_connected_peer_are_reached_volume_by_volume() {
     let reached_with = |diskless, local: &[LocalData], peers: &[&[u16]]| {
         let peers = peers.iter().map(|good| Peer { up_to_date: good.to_vec(), ..Peer::lost(None) });
         let volumes = (0..).zip(local).map(|(number, local)| Volume { number, local: *local, diskless });
-        Disks { volumes: volumes.collect(), primary: true, sees_primary: false, peers: peers.collect() }
-            .reached()
+        Disks {
+            volumes: volumes.collect(),
+            primary: true,
+            sees_primary: false,
+            peers: peers.collect(),
+            clients: 0,
+        }
+        .reached()
     };
     let reached = |local: &[LocalData], peers: &[&[u16]]| reached_with(true, local, peers);
     assert_eq!(

@@ -221,8 +221,9 @@ fn admitted(wider: &Location) -> String {
 fn members(context: &Context<'_>, cib: &Cib, disks: &Disks) -> Option<Members> {
     let environment = context.environment;
     let own_name = || context.own_name();
+    let outsiders = context.outsiders(cib);
     let Some(own) = environment.my_node_id().ok().flatten() else {
-        return Members::for_fencing(cib, environment, &context.host, own_name).ok();
+        return Members::for_fencing(cib, environment, &context.host, outsiders, own_name).ok();
     };
     let by_state = || {
         let own_bit = u32::from(disks.local() == LocalData::UpToDate) << own;
@@ -237,7 +238,9 @@ fn members(context: &Context<'_>, cib: &Cib, disks: &Disks) -> Option<Members> {
             by_state()
         }
     };
-    Members::by_mask(cib, environment, own, mask, own_name).map_err(|error| tracing::warn!("{error}")).ok()
+    Members::by_mask(cib, environment, own, mask, outsiders, own_name)
+        .map_err(|error| tracing::warn!("{error}"))
+        .ok()
 }
 
 fn candidates(

@@ -9,6 +9,8 @@ pub struct Peer {
     pub name: &'static str,
     pub connection: &'static str,
     pub disk: &'static str,
+    /// Configured without a disk.
+    pub client: bool,
 }
 
 /// What `cibadmin` does besides its work.
@@ -86,6 +88,8 @@ pub struct Cluster {
     pub nodes: Vec<ClusterNode>,
     pub resources: String,
     pub constraints: String,
+    /// Further `node_state` elements.
+    pub status: String,
 }
 
 pub const ONLINE: &str = r#"in_ccm="true" crmd="online" join="member" expected="member""#;
@@ -139,6 +143,7 @@ impl Cluster {
                 .into(),
             resources: clone("ms_drbd_r0", "r0"),
             constraints: String::new(),
+            status: String::new(),
         }
     }
 
@@ -152,6 +157,21 @@ impl Cluster {
         for (_, _, have) in self.nodes.iter_mut().filter(|(name, ..)| name == node) {
             *have = (!state.is_empty()).then(|| state.to_owned());
         }
+        self
+    }
+
+    /// Turns a node into a Pacemaker Remote node, which has no entry in `<nodes>`.
+    pub fn remote(mut self, node: &str, state: &str) -> Self {
+        self.nodes.retain(|(name, ..)| name != node);
+        self.status += &format!(r#"<node_state remote_node="true" id="{node}" uname="{node}" {state}/>"#);
+        self
+    }
+
+    /// Adds a cluster node that runs the connection resource of `remote`.
+    pub fn connection_host(mut self, host: &str, remote: &str) -> Self {
+        self.status += &format!(
+            r#"<node_state id="9" uname="{host}" {ONLINE}><lrm id="9"><lrm_resources><lrm_resource id="{remote}" class="ocf" provider="pacemaker" type="remote"><lrm_rsc_op id="{remote}_last_0" operation="start" rc-code="0"/></lrm_resource></lrm_resources></lrm></node_state>"#
+        );
         self
     }
 
@@ -212,7 +232,7 @@ impl Cluster {
                 Some(format!(r#"<node_state id="{id}" uname="{name}" {state}/>"#))
             })
             .collect();
-        let Self { feature_set, schema, quorum, resources, constraints, .. } = self;
+        let Self { feature_set, schema, quorum, resources, constraints, status, .. } = self;
         format!(
             r#"<cib crm_feature_set="{feature_set}" validate-with="{schema}" epoch="12" num_updates="7" admin_epoch="0" have-quorum="{quorum}" dc-uuid="1">
   <configuration>
@@ -221,7 +241,7 @@ impl Cluster {
     <resources>{resources}</resources>
     <constraints>{constraints}</constraints>
   </configuration>
-  <status>{states}</status>
+  <status>{states}{status}</status>
 </cib>
 "#
         )
@@ -245,8 +265,8 @@ impl Case {
             ("DRBD_CSTATE", "NetworkFailure"),
             ("UP_TO_DATE_NODES", "0x00000005"),
         ];
-        let lost = Peer { id: 1, name: "bob", connection: "Connecting", disk: "DUnknown" };
-        let there = Peer { id: 2, name: "charlie", connection: "Connected", disk: "UpToDate" };
+        let lost = Peer { id: 1, name: "bob", connection: "Connecting", disk: "DUnknown", client: false };
+        let there = Peer { id: 2, name: "charlie", connection: "Connected", disk: "UpToDate", client: false };
         Self {
             name: name.to_owned(),
             program: "crm-fence-peer.9.sh",
@@ -360,6 +380,14 @@ impl Case {
             (peer.connection, peer.disk) = (connection, disk);
         }
         self
+    }
+
+    /// The peer is configured without a disk.
+    pub fn client(mut self, id: u8, connection: &'static str) -> Self {
+        for peer in self.peers.iter_mut().filter(|peer| peer.id == id) {
+            peer.client = true;
+        }
+        self.peer(id, connection, if connection == "Connected" { "Diskless" } else { "DUnknown" })
     }
 
     pub fn cibadmin(mut self, cibadmin: Cibadmin) -> Self {

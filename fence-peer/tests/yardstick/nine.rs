@@ -13,7 +13,58 @@ fn is(role: &str, admitted: &[(u8, &str)]) -> After {
 }
 
 pub fn cases() -> Vec<Case> {
-    [states(), placing(), existing(), masks(), quorum()].concat()
+    [states(), placing(), existing(), masks(), quorum(), outsiders(), remote_nodes()].concat()
+}
+
+/// charlie is not a cluster node.
+fn outsiders() -> Vec<Case> {
+    let servers = Cluster::two_nodes;
+    let tiebreaker = |name: &str, cluster: &Cluster, connection| {
+        Case::fence(name, cluster).client(2, connection).set("UP_TO_DATE_NODES", "0x00000001").at_once()
+    };
+    let fenced = servers().state("bob", CLEAN_DOWN);
+    let banned = servers().constraints(&r0("Master", OWN));
+    vec![
+        tiebreaker("tiebreaker: the other server was fenced", &fenced, "Connected")
+            .gives(7, is("Master", OWN)),
+        tiebreaker("tiebreaker: lost with the other server", &servers(), "Connecting")
+            .gives(4, is("Master", OWN)),
+        tiebreaker("tiebreaker: the mask still has the lost server", &servers(), "Connected")
+            .set("UP_TO_DATE_NODES", "0x00000003")
+            .gives(4, is("Master", OWN)),
+        tiebreaker("tiebreaker: lost alone", &servers(), "Connecting")
+            .peer(1, "Connected", "UpToDate")
+            .set("DRBD_PEER_NODE_ID", "2")
+            .set("UP_TO_DATE_NODES", "0x00000003")
+            .gives(4, After::Same),
+        Case::unfence("tiebreaker: unfencing while it is away", &banned)
+            .client(2, "Connecting")
+            .set("UP_TO_DATE_NODES", "0x00000003"),
+        Case::fence("a lost replica outside the cluster is waited for", &servers())
+            .peer(2, "Connecting", "DUnknown")
+            .set("UP_TO_DATE_NODES", "0x00000001")
+            .gives(5, is("Master", OWN))
+            .takes(1900, 9000),
+    ]
+}
+
+/// bob is a Pacemaker Remote node.
+fn remote_nodes() -> Vec<Case> {
+    let online = || Cluster::new().remote("bob", r#"in_ccm="true" node_fenced="0""#);
+    let fenced = Cluster::new().remote("bob", r#"in_ccm="false" node_fenced="1766695621""#);
+    let hosted = online().connection_host("dave", "bob");
+    vec![
+        Case::fence("remote: fenced", &fenced)
+            .args(&["--require-confirmed-peer"])
+            .gives(7, is("Master", BOTH))
+            .at_once(),
+        Case::fence("remote: online", &online()).answering(&[]).at_once(),
+        Case::fence("remote: its connection host answers", &hosted).answering(&["dave"]).at_once(),
+        Case::fence("remote: its connection host is silent", &hosted)
+            .answering(&["alice", "charlie"])
+            .gives(5, is("Master", BOTH))
+            .takes(1900, 9000),
+    ]
 }
 
 /// §3.4, and the matrix below table §3.3.

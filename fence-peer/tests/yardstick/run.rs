@@ -177,7 +177,7 @@ fn engine(dir: &Path, case: &Case) {
                     r#"{{"volume":{volume},"replication-state":"{}","peer-disk-state":"{}","peer-client":{},"resync-suspended":"no"}}"#,
                     if peer.connection == "Connected" { "Established" } else { "Off" },
                     peer.disk,
-                    peer.disk == "Diskless" && peer.connection == "Connected"
+                    peer.client || (peer.disk == "Diskless" && peer.connection == "Connected")
                 )
             })
             .collect();
