@@ -380,11 +380,17 @@ impl<'a> Agent<'a> {
                 ExitCode::Generic
             }
             Ok(Some(_)) => {
-                let done = self.change(Change::Adjust);
+                // Pacemaker counts a failed reload as a failed start and bans the node, although the resource runs.
+                if let Err(error) = self.change(Change::Adjust) {
+                    let resource = &self.params.resource;
+                    tracing::error!(
+                        "{resource} keeps running, but its configuration was not fully applied: {error}"
+                    );
+                }
                 if let Ok(state) = self.status() {
                     self.update_score(state.as_ref());
                 }
-                done.map_or_else(|error| self.failed(&error), |()| ExitCode::Success)
+                ExitCode::Success
             }
         }
     }

@@ -99,8 +99,9 @@ pub fn host(
     }
     let configuration = match replicator.configuration(limit) {
         Ok(configuration) => configuration,
-        // A file that is being edited does not stop a fail-over: the engine knows whether two nodes may be Primary.
-        Err(error) if action == Action::Promote && !error.not_defined() => {
+        // A file that is being edited stops neither a fail-over nor a running service: the engine knows whether two
+        // nodes may be Primary.
+        Err(error) if matches!(action, Action::Promote | Action::Reload) && !error.not_defined() => {
             tracing::warn!("{error}");
             return Ok(());
         }

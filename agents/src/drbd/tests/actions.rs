@@ -351,7 +351,7 @@ fn reload_adjusts_what_runs() {
     assert_eq!(node.run(Action::Reload), ExitCode::Success);
     assert_eq!((node.calls(), node.cluster.score.get()), (vec!["Adjust".to_owned()], Some(10_000)));
     let node = Node::new(Some(healthy(Secondary))).answering([Err(refused(10))]);
-    assert_eq!(node.run(Action::Reload), ExitCode::Generic);
+    assert_eq!((node.run(Action::Reload), node.cluster.score.get()), (ExitCode::Success, Some(10_000)));
     let node = Node::new(None);
     assert_eq!(node.run(Action::Reload), ExitCode::Generic);
     assert_eq!(node.cluster.score.get(), None);

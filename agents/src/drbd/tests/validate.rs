@@ -139,6 +139,13 @@ fn a_broken_configuration_keeps_the_score() {
 }
 
 #[test]
+fn reload_survives_a_configuration_that_does_not_parse() {
+    let mut node = node();
+    node.engine.configuration = Err(10);
+    assert_eq!(node.run(Action::Reload), ExitCode::Success);
+}
+
+#[test]
 fn what_runs_is_told_and_ended_without_a_configuration() {
     for (action, code) in [
         (Action::Monitor, ExitCode::Success),
