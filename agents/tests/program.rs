@@ -137,7 +137,7 @@ fn a_life_in_the_cluster() {
     assert!(host.lines("calls").is_empty() && host.lines("scores").is_empty(), "a probe leaves no trace");
 
     assert_eq!(host.run("start"), 0);
-    assert_eq!(host.lines("calls"), [call("dump"), call("up")].concat());
+    assert_eq!(host.lines("calls"), [call("-v dump"), call("up")].concat());
     assert_eq!(host.lines("scores"), good);
 
     assert_eq!(host.run("monitor"), 0);
@@ -193,7 +193,7 @@ fn an_exit_reason_is_one_prefixed_line() {
 #[test]
 fn a_tool_that_hangs_is_ended_before_pacemaker_ends_us() {
     let host = Host::new();
-    host.program("palisade", "#!/bin/sh\n[ \"$4\" = dump ] || sleep 60\n");
+    host.program("palisade", "#!/bin/sh\n[ \"$5\" = dump ] || sleep 60\n");
     let begun = std::time::Instant::now();
     let start = host.agent().arg("start").env("OCF_RESKEY_CRM_meta_timeout", "1500").assert();
     assert!(begun.elapsed().as_millis() < 1500, "{:?}", begun.elapsed());

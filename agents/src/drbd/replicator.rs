@@ -286,7 +286,8 @@ impl Replicator for Tools {
     }
 
     fn configuration(&self, limit: Duration) -> Result<Configuration, ReplicatorError> {
-        let dump = self.on_resource(&["dump"], &[], limit)?;
+        // With -v the dump includes what is inherited from `common` and from a template file.
+        let dump = self.on_resource(&["-v", "dump"], &[], limit)?;
         Ok(Configuration { two_primaries: two_primaries(&dump.stdout) })
     }
 
@@ -345,12 +346,35 @@ fn beside(agent: &Path) -> Option<PathBuf> {
     installed.chain([own]).find_map(|path| child::find_program(path).ok())
 }
 
-/// Whether a dumped resource allows two Primaries: a bare `allow-two-primaries;` or one with `yes`.
+/// Whether an expanded dump allows two Primaries on some connection. A connection lists all options in force for it;
+/// DRBD 8.4 has no connection sections.
 fn two_primaries(dump: &str) -> bool {
-    dump.lines().any(|line| {
-        let mut words = line.trim().trim_end_matches(';').split_ascii_whitespace();
-        words.next() == Some("allow-two-primaries") && matches!(words.next(), None | Some("yes"))
-    })
+    let (mut in_resource, mut in_connection) = (false, None);
+    let (mut depth, mut connection_depth) = (0_u32, None);
+    for line in dump.lines().map(str::trim) {
+        let mut words = line.trim_end_matches(';').split_ascii_whitespace();
+        match words.next() {
+            Some("allow-two-primaries") if matches!(words.next(), None | Some("yes")) => {
+                match connection_depth {
+                    Some(_) => in_connection = Some(true),
+                    None => in_resource = true,
+                }
+            }
+            Some("}") => {
+                depth = depth.saturating_sub(1);
+                connection_depth = connection_depth.filter(|at| *at < depth);
+            }
+            Some(section) if line.ends_with('{') => {
+                if section == "connection" {
+                    connection_depth = Some(depth);
+                    in_connection.get_or_insert(false);
+                }
+                depth += 1;
+            }
+            _ => {}
+        }
+    }
+    in_connection.unwrap_or(in_resource)
 }
 
 /// The kernel's version in the shell assignments of `drbdadm --version` (`spec/cli.md` §2).
@@ -519,6 +543,16 @@ mod tests {
     }
 
     #[test]
+    fn a_connection_overrides_the_resource() {
+        let dump = |connection: &str, resource: &str| {
+            let net = |value: &str| format!("net {{\nallow-two-primaries {value};\n}}\n");
+            format!("resource r0 {{\nconnection {{\n{}}}\n{}}}\n", net(connection), net(resource))
+        };
+        assert!(two_primaries(&dump("yes", "no")));
+        assert!(!two_primaries(&dump("no", "yes")));
+    }
+
+    #[test]
     fn a_device_is_known_by_its_resource() {
         let root = tempfile::tempdir().unwrap();
         let tools = tools(root.path(), true, "[ $4 != sh-resource ] || echo d");
@@ -526,7 +560,7 @@ mod tests {
         assert!(calls(root.path()).ends_with(" sh-resource minor-7\n"));
         assert_eq!(tools.owner_of_device("/dev/sda", LIMIT), None);
         let refused = self::tools(root.path(), true, "exit 20").configuration(LIMIT).unwrap_err().to_string();
-        assert!(refused.starts_with("drbdadm -c /etc/drbd.conf dump r0 ended"), "{refused}");
+        assert!(refused.starts_with("drbdadm -c /etc/drbd.conf -v dump r0 ended"), "{refused}");
     }
 
     #[test]
