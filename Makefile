@@ -13,7 +13,7 @@ export PROFILE ?= release
 RELEASE := $(CARGO_TARGET_DIR)/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
 ROOT := $(DESTDIR)$(PREFIX)
 REFERENCE_NAMES := drbdadm drbdsetup drbdmeta
-OCF_AGENTS := drbd
+OCF_AGENTS := drbd drbd-attr
 SHARE := $(ROOT)/share
 TOOLS := palisade $(REFERENCE_NAMES)
 GENERATED := $(RELEASE)/generated
@@ -115,7 +115,8 @@ install-drbd-names:
 	for unit in $(BOOT_UNITS); do \
 		ln -sfn $$unit $(ROOT)/lib/systemd/system/drbd$${unit#palisade} || exit 1; done
 	ln -sfn ../../palisade/palisade-boot $(ROOT)/lib/drbd/scripts/drbd-service-shim.sh
-	ln -sfn ../../../palisade/palisade-agents $(ROOT)/lib/ocf/resource.d/linbit/drbd
+	for name in $(OCF_AGENTS); do \
+		ln -sfn ../../../palisade/palisade-agents $(ROOT)/lib/ocf/resource.d/linbit/$$name || exit 1; done
 	install -D -m 644 -t $(SHARE)/palisade-drbd-utils packaging/drbd.conf packaging/global_common.conf
 
 # For the package that is installed where LINSTOR is.

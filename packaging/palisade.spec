@@ -73,7 +73,7 @@ Conflicts:      drbd-bash-completion
 %description drbd-utils
 Links with which scripts, guides and cluster configurations for DRBD find
 Palisade: drbdadm, drbdsetup and drbdmeta, the handlers below /usr/lib/drbd,
-the agent ocf:linbit:drbd, and units such as drbd.service.
+the agents ocf:linbit:drbd and drbd-attr, and units such as drbd.service.
 
 Keep drbd-utils instead where the kernel's DRBD serves a resource.
 

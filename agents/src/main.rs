@@ -7,12 +7,15 @@ use std::process::ExitCode;
 
 use palisade_cluster::called;
 
+mod admin;
+mod attr;
+mod description;
 mod drbd;
 
 /// An agent: takes the arguments after its name, returns the OCF exit code.
 type Agent = fn(&[OsString]) -> ExitCode;
 
-const AGENTS: [(&str, Agent); 1] = [("drbd", drbd::main)];
+const AGENTS: [(&str, Agent); 2] = [("drbd", drbd::main), ("drbd-attr", attr::main)];
 
 fn main() -> ExitCode {
     if let Some((_, agent, args)) = called::by_name(&AGENTS) {
@@ -21,4 +24,10 @@ fn main() -> ExitCode {
     let known: Vec<&str> = AGENTS.iter().map(|(name, _)| *name).collect();
     eprintln!("Usage: palisade-agents AGENT ACTION\nAgents: {}", known.join(" "));
     palisade_cluster::ExitCode::Args.into()
+}
+
+/// The reader of our output may have gone; that is no failure of the action.
+fn print(text: &str) {
+    use std::io::Write;
+    let _ = std::io::stdout().write_all(text.as_bytes());
 }

@@ -1,4 +1,4 @@
-//! What an agent asks of Pacemaker: its promotion score, and where instances are promoted.
+//! What an agent asks of Pacemaker: its promotion score, node attributes, and where instances are promoted.
 //!
 //! Every call is one bounded child process with an argument list, never a shell. Scores go straight to
 //! the attribute daemon, so they last until the node leaves (lifetime `reboot`) and cost no update of
@@ -63,12 +63,29 @@ impl Pacemaker {
 
     /// Sets this node's promotion score.
     pub fn set_promotion_score(&self, score: u32, limit: Duration) -> Result<(), PacemakerError> {
-        self.attribute(&["--update", &score.to_string()], limit)
+        self.attribute(&self.attribute_name(), &["--update", &score.to_string()], limit)
     }
 
     /// Takes this node's promotion score away: it will not be promoted. Without a score this succeeds too.
     pub fn remove_promotion_score(&self, limit: Duration) -> Result<(), PacemakerError> {
-        self.attribute(&["--delete"], limit)
+        self.remove_attribute(&self.attribute_name(), limit)
+    }
+
+    /// Sets a transient attribute of this node. The attribute daemon writes it to the CIB after `delay`, a time in
+    /// Pacemaker's notation, and applies the same delay to a later removal.
+    pub fn set_attribute(
+        &self,
+        name: &str,
+        value: &str,
+        delay: &str,
+        limit: Duration,
+    ) -> Result<(), PacemakerError> {
+        self.attribute(name, &["--update-both", value, "--delay", delay], limit)
+    }
+
+    /// Removes a transient attribute of this node. Succeeds if there is none.
+    pub fn remove_attribute(&self, name: &str, limit: Duration) -> Result<(), PacemakerError> {
+        self.attribute(name, &["--delete"], limit)
     }
 
     /// Names of the nodes where the cluster knows a promoted instance of this resource.
@@ -82,9 +99,8 @@ impl Pacemaker {
         format!("master-{}", self.instance)
     }
 
-    fn attribute(&self, what: &[&str], limit: Duration) -> Result<(), PacemakerError> {
-        let name = self.attribute_name();
-        let mut args = vec!["--name", &name];
+    fn attribute(&self, name: &str, what: &[&str], limit: Duration) -> Result<(), PacemakerError> {
+        let mut args = vec!["--name", name];
         args.extend_from_slice(what);
         // Without a name the tool asks the cluster for that of the local node.
         if let Some(node) = &self.node {

@@ -45,6 +45,7 @@ mod score;
 mod tests;
 mod validate;
 
+use crate::print;
 use actions::{Agent, SystemClock};
 use parameters::Parameters;
 use replicator::Tools;
@@ -130,10 +131,4 @@ pub fn main(args: &[OsString]) -> ExitCode {
     let host_name = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
     let own_names = host_name.into_iter().chain(env.node().map(str::to_owned)).collect();
     Agent::new(&env, &params, &replicator, &pacemaker, &clock, own_names).run(action).into()
-}
-
-/// The reader of our output may have gone; that is no failure of the action.
-fn print(text: &str) {
-    use std::io::Write;
-    let _ = std::io::stdout().write_all(text.as_bytes());
 }

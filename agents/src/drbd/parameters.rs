@@ -6,54 +6,7 @@ use std::time::Duration;
 use palisade_cluster::Environment;
 use palisade_cluster::ocf::is_true;
 
-/// Type of a parameter in the meta-data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// Any text.
-    String,
-    /// A decimal number.
-    Integer,
-    /// A truth value (`spec/ocf-agents.md` §1.9).
-    Boolean,
-}
-
-impl Kind {
-    /// The word of the meta-data.
-    pub const fn word(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::Integer => "integer",
-            Self::Boolean => "boolean",
-        }
-    }
-}
-
-/// One row of the table.
-#[derive(Debug)]
-pub struct Definition {
-    /// Name, without `OCF_RESKEY_`.
-    pub name: &'static str,
-    /// Type.
-    pub kind: Kind,
-    /// Value when Pacemaker gives none; `None` for a parameter that must be given.
-    pub default: Option<&'static str>,
-    /// Whether no two resources may have the same value.
-    pub unique: bool,
-    /// One line.
-    pub short: &'static str,
-    /// Everything.
-    pub long: &'static str,
-}
-
-const fn optional(
-    name: &'static str,
-    kind: Kind,
-    default: &'static str,
-    short: &'static str,
-    long: &'static str,
-) -> Definition {
-    Definition { name, kind, default: Some(default), unique: false, short, long }
-}
+use crate::description::{Definition, Kind, optional};
 
 /// Scores when `adjust_master_score` is not given or not usable.
 pub const SCORES_DEFAULT: Scores = Scores { consistent: 0, remote: 10, local: 1000, good: 10_000 };

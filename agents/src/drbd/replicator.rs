@@ -155,11 +155,6 @@ pub struct Tools {
 impl Tools {
     /// Finds the tools for a resource.
     pub fn find(resource: &str, config: &str) -> Self {
-        let palisade = std::env::var("PALISADE_ADMIN")
-            .ok()
-            .and_then(|path| child::find_program(path).ok())
-            .or_else(|| std::env::current_exe().ok().and_then(|agent| beside(&agent)))
-            .or_else(|| child::find_program("palisade").ok());
         let drbd_utils = Kernel::find().ok().and_then(|kernel| {
             let drbdadm = kernel.drbdadm().ok()?.to_owned();
             Some(DrbdUtils { drbdadm, drbdsetup: kernel.drbdsetup().to_owned() })
@@ -169,7 +164,7 @@ impl Tools {
         Self {
             resource: resource.to_owned(),
             config: config.to_owned(),
-            palisade,
+            palisade: crate::admin::find(),
             drbd_utils,
             kernel: Cell::new(engine == Some(Engine::Kernel)),
             stacked: Cell::new(false),
@@ -332,20 +327,6 @@ fn without_nodes(dev: &Path, status: &ResourceStatus) -> bool {
     !status.devices.is_empty() && !status.devices.iter().any(|device| is_device(device.minor))
 }
 
-/// The `palisade` program of the installation that an agent belongs to: `PREFIX/sbin/palisade` for an agent
-/// below `PREFIX/lib`, or one in the agent's own directory.
-fn beside(agent: &Path) -> Option<PathBuf> {
-    let agent = agent.canonicalize().ok()?;
-    let own = agent.parent()?.join("palisade");
-    let installed = agent
-        .ancestors()
-        .skip(1)
-        .filter(|directory| directory.file_name().is_some_and(|name| name == "lib" || name == "libexec"))
-        .filter_map(Path::parent)
-        .map(|prefix| prefix.join("sbin/palisade"));
-    installed.chain([own]).find_map(|path| child::find_program(path).ok())
-}
-
 /// Whether an expanded dump allows two Primaries on some connection. A connection lists all options in force for it;
 /// DRBD 8.4 has no connection sections.
 fn two_primaries(dump: &str) -> bool {
@@ -386,35 +367,7 @@ fn version_code(assignments: &str) -> Option<Version> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt;
-
-    fn executable(path: &Path, text: &str) {
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, text).unwrap();
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
-    }
-
-    #[test]
-    fn palisade_is_found_from_the_agents_place() {
-        let root = tempfile::tempdir().unwrap();
-        let root = root.path().canonicalize().unwrap();
-        let agent = root.join("usr/lib/ocf/resource.d/palisade/drbd");
-        let handler = root.join("usr/lib/palisade/palisade-agents");
-        executable(&agent, "");
-        executable(&handler, "");
-        assert_eq!(beside(&agent), None);
-        let palisade = root.join("usr/sbin/palisade");
-        executable(&palisade, "");
-        assert_eq!(beside(&agent), Some(palisade.clone()));
-        assert_eq!(beside(&handler), Some(palisade.clone()));
-        let link = root.join("elsewhere");
-        std::os::unix::fs::symlink(&agent, &link).unwrap();
-        assert_eq!(beside(&link), Some(palisade));
-        let built = root.join("target/debug/palisade-agents");
-        executable(&built, "");
-        executable(&built.with_file_name("palisade"), "");
-        assert_eq!(beside(&built), Some(built.with_file_name("palisade")));
-    }
+    use crate::admin::tests::executable;
 
     fn tools(root: &Path, palisade: bool, script: &str) -> Tools {
         let path = |name: &str| root.join(name);
@@ -543,16 +496,6 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_overrides_the_resource() {
-        let dump = |connection: &str, resource: &str| {
-            let net = |value: &str| format!("net {{\nallow-two-primaries {value};\n}}\n");
-            format!("resource r0 {{\nconnection {{\n{}}}\n{}}}\n", net(connection), net(resource))
-        };
-        assert!(two_primaries(&dump("yes", "no")));
-        assert!(!two_primaries(&dump("no", "yes")));
-    }
-
-    #[test]
     fn a_device_is_known_by_its_resource() {
         let root = tempfile::tempdir().unwrap();
         let tools = tools(root.path(), true, "[ $4 != sh-resource ] || echo d");
@@ -588,6 +531,16 @@ mod tests {
         assert!(two_primaries("net {\n    allow-two-primaries yes;\n}"));
         assert!(!two_primaries("net {\n    allow-two-primaries no;\n}"));
         assert!(!two_primaries("# allow-two-primaries\n"));
+    }
+
+    #[test]
+    fn a_connection_overrides_the_resource() {
+        let dump = |connection: &str, resource: &str| {
+            let net = |value: &str| format!("net {{\nallow-two-primaries {value};\n}}\n");
+            format!("resource r0 {{\nconnection {{\n{}}}\n{}}}\n", net(connection), net(resource))
+        };
+        assert!(two_primaries(&dump("yes", "no")));
+        assert!(!two_primaries(&dump("no", "yes")));
     }
 
     #[test]
