@@ -2,7 +2,7 @@
 //! connection only after all others that can connect have done so.
 
 use palisade_conf::ProxyView;
-use palisade_conf::options::engine::balances;
+use palisade_conf::options::engine::{NET_FIXED, balances};
 use palisade_conf::options::{self, Class, OptionList, OptionSpec};
 use palisade_conf::view::{PeerView, VolumeView};
 use palisade_control::{
@@ -15,7 +15,7 @@ use super::objects::{Resolved, Scope, resolve};
 use super::request::Request;
 use super::running::{canonical, endpoint, is_recorded, running, value};
 use super::site::Site;
-use super::stays::{self, NET_FIXED, Stays};
+use super::stays::{self, Stays};
 use super::turn::Turn;
 use super::{lines, proxy, verbs};
 use crate::cli::{Failure, print};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use palisade_conf::MetaDisk;
 use palisade_conf::options::OptionList;
+use palisade_conf::options::engine::NET_FIXED;
 use palisade_conf::view::{HostView, PathView, PeerView, VolumeView};
 use palisade_control::{Command, PLAIN_LINK};
 
@@ -88,8 +89,9 @@ pub fn new_peer(view: &HostView, peer: &PeerView) -> Line {
 
 pub fn net_options(view: &HostView, peer: &PeerView, defaults: bool) -> Line {
     let mut net = peer.net.clone();
-    net.remove("transport");
-    net.remove("load-balance-paths");
+    for name in NET_FIXED {
+        net.remove(name);
+    }
     connection("net-options", view, peer)
         .with(defaults.then_some("--set-defaults"))
         .with([format!("--_name={}", peer.connection_name)])

@@ -1,15 +1,12 @@
 //! What is configured in another way than it runs, and stays so after `adjust`: options that only a new object gets or that
 //! the engine does without, and connections that it does not make as they are configured.
 
-use palisade_conf::options::engine::{done_without, keeps_apart};
+use palisade_conf::options::engine::{NET_FIXED, done_without, keeps_apart};
 use palisade_conf::options::{self, Class, OptionList, OptionSpec};
 use palisade_conf::view::{PeerView, VolumeView};
 use palisade_control::{ConnectionState, Options, RunningConnection, RunningVolume};
 
 use super::running::{canonical, value};
-
-/// Net options that cannot change while the connection exists.
-pub const NET_FIXED: &[&str] = &["transport", "load-balance-paths"];
 
 /// A difference that stays, in words.
 pub struct Stays {

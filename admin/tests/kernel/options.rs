@@ -1,7 +1,7 @@
 //! Every verb of the reference with every option it takes, on a real engine: each works, or is refused by a
 //! sentence that names it. The table is what `drbdsetup xml-help` of 9.22 says.
 
-use palisade_conf::options::{Canonical, Class, Kind, OptionSpec, find_in};
+use palisade_conf::options::{Canonical, Class, Kind, OptionSpec, find_in, table};
 
 use super::lab::Lab;
 
@@ -154,4 +154,92 @@ fn every_option_of_every_verb_works_or_is_refused_by_name() {
     }
     assert!(wrong.is_empty(), "{} of {count}\n{}", wrong.len(), wrong.join("\n"));
     assert!(count > 300, "{count}");
+}
+
+/// A resource with these options, each in the section of its class.
+fn configuration(options: &[(Class, &str, String)]) -> String {
+    let section = |classes: &[Class]| -> String {
+        let own = options.iter().filter(|(class, ..)| classes.contains(class));
+        own.map(|(_, name, value)| format!("{name} \"{value}\"; ")).collect()
+    };
+    format!(
+        "resource r0 {{ options {{ {} }} net {{ {} }} disk {{ {} }}
+           device minor 0; disk /dev/mapper/d0; meta-disk internal;
+           on vm1 {{ node-id 0; address 10.77.0.1:7789; }} on vm2 {{ node-id 1; address 10.77.0.2:7789; }} }}",
+        section(&[Class::Resource]),
+        section(&[Class::Net]),
+        section(&[Class::Attach, Class::Device, Class::PeerDevice]),
+    )
+}
+
+/// A valid value other than the default; `None` for what `drbd.conf` cannot set on a lone resource.
+fn unusual(spec: &OptionSpec) -> Option<String> {
+    let value = match (spec.name, &spec.kind) {
+        ("_name" | "diskless" | "bitmap" | "peer-tiebreaker" | "resync-after", _) => return None,
+        ("transport", _) => "lb-tcp".to_owned(),
+        ("cpu-mask", _) => "1".to_owned(),
+        ("size", _) => "4M".to_owned(),
+        ("block-size" | "discard-granularity", _) => "4096".to_owned(),
+        (_, Kind::Enum { words, default }) => (*words.iter().find(|word| *word != default)?).to_owned(),
+        _ => values(spec).swap_remove(0),
+    };
+    Some(value)
+}
+
+/// `adjust` sends each class of options with `--set-defaults`, which must not reset what it does not send.
+#[test]
+fn every_option_survives_the_adjustment_of_others() {
+    let node = "vm1";
+    let lab = Lab::new(vec![node.to_owned()], 8 << 20, false);
+    let must = |line: &str| {
+        let (output, code) = lab.run(node, line);
+        assert_eq!(code, 0, "{line}: {output:?}");
+        output
+    };
+    // Two of each class, because one of them may be the option under test.
+    let others = [
+        (Class::Net, "ko-count", "9"),
+        (Class::Net, "max-buffers", "4000"),
+        (Class::Attach, "al-extents", "911"),
+        (Class::Attach, "disk-timeout", "3000"),
+        (Class::PeerDevice, "c-min-rate", "999"),
+        (Class::PeerDevice, "c-fill-target", "999"),
+        (Class::Resource, "peer-ack-delay", "99"),
+        (Class::Resource, "twopc-timeout", "99"),
+    ];
+    lab.configure(node, &configuration(&[]));
+    let mut count = 0;
+    for spec in table().iter().filter(|spec| CLASSES.contains(&spec.class)) {
+        let Some(value) = unusual(spec) else { continue };
+        let mut options = vec![(spec.class, spec.name, value)];
+        if spec.name == "cram-hmac-alg" {
+            options.push((Class::Net, "shared-secret", "secret".to_owned()));
+        }
+        // Without --show-defaults an option is listed only while it differs from its default.
+        let shown = || {
+            let mut lines = must("drbdsetup show r0");
+            lines.retain(|line| line.split_whitespace().next() == Some(spec.name));
+            lines
+        };
+        lab.configure(node, &configuration(&options));
+        must("drbdadm create-md --force r0");
+        must("drbdadm up r0");
+        let before = shown();
+        assert!(!before.is_empty() || spec.class == Class::Device, "{} was not applied", spec.name);
+        let others = others.iter().filter(|(_, name, _)| *name != spec.name);
+        options.extend(others.map(|(class, name, value)| (*class, *name, (*value).to_owned())));
+        lab.configure(node, &configuration(&options));
+        must("drbdadm adjust r0");
+        assert_eq!(shown(), before, "{}", spec.name);
+        assert_eq!(must("drbdadm --dry-run adjust r0"), [""; 0], "{}", spec.name);
+
+        // And it returns to its default once it is removed from the file. Device options wait for a restart.
+        lab.configure(node, &configuration(&[]));
+        must("drbdadm adjust r0");
+        let stays = spec.class == Class::Device || spec.name == "transport";
+        assert!(stays || shown().is_empty(), "{} was not reset", spec.name);
+        must("drbdadm down r0");
+        count += 1;
+    }
+    assert!(count > 70, "{count}");
 }

@@ -20,6 +20,9 @@ pub enum Support {
     },
 }
 
+/// Net options that belong to `new-peer`. `drbdadm` does not pass them to `net-options`, and `--set-defaults` leaves them alone.
+pub const NET_FIXED: &[&str] = &["transport", "load-balance-paths"];
+
 /// Algorithms of `cram-hmac-alg`.
 pub const HMACS: &[&str] = &["sha256", "sha512", "sha1", "md5"];
 

@@ -16,6 +16,7 @@ use crate::net::peers::NetPeer;
 use crate::ring::Op;
 use crate::{disk, options, processors, sys};
 use palisade_conf::options::Class;
+use palisade_conf::options::engine::NET_FIXED;
 use palisade_control::{Command, Endpoint, Options, Payload, Refusal, Reply, RunningPath, TimeoutType, code};
 use palisade_core::config::NetConfig;
 use palisade_host::options::Transport;
@@ -130,8 +131,8 @@ impl Engine {
                 let name = options.0.remove("_name");
                 let peer = self.peer(peer_node_id)?;
                 let now = self.net_options(peer_node_id, &peer.options);
-                let all = options::merge(&now, &options, set_defaults);
-                self.set_net(to, peer_node_id, all, name)
+                let kept = now.iter().filter(|(name, _)| !set_defaults || NET_FIXED.contains(name)).collect();
+                self.set_net(to, peer_node_id, options::merge(&kept, &options, false), name)
             }
             Command::PeerDeviceOptions { peer_node_id, volume, options, set_defaults } => {
                 self.peer_device_options(to, peer_node_id, volume, &options, set_defaults)
