@@ -72,6 +72,8 @@ fn open_alone(path: &Path, claim: Claim, flags: i32) -> io::Result<Option<File>>
         opened => opened?,
     };
     let locked = match claim {
+        // O_EXCL is the claim on a block device. Its flock belongs to udev, which takes it after every change.
+        Claim::Whole if flags & libc::O_EXCL != 0 => Ok(true),
         Claim::Whole => sys::lock_file(file.as_fd()),
         Claim::Range { start, len } => sys::lock_range(file.as_fd(), start, len),
     };
