@@ -62,6 +62,7 @@ install: build install-units  ## install below $(DESTDIR)$(PREFIX)
 	install -d $(ROOT)/lib/palisade/compat $(ROOT)/lib/ocf/resource.d/palisade
 	for name in $(REFERENCE_NAMES); do \
 		ln -sfn ../../../sbin/palisade $(ROOT)/lib/palisade/compat/$$name || exit 1; done
+	ln -sfn ../../../sbin/palisade-proxy $(ROOT)/lib/palisade/compat/drbd-proxy-ctl
 	$(call handlers,palisade-fence-peer,$(FENCE_HANDLERS))
 	$(call handlers,palisade-notify,$(NOTIFY_HANDLERS))
 	$(call handlers,palisade-snapshot,$(SNAPSHOT_HANDLERS))

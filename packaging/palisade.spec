@@ -120,6 +120,8 @@ done
 
 %files proxy -f %{lists}/palisade-proxy
 %license LICENSE
+%dir /usr/lib/palisade
+%dir /usr/lib/palisade/compat
 
 %files drbd-utils -f %{lists}/palisade-drbd-utils
 %license LICENSE

@@ -68,7 +68,13 @@ fn programs_and_links_are_in_place() {
             }
         }
     }
-    assert_leads(&usr.join("lib/ocf/resource.d/palisade/drbd"), &usr.join("lib/palisade/palisade-agents"));
+    for agent in ["drbd", "drbd-attr"] {
+        assert_leads(
+            &usr.join("lib/ocf/resource.d/palisade").join(agent),
+            &usr.join("lib/palisade/palisade-agents"),
+        );
+    }
+    assert_leads(&usr.join("lib/palisade/compat/drbd-proxy-ctl"), &usr.join("sbin/palisade-proxy"));
     for (unit, command) in COMMANDS {
         let text = fs::read_to_string(usr.join("lib/systemd/system").join(unit)).unwrap();
         assert!(text.contains(&format!("\nExecStart={command}\n")), "{text}");
