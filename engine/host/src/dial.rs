@@ -363,6 +363,16 @@ impl Dialer {
     }
 }
 
+impl Drop for Dialer {
+    /// The event loop holds the socket of a pending connect. Left alone it would retransmit its SYN for two minutes, and
+    /// reach the peer without a first packet if the path returns.
+    fn drop(&mut self) {
+        if let Step::Dial { fd, .. } = &self.step {
+            sockets::shutdown(fd.as_fd());
+        }
+    }
+}
+
 /// The first packet on a socket, sent by whoever opened it (`spec/wire-protocol.md` §2.2).
 fn first_packet(stream: Stream) -> [u8; 8] {
     let command = match stream {
@@ -452,6 +462,16 @@ mod tests {
 
     fn at(ms: u64) -> Time {
         Time(ms * 1_000_000)
+    }
+
+    #[test]
+    fn a_pending_connect_ends_with_its_loop() {
+        let mut dialer = dialer("127.0.0.1:1", "127.0.0.1:2");
+        let (fd, mut far) = pair();
+        dialer.step = Step::Dial { serial: 1, fd: Rc::clone(&fd), path: 0, started: at(0), until: at(1) };
+        drop(dialer);
+        far.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        assert_eq!(std::io::Read::read(&mut far, &mut [0]).unwrap(), 0);
     }
 
     #[test]
