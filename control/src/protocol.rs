@@ -8,9 +8,9 @@
 //!
 //! An engine at rest shows the answer to [`Command::Status`] in a file (`at_rest.rs`).
 
-use std::fs::{DirBuilder, Permissions};
+use std::fs::{DirBuilder, File, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -187,6 +187,17 @@ pub fn make_runtime_dir(path: &Path) -> io::Result<()> {
     }
     DirBuilder::new().recursive(true).create(path)?;
     std::fs::set_permissions(path, Permissions::from_mode(0o755))
+}
+
+/// Opens a lock file, creating it if necessary, and makes it private: any user who can open it can hold its lock.
+///
+/// # Errors
+/// It cannot be opened, or belongs to another user.
+pub fn open_lock_file(path: &Path) -> io::Result<File> {
+    let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
+    // The mode above does not apply to a file that exists.
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    Ok(file)
 }
 
 /// The exit status of an engine that finds another one with its resource.

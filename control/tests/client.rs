@@ -227,3 +227,16 @@ fn events_arrive_in_order_and_the_end_is_seen() {
     }
     assert_eq!(times, [2, 3]);
 }
+
+#[test]
+fn lock_files_are_private() {
+    use std::os::unix::fs::PermissionsExt;
+    let dir = tempfile::tempdir().unwrap();
+    let (new, old) = (dir.path().join("new.lock"), dir.path().join("old.lock"));
+    std::fs::write(&old, "").unwrap();
+    std::fs::set_permissions(&old, std::fs::Permissions::from_mode(0o644)).unwrap();
+    for path in [new, old] {
+        let file = palisade_control::open_lock_file(&path).unwrap();
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+}

@@ -99,7 +99,7 @@ impl Control {
         if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
             DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
         }
-        let lock = File::create(lock_path(path)).map_err(failed)?;
+        let lock = palisade_control::open_lock_file(&lock_path(path)).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(std::fs::TryLockError::WouldBlock) => return Err(Error::Running(path.to_owned())),

@@ -2,14 +2,14 @@
 //! waits, and finds what the first has done.
 
 use std::collections::{BTreeSet, hash_map::DefaultHasher};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::hash::{Hash, Hasher};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
-use palisade_control::{make_runtime_dir, runtime_dir};
+use palisade_control::{make_runtime_dir, open_lock_file, runtime_dir};
 
 use super::exec::Exec;
 use super::objects::Scope;
@@ -30,7 +30,7 @@ impl Turn {
             return Self(None);
         }
         let directory = runtime_dir();
-        let open = || OpenOptions::new().write(true).create(true).truncate(false).open(directory.join(FILE));
+        let open = || open_lock_file(&directory.join(FILE));
         // Who may not write there cannot change a resource either, and is told so by its engine.
         let Ok(file) = make_runtime_dir(&directory).and_then(|()| open()) else { return Self(None) };
         let give_up = Instant::now() + PATIENCE;
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn a_resource_is_held_until_its_file_is_closed() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let open = || OpenOptions::new().write(true).open(file.path()).unwrap();
+        let open = || open_lock_file(file.path()).unwrap();
         let (first, second) = (open(), open());
         assert!(!is_taken(&first, place("r0")));
         assert!(is_taken(&second, place("r0")) && !is_taken(&second, place("r1")));

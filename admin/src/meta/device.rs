@@ -233,13 +233,7 @@ pub fn lock(name: &str) -> Result<File, Failure> {
         Failure::new(EXIT_USAGE, format!("Cannot lock {name} with {}: {e}.", path.display()))
     };
     make_runtime_dir(&directory).map_err(|e| failed(&e))?;
-    let file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o600)
-        .open(&path)
-        .map_err(|e| failed(&e))?;
+    let file = palisade_control::open_lock_file(&path).map_err(|e| failed(&e))?;
     let give_up = Instant::now() + LOCK_WAIT;
     loop {
         match file.try_lock() {

@@ -1,11 +1,10 @@
 //! The process itself: one per resource.
 
 use crate::sys;
-use palisade_control::make_runtime_dir;
+use palisade_control::{make_runtime_dir, open_lock_file};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Makes the runtime directory and takes the lock of the resource, which lasts as long as the file is open. `None`:
@@ -13,7 +12,7 @@ use std::path::Path;
 pub(crate) fn claim(runtime: &Path, resource: &str) -> io::Result<Option<File>> {
     make_runtime_dir(runtime)?;
     let path = runtime.join(format!("{resource}.lock"));
-    let file = File::options().create(true).truncate(false).write(true).mode(0o600).open(path)?;
+    let file = open_lock_file(&path)?;
     Ok(if sys::lock_file(file.as_fd())? { Some(file) } else { None })
 }
 
