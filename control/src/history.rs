@@ -102,7 +102,9 @@ impl History {
         if lasts {
             file.sync_all()?;
         }
-        rename(fresh, path)
+        rename(fresh, path)?;
+        // The rename is durable only once the directory is synced.
+        if lasts { File::open(path.with_file_name("."))?.sync_all() } else { Ok(()) }
     }
 
     /// What a new engine goes on with: states of the past engine are over.

@@ -1,8 +1,8 @@
 //! The note of newer data that a disk lacks and another node has. An engine writes it, so that the next one knows.
 
-use crate::note::{replace, state_directory};
+use crate::note::{remove, replace, state_directory};
 use std::fs::File;
-use std::io::{ErrorKind, Read as _};
+use std::io::Read as _;
 use std::path::PathBuf;
 
 /// Generations of a note; each takes a line.
@@ -40,10 +40,7 @@ impl Newer {
         let path = Self::path(minor);
         match newer {
             Some(newer) => replace(&path, &newer.text()),
-            None => match std::fs::remove_file(path) {
-                Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
-                _ => Ok(()),
-            },
+            None => remove(&path),
         }
     }
 

@@ -63,7 +63,7 @@ impl Note {
 
     /// Forgets where the metadata was.
     pub fn remove(&self) {
-        let _ = std::fs::remove_file(&self.0);
+        let _ = remove(&self.0);
     }
 }
 
@@ -81,14 +81,29 @@ pub fn history_of(resource: &str) -> PathBuf {
 
 /// Replaces a note as a whole; the new one is on stable storage then.
 pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
-    if let Some(directory) = path.parent() {
+    if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
         std::fs::create_dir_all(directory)?;
+        sync_entry(directory)?;
     }
     let fresh = path.with_added_extension("new");
     let mut file = File::create(&fresh)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    std::fs::rename(&fresh, path)
+    std::fs::rename(&fresh, path)?;
+    sync_entry(path)
+}
+
+/// Removes a note, if there is one, so that a power cut does not bring it back.
+pub(crate) fn remove(path: &Path) -> std::io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_entry(path)),
+    }
+}
+
+/// Makes the creation, renaming or removal of `path` durable: syncing a file does not sync its directory entry.
+fn sync_entry(path: &Path) -> std::io::Result<()> {
+    File::open(path.with_file_name("."))?.sync_all()
 }
 
 /// Notes where the metadata of a minor is that an engine attached. Its UUID is kept: that does not change
