@@ -300,18 +300,27 @@ pub(crate) unsafe fn ioctl_struct<T>(
     check(unsafe { libc::ioctl(fd.as_raw_fd(), request as _, std::ptr::from_mut(argument)) })
 }
 
+/// The size of a memory page in bytes.
+pub(crate) fn page_size() -> u32 {
+    // SAFETY: no pointers.
+    u32::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
+}
+
 /// Mounts a FUSE file system that no directory shows, and gives a descriptor of its root.
 ///
 /// Nothing of it can be left behind: it lives exactly as long as descriptors and the loop device hold
 /// it, and a killed engine leaves no dead mount point.
-pub(crate) fn mount_fuse_detached(fuse: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+pub(crate) fn mount_fuse_detached(fuse: BorrowedFd<'_>, read_max: usize) -> io::Result<OwnedFd> {
     const FSCONFIG_SET_STRING: u32 = 1;
     const FSCONFIG_CMD_CREATE: u32 = 6;
     const CLOEXEC: u32 = 1;
     // SAFETY: a terminated name.
     let context = owned(check_long(unsafe { libc::syscall(libc::SYS_fsopen, c"fuse".as_ptr(), CLOEXEC) })?);
     let fd = CString::new(fuse.as_raw_fd().to_string())?;
+    // Without it reads are limited by a number of pages, whatever their size.
+    let read_max = CString::new(read_max.to_string())?;
     let settings = [
+        (c"max_read", read_max.as_c_str()),
         (c"source", c"palisade"),
         (c"fd", fd.as_c_str()),
         (c"rootmode", c"40000"),

@@ -86,7 +86,7 @@ impl Connection {
 
     /// Mounts the file system, nowhere; gives its root.
     pub fn mount(&self) -> io::Result<OwnedFd> {
-        sys::mount_fuse_detached(self.fuse.as_fd())
+        sys::mount_fuse_detached(self.fuse.as_fd(), proto::IO_MAX)
     }
 
     pub fn set_size(&self, size: u64) {

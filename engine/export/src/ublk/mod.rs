@@ -129,7 +129,7 @@ impl Carrier for Ublk {
             ..Info::default()
         };
         let device = line.add(info).map_err(fail)?.device;
-        line.set_params(device, look(params))
+        line.set_params(device, look(params, sys::page_size()))
             .and_then(|()| Self::open(device, &mut line, params, pool))
             .map_err(|error| {
                 remove(device);
@@ -231,13 +231,13 @@ impl Carrier for Ublk {
     }
 }
 
-/// How the kernel is to show a device.
-fn look(params: &DeviceParams) -> Params {
+/// How the kernel is to show a device, on a machine whose pages have `page` bytes.
+fn look(params: &DeviceParams, page: u32) -> Params {
     let block_log2 = params.logical_block.trailing_zeros() as u8;
     let request_max = match params.request_max {
         0 => IO_BYTES_MAX,
         // The kernel takes nothing below a page.
-        max => (max / 4096 * 4096).clamp(4096, IO_BYTES_MAX),
+        max => (max / page * page).max(page).min(IO_BYTES_MAX),
     };
     let read_only = if params.read_only { ATTR_READ_ONLY } else { 0 };
     Params {
@@ -436,12 +436,14 @@ mod tests {
     fn limits_are_shown_as_the_kernel_takes_them() {
         let shown = |request_max, discard_granularity| {
             let params = DeviceParams { request_max, discard_granularity, ..DeviceParams::new(0, 1 << 20) };
-            let look = look(&params);
+            let look = look(&params, 4096);
             (look.sectors_max * 512, look.discard_granularity)
         };
         assert_eq!(shown(0, 0), (IO_BYTES_MAX, 512));
         assert_eq!(shown(512, 65536), (4096, 65536));
         assert_eq!(shown(70_000, 0), (69_632, 512));
         assert_eq!(shown(u32::MAX, 0), (IO_BYTES_MAX, 512));
+        let small = DeviceParams { request_max: 4096, ..DeviceParams::new(0, 1 << 20) };
+        assert_eq!(look(&small, 65_536).sectors_max * 512, 65_536);
     }
 }
