@@ -35,7 +35,7 @@ UNITS := palisaded@.service palisade-outdater.service palisade-notify.service pa
 	palisade-volumes.service palisade-volumes.socket $(BOOT_UNITS)
 # Once more beside the agent and the handlers, which may be installed without the engine.
 AGENT_PAGES := fencing.md notify.md snapshot.md
-UDEV_RULES := lib/udev/rules.d/60-palisade.rules
+UDEV_RULES := $(addprefix lib/udev/rules.d/,60-palisade.rules 61-palisade-contents.rules)
 
 # One program under the names of its handlers, and in compat/ once more for the compatibility package.
 handlers = for name in $(2); do \
@@ -132,7 +132,7 @@ install-proxmox:
 
 uninstall:  ## remove what install put there
 	rm -f $(addprefix $(ROOT)/sbin/,$(SERVERS)) $(addprefix $(ROOT)/lib/systemd/system/,$(UNITS))
-	rm -f $(ROOT)/$(UDEV_RULES) $(ROOT)/lib/tmpfiles.d/palisade.conf $(ROOT)/lib/sysctl.d/60-palisade.conf
+	rm -f $(addprefix $(ROOT)/,$(UDEV_RULES)) $(ROOT)/lib/tmpfiles.d/palisade.conf $(ROOT)/lib/sysctl.d/60-palisade.conf
 	rm -rf $(ROOT)/lib/palisade $(SHARE)/doc/palisade $(SHARE)/doc/palisade-agents $(SHARE)/doc/palisade-tiebreaker \
 		$(SHARE)/doc/palisade-proxy $(ROOT)/lib/ocf/resource.d/palisade
 	rm -f $(SHARE)/man/man5/palisade-drbd.conf.5 $(SHARE)/man/man5/drbd.conf.5 $(TOOLS:%=$(SHARE)/man/man8/%.8)
