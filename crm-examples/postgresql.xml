@@ -75,8 +75,9 @@
 <!--
   Two dashes cannot stand in a comment of XML: write - - without the blank.
   On every node: systemctl disable - -now postgresql
+  Where the volume is mounted, as root: install -d -o postgres -g postgres -m 700 /srv/data/postgresql
   Where the volume is mounted, as postgres: /usr/lib/postgresql/15/bin/initdb /srv/data/postgresql
-  pgctl is where Debian 12 has it. Elsewhere it is often /usr/bin/pg_ctl.
+  pgctl must exist on every node. For a resource of this host, palisade example finds it.
   drbd.conf needs in resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }

@@ -372,7 +372,7 @@ fn mariadb(site: &Site) -> Result<Filled, String> {
 
 fn postgresql(site: &Site) -> Result<Filled, String> {
     let data = site.below_mount("postgresql");
-    let programs = "/usr/lib/postgresql/15/bin";
+    let programs = site.postgresql();
     let server = Primitive::new(site.volume.id("postgresql"), "ocf:heartbeat:pgsql")
         .with("pgctl", format!("{programs}/pg_ctl"))
         .with("pgdata", &data)
@@ -382,8 +382,12 @@ fn postgresql(site: &Site) -> Result<Filled, String> {
     let mut filled = served(site, vec![mounted(site), server, address(site)]);
     filled.before = vec![
         not_at_boot("postgresql"),
+        format!(
+            "Where the volume is mounted, as root: install -d -o postgres -g postgres -m 700 {}",
+            shell_word(&data)
+        ),
         format!("Where the volume is mounted, as postgres: {programs}/initdb {}", shell_word(&data)),
-        "pgctl is where Debian 12 has it. Elsewhere it is often /usr/bin/pg_ctl.".to_owned(),
+        "pgctl must exist on every node. For a resource of this host, palisade example finds it.".to_owned(),
     ];
     Ok(filled)
 }

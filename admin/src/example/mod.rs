@@ -16,6 +16,7 @@ mod volume;
 mod xml;
 
 use std::fmt::Write;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use clap::{Parser, ValueEnum};
@@ -167,7 +168,20 @@ fn given(args: &Args) -> Result<Given, String> {
         mount: args.mount.as_ref().map(|mount| mount.trim_end_matches('/').to_owned()),
         fstype: args.fstype.clone(),
         ip: args.ip.as_deref().map(Address::parse).transpose()?,
+        // The sample without --resource is the same on every host.
+        postgresql: args.resource.as_ref().and_then(|_| postgresql_programs(Path::new("/usr"))),
     })
+}
+
+/// The directory of the newest installed `pg_ctl`: Debian has one for each major release, others use `/usr/bin`.
+fn postgresql_programs(usr: &Path) -> Option<String> {
+    let releases = std::fs::read_dir(usr.join("lib/postgresql")).into_iter().flatten().flatten();
+    let mut releases: Vec<u32> =
+        releases.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    releases.sort_unstable();
+    let debian = releases.iter().rev().map(|release| usr.join(format!("lib/postgresql/{release}/bin")));
+    let found = debian.chain([usr.join("bin")]).find(|directory| directory.join("pg_ctl").is_file())?;
+    found.to_str().map(str::to_owned)
 }
 
 /// How the roles are called in the release that was named, else in the installed one, else today.

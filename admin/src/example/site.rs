@@ -20,6 +20,8 @@ pub struct Given {
     pub mount: Option<String>,
     pub fstype: Option<String>,
     pub ip: Option<Address>,
+    /// The directory of `pg_ctl` on this node, if PostgreSQL is installed.
+    pub postgresql: Option<String>,
 }
 
 /// Names for one example. It remembers which of the options the example asked for, so that the others are refused and
@@ -46,6 +48,11 @@ impl Site {
         if !asked.contains(&option) {
             asked.push(option);
         }
+    }
+
+    /// The directory of PostgreSQL's programs; Debian 12's if none is installed.
+    pub fn postgresql(&self) -> &str {
+        self.given.postgresql.as_deref().unwrap_or("/usr/lib/postgresql/15/bin")
     }
 
     /// Where the file system is mounted.

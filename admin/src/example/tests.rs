@@ -105,6 +105,7 @@ fn names_of_the_reader_replace_all_others() {
                 continue;
             }
             let given = Given {
+                postgresql: None,
                 mount: Some("/srv/a \"b\" `c`".to_owned()),
                 fstype: Some("xfs".to_owned()),
                 ip: Some(Address::parse("192.0.2.9/28").unwrap()),
@@ -157,5 +158,17 @@ fn old_names_are_in_no_example_for_today() {
             assert!(!new.contains("Master") && !new.contains("Slave"), "{}", example.name);
             assert!(!old.contains("Promoted") && !old.contains("Unpromoted"), "{}", example.name);
         }
+    }
+}
+
+#[test]
+fn the_newest_installed_postgresql_is_used() {
+    let usr = tempfile::tempdir().unwrap();
+    assert_eq!(super::postgresql_programs(usr.path()), None);
+    for directory in ["bin", "lib/postgresql/9/bin", "lib/postgresql/17/bin"] {
+        let directory = usr.path().join(directory);
+        std::fs::create_dir_all(&directory).unwrap();
+        std::fs::write(directory.join("pg_ctl"), "").unwrap();
+        assert_eq!(super::postgresql_programs(usr.path()).as_deref(), directory.to_str());
     }
 }
