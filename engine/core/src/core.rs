@@ -145,6 +145,10 @@ pub struct Core {
     pub(crate) todo: VecDeque<Todo>,
     pub(crate) next_id: u64,
     pub(crate) ios: BTreeMap<u64, Io>,
+    /// Ids of reads that must not be aborted; those that have completed are removed lazily.
+    pub(crate) pinned_reads: BTreeSet<u64>,
+    /// When the progress of resyncs is written next.
+    pub(crate) next_checkpoint: Time,
     pub(crate) handlers: BTreeMap<u64, AfterHandler>,
     /// Calls of handlers that go out at the end of the step.
     pub(crate) calls: Vec<Output>,
@@ -215,6 +219,8 @@ impl Core {
             todo: VecDeque::new(),
             next_id: 1,
             ios: BTreeMap::new(),
+            pinned_reads: BTreeSet::new(),
+            next_checkpoint: Time(0),
             handlers: BTreeMap::new(),
             calls: Vec::new(),
             transaction: None,

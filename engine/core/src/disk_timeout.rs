@@ -1,33 +1,79 @@
-//! `disk-timeout`: a disk that does not answer is given up (`spec/state-machine.md` §13.1).
+//! Giving up on a disk that does not answer: after `disk-timeout`, or once it has failed or was detached by force
+//! (`spec/state-machine.md` §13.1).
 
-use crate::core::{Core, Io, IoTag};
+use crate::core::Core;
 use crate::io::{IoError, IoId};
 use crate::types::{Time, VolumeNr};
 use palisade_wire::enums::DiskState;
+use std::time::Duration;
+
+/// Timeout for the requests of a disk that is Failed already. A disk that still answers drains well within it.
+const FAILED_DISK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Interval at which a resync target with `disk-timeout` writes its bitmap.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Core {
-    /// When a disk will have taken too long: for a request of the application or for metadata. Replicated writes and
-    /// resyncs show a disk that hangs as well, because their metadata hangs.
-    fn patience_ends(&self, v: VolumeNr) -> Option<Time> {
-        let timeout = self.devs.get(&v)?.cfg.timeout;
-        if timeout.is_zero() || self.st.disk(v) <= DiskState::Failed {
-            return None;
-        }
-        let counts =
-            |io: &&Io| io.vnr == v && matches!(io.tag, IoTag::AppRead(_) | IoTag::AppWrite(_) | IoTag::Meta);
-        // The first one is the oldest.
-        self.ios.values().find(counts).map(|io| io.since + timeout)
+    /// When the oldest pending request to the disk of a volume was submitted.
+    #[must_use]
+    pub fn oldest_disk_request(&self, v: VolumeNr) -> Option<Time> {
+        self.devs.get(&v).filter(|d| d.disk_ios > 0)?;
+        // Ids grow with time.
+        self.ios.values().find(|io| io.vnr == v).map(|io| io.since)
+    }
+
+    /// Exempts a read from being aborted: the disk fills the application's own memory ([`Self::reads_for`]), and would
+    /// overwrite it after the read had been answered from a peer.
+    pub fn pin_read(&mut self, id: IoId) {
+        self.pinned_reads.retain(|id| self.ios.contains_key(id));
+        self.pinned_reads.insert(id.0);
+    }
+
+    /// The pending requests of a volume that can be aborted, oldest first, with the time of their submission.
+    fn abortable(&self, v: VolumeNr) -> impl Iterator<Item = (u64, Time)> {
+        let ios = self.ios.iter().filter(move |(id, io)| io.vnr == v && !self.pinned_reads.contains(id));
+        ios.map(|(id, io)| (*id, io.since))
+    }
+
+    /// When the oldest request that can be aborted times out.
+    fn disk_times_out(&self, v: VolumeNr) -> Option<Time> {
+        let configured = Some(self.devs.get(&v)?.cfg.timeout).filter(|timeout| !timeout.is_zero());
+        let timeout = match self.st.disk(v) {
+            DiskState::Diskless | DiskState::Attaching => return None,
+            DiskState::Failed => configured.map_or(FAILED_DISK_TIMEOUT, |t| t.min(FAILED_DISK_TIMEOUT)),
+            _ => configured?,
+        };
+        self.abortable(v).next().map(|(_, since)| since + timeout)
     }
 
     pub(crate) fn disk_deadline(&self) -> Option<Time> {
-        self.devs.keys().filter_map(|v| self.patience_ends(*v)).min()
+        self.devs.keys().filter_map(|v| self.disk_times_out(*v)).min()
+    }
+
+    /// A resync only reads the blocks that are equal already. Writing its progress shows whether the disk still takes
+    /// writes, before the Primary has to wait for one. The resync's own timer makes this run.
+    fn checkpoint_resyncs(&mut self) {
+        if self.now < self.next_checkpoint {
+            return;
+        }
+        self.next_checkpoint = self.now + CHECKPOINT_INTERVAL;
+        let is_timed = |v: &VolumeNr| self.devs.get(v).is_some_and(|d| !d.cfg.timeout.is_zero());
+        let targets: Vec<VolumeNr> = self.running_targets().map(|(_, v)| v).filter(is_timed).collect();
+        for v in targets {
+            self.write_bitmap(v);
+        }
     }
 
     pub(crate) fn disk_timer(&mut self) {
+        self.checkpoint_resyncs();
         for v in self.vnrs() {
-            if self.patience_ends(v).is_some_and(|end| end <= self.now) {
-                self.error(v, "Local backing device failed to meet the disk-timeout");
-                self.disk_fails(v, "disk-timeout");
+            if self.disk_times_out(v).is_some_and(|end| end <= self.now) {
+                if self.st.disk(v) == DiskState::Failed {
+                    self.error(v, "Local backing device does not answer; aborting its pending requests");
+                } else {
+                    self.error(v, "Local backing device failed to meet the disk-timeout");
+                    self.disk_fails(v, "disk-timeout");
+                }
                 self.give_up_requests(v);
             }
         }
@@ -36,9 +82,29 @@ impl Core {
     /// All that the disk owes counts as failed. It may answer later: the host keeps the memory of each request until then,
     /// and attaches the disk to nobody before.
     fn give_up_requests(&mut self, v: VolumeNr) {
-        let owed: Vec<u64> = self.ios.iter().filter(|(_, io)| io.vnr == v).map(|(id, _)| *id).collect();
+        let owed: Vec<u64> = self.abortable(v).map(|(id, _)| id).collect();
         for id in owed {
             self.io_done(IoId(id), Err(IoError));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{CoreConfig, ResourceConfig};
+    use crate::core::{Io, IoTag};
+    use crate::types::NodeId;
+
+    #[test]
+    fn a_pinned_read_is_never_aborted() {
+        let (node_id, resource) = (NodeId::new(0).unwrap(), ResourceConfig::default());
+        let mut core = Core::new(CoreConfig { name: "r".into(), node_id, resource, seed: [0; 32] });
+        let vnr = VolumeNr(0);
+        for id in [1, 2] {
+            core.ios.insert(id, Io { vnr, tag: IoTag::AppRead(id), since: Time(id) });
+        }
+        core.pin_read(IoId(1));
+        assert_eq!(core.abortable(vnr).collect::<Vec<_>>(), [(2, Time(2))]);
     }
 }

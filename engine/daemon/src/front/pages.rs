@@ -16,6 +16,8 @@ impl Engine {
         let (Origin::Device(vnr), Action::Read { whole: None }) = (request.origin, &request.action) else {
             return None;
         };
-        self.front.nodes.get_mut(&vnr)?.export.pages(request.id)
+        let pages = self.front.nodes.get_mut(&vnr)?.export.pages(request.id)?;
+        self.core.as_mut()?.pin_read(id);
+        Some(pages)
     }
 }
