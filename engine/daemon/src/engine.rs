@@ -150,6 +150,8 @@ pub struct Engine {
     /// A signal came while a command was running.
     pub(crate) terminated: bool,
     pub(crate) status_changed: bool,
+    /// Volumes whose backing device does not answer.
+    pub(crate) stalled: std::collections::BTreeSet<VolumeNr>,
     /// What others wait for may have come after they looked in the last turn: they look again in another turn.
     again: bool,
     /// How writes were ordered when there last was a disk.
@@ -200,6 +202,7 @@ impl Engine {
             flow: None,
             terminated: false,
             status_changed: false,
+            stalled: std::collections::BTreeSet::new(),
             again: false,
             write_ordering: std::cell::Cell::new(palisade_control::WriteOrdering::None),
             exit: false,
@@ -290,6 +293,7 @@ impl Engine {
             claim,
             self.past.deadline(),
             self.resync_order_deadline(),
+            self.stall_deadline(),
         ];
         let next = others.into_iter().chain(front).chain([core, self.end_again]).flatten().min();
         // Inputs that wait for the core are handled in the next turn, which begins at once.
@@ -303,6 +307,7 @@ impl Engine {
         self.claim_timers(now);
         self.notifier.tick(now);
         self.control_timers(now);
+        self.check_stalls(now);
         if self.end_again.is_some_and(|at| at <= now) {
             self.end_again = Some(now + END_INTERVAL);
             if self.flow.is_none() {

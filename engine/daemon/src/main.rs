@@ -25,6 +25,7 @@ mod replace;
 mod resize;
 mod resync_order;
 mod ring;
+mod stalls;
 mod sys;
 
 use palisade_control::{ENGINE_TAKEN, EngineRecord, runtime_dir};

@@ -67,6 +67,9 @@ impl Engine {
         };
         let backing = self.local.volumes.get(&d.volume).and_then(|v| v.backing.as_ref());
         d.backing_dev = backing.map(|b| b.disk.clone());
+        if let Some(statistics) = &mut d.statistics {
+            statistics.blocked_lower = self.stalled.contains(&vnr);
+        }
     }
 
     fn complete_connection(&self, c: &mut ConnectionStatus) {
