@@ -535,6 +535,49 @@ fn events_are_followed_from_start_to_end() {
     child.wait().unwrap();
 }
 
+/// An engine may send a change in the same write as the initial state, and then stay silent.
+#[test]
+fn an_event_right_behind_the_initial_state_is_printed() {
+    use palisade_control::{Event, EventBatch, PROTOCOL_VERSION, Reply, ServerMessage, encode};
+    use std::io::{Read, Write};
+    let site = Site::new();
+    std::fs::create_dir(site.path("run")).unwrap();
+    let listener = std::os::unix::net::UnixListener::bind(site.path("run/r0.sock")).unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let mut decoder = palisade_control::FrameDecoder::new();
+            let mut chunk = [0; 4096];
+            while let Ok(count @ 1..) = stream.read(&mut chunk) {
+                decoder.push(&chunk[..count]);
+                while let Some(message) = decoder.next_message().unwrap() {
+                    let batch = |event| ServerMessage::Events(EventBatch { time_us: 0, events: vec![event] });
+                    let answers = match message {
+                        palisade_control::ClientMessage::Hello { .. } => vec![ServerMessage::Hello {
+                            protocol: PROTOCOL_VERSION,
+                            resource: "r0".into(),
+                            version: "0".into(),
+                        }],
+                        palisade_control::ClientMessage::Request { id, .. } => vec![
+                            ServerMessage::Reply { id, reply: Reply::done() },
+                            batch(Event::ExistsEnd),
+                            batch(Event::Rename { resource: "r0".into(), new_name: "r1".into() }),
+                        ],
+                    };
+                    let bytes: Vec<u8> = answers.iter().flat_map(|answer| encode(answer).unwrap()).collect();
+                    stream.write_all(&bytes).unwrap();
+                }
+            }
+        }
+    });
+    let mut child = site.command("drbdsetup events2 all").stdout(Stdio::piped()).spawn().unwrap();
+    kill_later(child.id());
+    let lines: Vec<String> =
+        BufReader::new(child.stdout.take().unwrap()).lines().take(2).map(Result::unwrap).collect();
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert_eq!(lines, ["exists -", "rename resource name:r0 new_name:r1"]);
+}
+
 #[test]
 fn global_options_count() {
     let site = Site::new();

@@ -3,7 +3,7 @@
 //! Every control socket in the runtime directory is subscribed to, the directory is watched for new
 //! ones, and the lines of the kernel's own `drbdsetup events2` are mixed in where the module is loaded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::process::{Child, ChildStdout, Command as Process, Stdio};
@@ -66,6 +66,7 @@ pub fn events2(c: &Call<'_>) -> Result<i32, Failure> {
         polled,
         wanted,
         streams: BTreeMap::new(),
+        fresh: BTreeSet::new(),
     };
     allow_many_streams();
     // The watch comes before the first look, so that no engine is missed in between.
@@ -122,11 +123,18 @@ struct Follower {
     polled: bool,
     wanted: Option<String>,
     streams: BTreeMap<String, EventStream>,
+    /// Streams that were not read since their first batch.
+    fresh: BTreeSet<String>,
 }
 
 impl Follower {
     fn wants(&self, resource: &str) -> bool {
         self.wanted.as_ref().is_none_or(|w| w == resource)
+    }
+
+    fn add_stream(&mut self, name: String, stream: EventStream) {
+        self.fresh.insert(name.clone());
+        self.streams.insert(name, stream);
     }
 
     /// Prints `exists` lines of everything, closed by one `exists -`.
@@ -145,7 +153,7 @@ impl Follower {
             let Ok((stream, first)) = subscribe(&name, QUERY_LIMIT) else { continue };
             now = first.time_us;
             self.batch(&first, None, &mut out);
-            self.streams.insert(name, stream);
+            self.add_stream(name, stream);
         }
         self.line(now, EXISTS_END, &mut out);
         show(&out);
@@ -173,6 +181,10 @@ impl Follower {
         let pause = PollTimeout::try_from(interval).unwrap_or(PollTimeout::MAX);
         let mut looked = Instant::now();
         loop {
+            // The read that brought a subscription's first batch may have brought more, which poll cannot report.
+            for name in std::mem::take(&mut self.fresh) {
+                self.read_stream(&name);
+            }
             let names: Vec<String> = self.streams.keys().cloned().collect();
             let ready = {
                 // Only errors: the reader went away.
@@ -260,7 +272,7 @@ impl Follower {
                 && let Ok((stream, first)) = subscribe(&name, LATE_LIMIT)
             {
                 self.batch(&first, Some(Action::Create), &mut out);
-                self.streams.insert(name, stream);
+                self.add_stream(name, stream);
             }
         }
         show(&out);
@@ -287,7 +299,7 @@ impl Follower {
                 }
                 let Some((stream, first)) = subscribe_when_listening(&name) else { continue };
                 self.batch(&first, Some(Action::Create), &mut out);
-                self.streams.insert(name, stream);
+                self.add_stream(name, stream);
             }
         }
         show(&out);

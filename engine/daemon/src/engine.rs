@@ -342,6 +342,8 @@ impl Engine {
         self.publish();
         self.record_continues();
         self.flush_control();
+        // That also runs requests that were queued behind an earlier one.
+        self.again |= self.status_changed;
     }
 
     fn completed(&mut self, done: Done<Token>) {
