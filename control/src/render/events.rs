@@ -220,7 +220,7 @@ impl EventPrinter {
         });
     }
 
-    /// `always`: counters alone make a line even where they are not shown.
+    /// `always`: counters alone make a line even where they are not shown, and accompany every new state.
     fn object(
         &mut self,
         action: Action,
@@ -238,9 +238,11 @@ impl EventPrinter {
         let before = self.known.remove(&key);
         let mut line = format!("{} {ids}", action.as_str());
         let mut changed = action != Action::Change || self.full;
+        let is_known = |group: &Group| before.as_ref().is_some_and(|b| b.groups.contains(group));
+        let with_counters = always && !self.diff && groups.iter().any(|g| !g.statistics && !is_known(g));
         for group in &groups {
-            let same = before.as_ref().is_some_and(|b| b.groups.contains(group));
-            if action == Action::Change && same && !self.full {
+            let same = is_known(group);
+            if action == Action::Change && same && !self.full && !(group.statistics && with_counters) {
                 continue;
             }
             changed |= !same && (always || !group.statistics || self.statistics);
@@ -378,6 +380,23 @@ mod tests {
         printer.line(&role(crate::Role::Secondary));
         let line = printer.line(&role(crate::Role::Primary)).unwrap();
         assert!(line.contains(" role:Secondary->Primary suspended:no "), "{line}");
+    }
+
+    #[test]
+    fn a_new_replication_state_comes_with_the_counters() {
+        let old =
+            ResourceStatus::read_all(include_str!("../../tests/data/status-9.2.18.json")).unwrap().remove(0);
+        let mut new = old.clone();
+        new.connections[0].peer_devices[0].replication_state = crate::ReplicationState::VerifyS;
+        for statistics in [true, false] {
+            let mut printer = EventPrinter::new(statistics, false);
+            let mut print =
+                |events: Vec<Event>| events.iter().filter_map(|e| printer.line(e)).collect::<String>();
+            print(crate::diff(None, Some(&old), true));
+            let line = print(crate::diff(Some(&old), Some(&new), false));
+            assert!(line.contains("replication:VerifyS"), "{line}");
+            assert_eq!(line.contains(" out-of-sync:"), statistics, "{line}");
+        }
     }
 
     #[test]
