@@ -154,7 +154,18 @@ struct Differ {
 
 impl Differ {
     fn update(&mut self, old: Option<&ResourceStatus>, new: &ResourceStatus) {
-        self.resource(old, new);
+        // I/O is shown as resumed only after what allowed it: a fenced peer, quorum, a disk.
+        let resumes = old.is_some_and(ResourceStatus::suspended) && !new.suspended();
+        if !resumes {
+            self.resource(old, new);
+        }
+        self.children(old, new);
+        if resumes {
+            self.resource(old, new);
+        }
+    }
+
+    fn children(&mut self, old: Option<&ResourceStatus>, new: &ResourceStatus) {
         self.connections(old, new);
         self.devices(old, new);
         for connection in &new.connections {
@@ -351,6 +362,18 @@ pub fn resource_event(action: Action, resource: &ResourceStatus) -> Event {
 mod tests {
     use super::*;
     use crate::{ReplicationState, Role};
+
+    #[test]
+    fn io_is_suspended_before_and_resumed_after_the_rest() {
+        let running = sample();
+        let mut frozen = running.clone();
+        frozen.suspended_fencing = true;
+        frozen.connections[0].peer_devices[0].peer_disk_state = crate::DiskState::Negotiating;
+        let freeze = diff(Some(&running), Some(&frozen), false);
+        assert!(matches!(freeze[..], [Event::Resource { .. }, Event::PeerDevice { .. }]), "{freeze:?}");
+        let thaw = diff(Some(&frozen), Some(&running), false);
+        assert!(matches!(thaw[..], [Event::PeerDevice { .. }, Event::Resource { .. }]), "{thaw:?}");
+    }
 
     fn sample() -> ResourceStatus {
         let all = ResourceStatus::read_all(include_str!("../tests/data/status-9.2.18.json")).unwrap();

@@ -361,8 +361,8 @@ impl Engine {
         self.control.sessions.values().any(|s| s.told.is_some())
     }
 
-    /// Tells subscribers of a step within this turn. Of the resource as a whole it tells whether I/O is suspended, which
-    /// comes before what is done about it. Role, and whether the resource may be promoted, are told when the turn ends:
+    /// Tells subscribers of a step within this turn. Of the resource as a whole it tells whether I/O is suspended: a
+    /// freeze before the other changes, its end after them. Role, and whether the resource may be promoted, are told when the turn ends:
     /// nobody shall promote because of a state that lasted an instant.
     fn tell_step(&mut self, step: &ResourceStatus) {
         for session in self.control.sessions.values_mut() {
@@ -376,7 +376,7 @@ impl Engine {
                 if let Some(suspended) =
                     session.resource_told.as_ref().and_then(|last| suspension(last, step))
                 {
-                    events.insert(0, suspended);
+                    events.insert(if step.suspended() { 0 } else { events.len() }, suspended);
                 }
             }
             session.note(&events);
