@@ -4,6 +4,7 @@ use crate::core::Core;
 use crate::io::{Event, LogLevel, Output};
 use crate::state::State;
 use crate::types::{NodeId, VolumeNr};
+use palisade_wire::enums::ReplState;
 use std::fmt::Display;
 
 /// What a line of the log is about: a peer, a volume, a volume and a peer, or the resource.
@@ -55,6 +56,13 @@ impl Core {
     }
 
     pub(crate) fn log_change(&mut self, old: &State, tag: &str) {
+        // Readers take the end of a verify for the end of its findings.
+        let is_verifying = |repl| matches!(repl, ReplState::VerifyS | ReplState::VerifyT);
+        for (&(n, v), _) in old.pds.iter().filter(|(_, p)| is_verifying(p.repl)) {
+            if !is_verifying(self.st.repl(n, v)) {
+                self.log_difference(n, v);
+            }
+        }
         let st = &self.st;
         let mut lines: Vec<(Option<NodeId>, Option<VolumeNr>, String)> = Vec::new();
         let of_resource = [

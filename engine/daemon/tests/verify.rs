@@ -52,6 +52,10 @@ fn a_damaged_backing_file_is_found_and_repaired() {
     for (node, peer) in cluster.nodes.iter_mut().zip([1, 0]) {
         let last = node.status().history.unwrap().peers[&peer].verified[&0];
         assert_eq!((last.complete, last.differed), (true, 8));
+        let log = until("the summary", || Some(node.log()).filter(|log| log.contains("Online verify found")));
+        let (last_range, end) =
+            (log.rfind("Out of sync: start").unwrap(), log.rfind("-> Established").unwrap());
+        assert!(last_range < end, "{log}");
     }
     let ask = Command::Differences { peer_node_id: 1, volume: 0, start_sector: 0 };
     let Reply::Ok { payload: Payload::Differences(found), .. } = cluster.nodes[0].call(ask) else { panic!() };

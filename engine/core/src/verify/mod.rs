@@ -181,7 +181,6 @@ impl Core {
 
     /// VerifyS or VerifyT was left, for whatever reason.
     pub(crate) fn verify_ends(&mut self, n: NodeId, v: VolumeNr) {
-        self.log_difference(n, v);
         let size = self.verify_extent(v).0;
         // A disk that is behind lacks these blocks anyway, and gets them from whoever resyncs it.
         let expected = self.st.disk(v).min(self.st.pdsk(n, v)) < DiskState::UpToDate;
@@ -260,7 +259,7 @@ impl Core {
     }
 
     /// Puts the adjacent blocks that differ in the log.
-    fn log_difference(&mut self, n: NodeId, v: VolumeNr) {
+    pub(crate) fn log_difference(&mut self, n: NodeId, v: VolumeNr) {
         let Some(run) = self.run(n, v) else { return };
         let range = std::mem::take(&mut run.differing);
         if range.is_empty() {
