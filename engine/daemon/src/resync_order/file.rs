@@ -54,8 +54,25 @@ impl OrderFile {
     ///
     /// # Errors
     /// Locks are not possible there.
-    pub(crate) fn is_busy(&self, minor: u32) -> io::Result<bool> {
+    fn is_busy(&self, minor: u32) -> io::Result<bool> {
         sys::is_range_locked(self.all.as_fd(), BUSY + u64::from(minor), 1)
+    }
+
+    /// Whether a volume is busy, or one that it waits for, directly or not. An idle engine does not look at the others,
+    /// so it cannot pass their state on.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub(crate) fn is_chain_busy(&self, minor: u32) -> io::Result<bool> {
+        let mut seen = std::collections::BTreeSet::new();
+        let mut next = Some(minor);
+        while let Some(minor) = next.filter(|minor| seen.insert(*minor)) {
+            if self.is_busy(minor)? {
+                return Ok(true);
+            }
+            next = self.before(minor)?;
+        }
+        Ok(false)
     }
 
     /// Notes that a volume with a disk waits for another one, or for none. `false`: it would wait for itself, so it
@@ -117,6 +134,17 @@ impl OrderFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_idle_volume_does_not_break_the_chain() {
+        let dir = tempfile::tempdir().unwrap();
+        let [first, idle, last] = [(); 3].map(|()| OrderFile::open(dir.path()).unwrap());
+        assert!(idle.set_before(2, Some(1)).unwrap());
+        for busy in [true, false] {
+            first.set_busy(1, busy).unwrap();
+            assert_eq!(last.is_chain_busy(2).unwrap(), busy);
+        }
+    }
 
     #[test]
     fn engines_see_each_others_resyncs_until_they_end_or_die() {

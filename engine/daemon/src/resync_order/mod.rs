@@ -103,7 +103,9 @@ impl Engine {
         let waits = |volume: &LocalVolume| {
             self.resync_order.busy.contains(&volume.minor) && volume.resync_after().is_some()
         };
-        self.local.volumes.values().any(waits).then(|| self.resync_order.looked + LOOKS_MAX)
+        // A volume that waits may pause its peer, even if it has nothing to resync.
+        let looks = !self.resync_order.waiting.is_empty() || self.local.volumes.values().any(waits);
+        looks.then(|| self.resync_order.looked + LOOKS_MAX)
     }
 
     /// Tells the other engines which volumes are resynced here, and lets theirs go first.
@@ -117,7 +119,7 @@ impl Engine {
             return;
         }
         let waits = |volume: &LocalVolume| {
-            volume.resync_after().is_some_and(|before| file.is_busy(before).unwrap_or(false))
+            volume.resync_after().is_some_and(|before| file.is_chain_busy(before).unwrap_or(false))
         };
         let volumes = self.local.volumes.iter().filter(|(_, volume)| waits(volume));
         let waiting: BTreeSet<VolumeNr> = volumes.map(|(vnr, _)| VolumeNr(*vnr)).collect();
@@ -128,6 +130,10 @@ impl Engine {
             self.admin(command, |_, _| {});
         }
         self.feed();
+        // Waiting counts as busy, and no later turn may come to publish its end.
+        if former != waiting {
+            self.tell_resyncs();
+        }
     }
 
     fn tell_resyncs(&mut self) {
