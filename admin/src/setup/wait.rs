@@ -16,6 +16,9 @@ use crate::progress::resyncs::{Wanted, awaited};
 
 const EXIT_TIMEOUT: i32 = 5;
 
+/// Set by the boot units, which wait only for the peers that they need to rule out a split brain.
+const NEEDED_PEERS_ONLY: &str = "PALISADE_WAITS_FOR_NEEDED_PEERS";
+
 pub fn connect(c: &Call<'_>) -> Result<i32, Failure> {
     wait(c, false, |peer, _| peer.replication >= ReplicationState::Established)
 }
@@ -82,7 +85,38 @@ impl Limits {
 struct Awaited {
     replication: ReplicationState,
     disk: DiskState,
+    /// The peer is configured without a disk.
+    client: bool,
     deadline: Option<Instant>,
+}
+
+/// The peers that a wait depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Needs {
+    All,
+    /// Those with a disk: the others cannot have newer data.
+    Replicas,
+    /// As `Replicas`, or enough of them for quorum and UpToDate data.
+    Majority,
+}
+
+impl Needs {
+    fn of(name: &str) -> Result<Self, Failure> {
+        if std::env::var_os(NEEDED_PEERS_ONLY).is_none() {
+            return Ok(Self::All);
+        }
+        let majority = super::running(name)?
+            .is_some_and(|running| is_majority(running.options.get("quorum"), running.connections.len() + 1));
+        Ok(if majority { Self::Majority } else { Self::Replicas })
+    }
+}
+
+/// Whether this value of `quorum` leaves at most one partition of `nodes` writable.
+fn is_majority(quorum: Option<&str>, nodes: usize) -> bool {
+    match quorum {
+        Some("majority" | "all") => true,
+        other => other.and_then(|text| text.parse::<usize>().ok()).is_some_and(|votes| 2 * votes > nodes),
+    }
 }
 
 /// Whether a peer device is what is waited for, beside an own disk in this state.
@@ -93,6 +127,9 @@ struct Waiter {
     start: Instant,
     wanted: Wanted,
     done: Done,
+    needs: Needs,
+    /// Every volume has quorum and access to UpToDate data.
+    usable: bool,
     awaited: BTreeMap<(i32, u16), Awaited>,
     /// Own disks by volume.
     disks: BTreeMap<u16, DiskState>,
@@ -114,6 +151,8 @@ fn wait(c: &Call<'_>, in_sync: bool, done: Done) -> Result<i32, Failure> {
         start: Instant::now(),
         wanted,
         done,
+        needs: if in_sync { Needs::All } else { Needs::of(name)? },
+        usable: false,
         awaited: BTreeMap::new(),
         disks: BTreeMap::new(),
         connections: BTreeMap::new(),
@@ -155,6 +194,7 @@ impl Waiter {
                         self.connections.insert(value.peer_node_id, value.connection_state);
                     }
                 }
+                Event::Resource { promotion_score, .. } => self.usable = *promotion_score > 0,
                 Event::Device { value, .. } => {
                     self.disks.insert(value.volume, value.disk_state);
                 }
@@ -167,10 +207,12 @@ impl Waiter {
                     } else if let Some(awaited) = self.awaited.get_mut(&key) {
                         awaited.replication = value.replication_state;
                         awaited.disk = value.peer_disk_state;
+                        awaited.client = value.peer_client;
                     } else {
                         let deadline = self.limits.deadline(timeout_type(name, key)?, self.start);
                         let (replication, disk) = (value.replication_state, value.peer_disk_state);
-                        self.awaited.insert(key, Awaited { replication, disk, deadline });
+                        self.awaited
+                            .insert(key, Awaited { replication, disk, client: value.peer_client, deadline });
                     }
                 }
                 _ => {}
@@ -192,9 +234,11 @@ impl Waiter {
             return Some(0);
         }
         let own = |volume: &u16| self.disks.get(volume).copied().unwrap_or(DiskState::Diskless);
-        let missing: Vec<&Awaited> =
+        let mut missing: Vec<&Awaited> =
             self.awaited.iter().filter(|((_, v), a)| !(self.done)(a, own(v))).map(|(_, a)| a).collect();
-        if missing.is_empty() {
+        let alone = missing.len() == self.awaited.len();
+        missing.retain(|a| self.needs == Needs::All || !a.client);
+        if missing.is_empty() || (self.needs == Needs::Majority && self.usable && !alone) {
             return Some(0);
         }
         let expired = |a: &&Awaited| a.deadline.is_some_and(|d| d <= now);
@@ -243,9 +287,16 @@ mod tests {
                 start: Instant::now(),
                 wanted: Wanted { peer: None, volume: None, in_sync: false },
                 done: |_, _| false,
+                needs: Needs::All,
+                usable: false,
                 awaited: [(
                     (1, 0),
-                    Awaited { replication: ReplicationState::Off, disk: DiskState::DUnknown, deadline: None },
+                    Awaited {
+                        replication: ReplicationState::Off,
+                        disk: DiskState::DUnknown,
+                        client: false,
+                        deadline: None,
+                    },
                 )]
                 .into(),
                 disks: BTreeMap::new(),
@@ -253,6 +304,40 @@ mod tests {
             };
             assert_eq!(waiter.verdict(Instant::now()), verdict, "{given}");
         }
+    }
+
+    #[test]
+    fn a_boot_waits_only_for_the_peers_it_needs() {
+        use ReplicationState::{Established, Off};
+        let is_over = |needs, usable, peers: [(ReplicationState, bool); 2]| {
+            let peer = |(replication, client)| Awaited {
+                replication,
+                disk: DiskState::DUnknown,
+                client,
+                deadline: None,
+            };
+            let waiter = Waiter {
+                limits: Limits::of(&Options::new()),
+                start: Instant::now(),
+                wanted: Wanted { peer: None, volume: None, in_sync: false },
+                done: |peer, _| peer.replication == Established,
+                needs,
+                usable,
+                awaited: [(1, 0), (2, 0)].into_iter().zip(peers.map(peer)).collect(),
+                disks: BTreeMap::new(),
+                connections: BTreeMap::new(),
+            };
+            waiter.verdict(Instant::now()) == Some(0)
+        };
+        let (no_tiebreaker, no_replica) =
+            ([(Established, false), (Off, true)], [(Established, false), (Off, false)]);
+        assert!(!is_over(Needs::All, true, no_tiebreaker));
+        assert!(is_over(Needs::Replicas, true, no_tiebreaker));
+        assert!(!is_over(Needs::Replicas, true, no_replica));
+        assert!(is_over(Needs::Majority, true, no_replica));
+        assert!(!is_over(Needs::Majority, false, no_replica));
+        assert!(!is_over(Needs::Majority, true, [(Off, false); 2]));
+        assert!(is_majority(Some("2"), 3) && !is_majority(Some("2"), 4) && !is_majority(Some("off"), 3));
     }
 
     #[test]
@@ -271,7 +356,7 @@ mod tests {
             (D::Diskless, R::Established, D::UpToDate, true),
         ];
         for (own, replication, disk, expected) in cases {
-            let peer = Awaited { replication, disk, deadline: None };
+            let peer = Awaited { replication, disk, client: false, deadline: None };
             assert_eq!(in_sync(&peer, own), expected, "{own:?} {replication:?} {disk:?}");
         }
     }
