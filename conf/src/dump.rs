@@ -25,7 +25,7 @@ impl Config {
     /// The whole configuration as seen on `host`: head line, `global`, `common`, resources.
     ///
     /// # Errors
-    /// What [`Resource::command_checks`] and [`Resource::check_address`] find in any resource, and what
+    /// What [`Resource::command_checks`] and [`Resource::check_address`] find (the latter not in stacked resources), and what
     /// keeps a resource from being expanded.
     pub fn dump(&self, host: &HostIdentity, options: DumpOptions) -> Result<String, Error> {
         let mut out = Dump::default();
@@ -45,7 +45,8 @@ impl Config {
     /// One resource as seen on `host`.
     ///
     /// # Errors
-    /// [`Problem::NotDefinedHere`] for an unknown or ignored resource, otherwise as for [`Config::dump`].
+    /// [`Problem::NotDefinedHere`] for an unknown or ignored resource, otherwise as for [`Config::dump`], except
+    /// that its address need not be on this host.
     pub fn dump_resource(
         &self,
         name: &str,
@@ -71,7 +72,8 @@ impl Config {
             let mut note = |error: Error| problems.extend_from_slice(error.problems());
             resource.command_checks(host).unwrap_or_else(&mut note);
             let body = resource.body_for_dump(options).map_err(&mut note);
-            if !self.ip_verification_disabled() {
+            // The address of a stacked resource floats: the standby node does not have it.
+            if !self.ip_verification_disabled() && !resource.is_stacked() {
                 resource.check_address(host).unwrap_or_else(&mut note);
             }
             if let (Ok(body), true) = (body, problems.is_empty()) {
@@ -87,9 +89,6 @@ impl Config {
         resource.command_checks(host)?;
         if resource.is_ignored(host) {
             return Err(missing().into());
-        }
-        if !self.ip_verification_disabled() {
-            resource.check_address(host)?;
         }
         Ok(resource)
     }

@@ -168,3 +168,19 @@ fn proxies_inherit_options_and_plugins() {
     assert_eq!(own.options.plugins, ["zlib level 6", "c1", "c2 x", "own", "lz4"]);
     assert_eq!(path.peer_proxy.as_ref().unwrap().options.plugins, ["lz4", "zlib level 6", "c1", "c2 x"]);
 }
+
+#[test]
+fn a_standby_node_dumps_a_resource_whose_address_it_lacks() {
+    let config = load(
+        "resource r0 { device minor 0; disk /dev/a; on a { address 10.0.0.1:7; } on b { address 10.0.0.2:7; } }
+         resource up { device minor 1; stacked-on-top-of r0 { address 10.0.0.99:8; }
+             on c { disk /dev/a; address 10.0.0.3:8; } }",
+    );
+    let host =
+        |address: &str| HostIdentity { name: "a".to_owned(), addresses: vec![address.parse().unwrap()] };
+    let options = palisade_conf::dump::DumpOptions::default();
+    assert!(config.dump(&host("10.0.0.1"), options).unwrap().contains("resource up"));
+    assert!(config.dump_xml(&host("10.0.0.1"), options).is_ok());
+    assert!(config.dump_resource("r0", &host("10.9.9.9"), options).is_ok());
+    assert!(config.dump(&host("10.9.9.9"), options).is_err());
+}

@@ -44,7 +44,13 @@ fn dump_as(all: DumpAll, one: DumpOne, site: &Site, request: &Request) -> Result
     let mut code = 0;
     for text in &request.objects {
         match resource_of(site, request, text) {
-            Ok(name) => print(&one(&site.config, &name, &site.host, options).map_err(invalid)?),
+            Ok(name) => {
+                print(&one(&site.config, &name, &site.host, options).map_err(invalid)?);
+                let checked = site.config.resource(&name).filter(|_| !site.config.ip_verification_disabled());
+                if let Some(Err(remark)) = checked.map(|resource| resource.check_address(&site.host)) {
+                    eprintln!("{remark}");
+                }
+            }
             Err(failure) => code = code.max(failure.report()),
         }
     }
