@@ -8,6 +8,7 @@
 
 mod served;
 mod sysfs;
+mod sysfs_tree;
 mod volumes;
 
 use std::ffi::OsString;
@@ -45,7 +46,7 @@ pub struct Args {
     sysfs: bool,
     /// Serve that: the program starts itself with this
     #[arg(long, hide = true, exclusive = true)]
-    serve_sysfs: bool,
+    serve_sysfs: Option<PathBuf>,
     /// The same for `/proc/drbd`
     #[arg(long, hide = true, exclusive = true)]
     serve_volumes: bool,
@@ -56,8 +57,8 @@ pub struct Args {
 
 /// Runs what the arguments after `client` name; returns only if that fails.
 pub fn run(args: &Args) -> i32 {
-    if args.serve_sysfs || args.serve_volumes {
-        return match if args.serve_sysfs { sysfs::serve() } else { volumes::serve() } {
+    if args.serve_sysfs.is_some() || args.serve_volumes {
+        return match args.serve_sysfs.as_deref().map_or_else(volumes::serve, sysfs::serve) {
             Ok(()) => 0,
             Err(e) => Failure::new(crate::EXIT_USAGE, format!("palisade client: {e}.")).report(),
         };
@@ -80,7 +81,9 @@ fn start(mut words: Vec<OsString>, sysfs: bool) -> Failure {
         return Failure::new(crate::EXIT_USAGE, text);
     }
     let program = words.remove(0);
-    let error = Command::new(&program).args(words).exec();
+    // libudev otherwise refuses a device whose directory is not on the kernel's sysfs.
+    let lenient = sysfs.then_some(("SYSTEMD_DEVICE_VERIFY_SYSFS", "0"));
+    let error = Command::new(&program).args(words).envs(lenient).exec();
     Failure::new(EXIT_NO_COMMAND, format!("palisade client: cannot run {}: {error}.", program.display()))
 }
 

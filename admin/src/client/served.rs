@@ -87,3 +87,9 @@ pub fn attributes(ino: INodeNo, kind: FileType, perm: u16, size: u64) -> FileAtt
         flags: 0,
     }
 }
+
+/// The part of a file's contents that a read asks for.
+pub fn part(text: &str, from: u64, size: u32) -> &[u8] {
+    let rest = usize::try_from(from).ok().and_then(|from| text.as_bytes().get(from..)).unwrap_or_default();
+    rest.get(..size as usize).unwrap_or(rest)
+}

@@ -1,160 +1,156 @@
-//! `/sys/block` of a client: what the kernel has there, and `drbdN` for each device of an engine, as with the kernel's
-//! DRBD. LINSTOR reads the size of a volume in it.
+//! Serves `/sys/block` and `/sys/dev/block` of a client, as [`super::sysfs_tree`] describes them. LINSTOR reads the size
+//! of a volume there, and runs `lsblk` and `udevadm`.
 //!
-//! Devices come and go while the client runs, so this is a file system of links (FUSE).
+//! Devices come and go while the client runs, so these are file systems (FUSE).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use fuser::{
-    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, OpenFlags, ReplyAttr,
-    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, Request,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, OpenFlags,
+    ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, Request,
 };
 
 use super::served::{self, Served};
-
-const SYS_BLOCK: &str = "/sys/block";
-
-/// The option with which this program serves the file system.
-pub const SERVE: &str = "--serve-sysfs";
+use super::sysfs_tree::{self as tree, BY_NAME, BY_NUMBER, Entry};
 
 /// Nothing is kept by the kernel: the next look finds what is there.
 const NOTHING: Duration = Duration::ZERO;
 
-/// Starts who serves the file system, which [`mount`] makes visible.
-pub fn begin() -> io::Result<Served> {
-    Served::begin(SERVE)
+/// The size that sysfs reports for every attribute.
+const ATTRIBUTE_BYTES: u64 = 4096;
+
+/// Starts the servers, which [`mount`] makes visible.
+pub fn begin() -> io::Result<[Served; 2]> {
+    let begin = |root| Served::begin(&format!("--serve-sysfs={root}"));
+    Ok([begin(BY_NAME)?, begin(BY_NUMBER)?])
 }
 
-/// Puts it in the place of `/sys/block`, for this mount namespace.
-pub fn mount(served: Served) -> io::Result<()> {
-    served.mount(SYS_BLOCK, FileType::Directory)
+/// Puts them in the place of the kernel's directories, for this mount namespace.
+pub fn mount([by_name, by_number]: [Served; 2]) -> io::Result<()> {
+    by_name.mount(BY_NAME, FileType::Directory)?;
+    by_number.mount(BY_NUMBER, FileType::Directory)
 }
 
 /// Whether this process sees such a file system already.
 pub fn is_seen() -> bool {
-    nix::sys::statfs::statfs(SYS_BLOCK)
+    nix::sys::statfs::statfs(BY_NAME)
         .is_ok_and(|found| found.filesystem_type() == nix::sys::statfs::FUSE_SUPER_MAGIC)
 }
 
-/// Serves the file system behind standard input until the kernel drops it.
-pub fn serve() -> io::Result<()> {
-    served::serve(Links::default())
+/// Serves the tree at `root` behind standard input until the kernel drops it.
+pub fn serve(root: &Path) -> io::Result<()> {
+    served::serve(Sysfs {
+        paths: Mutex::new(vec![(root.to_owned(), FileType::Directory)]),
+        listings: Mutex::default(),
+    })
 }
 
-/// Where the link of a device leads, relative to `/sys/block`.
-fn target(name: &OsStr) -> Option<PathBuf> {
-    if let Ok(kernels) = fs::read_link(Path::new(SYS_BLOCK).join(name)) {
-        return Some(kernels);
-    }
-    is_drbd(name).then_some(())?;
-    let node = fs::metadata(Path::new("/dev").join(name)).ok()?;
-    let number = node.file_type().is_block_device().then(|| node.rdev())?;
-    let number = format!("{}:{}", nix::sys::stat::major(number), nix::sys::stat::minor(number));
-    let device = fs::read_link(Path::new("/sys/dev/block").join(number)).ok()?;
-    // That folder is one deeper.
-    device.strip_prefix("..").map(Path::to_path_buf).ok()
+type Listing = Vec<(INodeNo, FileType, OsString)>;
+
+struct Sysfs {
+    /// Every path that was ever found. The one at 0 is the root, with inode 1. A promotion turns a directory into a
+    /// link, and the kernel wants another inode for that.
+    paths: Mutex<Vec<(PathBuf, FileType)>>,
+    /// What a directory had when it was opened, by handle.
+    listings: Mutex<BTreeMap<u64, Listing>>,
 }
 
-fn is_drbd(name: &OsStr) -> bool {
-    let number = name.as_bytes().strip_prefix(b"drbd").unwrap_or_default();
-    !number.is_empty() && number.iter().all(u8::is_ascii_digit)
-}
-
-/// The names of all devices.
-fn devices() -> Vec<OsString> {
-    let names = |folder| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let kernels: BTreeSet<OsString> = names(SYS_BLOCK).collect();
-    let engines = names("/dev").filter(|name| is_drbd(name) && !kernels.contains(name));
-    let engines: Vec<OsString> = engines.filter(|name| target(name).is_some()).collect();
-    kernels.into_iter().chain(engines).collect()
-}
-
-/// The file system: one folder of links.
-#[derive(Default)]
-struct Links {
-    /// Every name that was ever looked up. The one at 0 has inode 2.
-    names: Mutex<Vec<OsString>>,
-    /// What the folder had when it was opened, by handle.
-    listings: Mutex<BTreeMap<u64, Vec<OsString>>>,
-}
-
-const FIRST: u64 = 2;
-
-impl Links {
-    fn inode(&self, name: &OsStr) -> INodeNo {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = names.iter().position(|known| known == name);
+impl Sysfs {
+    fn inode(&self, path: &Path, kind: FileType) -> INodeNo {
+        let mut paths = self.paths.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = paths.iter().position(|known| known.0 == path && known.1 == kind);
         let at = known.unwrap_or_else(|| {
-            names.push(name.to_owned());
-            names.len() - 1
+            paths.push((path.to_owned(), kind));
+            paths.len() - 1
         });
-        INodeNo(at as u64 + FIRST)
+        INodeNo(at as u64 + 1)
     }
 
-    fn target(&self, inode: INodeNo) -> Option<PathBuf> {
-        let at = usize::try_from(u64::from(inode).checked_sub(FIRST)?).ok()?;
-        let name = self.names.lock().unwrap_or_else(PoisonError::into_inner).get(at).cloned();
-        target(&name?)
+    fn path(&self, inode: INodeNo) -> Option<PathBuf> {
+        let at = usize::try_from(u64::from(inode).checked_sub(1)?).ok()?;
+        self.paths.lock().unwrap_or_else(PoisonError::into_inner).get(at).map(|(path, _)| path.clone())
+    }
+
+    fn attributes(&self, path: &Path) -> Option<FileAttr> {
+        let (kind, perm, size) = match tree::lookup(path)? {
+            Entry::Link(target) => (FileType::Symlink, 0o777, target.as_os_str().len() as u64),
+            Entry::Directory => (FileType::Directory, 0o755, 0),
+            Entry::File => (FileType::RegularFile, 0o444, ATTRIBUTE_BYTES),
+        };
+        Some(served::attributes(self.inode(path, kind), kind, perm, size))
     }
 }
 
-fn attributes(inode: INodeNo, target: Option<&Path>) -> FileAttr {
-    let (kind, perm) = match target {
-        Some(_) => (FileType::Symlink, 0o777),
-        None => (FileType::Directory, 0o755),
-    };
-    let size = target.map_or(0, |to| to.as_os_str().len() as u64);
-    served::attributes(inode, kind, perm, size)
-}
-
-impl Filesystem for Links {
-    fn lookup(&self, _: &Request, _: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        match target(name) {
-            Some(to) => reply.entry(&NOTHING, &attributes(self.inode(name), Some(&to)), Generation(0)),
+impl Filesystem for Sysfs {
+    fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        match self.path(parent).and_then(|parent| self.attributes(&parent.join(name))) {
+            Some(attributes) => reply.entry(&NOTHING, &attributes, Generation(0)),
             None => reply.error(Errno::ENOENT),
         }
     }
 
     fn getattr(&self, _: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        let to = self.target(inode);
-        if inode == INodeNo::ROOT || to.is_some() {
-            reply.attr(&NOTHING, &attributes(inode, to.as_deref()));
-        } else {
-            reply.error(Errno::ENOENT);
-        }
-    }
-
-    fn readlink(&self, _: &Request, inode: INodeNo, reply: ReplyData) {
-        match self.target(inode) {
-            Some(to) => reply.data(to.as_os_str().as_bytes()),
+        match self.path(inode).and_then(|path| self.attributes(&path)).filter(|found| found.ino == inode) {
+            Some(attributes) => reply.attr(&NOTHING, &attributes),
             None => reply.error(Errno::ENOENT),
         }
     }
 
-    fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn readlink(&self, _: &Request, inode: INodeNo, reply: ReplyData) {
+        match self.path(inode).and_then(|path| tree::lookup(&path)) {
+            Some(Entry::Link(target)) => reply.data(target.as_os_str().as_bytes()),
+            _ => reply.error(Errno::ENOENT),
+        }
+    }
+
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
+        // The contents are shorter than the size.
+        reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
+    }
+
+    fn read(
+        &self,
+        _: &Request,
+        inode: INodeNo,
+        _: FileHandle,
+        from: u64,
+        size: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        match self.path(inode).and_then(|path| tree::read(&path)) {
+            Some(text) => reply.data(served::part(&text, from, size)),
+            None => reply.error(Errno::ENOENT),
+        }
+    }
+
+    fn opendir(&self, _: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        let Some(path) = self.path(inode) else { return reply.error(Errno::ENOENT) };
+        let dots = [".", ".."].map(|name| (inode, FileType::Directory, name.into()));
+        let children = tree::candidates(&path).into_iter().filter_map(|name| {
+            let attributes = self.attributes(&path.join(&name))?;
+            Some((attributes.ino, attributes.kind, name))
+        });
+        let listing = dots.into_iter().chain(children).collect();
         let mut listings = self.listings.lock().unwrap_or_else(PoisonError::into_inner);
         let handle = listings.last_key_value().map_or(0, |(last, _)| last + 1);
-        listings.insert(handle, devices());
+        listings.insert(handle, listing);
         reply.opened(FileHandle(handle), FopenFlags::empty());
     }
 
     fn readdir(&self, _: &Request, _: INodeNo, handle: FileHandle, from: u64, mut reply: ReplyDirectory) {
         let listings = self.listings.lock().unwrap_or_else(PoisonError::into_inner);
-        let devices = listings.get(&handle.into()).into_iter().flatten();
-        let folders = [".", ".."].map(|name| (INodeNo::ROOT, FileType::Directory, OsStr::new(name)));
-        let links = devices.map(|name| (self.inode(name), FileType::Symlink, name.as_os_str()));
-        let rest =
-            folders.into_iter().chain(links).zip(1..).skip(usize::try_from(from).unwrap_or(usize::MAX));
-        for ((inode, kind, name), next) in rest {
-            if reply.add(inode, next, kind, name) {
+        let entries = listings.get(&handle.into()).into_iter().flatten();
+        for ((inode, kind, name), next) in entries.zip(1..).skip(usize::try_from(from).unwrap_or(usize::MAX))
+        {
+            if reply.add(*inode, next, *kind, name) {
                 break;
             }
         }

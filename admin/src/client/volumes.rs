@@ -84,9 +84,7 @@ impl Filesystem for VersionFile {
         reply: ReplyData,
     ) {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
-        let text = opened.get(&handle.into()).map(String::as_bytes).unwrap_or_default();
-        let rest = usize::try_from(from).ok().and_then(|from| text.get(from..)).unwrap_or_default();
-        reply.data(rest.get(..size as usize).unwrap_or(rest));
+        reply.data(served::part(opened.get(&handle.into()).map_or("", String::as_str), from, size));
     }
 
     fn release(
