@@ -206,8 +206,10 @@ const DTD: &str = "/usr/share/resource-agents/ra-api-1.dtd";
 #[test]
 fn meta_data_are_valid() {
     let host = Host::new();
-    for version in ["0", "1"] {
-        let told = host.agent().arg("meta-data").env_clear().env("OCF_RA_VERSION_MINOR", version).assert();
+    for (agent, version) in [("drbd", "0"), ("drbd", "1"), ("drbd-attr", "1")] {
+        let mut program = Command::new(env!("CARGO_BIN_EXE_palisade-agents"));
+        let told =
+            program.args([agent, "meta-data"]).env_clear().env("OCF_RA_VERSION_MINOR", version).assert();
         std::fs::write(host.path("meta.xml"), &told.success().stderr("").get_output().stdout).unwrap();
         let checked =
             Command::new("xmllint").args(["--noout", "--dtdvalid", DTD]).arg(host.path("meta.xml")).output();

@@ -9,6 +9,7 @@ mod encryption;
 mod examples;
 mod faults;
 mod fencing;
+mod host;
 mod install;
 mod linstor;
 mod opening;
