@@ -1,10 +1,10 @@
 //! What must be true of the whole cluster, seen from outside of the cores.
 
-use crate::front::show_stamp;
+use crate::history::show_stamp;
 use crate::node::VOLUME;
 use crate::world::{SECOND, World};
 use palisade_core::status::{ConnectionStatus, PeerDeviceStatus};
-use palisade_core::types::{NodeId, NodeMask};
+use palisade_core::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
 
 fn id(n: usize) -> NodeId {
@@ -43,11 +43,11 @@ impl World {
             })
     }
 
-    /// What `a` believes about its volume towards `b`.
+    /// What `a` believes about a volume towards `b`.
     #[must_use]
-    pub fn peer_device(&self, a: usize, b: usize) -> Option<PeerDeviceStatus> {
+    pub fn peer_device(&self, a: usize, b: usize, v: VolumeNr) -> Option<PeerDeviceStatus> {
         let s = self.core(a)?.status();
-        s.connections.into_iter().find(|c| c.peer == id(b))?.peer_devices.into_iter().next()
+        s.connections.into_iter().find(|c| c.peer == id(b))?.peer_devices.into_iter().nth(v.0.into())
     }
 
     /// The node has not noticed yet that its Primary died, or goes on without it: what it lacks is settled when it does.
@@ -63,13 +63,13 @@ impl World {
         hidden(a, b) || hidden(b, a)
     }
 
-    fn sees_equal(&self, a: usize, b: usize) -> bool {
+    fn sees_equal(&self, a: usize, b: usize, v: VolumeNr) -> bool {
         self.core(a).is_some_and(|c| {
             let s = c.state();
-            s.disk(VOLUME) == DiskState::UpToDate
+            s.disk(v) == DiskState::UpToDate
                 && s.connected(id(b))
-                && s.repl(id(b), VOLUME) == ReplState::Established
-                && s.pdsk(id(b), VOLUME) == DiskState::UpToDate
+                && s.repl(id(b), v) == ReplState::Established
+                && s.pdsk(id(b), v) == DiskState::UpToDate
         })
     }
 
@@ -82,8 +82,9 @@ impl World {
         let keys: Vec<_> = self.links.keys().copied().collect();
         let asks = keys.iter().any(|(a, b)| self.asks_for_its_primary(*a, *b));
         self.asking_since = asks.then(|| self.asking_since.unwrap_or(self.now));
-        for (a, b) in keys {
-            if !self.sees_equal(a, b) || !self.sees_equal(b, a) {
+        let volumes = self.volumes();
+        for (v, (a, b)) in volumes.flat_map(|v| keys.iter().map(move |pair| (v, *pair))) {
+            if !self.sees_equal(a, b, v) || !self.sees_equal(b, a, v) {
                 continue;
             }
             if self.asks_for_its_primary(a, b) && self.asking_since.is_some_and(|t| self.now < t + ASKS_MAX) {
@@ -101,24 +102,30 @@ impl World {
             let clean = |x: Option<PeerDeviceStatus>| {
                 x.is_some_and(|p| p.out_of_sync_kib == 0 && p.pending == 0 && p.unacked == 0)
             };
-            if !clean(self.peer_device(a, b)) || !clean(self.peer_device(b, a)) {
+            if !clean(self.peer_device(a, b, v)) || !clean(self.peer_device(b, a, v)) {
                 continue;
             }
-            let (x, y) = (&self.nodes[a].data.current, &self.nodes[b].data.current);
-            let wrong = x.iter().zip(y).position(|(p, q)| p != q);
-            if let Some(s) = wrong {
-                let count = x.iter().zip(y).filter(|(p, q)| p != q).count();
-                let text = format!(
-                    "silent divergence: sector {s} is {} on {} and {} on {} ({count} sectors differ)",
-                    show_stamp(x[s]),
-                    self.name(a),
-                    show_stamp(y[s]),
-                    self.name(b)
-                );
-                self.fail(text);
-                return;
+            if let Some(text) = self.difference(a, b, v) {
+                return self.fail(format!("silent divergence: {text}"));
             }
         }
+    }
+
+    /// The first sector in which the disks of two nodes differ.
+    pub(crate) fn difference(&self, a: usize, b: usize, v: VolumeNr) -> Option<String> {
+        let (x, y) = (&self.nodes[a].drive(v).data.current, &self.nodes[b].drive(v).data.current);
+        if x == y {
+            return None;
+        }
+        let s = x.iter().zip(y).position(|(p, q)| p != q)?;
+        let count = x.iter().zip(y).filter(|(p, q)| p != q).count();
+        Some(format!(
+            "sector {s} of volume {v} is {} on {} and {} on {} ({count} sectors differ)",
+            show_stamp(x[s]),
+            self.name(a),
+            show_stamp(y[s]),
+            self.name(b)
+        ))
     }
 
     /// A Primary's write has come, and is not on the disk yet. With protocols A and B nobody waits for it.
@@ -130,35 +137,39 @@ impl World {
     /// Changes sectors of a disk behind the engine's back.
     pub fn damage(&mut self, n: usize, sector: u64, count: u64) {
         self.damaged = true;
-        self.nodes[n].data.damage(sector, count);
+        self.nodes[n].drive_mut(VOLUME).data.damage(sector, count);
     }
 
     /// Both nodes take their replicas for equal, and nothing is known to differ.
     #[must_use]
     pub fn both_see_equal(&self, a: usize, b: usize) -> bool {
-        let clean = |x, y| self.peer_device(x, y).is_some_and(|p| p.out_of_sync_kib == 0);
-        self.sees_equal(a, b) && self.sees_equal(b, a) && clean(a, b) && clean(b, a)
+        let clean = |x, y| self.peer_device(x, y, VOLUME).is_some_and(|p| p.out_of_sync_kib == 0);
+        self.sees_equal(a, b, VOLUME) && self.sees_equal(b, a, VOLUME) && clean(a, b) && clean(b, a)
     }
 
     /// Every node runs, every connection is up, every disk is UpToDate and nothing is out of sync.
     #[must_use]
     pub fn all_up_to_date(&self) -> bool {
+        self.volumes().all(|v| self.is_up_to_date(v))
+    }
+
+    fn is_up_to_date(&self, v: VolumeNr) -> bool {
         (0..self.nodes.len()).all(|a| {
             let Some(c) = self.core(a) else { return false };
             let st = c.state();
             let own = if self.nodes[a].diskful() { DiskState::UpToDate } else { DiskState::Diskless };
-            st.disk(VOLUME) == own
+            st.disk(v) == own
                 && (0..self.nodes.len())
                     .filter(|b| *b != a && !self.nodes[a].config.unconfigured.contains(b))
                     .all(|b| {
                         let peer =
                             if self.nodes[b].diskful() { DiskState::UpToDate } else { DiskState::Diskless };
                         st.connected(id(b))
-                            && st.repl(id(b), VOLUME) == ReplState::Established
-                            && st.pdsk(id(b), VOLUME) == peer
+                            && st.repl(id(b), v) == ReplState::Established
+                            && st.pdsk(id(b), v) == peer
                             // The kernel keeps bits that mean nothing while a Primary works.
                             && (self.nodes[a].config.kernel
-                                || self.peer_device(a, b).is_none_or(|p| p.out_of_sync_kib == 0))
+                                || self.peer_device(a, b, v).is_none_or(|p| p.out_of_sync_kib == 0))
                     })
         })
     }

@@ -1,5 +1,6 @@
 //! The words of scenarios.
 
+use crate::exceptions::Excuse;
 use crate::node::{NodeConfig, Scripted, VOLUME};
 use crate::options;
 use crate::world::{FrontOp, MS, SECOND, World};
@@ -130,7 +131,7 @@ impl Runner {
                 let (size, names) = args.split_last().ok_or("to which size?")?;
                 let sectors = bytes(size)? / 512;
                 for n in self.several(names)? {
-                    self.world().grow(n, sectors);
+                    self.world().nodes[n].grow(sectors);
                 }
                 quiet()
             }
@@ -138,7 +139,7 @@ impl Runner {
                 let mut out = String::new();
                 for n in self.several(args)? {
                     let w = self.world();
-                    let _ = writeln!(out, "{} {} KiB", w.name(n), w.nodes[n].size / 1024);
+                    let _ = writeln!(out, "{} {} KiB", w.name(n), w.nodes[n].drive(VOLUME).size / 1024);
                 }
                 Ok(out)
             }
@@ -150,9 +151,7 @@ impl Runner {
             "option" => self.option(args),
             "handler" => self.handler(args),
             "unchecked" => {
-                let w = self.world();
-                w.check_reads = false;
-                w.check_writers = false;
+                self.world().excuse_split_brain(Excuse::Unprotected);
                 quiet()
             }
             "wait" => self.wait(args),
@@ -181,7 +180,7 @@ impl Runner {
             }
             "fail-disk" | "repair-disk" => {
                 let n = self.index(args.first().ok_or("which node?")?)?;
-                self.world().nodes[n].failing = *verb == "fail-disk";
+                self.world().nodes[n].drive_mut(VOLUME).failing.data = *verb == "fail-disk";
                 quiet()
             }
             "slow-metadata" => {
@@ -363,7 +362,7 @@ impl Runner {
             }
             "attach" => {
                 let w = self.world();
-                return match w.attach(n) {
+                return match w.attach(n, VOLUME) {
                     0 => Err("the backing device is still in use".into()),
                     id => Ok(vec![(n, id)]),
                 };
@@ -413,7 +412,7 @@ impl Runner {
         if w.nodes[n].core.is_none() {
             return Err("the node is down".into());
         }
-        Ok(ops.into_iter().map(|op| (n, w.request(n, op))).collect())
+        Ok(ops.into_iter().map(|op| (n, w.request(n, VOLUME, op))).collect())
     }
 
     /// Runs until the command or request is answered.
@@ -439,11 +438,11 @@ impl Runner {
         let n = self.index(node)?;
         let count: u64 = count.parse().map_err(|_| "no number")?;
         let w = self.world();
-        let sectors = w.nodes[n].size / 512;
+        let sectors = w.nodes[n].drive(VOLUME).size / 512;
         for _ in 0..count {
             let len = w.rng.range(1, 16);
             let sector = w.rng.below(sectors.saturating_sub(len));
-            w.request(n, FrontOp::Write { sector, count: len, fua: false });
+            w.request(n, VOLUME, FrontOp::Write { sector, count: len, fua: false });
             let think = w.rng.range(0, 300_000);
             w.run_for(think);
         }
@@ -621,7 +620,7 @@ impl Runner {
     fn resync(&mut self, args: &[&str]) -> Said {
         let [a, b] = args else { return Err("resync A B".into()) };
         let (x, y) = (self.index(a)?, self.index(b)?);
-        let p = self.world().peer_device(x, y).ok_or("there is no such connection")?;
+        let p = self.world().peer_device(x, y, VOLUME).ok_or("there is no such connection")?;
         Ok(format!("{a} {b} resync of {} KiB, {} KiB transferred\n", p.resync_total_kib, p.resync_done_kib))
     }
 
@@ -629,7 +628,7 @@ impl Runner {
     fn sent(&mut self, args: &[&str]) -> Said {
         let [a, b] = args else { return Err("sent A B".into()) };
         let (x, y) = (self.index(a)?, self.index(b)?);
-        let p = self.world().peer_device(x, y).ok_or("there is no such connection")?;
+        let p = self.world().peer_device(x, y, VOLUME).ok_or("there is no such connection")?;
         Ok(format!("{a} sent {b} {} KiB\n", p.sent_kib))
     }
 
@@ -660,7 +659,7 @@ impl Runner {
         };
         let w = self.world();
         let sectors = w.nodes[n].config.sectors;
-        w.nodes[n].edit_superblock(|sb| {
+        w.nodes[n].drive(VOLUME).edit_superblock(|sb| {
             sb.current_uuid = value;
             sb.flags |= flags;
             sb.effective_size_sectors = if unused { 0 } else { sectors };

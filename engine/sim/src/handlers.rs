@@ -10,6 +10,7 @@ use palisade_core::Core;
 use palisade_core::config::Fencing;
 use palisade_core::io::{HandlerCall, HandlerId};
 use palisade_core::state::State;
+use palisade_core::types::VolumeNr;
 use palisade_wire::enums::{DiskState, Role};
 use std::collections::BTreeSet;
 
@@ -126,9 +127,12 @@ impl World {
             let mutual = |s: &State| s.connected_mask().iter().any(|p| usize::from(p.get()) == n);
             self.core(m).is_some_and(|c| mutual(c.state()))
         };
+        let worst =
+            |of: &dyn Fn(VolumeNr) -> DiskState| self.volumes().map(of).min().unwrap_or(DiskState::Diskless);
         let peers: Vec<(usize, bool, DiskState)> = s
-            .peers_of(VOLUME)
-            .map(|(m, p)| (s.connected(m), usize::from(m.get()), p.pdsk))
+            .conns
+            .keys()
+            .map(|m| (s.connected(*m), m.idx(), worst(&|v| s.pdsk(*m, v))))
             .map(|(connected, m, disk)| match there(m) {
                 // Now it is noticed.
                 false if connected => (m, false, DiskState::DUnknown),
@@ -141,7 +145,7 @@ impl World {
         };
         let primary =
             s.role == Role::Primary || s.primary_peers().iter().any(|p| there(usize::from(p.get())));
-        let all = whole(n, s.disk(VOLUME)) && peers.iter().all(current);
+        let all = whole(n, worst(&|v| s.disk(v))) && peers.iter().all(current);
         let admitted =
             peers.iter().any(|p| p.0 == peer && current(p)) && (primary || !peers.iter().any(away));
         if let Some(c) = &mut self.cluster {
@@ -188,12 +192,5 @@ impl World {
                 Some(7)
             }
         }
-    }
-
-    /// Whether a node has every acknowledged write that is certain.
-    #[must_use]
-    pub fn has_everything(&self, n: usize) -> bool {
-        let current = &self.nodes[n].data.current;
-        (0..).zip(current).all(|(s, stamp)| self.history.check(s, *stamp, self.now, self.now).is_ok())
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! - a *scenario* ([`scenario`]) is a text of commands and the states that must follow;
 //! - a *seed* ([`plan`], [`seeds`]) is a random cluster with random faults whose run must hold the invariants of
-//!   [`world`] and the checks of replicas and reads ([`front`]);
+//!   [`world`] and the checks of replicas and reads ([`history`], [`exceptions`]);
 //! - a *search* ([`search`]) tries every fault at every moment of a small cluster, in combinations.
 //!
 //! `palisade-sim replay SEED --minimised --trace` shows what happened in a failing seed.
@@ -14,18 +14,23 @@
 mod check;
 pub mod commands;
 pub mod disk;
-pub mod front;
+pub mod drive;
+pub mod exceptions;
 pub mod handlers;
+pub mod history;
+mod known;
 pub mod link;
 mod machines;
 mod network;
 pub mod node;
 pub mod options;
+mod oracle;
 pub mod plan;
 pub mod proof;
 pub mod rng;
 pub mod scenario;
 pub mod search;
 pub mod seeds;
+mod storage;
 pub mod world;
 mod written;

@@ -1,15 +1,15 @@
 //! What happens to machines: start, power loss, kill, restart; and the requests of their front ends.
 
-use crate::disk::{to_bytes, to_stamps};
-use crate::front::stamp;
+use crate::disk::to_bytes;
+use crate::drive::Drive;
+use crate::history::stamp;
 use crate::link::Parcel;
-use crate::node::{Node, PendingIo, Request, RequestKind, VOLUME};
+use crate::node::{PendingIo, Request, RequestKind};
 use crate::world::{FrontOp, MS, What, World, end_of, node_id, pair};
-use palisade_core::config::QuorumOption;
-use palisade_core::io::{AdminId, BlockId, BlockOp, BlockResult, Command, Input};
+use palisade_core::io::{AdminId, BlockId, BlockOp, Command, Input};
 use palisade_core::tables::refusal::Refusal;
-use palisade_core::types::{NodeId, NodeMask};
-use palisade_wire::enums::{ConnState, DiskState, ReplState, Role, WireProtocol};
+use palisade_core::types::VolumeNr;
+use palisade_wire::enums::{ConnState, Role};
 use std::fmt::Write as _;
 
 impl World {
@@ -24,9 +24,11 @@ impl World {
         node.life += 1;
         node.joined = false;
         node.core = Some(Box::new(node.boot(node_id(n), seed)));
-        self.command(n, Command::NewVolume { vnr: VOLUME, minor: n as u32 });
-        if !self.nodes[n].diskful() {
-            self.command(n, Command::SetClient(VOLUME));
+        for vnr in self.volumes() {
+            self.command(n, Command::NewVolume { vnr, minor: n as u32 + 100 * u32::from(vnr.0) });
+            if !self.nodes[n].diskful() {
+                self.command(n, Command::SetClient(vnr));
+            }
         }
         for m in (0..self.nodes.len()).filter(|m| *m != n) {
             if self.nodes[n].config.unconfigured.contains(&m) {
@@ -34,11 +36,17 @@ impl World {
             }
             let spec = self.nodes[n].peer_spec(node_id(m), m, self.name(m), self.nodes[m].diskful());
             self.command(n, Command::NewPeer(spec));
-            let opts = self.nodes[n].config.peer_device.clone();
-            self.command(n, Command::SetPeerDevice { vnr: VOLUME, peer: node_id(m), opts });
+            for vnr in self.volumes() {
+                let opts = self.nodes[n].config.peer_device.clone();
+                self.command(n, Command::SetPeerDevice { vnr, peer: node_id(m), opts });
+            }
         }
-        if attach && self.nodes[n].diskful() {
-            self.attach(n);
+        for vnr in self.volumes() {
+            if attach {
+                self.attach(n, vnr);
+            } else {
+                self.note_missing_disk(n, vnr);
+            }
         }
         if connect {
             for m in (0..self.nodes.len()).filter(|m| *m != n) {
@@ -51,17 +59,37 @@ impl World {
     }
 
     /// Attaches the backing device. Returns the command's number, 0 when it could not be issued.
-    pub fn attach(&mut self, n: usize) -> u64 {
-        if self.nodes[n].attached || !self.nodes[n].ios.is_empty() {
+    pub fn attach(&mut self, n: usize, vnr: VolumeNr) -> u64 {
+        let node = &mut self.nodes[n];
+        if !node.diskful() || node.drive(vnr).attached || node.ios.values().any(|(v, _)| *v == vnr) {
             return 0;
         }
-        match self.nodes[n].attach() {
+        let disk = node.config.disk.clone();
+        match node.drive_mut(vnr).attach(vnr, disk) {
             Ok(c) => self.command(n, c),
             Err(e) => {
                 let name = self.name(n).to_string();
                 self.fail(format!("{name}: the metadata cannot be attached: {e}"));
                 0
             }
+        }
+    }
+
+    /// Replaces a disk that is not attached by a new one, with fresh metadata and arbitrary data.
+    pub fn replace_disk(&mut self, n: usize, vnr: VolumeNr) {
+        if self.nodes[n].drive(vnr).attached {
+            return;
+        }
+        self.disk_discarded(n, vnr);
+        self.note_missing_disk(n, vnr);
+        let node = &mut self.nodes[n];
+        let mut drive = Drive::new(&node.config);
+        drive.data.damage(0, node.config.sectors);
+        drive.size = node.drive(vnr).size;
+        let created = drive.create_md(node.config.max_peers);
+        *node.drive_mut(vnr) = drive;
+        if let Err(e) = created {
+            self.fail(format!("create-md: {e}"));
         }
     }
 
@@ -103,17 +131,20 @@ impl World {
         node.life += 1;
         node.timer = None;
         node.front_end = false;
-        node.attached = false;
         node.openers = 0;
+        node.reader = false;
+        node.resynced_as_deposed = false;
         node.commands.clear();
-        node.hot = None;
-        let data = &mut node.data;
-        for io in std::mem::take(&mut node.ios).into_values() {
+        for drive in &mut node.drives {
+            (drive.attached, drive.hot) = (false, None);
+        }
+        for (vnr, io) in std::mem::take(&mut node.ios).into_values() {
+            let Drive { data, meta, .. } = node.drive_mut(vnr);
             match io {
                 PendingIo::Write { sector, stamps, .. } => data.arrived_partly(&mut rng, sector, &stamps),
                 PendingIo::Meta { pos, data: blocks, flush } => {
                     // Metadata is written after the flush.
-                    if node.meta.as_ref().is_some_and(|m| m.torn(&mut rng, pos, &blocks)) {
+                    if meta.as_ref().is_some_and(|m| m.torn(&mut rng, pos, &blocks)) {
                         data.flushed(flush);
                     }
                 }
@@ -122,11 +153,11 @@ impl World {
         }
         for (id, r) in std::mem::take(&mut node.requests) {
             if matches!(r.kind, RequestKind::Write { .. }) {
-                self.history.orphan(id, r.sector, r.count, now);
+                self.histories[usize::from(r.vnr.0)].orphan(id, (r.sector, r.count), now);
             }
         }
         if power {
-            self.nodes[n].data.power_loss(&mut rng);
+            self.nodes[n].drives.iter_mut().for_each(|drive| drive.data.power_loss(&mut rng));
         }
         // A killed node keeps its disk's contents. But as after a power loss, a peer that comes back may be the
         // one to go by.
@@ -153,72 +184,13 @@ impl World {
         self.dirty = true;
     }
 
-    /// Those that this Primary went on without. They may have later writes by chance, but what the Primary has wins.
-    pub(crate) fn left_behind(&self, n: usize) -> NodeMask {
-        match self.core(n) {
-            Some(c) if self.nodes[n].front_end => {
-                let s = c.state();
-                let overwritten = s.peers_of(VOLUME).filter(|(_, p)| p.repl > ReplState::Established);
-                let kept = overwritten.fold(s.connected_mask(), |mask, (m, _)| mask.without(m));
-                kept.with(node_id(n)).not()
-            }
-            _ => NodeMask::EMPTY,
-        }
-    }
-
-    /// A running replica is gone, with its machine or its disk: only a flush makes a write outlive the end of all who
-    /// have it.
-    pub(crate) fn lost_a_copy(&mut self, left_behind: NodeMask) {
-        // With quorum the nodes that lost power may be the majority again, with those that were behind, before the last one
-        // that has it all joins them. Who sees a Primary does not help them.
-        let stands_by = |(nr, m): (usize, &Node)| {
-            m.core.as_ref().is_some_and(|c| {
-                let s = c.state();
-                let current = s.disk(VOLUME) == DiskState::UpToDate && !left_behind.has(node_id(nr));
-                current || s.primary_peers().iter().any(|p| self.nodes[p.idx()].core.is_some())
-            })
-        };
-        let guards = self.nodes.iter().enumerate().filter(|n| stands_by(*n)).count();
-        let quorum = self.nodes.iter().any(|m| m.config.resource.quorum != QuorumOption::Off);
-        let enough = !quorum || guards * 2 > self.nodes.len();
-        // Zeroes bear no number: a replica may have them from before.
-        let held = |s: u64, stamp: u64| {
-            stamp != 0
-                && enough
-                && self.nodes.iter().enumerate().any(|(nr, m)| {
-                    !left_behind.has(node_id(nr))
-                        && m.joined
-                        && m.core.as_ref().is_some_and(|c| c.state().disk(VOLUME) == DiskState::UpToDate)
-                        && m.data.current.get(s as usize) == Some(&stamp)
-                })
-        };
-        self.history.power_loss(held);
-    }
-
-    /// The disk has acknowledged writes that no other disk has. If it fails, an old replica may take over.
-    pub(crate) fn is_last_copy(&self, n: usize) -> bool {
-        let elsewhere = |s: u64, stamp: u64| {
-            let has = |m: &Node| m.data.current.get(s as usize) == Some(&stamp);
-            self.nodes.iter().enumerate().any(|(i, m)| i != n && m.diskful() && has(m))
-        };
-        !self.history.all_held(elsewhere)
-    }
-
-    /// Acknowledged writes that were not flushed are not certain any more unless `n` has them.
-    pub fn only_copy(&mut self, n: usize) {
-        let current = &self.nodes[n].data.current;
-        self.history.power_loss(|s, stamp| stamp != 0 && current.get(s as usize) == Some(&stamp));
-    }
-
-    /// An administrator chose a side: what it has counts from here on.
-    pub fn start_over(&mut self, n: usize) {
-        self.history.start_over(&self.nodes[n].data.current, self.now);
-        self.past_writers.clear();
-        self.writer = (0, 0);
-    }
-
     /// Starts a node that was stopped; peers that still believe in its old connections get resets.
     pub fn restart(&mut self, n: usize) {
+        self.boot(n, true);
+    }
+
+    /// Like [`Self::restart`]; without `disks` they are late, and have to be attached afterwards.
+    pub fn boot(&mut self, n: usize, disks: bool) {
         if self.nodes[n].core.is_some() {
             return;
         }
@@ -233,13 +205,16 @@ impl World {
                 }
             }
         }
-        self.start(n, true, true);
+        self.start(n, disks, true);
     }
 
     /// Number of writers that hold the device open.
     pub fn openers(&mut self, n: usize, rw: u32) {
         self.nodes[n].openers = rw;
-        self.input(n, Input::Openers { vnr: VOLUME, rw, ro: 0 });
+        self.nodes[n].reader = false;
+        for vnr in self.volumes() {
+            self.input(n, Input::Openers { vnr, rw, ro: 0 });
+        }
     }
 
     /// A front end opens the volume to read if the core allows it.
@@ -247,27 +222,33 @@ impl World {
     /// # Errors
     /// Why it may not.
     pub fn open_to_read(&mut self, n: usize) -> Result<(), Refusal> {
-        self.nodes[n].core.as_ref().map_or(Ok(()), |core| core.may_read(VOLUME))?;
-        self.input(n, Input::Openers { vnr: VOLUME, rw: 0, ro: 1 });
+        if let Some(core) = self.core(n) {
+            self.volumes().try_for_each(|vnr| core.may_read(vnr))?;
+        }
+        self.nodes[n].reader = true;
+        for vnr in self.volumes() {
+            self.input(n, Input::Openers { vnr, rw: 0, ro: 1 });
+        }
         Ok(())
     }
 
     /// Issues a front-end request. Returns its number.
-    pub fn request(&mut self, n: usize, op: FrontOp) -> u64 {
+    pub fn request(&mut self, n: usize, vnr: VolumeNr, op: FrontOp) -> u64 {
         self.next += 1;
-        let id = self.next;
+        let (id, era) = (self.next, self.nodes[n].era);
+        let history = &mut self.histories[usize::from(vnr.0)];
         let (kind, sector, count, op) = match op {
             FrontOp::Read { sector, count } => {
                 (RequestKind::Read, sector, count, BlockOp::Read { sector, len: count as u32 * 512 })
             }
             FrontOp::Write { sector, count, fua } => {
                 let stamps: Vec<u64> = (sector..sector + count).map(|s| stamp(id, s)).collect();
-                self.history.issue(id, sector, &stamps, self.now);
+                history.issue(id, era, sector, &stamps, self.now);
                 let data = to_bytes(&stamps);
                 (RequestKind::Write { fua }, sector, count, BlockOp::Write { sector, data, fua })
             }
             FrontOp::Zero { sector, count, discard } => {
-                self.history.issue(id, sector, &vec![0; count as usize], self.now);
+                history.issue(id, era, sector, &vec![0; count as usize], self.now);
                 let len = count as u32 * 512;
                 let op = if discard {
                     BlockOp::Discard { sector, len }
@@ -278,124 +259,9 @@ impl World {
             }
             FrontOp::Flush => (RequestKind::Flush, 0, 0, BlockOp::Flush),
         };
-        let era = self.nodes[n].era;
-        self.nodes[n].requests.insert(id, Request { kind, sector, count, issued: self.now, era });
-        self.input(n, Input::Block { id: BlockId(id), vnr: VOLUME, op });
+        self.nodes[n].requests.insert(id, Request { kind, vnr, sector, count, issued: self.now, era });
+        self.input(n, Input::Block { id: BlockId(id), vnr, op });
         id
-    }
-
-    pub(crate) fn block_done(&mut self, n: usize, id: u64, r: &BlockResult) {
-        let name = self.nodes[n].config.name.clone();
-        let Some(req) = self.nodes[n].requests.remove(&id) else {
-            self.fail(format!("{name}: request {id} was answered twice"));
-            return;
-        };
-        let ok = matches!(r, BlockResult::Done | BlockResult::Data(_));
-        self.history.reading =
-            self.nodes.iter().flat_map(|n| n.requests.values()).any(|r| r.kind == RequestKind::Read);
-        if !ok {
-            self.results.insert(id, false);
-        }
-        match req.kind {
-            RequestKind::Write { fua } => {
-                // Another node was promoted since.
-                let superseded = self.eras > req.era;
-                let nodes = &self.nodes;
-                // What only an incomplete disk has is lost with it: a copy that died unnoticed has confirmed it from its
-                // cache.
-                let held = |s: u64, stamp: u64| {
-                    stamp == 0
-                        || nodes.iter().any(|m| {
-                            m.core.as_ref().is_some_and(|c| c.state().disk(VOLUME) > DiskState::Inconsistent)
-                                && m.joined
-                                && m.data.current.get(s as usize) == Some(&stamp)
-                        })
-                };
-                let certain = ok && !(superseded && self.history.lossy) && !self.trusts_the_dead(n);
-                self.history.answer(id, (req.sector, req.count), self.now, certain, fua, held);
-                if ok {
-                    self.counts.0 += 1;
-                }
-                if certain {
-                    self.wrote(n, req.era, req.issued);
-                }
-            }
-            RequestKind::Flush if ok && !self.trusts_the_dead(n) => self.history.flushed(req.issued),
-            RequestKind::Flush => {}
-            RequestKind::Read => {
-                let BlockResult::Data(d) = r else { return };
-                self.counts.1 += 1;
-                let stamps = to_stamps(d).filter(|s| s.len() as u64 == req.count);
-                let Some(stamps) = stamps else {
-                    self.fail(format!("{name}: a read of sector {} returned damaged data", req.sector));
-                    return;
-                };
-                // A Primary that is cut off reads its own copy until it notices, whatever another one wrote since.
-                if !self.check_reads || self.nodes.iter().any(|m| m.era > req.era) || self.is_deserted(n) {
-                    return;
-                }
-                for (s, v) in (req.sector..).zip(stamps) {
-                    if let Err(e) = self.history.check(s, v, req.issued, self.now) {
-                        self.fail(format!("{name}: wrong data read: {e}"));
-                        return;
-                    }
-                }
-            }
-        }
-    }
-
-    /// All peers have lost the node, which has not noticed.
-    fn is_deserted(&self, n: usize) -> bool {
-        self.core(n).is_some_and(|own| {
-            let peers = own.state().connected_mask();
-            let sees =
-                |m: NodeId| self.core(usize::from(m.get())).is_some_and(|c| c.state().connected(node_id(n)));
-            !peers.is_empty() && !peers.iter().any(sees)
-        })
-    }
-
-    /// A kernel without a disk completes what a lost peer did not confirm on the word of the others, also if they have lost
-    /// power since. With protocols A and B so does an engine (`docs/limits.md`).
-    fn trusts_the_dead(&self, n: usize) -> bool {
-        let up_to_date =
-            |m: &Node| m.core.as_ref().is_some_and(|c| c.state().disk(VOLUME) == DiskState::UpToDate);
-        let node = &self.nodes[n];
-        let asynchronous = node.config.net.iter().any(|c| c.protocol != WireProtocol::C);
-        // It does not ask its peers whether they are still there, either.
-        node.config.kernel && (self.is_deserted(n) || !self.nodes.iter().any(|m| m.joined && up_to_date(m)))
-            || asynchronous && !up_to_date(node)
-    }
-
-    /// A kernel that takes over for a Primary without a disk may begin no new generation. The other Primary goes on when it
-    /// returns, as if nobody had written (`docs/kernels.md`).
-    pub(crate) fn replaces_unnoticed(&self, n: usize) -> bool {
-        let without = |m: &Node, worst| {
-            m.front_end && m.core.as_deref().is_some_and(|c| c.state().disk(VOLUME) <= worst)
-        };
-        // Nor does a kernel whose own disk is not whole ask whether the data that it read from others has gone on.
-        let (kernel, worst) = (self.nodes[n].config.kernel, DiskState::Inconsistent);
-        let returns =
-            |m: &Node| kernel && without(m, DiskState::Diskless) || m.config.kernel && without(m, worst);
-        self.nodes.iter().enumerate().any(|(i, m)| i != n && returns(m))
-    }
-
-    /// At most one Primary writes: terms of office do not interleave. What was issued before the successor began
-    /// may complete later, once every replica that missed it is known to be lost.
-    pub(crate) fn wrote(&mut self, n: usize, era: u64, issued: u64) {
-        if self.writer.0 == era || !self.check_writers {
-            self.writer.0 = era;
-            return;
-        }
-        // A predecessor may get the answers to its only writes when a link works again.
-        if self.past_writers.contains(&era) || era < self.writer.0 {
-            if issued < self.writer.1 {
-                return;
-            }
-            let name = self.name(n).to_string();
-            self.fail(format!("{name}: two Primaries complete writes at the same time"));
-        }
-        self.past_writers.insert(self.writer.0);
-        self.writer = (era, self.now);
     }
 
     /// Nodes which are Primary and serve front ends.
@@ -420,8 +286,9 @@ impl World {
             };
             let st = core.state();
             let s = core.status();
-            let _ = write!(out, "{name} {} {}", st.role, st.disk(VOLUME));
+            let _ = write!(out, "{name} {}", st.role);
             for d in &s.devices {
+                let _ = write!(out, " {}", d.disk);
                 if !d.quorum {
                     out.push_str(" no-quorum");
                 }

@@ -4,6 +4,7 @@
 mod prove;
 
 use palisade_core::{Rule, RuleSet};
+use palisade_sim::exceptions::{self, Tally};
 use palisade_sim::plan::{Family, Op, Plan, Step};
 use palisade_sim::search::Small;
 use palisade_sim::seeds::orders::{Orders, groups};
@@ -25,8 +26,8 @@ const NEEDLESS_PERCENT: u64 = 1;
 /// Time for making one failing seed smaller.
 const MINIMISE: Duration = Duration::from_secs(10);
 
-const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--drbd84|--kernel9|--congestion] [--faults=MOST] [--all]
-       palisade-sim replay SEED [--fencing|--resize|--drbd84|--kernel9|--congestion] [--faults=MOST] [--trace] [--minimised]
+const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters] [--faults=MOST] [--all]
+       palisade-sim replay SEED [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters] [--faults=MOST] [--trace] [--minimised] [--write=FILE]
        palisade-sim search FAULTS [PART/PARTS] [--late] [--all]
                       every fault at every moment of small worlds, so many after each other; --late: one is a late packet
        palisade-sim search WORLD NUMBER... [--trace]                                    one of these combinations
@@ -34,6 +35,7 @@ const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--
                       packets in every order, while so many operations at a time happen; --way: one that failed
        palisade-sim scenario FILE... [--trace]     (PALISADE_REWRITE=1 writes the outcome into the files)
        palisade-sim plan FILE... [--trace]         runs plans that were written down
+       palisade-sim excuses                        lists the violations that the oracle excuses, and why
        palisade-sim rules                          lists the rules of the core; --without=RULE leaves one out anywhere
        palisade-sim prove FOLDER SECONDS           looks for proofs that FOLDER (engine/sim) lacks: plans that fail without a rule";
 
@@ -90,7 +92,10 @@ fn main() -> ExitCode {
             _ => usage(),
         },
         ["replay", seed] => match seed.parse() {
-            Ok(seed) => replay(source, seed, flag("--trace"), flag("--minimised")),
+            Ok(seed) => {
+                let file = args.iter().find_map(|a| a.strip_prefix("--write="));
+                replay(source, seed, flag("--trace"), flag("--minimised"), file)
+            }
             Err(_) => usage(),
         },
         ["search", faults, part @ ..] if faults.parse::<u32>().is_ok() => {
@@ -122,6 +127,10 @@ fn main() -> ExitCode {
             }
             ExitCode::SUCCESS
         }
+        ["excuses"] => {
+            exceptions::excuses().for_each(|(name, reason)| println!("{name}\n    {reason}\n"));
+            ExitCode::SUCCESS
+        }
         ["prove", folder, seconds] => match seconds.parse() {
             Ok(seconds) => prove::prove(Path::new(folder), Duration::from_secs(seconds)),
             Err(_) => usage(),
@@ -141,6 +150,7 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
     let started = Instant::now();
     let next = AtomicU64::new(from);
     let failures: Mutex<Vec<(u64, String)>> = Mutex::new(Vec::new());
+    let tally = Mutex::new(Tally::default());
     let totals = Mutex::new((0u64, 0u64, 0u64, 0u64));
     let needless: Mutex<Vec<(u64, String)>> = Mutex::new(Vec::new());
     std::thread::scope(|s| {
@@ -160,10 +170,16 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
                             t.3 + u64::from(o.administrator),
                         );
                     }
-                    if let (Some(f), Ok(mut v)) = (o.needless_resync, needless.lock()) {
+                    if let Ok(mut tally) = tally.lock() {
+                        tally.add_run(&o.tally);
+                    }
+                    if let Some(known) = o.failure.as_ref().filter(|_| all && o.known.is_some()) {
+                        println!("seed {seed}: {known}");
+                    }
+                    if let (Some(f), Ok(mut v)) = (o.new_failure(), failures.lock()) {
                         v.push((seed, f));
                     }
-                    if let (Some(f), Ok(mut v)) = (o.failure, failures.lock()) {
+                    if let (Some(f), Ok(mut v)) = (o.needless_resync, needless.lock()) {
                         v.push((seed, f));
                     }
                 }
@@ -179,6 +195,7 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
         count as f64 / seconds,
         failures.len()
     );
+    print!("runs with exceptions:\n{}", tally.into_inner().unwrap_or_default());
     let needless = needless.into_inner().unwrap_or_default();
     let many_needless = needless.len() as u64 * 100 > count * NEEDLESS_PERCENT;
     if let Some((seed, text)) = needless.first() {
@@ -328,13 +345,20 @@ fn show_minimised(source: Source, seed: u64, failure: &str) -> Plan {
     plan
 }
 
-fn replay(source: Source, seed: u64, trace: bool, minimised: bool) -> ExitCode {
+fn replay(source: Source, seed: u64, trace: bool, minimised: bool, file: Option<&str>) -> ExitCode {
     let mut plan = source.plan(seed);
     if minimised && let Some(f) = seeds::run_caught(&plan).failure {
         plan = show_minimised(source, seed, &f);
     }
+    if let Some(file) = file
+        && let Err(why) =
+            plan.written().and_then(|text| std::fs::write(file, text + "\n").map_err(|e| e.to_string()))
+    {
+        eprintln!("cannot write {file}: {why}");
+        return ExitCode::from(2);
+    }
     let o = seeds::run(&plan, trace);
-    println!("{}", o.status);
+    println!("{}{}", o.status, o.tally);
     match o.failure {
         None => {
             println!(

@@ -2,6 +2,8 @@
 //!
 //! Every step carries what it needs, so that a step can be left out without changing the others.
 
+mod clusters;
+
 use crate::node::NodeConfig;
 use crate::rng::Rng;
 use crate::world::{MS, SECOND, Speed, US};
@@ -86,6 +88,35 @@ pub enum Op {
     Grow(u32, u64),
     /// Use what there is room for; `true`: the administrator says that it is clean.
     Resize(usize, bool),
+    /// Something happens to the disk of that node and volume. Unlike the steps above, it never spares the last copy.
+    Disk(usize, u16, DiskOp),
+    /// A dead node starts, and its disks are late.
+    RestartWithoutDisks(usize),
+    /// A program on a Secondary opens the volumes, and reads until it is stopped.
+    OpenReader(usize),
+    /// It exits as soon as its reads have returned.
+    CloseReader(usize),
+}
+
+/// What happens to a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum DiskOp {
+    /// `drbdadm detach`.
+    Detach,
+    /// `drbdadm detach --force`.
+    ForceDetach,
+    /// `drbdadm attach`.
+    Attach,
+    /// Reads and writes of data fail.
+    FailData,
+    /// Flushes fail, and the cache is lost.
+    FailFlushes,
+    /// Writes of metadata fail.
+    FailMetadata,
+    /// Nothing fails any more.
+    Repair,
+    /// A new disk takes its place, if it is detached.
+    Replace,
 }
 
 impl Op {
@@ -93,7 +124,9 @@ impl Op {
     #[must_use]
     pub fn is_fault(&self) -> bool {
         match self {
-            Self::Cut(..)
+            Self::Disk(_, _, op) => !matches!(op, DiskOp::Attach | DiskOp::Repair),
+            Self::RestartWithoutDisks(_)
+            | Self::Cut(..)
             | Self::CutOneWay(..)
             | Self::Isolate(_)
             | Self::Reset(..)
@@ -125,6 +158,8 @@ impl Op {
             | Self::Grow(..)
             | Self::Resize(..)
             | Self::OtherVolumeFirst(_, false)
+            | Self::OpenReader(_)
+            | Self::CloseReader(_)
             | Self::Log(..) => false,
         }
     }
@@ -154,12 +189,21 @@ pub enum Family {
     Kernel9,
     /// The faults, with connections that cannot keep up, and Primaries that pull ahead.
     Congestion,
+    /// Two replicas and a tiebreaker, three replicas, or two with fencing, under a manager that promotes whenever it can.
+    Clusters,
 }
 
 impl Family {
     /// All there are.
-    pub const ALL: [Self; 6] =
-        [Self::Faults, Self::Fencing, Self::Resize, Self::Drbd84, Self::Kernel9, Self::Congestion];
+    pub const ALL: [Self; 7] = [
+        Self::Faults,
+        Self::Fencing,
+        Self::Resize,
+        Self::Drbd84,
+        Self::Kernel9,
+        Self::Congestion,
+        Self::Clusters,
+    ];
 
     /// The plan of a seed.
     #[must_use]
@@ -171,6 +215,7 @@ impl Family {
             Self::Drbd84 => Plan::drbd84(seed),
             Self::Kernel9 => Plan::kernel9(seed),
             Self::Congestion => Plan::congestion(seed),
+            Self::Clusters => Plan::clusters(seed),
         }
     }
 
@@ -184,6 +229,7 @@ impl Family {
             Self::Drbd84 => " --drbd84",
             Self::Kernel9 => " --kernel9",
             Self::Congestion => " --congestion",
+            Self::Clusters => " --clusters",
         }
     }
 }
@@ -199,8 +245,10 @@ pub struct Plan {
     pub speed: Speed,
     /// Start with equal disks rather than with an initial resync.
     pub skip_initial_sync: bool,
-    /// Without quorum: promote only nodes that must have everything.
+    /// Neither quorum nor fencing prevents a split brain, so the runner keeps track of which promotion would cause one.
     pub careful: bool,
+    /// The nodes that a manager promotes whenever they see no Primary, and on which it then starts a client.
+    pub managed: Vec<usize>,
     /// Fencing decides who may be Primary: whoever is not fenced is promoted at will.
     pub fencing: bool,
     /// The nodes speak as with a peer of DRBD 8.4.
@@ -421,7 +469,17 @@ impl Plan {
         }
         steps.sort_by_key(|s| s.at);
         let skip_initial_sync = rng.chance(60);
-        Self { seed, nodes, speed, skip_initial_sync, careful, fencing: false, drbd84: false, steps }
+        Self {
+            seed,
+            nodes,
+            speed,
+            skip_initial_sync,
+            careful,
+            managed: Vec::new(),
+            fencing: false,
+            drbd84: false,
+            steps,
+        }
     }
 
     /// The plan of a seed of the family that resizes: a plan like the others with internal metadata, in which devices

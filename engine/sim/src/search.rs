@@ -60,6 +60,7 @@ impl Small {
             },
             skip_initial_sync: true,
             careful: false,
+            managed: Vec::new(),
             fencing: false,
             drbd84: false,
             steps: vec![

@@ -1,17 +1,19 @@
 //! Runs plans and makes failing ones smaller.
 
+mod clients;
 mod healing;
 pub mod orders;
 
-use crate::front::show_stamp;
+use crate::drive::Failing;
+use crate::exceptions::{Excuse, Known, Tally};
 use crate::handlers::Cluster;
 use crate::node::{Node, NodeConfig, VOLUME};
-use crate::plan::{Op, Plan};
-use crate::rng::Rng;
+use crate::plan::{DiskOp, Op, Plan};
 use crate::world::{FrontOp, MS, SECOND, World};
+use clients::Load;
 use palisade_core::config::{Fencing, QuorumOption};
 use palisade_core::io::{Command, Resize};
-use palisade_core::types::NodeId;
+use palisade_core::types::{NodeId, VolumeNr};
 use palisade_core::{Core, RuleSet};
 use palisade_wire::enums::{DiskState, ReplState, Role, WireProtocol};
 use std::collections::BTreeSet;
@@ -21,8 +23,6 @@ use std::time::{Duration, Instant};
 const SETUP_NS: u64 = 300 * SECOND;
 /// For the first synchronisation, which takes up to four seconds.
 const FIRST_SYNC_NS: u64 = 6 * SECOND;
-/// Requests of one front end in progress at most.
-const REQUESTS_MAX: usize = 64;
 /// Events of one seed at most.
 const STEPS_MAX: u64 = 3_000_000;
 
@@ -31,6 +31,10 @@ const STEPS_MAX: u64 = 3_000_000;
 pub struct Outcome {
     /// The violated invariant, if any.
     pub failure: Option<String>,
+    /// The known failure that it is, if any.
+    pub known: Option<Known>,
+    /// Excuses used and known failures met.
+    pub tally: Tally,
     /// Events, acknowledged writes, reads checked.
     pub counts: (u64, u64, u64),
     /// A split brain was reported and an administrator had to choose a side.
@@ -49,6 +53,12 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// The failure, unless it is a known one.
+    #[must_use]
+    pub fn new_failure(&self) -> Option<String> {
+        self.failure.clone().filter(|_| self.known.is_none())
+    }
+
     /// What is wrong with the run, if anything.
     #[must_use]
     pub fn fault(&self) -> Option<String> {
@@ -67,7 +77,11 @@ struct Run<'a> {
     /// The last Primary, if it was stopped as one.
     stopped: Option<usize>,
     administrator: bool,
-    loads: Vec<(u64, u64, Rng, u32)>,
+    loads: Vec<Load>,
+    /// When the manager and the readers act next.
+    tick: u64,
+    /// Nodes whose reader is to exit.
+    closing: BTreeSet<usize>,
     moments: Vec<u64>,
     sent: BTreeSet<(u64, usize, usize)>,
     /// Nodes whose disk has failed.
@@ -87,6 +101,8 @@ pub fn run(plan: &Plan, trace: bool) -> Outcome {
     r.all();
     Outcome {
         failure: r.w.failure.clone(),
+        known: r.w.known,
+        tally: r.w.tally.clone(),
         counts: (r.w.steps, r.w.counts.0, r.w.counts.1),
         administrator: r.administrator,
         needless_resync: r.needless_resync(),
@@ -104,9 +120,6 @@ impl<'a> Run<'a> {
         w.trace = trace;
         w.speed = plan.speed;
         w.drbd84 = plan.drbd84;
-        let mut connections = plan.nodes.iter().flat_map(|n| &n.net);
-        w.history.lossy =
-            connections.any(|c| c.protocol != WireProtocol::C || c.fencing == Fencing::ResourceOnly);
         w.cluster = plan.fencing.then(|| Cluster::new(plan.seed));
         let eligible = (0..plan.nodes.len()).collect();
         Self {
@@ -117,6 +130,8 @@ impl<'a> Run<'a> {
             stopped: None,
             administrator: false,
             loads: Vec::new(),
+            tick: 0,
+            closing: BTreeSet::new(),
             moments: Vec::new(),
             sent: BTreeSet::new(),
             failed_disks: BTreeSet::new(),
@@ -149,7 +164,7 @@ impl Run<'_> {
         }
         let end = start + self.plan.steps.last().map_or(0, |s| s.at) + 2 * SECOND;
         while self.w.now < end && !self.failed() {
-            let next = self.loads.iter().map(|l| l.0).min().unwrap_or(end).min(end);
+            let next = self.clients_due().unwrap_or(end).min(end);
             let mut n = 0;
             while self.w.step(next) {
                 n += 1;
@@ -171,7 +186,7 @@ impl Run<'_> {
                 self.step(self.plan.steps[i].op);
             }
             self.shoot();
-            self.front_ends();
+            self.run_clients();
         }
         let sent = std::mem::take(&mut self.w.sent);
         self.sent = sent.into_iter().map(|(at, from, to)| (at - start, from, to)).collect();
@@ -197,15 +212,18 @@ impl Run<'_> {
             (0..w.nodes.len()).all(|a| {
                 let Some(c) = w.core(a) else { return false };
                 (0..w.nodes.len()).filter(|b| *b != a).all(|b| {
-                    c.state().connected(id(b)) && c.state().repl(id(b), VOLUME) == ReplState::Established
+                    c.state().connected(id(b))
+                        && w.volumes().all(|v| c.state().repl(id(b), v) == ReplState::Established)
                 })
             })
         };
         self.until(SETUP_NS, "the new nodes do not connect", all);
         let Some(first) = (0..self.count()).find(|n| self.w.nodes[*n].diskful()) else { return };
         if self.plan.skip_initial_sync {
-            let c = Command::NewCurrentUuid { vnr: VOLUME, clear_bitmap: true, force_resync: false };
-            self.w.command(first, c);
+            for vnr in self.w.volumes() {
+                self.w
+                    .command(first, Command::NewCurrentUuid { vnr, clear_bitmap: true, force_resync: false });
+            }
         } else {
             self.w.command(first, Command::Promote { force: true });
         }
@@ -245,7 +263,7 @@ impl Run<'_> {
             }
             // The peer that it left behind may still fence it and go on.
             if unfenced {
-                self.w.history.give_up();
+                self.w.give_up_writes();
                 return;
             }
         }
@@ -262,7 +280,7 @@ impl Run<'_> {
         let left_behind = s.devs.values().any(|d| !d.quorum);
         self.eligible = e;
         if left_behind && self.completes_early(n) {
-            self.w.history.give_up();
+            self.w.give_up_writes();
         }
     }
 
@@ -278,13 +296,13 @@ impl Run<'_> {
         let w = &mut self.w;
         let vnr = VOLUME;
         match op {
-            Op::Load { count, gap, seed } => self.loads.push((w.now, gap, Rng::new(seed), count)),
+            Op::Load { count, gap, seed } => self.loads.push(Load::new(w.now, count, gap, seed)),
             Op::Write(sector) => {
                 if let Some(n) = w.primaries().first().copied() {
                     if w.nodes[n].openers == 0 {
                         w.openers(n, 1);
                     }
-                    w.request(n, FrontOp::Write { sector, count: 8, fua: false });
+                    w.request(n, VOLUME, FrontOp::Write { sector, count: 8, fua: false });
                 }
             }
             Op::Promote(n) => self.promote(n),
@@ -329,9 +347,15 @@ impl Run<'_> {
             }
             Op::Kill(n) => self.stop(n, false),
             Op::Restart(n) => w.restart(n),
+            Op::RestartWithoutDisks(n) => w.boot(n, false),
+            Op::Disk(n, volume, op) => self.disk_step(n, VolumeNr(volume), op),
+            Op::OpenReader(n) => self.open_reader(n),
+            Op::CloseReader(n) => {
+                self.closing.insert(n);
+            }
             Op::Grow(who, sectors) => {
                 for n in (0..w.nodes.len()).filter(|n| who >> n & 1 == 1) {
-                    w.grow(n, sectors);
+                    w.nodes[n].grow(sectors);
                 }
             }
             _ if w.nodes[target(op)].core.is_none() => {}
@@ -343,32 +367,27 @@ impl Run<'_> {
                 w.connect(b, a, false);
             }
             // Giving up the last current copy is the administrator's loss, not the engine's.
-            Op::Detach(n, _) | Op::Invalidate(n) if !w.another_current(n) => {}
+            Op::Detach(n, _) | Op::Invalidate(n) if !w.another_current(n) => {
+                w.tally.excuse(Excuse::LastCopySpared)
+            }
             Op::Detach(n, force) => {
                 if self.completes_early(n) && self.w.is_cut_off(n) {
                     // The peers lack what was completed meanwhile: this is the last current copy, too.
-                    return;
+                    return self.w.tally.excuse(Excuse::LastCopySpared);
                 }
                 self.leaves(n);
                 self.w.command(n, Command::Detach { vnr, force });
             }
-            Op::Attach(n) => {
-                if w.nodes[n].diskful() {
-                    w.attach(n);
-                }
-            }
+            Op::Attach(n) => self.disk_step(n, vnr, DiskOp::Attach),
             Op::Invalidate(n) => {
                 w.command(n, Command::Invalidate { vnr, from: None, reset_bitmap: true });
             }
-            Op::InvalidateRemote(_, m) if !w.another_current(m) => {}
+            Op::InvalidateRemote(_, m) if !w.another_current(m) => w.tally.excuse(Excuse::LastCopySpared),
             Op::InvalidateRemote(n, m) => {
                 w.command(n, Command::InvalidateRemote { vnr, peer: id(m), reset_bitmap: true });
             }
-            Op::FailDisk(n) => {
-                w.nodes[n].failing = true;
-                self.failed_disks.insert(n);
-            }
-            Op::RepairDisk(n) => w.nodes[n].failing = false,
+            Op::FailDisk(n) => self.disk_step(n, vnr, DiskOp::FailData),
+            Op::RepairDisk(n) => self.disk_step(n, vnr, DiskOp::Repair),
             Op::SuspendIo(n) => {
                 w.command(n, Command::SuspendIo(vnr));
             }
@@ -410,6 +429,28 @@ impl Run<'_> {
         }
     }
 
+    fn disk_step(&mut self, n: usize, vnr: VolumeNr, op: DiskOp) {
+        let running = self.w.core(n).is_some();
+        let failing = &mut self.w.nodes[n].drive_mut(vnr).failing;
+        match op {
+            DiskOp::FailData => failing.data = true,
+            DiskOp::FailFlushes => failing.flushes = true,
+            DiskOp::FailMetadata => failing.metadata = true,
+            DiskOp::Repair => *failing = Failing::default(),
+            DiskOp::Replace => self.w.replace_disk(n, vnr),
+            DiskOp::Attach if running => {
+                self.w.attach(n, vnr);
+            }
+            DiskOp::Attach => {}
+            DiskOp::Detach | DiskOp::ForceDetach => {
+                self.w.command(n, Command::Detach { vnr, force: op == DiskOp::ForceDetach });
+            }
+        }
+        if !matches!(op, DiskOp::Detach | DiskOp::Attach | DiskOp::Repair) {
+            self.failed_disks.insert(n);
+        }
+    }
+
     fn stop(&mut self, n: usize, power: bool) {
         self.leaves(n);
         self.demoting.take_if(|d| *d == n);
@@ -418,8 +459,7 @@ impl Run<'_> {
         let gives_up = |c: &String| c.starts_with("Invalidate");
         let overwrites = self.w.nodes.iter().any(|m| m.commands.values().any(gives_up));
         if self.forgets_newer_data(n) {
-            self.w.check_reads = false;
-            self.w.check_writers = false;
+            self.w.excuse_split_brain(Excuse::KernelPeer);
         }
         self.w.stop(n, power);
         if power {
@@ -433,7 +473,7 @@ impl Run<'_> {
             }
         }
         if was_primary && (self.completes_early(n) || unfenced) {
-            self.w.history.give_up();
+            self.w.give_up_writes();
         }
     }
 
@@ -471,15 +511,21 @@ impl Run<'_> {
         let all = |f: &NodeConfig| f.net.iter().all(|c| c.fencing == Fencing::ResourceAndStonith);
         let fenced = self.plan.fencing && self.plan.nodes.iter().all(all);
         let quorum = self.plan.nodes.iter().all(|n| n.resource.quorum != QuorumOption::Off);
-        let whole_disks = self.failed_disks.is_empty() && !self.w.history.lossy;
-        self.w.check_writers && (fenced || quorum && whole_disks)
+        let keeps_promise =
+            self.w.lenient().is_none() || self.failed_disks.is_empty() && self.w.lossy().is_none();
+        self.w.writers_excused.is_none() && (fenced || quorum && keeps_promise)
+    }
+
+    fn is_promoting(&self, n: usize) -> bool {
+        self.w.nodes[n].commands.values().any(|c| c.starts_with("Promote"))
     }
 
     fn promote(&mut self, n: usize) {
         if self.w.cluster.as_ref().is_some_and(|c| c.fenced.contains(&n)) {
             return;
         }
-        let becomes = |m: usize| self.w.nodes[m].commands.values().any(|c| c.starts_with("Promote"));
+        let promoting: Vec<bool> = (0..self.count()).map(|m| self.is_promoting(m)).collect();
+        let becomes = |m: usize| promoting[m];
         let other = (0..self.count()).any(|m| {
             m != n && (becomes(m) || self.w.core(m).is_some_and(|c| c.state().role == Role::Primary))
         });
@@ -496,8 +542,14 @@ impl Run<'_> {
                         && s.disk(VOLUME) == DiskState::UpToDate
                 })
             });
-            if other || !(synced || self.eligible.contains(&n)) {
-                return;
+            let splits = other || !(synced || self.eligible.contains(&n));
+            if splits && self.w.lenient().is_some() {
+                return self.w.tally.excuse(Excuse::PromotionWithheld);
+            }
+            self.w.nodes[n].promotion_splits = splits;
+            // Which of two promotions comes first is open.
+            for m in (0..self.count()).filter(|m| *m != n && becomes(*m)) {
+                self.w.nodes[m].promotion_splits = true;
             }
         }
         let Some(core) = self.w.core(n) else { return };
@@ -507,40 +559,6 @@ impl Run<'_> {
             self.w.only_copy(n);
         }
         self.w.command(n, Command::Promote { force: false });
-    }
-
-    /// Issues what the running loads want now.
-    fn front_ends(&mut self) {
-        let now = self.w.now;
-        let mut loads = std::mem::take(&mut self.loads);
-        for (next, gap, rng, left) in loads.iter_mut().filter(|l| l.0 <= now) {
-            *left -= 1;
-            *next = now + rng.below(*gap);
-            let primaries = self.w.primaries();
-            let Some(n) = primaries.get(rng.below(primaries.len() as u64) as usize).copied() else {
-                continue;
-            };
-            let sectors = self.w.nodes[n].size / 512;
-            if self.w.nodes[n].requests.len() >= REQUESTS_MAX || sectors < 64 {
-                continue;
-            }
-            // A small hot area makes requests meet; some go anywhere.
-            let area = if rng.chance(70) { 64 } else { sectors - 32 };
-            let sector = rng.below(area);
-            let count = [1, 8, 8, 16, 3][rng.below(5) as usize];
-            let op = match rng.below(100) {
-                0..=59 => FrontOp::Write { sector, count, fua: rng.chance(10) },
-                60..=84 => FrontOp::Read { sector, count },
-                85..=89 => FrontOp::Zero { sector, count, discard: rng.chance(50) },
-                _ => FrontOp::Flush,
-            };
-            if self.w.nodes[n].openers == 0 {
-                self.w.openers(n, 1);
-            }
-            self.w.request(n, op);
-        }
-        loads.retain(|l| l.3 > 0);
-        self.loads = loads;
     }
 
     /// The healed cluster works: somebody can be Primary, reads everything right and writes.
@@ -556,14 +574,16 @@ impl Run<'_> {
             }
         }
         let Some(n) = self.w.primaries().first().copied() else { return };
-        let sectors = self.w.nodes[n].size / 512;
-        for s in (0..sectors).step_by(256) {
-            self.w.request(n, FrontOp::Read { sector: s, count: 256.min(sectors - s) });
+        for vnr in self.w.volumes() {
+            let sectors = self.w.nodes[n].drive(vnr).size / 512;
+            for s in (0..sectors).step_by(256) {
+                self.w.request(n, vnr, FrontOp::Read { sector: s, count: 256.min(sectors - s) });
+            }
+            for i in 0..8 {
+                self.w.request(n, vnr, FrontOp::Write { sector: i * 11 % sectors, count: 4, fua: false });
+            }
+            self.w.request(n, vnr, FrontOp::Flush);
         }
-        for i in 0..8 {
-            self.w.request(n, FrontOp::Write { sector: i * 11 % sectors, count: 4, fua: false });
-        }
-        self.w.request(n, FrontOp::Flush);
         self.until(60 * SECOND, "the last requests are not answered", World::all_answered);
         self.w.run_for(2 * SECOND);
         if self.difference().is_some() {
@@ -595,7 +615,7 @@ impl Run<'_> {
         self.w.command(n, Command::Disconnect { peer: id(m), force: false });
         self.until(60 * SECOND, "the last disconnect is not answered", World::all_answered);
         for i in 0..8 {
-            self.w.request(n, FrontOp::Write { sector: i * 8, count: 8, fua: false });
+            self.w.request(n, VOLUME, FrontOp::Write { sector: i * 8, count: 8, fua: false });
         }
         self.until(60 * SECOND, "the last writes are not answered", World::all_answered);
         self.w.connect(n, m, false);
@@ -621,6 +641,8 @@ impl Run<'_> {
                     | Op::Detach(..)
                     | Op::Grow(..)
                     | Op::Resize(..)
+                    | Op::Disk(..)
+                    | Op::RestartWithoutDisks(_)
             )
         };
         let kernels = self.plan.drbd84 || self.plan.nodes.iter().any(|n| n.kernel);
@@ -631,17 +653,8 @@ impl Run<'_> {
     /// Where the disks of two nodes differ, also of those that do not claim to be current.
     fn difference(&self) -> Option<String> {
         let disks: Vec<usize> = (0..self.count()).filter(|m| self.w.nodes[*m].diskful()).collect();
-        disks.iter().find_map(|m| {
-            let (x, y) = (&self.w.nodes[disks[0]].data.current, &self.w.nodes[*m].data.current);
-            let s = x.iter().zip(y).position(|(p, q)| p != q)?;
-            Some(format!(
-                "the healed replicas differ: sector {s} is {} on {} and {} on {}",
-                show_stamp(x[s]),
-                self.w.name(disks[0]),
-                show_stamp(y[s]),
-                self.w.name(*m)
-            ))
-        })
+        let differs = |v| disks.iter().skip(1).find_map(|m| self.w.difference(disks[0], *m, v));
+        self.w.volumes().find_map(differs).map(|text| format!("the healed replicas differ: {text}"))
     }
 }
 
@@ -673,6 +686,10 @@ fn target(op: Op) -> usize {
         | Op::Resize(n, _)
         | Op::OtherVolumeFirst(n, _)
         | Op::Log(n, ..)
+        | Op::Disk(n, ..)
+        | Op::RestartWithoutDisks(n)
+        | Op::OpenReader(n)
+        | Op::CloseReader(n)
         | Op::Verify(n, _) => n,
         Op::Load { .. } | Op::Write(_) | Op::HealAll | Op::CrashAll | Op::Grow(..) => 0,
     }
@@ -688,6 +705,8 @@ pub fn run_caught(plan: &Plan) -> Outcome {
         Outcome {
             administrator: false,
             failure: Some(format!("panic: {}", text.unwrap_or_default())),
+            known: None,
+            tally: Tally::default(),
             counts: (0, 0, 0),
             needless_resync: None,
             status: String::new(),
@@ -702,6 +721,9 @@ pub fn run_caught(plan: &Plan) -> Outcome {
 #[must_use]
 pub fn kind(failure: &str) -> String {
     let text = failure.split_once(": ").filter(|(head, _)| head.len() == 1).map_or(failure, |x| x.1);
+    if let Some((name, _)) = text.split_once(": ").filter(|_| text.starts_with("known failure")) {
+        return name.to_owned();
+    }
     if text.starts_with("stuck: the healed") {
         let words = [
             "Attaching",

@@ -1,16 +1,17 @@
 //! The whole cluster: virtual time, the queue of what happens next, and what each core wants done.
 
-use crate::disk::{to_bytes, to_stamps};
-use crate::front::History;
+use crate::disk::to_stamps;
+use crate::exceptions::{Excuse, Known, Tally};
 use crate::handlers::{Call, Cluster};
+use crate::history::History;
 use crate::link::{Held, Link, Parcel, Session};
 use crate::node::{Node, NodeConfig, PendingIo, VOLUME};
 use crate::rng::Rng;
-use bytes::Bytes;
-use palisade_core::io::{Command, HandlerId, Input, IoError, IoId, LinkError, Output};
-use palisade_core::types::{NodeId, Time};
+
+use palisade_core::io::{Command, HandlerId, Input, LinkError, Output};
+use palisade_core::types::{NodeId, Time, VolumeNr};
 use palisade_core::{Core, WHOLE_DISK};
-use palisade_wire::enums::{DiskState, Role};
+use palisade_wire::enums::Role;
 use palisade_wire::{ConnectionFeatures, Features, Packet};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -25,8 +26,6 @@ pub const SECOND: u64 = 1_000_000_000;
 
 /// Events queued at most; more means that something multiplies.
 const QUEUE_MAX: usize = 100_000;
-/// Operations of one node in flight at most.
-const IOS_MAX: usize = 4_000;
 /// Outputs of one input at most.
 const OUTPUTS_MAX: usize = 50_000;
 /// Timer calls at one moment at most.
@@ -62,7 +61,7 @@ pub(crate) enum What {
     Reset { link: (usize, usize), session: u64, end: usize },
     Handler { node: usize, life: u64, id: u64, exit: Option<i32> },
     Cluster { node: usize, life: u64, id: u64, peer: usize, call: Call },
-    Measured { node: usize, life: u64 },
+    Measured { node: usize, life: u64, vnr: VolumeNr },
     Plan(usize),
 }
 
@@ -101,14 +100,18 @@ pub struct World {
     pub nodes: Vec<Node>,
     /// Links by pair of node indices, the lower first.
     pub links: BTreeMap<(usize, usize), Link>,
-    /// What front ends may read.
-    pub history: History,
+    /// What front ends may read, by volume.
+    pub histories: Vec<History>,
     /// Delays.
     pub speed: Speed,
     /// Every delay is the middle of its range: scenarios do not change with the number of draws.
     pub steady: bool,
     /// The first violation.
     pub failure: Option<String>,
+    /// The known failure that it is, if any.
+    pub known: Option<Known>,
+    /// Exceptions used so far.
+    pub tally: Tally,
     /// Print what happens.
     pub trace: bool,
     /// Events handled.
@@ -121,11 +124,10 @@ pub struct World {
     pub past_writers: BTreeSet<u64>,
     /// The term of office that completed the last write, and when it completed its first.
     pub writer: (u64, u64),
-    /// Reads are checked against the history.
-    pub check_reads: bool,
-    /// Two Primaries that complete writes in turns are a violation. Not so in a scripted split brain, or with two
-    /// Primaries on purpose.
-    pub check_writers: bool,
+    /// Why any read may be stale from here on.
+    pub reads_excused: Option<Excuse>,
+    /// Why two Primaries may complete writes in turns from here on.
+    pub writers_excused: Option<Excuse>,
     /// By node and line: since when it is counted, and how often it was logged.
     pub(crate) repeated: HashMap<(usize, String), (u64, u32)>,
     /// Steps of the plan that are due; taken by the runner.
@@ -173,7 +175,7 @@ impl World {
     /// A cluster of machines that are down, without metadata.
     #[must_use]
     pub fn new(seed: u64, configs: Vec<NodeConfig>) -> Self {
-        let sectors = configs.iter().map(|c| c.sectors).max().unwrap_or(0);
+        let volumes = configs.iter().map(|c| c.volumes).max().unwrap_or(1);
         let nodes: Vec<Node> = configs.into_iter().map(Node::new).collect();
         let mut links = BTreeMap::new();
         for b in 0..nodes.len() {
@@ -186,18 +188,20 @@ impl World {
             rng: Rng::new(seed),
             nodes,
             links,
-            history: History::new(sectors),
+            histories: vec![History::default(); volumes.into()],
             speed: Speed::default(),
             steady: false,
             failure: None,
+            known: None,
+            tally: Tally::default(),
             trace: false,
             steps: 0,
             counts: (0, 0),
             sent: BTreeSet::new(),
             past_writers: BTreeSet::new(),
             writer: (0, 0),
-            check_reads: true,
-            check_writers: true,
+            reads_excused: None,
+            writers_excused: None,
             repeated: HashMap::new(),
             due: Vec::new(),
             dirty: false,
@@ -217,10 +221,13 @@ impl World {
         }
     }
 
-    /// The backing device of a node becomes larger.
-    pub fn grow(&mut self, n: usize, sectors: u64) {
-        self.history.grow(sectors);
-        self.nodes[n].grow(sectors);
+    /// The volumes of the resource.
+    pub fn volumes(&self) -> impl Iterator<Item = VolumeNr> + use<> {
+        (0..self.histories.len() as u16).map(VolumeNr)
+    }
+
+    pub(crate) fn history(&self, v: VolumeNr) -> &History {
+        &self.histories[usize::from(v.0)]
     }
 
     /// Name of a node.
@@ -337,10 +344,11 @@ impl World {
             What::Cluster { node, life, id, peer, call } => {
                 self.cluster_decides(node, life, id, peer, call);
             }
-            What::Measured { node, life } => {
+            What::Measured { node, life, vnr } => {
                 if self.nodes[node].life == life {
-                    let found = self.nodes[node].measure().filter(|_| self.nodes[node].attached);
-                    self.input(node, Input::Measured { vnr: VOLUME, found });
+                    let drive = self.nodes[node].drive(vnr);
+                    let found = drive.measure().filter(|_| drive.attached);
+                    self.input(node, Input::Measured { vnr, found });
                 }
             }
             What::Plan(step) => self.due.push(step),
@@ -452,61 +460,53 @@ impl World {
                     if receive { s.receive[end] = ctx } else { s.send[end] = ctx }
                 }
             }
-            Output::DiskRead { id, sector, len, .. } => self.submit(n, id, PendingIo::Read { sector, len }),
-            Output::DiskWrite { id, sector, data, fua, .. } => match to_stamps(&data) {
-                Some(stamps) => {
-                    self.check_journal(n, sector, stamps.len() as u64);
-                    self.submit(n, id, PendingIo::Write { sector, stamps, fua });
-                }
-                None => {
-                    let name = self.name(n).to_string();
-                    self.fail(format!("{name}: a write to sector {sector} carries a damaged payload"));
-                }
-            },
-            Output::DiskZero { id, sector, len, .. } => {
-                let stamps = vec![0; len as usize / 512];
-                self.check_journal(n, sector, stamps.len() as u64);
-                self.submit(n, id, PendingIo::Write { sector, stamps, fua: false });
+            Output::DiskRead { id, vnr, sector, len } => {
+                self.submit(n, id, vnr, PendingIo::Read { sector, len })
             }
-            Output::DiskFlush { id, .. } => {
-                let upto = self.nodes[n].data.sequence();
-                self.submit(n, id, PendingIo::Flush(upto));
+            Output::DiskWrite { id, vnr, sector, data, fua } => match to_stamps(&data) {
+                Some(stamps) => self.submit(n, id, vnr, PendingIo::Write { sector, stamps, fua }),
+                None => self
+                    .fail(format!("{}: a write to sector {sector} carries a damaged payload", self.name(n))),
+            },
+            Output::DiskZero { id, vnr, sector, len, .. } => {
+                let stamps = vec![0; len as usize / 512];
+                self.submit(n, id, vnr, PendingIo::Write { sector, stamps, fua: false });
+            }
+            Output::DiskFlush { id, vnr } => {
+                let upto = self.nodes[n].drive(vnr).data.sequence();
+                self.submit(n, id, vnr, PendingIo::Flush(upto));
             }
             Output::Digest { id, alg, data } => {
-                self.submit(n, id, PendingIo::Digest(palisade_core::auth::digest(alg, &data).into()));
+                self.submit(n, id, VOLUME, PendingIo::Digest(palisade_core::auth::digest(alg, &data).into()));
             }
-            Output::MetaWrite { id, pos, data, .. } => {
-                let flush = self.nodes[n].data.sequence();
-                self.submit(n, id, PendingIo::Meta { pos, data, flush });
+            Output::MetaWrite { id, vnr, pos, data } => {
+                let flush = self.nodes[n].drive(vnr).data.sequence();
+                self.submit(n, id, vnr, PendingIo::Meta { pos, data, flush });
             }
-            Output::Measure(_) => {
+            Output::Measure(vnr) => {
                 let life = self.nodes[n].life;
-                self.schedule(self.now, What::Measured { node: n, life });
+                self.schedule(self.now, What::Measured { node: n, life, vnr });
             }
-            Output::MetadataMoved { end, .. } => self.nodes[n].metadata_moved(end),
-            Output::Newer { newer, .. } => self.nodes[n].newer = newer,
-            Output::DropBacking(_) => {
-                self.nodes[n].attached = false;
-                self.nodes[n].layout = None;
-                self.lost_a_copy(self.left_behind(n));
-                self.check_reads &= !(self.nodes[n].failing && self.is_last_copy(n));
+            Output::MetadataMoved { vnr, end } => self.nodes[n].drive_mut(vnr).noted = end,
+            Output::Newer { vnr, newer } => self.nodes[n].drive_mut(vnr).newer = newer,
+            Output::DropBacking(vnr) => {
+                let drive = self.nodes[n].drive_mut(vnr);
+                (drive.attached, drive.layout) = (false, None);
+                if std::mem::take(&mut drive.flush_failed) {
+                    drive.data.power_loss(&mut self.rng);
+                }
+                self.disk_released(n, vnr);
             }
-            Output::DeviceSize { size, .. } => self.nodes[n].size = size,
+            Output::DeviceSize { vnr, size } => self.nodes[n].drive_mut(vnr).size = size,
             Output::FrontEnd { present } => {
                 self.nodes[n].front_end = present;
                 if present {
-                    // Protocols A and B: the predecessor may have completed what only it has, and goes on to.
-                    if self.history.lossy && (0..self.nodes.len()).any(|m| m != n && self.nodes[m].front_end)
-                    {
-                        self.history.give_up();
-                    }
-                    self.check_writers &= !self.replaces_unnoticed(n);
-                    self.eras += 1;
-                    self.nodes[n].era = self.eras;
+                    self.promoted(n);
                 }
             }
             Output::RunHandler { id, call } => self.run_handler(n, id, &call),
-            Output::Event(_) | Output::States(_) => {}
+            Output::Event(_) => {}
+            Output::States(states) => self.note_states(n, &states),
             Output::Log { scope, text, .. } => {
                 self.logged(n, &text);
                 if text.starts_with(WHOLE_DISK) && self.whole_disk.is_none() {
@@ -517,119 +517,6 @@ impl World {
                 }
             }
         }
-    }
-
-    // ----- disks -----
-
-    pub(crate) fn submit(&mut self, n: usize, id: IoId, io: PendingIo) {
-        let node = &self.nodes[n];
-        let name = &node.config.name;
-        let range = |io: &PendingIo| match io {
-            PendingIo::Read { sector, len } => Some((*sector, sector + u64::from(*len) / 512, false)),
-            PendingIo::Write { sector, stamps, .. } => Some((*sector, sector + stamps.len() as u64, true)),
-            _ => None,
-        };
-        let mut wrong = None;
-        if !node.attached && !matches!(io, PendingIo::Digest(_)) {
-            wrong = Some(format!("{name}: {io:?} on a backing device that was released"));
-        }
-        if let Some((a, b, w)) = range(&io) {
-            if b > node.data.sectors() || a >= b {
-                wrong = Some(format!("{name}: I/O of sectors {a}..{b} is outside of the device"));
-            }
-            let clash = node.ios.values().filter_map(range).find(|(x, y, z)| *x < b && a < *y && *z && w);
-            if let Some((x, y, _)) = clash {
-                wrong = Some(format!("{name}: I/O of sectors {a}..{b} overlaps one in flight ({x}..{y})"));
-            }
-        }
-        if let PendingIo::Meta { pos, data, .. } = &io {
-            let end = pos + data.len() as u64;
-            let clash = node.ios.values().any(|o| match o {
-                PendingIo::Meta { pos: p, data: d, .. } => *p < end && *pos < p + d.len() as u64,
-                _ => false,
-            });
-            if clash || pos % 4096 != 0 || data.len() % 4096 != 0 || data.is_empty() {
-                wrong = Some(format!("{name}: metadata write at {pos} is misaligned or overlaps another"));
-            }
-        }
-        if node.ios.len() > IOS_MAX {
-            wrong = Some(format!("{name}: more than {IOS_MAX} operations are in flight"));
-        }
-        if let Some(w) = wrong {
-            self.fail(w);
-            return;
-        }
-        let d = match &io {
-            PendingIo::Meta { .. } => self.delay(self.speed.meta) + self.nodes[n].metadata_slow,
-            PendingIo::Flush(_) => self.delay(self.speed.meta),
-            _ => self.delay(self.speed.disk),
-        };
-        let life = self.nodes[n].life;
-        self.nodes[n].ios.insert(id.0, io);
-        self.schedule(self.now + d, What::Io { node: n, life, id: id.0 });
-    }
-
-    /// A write must not touch an extent that the journal on disk does not name, unless the disk is known to be
-    /// a mixture anyway, or the superblock there says that there is no journal.
-    pub(crate) fn check_journal(&mut self, n: usize, sector: u64, count: u64) {
-        let node = &mut self.nodes[n];
-        let disk = node.core.as_ref().map_or(DiskState::Diskless, |c| c.state().disk(VOLUME));
-        if disk <= DiskState::Inconsistent || count == 0 {
-            return;
-        }
-        let extents = (sector >> 13) as u32..=((sector + count - 1) >> 13) as u32;
-        let hot = node.hot_extents();
-        let cold = extents.into_iter().find(|e| !hot.contains(e));
-        if let Some(cold) = cold.filter(|_| !node.keeps_no_log()) {
-            let name = self.name(n).to_string();
-            self.fail(format!(
-                "{name}: write to sector {sector} while extent {cold} is not in the activity log on disk"
-            ));
-        }
-    }
-
-    pub(crate) fn io_completed(&mut self, n: usize, life: u64, id: u64) {
-        let node = &mut self.nodes[n];
-        if node.life != life {
-            return;
-        }
-        let Some(io) = node.ios.remove(&id) else { return };
-        let result = match io {
-            PendingIo::Read { .. } | PendingIo::Write { .. } if node.failing => Err(IoError),
-            PendingIo::Read { sector, len } => {
-                let mut stamps = node.data.read(sector, len);
-                // A front end may read what it is writing: each sector is old or new.
-                for w in node.ios.values() {
-                    let PendingIo::Write { sector: first, stamps: new, .. } = w else { continue };
-                    for (s, v) in (*first..).zip(new) {
-                        let at = s.checked_sub(sector).and_then(|i| stamps.get_mut(i as usize));
-                        if let Some(old) = at.filter(|_| self.rng.chance(50)) {
-                            *old = *v;
-                        }
-                    }
-                }
-                Ok(to_bytes(&stamps))
-            }
-            PendingIo::Write { sector, stamps, fua } => {
-                node.data.write(sector, &stamps, fua);
-                Ok(Bytes::new())
-            }
-            PendingIo::Digest(digest) => Ok(digest),
-            PendingIo::Flush(upto) => {
-                node.data.flushed(upto);
-                Ok(Bytes::new())
-            }
-            PendingIo::Meta { pos, data, flush } => {
-                node.data.flushed(flush);
-                node.hot = None;
-                if node.meta.as_ref().is_some_and(|m| m.write(pos, &data)) {
-                    Ok(Bytes::new())
-                } else {
-                    Err(IoError)
-                }
-            }
-        };
-        self.input(n, Input::IoDone { id: IoId(id), result });
     }
 }
 

@@ -4,7 +4,7 @@ use crate::node::NodeConfig;
 use crate::options::{self, FENCING, NO_QUORUM, ON_CONGESTION, PROTOCOL, READ_BALANCING, name_of};
 use crate::plan::{Op, Plan, Step};
 use crate::world::Speed;
-use palisade_core::config::{NetConfig, OnCongestion, QuorumOption};
+use palisade_core::config::{NetConfig, OnCongestion, OnSuspendedPrimaryOutdated, QuorumOption};
 use ron::ser::PrettyConfig;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,8 @@ struct Written {
     speed: Speed,
     skip_initial_sync: bool,
     careful: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    managed: Vec<usize>,
     fencing: bool,
     drbd84: bool,
     /// Options as in drbd.conf, one in each text, that all nodes have.
@@ -28,6 +30,8 @@ struct Written {
 #[derive(Serialize, Deserialize)]
 struct Machine {
     name: String,
+    #[serde(default = "one")]
+    volumes: u16,
     sectors: u64,
     max_peers: u32,
     internal: bool,
@@ -37,6 +41,10 @@ struct Machine {
     /// Options that not all nodes have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     options: Vec<String>,
+}
+
+fn one() -> u16 {
+    1
 }
 
 /// The options that plans choose.
@@ -60,6 +68,9 @@ fn chosen(node: &NodeConfig) -> Vec<String> {
         format!("c-plan-ahead {}", rate.plan_ahead),
         format!("c-max-rate {}", rate.max_rate),
     ];
+    if resource.on_suspended_primary_outdated == OnSuspendedPrimaryOutdated::ForceSecondary {
+        all.push("on-suspended-primary-outdated force-secondary".to_owned());
+    }
     all.extend(node.net.first().into_iter().flat_map(chosen_for_peers));
     all
 }
@@ -87,15 +98,15 @@ fn chosen_for_peers(net: &NetConfig) -> Vec<String> {
 
 impl Machine {
     fn new(node: &NodeConfig, common: &[String]) -> Self {
-        let NodeConfig { sectors, max_peers, internal, kernel, kernel_18, .. } = *node;
+        let NodeConfig { volumes, sectors, max_peers, internal, kernel, kernel_18, .. } = *node;
         let options = chosen(node).into_iter().filter(|option| !common.contains(option)).collect();
-        Self { name: node.name.clone(), sectors, max_peers, internal, kernel, kernel_18, options }
+        Self { name: node.name.clone(), volumes, sectors, max_peers, internal, kernel, kernel_18, options }
     }
 
     fn config(self, nodes: usize, common: &[String]) -> Result<NodeConfig, String> {
-        let Self { name, sectors, max_peers, internal, kernel, kernel_18, options } = self;
+        let Self { name, volumes, sectors, max_peers, internal, kernel, kernel_18, options } = self;
         let new = NodeConfig::new(&name, nodes, sectors);
-        let mut node = NodeConfig { max_peers, internal, kernel, kernel_18, ..new };
+        let mut node = NodeConfig { volumes, max_peers, internal, kernel, kernel_18, ..new };
         for option in common.iter().chain(&options) {
             let (key, value) = option.split_once(' ').ok_or_else(|| format!("'{option}' has no value"))?;
             options::set(&mut node, key, value)?;
@@ -118,6 +129,7 @@ impl Plan {
             speed: self.speed,
             skip_initial_sync: self.skip_initial_sync,
             careful: self.careful,
+            managed: self.managed.clone(),
             fencing: self.fencing,
             drbd84: self.drbd84,
             nodes: self.nodes.iter().map(|node| Machine::new(node, &options)).collect(),
@@ -142,6 +154,7 @@ impl Plan {
             speed: written.speed,
             skip_initial_sync: written.skip_initial_sync,
             careful: written.careful,
+            managed: written.managed,
             fencing: written.fencing,
             drbd84: written.drbd84,
             steps: written.steps.into_iter().map(|(at, op)| Step { at, op }).collect(),

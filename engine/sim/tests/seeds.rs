@@ -10,7 +10,9 @@ fn hold(family: Family, seeds: u64) {
     let half = |first: u64| {
         (first..=seeds)
             .step_by(2)
-            .filter_map(|s| seeds::run_caught(&family.plan(s)).failure.map(|f| format!("seed {s}: {f}")))
+            .filter_map(|s| {
+                seeds::run_caught(&family.plan(s)).new_failure().map(|f| format!("seed {s}: {f}"))
+            })
             .collect::<Vec<_>>()
     };
     let (mut odd, even) = std::thread::scope(|s| {
@@ -51,6 +53,11 @@ fn seeds_of_drbd84_hold_the_invariants() {
 #[test]
 fn seeds_beside_a_kernel_hold_the_invariants() {
     hold(Family::Kernel9, SEEDS);
+}
+
+#[test]
+fn seeds_of_common_clusters_hold_the_invariants() {
+    hold(Family::Clusters, SEEDS);
 }
 
 #[test]

@@ -1,11 +1,15 @@
 //! What an administrator does after the faults of a plan, until the cluster is whole again.
 
 use super::{Run, id};
+use crate::drive::Failing;
+use crate::exceptions::Known;
+use crate::known::cause_of_loss;
 use crate::node::VOLUME;
 use crate::world::{SECOND, World};
 use palisade_core::Core;
 use palisade_core::io::Command;
 use palisade_core::status::WaitsFor;
+use palisade_core::types::VolumeNr;
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 
 /// Longest time until a healed cluster is whole again.
@@ -33,12 +37,11 @@ impl Run<'_> {
             l.slow = [0; 2];
         }
         // A disk that the cluster has outgrown needs more room before it can be attached again.
-        let largest = self.w.nodes.iter().map(|n| n.data.current.len() as u64).max().unwrap_or(0);
+        let largest = self.w.nodes.iter().map(|n| n.config.sectors).max().unwrap_or(0);
         for n in 0..self.count() {
-            self.w.nodes[n].failing = false;
-            if self.w.nodes[n].diskful() {
-                self.w.grow(n, largest);
-            }
+            self.w.nodes[n].drives.iter_mut().for_each(|drive| drive.failing = Failing::default());
+            self.w.nodes[n].grow(largest);
+            self.closing.insert(n);
             self.w.restart(n);
             if self.w.core(n).is_some_and(|c| c.state().devs.values().any(|d| d.lets_other_volume_first)) {
                 self.w.command(n, Command::LetOtherVolumeFirst { vnr: VOLUME, waits: false });
@@ -53,6 +56,7 @@ impl Run<'_> {
         }
         loop {
             self.w.run_for(5 * SECOND);
+            self.close_readers();
             self.shoot();
             for n in 0..self.count() {
                 self.w.restart(n);
@@ -87,8 +91,7 @@ impl Run<'_> {
                 .filter(|n| self.w.core(*n).is_some_and(|c| c.state().role == Role::Primary))
                 .collect();
             for n in &primaries {
-                let has = |d: &palisade_core::state::DevStates| d.quorum;
-                let waits = |c: &Core| c.state().susp_fen || !c.state().devs.get(&VOLUME).is_some_and(has);
+                let waits = |c: &Core| c.state().susp_fen || c.state().devs.values().any(|d| !d.quorum);
                 // The status names what it waits for, and the administrator does that.
                 let says_so = |c: &Core| {
                     c.status().connections.iter().any(|c| c.waits_for == Some(WaitsFor::OwnDemotion))
@@ -104,7 +107,11 @@ impl Run<'_> {
                 self.demote_kernels_without_data();
                 self.demote_whom_others_wait_for();
                 self.replace_data_beside_primary();
-                self.force_one();
+                if self.plan.managed.is_empty() {
+                    self.force_one();
+                } else {
+                    self.w.volumes().for_each(|v| self.force_after_disk_failure(v));
+                }
             }
             // 8.4 does not compare two disks that are attached at the same time (`docs/kernels.md`).
             let turn = (self.w.now / (5 * SECOND)) as usize % self.count();
@@ -114,9 +121,8 @@ impl Run<'_> {
                 if s.susp_user && !s.susp_fen {
                     self.w.command(n, Command::ResumeIo(VOLUME));
                 }
-                if self.w.nodes[n].diskful() && !self.w.nodes[n].attached && (!self.plan.drbd84 || n == turn)
-                {
-                    self.w.attach(n);
+                for vnr in self.w.volumes().filter(|_| !self.plan.drbd84 || n == turn) {
+                    self.w.attach(n, vnr);
                 }
                 for m in (0..self.count()).filter(|m| *m != n) {
                     if s.cstate(id(m)) == ConnState::StandAlone {
@@ -168,10 +174,10 @@ impl Run<'_> {
         let whole = |n: &usize| !self.protected() || self.w.has_everything(*n);
         let keep = (0..self.count()).filter(whole).max_by_key(rank);
         if refused && keep.is_none() {
-            self.w.fail(
-                "acknowledged writes on both sides of a split brain, although quorum or fencing protects",
-            );
-            return;
+            let cause = |n| self.w.first_stale(n).and_then(|stale| cause_of_loss(&stale));
+            let text =
+                "acknowledged writes on both sides of a split brain, although quorum or fencing protects";
+            return self.w.fail_as((0..self.count()).find_map(cause), text.to_owned());
         }
         let Some(keep) = keep.filter(|_| refused) else { return };
         if self.w.trace {
@@ -257,6 +263,29 @@ impl Run<'_> {
                 self.w.command(n, Command::Invalidate { vnr: VOLUME, from: None, reset_bitmap: true });
             }
         }
+    }
+
+    /// A disk has failed, and no replica of the volume is UpToDate although all are connected. The administrator forces the best.
+    fn force_after_disk_failure(&mut self, v: VolumeNr) {
+        let nodes = &self.w.nodes;
+        let disks = || (0..nodes.len()).filter(|n| nodes[*n].diskful());
+        let waits = |n: usize| {
+            matches!(nodes[n].disk(v), DiskState::Inconsistent | DiskState::Outdated | DiskState::Consistent)
+        };
+        let complete = |n: usize| self.w.stale_in(n, v).is_none();
+        if self.failed_disks.is_empty() || !disks().all(waits) {
+            return;
+        }
+        let Some(keep) = disks().max_by_key(|n| (complete(*n), nodes[*n].disk(v))) else { return };
+        if !self.w.primaries().is_empty() {
+            return self.w.primaries().into_iter().for_each(|n| self.give_up(n));
+        }
+        if complete(keep) {
+            self.w.tally.failure(Known::NoReplicaTrusted);
+        }
+        self.administrator = true;
+        self.w.start_volume_over(keep, v);
+        self.w.command(keep, Command::Promote { force: true });
     }
 
     /// After every disk has failed, or the only one with the newest data, no node can know that its data is current. An

@@ -26,10 +26,12 @@ impl Moment<'_> {
                     cut_out(&mut text, from, to);
                 }
                 hash_without_date(&text, w.now, &mut h);
-                n.data.hash(&mut h);
-                // What a running core knows is on disk as well.
-                let disk = n.meta.as_ref().filter(|_| n.core.is_none());
-                disk.map(MetaDisk::all).hash(&mut h);
+                for drive in &n.drives {
+                    drive.data.hash(&mut h);
+                    // What a running core knows is on disk as well.
+                    let disk = drive.meta.as_ref().filter(|_| n.core.is_none());
+                    disk.map(MetaDisk::all).hash(&mut h);
+                }
                 h.finish()
             });
             likeness.hash(&mut h);

@@ -1,0 +1,328 @@
+//! What front ends wrote to a volume and may therefore read: the versions of each sector, for the whole cluster.
+//!
+//! A read may return any version that no completed write had replaced when the read was issued. A write that failed, or
+//! whose issuer died, may or may not have happened. A completed write may be missing only with an [`Excuse`].
+
+use crate::exceptions::Excuse;
+use palisade_core::types::NodeMask;
+use std::collections::BTreeMap;
+
+/// Time that never comes.
+const NEVER: u64 = u64::MAX;
+/// A write of a dead node can still arrive elsewhere for so long, nanoseconds.
+const LATE_ARRIVAL_NS: u64 = 2_000_000_000;
+
+/// The outcome of a write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Fate {
+    /// Not answered yet.
+    Open,
+    Completed,
+    /// Failed, or never to be answered.
+    Lost,
+}
+
+/// What one write put into one sector.
+#[derive(Clone, Copy, Debug)]
+pub struct Version {
+    /// The content.
+    pub stamp: u64,
+    /// The term of the Primary that issued it.
+    pub era: u64,
+    /// The nodes that the Primary was connected to when it completed, and the Primary itself.
+    pub reached: NodeMask,
+    /// It may have been lost with a cache, and a Primary that has been without an UpToDate disk has flushed since.
+    pub flushed_after_loss: bool,
+    /// A node was without the disk that has it, while another disk lacked it.
+    pub on_missing_disk: bool,
+    request: u64,
+    issued: u64,
+    /// When it was answered.
+    done: u64,
+    fate: Fate,
+    /// A flush or forced unit access has covered it.
+    stable: bool,
+    /// Why it may be missing although it completed.
+    excuse: Option<Excuse>,
+}
+
+/// The zeroes that every sector starts with.
+const INITIAL: Version = Version {
+    stamp: 0,
+    era: 0,
+    reached: NodeMask::EMPTY,
+    flushed_after_loss: false,
+    on_missing_disk: false,
+    request: 0,
+    issued: 0,
+    done: 0,
+    fate: Fate::Completed,
+    stable: true,
+    excuse: None,
+};
+
+/// How a write completed.
+#[derive(Clone, Copy, Debug)]
+pub struct Completion {
+    /// With forced unit access.
+    pub fua: bool,
+    /// See [`Version::reached`].
+    pub reached: NodeMask,
+    /// Why even this completion promises nothing.
+    pub excuse: Option<Excuse>,
+}
+
+/// The verdict on the content of a sector.
+#[derive(Clone, Debug)]
+pub enum Verdict {
+    /// No completed write is missing.
+    Right,
+    /// Only excused writes are missing.
+    Excused(Excuse),
+    /// The content is stale, or was never written.
+    Wrong(Stale),
+}
+
+/// Content that must not be read.
+#[derive(Clone, Debug)]
+pub struct Stale {
+    /// What was found, and what would be right.
+    pub text: String,
+    /// The completed writes that had replaced it. Empty if it was never written.
+    pub missing: Vec<Version>,
+}
+
+/// The versions of all sectors that were written.
+#[derive(Clone, Debug, Default)]
+pub struct History(BTreeMap<u64, Vec<Version>>);
+
+impl History {
+    fn versions(&mut self) -> impl Iterator<Item = (u64, &mut Version)> {
+        self.0.iter_mut().flat_map(|(sector, list)| list.iter_mut().map(|v| (*sector, v)))
+    }
+
+    fn of_request(
+        &mut self,
+        request: u64,
+        (first, count): (u64, u64),
+    ) -> impl Iterator<Item = (u64, &mut Version)> {
+        let lists = self.0.range_mut(first..first + count);
+        lists.filter_map(move |(sector, list)| {
+            Some((*sector, list.iter_mut().rfind(|v| v.request == request)?))
+        })
+    }
+
+    /// Records a write of `stamps` from `sector` on.
+    pub fn issue(&mut self, request: u64, era: u64, sector: u64, stamps: &[u64], now: u64) {
+        let open =
+            Version { era, request, issued: now, done: NEVER, fate: Fate::Open, stable: false, ..INITIAL };
+        for (sector, stamp) in (sector..).zip(stamps) {
+            self.0.entry(sector).or_insert_with(|| vec![INITIAL]).push(Version { stamp: *stamp, ..open });
+        }
+    }
+
+    /// The write succeeded. `held` tells whether a running replica has a version: the last one that acknowledged it may
+    /// have lost power since.
+    pub fn complete(
+        &mut self,
+        request: u64,
+        range: (u64, u64),
+        now: u64,
+        how: Completion,
+        held: impl Fn(u64, u64) -> bool,
+    ) {
+        for (sector, v) in self.of_request(request, range) {
+            let lost = !how.fua && !held(sector, v.stamp);
+            let excuse = how.excuse.or(lost.then_some(Excuse::UnflushedWrite));
+            *v = Version {
+                done: now,
+                fate: Fate::Completed,
+                stable: how.fua,
+                reached: how.reached,
+                excuse,
+                ..*v
+            };
+        }
+    }
+
+    /// The write failed.
+    pub fn fail(&mut self, request: u64, range: (u64, u64), now: u64) {
+        for (_, v) in self.of_request(request, range) {
+            (v.done, v.fate) = (now, Fate::Lost);
+        }
+    }
+
+    /// The issuer of the write is dead.
+    pub fn orphan(&mut self, request: u64, range: (u64, u64), now: u64) {
+        self.fail(request, range, now + LATE_ARRIVAL_NS);
+    }
+
+    /// A flush that was issued at `issued` succeeded. `vouches` tells whether it also covers a version that may have been
+    /// lost with a cache before. `without_disk`: see [`Version::flushed_after_loss`].
+    pub fn flushed(&mut self, issued: u64, without_disk: bool, vouches: impl Fn(u64, &Version) -> bool) {
+        for (sector, v) in self.versions().filter(|(_, v)| v.is_unflushed() && v.done <= issued) {
+            v.stable = true;
+            if v.excuse == Some(Excuse::UnflushedWrite) && vouches(sector, v) {
+                (v.excuse, v.flushed_after_loss) = (None, without_disk);
+            }
+        }
+    }
+
+    /// A cache or a Primary is gone: unflushed versions may be missing, unless `held` says that a replica has them.
+    pub fn cache_lost(&mut self, held: impl Fn(u64, u64) -> bool) {
+        for (sector, v) in self.versions().filter(|(_, v)| v.is_unflushed() && v.excuse.is_none()) {
+            v.excuse = (!held(sector, v.stamp)).then_some(Excuse::UnflushedWrite);
+        }
+    }
+
+    /// The completed versions that `lost` selects by sector and stamp may be missing, flushed or not.
+    pub fn excuse(&mut self, excuse: Excuse, lost: impl Fn(u64, u64) -> bool) {
+        for (sector, v) in self.versions().filter(|(_, v)| v.done > 0 && v.fate == Fate::Completed) {
+            if lost(sector, v.stamp) {
+                v.excuse = Some(excuse);
+            }
+        }
+    }
+
+    /// Sets [`Version::on_missing_disk`] where `selected` says so.
+    pub fn disk_missing(&mut self, selected: impl Fn(u64, u64) -> bool) {
+        for (sector, v) in self.versions() {
+            v.on_missing_disk |= selected(sector, v.stamp);
+        }
+    }
+
+    /// From now on only the content of this disk counts, and writes that are still open.
+    pub fn start_over(&mut self, disk: &[u64], now: u64) {
+        for (sector, stamp) in (0..).zip(disk) {
+            if *stamp != 0 || self.0.contains_key(&sector) {
+                let list = self.0.entry(sector).or_default();
+                let issued = list.iter().rfind(|v| v.stamp == *stamp).map_or(now, |v| v.issued);
+                list.retain(|v| v.fate == Fate::Open);
+                list.push(Version { stamp: *stamp, issued, done: now, ..INITIAL });
+            }
+        }
+    }
+
+    /// Judges a read of `stamp` that was issued and answered at these times.
+    #[must_use]
+    pub fn check(&self, sector: u64, stamp: u64, issued: u64, done: u64) -> Verdict {
+        let list = match self.0.get(&sector) {
+            Some(list) => list.as_slice(),
+            None if stamp == 0 => return Verdict::Right,
+            None => &[INITIAL],
+        };
+        let written = list.iter().filter(|v| v.stamp == stamp && v.issued <= done).map(|v| v.done).max();
+        let replaces = |v: &&Version| {
+            v.fate == Fate::Completed && v.done < issued && written.is_some_and(|t| t < v.issued)
+        };
+        let missing: Vec<Version> =
+            list.iter().filter(replaces).filter(|v| v.excuse.is_none()).copied().collect();
+        let text = match (written, missing.last()) {
+            (Some(_), None) => {
+                return list
+                    .iter()
+                    .filter(replaces)
+                    .find_map(|v| v.excuse)
+                    .map_or(Verdict::Right, Verdict::Excused);
+            }
+            (Some(_), Some(last)) => format!("which {} has replaced", show_stamp(last.stamp)),
+            (None, _) => "which was never written there, or was discarded".to_owned(),
+        };
+        Verdict::Wrong(Stale { text: format!("sector {sector} has {}, {text}", show_stamp(stamp)), missing })
+    }
+
+    /// The first sector of a disk that lacks a write without an excuse.
+    #[must_use]
+    pub fn first_stale(&self, disk: &[u64], now: u64) -> Option<Stale> {
+        (0..).zip(disk).find_map(|(sector, stamp)| match self.check(sector, *stamp, now, now) {
+            Verdict::Wrong(stale) => Some(stale),
+            Verdict::Right | Verdict::Excused(_) => None,
+        })
+    }
+
+    /// Whether `held` is true of the last completed version of every sector.
+    pub fn all_held(&self, held: impl Fn(u64, u64) -> bool) -> bool {
+        self.0.iter().all(|(sector, list)| {
+            list.iter().rfind(|v| v.fate == Fate::Completed).is_none_or(|v| held(*sector, v.stamp))
+        })
+    }
+}
+
+impl Version {
+    fn is_unflushed(&self) -> bool {
+        self.fate == Fate::Completed && !self.stable
+    }
+}
+
+/// The stamp of the `sector`'s content in a write with this number.
+#[must_use]
+pub fn stamp(request: u64, sector: u64) -> u64 {
+    (request << 24) | (sector & 0xff_ffff)
+}
+
+/// A stamp for people: the number of the write.
+#[must_use]
+pub fn show_stamp(stamp: u64) -> String {
+    if stamp == 0 { "zeroes".into() } else { format!("w{}@{}", stamp >> 24, stamp & 0xff_ffff) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLAIN: Completion = Completion { fua: false, reached: NodeMask::EMPTY, excuse: None };
+
+    /// Sector 0 after a write of stamp 11 that completed at time 20.
+    fn written() -> History {
+        let mut h = History::default();
+        h.issue(1, 1, 0, &[11], 10);
+        h.complete(1, (0, 1), 20, PLAIN, |_, _| true);
+        h
+    }
+
+    #[test]
+    fn an_open_write_may_or_may_not_be_read() {
+        let mut h = History::default();
+        h.issue(1, 1, 0, &[11], 10);
+        assert!(matches!(h.check(0, 0, 11, 12), Verdict::Right));
+        assert!(matches!(h.check(0, 11, 11, 12), Verdict::Right));
+        assert!(matches!(h.check(0, 12, 11, 12), Verdict::Wrong(_)));
+    }
+
+    #[test]
+    fn a_completed_write_is_read_until_it_is_overwritten() {
+        let mut h = written();
+        assert!(matches!(h.check(0, 0, 21, 22), Verdict::Wrong(_)));
+        assert!(matches!(h.check(0, 11, 21, 22), Verdict::Right));
+        h.issue(2, 1, 0, &[22], 30);
+        h.fail(2, (0, 1), 40);
+        assert!(matches!(h.check(0, 11, 50, 51), Verdict::Right));
+        assert!(matches!(h.check(0, 22, 50, 51), Verdict::Right));
+    }
+
+    #[test]
+    fn a_lost_cache_excuses_only_what_no_replica_holds() {
+        let mut h = written();
+        h.cache_lost(|_, _| true);
+        assert!(matches!(h.check(0, 0, 21, 22), Verdict::Wrong(_)));
+        h.cache_lost(|_, _| false);
+        assert!(matches!(h.check(0, 0, 21, 22), Verdict::Excused(Excuse::UnflushedWrite)));
+        assert!(matches!(h.check(0, 11, 21, 22), Verdict::Right));
+    }
+
+    #[test]
+    fn a_flushed_write_has_no_excuse() {
+        let mut h = written();
+        h.flushed(21, false, |_, _| true);
+        h.cache_lost(|_, _| false);
+        assert!(matches!(h.check(0, 0, 50, 51), Verdict::Wrong(_)));
+    }
+
+    #[test]
+    fn a_flush_covers_a_write_that_was_lost_before_it() {
+        let mut h = written();
+        h.cache_lost(|_, _| false);
+        h.flushed(30, true, |_, _| true);
+        assert!(matches!(h.check(0, 0, 50, 51), Verdict::Wrong(s) if s.missing[0].flushed_after_loss));
+    }
+}

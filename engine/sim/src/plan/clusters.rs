@@ -1,0 +1,127 @@
+//! The family of the clusters that people run: protocol C, protected by quorum or fencing, under a manager that promotes
+//! whenever it can. Faults overlap, and each is repaired some time later.
+
+use super::{DiskOp, NAMES, Op, Plan, Step};
+use crate::node::NodeConfig;
+use crate::rng::Rng;
+use crate::world::{MS, SECOND, US};
+use palisade_core::config::{Fencing, OnSuspendedPrimaryOutdated, QuorumOption};
+use palisade_wire::enums::WireProtocol;
+
+/// Keeps this family's random numbers apart from those of the plan that it is derived from.
+const CLUSTERS: u64 = 0x636c_7573_7465_7273;
+/// The smallest activity log.
+const SMALL_LOG: u16 = 7;
+/// Sectors of a disk with more extents of 4 MiB than that log holds.
+const LARGE_DISK: u64 = 10 << 13;
+const SMALL_DISK: u64 = 1 << 11;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    TwoAndTiebreaker,
+    ThreeReplicas,
+    TwoWithFencing,
+}
+
+impl Plan {
+    /// The plan of a seed of this family.
+    #[must_use]
+    pub fn clusters(seed: u64) -> Self {
+        let mut plan = Self::new(seed);
+        let mut rng = Rng::new(seed ^ CLUSTERS);
+        let layout =
+            [Layout::TwoAndTiebreaker, Layout::ThreeReplicas, Layout::TwoWithFencing][(seed % 3) as usize];
+        plan.nodes = nodes(&mut rng, layout, &plan.nodes[0]);
+        let mounts_anywhere = rng.chance(50);
+        plan.managed =
+            (0..plan.nodes.len()).filter(|n| mounts_anywhere || plan.nodes[*n].sectors > 0).collect();
+        plan.skip_initial_sync = true;
+        plan.careful = false;
+        plan.fencing = layout == Layout::TwoWithFencing;
+        plan.steps = steps(&mut rng, &plan.nodes);
+        plan
+    }
+}
+
+/// Timeouts and the like are those of `like`.
+fn nodes(rng: &mut Rng, layout: Layout, like: &NodeConfig) -> Vec<NodeConfig> {
+    let fencing = layout == Layout::TwoWithFencing;
+    let count = if fencing { 2 } else { 3 };
+    let mut node = like.clone();
+    node.sectors = SMALL_DISK;
+    if rng.chance(15) {
+        (node.sectors, node.disk.al_extents) = (LARGE_DISK, SMALL_LOG);
+    }
+    node.volumes = if rng.chance(25) { 2 } else { 1 };
+    node.max_peers = if rng.chance(50) { count as u32 - 1 } else { 7 };
+    node.resource.quorum = if fencing { QuorumOption::Off } else { QuorumOption::Majority };
+    if rng.chance(50) {
+        node.resource.on_suspended_primary_outdated = OnSuspendedPrimaryOutdated::ForceSecondary;
+    }
+    let rate = &mut node.peer_device.rate;
+    rate.resync_rate = rate.resync_rate.max(4_000);
+    let mut net = like.net[0].clone();
+    net.protocol = WireProtocol::C;
+    net.fencing = if fencing { Fencing::ResourceAndStonith } else { Fencing::DontCare };
+    node.net = vec![net; count];
+    let mut nodes: Vec<_> =
+        NAMES[..count].iter().map(|name| NodeConfig { name: (*name).into(), ..node.clone() }).collect();
+    if layout == Layout::TwoAndTiebreaker {
+        nodes[rng.below(3) as usize].sectors = 0;
+    }
+    nodes
+}
+
+fn steps(rng: &mut Rng, nodes: &[NodeConfig]) -> Vec<Step> {
+    // From faults within one resync to faults that outlast every timeout.
+    let pace = [300 * MS, 3 * SECOND, 12 * SECOND][rng.below(3) as usize];
+    let mut steps = Vec::new();
+    let mut at = SECOND;
+    for _ in 0..rng.range(2, 10) {
+        at += rng.range(MS, pace);
+        // Requests are in flight when the fault hits.
+        let load =
+            Op::Load { count: rng.range(5, 40) as u32, gap: rng.range(10, 3000) * US, seed: rng.draw() };
+        steps.push(Step { at: at - rng.below(10 * MS), op: load });
+        let mut next = at;
+        for op in fault(rng, nodes) {
+            steps.push(Step { at: next, op });
+            next += rng.range(MS, pace);
+        }
+    }
+    steps.sort_by_key(|step| step.at);
+    steps
+}
+
+/// A fault, and what repairs it.
+fn fault(rng: &mut Rng, nodes: &[NodeConfig]) -> Vec<Op> {
+    let count = nodes.len() as u64;
+    let a = rng.below(count) as usize;
+    let b = (a + 1 + rng.below(count - 1) as usize) % nodes.len();
+    let replica = if nodes[a].sectors > 0 { a } else { b };
+    let volume = rng.below(nodes[a].volumes.into()) as u16;
+    let disk = |op| Op::Disk(replica, volume, op);
+    let failure = |op| vec![disk(op), disk(DiskOp::Repair), disk(DiskOp::Attach)];
+    match rng.below(100) {
+        0..=11 => vec![Op::Cut(a, b), Op::Heal(a, b)],
+        12..=13 => vec![Op::CutOneWay(a, b), Op::Heal(a, b)],
+        14..=25 => vec![Op::Isolate(a), Op::HealAll],
+        26..=28 => vec![Op::Reset(a, b)],
+        29..=30 => vec![Op::Slow(a, b, rng.below(300) * MS), Op::Slow(a, b, 0)],
+        31..=42 => vec![Op::Crash(a), Op::Restart(a)],
+        43..=48 => vec![Op::Kill(a), Op::Restart(a)],
+        49..=50 => [Op::CrashAll].into_iter().chain((0..nodes.len()).map(Op::Restart)).collect(),
+        51..=55 => vec![Op::Demote(a)],
+        56..=63 => vec![disk(DiskOp::Detach), disk(DiskOp::Attach)],
+        64..=66 => vec![disk(DiskOp::ForceDetach), disk(DiskOp::Attach)],
+        67..=74 => failure(DiskOp::FailData),
+        75..=78 => failure(DiskOp::FailFlushes),
+        79..=82 => failure(DiskOp::FailMetadata),
+        83..=87 => {
+            let attach = (0..nodes[a].volumes).map(|v| Op::Disk(replica, v, DiskOp::Attach));
+            [Op::Crash(replica), Op::RestartWithoutDisks(replica)].into_iter().chain(attach).collect()
+        }
+        88..=91 => vec![disk(DiskOp::FailData), disk(DiskOp::Replace), disk(DiskOp::Attach)],
+        _ => vec![Op::OpenReader(a), Op::CloseReader(a)],
+    }
+}

@@ -1,0 +1,136 @@
+//! What disks do with the I/O of a core: check it, delay it, complete it or fail it.
+
+use crate::disk::to_bytes;
+use crate::node::PendingIo;
+use crate::world::{What, World};
+use bytes::Bytes;
+use palisade_core::io::{Input, IoError, IoId};
+use palisade_core::types::VolumeNr;
+use palisade_wire::enums::DiskState;
+
+/// Operations of one node in flight at most.
+const IOS_MAX: usize = 4_000;
+
+impl World {
+    pub(crate) fn submit(&mut self, n: usize, id: IoId, vnr: VolumeNr, io: PendingIo) {
+        if let PendingIo::Write { sector, stamps, .. } = &io {
+            self.check_journal(n, vnr, *sector, stamps.len() as u64);
+        }
+        let node = &self.nodes[n];
+        let drive = node.drive(vnr);
+        let in_flight = || node.ios.values().filter(|(v, _)| *v == vnr).map(|(_, io)| io);
+        let name = &node.config.name;
+        let range = |io: &PendingIo| match io {
+            PendingIo::Read { sector, len } => Some((*sector, sector + u64::from(*len) / 512, false)),
+            PendingIo::Write { sector, stamps, .. } => Some((*sector, sector + stamps.len() as u64, true)),
+            _ => None,
+        };
+        let mut wrong = None;
+        if !drive.attached && !matches!(io, PendingIo::Digest(_)) {
+            wrong = Some(format!("{name}: {io:?} on a backing device that was released"));
+        }
+        if let Some((a, b, w)) = range(&io) {
+            if b > drive.data.sectors() || a >= b {
+                wrong = Some(format!("{name}: I/O of sectors {a}..{b} is outside of the device"));
+            }
+            let clash = in_flight().filter_map(range).find(|(x, y, z)| *x < b && a < *y && *z && w);
+            if let Some((x, y, _)) = clash {
+                wrong = Some(format!("{name}: I/O of sectors {a}..{b} overlaps one in flight ({x}..{y})"));
+            }
+        }
+        if let PendingIo::Meta { pos, data, .. } = &io {
+            let end = pos + data.len() as u64;
+            let clash = in_flight().any(|o| match o {
+                PendingIo::Meta { pos: p, data: d, .. } => *p < end && *pos < p + d.len() as u64,
+                _ => false,
+            });
+            if clash || pos % 4096 != 0 || data.len() % 4096 != 0 || data.is_empty() {
+                wrong = Some(format!("{name}: metadata write at {pos} is misaligned or overlaps another"));
+            }
+        }
+        if node.ios.len() > IOS_MAX {
+            wrong = Some(format!("{name}: more than {IOS_MAX} operations are in flight"));
+        }
+        if let Some(w) = wrong {
+            self.fail(w);
+            return;
+        }
+        let d = match &io {
+            PendingIo::Meta { .. } => self.delay(self.speed.meta) + self.nodes[n].metadata_slow,
+            PendingIo::Flush(_) => self.delay(self.speed.meta),
+            _ => self.delay(self.speed.disk),
+        };
+        let life = self.nodes[n].life;
+        self.nodes[n].ios.insert(id.0, (vnr, io));
+        self.schedule(self.now + d, What::Io { node: n, life, id: id.0 });
+    }
+
+    /// A write must not touch an extent that the journal on disk does not name, unless the disk is known to be
+    /// a mixture anyway, or the superblock there says that there is no journal.
+    fn check_journal(&mut self, n: usize, vnr: VolumeNr, sector: u64, count: u64) {
+        if self.nodes[n].disk(vnr) <= DiskState::Inconsistent || count == 0 {
+            return;
+        }
+        let extents = (sector >> 13) as u32..=((sector + count - 1) >> 13) as u32;
+        let drive = self.nodes[n].drive_mut(vnr);
+        let hot = drive.hot_extents();
+        let cold = extents.into_iter().find(|e| !hot.contains(e));
+        if let Some(cold) = cold.filter(|_| !drive.keeps_no_log()) {
+            let name = self.name(n).to_string();
+            self.fail(format!(
+                "{name}: write to sector {sector} while extent {cold} is not in the activity log on disk"
+            ));
+        }
+    }
+
+    pub(crate) fn io_completed(&mut self, n: usize, life: u64, id: u64) {
+        let node = &mut self.nodes[n];
+        if node.life != life {
+            return;
+        }
+        let Some((vnr, io)) = node.ios.remove(&id) else { return };
+        let drive = &mut node.drives[usize::from(vnr.0)];
+        let result = match io {
+            PendingIo::Read { .. } | PendingIo::Write { .. } if drive.failing.data => Err(IoError),
+            // A write of metadata begins with a flush of the data.
+            PendingIo::Flush(_) | PendingIo::Meta { .. } if drive.failing.flushes => {
+                drive.flush_failed = true;
+                Err(IoError)
+            }
+            PendingIo::Meta { .. } if drive.failing.metadata => Err(IoError),
+            PendingIo::Read { sector, len } => {
+                let mut stamps = drive.data.read(sector, len);
+                // A front end may read what it is writing: each sector is old or new.
+                for (_, w) in node.ios.values().filter(|(v, _)| *v == vnr) {
+                    let PendingIo::Write { sector: first, stamps: new, .. } = w else { continue };
+                    for (s, v) in (*first..).zip(new) {
+                        let at = s.checked_sub(sector).and_then(|i| stamps.get_mut(i as usize));
+                        if let Some(old) = at.filter(|_| self.rng.chance(50)) {
+                            *old = *v;
+                        }
+                    }
+                }
+                Ok(to_bytes(&stamps))
+            }
+            PendingIo::Write { sector, stamps, fua } => {
+                drive.data.write(sector, &stamps, fua);
+                Ok(Bytes::new())
+            }
+            PendingIo::Digest(digest) => Ok(digest),
+            PendingIo::Flush(upto) => {
+                drive.data.flushed(upto);
+                Ok(Bytes::new())
+            }
+            PendingIo::Meta { pos, data, flush } => {
+                drive.data.flushed(flush);
+                drive.hot = None;
+                if drive.meta.as_ref().is_some_and(|m| m.write(pos, &data)) {
+                    Ok(Bytes::new())
+                } else {
+                    Err(IoError)
+                }
+            }
+        };
+        self.input(n, Input::IoDone { id: IoId(id), result });
+    }
+}
