@@ -262,11 +262,19 @@ impl Core {
                 self.connect_anew(n, "the resync does not go on");
             }
             Passing::Negotiating => self.connect_anew(n, "the attach negotiation does not go on"),
+            // A kernel may report only in a handshake that it no longer depends on a Primary.
+            Passing::Behind(_) if !self.is_engine(n) && self.source_unstable(n, v) => {
+                self.connect_anew(n, "the peer still names a Primary that is now Secondary");
+            }
             Passing::Behind(_) => self.compare_again(n, v),
             Passing::Bits(mine, theirs) => {
                 let text = format!("{mine} bits set here and {theirs} there, and nothing is resynced");
                 self.info((n, v), text);
                 match self.equal_generation(n, v) {
+                    // A kernel reports some of its bits only in a handshake.
+                    true if again && mine + theirs == 0 && !self.is_engine(n) => {
+                        self.connect_anew(n, "the peer stays Outdated although no blocks are marked");
+                    }
                     true => {
                         // Nobody has sent anything to a peer that restarted: it lacks nothing.
                         self.update_peer_device(n, v, |p| p.left = None);

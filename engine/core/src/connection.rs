@@ -8,7 +8,7 @@ use crate::handshake::HandshakeResult;
 use crate::io::{CodecCtx, PeerSpec};
 use crate::replica::received::Received;
 use crate::resize::Grown;
-use crate::resync::{SourceRequest, TargetState};
+use crate::resync::{LateAck, SourceRequest, TargetState};
 use crate::tables::strategy::Strategy;
 use crate::types::{NodeId, Time, VolumeNr};
 use crate::write::sent::SentEpochs;
@@ -76,6 +76,16 @@ pub(crate) struct BitmapExchange {
     /// The generation of the own data as it began.
     pub generation: u64,
     pub own: OwnBitmap,
+    pub owed: OwedBits,
+}
+
+/// Bits that a kernel announced in its UUIDs, and has not sent. As target it clears its bitmap if it expects the source
+/// to copy the bitmap of a third node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct OwedBits {
+    pub count: u64,
+    /// The node whose bitmap covers them. `None`: no bitmap does.
+    pub covered_by: Option<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -146,6 +156,8 @@ pub(crate) struct VolumeLink {
     pub follows: Follows,
     /// The last resync of the peer came from here.
     pub filled_here: bool,
+    /// The peer is a kernel Primary that had bits for this disk when they connected, and no resync has ended since.
+    pub joined_behind: bool,
     pub attach: AttachTalk,
     pub bitmap: BitmapExchange,
     /// What is not in order with this peer.
@@ -158,6 +170,8 @@ pub(crate) struct VolumeLink {
     pub peer_repl: ReplState,
     /// This node was resynced from the peer.
     pub was_filled: bool,
+    /// The peer is a kernel that has reported UpToDate after a resync. Its new UUIDs have not arrived yet.
+    pub uuids_due: bool,
     /// It says that its disk is UpToDate, and is taken as outdated.
     pub distrusted: bool,
     /// As source: the target was done before this side had left WFBitMapS; its disk then.
@@ -167,6 +181,8 @@ pub(crate) struct VolumeLink {
     pub target: Option<TargetState>,
     /// Requests of the target, by this node's own names.
     pub source: BTreeMap<u64, SourceRequest>,
+    /// Acknowledgements that were outstanding when this node last went Ahead, oldest first.
+    pub late_acks: Vec<LateAck>,
     /// Counters of the status: own writes that the peer has not acknowledged, and its writes that this node has not.
     pub pending: u32,
     pub unacked: u32,
@@ -233,7 +249,7 @@ pub(crate) struct Link {
     pub handshake: Handshake,
     /// A P_PING is out since.
     pub ping_sent: Option<Time>,
-    /// P_PINGs sent, and how many of them are answered.
+    /// P_PINGs requested, and how many of them are answered. Of the others, one is in flight and at most one is queued.
     pub pings: u64,
     pub pings_answered: u64,
     /// The peer is Primary and another node wants to be: the ping that tells whether the peer is there.

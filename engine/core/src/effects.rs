@@ -287,6 +287,12 @@ impl Core {
             if was == is {
                 continue;
             }
+            if matches!(is, R::StartingSyncS | R::StartingSyncT | R::WFBitMapS | R::WFBitMapT) {
+                // The new resync may set the bits of these ranges for reasons of its own.
+                self.update_peer_device(n, v, |p| {
+                    p.link.late_acks.iter_mut().for_each(|late| late.overwritten = true)
+                });
+            }
             let verified = matches!(was, R::VerifyS | R::VerifyT);
             if verified {
                 self.verify_ends(n, v);

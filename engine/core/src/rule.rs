@@ -310,6 +310,9 @@ pub enum Rule {
     /// A diskless Secondary goes by a connected peer that becomes UpToDate, whatever generation it has seen. The peer
     /// knows of that generation, and others would be refused because of it.
     UpToDatePeerCounts,
+    /// If that peer is a kernel that was resynced, the generation that it names next counts. A kernel reports UpToDate
+    /// before it sends its new UUIDs, and outdates itself if it is then shown its previous generation.
+    NextWordOfKernelCounts,
     /// What is made current by force takes the replicas along that have the very same data. The return of a newer disk
     /// would otherwise overwrite them in silence.
     ForcedTakesEqualsAlong,

@@ -53,6 +53,8 @@ pub struct Session {
     pub receive: [CodecCtx; 2],
     /// When the last packet arrives, by direction and stream: keeps each stream in order.
     pub last: [[u64; 2]; 2],
+    /// When the last P_PING arrives, by direction.
+    pub ping_arrives: [u64; 2],
     /// Nothing arrives in this direction any more.
     pub dead: [bool; 2],
     /// Packets that wait for the cut to heal, by direction.

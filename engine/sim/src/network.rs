@@ -33,6 +33,7 @@ impl World {
         }
         l.want = [false; 2];
         l.session = Some(Session {
+            ping_arrives: [0; 2],
             id,
             up: [false; 2],
             open: [true; 2],
@@ -68,6 +69,11 @@ impl World {
         if !s.open[end] || !s.up[end] {
             return;
         }
+        // A kernel answers pings that arrive together with a single ack. Held packets have no time of arrival.
+        let merges = matches!(packet, Packet::Ping) && self.nodes[peer].config.kernel && self.held.is_none();
+        if merges && s.ping_arrives[end] > self.now {
+            return;
+        }
         let mut head = BytesMut::new();
         if let Err(e) = palisade_wire::encode(packet, volume, &s.send[end], digest, bulk.len(), &mut head) {
             self.fail(format!("{}: {packet:?} cannot be encoded: {e}", self.name(n)));
@@ -75,6 +81,9 @@ impl World {
         }
         self.sent.insert((self.now, n, peer));
         self.post(key, end, Parcel::Packet(Wired { stream, head: head.freeze(), bulk }));
+        if merges && let Some(s) = self.links.get_mut(&key).and_then(|l| l.session.as_mut()) {
+            s.ping_arrives[end] = s.last[end][stream_index(stream)];
+        }
     }
 
     /// Puts a parcel on its way.

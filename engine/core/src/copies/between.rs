@@ -10,7 +10,7 @@ use crate::rule::Rule;
 use crate::tables::uuid::same;
 use crate::types::{NodeId, Time, VolumeNr};
 use palisade_wire::UuidFlags;
-use palisade_wire::enums::{DiskState, ReplState};
+use palisade_wire::enums::{DiskState, ReplState, Role};
 use std::time::Duration;
 
 /// Until the next resync without blocks, if one has changed nothing. `awaited.rs` comes back to it.
@@ -21,6 +21,8 @@ impl Core {
     /// bits say otherwise. Those are never dropped: they are resynced, from whom [`Self::bits_between_equals`] says.
     pub(crate) fn settle_bits(&mut self, n: NodeId, v: VolumeNr) {
         self.kick_writes(v);
+        let behind = self.st.peer_role(n) == Role::Primary && !self.is_engine(n) && self.their_bits(n, v) > 0;
+        self.update_peer_device(n, v, |p| p.link.joined_behind |= behind);
         match self.bits_between_equals(n, v) {
             EqualBits::Settled => self.clear_slot(n, v),
             EqualBits::MineToSend if !self.follows(Rule::ResyncBetweenEquals) => {}

@@ -10,7 +10,7 @@ use crate::state::{PdStates, is_target};
 use crate::tables::uuid::{is_generation, is_just_created, same};
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::UuidFlags;
-use palisade_wire::enums::{DiskState, ReplState};
+use palisade_wire::enums::{DiskState, ReplState, Role};
 
 /// What is against it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,6 +19,8 @@ pub(crate) enum Objection {
     BehindWhatIsServed,
     /// The same, and nobody has that data now.
     ServedDataAway,
+    /// This disk is UpToDate, but lacks blocks that a kernel Primary is about to send.
+    ResyncPending,
     /// Another replica has newer data than the peer, and this disk waits for them.
     NewerElsewhere(NodeId),
     /// Another node has begun to replace the peer's data while this Primary was cut off.
@@ -42,6 +44,10 @@ impl Core {
             Objection::ServedDataAway => (
                 Error,
                 "This Primary has worked on newer data than the peer has, and waits for a replica that has it",
+            ),
+            Objection::ResyncPending => (
+                Info,
+                "This disk lacks blocks of the Primary; the peer is connected once their resync has started",
             ),
             Objection::NewerElsewhere(newer) => {
                 let name = self.conns.get(&newer).map_or("Another replica", |c| c.name.as_str());
@@ -74,6 +80,9 @@ impl Core {
             let accessible = self.st.data_accessible(v);
             return Some(if accessible { Objection::BehindWhatIsServed } else { Objection::ServedDataAway });
         }
+        if self.awaits_resync_from_kernel(v) {
+            return Some(Objection::ResyncPending);
+        }
         if let Some(newer) = self.gets_newer_data(n, v) {
             return Some(Objection::NewerElsewhere(newer));
         }
@@ -96,6 +105,18 @@ impl Core {
             return Some(Objection::ServesPrimary);
         }
         (connecting && self.has_a_better_source(n, v)).then_some(Objection::BetterSource)
+    }
+
+    /// A kernel Primary treats a replica of its generation as UpToDate even if it has bits for it. Another replica that
+    /// connected now would take its own bits for this disk for writes in flight, and clear them.
+    fn awaits_resync_from_kernel(&self, v: VolumeNr) -> bool {
+        let awaits = |(n, p): (NodeId, &PdStates)| {
+            p.repl == ReplState::Established
+                && self.st.peer_role(n) == Role::Primary
+                && self.their_bits(n, v) > 0
+                && self.pds.get(&(n, v)).is_some_and(|p| p.link.joined_behind)
+        };
+        !self.plays_kernel && self.st.disk(v) == DiskState::UpToDate && self.st.peers_of(v).any(awaits)
     }
 
     /// The others left this disk behind, and nobody went on: the peer is of the same generation, and a crash may have

@@ -6,6 +6,7 @@ use crate::connection::PeerDevice;
 use crate::core::Core;
 use crate::rule::Rule;
 use crate::tables::quorum::QuorumOption;
+use crate::tables::uuid::{is_generation, is_just_created, same};
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::UuidFlags;
 use palisade_wire::enums::{DiskState, Role};
@@ -22,14 +23,23 @@ impl Core {
         }
     }
 
-    /// This Secondary has no disk, and knows of a replica with newer data than the peer's.
+    /// This node has no disk, and has seen a generation that the 8.4 peer does not know. 8.4 cannot be told that its data
+    /// is old, and keeps reporting UpToDate.
+    fn saw_newer_than_84(&self, n: NodeId, v: VolumeNr) -> bool {
+        let Some(d) = self.devs.get(&v).filter(|d| d.ldev.is_none()) else { return false };
+        let unproven = |u: &PeerUuids| d.unproven.iter().any(|g| same(g.uuid, u.set.current));
+        is_generation(d.exposed_uuid)
+            && !is_just_created(d.exposed_uuid)
+            && self.told(n, v).is_some_and(|u| !u.set.knows(d.exposed_uuid) && !unproven(u))
+    }
+
+    /// This Secondary has no disk, and knows of a replica with newer data than the peer's. Beside 8.4 either role counts.
     pub(crate) fn saw_newer(&self, n: NodeId, v: VolumeNr) -> bool {
+        if self.speaks_84(n) {
+            return self.saw_newer_than_84(n, v);
+        }
         let diskless = self.devs.get(&v).is_some_and(|d| d.ldev.is_none());
-        if !diskless
-            || self.is_primary()
-            || self.speaks_84(n)
-            || !self.follows(Rule::DisklessKnowsWhoIsBehind)
-        {
+        if !diskless || self.is_primary() || !self.follows(Rule::DisklessKnowsWhoIsBehind) {
             return false;
         }
         // A peer with quorum is about to follow the generation that another one has just begun. Without the option, so is

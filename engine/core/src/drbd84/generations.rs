@@ -32,7 +32,9 @@ impl Core {
     ) -> (UuidSet, UuidFlags) {
         let slot = set.slot(n.get());
         // The slot for a peer that missed the start of a resync has the sync UUID.
-        let known = set.history.iter().take(1).chain(&set.bitmap).chain(set.history.iter().skip(1)).copied();
+        // The previous generation may then be only in another node's slot, and 8.4 would report unrelated data without it.
+        let slots = self.uuid_set(v).map_or(set.bitmap, |own| own.bitmap);
+        let known = set.history.iter().take(1).chain(&slots).chain(set.history.iter().skip(1)).copied();
         let told = |u: u64| u == NOT_MEANINGFUL || same(u, slot) || same(u, set.current);
         let mut former: Vec<u64> = Vec::new();
         for uuid in known.filter(|u| is_generation(*u) && !told(*u)) {

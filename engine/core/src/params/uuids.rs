@@ -189,7 +189,8 @@ impl Core {
             p.link.handshake.identifiers_received = true;
         }
         self.stable_peer = got_stable.then_some((n, v));
-        // Here it does so (`note_what_counts`).
+        self.take_resynced_generation(n, v);
+        // A kernel that follows a Primary to a new generation keeps the previous one in its history.
         let seen = self.devs.get(&v).filter(|d| d.ldev.is_none()).map_or(0, |d| d.exposed_uuid);
         if !self.is_primary()
             && !self.is_engine(n)
@@ -285,8 +286,36 @@ impl Core {
         }
         let became =
             |n: &NodeId| old.repl(*n, v) == ReplState::Established && old.pdsk(*n, v) != DiskState::UpToDate;
-        let peer = self.current_peers(v).iter().find(|n| became(n) && !self.speaks_84(*n));
-        let current = peer.and_then(|n| self.told(n, v)).map(|u| u.set.current);
+        let Some(n) = self.current_peers(v).iter().find(|n| became(n) && !self.speaks_84(*n)) else { return };
+        // A forced promotion also leads from Inconsistent to UpToDate, but its UUIDs precede the state.
+        let uuids_due = old.pdsk(n, v) == DiskState::Inconsistent
+            && self.st.peer_role(n) == Role::Secondary
+            && !self.is_engine(n)
+            && self.follows(Rule::NextWordOfKernelCounts);
+        self.update_peer_device(n, v, |p| p.link.uuids_due = uuids_due);
+        if !uuids_due || self.devs.get(&v).is_some_and(|d| d.exposed_uuid == 0) {
+            self.expose_generation_of(n, v);
+        }
+    }
+
+    /// Handles the first UUIDs of a kernel after its resync. They do not show that the new generation descends from the
+    /// previous one: a kernel does not put that one into its history.
+    fn take_resynced_generation(&mut self, n: NodeId, v: VolumeNr) {
+        let due = self.pds.get_mut(&(n, v)).is_some_and(|p| std::mem::take(&mut p.link.uuids_due));
+        if !due || self.st.pdsk(n, v) != DiskState::UpToDate {
+            return;
+        }
+        // A Primary may have started another generation while these UUIDs were in flight.
+        let theirs = self.their_generation(n, v);
+        let is_newer = |m: NodeId| self.told(m, v).is_some_and(|u| u.set.went_on_from(theirs));
+        if !self.st.peers_with_data(v).any(is_newer) {
+            self.expose_generation_of(n, v);
+        }
+    }
+
+    /// A node without a disk adopts the generation that this peer named last.
+    fn expose_generation_of(&mut self, n: NodeId, v: VolumeNr) {
+        let current = self.told(n, v).map(|u| u.set.current);
         // A Primary without a disk has worked on no data yet in a volume that was added.
         let may_choose =
             |d: &&mut Device| d.ldev.is_none() && (self.st.role == Role::Secondary || d.exposed_uuid == 0);

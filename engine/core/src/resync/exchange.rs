@@ -3,7 +3,7 @@
 //!
 //! Received bits are merged into the own slot; this file must never drop a bit.
 
-use crate::connection::{BitmapExchange, OwnBitmap, PeerDevice, Preparation};
+use crate::connection::{BitmapExchange, OwedBits, OwnBitmap, PeerDevice, Preparation};
 use crate::copies::own_disk::DiskEvent;
 use crate::core::{AfterHandler, Core, Todo};
 use crate::device::Device;
@@ -15,9 +15,9 @@ use crate::tables::uuid::{is_generation, is_just_created, same};
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
 use palisade_metadata::Bitmap;
-use palisade_wire::HeaderKind;
 use palisade_wire::bitmap::{BitmapError, Progress, Receiver, Sender};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
+use palisade_wire::{HeaderKind, UuidFlags};
 
 /// Begins the log line that says why a disk is resynced as a whole.
 pub const WHOLE_DISK: &str = "The whole disk is resynced";
@@ -78,6 +78,20 @@ impl Core {
         self.write_bitmap(v);
     }
 
+    /// The bits that a kernel target is about to clear, and that the strategy does not replace.
+    fn owed_bits(&self, n: NodeId, v: VolumeNr, strategy: Strategy, copy_from: Option<u8>) -> OwedBits {
+        let clears = copy_from.is_some() && !self.is_engine(n);
+        let Some(u) = self.told(n, v).filter(|_| clears) else { return OwedBits::default() };
+        // An interrupted resync from an older source may have overwritten more than the third node's bitmap covers.
+        if u.flags.contains(UuidFlags::INCONSISTENT) || self.st.pdsk(n, v) == DiskState::Inconsistent {
+            OwedBits { count: u.dirty_bits, covered_by: None }
+        } else if strategy == Strategy::SyncSourceCopyBitmap {
+            OwedBits::default()
+        } else {
+            OwedBits { count: u.dirty_bits, covered_by: copy_from.and_then(NodeId::new) }
+        }
+    }
+
     /// The peer lacks what another node lacks, or nobody knows what.
     fn copy_bitmap(&mut self, n: NodeId, v: VolumeNr, from: Option<NodeId>, theirs: u64) {
         let from = from.and_then(|f| self.attached(v)?.slot(f));
@@ -100,9 +114,11 @@ impl Core {
 
     pub(crate) fn begin_exchange(&mut self, n: NodeId, v: VolumeNr) {
         let Some(p) = self.pds.get_mut(&(n, v)) else { return };
+        let mut owed = OwedBits::default();
         let own = match p.link.handshake.preparation.take() {
             Some(Preparation::Whole) => OwnBitmap::Whole,
             Some(Preparation::Compared { strategy, copy_from, theirs }) => {
+                owed = self.owed_bits(n, v, strategy, copy_from);
                 self.prepare_bitmap(n, v, strategy, copy_from, theirs);
                 OwnBitmap::Due
             }
@@ -118,6 +134,7 @@ impl Core {
                 receiver: (own == OwnBitmap::Due).then(|| Receiver::new(bits, HeaderKind::H100)),
                 generation,
                 own,
+                owed,
                 ..BitmapExchange::default()
             };
         }
@@ -150,17 +167,23 @@ impl Core {
 
     pub(crate) fn got_plain_bitmap(&mut self, n: NodeId, v: VolumeNr, data: &Bytes) {
         self.got_bitmap(n, v, |r, l, slot| {
-            r.plain(data, |i, w| {
+            let mut bits = 0;
+            let progress = r.plain(data, |i, w| {
                 l.or_words(slot, usize::try_from(i).unwrap_or(usize::MAX), &[w]);
-            })
+                bits += u64::from(w.count_ones());
+            })?;
+            Ok((progress, bits))
         });
     }
 
     pub(crate) fn got_compressed_bitmap(&mut self, n: NodeId, v: VolumeNr, encoding: u8, data: &Bytes) {
         self.got_bitmap(n, v, |r, l, slot| {
-            r.compressed(encoding, data, |first, count| {
+            let mut bits = 0;
+            let progress = r.compressed(encoding, data, |first, count| {
                 l.set_range(slot, first..first + count);
-            })
+                bits += count;
+            })?;
+            Ok((progress, bits))
         });
     }
 
@@ -168,7 +191,7 @@ impl Core {
         &mut self,
         n: NodeId,
         v: VolumeNr,
-        take: impl FnOnce(&mut Receiver, &mut Bitmap, usize) -> Result<Progress, BitmapError>,
+        take: impl FnOnce(&mut Receiver, &mut Bitmap, usize) -> Result<(Progress, u64), BitmapError>,
     ) {
         use ReplState as R;
         if !matches!(self.st.repl(n, v), R::WFBitMapS | R::WFBitMapT) {
@@ -178,14 +201,19 @@ impl Core {
         let (Some(p), Some(l)) = (self.pds.get_mut(&(n, v)), l) else { return };
         p.link.bitmap.packets += 1;
         let (Some(r), Some(slot)) = (&mut p.link.bitmap.receiver, l.slot(n)) else { return };
-        let progress = match take(r, &mut l.bitmap, slot) {
+        let (progress, bits) = match take(r, &mut l.bitmap, slot) {
             Ok(taken) => taken,
             Err(e) => return self.drop_link(n, ConnState::ProtocolError, &format!("bad bitmap: {e}")),
         };
+        p.link.bitmap.owed.count = p.link.bitmap.owed.count.saturating_sub(bits);
         if progress == Progress::More {
             return;
         }
         p.link.bitmap.receiver = None;
+        let owed = std::mem::take(&mut p.link.bitmap.owed);
+        if owed.count > 0 {
+            self.copy_bitmap(n, v, owed.covered_by, self.their_generation(n, v));
+        }
         self.send_bitmap(n, v);
         self.write_bitmap(v);
         self.todo(Todo::BitmapDone(n, v));

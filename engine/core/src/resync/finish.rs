@@ -112,6 +112,7 @@ impl Core {
         let surpassed = self.surpassed_by(n, v, &source);
         if let Some(p) = self.pds.get_mut(&(n, v)) {
             p.resync_failed_bits = 0;
+            p.link.joined_behind &= failed;
             if !failed {
                 p.told.has_filled(self.me, !unstable);
             }
@@ -188,6 +189,7 @@ impl Core {
             let equal = self.pds.iter().filter(|((m, pv), p)| {
                 *pv == v && self.st.connected(*m) && p.told.of_disk().is_some_and(is_equal)
             });
+            let history = set.history;
             older = set.resync_finished_target(&TargetFinished {
                 own_id: self.me.get(),
                 primary: self.is_primary(),
@@ -197,6 +199,13 @@ impl Core {
                 start_uuid,
                 dagtag: self.transfer_log.dagtag(),
             });
+            if self.plays_kernel {
+                // A kernel takes over its source's history, but does not add its own previous generation.
+                set.history = history;
+                for uuid in source.set.history.iter().rev() {
+                    set.push_history(self.me.get(), *uuid);
+                }
+            }
         }
         let source_is_current = self.st.pdsk(n, v) == DiskState::UpToDate;
         set.set_may_be_superseded(!source_is_current && (replaced || source.set.may_be_superseded()));

@@ -131,6 +131,14 @@ pub(crate) struct SourceRequest {
     pub thin: bool,
 }
 
+/// A request that was answered, and not yet acknowledged, when the source went Ahead. Its range is no longer locked.
+#[derive(Clone, Debug)]
+pub(crate) struct LateAck {
+    pub asked: DagtagReq,
+    /// The range was written after the answer was read, so the acknowledgement must not clear its bits.
+    pub overwritten: bool,
+}
+
 impl SourceRequest {
     fn range(&self) -> Range<u64> {
         sectors(self.asked.sector, self.asked.blksize)

@@ -5,7 +5,7 @@
 //! target was when it asked.
 
 use super::thin::all_zero;
-use super::{SourcePhase, SourceRequest};
+use super::{LateAck, SourcePhase, SourceRequest};
 use crate::core::{Core, IoTag, Todo};
 use crate::intervals::{Holder, overlap};
 use crate::io::{IoError, Stream};
@@ -18,6 +18,10 @@ use std::ops::Range;
 
 /// The first protocol version with P_RS_CANCEL_AHEAD.
 const APV_CANCEL_AHEAD: u32 = 115;
+
+fn acknowledges(a: &BlockAck, r: &DagtagReq) -> bool {
+    (r.block_id, r.sector, r.blksize) == (a.block_id, a.sector, a.blksize)
+}
 
 impl Core {
     pub(crate) fn got_resync_request(
@@ -169,11 +173,36 @@ impl Core {
         self.send(n, Stream::Data, Some(v.0), Packet::RsDataReply(d), digest, data);
     }
 
+    /// Going Ahead stops the resync, but the target still writes and acknowledges the blocks that are in flight.
+    pub(super) fn acks_outstanding_when_ahead(&self, n: NodeId, v: VolumeNr) -> Vec<LateAck> {
+        let ahead = self.pds.get(&(n, v)).filter(|_| self.st.repl(n, v) == ReplState::Ahead);
+        let requests = ahead.into_iter().flat_map(|p| p.link.source.values());
+        let answered = requests.filter(|r| r.phase == SourcePhase::Answered);
+        answered.map(|r| LateAck { asked: r.asked, overwritten: false }).collect()
+    }
+
+    /// The application writes to this range: resync data that was sent for it is out of date.
+    pub(crate) fn late_acks_meet_write(&mut self, v: VolumeNr, range: &Range<u64>) {
+        let of_volume = self.pds.iter_mut().filter(|((_, pv), _)| *pv == v);
+        for late in of_volume.flat_map(|(_, p)| &mut p.link.late_acks) {
+            late.overwritten |= overlap(range, &sectors(late.asked.sector, late.asked.blksize));
+        }
+    }
+
+    fn take_late_ack(&mut self, n: NodeId, v: VolumeNr, a: &BlockAck) -> Option<LateAck> {
+        let all = &mut self.pds.get_mut(&(n, v))?.link.late_acks;
+        let index = all.iter().position(|late| acknowledges(a, &late.asked))?;
+        Some(all.remove(index))
+    }
+
     pub(crate) fn got_resync_ack(&mut self, n: NodeId, v: VolumeNr, a: &BlockAck, ok: bool) {
-        let acknowledged = |r: &SourceRequest| {
-            r.phase == SourcePhase::Answered
-                && (r.asked.block_id, r.asked.sector, r.asked.blksize) == (a.block_id, a.sector, a.blksize)
-        };
+        if let Some(late) = self.take_late_ack(n, v, a) {
+            if ok && !late.overwritten {
+                self.now_in_sync_with(n, v, sectors(a.sector, a.blksize));
+            }
+            return;
+        }
+        let acknowledged = |r: &SourceRequest| r.phase == SourcePhase::Answered && acknowledges(a, &r.asked);
         // Acknowledgements come in the order of the answers: the oldest request that fits is meant.
         let requests = self.pds.get(&(n, v)).map(|p| &p.link.source);
         let id = requests.and_then(|all| all.iter().find(|(_, r)| acknowledged(r))).map(|(id, _)| *id);

@@ -145,7 +145,9 @@ impl Core {
         let ms = self.now.since(p.resync_start).as_millis().max(1) as u64;
         let (kib, equal) = (p.resync_done_sectors / 2, p.resync_equal_sectors / 2);
         self.cancel_requests(n, v, true);
+        let late_acks = self.acks_outstanding_when_ahead(n, v);
         self.release_all(n, v);
+        self.update_peer_device(n, v, |p| p.link.late_acks = late_acks);
         let (seconds, rate) = (ms / 1000, kib * 1000 / ms);
         self.info(
             (n, v),
@@ -202,6 +204,7 @@ impl Core {
     /// Gives back the ranges of all requests, on either side.
     pub(crate) fn release_all(&mut self, n: NodeId, v: VolumeNr) {
         let Some(p) = self.pds.get_mut(&(n, v)) else { return };
+        p.link.late_acks.clear();
         let (target, source) = (p.link.target.take(), std::mem::take(&mut p.link.source));
         self.release(v, target);
         for (id, r) in source {

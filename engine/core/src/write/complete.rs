@@ -4,6 +4,7 @@
 //! is issued anew after the thaw.
 
 use super::writes::{Leg, Request, Verdict};
+use crate::copies::own_disk::DiskEvent;
 use crate::core::{Core, Todo};
 use crate::device::Waiting;
 use crate::io::{BlockResult, IoError};
@@ -58,6 +59,12 @@ impl Core {
             self.update_disk(v, |l| l.set_out_of_sync(n, a.sector..end));
         }
         self.writes.refused(n, a.block_id);
+        // 8.4 had no disk when this write arrived, and the disks were compared before it said so.
+        if self.speaks_84(n) && self.is_primary() && self.st.rests_beside(n, v, DiskState::UpToDate) {
+            self.need_generation(v);
+            self.force("neg-ack", |s| s.peer_disk_event(n, v, DiskEvent::LeftBehind));
+            self.new_generation(v, false);
+        }
         self.answered(n, v);
         self.maybe_complete(a.block_id);
     }

@@ -153,6 +153,7 @@ impl Core {
         let (v, sector, len, payload) = (r.vnr, r.sector, r.len, r.payload.clone());
         let range = sectors(sector, len);
         self.verify_meets_write(v, sector, len);
+        self.late_acks_meet_write(v, &range);
         self.close_epoch_before(v);
         let before = self.transfer_log.dagtag();
         let dagtag = self.transfer_log.append(range.end - sector);

@@ -105,6 +105,19 @@ fn who_asks_for_the_peers_hears_of_a_loss_that_was_not_noticed() {
     c.ok(1, Command::AskPeers);
 }
 
+/// A kernel answers pings that arrive together with a single ack.
+#[test]
+fn only_one_ping_is_in_flight() {
+    let mut c = Cluster::formed(2);
+    c.hold(|from, _, packet| from == 0 && matches!(packet, Packet::Ping));
+    let questions = [(); 3].map(|()| c.begin(0, Command::AskPeers));
+    assert_eq!(c.held_packets(), 1);
+    c.deliver();
+    for question in questions {
+        assert!(matches!(c.answer(0, question), Some(Ok(()))));
+    }
+}
+
 #[test]
 fn quorum_majority_stops_the_minority() {
     let mut c = Cluster::formed_with_quorum();
