@@ -74,7 +74,7 @@ impl Core {
                 _ => Crash::None,
             };
             d.primary_lost_quorum = lost_quorum;
-            d.had_quorum |= restore;
+
             d.ldev = Some(l);
             d.client = false;
             if !primary {
@@ -101,6 +101,7 @@ impl Core {
         let has_a_say = |p: &PdStates| p.repl >= ReplState::Established && p.pdsk >= DiskState::Negotiating;
         let negotiates = self.st.peers_of(v).any(|(_, p)| has_a_say(p));
         if !negotiates {
+            self.update_device(v, |d| d.had_quorum |= restore);
             self.disk_from_metadata(v);
             for n in self.st.connected_mask().iter() {
                 self.send_volume_params(n, v);

@@ -39,11 +39,8 @@ impl Core {
         self.log_change(old, tag);
         self.emit(Output::States(Box::new(self.st.clone())));
         for v in self.vnrs() {
-            // What the metadata says of quorum counts when the disk is attached.
-            if self.st.disk(v) != DiskState::Attaching {
-                let q = self.quorum_of(&self.st, v);
-                self.update_device(v, |d| d.had_quorum = q.real);
-            }
+            let q = self.quorum_of(&self.st, v);
+            self.update_device(v, |d| d.had_quorum = q.real);
         }
         let unconfirmed = self.note_lost_peers(old);
         self.links_change(old);
