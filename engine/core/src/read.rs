@@ -11,7 +11,7 @@ use crate::replica::peer_writes::PeerRequest;
 use crate::tables::refusal::Refusal;
 use crate::types::{BIO_SIZE_MAX, NodeId, NodeMask, SECTOR, VolumeNr, sectors};
 use bytes::Bytes;
-use palisade_wire::enums::{ConnState, DiskState};
+use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{BlockReq, Data, DpFlags, Packet};
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -137,12 +137,20 @@ impl Core {
         let Some(l) = self.devs.get(&v).and_then(|d| d.ldev.as_ref()) else { return false };
         match self.st.disk(v) {
             DiskState::UpToDate => true,
-            DiskState::Inconsistent => {
+            DiskState::Inconsistent if self.bitmap_names_all_stale_blocks(v, l) => {
                 let bits = l.bitmap.bits_touching(sectors(sector, len));
                 (0..l.bitmap.slots()).all(|s| l.bitmap.count(s, bits.clone()) == 0)
             }
             _ => false,
         }
+    }
+
+    /// Whether the unmarked blocks of an Inconsistent disk are UpToDate. A Secondary cannot know: it may have missed writes.
+    /// A Primary knows once it has the bitmap of its sync source, or if only an I/O error made the disk Inconsistent.
+    fn bitmap_names_all_stale_blocks(&self, v: VolumeNr, l: &Ldev) -> bool {
+        let resynced = |n| matches!(self.st.repl(n, v), ReplState::SyncTarget | ReplState::PausedSyncT);
+        let only_io_error = l.passed_on_error && !self.st.is_sync_target(v);
+        self.is_primary() && (only_io_error || self.st.peers_with_data(v).any(resynced))
     }
 
     fn read_source(&self, v: VolumeNr, sectors: Range<u64>, tried: NodeMask) -> Option<NodeId> {
