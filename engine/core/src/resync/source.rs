@@ -10,6 +10,7 @@ use crate::core::{Core, IoTag, Todo};
 use crate::intervals::{Holder, overlap};
 use crate::io::{IoError, Stream};
 use crate::rule::Rule;
+use crate::twopc::Transaction;
 use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, VolumeNr, sectors};
 use bytes::Bytes;
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
@@ -66,9 +67,13 @@ impl Core {
 
     /// This node has not received the Primary's stream up to that position, and will.
     pub(crate) fn behind(&self, node: NodeId, dagtag: u64) -> bool {
+        // A node that connects as Primary or is promoted commits first, and writes before its verdict arrives here.
+        let announced = |t: &Transaction| t.initiator == node && t.wanted.role() == Some(Role::Primary);
+        let writes =
+            self.st.peer_role(node) == Role::Primary || self.transaction.as_ref().is_some_and(announced);
         dagtag != 0
             && node != self.me
-            && self.st.peer_role(node) == Role::Primary
+            && writes
             && self.conns.get(&node).is_some_and(|c| c.received.dagtag < dagtag)
     }
 

@@ -14,7 +14,7 @@ mod participant;
 pub(crate) use operations::FORCED;
 
 use crate::copies::own_disk::DiskEvent;
-use crate::core::Core;
+use crate::core::{Core, Todo};
 use crate::io::{AdminId, Resize};
 use crate::resize::SizeChange;
 use crate::rule::Rule;
@@ -319,6 +319,10 @@ impl Core {
         self.finished_tids.push_back((initiator.get(), tid));
         while self.finished_tids.len() > FINISHED_MAX {
             self.finished_tids.pop_front();
+        }
+        // Resync requests may have waited for the initiator's writes.
+        for v in self.vnrs() {
+            self.todo(Todo::KickPeers(v));
         }
     }
 
