@@ -356,7 +356,9 @@ impl Core {
         }
         let someone_primary = st.role == Role::Primary || !st.primary_peers().is_empty();
         let elsewhere = st.peers_of(v).any(|(n, p)| st.connected(n) && p.pdsk == DiskState::UpToDate);
-        let peer_writes_in_flight = self.peer_writes.of(v).next().is_some()
+        // The last flush covers only writes that the disk has completed.
+        let writes_in_flight = self.writes.is_writing_locally(v)
+            || self.peer_writes.of(v).next().is_some()
             || self.conns.values().any(|c| c.received.unacked().any(|u| u.vnr == v));
         let lost_writes = self.pds.iter().any(|((_, pv), p)| *pv == v && p.lost_writes);
         let Some(dev) = self.devs.get_mut(&v) else { return };
@@ -379,7 +381,7 @@ impl Core {
         if someone_primary && disk != DiskState::Detaching {
             f.set(DeviceFlags::PRIMARY_IND, true);
             l.last_flush = LastFlush::Due;
-        } else if !peer_writes_in_flight
+        } else if !writes_in_flight
             && dev.crash != Crash::Replica
             && (disk == DiskState::Detaching || (!someone_primary && disk >= DiskState::Inconsistent))
         {

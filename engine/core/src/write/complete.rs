@@ -28,6 +28,10 @@ impl Core {
         self.maybe_complete(id);
         self.settle_request(id);
         self.todo(Todo::Kick(v));
+        if !self.is_primary() || self.st.disk(v) == DiskState::Detaching {
+            // The last flush has waited for this write.
+            self.write_flags(v);
+        }
     }
 
     /// A write ack of any kind.

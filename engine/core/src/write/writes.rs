@@ -222,6 +222,11 @@ impl Writes {
         self.0.values().filter(move |r| r.vnr == v)
     }
 
+    /// The own disk has not answered some write of this volume.
+    pub fn is_writing_locally(&self, v: VolumeNr) -> bool {
+        self.of(v).any(|r| r.local == Some(Leg::Pending))
+    }
+
     /// It waits for its extents, or for the end of a freeze.
     pub fn prepared(&mut self, id: u64, write: Request) {
         self.0.insert(id, write);
