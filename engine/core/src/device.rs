@@ -70,7 +70,7 @@ pub(crate) struct Device {
     pub asked_for_new_uuid: BTreeMap<NodeId, u64>,
     /// Generations that were announced and taken back. A lost replica may have one.
     pub taken_back: Vec<UuidSet>,
-    /// Writes that a lost peer did not confirm. They complete when the generation that leaves it behind is on disk.
+    /// Writes that a peer refused, or did not confirm before it was lost. They complete when the generation that leaves it behind is on disk.
     pub after_new_uuid: Vec<u64>,
     /// `new_uuid_needed` as it was when I/O was frozen for fencing.
     pub new_uuid_before_freeze: bool,

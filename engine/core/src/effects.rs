@@ -126,6 +126,9 @@ impl Core {
             if self.st.pdsk(*n, *v) == DiskState::UpToDate && old.pdsk(*n, *v) != DiskState::UpToDate {
                 p.link.follows = Follows::From(position);
             }
+            if self.st.pdsk(*n, *v) != DiskState::UpToDate && old.pdsk(*n, *v) == DiskState::UpToDate {
+                self.writes.distrust(*n, *v);
+            }
         }
     }
 

@@ -85,6 +85,7 @@ impl Core {
         let lost = match r.verdict(self.frozen(), has_copy) {
             Verdict::Waits => return,
             Verdict::NeedsBarrier => return self.close_epoch(),
+            Verdict::NeedsPeerState => return self.update_device(v, |d| d.after_new_uuid.push(id)),
             Verdict::Again => return self.issue_again(id),
             Verdict::Good { lost } if !(lost && self.io_must_fail()) => lost,
             Verdict::Good { .. } | Verdict::Bad => return self.complete(id, BlockResult::IoError),

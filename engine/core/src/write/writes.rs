@@ -43,11 +43,13 @@ pub(crate) struct PeerLeg {
     pub gone: bool,
     /// The peer's disk was UpToDate: its success alone makes the write good.
     pub up_to_date: bool,
+    /// The peer has counted as UpToDate ever since the write was sent.
+    pub trusted: bool,
 }
 
 impl PeerLeg {
     pub fn new(node: NodeId, needed: bool, up_to_date: bool) -> Self {
-        Self { node, leg: Leg::Pending, needed, settled: false, gone: false, up_to_date }
+        Self { node, leg: Leg::Pending, needed, settled: false, gone: false, up_to_date, trusted: up_to_date }
     }
 }
 
@@ -79,11 +81,13 @@ pub(crate) enum Verdict {
     Waits,
     /// Only a peer can still make it good, and tells that by the barrier of its epoch.
     NeedsBarrier,
+    /// A peer has refused it and still counts as UpToDate. Its new disk state is on its way, on the other stream.
+    NeedsPeerState,
     /// Nobody can say whether the lost peer counts: it is issued anew.
     Again,
     /// An UpToDate disk has it.
     Good {
-        /// A peer that has not confirmed it was lost.
+        /// A disk that was UpToDate may lack it: its node was lost, or it refused the write.
         lost: bool,
     },
     Bad,
@@ -184,17 +188,21 @@ impl Request {
         let awaited =
             self.local == Some(Leg::Pending) || self.peers.iter().any(|l| l.needed && l.leg == Leg::Pending);
         let lost = self.peers.iter().any(|l| l.leg == Leg::Lost);
+        let refused = self.local == Some(Leg::Failed) && self.local_up_to_date
+            || self.peers.iter().any(|l| l.leg == Leg::Failed && l.up_to_date);
         let good = self.local == Some(Leg::Ok) && self.local_up_to_date && has_copy
             || self.peers.iter().any(|l| l.up_to_date && l.leg == Leg::Ok);
         if !self.is_open() || awaited {
             Verdict::Waits
         } else if self.local != Some(Leg::Ok) && !self.is_answered() {
             Verdict::NeedsBarrier
-        } else if self.again || lost && frozen {
+        } else if good && self.peers.iter().any(|l| l.leg == Leg::Failed && l.trusted) {
+            Verdict::NeedsPeerState
+        } else if self.again || (lost || good && refused) && frozen {
             // Until the thaw nothing may wait for this write: a resync that has to read its range may end the freeze.
             Verdict::Again
         } else if good {
-            Verdict::Good { lost }
+            Verdict::Good { lost: lost || refused }
         } else {
             Verdict::Bad
         }
@@ -278,6 +286,13 @@ impl Writes {
     pub fn refused(&mut self, n: NodeId, id: u64) {
         if let Some(l) = self.0.get_mut(&id).and_then(|r| r.leg(n)) {
             l.leg = Leg::Failed;
+        }
+    }
+
+    /// The peer's disk is not UpToDate any more.
+    pub fn distrust(&mut self, n: NodeId, v: VolumeNr) {
+        for l in self.0.values_mut().filter(|r| r.vnr == v).filter_map(|r| r.leg(n)) {
+            l.trusted = false;
         }
     }
 
@@ -417,10 +432,20 @@ mod tests {
         writes.written(7, false);
         assert_eq!(verdict(&writes), Verdict::NeedsBarrier, "with protocol A the peer says nothing before");
         writes.confirmed(B, 7);
-        assert_eq!(verdict(&writes), Verdict::Good { lost: false });
+        assert_eq!(verdict(&writes), Verdict::Good { lost: true }, "the own disk lacks it");
         let mut writes = sent(None, &[(B, true)]);
         writes.refused(B, 7);
         assert_eq!(verdict(&writes), Verdict::Bad);
+    }
+
+    #[test]
+    fn a_refused_write_waits_until_the_peer_is_not_up_to_date() {
+        let mut writes = sent(Some(true), &[(B, true)]);
+        writes.written(7, true);
+        writes.refused(B, 7);
+        assert_eq!(verdict(&writes), Verdict::NeedsPeerState);
+        writes.distrust(B, V);
+        assert_eq!(verdict(&writes), Verdict::Good { lost: true });
     }
 
     #[test]

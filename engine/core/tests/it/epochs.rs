@@ -128,4 +128,14 @@ pub fn a_write_is_not_done_if_nobody_is_left_who_has_it() {
     assert_eq!(c.result(0, write), None, "the peer may still write it");
     c.fail_held();
     assert_eq!(c.result(0, write), Some(&BlockResult::IoError));
+
+    // Without a peer, the disk itself answers after it was given up.
+    let mut c = Cluster::formed(2);
+    c.ok(0, Command::Disconnect { peer: id(1), force: false });
+    c.write(0, 0, 4096, 6);
+    c.slow(0, Slow::Write);
+    let write = c.submit_write(0, 0, 7);
+    c.ok(0, Command::Detach { vnr: V, force: true });
+    c.release();
+    assert_eq!(c.result(0, write), Some(&BlockResult::IoError));
 }
