@@ -122,7 +122,8 @@ impl Core {
         if self.devs.contains_key(&v) {
             return Err(ConfigError::MinorOrVolumeExists.into());
         }
-        self.devs.insert(v, Device { vnr: v, minor, ..Device::default() });
+        let joining = self.st.devs.values().any(|d| d.quorum);
+        self.devs.insert(v, Device { vnr: v, minor, joining, ..Device::default() });
         self.st.devs.insert(
             v,
             DevStates { disk: DiskState::Diskless, quorum: false, lets_other_volume_first: false },

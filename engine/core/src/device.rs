@@ -86,6 +86,8 @@ pub(crate) struct Device {
     /// The superblock says Outdated since this generation of it: a disconnect that makes it so is under way.
     pub outdating: Option<u64>,
     pub had_quorum: bool,
+    /// It was added to a resource with quorum, and has not had quorum itself yet.
+    pub joining: bool,
     /// Front-end requests that wait, in order.
     pub waiting: VecDeque<Waiting>,
     /// Writes that hold their range and their extents and wait for the journal: sequence and request.
@@ -137,6 +139,11 @@ impl Device {
     /// This node has seen no newer data than its disk has.
     pub fn works_on_own_disk(&self) -> bool {
         crate::tables::uuid::same(self.exposed(), self.current_uuid())
+    }
+
+    /// Its lack of quorum must not stop the other volumes: nothing that they depend on was written to it.
+    pub fn is_new(&self) -> bool {
+        self.joining || self.is_blank()
     }
 
     /// The volume never had data, as far as this node has seen.

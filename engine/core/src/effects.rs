@@ -40,7 +40,10 @@ impl Core {
         self.emit(Output::States(Box::new(self.st.clone())));
         for v in self.vnrs() {
             let q = self.quorum_of(&self.st, v);
-            self.update_device(v, |d| d.had_quorum = q.real);
+            self.update_device(v, |d| {
+                d.had_quorum = q.real;
+                d.joining &= !q.have;
+            });
         }
         let unconfirmed = self.note_lost_peers(old);
         self.links_change(old);
@@ -570,9 +573,21 @@ impl Core {
 
     /// I/O of a Primary fails instead of waiting.
     pub(crate) fn io_must_fail(&self) -> bool {
-        let blank = |v: &VolumeNr| self.devs.get(v).is_some_and(Device::is_blank);
         self.st.fail_io
-            || self.cfg.resource.on_no_quorum == OnNoQuorum::IoError && self.st.short_of_quorum(blank)
+            || self.cfg.resource.on_no_quorum == OnNoQuorum::IoError && self.short_of_quorum(&self.st)
+    }
+
+    /// See [`State::short_of_quorum`].
+    pub(crate) fn short_of_quorum(&self, s: &State) -> bool {
+        s.short_of_quorum(|v| self.devs.get(v).is_some_and(Device::is_new))
+    }
+
+    /// Who does not get the writes of this node, if it is a Primary that reaches `reach`. Without data or quorum it writes
+    /// nothing.
+    pub(crate) fn left_out(&self, s: &State, reach: NodeMask) -> NodeMask {
+        let quorate = !self.short_of_quorum(s) || !self.follows(Rule::WithoutQuorumLeavesNobody);
+        let writes = quorate && s.devs.keys().any(|v| s.data_accessible(*v));
+        if writes { reach.not() } else { NodeMask::EMPTY }
     }
 
     fn connection_established(&mut self, n: NodeId) {

@@ -120,7 +120,7 @@ impl Core {
             on_no_data: self.cfg.resource.on_no_data,
             quorum: &|s: &State, v: VolumeNr| self.quorum_of(s, v),
             unknown_fencing_peers,
-            blank: self.devs.iter().filter(|(_, d)| d.is_blank()).map(|(v, _)| *v).collect(),
+            new_volumes: self.devs.iter().filter(|(_, d)| d.is_new()).map(|(v, _)| *v).collect(),
         })
     }
 }

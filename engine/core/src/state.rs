@@ -135,10 +135,9 @@ impl Default for State {
 }
 
 impl State {
-    /// A volume lacks quorum. One that never had data does not count: it has nothing to protect, and must not freeze
-    /// the others.
-    pub(crate) fn short_of_quorum(&self, is_blank: impl Fn(&VolumeNr) -> bool) -> bool {
-        self.devs.iter().any(|(v, d)| !d.quorum && !is_blank(v))
+    /// A volume lacks quorum. A new one does not count: it has nothing to protect yet, and must not freeze the others.
+    pub(crate) fn short_of_quorum(&self, is_new: impl Fn(&VolumeNr) -> bool) -> bool {
+        self.devs.iter().any(|(v, d)| !d.quorum && !is_new(v))
     }
 
     /// Whether I/O is frozen for any reason.
@@ -245,14 +244,6 @@ impl State {
         self.devs.keys().all(|v| self.data_accessible(*v))
     }
 
-    /// Who does not get the writes of this node, if it is a Primary that reaches `reach`. Without data or quorum it writes
-    /// nothing.
-    pub(crate) fn left_out(&self, reach: NodeMask, rules: &Rules) -> NodeMask {
-        let quorate = self.devs.values().all(|d| d.quorum) || !rules.follows(Rule::WithoutQuorumLeavesNobody);
-        let writes = self.all_data_accessible() && quorate && !self.devs.is_empty();
-        if writes { reach.not() } else { NodeMask::EMPTY }
-    }
-
     /// Something happened to the own disk of a volume.
     pub(crate) fn disk_event(&mut self, v: VolumeNr, event: DiskEvent) {
         if let Some(d) = self.devs.get_mut(&v) {
@@ -353,8 +344,8 @@ pub(crate) struct Facts<'a> {
     /// Whether the metadata knows a node without connection object that has the flag FENCING and not OUTDATED: it may
     /// have newer data than an own disk that is Consistent.
     pub unknown_fencing_peers: Map<VolumeNr, bool>,
-    /// Volumes that never had data, as far as this node has seen.
-    pub blank: BTreeSet<VolumeNr>,
+    /// Volumes that never had data or were just added.
+    pub new_volumes: BTreeSet<VolumeNr>,
 }
 
 /// How a change is done (`spec/state-machine.md` §2).
@@ -440,7 +431,8 @@ pub(crate) fn sanitize(old: &State, new: &mut State, f: &Facts<'_>) {
     for ((_, d), have) in new.devs.iter_mut().zip(quorum) {
         d.quorum = have;
     }
-    new.susp_quorum = f.on_no_quorum == OnNoQuorum::SuspendIo && new.short_of_quorum(|v| f.blank.contains(v));
+    new.susp_quorum =
+        f.on_no_quorum == OnNoQuorum::SuspendIo && new.short_of_quorum(|v| f.new_volumes.contains(v));
     let loses_data = || new.devs.keys().any(|v| old.data_accessible(*v) && !new.data_accessible(*v));
     new.susp_nod = new.role == Role::Primary
         && f.on_no_data == OnNoData::SuspendIo

@@ -328,7 +328,7 @@ impl Core {
         if after.role == Role::Primary {
             let connects = if let Change::Connect(n) = change { n.mask() } else { NodeMask::EMPTY };
             reply.primary = reply.primary.with(self.me);
-            reply.weak = reply.weak.or(after.left_out(self.reachable().or(connects), &self.rules));
+            reply.weak = reply.weak.or(self.left_out(&after, self.reachable().or(connects)));
         }
         reply
     }

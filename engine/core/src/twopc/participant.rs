@@ -150,7 +150,7 @@ impl Core {
         let mut reply = Reply { reachable, ..Reply::default() };
         if self.is_primary() {
             reply.primary = self.me.mask();
-            reply.weak = self.st.left_out(reachable, &self.rules);
+            reply.weak = self.left_out(&self.st, reachable);
         }
         reply
     }
@@ -257,7 +257,7 @@ impl Core {
         let names = self.follows(Rule::ConnectingPrimaryNamesWhoIsLeft);
         let left_behind = if t.waits_for_params && names && self.is_primary() {
             let after = self.after(|s| self.apply_remote(s, t));
-            after.left_out(self.reachable().with(t.initiator), &self.rules)
+            self.left_out(&after, self.reachable().with(t.initiator))
         } else {
             NodeMask::EMPTY
         };

@@ -4,7 +4,7 @@
 
 use super::writes::Payload;
 use crate::core::Core;
-use crate::device::Waiting;
+use crate::device::{Device, Waiting};
 use crate::io::{BlockId, BlockOp, BlockResult, Output};
 use crate::types::{BATCH_SIZE_MAX, BIO_SIZE_MAX, SECTOR, VolumeNr};
 
@@ -34,7 +34,9 @@ impl Core {
         } else if !self.is_primary() && !reads() {
             Some(BlockResult::NotPrimary)
         } else {
-            self.io_must_fail().then_some(BlockResult::IoError)
+            // A new volume does not freeze the resource, so its own requests cannot wait for quorum.
+            let new_without_quorum = !self.st.quorum(v) && self.devs.get(&v).is_some_and(Device::is_new);
+            (self.io_must_fail() || new_without_quorum).then_some(BlockResult::IoError)
         }
     }
 

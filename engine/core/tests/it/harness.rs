@@ -334,6 +334,16 @@ impl Cluster {
         self.ok(i, Command::Attach { vnr, backing: Box::new(backing), disk });
     }
 
+    /// Gives a disk that was never attached a generation, as `drbdmeta set-gi` would.
+    pub fn prepare_up_to_date(&mut self, i: usize, vnr: VolumeNr) {
+        let layout = layout(self.nodes[i].bytes);
+        let mut superblock = Superblock::fresh(Version::V09, &layout);
+        superblock.current_uuid = 0x1234_5678_9ABC_DEF0;
+        superblock.flags |=
+            palisade_metadata::DeviceFlags::CONSISTENT | palisade_metadata::DeviceFlags::WAS_UP_TO_DATE;
+        self.nodes[i].disk_of(vnr).1.insert(layout.md_offset, superblock.encode());
+    }
+
     /// Changes the superblock on a disk that nobody has attached, as `drbdmeta` would.
     pub fn edit_superblock(&mut self, i: usize, change: impl FnOnce(&mut Superblock)) {
         let at = layout(self.nodes[i].bytes).md_offset;

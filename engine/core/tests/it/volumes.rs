@@ -319,3 +319,17 @@ fn a_volume_that_is_added_beside_a_diskless_primary_gets_all_copies() {
         s.pdsk(id(1), W) == DiskState::UpToDate && s.pdsk(id(2), W) == DiskState::UpToDate
     });
 }
+
+/// LINSTOR creates thin disks that are UpToDate from the start. Such a volume has data, and no quorum until a peer has it.
+#[test]
+fn a_new_volume_with_data_does_not_disturb_the_others() {
+    let mut c = Cluster::formed_with_quorum();
+    c.ok(0, io_error());
+    c.prepare_up_to_date(0, W);
+    add(&mut c, 0);
+    let state = c.nodes[0].core.state();
+    assert_eq!((state.disk(W), state.quorum(W)), (DiskState::UpToDate, false));
+    assert_eq!(write(&mut c, 0), BlockResult::Done);
+    c.cut_link(0, 1);
+    c.wait("the replica that misses the Primary is outdated", |c| c.disk(1) == DiskState::Outdated);
+}
