@@ -144,7 +144,10 @@ fn may_leave_peer(old: &State, new: &State, n: NodeId, v: VolumeNr, x: &PdFacts)
         let apart = s.role == Role::Primary && s.repl(n, v) < ReplState::Established;
         apart && (s.pdsk(n, v) > DiskState::Outdated || x.left_as_primary)
     };
-    let refused = x.fencing >= Fencing::ResourceOnly && unfenced(new) && !unfenced(old);
+    // A peer without its disk has nothing to outdate. It is fenced like a lost peer once it has left.
+    let leaves_diskless =
+        old.connected(n) && old.repl(n, v) >= ReplState::Established && old.pdsk(n, v) <= DiskState::Failed;
+    let refused = x.fencing >= Fencing::ResourceOnly && unfenced(new) && !unfenced(old) && !leaves_diskless;
     if refused { Err(Refusal::PrimaryNeedsFencing) } else { Ok(()) }
 }
 

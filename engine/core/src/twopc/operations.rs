@@ -3,7 +3,7 @@
 //!
 //! An operation is never forgotten: it concludes with a success or a refusal, and its administrator is told.
 
-use super::{Change, Fenced, Operation, Stage};
+use super::{Change, Fenced, Offer, Operation, Stage};
 use crate::connection::Phase;
 use crate::copies::own_disk::DiskEvent;
 use crate::core::Core;
@@ -215,8 +215,16 @@ impl Core {
         if matches!(op.change, Change::Promote { .. }) {
             return self.promotion_refused(op, r);
         }
-        if let Change::Disconnect(n, _) = op.change {
+        if let Change::Disconnect(n, offer) = op.change {
             let without_asking = match r {
+                // A Primary that wants this node outdated first would refuse for ever if it has no disk to outdate.
+                Refusal::RefusedByPeer
+                    if offer == Offer::OutdateSelf
+                        && self.st.devs.values().any(|d| d.disk <= DiskState::Failed)
+                        && self.down.is_some() =>
+                {
+                    true
+                }
                 Refusal::RefusedByPeer | Refusal::NeedConnection => !self.st.connected(n),
                 Refusal::IsDiskless | Refusal::LowerThanOutdated => true,
                 _ => false,
