@@ -46,7 +46,8 @@ impl Core {
         } else if self.transaction.as_ref().is_some_and(|t| t.initiator != self.me) {
             // This node may have agreed to another Primary.
             Err(Refusal::InTransientState)
-        } else if self.io_must_fail() {
+        } else if self.st.fail_io || self.short_of_quorum(&self.st) || !self.st.quorum(v) {
+            // Also with `suspend-io`: a frozen read cannot be killed.
             Err(Refusal::NoQuorum)
         } else if !self.st.data_accessible(v) {
             Err(Refusal::NoUpToDateData)

@@ -63,6 +63,11 @@ impl Core {
             c.cstate = ConnState::Connected;
             c.peer_role = self.conns.get(&n).map_or(Role::Unknown, |c| c.peer_role_hint);
         }
+        // Readers prevent a promotion, but this peer is Primary already. What they have read is stale: they get errors until they
+        // close the device, and replication does not wait for that.
+        let excludes_readers =
+            self.connects_as_primary(n) && self.conns.get(&n).is_some_and(|c| !c.net.two_primaries);
+        s.fail_io |= excludes_readers && !self.is_primary() && self.devs.values().any(|d| d.openers_ro > 0);
         for ((_, v), p) in self.pds.iter().filter(|((m, _), _)| *m == n) {
             let handshake = &p.link.handshake;
             let Some((negotiated, word)) = handshake.negotiated.zip(handshake.heard) else { continue };
