@@ -276,12 +276,14 @@ impl Core {
     /// A connect transaction did not succeed (`spec/state-machine.md` §7.3).
     pub(crate) fn connect_refused(&mut self, n: NodeId, mut op: Operation, r: Refusal) {
         let rr = self.conns.get(&n).map(|c| c.net.rr_conflict);
+        let one_yields = self.one_primary_lacks_quorum(n);
         self.connect_aborted(n);
         if !self.conns.get(&n).is_some_and(|c| c.link.is_up()) {
             return;
         }
         let for_good = match r {
             Refusal::HandshakeDisconnect => true,
+            Refusal::TwoPrimaries if one_yields => false,
             Refusal::TwoPrimaries | Refusal::RefusedByPeer => rr != Some(RrConflict::RetryConnect),
             _ => false,
         };

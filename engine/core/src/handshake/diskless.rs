@@ -78,6 +78,7 @@ impl Core {
         let newer = !same_data && self.is_primary() && self.went_on(v, &u.set);
         // Also an incomplete peer: it would bring this Primary back to work when it is complete.
         if newer && (pdsk < DiskState::UpToDate || !unproven) {
+            self.demote_if_frozen(v);
             return Err(self.not_yet(n, v, LogLevel::Error, "Remote node has more recent data"));
         }
         if pdsk != DiskState::UpToDate {

@@ -6,7 +6,7 @@
 mod compare;
 mod diskless;
 
-use crate::config::{OnNoQuorum, OnSuspendedPrimaryOutdated};
+use crate::config::{OnNoQuorum, OnSuspendedPrimaryOutdated, QuorumOption};
 use crate::connection::{PeerDevice, Veto};
 use crate::copies::objections::Objection;
 use crate::copies::own_disk::DiskEvent;
@@ -59,6 +59,9 @@ impl Core {
         if let Some(l) = self.ldev(v).filter(|_| connecting) {
             l.passed_on_error = false;
         }
+        if connecting && self.is_outvoted(n, v) {
+            self.demote_if_frozen(v);
+        }
         if connecting && own == DiskState::Negotiating {
             return Err(Veto::Retry);
         }
@@ -75,6 +78,25 @@ impl Core {
             return Err(self.objects(n, v, objection));
         }
         self.compare_and_go(n, v, pdsk, occasion, None)
+    }
+
+    /// Two Primaries connect, and at least one of them has no quorum. It will be demoted, so the other must keep trying.
+    pub(crate) fn one_primary_lacks_quorum(&self, n: NodeId) -> bool {
+        let peer_lacks = |(_, p): (_, &PeerDevice)| p.link.handshake.heard.is_some_and(|w| !w.quorum());
+        self.is_primary()
+            && self.connects_as_primary(n)
+            && self.cfg.resource.quorum != QuorumOption::Off
+            && (self.short_of_quorum(&self.st) || self.peer_devices(n).any(peer_lacks))
+    }
+
+    /// Another Primary has quorum, and this one has none.
+    fn is_outvoted(&self, n: NodeId, v: VolumeNr) -> bool {
+        let single = self.conns.get(&n).is_some_and(|c| !c.net.two_primaries);
+        single
+            && self.is_primary()
+            && !self.st.quorum(v)
+            && self.connects_as_primary(n)
+            && self.says_quorate(n, v)
     }
 
     /// A third node was Primary when it was lost. It may have left this disk behind, and go on.
@@ -138,21 +160,14 @@ impl Core {
     /// demotion.
     fn give_way(&mut self, v: VolumeNr) -> Veto {
         let options = &self.cfg.resource;
-        let demotes = |o: &Operation| matches!(o.change, Change::Demote { .. });
+
         match (options.on_no_quorum, options.on_suspended_primary_outdated) {
             (OnNoQuorum::IoError, _) if self.st.disk(v) > DiskState::Outdated => {
                 let text = "The cluster went on without this Primary: its disk is Outdated and will be resynced after a demotion";
                 self.warn(v, text);
                 self.force("superseded", |s| s.disk_event(v, DiskEvent::LeftBehind));
             }
-            (OnNoQuorum::SuspendIo, OnSuspendedPrimaryOutdated::ForceSecondary)
-                if !self.operations.iter().any(demotes) =>
-            {
-                let text =
-                    "The cluster went on without this Primary; it becomes Secondary and its frozen I/O fails";
-                self.warn(v, text);
-                self.queue_operation(Change::Demote { force: true }, None, true);
-            }
+            (OnNoQuorum::SuspendIo, OnSuspendedPrimaryOutdated::ForceSecondary) => self.demote_if_frozen(v),
             (OnNoQuorum::SuspendIo, OnSuspendedPrimaryOutdated::Disconnect) => {
                 self.error(v, "The cluster went on without this Primary; demote it and connect it again");
                 return Veto::Disconnect;
@@ -160,5 +175,20 @@ impl Core {
             _ => {}
         }
         Veto::Retry
+    }
+
+    /// `on-suspended-primary-outdated force-secondary`, whatever the state of the own disk.
+    fn demote_if_frozen(&mut self, v: VolumeNr) {
+        let demotes = |o: &Operation| matches!(o.change, Change::Demote { .. });
+        if self.cfg.resource.on_suspended_primary_outdated == OnSuspendedPrimaryOutdated::ForceSecondary
+            && (self.st.susp_quorum || self.st.susp_nod)
+            && !self.operations.iter().any(demotes)
+        {
+            self.warn(
+                v,
+                "The cluster went on without this Primary; it becomes Secondary and its frozen I/O fails",
+            );
+            self.queue_operation(Change::Demote { force: true }, None, true);
+        }
     }
 }

@@ -4,13 +4,12 @@
 //! A participant decides nothing: once it has said yes, it must never change its states before the verdict is there.
 
 use super::{ANSWER_AGAIN, Answer, Change, Progress, Reply, Transaction, Wanted};
-use crate::connection::{PeerDevice, Phase, Veto};
+use crate::connection::{Phase, Veto};
 use crate::copies::own_disk::DiskEvent;
 use crate::core::Core;
 use crate::io::Output;
 use crate::rule::Rule;
 use crate::state::{Options, State};
-use crate::tables::quorum::QuorumOption;
 use crate::tables::refusal::Refusal;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
@@ -244,9 +243,9 @@ impl Core {
                 None if !self.handshake_ready(t.initiator) => return,
                 None if answer == Answer::Yes => {
                     if let Err(why) = self.evaluate_remote(t) {
-                        // Of two Primaries the one without quorum is about to give way.
-                        let peer_yields = why == Refusal::TwoPrimaries && self.outvotes(t.initiator);
-                        let again = why == Refusal::InTransientState || peer_yields;
+                        let one_yields =
+                            why == Refusal::TwoPrimaries && self.one_primary_lacks_quorum(t.initiator);
+                        let again = why == Refusal::InTransientState || one_yields;
                         answer = if again { Answer::Retry } else { Answer::No };
                         declined = Some(format!("Declining to connect: {why} ({})", why.code()));
                     }
@@ -288,13 +287,6 @@ impl Core {
         if due.is_some_and(|t| self.now >= t) && self.follows(Rule::RepeatAnswer) {
             self.answer_parents();
         }
-    }
-
-    /// This node has quorum for every volume, and the connecting peer says that it has none.
-    fn outvotes(&self, n: NodeId) -> bool {
-        let mine = self.cfg.resource.quorum != QuorumOption::Off && self.st.devs.values().all(|d| d.quorum);
-        let told = |p: &PeerDevice| p.link.handshake.heard.is_some_and(|w| !w.quorum());
-        mine && self.peer_devices(n).any(|(_, p)| told(p))
     }
 
     /// A reply to a PREPARE this node sent or forwarded.
