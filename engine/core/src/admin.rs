@@ -306,13 +306,8 @@ impl Core {
             return Err(ConfigError::HasNetConfig.into());
         }
         for v in self.vnrs() {
-            if let Some(l) = self.ldev(v) {
-                let p = &mut l.sb.peers[n.idx()];
-                if let Some(s) = p.slot() {
-                    l.bitmap.set_all(s);
-                }
-                *p = palisade_metadata::PeerSlot::default();
-            }
+            let me = self.me;
+            self.update_disk(v, |l| l.release_slot(n, me));
             self.superblock_changed(v);
             self.write_bitmap(v);
         }

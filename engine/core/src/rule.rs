@@ -28,7 +28,7 @@ pub enum Rule {
     /// A sync target keeps the bits of its own slot, where DRBD clears them and counts on those of the source. The slot
     /// may hold what a crash left behind.
     TargetKeepsOwnBits,
-    /// An Inconsistent disk asks a new source for everything that any of its slots marks. What an interrupted resync
+    /// An Inconsistent disk asks a new source for everything that it has marked for any peer. What an interrupted resync
     /// left open is in the slot of its former source.
     IncompleteAsksForAllMarks,
     /// The word of a peer that an area is in sync clears no bits while this node has bits for that peer there. The peer

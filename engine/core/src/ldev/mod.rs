@@ -10,11 +10,12 @@ pub(crate) mod tests;
 
 use crate::io::{AdminId, Backing};
 use crate::params::Announced;
+use crate::resync::exchange::add_bits;
 use crate::tracking::Logging;
 use crate::types::{NodeId, NodeMask};
 use activity_log::ActivityLog;
 use jobs::Jobs;
-use palisade_metadata::{Bitmap, Layout, PeerFlags, Superblock};
+use palisade_metadata::{Bitmap, DeviceFlags, Layout, PeerFlags, PeerSlot, Superblock};
 use std::ops::{Range, RangeInclusive};
 
 /// What runs when the superblock of a certain generation is on stable storage.
@@ -213,6 +214,34 @@ impl Ldev {
             self.keep_demand(n);
         }
         self.slot(n).is_some()
+    }
+
+    /// Forgets a peer: its slot counts from day 0 again (`spec/metadata.md` §9.5).
+    pub fn release_slot(&mut self, n: NodeId, me: NodeId) {
+        if let Some(slot) = self.slot(n) {
+            if !self.sb.flags.contains(DeviceFlags::CONSISTENT) {
+                // The slot may be the only record of what an interrupted resync has left open.
+                for other in (0..self.bitmap.slots()).filter(|other| *other != slot) {
+                    add_bits(&mut self.bitmap, slot, other);
+                }
+            }
+            match self.sb.free_bitmap_slot() {
+                Some(day_0) => {
+                    self.bitmap.clear_all(slot);
+                    add_bits(&mut self.bitmap, day_0, slot);
+                }
+                None => {
+                    self.bitmap.set_all(slot);
+                }
+            }
+        }
+        let others = NodeId::all().filter(|m| ![n, me].contains(m)).map(|m| self.sb.peers[m.idx()]);
+        let day_0 = others.filter(PeerSlot::is_day0).last().unwrap_or_default();
+        self.sb.peers[n.idx()] = PeerSlot {
+            bitmap_uuid: day_0.bitmap_uuid,
+            bitmap_dagtag: day_0.bitmap_dagtag,
+            ..PeerSlot::EMPTY
+        };
     }
 
     /// Some peer was to get everything, and the bitmap does not say so on disk yet.

@@ -14,7 +14,7 @@ use crate::tables::strategy::Strategy;
 use crate::tables::uuid::{is_generation, is_just_created, same};
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
-use palisade_metadata::Bitmap;
+use palisade_metadata::{Bitmap, PeerSlot};
 use palisade_wire::bitmap::{BitmapError, Progress, Receiver, Sender};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{HeaderKind, UuidFlags};
@@ -67,9 +67,12 @@ impl Core {
                     && !self.st.peers_of(v).any(|(m, p)| m != n && is_target(p.repl))
                     && self.follows(Rule::IncompleteAsksForAllMarks) =>
             {
-                if let Some((bitmap, to)) = self.bitmap_slot(n, v) {
-                    for from in (0..bitmap.slots()).filter(|s| *s != to) {
-                        add_bits(bitmap, from, to);
+                // Unassigned slots count every write since day 0.
+                if let Some(l) = self.ldev(v)
+                    && let Some(to) = l.slot(n)
+                {
+                    for from in l.sb.peers.iter().filter_map(PeerSlot::slot).filter(|s| *s != to) {
+                        add_bits(&mut l.bitmap, from, to);
                     }
                 }
             }
