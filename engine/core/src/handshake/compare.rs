@@ -158,6 +158,8 @@ impl Core {
         let attaching = self.st.disk(v) == DiskState::Negotiating;
         let served = |last: u64, current: u64| last != 0 && same(last, current);
         let (me, peer) = self.sides(n, v, pdsk, occasion, shown);
+        let beside_its_primary =
+            c.alike && !connecting && self.beside_its_primary(n, &me, &peer, &shown.theirs);
         Some(Negotiation {
             compare: Compare {
                 me,
@@ -184,6 +186,7 @@ impl Core {
             },
             attaching,
             alike: c.alike,
+            beside_its_primary,
             works_on_peers: self.works_on_peers(v, &shown.theirs),
             served_with_quorum: self.devs.get(&v).is_some_and(|d| served(d.served_in, d.current_uuid()))
                 && self.follows(Rule::TwoQuorateSidesAreSplit),
@@ -240,6 +243,18 @@ impl Core {
             quorate: peer_quorate,
         };
         (me, peer)
+    }
+
+    /// See [`Negotiation::beside_its_primary`]. Both sides come to the same answer.
+    fn beside_its_primary(&self, n: NodeId, me: &Side<'_>, peer: &Side<'_>, theirs: &PeerUuids) -> bool {
+        let (primary, secondary, only_that_one) = match self.is_primary() {
+            true => (me, peer, theirs.primaries() == self.me.mask()),
+            false => (peer, me, self.st.primary_peers() == n.mask()),
+        };
+        only_that_one
+            && primary.disk == DiskState::UpToDate
+            && secondary.disk < DiskState::UpToDate
+            && !secondary.flags.contains(UuidFlags::SYNC_TARGET)
     }
 
     /// The peer judges by identifiers, bits or a disk state that have changed since.

@@ -85,6 +85,8 @@ pub struct Negotiation<'a> {
     pub attaching: bool,
     /// The peer follows the same rules; a kernel does not.
     pub alike: bool,
+    /// The peer is an engine, and one side is a Secondary with a stale disk whose only Primary is the other side.
+    pub beside_its_primary: bool,
     /// Self is a Primary that works on the peer's data already, and not on that of its own disk.
     pub works_on_peers: bool,
     /// Writes of the own generation were completed with quorum. The other side may have quorum by now: a promotion was
@@ -317,7 +319,8 @@ impl Work<'_, '_> {
     /// Step 7.
     fn ignore_while_unstable(&mut self) {
         let stable = self.c.me.has(UuidFlags::STABLE) && self.c.peer.has(UuidFlags::STABLE);
-        if self.strategy() == Strategy::SplitBrainAutoRecover && !stable {
+        // A Secondary that is unstable only because of the other side has nothing to wait for.
+        if self.strategy() == Strategy::SplitBrainAutoRecover && !stable && !self.n.beside_its_primary {
             self.log("Ignore Split-Brain, for now, at least one side unstable");
             self.set(Strategy::NoSync);
         }

@@ -38,6 +38,7 @@ fn negotiation<'a>(mine: &'a UuidSet, its: &'a UuidSet) -> Negotiation<'a> {
         phase: Phase::Connect,
         attaching: false,
         alike: true,
+        beside_its_primary: false,
         works_on_peers: false,
         served_with_quorum: false,
         lost_primary: None,
