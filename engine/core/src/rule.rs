@@ -382,7 +382,7 @@ pub enum Rule {
     /// No verify begins while two nodes compare how far they got in a lost Primary's stream, or while this disk is
     /// resynced. It would end at once on one side only, or mark what is about to be resynced.
     NoVerifyWhileOthersDecide,
-    /// After a resync whose source lost a Primary meanwhile, the two connect anew. A kernel marks what that Primary
+    /// After a resync from a kernel that lost a Primary meanwhile, the two reconnect. A kernel marks what that Primary
     /// wrote last, and tells the marks only in a handshake.
     ReconnectIfSourceLostPrimary,
     /// A source that is itself resynced lets the requests of its target wait. The target would take a refusal for a

@@ -149,7 +149,12 @@ impl Core {
         self.call_handler("after-resync-target", Some(v), Some(n), AfterHandler::Nothing);
         self.superblock_changed(v);
         self.write_bitmap(v);
-        if !failed && !unstable && unseen_primary && self.follows(Rule::ReconnectIfSourceLostPrimary) {
+        if !failed
+            && !unstable
+            && unseen_primary
+            && !self.is_engine(n)
+            && self.follows(Rule::ReconnectIfSourceLostPrimary)
+        {
             let why = "the source lost a Primary during the resync, and may have marked blocks";
             return self.connect_anew(n, why);
         }
