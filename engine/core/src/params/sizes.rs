@@ -72,7 +72,10 @@ impl Core {
             .pds
             .iter()
             .filter(|((_, pv), p)| *pv == v && p.link.handshake.sizes_received)
-            .map(|((n, _), p)| (self.st.pdsk(*n, v), p))
+            // What is remembered of a peer that is still connecting says nothing about the disk that it has now.
+            .map(|((n, _), p)| {
+                (if self.st.connected(*n) { self.st.pdsk(*n, v) } else { DiskState::DUnknown }, p)
+            })
             .collect();
         let smallest_disk = present.iter().map(|x| x.1.d_size).filter(|s| *s > 0).min().unwrap_or(u64::MAX);
         let Some(l) = &d.ldev else {
