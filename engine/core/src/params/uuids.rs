@@ -9,6 +9,7 @@ use crate::copies::own_disk::DiskEvent;
 use crate::copies::told::PeerUuids;
 use crate::core::{Core, Todo};
 use crate::device::Device;
+use crate::io::Event;
 use crate::resync::exchange::add_bits;
 use crate::rule::Rule;
 use crate::state::State;
@@ -180,6 +181,10 @@ impl Core {
         }
         let got_stable = u.flags.contains(UuidFlags::GOT_STABLE);
         let differed = !self.equal_generation(n, v);
+        if self.told(n, v).is_some_and(|old| (old.flags ^ u.flags).contains(UuidFlags::STABLE)) {
+            // `may_promote` depends on it.
+            self.event(Event::PeerDevice(n, v));
+        }
         if let Some(p) = self.pds.get_mut(&(n, v)) {
             if let Some(left) = p.left.as_mut().filter(|_| !u.flags.contains(UuidFlags::RECONNECT)) {
                 left.restarted = true;

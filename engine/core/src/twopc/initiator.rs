@@ -390,6 +390,9 @@ impl Core {
         self.info(t.vnr, format!("Committing cluster-wide state change {}", t.number_and_time(self.now)));
         // On every stream the verdict comes before what follows from it.
         self.send_verdict(&t, true, flags);
+        if let Change::Connect(n) = change {
+            self.outdate_before_connect(n, t.reply.primary, incapable);
+        }
         self.commit_local(change);
         self.outdating_ends();
         self.committed(&t, t.reply.primary, t.reply.reachable, incapable);

@@ -314,6 +314,14 @@ impl Core {
         }
     }
 
+    /// The connection to `n` is about to be committed. If it shows that this node is cut off from a Primary, the disk is
+    /// outdated first, so that it is never seen as an UpToDate replica of that cluster.
+    fn outdate_before_connect(&mut self, n: NodeId, primary: NodeMask, incapable: bool) {
+        if self.is_cut_off(primary.without(n), incapable) {
+            self.force("far-away", State::left_behind);
+        }
+    }
+
     /// Remembers a finished transaction.
     pub(crate) fn remember(&mut self, initiator: NodeId, tid: u32) {
         self.finished_tids.push_back((initiator.get(), tid));

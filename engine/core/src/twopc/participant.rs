@@ -357,6 +357,9 @@ impl Core {
     fn commit_remote(&mut self, t: &Transaction, primary: NodeMask, reachable: NodeMask, incapable: bool) {
         let init = t.initiator;
         let role = t.wanted.role().filter(|_| t.target.is_none());
+        if t.waits_for_params {
+            self.outdate_before_connect(init, primary, incapable);
+        }
         let mut new = self.st.clone();
         self.apply_remote(&mut new, t);
         // A neighbour became Primary. For the kernel's DRBD, nodes that can be reached, but not from here, are Outdated from
