@@ -75,9 +75,15 @@ pub(crate) fn worth_by_peers(s: &State, f: &Facts<'_>, v: VolumeNr) -> Option<Di
         return None;
     }
     let is_current = |p: &PdStates| p.repl == R::Established && p.pdsk == D::UpToDate;
+    let differs = |n| {
+        f.pd.get(&(n, v)).is_some_and(|x| x.bits + x.peer_bits > 0)
+            && f.rules.follows(Rule::CutOffIsNotUpToDate)
+    };
     Some(match worth_by_metadata(s, f, v) {
         D::Inconsistent => D::Inconsistent,
         _ if s.peers_of(v).any(|(_, p)| p.repl == R::WFBitMapT) => D::Inconsistent,
+        // The peer's data has been in service meanwhile, and this disk may have lost its cache.
+        _ if s.peers_of(v).any(|(n, p)| is_current(p) && differs(n)) => D::Outdated,
         _ if s.peers_of(v).any(|(_, p)| is_current(p)) => D::UpToDate,
         worth => worth,
     })
