@@ -306,7 +306,7 @@ impl Core {
     /// The local disk failed (`spec/state-machine.md` §13.1).
     pub(crate) fn disk_error(&mut self, v: VolumeNr, metadata: bool) {
         let Some(policy) = self.devs.get(&v).map(|d| d.cfg.on_io_error) else { return };
-        if self.st.disk(v) <= DiskState::Failed {
+        if matches!(self.st.disk(v), DiskState::Diskless | DiskState::Detaching | DiskState::Failed) {
             return;
         }
         if !metadata && policy == OnIoError::PassOn {

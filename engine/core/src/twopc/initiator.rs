@@ -98,8 +98,17 @@ impl Core {
         !unsure || !self.follows(Rule::WaitingInvalidateChecksSource)
     }
 
-    fn options(change: Change) -> Options {
-        Options { ignore_openers: matches!(change, Change::Demote { force: true }), ..Options::default() }
+    /// Whether the local states allow the change.
+    fn evaluate(&self, change: Change) -> Result<(), Refusal> {
+        if matches!(change, Change::Negotiate(v) if self.st.disk(v) != DiskState::Attaching) {
+            // The disk has failed or was detached while the attach waited for the cluster.
+            return Err(Refusal::IsDiskless);
+        }
+        let options = Options {
+            ignore_openers: matches!(change, Change::Demote { force: true }),
+            ..Options::default()
+        };
+        self.would(options, |s| self.apply(s, change)).map(|_| ())
     }
 
     /// Makes the change, or asks the cluster for it, unless something here is against it.
@@ -133,7 +142,7 @@ impl Core {
         }
         // Local evaluation. A connect is evaluated when the handshake is complete.
         if !matches!(change, Change::Connect(_))
-            && let Err(r) = self.would(Self::options(change), |s| self.apply(s, change))
+            && let Err(r) = self.evaluate(change)
         {
             return self.refused(op, r);
         }
@@ -365,7 +374,7 @@ impl Core {
                 new_primary_has_disk: self.st.devs.values().any(|d| d.disk > DiskState::Attaching),
             })?;
         }
-        self.would(Self::options(change), |s| self.apply(s, change)).map(|_| ())
+        self.evaluate(change)
     }
 
     fn commit_own(&mut self, change: Change) {
