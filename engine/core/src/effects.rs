@@ -218,6 +218,11 @@ impl Core {
             for (n, p) in self.st.peers_of(v) {
                 let before = old.pdsk(n, v);
                 due |= gets_writes(before) && !gets_writes(p.pdsk);
+                // An Inconsistent peer keeps its state when it is lost, and a Primary without a disk has no bitmap for it.
+                due |= gets_writes(before)
+                    && disk <= DiskState::Failed
+                    && old.connected(n)
+                    && !self.st.connected(n);
                 due |= p.repl == ReplState::Ahead && old.repl(n, v) != ReplState::Ahead;
                 now |= before == DiskState::UpToDate
                     && matches!(p.pdsk, DiskState::Failed | DiskState::Inconsistent)
