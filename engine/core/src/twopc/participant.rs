@@ -243,10 +243,10 @@ impl Core {
                 None if !self.handshake_ready(t.initiator) => return,
                 None if answer == Answer::Yes => {
                     if let Err(why) = self.evaluate_remote(t) {
-                        let one_yields =
-                            why == Refusal::TwoPrimaries && self.one_primary_lacks_quorum(t.initiator);
-                        let again = why == Refusal::InTransientState || one_yields;
-                        answer = if again { Answer::Retry } else { Answer::No };
+                        // After a No the link stays StandAlone. Every other obstacle passes by itself.
+                        let for_good =
+                            why == Refusal::TwoPrimaries && !self.one_primary_lacks_quorum(t.initiator);
+                        answer = if for_good { Answer::No } else { Answer::Retry };
                         declined = Some(format!("Declining to connect: {why} ({})", why.code()));
                     }
                 }
