@@ -101,8 +101,8 @@ impl Core {
         }
     }
 
-    /// Prepared writes give back what they hold, and start anew: the disk is gone that they were prepared for, or I/O is
-    /// frozen and a resync has to read their ranges before it goes on.
+    /// Prepared writes give back what they hold, and start anew: the disk is gone that they were prepared for, or they
+    /// cannot proceed and a resync may need their ranges first.
     pub(crate) fn wait_again(&mut self, v: VolumeNr, mut prepared: Vec<u64>) {
         prepared.sort_unstable_by(|a, b| b.cmp(a));
         for id in prepared {
@@ -136,11 +136,11 @@ impl Core {
         if self.io_must_fail() && self.is_primary() {
             self.fail_waiting(&BlockResult::IoError);
         }
-        if self.st.suspended() {
+        if self.st.suspended() || !self.st.data_accessible(v) {
             let prepared = self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.ready)).unwrap_or_default();
-            return self.wait_again(v, prepared.into());
+            self.wait_again(v, prepared.into());
         }
-        if !(self.is_primary() || self.has_reader(v)) {
+        if self.st.suspended() || !(self.is_primary() || self.has_reader(v)) {
             return;
         }
         if self.devs.get(&v).is_some_and(|d| d.new_uuid_needed && !d.ready.is_empty()) {

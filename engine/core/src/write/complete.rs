@@ -91,6 +91,10 @@ impl Core {
             Verdict::Good { .. } | Verdict::Bad => return self.complete(id, BlockResult::IoError),
         };
         if lost && !self.may_write(v) {
+            if !self.st.data_accessible(v) {
+                // No generation starts without data, and the resync that would restore it needs this range.
+                return self.complete(id, BlockResult::IoError);
+            }
             // After a crash of this node the lost peer, which lacks it, would look equal.
             self.update_device(v, |d| d.after_new_uuid.push(id));
             return self.todo(Todo::NewGeneration(v));

@@ -91,9 +91,10 @@ impl Core {
             return;
         }
         let (v, block) = (f.vnr, f.block);
-        let bad = !f.good || self.io_must_fail();
-        let waits = f.lost && self.follows(Rule::FlushWaitsForGeneration);
-        if waits && !bad && !self.may_write(v) {
+        let waits = f.lost && self.follows(Rule::FlushWaitsForGeneration) && !self.may_write(v);
+        // No generation starts without data.
+        let bad = !f.good || self.io_must_fail() || waits && !self.st.data_accessible(v);
+        if waits && !bad {
             // After a crash of this node the lost peer, whose cache may be lost, would look equal.
             return self.todo(Todo::NewGeneration(v));
         }
