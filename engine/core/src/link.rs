@@ -113,7 +113,8 @@ impl Core {
             return;
         }
         let cstate = match why {
-            LinkError::BrokenPipe | LinkError::Closed => ConnState::BrokenPipe,
+            LinkError::BrokenPipe => ConnState::NetworkFailure,
+            LinkError::Closed => ConnState::BrokenPipe,
             LinkError::Protocol => ConnState::ProtocolError,
             LinkError::SendTimeout => ConnState::Timeout,
         };

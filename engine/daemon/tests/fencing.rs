@@ -129,7 +129,7 @@ fn io_is_frozen_until_the_handler_says_that_the_peer_is_fenced() {
     let minor = MINOR.to_string();
     for (name, value) in [
         ("DRBD_CONF", "/etc/drbd.conf"),
-        ("DRBD_CSTATE", "BrokenPipe"),
+        ("DRBD_CSTATE", "NetworkFailure"),
         ("DRBD_RESOURCE", "r0"),
         ("DRBD_MINOR", &minor),
         ("DRBD_MINOR_0", &minor),
