@@ -75,18 +75,19 @@ impl Core {
                 p.link.follows = Follows::WithGaps;
             }
         }
-        let sources: Vec<NodeId> = self
-            .st
-            .peers_of(v)
-            .filter(|(x, p)| {
-                !mask.has(*x)
-                    && *x != writer
-                    && matches!(p.repl, ReplState::SyncSource | ReplState::PausedSyncS | ReplState::WFBitMapS)
-            })
-            .map(|x| x.0)
-            .collect();
-        for x in sources {
-            self.send_data(x, Some(v), Packet::OutOfSync(BlockDesc { sector: u.sector, blksize: u.len }));
+        self.tell_sync_targets(u, mask.with(writer));
+    }
+
+    /// Sync targets have this node's bitmap from before the write. All but those that `have` it must add its blocks.
+    fn tell_sync_targets(&mut self, u: &Unacked, have: NodeMask) {
+        let is_source =
+            |r| matches!(r, ReplState::SyncSource | ReplState::PausedSyncS | ReplState::WFBitMapS);
+        for target in self.peers_at(u.vnr, is_source).and(have.not()).iter() {
+            self.send_data(
+                target,
+                Some(u.vnr),
+                Packet::OutOfSync(BlockDesc { sector: u.sector, blksize: u.len }),
+            );
         }
     }
 
@@ -121,6 +122,9 @@ impl Core {
             l.mark_others(range, if had_disk { n.mask() } else { NodeMask::EMPTY });
             if u.al && u.done {
                 l.al.put(Ldev::extents(u.sector, u.len));
+            }
+            if !self.plays_kernel {
+                self.tell_sync_targets(&u, n.mask());
             }
         }
         for note in notes {
