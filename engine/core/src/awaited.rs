@@ -4,7 +4,7 @@
 //! the reference leaves such states to the administrator. When the time of a pair is over, this node compares anew or
 //! connects anew, by means every peer understands.
 
-use crate::connection::{AttachTalk, PeerDevice};
+use crate::connection::{AttachTalk, PeerDevice, Veto};
 use crate::copies::equal::EqualBits;
 use crate::copies::told::PeerUuids;
 use crate::core::{AfterHandler, Core};
@@ -41,6 +41,8 @@ pub(crate) enum Passing {
     Asked,
     /// An attached disk waits for this peer's comparison.
     Negotiating,
+    /// The handshake of a late volume has to be retried, which takes a new connection.
+    Postponed,
     /// The own disk is not UpToDate, this peer's is, and nothing is resynced.
     Behind(DiskState),
     /// The own disk is UpToDate and the peer's is whole. They are of two generations, the peer's does not count as
@@ -57,7 +59,7 @@ impl Passing {
         match self {
             Self::Begins => HANDLER,
             Self::Resync(..) => RESYNC,
-            Self::Exchange(_) | Self::Asked | Self::Negotiating => ANSWER,
+            Self::Exchange(_) | Self::Asked | Self::Negotiating | Self::Postponed => ANSWER,
             Self::Behind(_) | Self::Bits(..) => COMPARISON,
         }
     }
@@ -156,6 +158,7 @@ impl Core {
         let sources = [R::SyncSource, R::PausedSyncS, R::WFBitMapS, R::StartingSyncS];
         let two_sources = s.repl == R::SyncSource && sources.contains(&p.link.peer_repl);
         match s.repl {
+            R::Off if p.link.handshake.veto == Some(Veto::Retry) => Some(Passing::Postponed),
             R::WFBitMapS | R::WFBitMapT | R::Established if self.awaits_handler(n, v) => None,
             R::WFBitMapS | R::WFBitMapT => Some(Passing::Exchange(p.link.bitmap.packets)),
             // Two sources that have gone different ways disagree about whose data counts: that is not for a new connection
@@ -266,6 +269,7 @@ impl Core {
             Passing::Behind(_) if !self.is_engine(n) && self.source_unstable(n, v) => {
                 self.connect_anew(n, "the peer still names a Primary that is now Secondary");
             }
+            Passing::Postponed => self.connect_anew(n, "a volume is not replicated yet"),
             Passing::Behind(_) => self.compare_again(n, v),
             Passing::Bits(mine, theirs) => {
                 let text = format!("{mine} bits set here and {theirs} there, and nothing is resynced");

@@ -218,7 +218,9 @@ impl Core {
         }
         // The peer ignored what was sent when the volume was added here: it did not have the volume.
         self.send_volume_params(n, v);
-        if let Ok(outcome) = self.sync_handshake(n, v, real, Occasion::Again) {
+        let result = self.sync_handshake(n, v, real, Occasion::Again);
+        self.update_peer_device(n, v, |p| p.link.handshake.veto = result.err());
+        if let Ok(outcome) = result {
             self.force("peer-state", |s| {
                 if let (Some(c), Some(r)) = (s.conns.get_mut(&n), w.role()) {
                     c.peer_role = r;
