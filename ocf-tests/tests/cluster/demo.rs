@@ -12,3 +12,18 @@ fn a_volume_survives_its_primary() {
     assert!(ran.out.contains("PASSED: no acknowledged record lost"), "{}", ran.out);
     must(&[program.as_str(), "down"]).unwrap();
 }
+
+#[test]
+fn a_directory_of_the_user_is_not_removed() {
+    let directory = must(&["mktemp", "-d"]).unwrap().trim().to_owned();
+    let file = format!("{directory}/log");
+    std::fs::write(&file, "kept").unwrap();
+    let program = top().join("demo/demo").display().to_string();
+    let variable = format!("PALISADE_DEMO_DIR={directory}");
+    for command in ["down", "run"] {
+        let ran = run(&["env", &variable, &program, command], "").unwrap();
+        assert!(!ran.success && ran.err.contains("was not created by the demonstration"), "{}", ran.err);
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "kept");
+    }
+    std::fs::remove_dir_all(directory).unwrap();
+}
