@@ -100,7 +100,7 @@ const POSTGRESQL: Service = Service {
     conf: "two-nodes.res",
     on_every_node: "true",
     prepare: "install -d -o postgres /srv/data/postgresql
-        su postgres -c '/usr/lib/postgresql/15/bin/initdb /srv/data/postgresql'
+        su postgres -c '/usr/lib/postgresql/*/bin/initdb /srv/data/postgresql'
         echo 'host all all 10.43.70.0/24 trust' >> /srv/data/postgresql/pg_hba.conf",
     write: "psql -h 10.43.70.100 -U postgres -c \"create table t as select 'kept' as word\"",
     read: "psql -h 10.43.70.100 -U postgres -Atc 'select word from t'",
