@@ -1,5 +1,5 @@
-//! The capture checker and the citation checker themselves, and that labs can run side by side. The other checks of
-//! the lab are in `ocf-tests/soak lab`.
+//! The capture checker, the citation checker and the cache of clean systems themselves, and that labs can run side by
+//! side. The other checks of the lab are in `ocf-tests/soak lab`.
 
 use palisade_ocf_tests::{must, top};
 
@@ -13,6 +13,12 @@ fn capture_checker() {
 #[test]
 fn citation_checker() {
     let tests = top().join("ocf-tests/tests/check_citations.py").display().to_string();
+    must(&["python3", &tests]).unwrap();
+}
+
+#[test]
+fn cache_of_clean_systems() {
+    let tests = top().join("ocf-tests/tests/test_clean_system.py").display().to_string();
     must(&["python3", &tests]).unwrap();
 }
 
