@@ -107,6 +107,7 @@ const POSTGRESQL: Service = Service {
     stays: "true",
 };
 
+/// From 11.4 on, a client without a password rejects the self-signed certificate of the server: hence `--skip-ssl`.
 const MARIADB: Service = Service {
     example: "mariadb",
     conf: "two-nodes.res",
@@ -114,8 +115,8 @@ const MARIADB: Service = Service {
     prepare: "mariadb-install-db --user=mysql --datadir=/srv/data/mysql
         printf '%s\\n' 'flush privileges;' 'create user client;' 'grant all on *.* to client;' |
             mariadbd --bootstrap --user=mysql --datadir=/srv/data/mysql",
-    write: "mariadb -h 10.43.70.100 -u client -e \"create table mysql.t as select 'kept' as word\"",
-    read: "mariadb -h 10.43.70.100 -u client -Ne 'select word from mysql.t'",
+    write: "mariadb --skip-ssl -h 10.43.70.100 -u client -e \"create table mysql.t as select 'kept' as word\"",
+    read: "mariadb --skip-ssl -h 10.43.70.100 -u client -Ne 'select word from mysql.t'",
     stays: "true",
 };
 
