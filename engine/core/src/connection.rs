@@ -249,7 +249,7 @@ pub(crate) struct Link {
     pub handshake: Handshake,
     /// A P_PING is out since.
     pub ping_sent: Option<Time>,
-    /// P_PINGs requested, and how many of them are answered. Of the others, one is in flight and at most one is queued.
+    /// P_PINGs requested, and how many of them are answered. Towards a kernel one is in flight, and at most one queued.
     pub pings: u64,
     pub pings_answered: u64,
     /// The peer is Primary and another node wants to be: the ping that tells whether the peer is there.

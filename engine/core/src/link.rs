@@ -360,14 +360,14 @@ impl Core {
             c.is_there(self.now, self.me);
             return;
         }
-        // A kernel answers pings that arrive together with a single ack, so only one is in flight at a time. The ack of
+        // A kernel answers pings that arrive together with a single ack, so it has only one in flight at a time. The ack of
         // that one may have been sent already and says nothing about the present: another ping follows it.
-        if c.link.ping_sent.is_some() {
+        if !c.alike && c.link.ping_sent.is_some() {
             c.link.pings = c.link.pings_answered + 2;
             return;
         }
-        c.link.ping_sent = Some(self.now);
-        c.link.pings = c.link.pings_answered + 1;
+        c.link.ping_sent.get_or_insert(self.now);
+        c.link.pings += 1;
         self.send_control(n, None, Packet::Ping);
     }
 
@@ -376,7 +376,9 @@ impl Core {
         c.link.ping_sent = None;
         c.is_there(self.now, self.me);
         c.link.pings_answered = (c.link.pings_answered + 1).min(c.link.pings);
-        if c.link.pings_answered < c.link.pings {
+        if !c.alike && c.link.pings_answered < c.link.pings {
+            // The queued one.
+            c.link.pings -= 1;
             self.ping(n);
         }
         // The peer lives, so no survivor's position in its stream is final.

@@ -5,7 +5,7 @@ use crate::node::{NodeConfig, Scripted, VOLUME};
 use crate::options;
 use crate::world::{FrontOp, MS, SECOND, World};
 use palisade_core::io::{Command, Resize};
-use palisade_core::types::NodeId;
+use palisade_core::types::{NodeId, VolumeNr};
 use palisade_core::{AdminError, RuleSet};
 use palisade_wire::enums::ConnState;
 use std::fmt::Write as _;
@@ -45,6 +45,12 @@ fn bytes(s: &str) -> Result<u64, String> {
     };
     let n: u64 = digits.parse().map_err(|_| format!("'{s}' is no size"))?;
     Ok(n * unit)
+}
+
+/// The volume that `volume=N` names; otherwise the first.
+fn volume(args: &[&str]) -> Result<VolumeNr, String> {
+    let Some(number) = args.iter().find_map(|word| word.strip_prefix("volume=")) else { return Ok(VOLUME) };
+    number.parse().map(VolumeNr).map_err(|_| format!("invalid volume '{number}'"))
 }
 
 /// `200ms`, `5s`: nanoseconds.
@@ -124,6 +130,11 @@ impl Runner {
                 let (size, names) = args.split_last().ok_or("which size?")?;
                 let sectors = bytes(size)? / 512;
                 self.configure(names, |c| c.sectors = sectors)
+            }
+            "volumes" => {
+                let count =
+                    args.first().and_then(|n| n.parse().ok()).filter(|n| *n > 0).ok_or("how many?")?;
+                self.configure(&[], |c| c.volumes = count)
             }
             "internal" => self.configure(args, |c| c.internal = true),
             "kernel" => self.configure(args, |c| c.kernel = true),
@@ -311,7 +322,7 @@ impl Runner {
         let has = |w: &str| rest.contains(&w);
         let force = has("force");
         let peer = |i: usize| rest.get(i).ok_or_else(|| format!("{verb}: which peer?"));
-        let vnr = VOLUME;
+        let vnr = volume(rest)?;
         let c = match verb {
             "promote" => Command::Promote { force },
             "demote" => Command::Demote { force },
@@ -362,7 +373,7 @@ impl Runner {
             }
             "attach" => {
                 let w = self.world();
-                return match w.attach(n, VOLUME) {
+                return match w.attach(n, vnr) {
                     0 => Err("the backing device is still in use".into()),
                     id => Ok(vec![(n, id)]),
                 };
@@ -379,14 +390,20 @@ impl Runner {
                 }
                 return Ok(out);
             }
-            "write" | "read" | "discard" | "zero" | "flush" => return self.request(verb, n, rest),
+            "write" | "read" | "discard" | "zero" | "flush" => return self.request(verb, n, vnr, rest),
             _ => return Err("unknown command".into()),
         };
         let w = self.world();
         Ok(vec![(n, w.command(n, c))])
     }
 
-    fn request(&mut self, verb: &str, n: usize, rest: &[&str]) -> Result<Vec<(usize, u64)>, String> {
+    fn request(
+        &mut self,
+        verb: &str,
+        n: usize,
+        vnr: VolumeNr,
+        rest: &[&str],
+    ) -> Result<Vec<(usize, u64)>, String> {
         let position = |i: usize| rest.get(i).ok_or("position and length?").map_err(String::from);
         let op = if verb == "flush" {
             FrontOp::Flush
@@ -412,7 +429,7 @@ impl Runner {
         if w.nodes[n].core.is_none() {
             return Err("the node is down".into());
         }
-        Ok(ops.into_iter().map(|op| (n, w.request(n, VOLUME, op))).collect())
+        Ok(ops.into_iter().map(|op| (n, w.request(n, vnr, op))).collect())
     }
 
     /// Runs until the command or request is answered.

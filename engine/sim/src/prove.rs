@@ -33,7 +33,7 @@ pub fn prove(folder: &Path, budget: Duration) -> ExitCode {
             s.spawn(|| {
                 while started.elapsed() < budget && !still_open().is_empty() {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let family = Family::ALL[(seed % 6) as usize];
+                    let family = Family::ALL[(seed % Family::ALL.len() as u64) as usize];
                     let plan = family.plan(seed);
                     let plan = if (seed / 5).is_multiple_of(2) { plan } else { plan.with_faults(5) };
                     for rule in proof::shown(&plan, still_open()) {

@@ -18,6 +18,12 @@ const SHOWN_BY_CORE: &[Rule] = &[
     Rule::CopyMustStillBeThere,
     Rule::RepeatAnswer,
     Rule::AgreedToBeOutdated,
+    Rule::PrimaryMarkUntilFlushed,
+    Rule::FlushBeforePosition,
+    Rule::AskWhoOwesVerdict,
+    Rule::WritesWaitForAttachedDisk,
+    Rule::LateWriteMarksOthers,
+    Rule::GenerationBeforeWhoLacksWrites,
 ];
 
 #[test]

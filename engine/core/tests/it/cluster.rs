@@ -107,8 +107,9 @@ fn who_asks_for_the_peers_hears_of_a_loss_that_was_not_noticed() {
 
 /// A kernel answers pings that arrive together with a single ack.
 #[test]
-fn only_one_ping_is_in_flight() {
-    let mut c = Cluster::formed(2);
+fn only_one_ping_to_a_kernel_is_in_flight() {
+    let mut c = Cluster::speaking_84();
+    c.wait_connected();
     c.hold(|from, _, packet| from == 0 && matches!(packet, Packet::Ping));
     let questions = [(); 3].map(|()| c.begin(0, Command::AskPeers));
     assert_eq!(c.held_packets(), 1);

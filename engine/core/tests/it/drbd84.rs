@@ -326,3 +326,15 @@ fn a_ping_that_comes_before_the_agreed_version_is_answered_after_it() {
     assert_eq!(count(&c, 1, Cmd::PingAck), count(&c, 0, Cmd::Ping) + 1);
     c.assert_heals();
 }
+
+/// 8.4 may have been without its disk when the write arrived, and never say so.
+#[test]
+fn a_peer_that_refuses_a_write_is_outdated() {
+    let mut c = formed();
+    c.slow(1, Slow::Write);
+    let write = c.submit_write(0, 0, 7);
+    c.lose(|from, _, packet| from == 1 && matches!(packet, Packet::State(_)));
+    c.fail_held();
+    assert_eq!(c.completion(0, write), BlockResult::Done);
+    assert!(c.nodes[0].core.state().pdsk(id(1), V) < DiskState::UpToDate);
+}

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use palisade_core::auth::{HmacAlg, Secret};
 use palisade_core::config::{CoreConfig, DiskConfig, NetConfig, QuorumOption, ResourceConfig};
 use palisade_core::io::{
-    AdminId, Backing, BlockId, BlockOp, BlockResult, Command, Input, IoError, IoId, LinkError, Measured,
-    Output, PeerSpec, Stream,
+    AdminId, Backing, BlockId, BlockOp, BlockResult, Command, Event, Input, IoError, IoId, LinkError,
+    Measured, Output, PeerSpec, Stream,
 };
+use palisade_core::state::State;
 use palisade_core::types::{NodeId, Time, VolumeNr};
 use palisade_core::{AdminError, Core, RuleSet};
 use palisade_metadata::al::{initialized_block, replay};
@@ -109,6 +110,9 @@ pub struct Node {
     blocks: BTreeMap<u64, BlockResult>,
     /// Handlers run so far.
     pub handlers: Vec<&'static str>,
+    /// Every state that it has had, and every event.
+    pub states: Vec<State>,
+    pub events: Vec<Event>,
 }
 
 impl Node {
@@ -124,6 +128,8 @@ impl Node {
             admin: BTreeMap::new(),
             blocks: BTreeMap::new(),
             handlers: Vec::new(),
+            states: Vec::new(),
+            events: Vec::new(),
         }
     }
 
@@ -794,9 +800,9 @@ impl Cluster {
             | Output::DropBacking(_)
             | Output::MetadataMoved { .. }
             | Output::Newer { .. }
-            | Output::FrontEnd { .. }
-            | Output::States(_)
-            | Output::Event(_) => {}
+            | Output::FrontEnd { .. } => {}
+            Output::States(state) => self.nodes[i].states.push(*state),
+            Output::Event(event) => self.nodes[i].events.push(event),
         }
     }
 

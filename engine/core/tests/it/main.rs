@@ -7,6 +7,7 @@ mod conflicts;
 mod disk_timeout;
 mod drbd84;
 mod epochs;
+mod events;
 mod harness;
 mod options;
 mod reads;

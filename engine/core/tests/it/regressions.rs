@@ -2,6 +2,7 @@
 //! hold; its comment says why, or what would happen otherwise.
 
 pub(crate) mod apart;
+pub(crate) mod order;
 mod resync;
 
 use crate::harness::{Cluster, EXTENT, Slow, V, id, net};

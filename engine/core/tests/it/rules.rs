@@ -2,6 +2,7 @@
 //! the simulator (`engine/sim/tests/rules.rs`).
 
 use crate::harness::LEFT_OUT;
+use crate::regressions::order;
 use palisade_core::{Rule, RuleSet};
 
 #[test]
@@ -38,11 +39,22 @@ fn the_tests_fail_without_their_rules() {
             Rule::AgreedToBeOutdated,
             crate::regressions::apart::who_agreed_to_be_outdated_is_so_if_the_verdict_is_lost,
         ),
+        (Rule::PrimaryMarkUntilFlushed, order::the_primary_mark_stays_until_the_last_flush_is_done),
+        (Rule::FlushBeforePosition, order::a_survivor_flushes_before_it_reports_its_position),
+        (Rule::AskWhoOwesVerdict, order::a_node_that_waits_for_a_verdict_pings_the_neighbour_that_owes_it),
+        (Rule::WritesWaitForAttachedDisk, order::a_write_waits_while_the_attached_disk_is_compared),
+        (Rule::LateWriteMarksOthers, order::a_write_that_outlives_its_primary_is_marked_when_it_completes),
+        (
+            Rule::GenerationBeforeWhoLacksWrites,
+            order::a_replica_that_lacks_a_write_in_flight_does_not_join_the_generation,
+        ),
     ];
-    for (rule, test) in tests {
+    let holds_without = |(rule, test): &&(Rule, fn())| {
         LEFT_OUT.set((*rule).into());
         let holds = std::panic::catch_unwind(test).is_ok();
         LEFT_OUT.set(RuleSet::empty());
-        assert!(!holds, "{rule:?} is not needed for its test");
-    }
+        holds
+    };
+    let needless: Vec<Rule> = tests.iter().filter(holds_without).map(|(rule, _)| *rule).collect();
+    assert!(needless.is_empty(), "not needed for their tests: {needless:?}");
 }

@@ -136,3 +136,21 @@ fn a_disk_alone_needs_no_bitmap_and_a_peer_gets_everything() {
     assert!(logs(&c));
     assert_eq!((c.byte(1, 0), c.byte(1, EXTENT)), (5, 6));
 }
+
+/// A replacement with the first generation then gets only what was ever written.
+#[test]
+fn the_slot_of_a_forgotten_peer_counts_from_day_0() {
+    let mut c = Cluster::formed(2);
+    c.write(0, 0, 4096, 7);
+    c.ok(0, Command::Disconnect { peer: id(1), force: false });
+    c.ok(0, Command::DelPeer(id(1)));
+    c.ok(0, Command::ForgetPeer(id(1)));
+    let spec = palisade_core::io::PeerSpec {
+        id: id(1),
+        name: "new".into(),
+        net: crate::harness::net(),
+        diskful: true,
+    };
+    c.ok(0, Command::NewPeer(spec));
+    assert_eq!(c.oos(0, 1), 4);
+}

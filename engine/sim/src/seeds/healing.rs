@@ -257,7 +257,8 @@ impl Run<'_> {
             peer.is_some_and(|c| c.peer_devices.iter().any(|p| p.out_of_sync_kib > 0))
         };
         for n in 0..self.count() {
-            let split = (0..self.count()).any(|m| lacks(&self.w, n, m) && lacks(&self.w, m, n));
+            let reported = self.w.nodes[n].handlers_run.iter().any(|handler| handler == "split-brain");
+            let split = reported || (0..self.count()).any(|m| lacks(&self.w, n, m) && lacks(&self.w, m, n));
             if self.w.core(n).is_some_and(undecided) && (split || self.w.nodes[n].config.kernel) {
                 self.administrator = true;
                 self.w.command(n, Command::Invalidate { vnr: VOLUME, from: None, reset_bitmap: true });

@@ -1,0 +1,22 @@
+//! Plans that have shown a fault. One that is named after a known failure must still show exactly that failure.
+#![allow(clippy::unwrap_used)] // A test: what cannot be read fails it.
+
+use palisade_sim::exceptions::Known;
+use palisade_sim::plan::Plan;
+use palisade_sim::seeds::run;
+use std::path::Path;
+use strum::IntoEnumIterator;
+
+#[test]
+fn each_plan_passes_or_shows_its_known_failure() {
+    let mut count = 0;
+    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("plans")).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        let outcome = run(&Plan::read(&std::fs::read_to_string(&path).unwrap()).unwrap(), false);
+        assert_eq!(outcome.new_failure(), None, "{name}");
+        assert_eq!(outcome.known, Known::iter().find(|known| <&str>::from(known) == name), "{name}");
+        count += 1;
+    }
+    assert!(count > 0);
+}
