@@ -122,7 +122,8 @@ impl Core {
         if self.devs.contains_key(&v) {
             return Err(ConfigError::MinorOrVolumeExists.into());
         }
-        self.devs.insert(v, Device { vnr: v, minor, ..Device::default() });
+        let joining = self.st.devs.values().any(|d| d.quorum);
+        self.devs.insert(v, Device { vnr: v, minor, joining, ..Device::default() });
         self.st.devs.insert(
             v,
             DevStates { disk: DiskState::Diskless, quorum: false, lets_other_volume_first: false },
@@ -305,13 +306,8 @@ impl Core {
             return Err(ConfigError::HasNetConfig.into());
         }
         for v in self.vnrs() {
-            if let Some(l) = self.ldev(v) {
-                let p = &mut l.sb.peers[n.idx()];
-                if let Some(s) = p.slot() {
-                    l.bitmap.set_all(s);
-                }
-                *p = palisade_metadata::PeerSlot::default();
-            }
+            let me = self.me;
+            self.update_disk(v, |l| l.release_slot(n, me));
             self.superblock_changed(v);
             self.write_bitmap(v);
         }

@@ -70,7 +70,7 @@ pub(crate) struct Device {
     pub asked_for_new_uuid: BTreeMap<NodeId, u64>,
     /// Generations that were announced and taken back. A lost replica may have one.
     pub taken_back: Vec<UuidSet>,
-    /// Writes that a lost peer did not confirm. They complete when the generation that leaves it behind is on disk.
+    /// Writes that a peer refused, or did not confirm before it was lost. They complete when the generation that leaves it behind is on disk.
     pub after_new_uuid: Vec<u64>,
     /// `new_uuid_needed` as it was when I/O was frozen for fencing.
     pub new_uuid_before_freeze: bool,
@@ -86,6 +86,8 @@ pub(crate) struct Device {
     /// The superblock says Outdated since this generation of it: a disconnect that makes it so is under way.
     pub outdating: Option<u64>,
     pub had_quorum: bool,
+    /// It was added to a resource with quorum, and has not had quorum itself yet.
+    pub joining: bool,
     /// Front-end requests that wait, in order.
     pub waiting: VecDeque<Waiting>,
     /// Writes that hold their range and their extents and wait for the journal: sequence and request.
@@ -137,6 +139,11 @@ impl Device {
     /// This node has seen no newer data than its disk has.
     pub fn works_on_own_disk(&self) -> bool {
         crate::tables::uuid::same(self.exposed(), self.current_uuid())
+    }
+
+    /// Its lack of quorum must not stop the other volumes: nothing that they depend on was written to it.
+    pub fn is_new(&self) -> bool {
+        self.joining || self.is_blank()
     }
 
     /// The volume never had data, as far as this node has seen.

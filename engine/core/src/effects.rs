@@ -39,11 +39,11 @@ impl Core {
         self.log_change(old, tag);
         self.emit(Output::States(Box::new(self.st.clone())));
         for v in self.vnrs() {
-            // What the metadata says of quorum counts when the disk is attached.
-            if self.st.disk(v) != DiskState::Attaching {
-                let q = self.quorum_of(&self.st, v);
-                self.update_device(v, |d| d.had_quorum = q.real);
-            }
+            let q = self.quorum_of(&self.st, v);
+            self.update_device(v, |d| {
+                d.had_quorum = q.real;
+                d.joining &= !q.have;
+            });
         }
         let unconfirmed = self.note_lost_peers(old);
         self.links_change(old);
@@ -128,6 +128,9 @@ impl Core {
             }
             if self.st.pdsk(*n, *v) == DiskState::UpToDate && old.pdsk(*n, *v) != DiskState::UpToDate {
                 p.link.follows = Follows::From(position);
+            }
+            if self.st.pdsk(*n, *v) != DiskState::UpToDate && old.pdsk(*n, *v) == DiskState::UpToDate {
+                self.writes.distrust(*n, *v);
             }
         }
     }
@@ -215,6 +218,11 @@ impl Core {
             for (n, p) in self.st.peers_of(v) {
                 let before = old.pdsk(n, v);
                 due |= gets_writes(before) && !gets_writes(p.pdsk);
+                // An Inconsistent peer keeps its state when it is lost, and a Primary without a disk has no bitmap for it.
+                due |= gets_writes(before)
+                    && disk <= DiskState::Failed
+                    && old.connected(n)
+                    && !self.st.connected(n);
                 due |= p.repl == ReplState::Ahead && old.repl(n, v) != ReplState::Ahead;
                 now |= before == DiskState::UpToDate
                     && matches!(p.pdsk, DiskState::Failed | DiskState::Inconsistent)
@@ -287,6 +295,12 @@ impl Core {
             if was == is {
                 continue;
             }
+            if matches!(is, R::StartingSyncS | R::StartingSyncT | R::WFBitMapS | R::WFBitMapT) {
+                // The new resync may set the bits of these ranges for reasons of its own.
+                self.update_peer_device(n, v, |p| {
+                    p.link.late_acks.iter_mut().for_each(|late| late.overwritten = true)
+                });
+            }
             let verified = matches!(was, R::VerifyS | R::VerifyT);
             if verified {
                 self.verify_ends(n, v);
@@ -353,7 +367,9 @@ impl Core {
         }
         let someone_primary = st.role == Role::Primary || !st.primary_peers().is_empty();
         let elsewhere = st.peers_of(v).any(|(n, p)| st.connected(n) && p.pdsk == DiskState::UpToDate);
-        let peer_writes_in_flight = self.peer_writes.of(v).next().is_some()
+        // The last flush covers only writes that the disk has completed.
+        let writes_in_flight = self.writes.is_writing_locally(v)
+            || self.peer_writes.of(v).next().is_some()
             || self.conns.values().any(|c| c.received.unacked().any(|u| u.vnr == v));
         let lost_writes = self.pds.iter().any(|((_, pv), p)| *pv == v && p.lost_writes);
         let Some(dev) = self.devs.get_mut(&v) else { return };
@@ -376,7 +392,7 @@ impl Core {
         if someone_primary && disk != DiskState::Detaching {
             f.set(DeviceFlags::PRIMARY_IND, true);
             l.last_flush = LastFlush::Due;
-        } else if !peer_writes_in_flight
+        } else if !writes_in_flight
             && dev.crash != Crash::Replica
             && (disk == DiskState::Detaching || (!someone_primary && disk >= DiskState::Inconsistent))
         {
@@ -562,9 +578,21 @@ impl Core {
 
     /// I/O of a Primary fails instead of waiting.
     pub(crate) fn io_must_fail(&self) -> bool {
-        let blank = |v: &VolumeNr| self.devs.get(v).is_some_and(Device::is_blank);
         self.st.fail_io
-            || self.cfg.resource.on_no_quorum == OnNoQuorum::IoError && self.st.short_of_quorum(blank)
+            || self.cfg.resource.on_no_quorum == OnNoQuorum::IoError && self.short_of_quorum(&self.st)
+    }
+
+    /// See [`State::short_of_quorum`].
+    pub(crate) fn short_of_quorum(&self, s: &State) -> bool {
+        s.short_of_quorum(|v| self.devs.get(v).is_some_and(Device::is_new))
+    }
+
+    /// Who does not get the writes of this node, if it is a Primary that reaches `reach`. Without data or quorum it writes
+    /// nothing.
+    pub(crate) fn left_out(&self, s: &State, reach: NodeMask) -> NodeMask {
+        let quorate = !self.short_of_quorum(s) || !self.follows(Rule::WithoutQuorumLeavesNobody);
+        let writes = quorate && s.devs.keys().any(|v| s.data_accessible(*v));
+        if writes { reach.not() } else { NodeMask::EMPTY }
     }
 
     fn connection_established(&mut self, n: NodeId) {

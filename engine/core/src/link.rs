@@ -113,7 +113,8 @@ impl Core {
             return;
         }
         let cstate = match why {
-            LinkError::BrokenPipe | LinkError::Closed => ConnState::BrokenPipe,
+            LinkError::BrokenPipe => ConnState::NetworkFailure,
+            LinkError::Closed => ConnState::BrokenPipe,
             LinkError::Protocol => ConnState::ProtocolError,
             LinkError::SendTimeout => ConnState::Timeout,
         };
@@ -276,12 +277,14 @@ impl Core {
     /// A connect transaction did not succeed (`spec/state-machine.md` §7.3).
     pub(crate) fn connect_refused(&mut self, n: NodeId, mut op: Operation, r: Refusal) {
         let rr = self.conns.get(&n).map(|c| c.net.rr_conflict);
+        let one_yields = self.one_primary_lacks_quorum(n);
         self.connect_aborted(n);
         if !self.conns.get(&n).is_some_and(|c| c.link.is_up()) {
             return;
         }
         let for_good = match r {
             Refusal::HandshakeDisconnect => true,
+            Refusal::TwoPrimaries if one_yields => false,
             Refusal::TwoPrimaries | Refusal::RefusedByPeer => rr != Some(RrConflict::RetryConnect),
             _ => false,
         };
@@ -357,6 +360,12 @@ impl Core {
             c.is_there(self.now, self.me);
             return;
         }
+        // A kernel answers pings that arrive together with a single ack, so it has only one in flight at a time. The ack of
+        // that one may have been sent already and says nothing about the present: another ping follows it.
+        if !c.alike && c.link.ping_sent.is_some() {
+            c.link.pings = c.link.pings_answered + 2;
+            return;
+        }
         c.link.ping_sent.get_or_insert(self.now);
         c.link.pings += 1;
         self.send_control(n, None, Packet::Ping);
@@ -367,6 +376,11 @@ impl Core {
         c.link.ping_sent = None;
         c.is_there(self.now, self.me);
         c.link.pings_answered = (c.link.pings_answered + 1).min(c.link.pings);
+        if !c.alike && c.link.pings_answered < c.link.pings {
+            // The queued one.
+            c.link.pings -= 1;
+            self.ping(n);
+        }
         // The peer lives, so no survivor's position in its stream is final.
         self.forget_positions(|primary| primary == n);
         for v in self.vnrs() {

@@ -28,7 +28,7 @@ pub enum Rule {
     /// A sync target keeps the bits of its own slot, where DRBD clears them and counts on those of the source. The slot
     /// may hold what a crash left behind.
     TargetKeepsOwnBits,
-    /// An Inconsistent disk asks a new source for everything that any of its slots marks. What an interrupted resync
+    /// An Inconsistent disk asks a new source for everything that it has marked for any peer. What an interrupted resync
     /// left open is in the slot of its former source.
     IncompleteAsksForAllMarks,
     /// The word of a peer that an area is in sync clears no bits while this node has bits for that peer there. The peer
@@ -310,6 +310,9 @@ pub enum Rule {
     /// A diskless Secondary goes by a connected peer that becomes UpToDate, whatever generation it has seen. The peer
     /// knows of that generation, and others would be refused because of it.
     UpToDatePeerCounts,
+    /// If that peer is a kernel that was resynced, the generation that it names next counts. A kernel reports UpToDate
+    /// before it sends its new UUIDs, and outdates itself if it is then shown its previous generation.
+    NextWordOfKernelCounts,
     /// What is made current by force takes the replicas along that have the very same data. The return of a newer disk
     /// would otherwise overwrite them in silence.
     ForcedTakesEqualsAlong,
@@ -379,7 +382,7 @@ pub enum Rule {
     /// No verify begins while two nodes compare how far they got in a lost Primary's stream, or while this disk is
     /// resynced. It would end at once on one side only, or mark what is about to be resynced.
     NoVerifyWhileOthersDecide,
-    /// After a resync whose source lost a Primary meanwhile, the two connect anew. A kernel marks what that Primary
+    /// After a resync from a kernel that lost a Primary meanwhile, the two reconnect. A kernel marks what that Primary
     /// wrote last, and tells the marks only in a handshake.
     ReconnectIfSourceLostPrimary,
     /// A source that is itself resynced lets the requests of its target wait. The target would take a refusal for a

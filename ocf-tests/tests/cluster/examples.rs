@@ -100,13 +100,14 @@ const POSTGRESQL: Service = Service {
     conf: "two-nodes.res",
     on_every_node: "true",
     prepare: "install -d -o postgres /srv/data/postgresql
-        su postgres -c '/usr/lib/postgresql/15/bin/initdb /srv/data/postgresql'
+        su postgres -c '/usr/lib/postgresql/*/bin/initdb /srv/data/postgresql'
         echo 'host all all 10.43.70.0/24 trust' >> /srv/data/postgresql/pg_hba.conf",
     write: "psql -h 10.43.70.100 -U postgres -c \"create table t as select 'kept' as word\"",
     read: "psql -h 10.43.70.100 -U postgres -Atc 'select word from t'",
     stays: "true",
 };
 
+/// From 11.4 on, a client without a password rejects the self-signed certificate of the server: hence `--skip-ssl`.
 const MARIADB: Service = Service {
     example: "mariadb",
     conf: "two-nodes.res",
@@ -114,8 +115,8 @@ const MARIADB: Service = Service {
     prepare: "mariadb-install-db --user=mysql --datadir=/srv/data/mysql
         printf '%s\\n' 'flush privileges;' 'create user client;' 'grant all on *.* to client;' |
             mariadbd --bootstrap --user=mysql --datadir=/srv/data/mysql",
-    write: "mariadb -h 10.43.70.100 -u client -e \"create table mysql.t as select 'kept' as word\"",
-    read: "mariadb -h 10.43.70.100 -u client -Ne 'select word from mysql.t'",
+    write: "mariadb --skip-ssl -h 10.43.70.100 -u client -e \"create table mysql.t as select 'kept' as word\"",
+    read: "mariadb --skip-ssl -h 10.43.70.100 -u client -Ne 'select word from mysql.t'",
     stays: "true",
 };
 

@@ -63,6 +63,11 @@ impl Core {
             c.cstate = ConnState::Connected;
             c.peer_role = self.conns.get(&n).map_or(Role::Unknown, |c| c.peer_role_hint);
         }
+        // Readers prevent a promotion, but this peer is Primary already. What they have read is stale: they get errors until they
+        // close the device, and replication does not wait for that.
+        let excludes_readers =
+            self.connects_as_primary(n) && self.conns.get(&n).is_some_and(|c| !c.net.two_primaries);
+        s.fail_io |= excludes_readers && !self.is_primary() && self.devs.values().any(|d| d.openers_ro > 0);
         for ((_, v), p) in self.pds.iter().filter(|((m, _), _)| *m == n) {
             let handshake = &p.link.handshake;
             let Some((negotiated, word)) = handshake.negotiated.zip(handshake.heard) else { continue };
@@ -93,8 +98,17 @@ impl Core {
         !unsure || !self.follows(Rule::WaitingInvalidateChecksSource)
     }
 
-    fn options(change: Change) -> Options {
-        Options { ignore_openers: matches!(change, Change::Demote { force: true }), ..Options::default() }
+    /// Whether the local states allow the change.
+    fn evaluate(&self, change: Change) -> Result<(), Refusal> {
+        if matches!(change, Change::Negotiate(v) if self.st.disk(v) != DiskState::Attaching) {
+            // The disk has failed or was detached while the attach waited for the cluster.
+            return Err(Refusal::IsDiskless);
+        }
+        let options = Options {
+            ignore_openers: matches!(change, Change::Demote { force: true }),
+            ..Options::default()
+        };
+        self.would(options, |s| self.apply(s, change)).map(|_| ())
     }
 
     /// Makes the change, or asks the cluster for it, unless something here is against it.
@@ -128,7 +142,7 @@ impl Core {
         }
         // Local evaluation. A connect is evaluated when the handshake is complete.
         if !matches!(change, Change::Connect(_))
-            && let Err(r) = self.would(Self::options(change), |s| self.apply(s, change))
+            && let Err(r) = self.evaluate(change)
         {
             return self.refused(op, r);
         }
@@ -328,7 +342,7 @@ impl Core {
         if after.role == Role::Primary {
             let connects = if let Change::Connect(n) = change { n.mask() } else { NodeMask::EMPTY };
             reply.primary = reply.primary.with(self.me);
-            reply.weak = reply.weak.or(after.left_out(self.reachable().or(connects), &self.rules));
+            reply.weak = reply.weak.or(self.left_out(&after, self.reachable().or(connects)));
         }
         reply
     }
@@ -360,7 +374,7 @@ impl Core {
                 new_primary_has_disk: self.st.devs.values().any(|d| d.disk > DiskState::Attaching),
             })?;
         }
-        self.would(Self::options(change), |s| self.apply(s, change)).map(|_| ())
+        self.evaluate(change)
     }
 
     fn commit_own(&mut self, change: Change) {
@@ -385,6 +399,9 @@ impl Core {
         self.info(t.vnr, format!("Committing cluster-wide state change {}", t.number_and_time(self.now)));
         // On every stream the verdict comes before what follows from it.
         self.send_verdict(&t, true, flags);
+        if let Change::Connect(n) = change {
+            self.outdate_before_connect(n, t.reply.primary, incapable);
+        }
         self.commit_local(change);
         self.outdating_ends();
         self.committed(&t, t.reply.primary, t.reply.reachable, incapable);

@@ -4,13 +4,12 @@
 //! A participant decides nothing: once it has said yes, it must never change its states before the verdict is there.
 
 use super::{ANSWER_AGAIN, Answer, Change, Progress, Reply, Transaction, Wanted};
-use crate::connection::{PeerDevice, Phase, Veto};
+use crate::connection::{Phase, Veto};
 use crate::copies::own_disk::DiskEvent;
 use crate::core::Core;
 use crate::io::Output;
 use crate::rule::Rule;
 use crate::state::{Options, State};
-use crate::tables::quorum::QuorumOption;
 use crate::tables::refusal::Refusal;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
@@ -150,7 +149,7 @@ impl Core {
         let mut reply = Reply { reachable, ..Reply::default() };
         if self.is_primary() {
             reply.primary = self.me.mask();
-            reply.weak = self.st.left_out(reachable, &self.rules);
+            reply.weak = self.left_out(&self.st, reachable);
         }
         reply
     }
@@ -244,10 +243,10 @@ impl Core {
                 None if !self.handshake_ready(t.initiator) => return,
                 None if answer == Answer::Yes => {
                     if let Err(why) = self.evaluate_remote(t) {
-                        // Of two Primaries the one without quorum is about to give way.
-                        let peer_yields = why == Refusal::TwoPrimaries && self.outvotes(t.initiator);
-                        let again = why == Refusal::InTransientState || peer_yields;
-                        answer = if again { Answer::Retry } else { Answer::No };
+                        // After a No the link stays StandAlone. Every other obstacle passes by itself.
+                        let for_good =
+                            why == Refusal::TwoPrimaries && !self.one_primary_lacks_quorum(t.initiator);
+                        answer = if for_good { Answer::No } else { Answer::Retry };
                         declined = Some(format!("Declining to connect: {why} ({})", why.code()));
                     }
                 }
@@ -257,7 +256,7 @@ impl Core {
         let names = self.follows(Rule::ConnectingPrimaryNamesWhoIsLeft);
         let left_behind = if t.waits_for_params && names && self.is_primary() {
             let after = self.after(|s| self.apply_remote(s, t));
-            after.left_out(self.reachable().with(t.initiator), &self.rules)
+            self.left_out(&after, self.reachable().with(t.initiator))
         } else {
             NodeMask::EMPTY
         };
@@ -288,13 +287,6 @@ impl Core {
         if due.is_some_and(|t| self.now >= t) && self.follows(Rule::RepeatAnswer) {
             self.answer_parents();
         }
-    }
-
-    /// This node has quorum for every volume, and the connecting peer says that it has none.
-    fn outvotes(&self, n: NodeId) -> bool {
-        let mine = self.cfg.resource.quorum != QuorumOption::Off && self.st.devs.values().all(|d| d.quorum);
-        let told = |p: &PeerDevice| p.link.handshake.heard.is_some_and(|w| !w.quorum());
-        mine && self.peer_devices(n).any(|(_, p)| told(p))
     }
 
     /// A reply to a PREPARE this node sent or forwarded.
@@ -365,6 +357,9 @@ impl Core {
     fn commit_remote(&mut self, t: &Transaction, primary: NodeMask, reachable: NodeMask, incapable: bool) {
         let init = t.initiator;
         let role = t.wanted.role().filter(|_| t.target.is_none());
+        if t.waits_for_params {
+            self.outdate_before_connect(init, primary, incapable);
+        }
         let mut new = self.st.clone();
         self.apply_remote(&mut new, t);
         // A neighbour became Primary. For the kernel's DRBD, nodes that can be reached, but not from here, are Outdated from

@@ -4,6 +4,7 @@
 //! is issued anew after the thaw.
 
 use super::writes::{Leg, Request, Verdict};
+use crate::copies::own_disk::DiskEvent;
 use crate::core::{Core, Todo};
 use crate::device::Waiting;
 use crate::io::{BlockResult, IoError};
@@ -27,6 +28,10 @@ impl Core {
         self.maybe_complete(id);
         self.settle_request(id);
         self.todo(Todo::Kick(v));
+        if !self.is_primary() || self.st.disk(v) == DiskState::Detaching {
+            // The last flush has waited for this write.
+            self.write_flags(v);
+        }
     }
 
     /// A write ack of any kind.
@@ -58,6 +63,12 @@ impl Core {
             self.update_disk(v, |l| l.set_out_of_sync(n, a.sector..end));
         }
         self.writes.refused(n, a.block_id);
+        // 8.4 had no disk when this write arrived, and the disks were compared before it said so.
+        if self.speaks_84(n) && self.is_primary() && self.st.rests_beside(n, v, DiskState::UpToDate) {
+            self.need_generation(v);
+            self.force("neg-ack", |s| s.peer_disk_event(n, v, DiskEvent::LeftBehind));
+            self.new_generation(v, false);
+        }
         self.answered(n, v);
         self.maybe_complete(a.block_id);
     }
@@ -74,11 +85,16 @@ impl Core {
         let lost = match r.verdict(self.frozen(), has_copy) {
             Verdict::Waits => return,
             Verdict::NeedsBarrier => return self.close_epoch(),
+            Verdict::NeedsPeerState => return self.update_device(v, |d| d.after_new_uuid.push(id)),
             Verdict::Again => return self.issue_again(id),
             Verdict::Good { lost } if !(lost && self.io_must_fail()) => lost,
             Verdict::Good { .. } | Verdict::Bad => return self.complete(id, BlockResult::IoError),
         };
         if lost && !self.may_write(v) {
+            if !self.st.data_accessible(v) {
+                // No generation starts without data, and the resync that would restore it needs this range.
+                return self.complete(id, BlockResult::IoError);
+            }
             // After a crash of this node the lost peer, which lacks it, would look equal.
             self.update_device(v, |d| d.after_new_uuid.push(id));
             return self.todo(Todo::NewGeneration(v));

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use palisade_core::auth::{HmacAlg, Secret};
 use palisade_core::config::{CoreConfig, DiskConfig, NetConfig, QuorumOption, ResourceConfig};
 use palisade_core::io::{
-    AdminId, Backing, BlockId, BlockOp, BlockResult, Command, Input, IoError, IoId, LinkError, Measured,
-    Output, PeerSpec, Stream,
+    AdminId, Backing, BlockId, BlockOp, BlockResult, Command, Event, Input, IoError, IoId, LinkError,
+    Measured, Output, PeerSpec, Stream,
 };
+use palisade_core::state::State;
 use palisade_core::types::{NodeId, Time, VolumeNr};
 use palisade_core::{AdminError, Core, RuleSet};
 use palisade_metadata::al::{initialized_block, replay};
@@ -109,6 +110,9 @@ pub struct Node {
     blocks: BTreeMap<u64, BlockResult>,
     /// Handlers run so far.
     pub handlers: Vec<&'static str>,
+    /// Every state that it has had, and every event.
+    pub states: Vec<State>,
+    pub events: Vec<Event>,
 }
 
 impl Node {
@@ -124,6 +128,8 @@ impl Node {
             admin: BTreeMap::new(),
             blocks: BTreeMap::new(),
             handlers: Vec::new(),
+            states: Vec::new(),
+            events: Vec::new(),
         }
     }
 
@@ -332,6 +338,16 @@ impl Cluster {
             newer: None,
         };
         self.ok(i, Command::Attach { vnr, backing: Box::new(backing), disk });
+    }
+
+    /// Gives a disk that was never attached a generation, as `drbdmeta set-gi` would.
+    pub fn prepare_up_to_date(&mut self, i: usize, vnr: VolumeNr) {
+        let layout = layout(self.nodes[i].bytes);
+        let mut superblock = Superblock::fresh(Version::V09, &layout);
+        superblock.current_uuid = 0x1234_5678_9ABC_DEF0;
+        superblock.flags |=
+            palisade_metadata::DeviceFlags::CONSISTENT | palisade_metadata::DeviceFlags::WAS_UP_TO_DATE;
+        self.nodes[i].disk_of(vnr).1.insert(layout.md_offset, superblock.encode());
     }
 
     /// Changes the superblock on a disk that nobody has attached, as `drbdmeta` would.
@@ -784,9 +800,9 @@ impl Cluster {
             | Output::DropBacking(_)
             | Output::MetadataMoved { .. }
             | Output::Newer { .. }
-            | Output::FrontEnd { .. }
-            | Output::States(_)
-            | Output::Event(_) => {}
+            | Output::FrontEnd { .. } => {}
+            Output::States(state) => self.nodes[i].states.push(*state),
+            Output::Event(event) => self.nodes[i].events.push(event),
         }
     }
 
