@@ -9,6 +9,7 @@
 //! | [`node`] | the other end: carries tasks out, and notes them first |
 //! | [`plugin`] | the commands, for container engines |
 //! | [`storage`] | disks of LVM and ZFS, and files |
+//! | [`durable`] | file changes that survive a power cut |
 //! | [`layout`] | the volume, and its file in `/etc/drbd.d` |
 //! | [`split_brain`] | `palisade split-brain`, over the same sessions |
 //! | [`certificates`] | `palisade tls`, over the same sessions |
@@ -18,6 +19,7 @@
 
 pub mod certificates;
 mod command;
+mod durable;
 mod layout;
 mod message;
 mod node;

@@ -8,7 +8,7 @@ use palisade_tls::authority::{Authority, Pair, new_authority, read};
 use palisade_tls::certificate::Certificate;
 use palisade_tls::{date, now};
 
-use crate::node::replace;
+use crate::durable::{self, PRIVATE};
 
 const FOLDER: &str = "/etc/palisade/tls";
 
@@ -30,8 +30,8 @@ pub fn is_here() -> bool {
 pub fn make(cluster: &str) -> Result<(Authority, String), String> {
     let pair = new_authority(&format!("Replication of {cluster}"), now()).map_err(|e| e.to_string())?;
     let authority = Authority::open(&pair).map_err(|e| e.to_string())?;
-    replace(&place("ca.key"), pair.key.as_bytes())?;
-    replace(&place("ca.crt"), pair.certificate.as_bytes())?;
+    durable::write(&place("ca.key"), &pair.key, PRIVATE)?;
+    durable::write(&place("ca.crt"), &pair.certificate, PRIVATE)?;
     Ok((authority, pair.certificate))
 }
 

@@ -10,8 +10,8 @@ use palisade_tls::date;
 
 use super::{authority, side};
 use crate::command::Outcome;
+use crate::durable::{self, PRIVATE};
 use crate::message::{Replace, Task};
-use crate::node::replace;
 use crate::nodes::{Nodes, is_own};
 
 /// Certificates are made for a node on which nobody renews them for years. `palisade doctor` warns before their end.
@@ -167,7 +167,7 @@ impl Reached {
             let folder = authority::folder_for(node);
             let files = [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &side::configuration())];
             for (file, text) in files {
-                replace(&folder.join(file), text.as_bytes()).map_err(|why| vec![why])?;
+                durable::write(&folder.join(file), text, PRIVATE).map_err(|why| vec![why])?;
             }
             let (from, to) = (folder.display(), side::FOLDER);
             if folder.join("tls.key").exists() {
@@ -191,6 +191,6 @@ fn key_for(node: &str) -> Result<Vec<u8>, String> {
         return Ok(told.key);
     }
     let key = new_key().map_err(|e| e.to_string())?;
-    replace(&folder.join("tls.key"), key.as_bytes())?;
+    durable::write(&folder.join("tls.key"), &key, PRIVATE)?;
     public_key(&key).map_err(|e| e.to_string())
 }

@@ -8,8 +8,9 @@ use palisade_tls::authority::{new_key, public_key, read};
 use palisade_tls::places::CONFIGURATIONS;
 use palisade_tls::{Keys, Places, check};
 
+use crate::durable::{self, PRIVATE};
 use crate::message::Replace;
-use crate::node::{replace, tool};
+use crate::node::tool;
 
 /// Where `tlshd` is used to have such files.
 pub const FOLDER: &str = "/etc/tlshd.d";
@@ -49,7 +50,7 @@ pub fn key(replace_what: &Replace) -> Result<Vec<u8>, String> {
     let mut path = place(KEY);
     if matches!(replace_what, Replace::All) || !path.exists() {
         path = place(KEY_NEXT);
-        replace(&path, new_key().map_err(|e| e.to_string())?.as_bytes())?;
+        durable::write(&path, &new_key().map_err(|e| e.to_string())?, PRIVATE)?;
     }
     let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
     public_key(&text).map_err(|e| format!("{}: {e}", path.display()))
@@ -75,12 +76,12 @@ fn in_the_way(folder: &Path, configuration: &Path, what: &Replace) -> Result<Opt
 
 /// Takes a certificate for the own key, and that of its authority. Connections that run go on.
 pub fn take(authority: &str, certificate: &str) -> Result<(), String> {
-    replace(&place(AUTHORITY), authority.as_bytes())?;
+    durable::write(&place(AUTHORITY), authority, PRIVATE)?;
     let next = fs::read_to_string(place(KEY_NEXT)).ok().and_then(|text| public_key(&text).ok());
     if next.is_some() && next == read(certificate).map(|told| told.key) {
         fs::rename(place(KEY_NEXT), place(KEY)).map_err(|e| format!("{}: {e}", place(KEY).display()))?;
     }
-    replace(&place(CERTIFICATE), certificate.as_bytes())?;
+    durable::write(&place(CERTIFICATE), certificate, PRIVATE)?;
     let at = configured_at();
     let before = match fs::read_to_string(at) {
         Err(e) if e.kind() != ErrorKind::NotFound => return Err(format!("{}: {e}", at.display())),
@@ -88,7 +89,7 @@ pub fn take(authority: &str, certificate: &str) -> Result<(), String> {
     };
     let after = configured(&before);
     if after != before {
-        replace(at, after.as_bytes())?;
+        durable::write(at, &after, PRIVATE)?;
     }
     // It reads its configuration once. Nodes without the kernel's DRBD have none.
     if Path::new("/run/systemd/system").exists() {

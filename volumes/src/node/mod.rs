@@ -5,7 +5,6 @@
 
 mod look;
 mod note;
-pub use note::replace;
 pub mod tool;
 pub mod work;
 

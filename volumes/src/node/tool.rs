@@ -1,10 +1,13 @@
 //! Runs the tools of this node.
 
+use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
 use palisade_cluster::child;
 use palisade_control::ResourceStatus;
+
+use crate::durable::about;
 
 /// Longest time for one command.
 const COMMAND_MAX: Duration = Duration::from_secs(120);
@@ -46,5 +49,10 @@ pub fn systemctl(verb: &str, name: &str) -> Result<(), String> {
         return Ok(());
     }
     let unit = run("systemd-escape", &["--template=palisade@.target", name])?;
-    run("systemctl", &[verb, "--quiet", unit.trim()]).map(drop)
+    run("systemctl", &[verb, "--quiet", unit.trim()])?;
+    // systemctl does not sync the links that it creates and removes.
+    let units = Path::new("/etc/systemd/system");
+    let entries = fs::read_dir(units).map_err(about(units))?.flatten().map(|entry| entry.path());
+    let mut directories = entries.filter(|path| path.is_dir()).chain([units.to_owned()]);
+    directories.try_for_each(|path| File::open(&path).and_then(|dir| dir.sync_all()).map_err(about(&path)))
 }

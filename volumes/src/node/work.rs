@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::{look, note, tool};
 use crate::certificates;
+use crate::durable::{self, PRIVATE};
 use crate::layout::{Layout, disk_bytes};
 use crate::message::{Change, Note, Room, Task};
 use crate::nodes::is_own;
@@ -39,7 +40,7 @@ pub fn carry_out(task: Task) -> Result<(), String> {
         Task::Adjust { name, text } => {
             let (path, before) = file(&name)?;
             if before != text {
-                note::replace(&path, text.as_bytes())?;
+                durable::edit(&path, &text)?;
             }
             tool::drbdadm(&["adjust", &name]).map(drop)
         }
@@ -85,10 +86,10 @@ fn make(name: &str) -> Result<(), String> {
     match fs::read_to_string(&path) {
         Ok(found) if found == *text => {}
         Ok(_) => return Err(format!("{} is there already, with another text", path.display())),
-        Err(_) => note::replace(&path, text.as_bytes())?,
+        Err(_) => durable::write(&path, text, PRIVATE)?,
     }
     if palisade_conf::default_file("/etc", &palisade_conf::FileSource).is_none() {
-        note::replace(Path::new("/etc/drbd.conf"), CONFIGURATION.as_bytes())?;
+        durable::write(Path::new("/etc/drbd.conf"), CONFIGURATION, PRIVATE)?;
     }
     if look::configuration()?.is_none_or(|config| config.resource(name).is_none()) {
         return Err(format!("drbd.conf does not include {FOLDER}/*.res: add 'include \"drbd.d/*.res\";'"));
@@ -175,13 +176,13 @@ fn remove(name: &str, data: bool) -> Result<(), String> {
     }
     tool::systemctl("disable", name)?;
     if let Some(path) = path {
-        fs::remove_file(&path).map_err(|e| format!("{path}: {e}"))?;
+        durable::remove(Path::new(&path))?;
     }
     if let Some(disk) = &noted.disk {
         disk.remove()?;
     }
     // Another volume of that name has a past of its own.
-    let _ = fs::remove_file(palisade_metadata::note::history_of(name));
+    let _ = durable::remove(&palisade_metadata::note::history_of(name));
     note::forget(name)
 }
 

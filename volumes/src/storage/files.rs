@@ -8,6 +8,7 @@ use std::time::Duration;
 use palisade_cluster::child;
 
 use super::{Disk, Pool, Space};
+use crate::durable::{self, about};
 
 /// For a copy that shares its blocks.
 const COPY_MAX: Duration = Duration::from_secs(60);
@@ -15,12 +16,8 @@ const COPY_MAX: Duration = Duration::from_secs(60);
 /// For a copy of every byte.
 const WHOLE_COPY_MAX: Duration = Duration::from_secs(4 * 3600);
 
-fn about(path: &Path) -> impl Fn(std::io::Error) -> String {
-    move |e| format!("{}: {e}", path.display())
-}
-
 pub fn space(directory: &Path) -> Result<Space, String> {
-    fs::create_dir_all(directory).map_err(about(directory))?;
+    durable::create_dirs(directory).map_err(about(directory))?;
     let found = nix::sys::statvfs::statvfs(directory).map_err(|e| format!("{}: {e}", directory.display()))?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
     Ok(Space { free: bytes(found.blocks_available()), total: bytes(found.blocks()) })
@@ -42,11 +39,8 @@ pub fn bytes(path: &Path) -> Result<Option<u64>, String> {
 /// Makes a file, or makes it larger. Its new part reads as zeroes.
 pub fn make(path: &Path, bytes: u64) -> Result<(), String> {
     let file = File::options().create(true).truncate(false).write(true).mode(0o600).open(path);
-    file.and_then(|file| file.set_len(bytes).and_then(|()| file.sync_all())).map_err(about(path))
-}
-
-pub fn remove(path: &Path) -> Result<(), String> {
-    fs::remove_file(path).map_err(about(path))
+    file.and_then(|file| file.set_len(bytes).and_then(|()| file.sync_all())).map_err(about(path))?;
+    durable::sync_parent(path).map_err(about(path))
 }
 
 /// A copy of its own, where there is room for it.

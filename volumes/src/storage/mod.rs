@@ -146,7 +146,7 @@ impl Disk {
         match &self.pool {
             Pool::Lvm { group, .. } => lvm::remove(group, &self.name),
             Pool::Zfs { dataset } => zfs::remove(dataset, &self.name),
-            Pool::Files { .. } => files::remove(&self.path()),
+            Pool::Files { .. } => crate::durable::remove(&self.path()),
         }
     }
 
