@@ -4,8 +4,8 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-/// Where `tlshd` has its configuration, the newer place first.
-pub const CONFIGURATIONS: [&str; 2] = ["/etc/tlshd/config", "/etc/tlshd.conf"];
+/// Where `tlshd` has its configuration, in the order in which it looks.
+pub const CONFIGURATIONS: [&str; 2] = ["/etc/tlshd.conf", "/etc/tlshd/config"];
 /// Names another file than those.
 pub const VARIABLE: &str = "PALISADE_TLS_CONFIG";
 /// No file that is read here is so large.
@@ -60,13 +60,19 @@ impl Places {
         if let Some(path) = std::env::var_os(VARIABLE).filter(|path| !path.is_empty()) {
             return Self::read(Path::new(&path));
         }
-        let found = CONFIGURATIONS.iter().map(Path::new).find(|path| path.exists());
+        let found = Self::path();
         let [first, second] = CONFIGURATIONS;
         let missing = format!(
             "there is neither {first} nor {second}, which name the certificate of this node; 'palisade tls init' makes \
              certificates and that file"
         );
         Self::read(found.ok_or(Fault(missing))?)
+    }
+
+    /// The one of [`CONFIGURATIONS`] that is in effect.
+    #[must_use]
+    pub fn path() -> Option<&'static Path> {
+        in_effect(CONFIGURATIONS.map(Path::new))
     }
 
     /// The configuration in a file.
@@ -78,9 +84,7 @@ impl Places {
         let mut places = Self { path: path.to_owned(), ..Self::default() };
         let mut section = "";
         for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
-            if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-                section = name.trim();
-            }
+            section = section_name(line).unwrap_or(section);
             let files = match section {
                 "authenticate.client" => &mut places.client,
                 "authenticate.server" => &mut places.server,
@@ -100,6 +104,22 @@ impl Places {
         }
         Ok(places)
     }
+}
+
+/// The first file that names a certificate, else the first that exists. The template that a package left must not
+/// hide the file that was filled in.
+fn in_effect(paths: [&Path; 2]) -> Option<&Path> {
+    let is_filled = |path: &&Path| {
+        Places::read(path)
+            .is_ok_and(|places| places.client.certificate.or(places.server.certificate).is_some())
+    };
+    paths.into_iter().find(is_filled).or_else(|| paths.into_iter().find(|path| path.exists()))
+}
+
+/// The name of the section that a line of the configuration opens.
+#[must_use]
+pub fn section_name(line: &str) -> Option<&str> {
+    Some(line.trim().strip_prefix('[')?.strip_suffix(']')?.trim())
 }
 
 /// The text of a file.
@@ -139,5 +159,20 @@ mod tests {
         );
         let missing = Places::read(&folder.path().join("none")).unwrap_err().to_string();
         assert!(missing.contains("none cannot be read"), "{missing}");
+    }
+
+    #[test]
+    fn tlshd_conf_comes_first_unless_it_names_no_certificate() {
+        assert_eq!(CONFIGURATIONS[0], "/etc/tlshd.conf");
+        let folder = tempfile::tempdir().unwrap();
+        let (first, second) = (folder.path().join("first"), folder.path().join("second"));
+        let chosen = || in_effect([&first, &second]).map(Path::to_owned);
+        assert_eq!(chosen(), None);
+        fs::write(&first, "[authenticate.client]\n#x509.certificate=\n").unwrap();
+        assert_eq!(chosen().as_ref(), Some(&first));
+        for path in [&second, &first] {
+            fs::write(path, "[authenticate.client]\nx509.certificate=/a\n").unwrap();
+            assert_eq!(chosen().as_ref(), Some(path));
+        }
     }
 }

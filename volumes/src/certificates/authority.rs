@@ -26,6 +26,13 @@ pub fn is_here() -> bool {
     place("ca.key").exists()
 }
 
+/// A file that a new authority for these nodes would overwrite.
+pub fn leftover<'n>(nodes: impl Iterator<Item = &'n String>) -> Option<PathBuf> {
+    let staged =
+        nodes.flat_map(|node| ["ca.crt", "tls.crt", "tlshd.conf"].map(|file| folder_for(node).join(file)));
+    [place("ca.crt")].into_iter().chain(staged).find(|path| durable::exists(path))
+}
+
 /// Makes one and keeps it.
 pub fn make(cluster: &str) -> Result<(Authority, String), String> {
     let pair = new_authority(&format!("Replication of {cluster}"), now()).map_err(|e| e.to_string())?;

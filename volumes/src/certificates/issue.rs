@@ -10,7 +10,7 @@ use palisade_tls::date;
 
 use super::{authority, side};
 use crate::command::Outcome;
-use crate::durable::{self, PRIVATE};
+use crate::durable::{self, PRIVATE, PUBLIC};
 use crate::message::{Replace, Task};
 use crate::nodes::{Nodes, is_own};
 
@@ -25,7 +25,7 @@ const DAYS: &str = "1095";
 pub struct Init {
     #[command(flatten)]
     nodes: Wanted,
-    /// Replace an authority and certificates that are there
+    /// Replace an existing authority, and existing certificates, trust stores and private keys
     #[arg(long)]
     force: bool,
 }
@@ -37,6 +37,9 @@ pub struct Init {
 pub struct Renew {
     #[command(flatten)]
     nodes: Wanted,
+    /// Also replace certificates, trust stores and private keys that are not of this authority
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -100,6 +103,12 @@ pub fn init(args: &Init) -> Outcome {
                 .to_owned(),
         ]);
     }
+    if let Some(path) = authority::leftover(names.keys()).filter(|_| !args.force) {
+        return Err(vec![format!(
+            "{} exists already. Move it away, or replace it with --force",
+            path.display()
+        )]);
+    }
     // The keys first: a node that cannot be reached, or has certificates of its own, is found before anything changes.
     let replace = if args.force { Replace::All } else { Replace::Nothing };
     let keys = Reached::keys(&args.nodes, &names, &replace)?;
@@ -107,7 +116,7 @@ pub fn init(args: &Init) -> Outcome {
     let (authority, certificate) = authority::make(&cluster).map_err(|why| vec![why])?;
     keys.issue(&authority, &certificate, &names, args.nodes.days)?;
     println!(
-        "Next, on each node: 'tls yes;' in 'net' of drbd.conf, and 'drbdadm adjust all'. Then connect anew"
+        "Next, on each node: add 'tls yes;' to a 'net' section, run 'drbdadm adjust all', and reconnect"
     );
     Ok(())
 }
@@ -115,7 +124,7 @@ pub fn init(args: &Init) -> Outcome {
 pub fn renew(args: &Renew) -> Outcome {
     let names = args.nodes.names().map_err(|why| vec![why])?;
     let (authority, certificate) = authority::open().map_err(|why| vec![why])?;
-    let replace = Replace::Of(certificate.clone());
+    let replace = if args.force { Replace::All } else { Replace::Of(certificate.clone()) };
     Reached::keys(&args.nodes, &names, &replace)?.issue(&authority, &certificate, &names, args.nodes.days)
 }
 
@@ -167,13 +176,13 @@ impl Reached {
             let folder = authority::folder_for(node);
             let files = [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &side::configuration())];
             for (file, text) in files {
-                durable::write(&folder.join(file), text, PRIVATE).map_err(|why| vec![why])?;
+                durable::write(&folder.join(file), text, PUBLIC).map_err(|why| vec![why])?;
             }
             let (from, to) = (folder.display(), side::FOLDER);
             if folder.join("tls.key").exists() {
                 println!(
-                    "{node}: copy ca.crt, tls.crt and tls.key from {from} to {to} there, and tlshd.conf to /etc/tlshd.conf; \
-                     then remove {from}/tls.key here. The certificate holds until {until}"
+                    "{node}: copy ca.crt, tls.crt and tls.key from {from} to {to} there, and add the lines of tlshd.conf \
+                     to /etc/tlshd.conf; then remove {from}/tls.key here. The certificate holds until {until}"
                 );
             } else {
                 println!("{node}: copy ca.crt and tls.crt from {from} to {to} there (until {until})");
@@ -189,6 +198,9 @@ fn key_for(node: &str) -> Result<Vec<u8>, String> {
     let before = fs::read_to_string(folder.join("tls.crt")).ok().and_then(|text| read(&text));
     if let Some(told) = before {
         return Ok(told.key);
+    }
+    if let Ok(key) = fs::read_to_string(folder.join("tls.key")) {
+        return public_key(&key).map_err(|e| format!("{}/tls.key: {e}", folder.display()));
     }
     let key = new_key().map_err(|e| e.to_string())?;
     durable::write(&folder.join("tls.key"), &key, PRIVATE)?;
