@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use clap::Args as ClapArgs;
-use palisade_conf::{Config, FileSource, HostKind};
+use palisade_conf::{Config, FileSource, Host, HostKind};
 use palisade_tls::authority::{Authority, new_key, public_key, read};
 use palisade_tls::date;
 
@@ -78,20 +78,31 @@ impl Wanted {
 pub fn configured() -> Result<BTreeMap<String, Names>, String> {
     let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(BTreeMap::new()) };
     let config = Config::load(&file, &FileSource).map_err(|e| e.to_string())?;
-    let mut hosts = BTreeMap::new();
-    for host in config.resources().iter().flat_map(|resource| &resource.body.hosts) {
-        if matches!(host.kind, HostKind::Stacked { .. } | HostKind::This) {
-            continue;
-        }
-        let mut names: Names = host.names().iter().map(ToString::to_string).collect();
-        let Some(first) = names.first().cloned() else { continue };
-        // The name of a connection is made of all of them.
-        if names.len() > 1 {
-            names.push(names.join("_"));
-        }
-        hosts.insert(first, names);
+    Ok(hosts_of(&config))
+}
+
+fn hosts_of(config: &Config) -> BTreeMap<String, Names> {
+    let mut hosts = BTreeMap::<String, Names>::new();
+    let sections = || config.resources().iter().flat_map(|resource| &resource.body.hosts);
+    // A peer calls a section by all its names, joined.
+    let joined = |host: &Host| host.names().join("_");
+    for host in sections().filter(|host| matches!(host.kind, HostKind::On(_) | HostKind::Floating(_))) {
+        let names = host.names();
+        let Some(first) = names.first() else { continue };
+        let all = hosts.entry(first.to_string()).or_default();
+        all.extend(names.iter().map(ToString::to_string).chain([joined(host)]));
     }
-    Ok(hosts)
+    // Any host of the lower resource may run the stacked one.
+    for stacked in sections().filter(|host| matches!(host.kind, HostKind::Stacked { .. })) {
+        let is_below =
+            |names: &Names| stacked.names().iter().any(|lower| names.iter().any(|name| name == lower));
+        hosts.values_mut().filter(|names| is_below(names)).for_each(|names| names.push(joined(stacked)));
+    }
+    for names in hosts.values_mut() {
+        let mut seen = BTreeSet::new();
+        names.retain(|name| seen.insert(name.clone()));
+    }
+    hosts
 }
 
 pub fn init(args: &Init) -> Outcome {
@@ -205,4 +216,28 @@ fn key_for(node: &str) -> Result<Vec<u8>, String> {
     let key = new_key().map_err(|e| e.to_string())?;
     durable::write(&folder.join("tls.key"), &key, PRIVATE)?;
     public_key(&key).map_err(|e| e.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use palisade_conf::MemorySource;
+
+    #[test]
+    fn a_certificate_has_every_name_that_peers_use() {
+        let text = "resource d { device minor 1; disk /dev/vdb; meta-disk internal;
+                on alice alice.example { address 10.0.0.1:7789; } on bob { address 10.0.0.2:7789; } }
+            resource e { device minor 2; disk /dev/vdc; meta-disk internal;
+                on alice { address 10.0.0.1:7791; } on charlie { address 10.0.0.3:7791; } }
+            resource far { device minor 10; meta-disk internal;
+                stacked-on-top-of d { address 10.0.1.1:7790; }
+                on charlie { disk /dev/vdb; address 10.0.1.3:7790; } }";
+        let hosts = hosts_of(&Config::load("/c", &MemorySource::new().with("/c", text)).unwrap());
+        assert_eq!(
+            hosts["alice"],
+            ["alice", "alice.example", "alice_alice.example", "alice_alice.example_bob"]
+        );
+        assert_eq!(hosts["bob"], ["bob", "alice_alice.example_bob"]);
+        assert_eq!(hosts["charlie"], ["charlie"]);
+    }
 }
