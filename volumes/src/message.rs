@@ -195,6 +195,13 @@ pub enum Task {
     },
 }
 
+impl Task {
+    /// Whether its time grows with the volume, so that no timeout fits. ssh still notices a node that is gone.
+    pub fn is_unbounded(&self) -> bool {
+        matches!(self, Self::Format { .. } | Self::Stretch { .. } | Self::Copy { .. })
+    }
+}
+
 /// Which certificates of a node others may replace.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Replace {

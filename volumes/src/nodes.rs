@@ -15,9 +15,6 @@ use crate::node::SILENCE_MAX;
 /// Longest time for one task: programs on the other side have limits of their own.
 const TASK_MAX: Duration = Duration::from_secs(300);
 
-/// A disk that is a file may have to be copied byte by byte.
-const COPY_MAX: Duration = Duration::from_secs(4 * 3600);
-
 /// A session that has ended says why within this time.
 const COMPLAINT_WAIT: Duration = Duration::from_secs(2);
 
@@ -101,10 +98,11 @@ impl Node {
         if let Some(input) = self.input.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             let _ = input.write_all(&text).and_then(|()| input.flush());
         }
-        let end = Instant::now() + if matches!(task, Task::Copy { .. }) { COPY_MAX } else { TASK_MAX };
+        let end = (!task.is_unbounded()).then(|| Instant::now() + TASK_MAX);
         // The shell of the far side may greet before the first answer.
-        let answer = std::iter::from_fn(|| {
-            session.answers.recv_timeout(end.saturating_duration_since(Instant::now())).ok()
+        let answer = std::iter::from_fn(|| match end {
+            Some(end) => session.answers.recv_timeout(end.saturating_duration_since(Instant::now())).ok(),
+            None => session.answers.recv().ok(),
         })
         .find_map(|line| serde_json::from_str::<Result<serde_json::Value, String>>(&line).ok());
         let Some(answer) = answer else {

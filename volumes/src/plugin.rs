@@ -17,7 +17,7 @@ use tiny_http::{Header, Request, Response, Server};
 
 use crate::command::{CLOSE_MAX, LOOK_INTERVAL, Outcome, create, delete, known, list, size::parse};
 use crate::layout::check_name;
-use crate::node::{tool, work};
+use crate::node::{filesystem, tool};
 
 /// Requests that are answered at a time: making a volume takes seconds.
 const THREADS: usize = 4;
@@ -205,10 +205,10 @@ impl Plugin {
                 Some(other) => return Err(format!("'{name}' is in use on {}", other.name)),
             }
         }
-        work::mount(name, &mount_point(name).to_string_lossy())?;
+        filesystem::mount(name, &mount_point(name).to_string_lossy())?;
         let noted = fs::create_dir_all(&user).map_err(|e| format!("{}: {e}", user.display()));
         if noted.is_err() && users(name) == 0 {
-            work::unmount(&mount_point(name))?;
+            filesystem::unmount(&mount_point(name))?;
         }
         noted
     }
@@ -218,7 +218,7 @@ impl Plugin {
         let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let _ = fs::remove_dir(user);
         // Other containers of this node may use it.
-        if users(&question.name) == 0 { work::unmount(&mount_point(&question.name)) } else { Ok(()) }
+        if users(&question.name) == 0 { filesystem::unmount(&mount_point(&question.name)) } else { Ok(()) }
     }
 }
 
@@ -228,7 +228,8 @@ fn text(reasons: impl AsRef<[String]>) -> String {
 
 fn described(name: &str) -> Value {
     let point = mount_point(name);
-    let at = if work::is_mount_point(&point) { point.to_string_lossy().into_owned() } else { String::new() };
+    let at =
+        if filesystem::is_mount_point(&point) { point.to_string_lossy().into_owned() } else { String::new() };
     json!({ "Name": name, "Mountpoint": at, "Status": {} })
 }
 

@@ -3,6 +3,7 @@
 //! A session ends when its input ends, or when the node that asks has been silent for [`SILENCE_MAX`]: it may have lost
 //! its power. What holds up others (the lock, suspended writes) ends with the session.
 
+pub mod filesystem;
 mod look;
 mod note;
 pub mod tool;
@@ -98,7 +99,7 @@ impl Session {
             Task::Copy { name, label, changes } => serde_json::to_value(side::copy(&name, &label, changes)?),
             Task::TlsKey { replace } => serde_json::to_value(certificates::side::key(&replace)?),
             Task::TlsShow { name } => serde_json::to_value(certificates::side::tell(&name)),
-            Task::Stretch { name } => serde_json::to_value(work::stretch(&name)?),
+            Task::Stretch { name } => serde_json::to_value(filesystem::stretch(&name)?),
             Task::Suspend { name } => {
                 self.suspended.insert(name.clone());
                 return tool::drbdadm(&["suspend-io", &name]).map(|_| Value::Null);

@@ -15,11 +15,17 @@ const COMMAND_MAX: Duration = Duration::from_secs(120);
 /// Runs a program; gives what it printed.
 pub fn run(program: &str, args: &[&str]) -> Result<String, String> {
     let path = child::find_program(program).map_err(|e| e.to_string())?;
-    run_at(&path, program, args)
+    run_at(&path, program, args, COMMAND_MAX)
 }
 
-fn run_at(path: &Path, called: &str, args: &[&str]) -> Result<String, String> {
-    let output = child::run(path, args, &[], COMMAND_MAX).map_err(|e| e.to_string())?;
+/// Runs a program whose time grows with the size of the volume, and which must not be killed halfway.
+pub fn run_to_end(program: &str, args: &[&str]) -> Result<String, String> {
+    let path = child::find_program(program).map_err(|e| e.to_string())?;
+    run_at(&path, program, args, Duration::MAX)
+}
+
+fn run_at(path: &Path, called: &str, args: &[&str], timeout: Duration) -> Result<String, String> {
+    let output = child::run(path, args, &[], timeout).map_err(|e| e.to_string())?;
     if output.success() { Ok(output.stdout) } else { Err(format!("{called}: {}", output.reason())) }
 }
 
@@ -35,7 +41,7 @@ pub fn drbdsetup(args: &[&str]) -> Result<String, String> {
 
 fn own(tool: &str, args: &[&str]) -> Result<String, String> {
     let own = std::env::current_exe().map_err(|e| format!("this program is not found: {e}"))?;
-    run_at(&own, tool, &[&[tool], args].concat())
+    run_at(&own, tool, &[&[tool], args].concat(), COMMAND_MAX)
 }
 
 /// The state of a volume, if it runs.

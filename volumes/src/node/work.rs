@@ -1,10 +1,9 @@
 //! Carries out one task on this node. Each can be repeated: what is done already is left as it is.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::{look, note, tool};
+use super::{filesystem, look, note, tool};
 use crate::certificates;
 use crate::durable::{self, PRIVATE};
 use crate::layout::{Layout, disk_bytes};
@@ -59,21 +58,14 @@ pub fn carry_out(task: Task) -> Result<(), String> {
         Task::Demote { name } => side::demote(&name),
         Task::GiveUp { name, peer } => side::give_up(&name, &peer),
         Task::Rejoin { name, peer } => side::rejoin(&name, &peer),
-        Task::Format { name, kind } => format(&name, &kind),
-        Task::Mount { name, at } => mount(&name, &at),
+        Task::Format { name, kind } => filesystem::format(&name, &kind),
+        Task::Mount { name, at } => filesystem::mount(&name, &at),
         Task::End { name } => {
             tool::systemctl("enable", &name)?;
             note::forget(&name)
         }
         task => Err(format!("this is no task for here: {task:?}")),
     }
-}
-
-/// `/dev/drbdN` of a volume.
-fn device(name: &str) -> Result<PathBuf, String> {
-    let state = tool::state(name)?.ok_or_else(|| format!("'{name}' does not run"))?;
-    let minor = state.devices.first().map(|device| device.minor).ok_or("it has no volume")?;
-    Ok(format!("/dev/drbd{minor}").into())
 }
 
 fn make(name: &str) -> Result<(), String> {
@@ -205,81 +197,4 @@ pub fn resume(name: &str) -> Result<(), String> {
 
 pub fn snapshot(name: &str, label: &str) -> Result<String, String> {
     own_disk(name)?.snapshot(label)
-}
-
-/// Makes a file system on a new volume. One that is there stays.
-fn format(name: &str, kind: &str) -> Result<(), String> {
-    let device = device(name)?.display().to_string();
-    // It ends with 2 if it finds nothing.
-    let blkid = palisade_cluster::child::find_program("blkid").map_err(|e| e.to_string())?;
-    let limit = std::time::Duration::from_secs(60);
-    let found =
-        palisade_cluster::child::run(&blkid, &["-p", "-o", "value", "-s", "TYPE", &device], &[], limit);
-    match found.map_err(|e| e.to_string())? {
-        found if found.success() && found.stdout.trim() == kind => Ok(()),
-        found if found.success() => Err(format!("there is data on {device} ({})", found.stdout.trim())),
-        found if found.code == 2 => tool::run(&format!("mkfs.{kind}"), &["-q", &device]).map(drop),
-        found => Err(format!("blkid: {}", found.reason())),
-    }
-}
-
-pub fn mount(name: &str, at: &str) -> Result<(), String> {
-    let device = device(name)?;
-    if mounted(&device)?.is_some_and(|(found, _)| Path::new(&found) == Path::new(at)) {
-        return Ok(());
-    }
-    fs::create_dir_all(at).map_err(|e| format!("{at}: {e}"))?;
-    tool::run("mount", &["--", &device.to_string_lossy(), at]).map(drop)
-}
-
-/// Whether something is mounted at a folder.
-pub fn is_mount_point(at: &Path) -> bool {
-    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
-    device(at).is_some_and(|own| at.parent().and_then(device) != Some(own))
-}
-
-pub fn unmount(at: &Path) -> Result<(), String> {
-    if is_mount_point(at) { tool::run("umount", &["--", &at.to_string_lossy()]).map(drop) } else { Ok(()) }
-}
-
-/// Where a device is mounted, and with which file system.
-pub fn mounted(device: &Path) -> Result<Option<(String, String)>, String> {
-    let number = fs::metadata(device).map_err(|e| format!("{}: {e}", device.display()))?.rdev();
-    let number = format!("{}:{}", nix::sys::stat::major(number), nix::sys::stat::minor(number));
-    let table = fs::read_to_string("/proc/self/mountinfo").map_err(|e| format!("mountinfo: {e}"))?;
-    Ok(table.lines().find_map(|line| mount_of(line, &number)))
-}
-
-/// Mount point and file system of a line of mountinfo, if it is about that device.
-fn mount_of(line: &str, number: &str) -> Option<(String, String)> {
-    let (mount, system) = line.split_once(" - ")?;
-    let mut words = mount.split(' ').skip(2);
-    let (found, at) = (words.next()?, words.nth(1)?);
-    (found == number)
-        .then(|| (at.replace("\\040", " "), system.split(' ').next().unwrap_or_default().to_owned()))
-}
-
-/// Makes a mounted file system as large as its volume; gives its mount point.
-pub fn stretch(name: &str) -> Result<Option<String>, String> {
-    let device = device(name)?;
-    let Some((at, kind)) = mounted(&device)? else { return Ok(None) };
-    match kind.as_str() {
-        "ext2" | "ext3" | "ext4" => tool::run("resize2fs", &[&device.to_string_lossy()]),
-        "xfs" => tool::run("xfs_growfs", &[&at]),
-        "btrfs" => tool::run("btrfs", &["filesystem", "resize", "max", &at]),
-        other => return Err(format!("{at} has a file system ({other}) that has to be enlarged by hand")),
-    }?;
-    Ok(Some(at))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mount_is_found_by_its_device() {
-        let line = r"36 35 7:5 / /srv/my\040data rw,noatime master:1 - ext4 /dev/drbd100 rw,errors=continue";
-        assert_eq!(mount_of(line, "7:5"), Some(("/srv/my data".to_owned(), "ext4".to_owned())));
-        assert_eq!(mount_of(line, "7:6"), None);
-    }
 }

@@ -9,7 +9,8 @@ use palisade_control::{
 use serde::{Deserialize, Serialize};
 
 use super::files;
-use crate::node::{tool, work};
+use crate::node::filesystem::Mount;
+use crate::node::{filesystem, tool};
 use crate::storage::Disk;
 
 /// Longest time for an answer of the engine.
@@ -101,9 +102,8 @@ fn used(state: &ResourceStatus) -> Result<Vec<String>, String> {
     let mut used = Vec::new();
     for device in state.devices.iter().filter(|device| device.open == Some(true)) {
         let path = PathBuf::from(format!("/dev/drbd{}", device.minor));
-        let mounted = if path.exists() { work::mounted(&path)? } else { None };
-        used.push(match mounted {
-            Some((at, _)) => format!("{} is mounted at {at}: umount {at}", path.display()),
+        used.push(match filesystem::mounts(&path)?.first() {
+            Some(Mount { at, .. }) => format!("{} is mounted at {at}: umount {at}", path.display()),
             None => format!("{} is in use: end what uses it (fuser -v {0})", path.display()),
         });
     }
