@@ -115,6 +115,16 @@ impl Layout {
         self.members.iter().find(|member| member.host == host)
     }
 
+    /// Whether another node's resource of the same name is this volume. The two may differ in a node that is being
+    /// moved, so two common nodes are enough.
+    pub fn is_same(&self, other: &Self) -> bool {
+        let common: Vec<_> =
+            self.members.iter().filter_map(|own| Some((own, other.member(&own.host)?))).collect();
+        self.minor == other.minor
+            && common.len() >= self.members.len().min(2)
+            && common.iter().all(|(own, theirs)| (own.id, own.port) == (theirs.id, theirs.port))
+    }
+
     /// The nodes with a disk.
     pub fn replicas(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.disk.is_some())
@@ -211,5 +221,18 @@ mod tests {
         for name in ["", "a b", "-x", ".x", "a/b", "ä", "all", &"x".repeat(65)] {
             check_name(name).unwrap_err();
         }
+    }
+
+    #[test]
+    fn a_resource_of_the_same_name_may_be_another_volume() {
+        let changed = |edit: fn(&mut Layout)| {
+            let mut other = layout();
+            edit(&mut other);
+            layout().is_same(&other)
+        };
+        assert!(changed(|other| other.members[1].host = "dave".to_owned()));
+        assert!(!changed(|other| other.minor = 7));
+        assert!(!changed(|other| other.members[1].port = 7999));
+        assert!(!changed(|other| other.members.truncate(1)));
     }
 }

@@ -74,6 +74,11 @@ pub enum Task {
         /// Also if it may hold data. Without that, only what was begun and holds none goes.
         data: bool,
     },
+    /// Fails if [`Task::Remove`] would, or if it would break something else. Changes nothing. Answer: `()`.
+    CheckRemove {
+        /// The volume.
+        name: String,
+    },
     /// Answer: [`Room`].
     Room {
         /// The volume.
@@ -241,6 +246,9 @@ pub struct Facts {
     pub volume: Option<Result<Layout, String>>,
     /// A mistake in the configuration.
     pub mistake: Option<String>,
+    /// What keeps a new volume from having this name there, apart from its disk.
+    #[serde(default)]
+    pub obstacle: Option<String>,
     /// The disk that was asked for.
     pub disk: Option<Result<Place, String>>,
     /// What was begun there with this volume and is not finished.
@@ -297,8 +305,25 @@ pub struct Note {
     pub text: String,
     /// The node's own disk.
     pub disk: Option<Disk>,
+    /// Set until the disk is known to exist: the tag by which it is told from one that was created by hand under the same
+    /// name while the command was interrupted.
+    #[serde(default)]
+    pub claim: Option<String>,
     /// Its metadata are made.
     pub is_made: bool,
     /// The volume may hold data.
     pub is_kept: bool,
+}
+
+impl Note {
+    /// A change of which nothing is done yet.
+    pub fn new(change: Change, layout: Layout, text: String, disk: Option<Disk>) -> Self {
+        Self { change, layout, text, disk, claim: None, is_made: false, is_kept: false }
+    }
+
+    /// Whether the name of the disk was taken by something else before the disk was created.
+    pub fn has_foreign_disk(&self) -> Result<bool, String> {
+        let (Some(disk), Some(claim)) = (&self.disk, &self.claim) else { return Ok(false) };
+        Ok(disk.exists()? && !disk.has_claim(claim)?)
+    }
 }

@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::Outcome;
 use super::size::shown;
-use crate::layout::disk_bytes;
+use crate::layout::{Layout, disk_bytes};
 use crate::message::{Facts, Place};
 
 /// Clocks further apart make logs that cannot be read side by side.
@@ -69,9 +69,7 @@ pub fn objections(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64>
     if off > CLOCK_MS_MAX {
         reasons.push(format!("{name}: its clock is {} s off; let chrony set both", off / 1000));
     }
-    if let Some(mistake) = &facts.mistake {
-        reasons.push(format!("{name}: {mistake}"));
-    }
+    reasons.extend(facts.mistake.iter().chain(&facts.obstacle).map(|why| format!("{name}: {why}")));
     reasons
 }
 
@@ -101,6 +99,15 @@ pub fn taken_since(nodes: &[(String, Facts)]) -> Vec<String> {
     let untouched = nodes.iter().filter(|(_, facts)| facts.unfinished.is_none() && facts.volume.is_none());
     let places = untouched.filter_map(|(name, facts)| Some((name, facts.disk.as_ref()?.as_ref().ok()?)));
     places.filter(|(_, place)| place.is_taken).map(|(name, place)| taken(name, place)).collect()
+}
+
+/// The nodes whose resource of this name is another volume.
+pub fn other_volumes(layout: &Layout, nodes: &[(String, Facts)]) -> Vec<String> {
+    let is_other = |found: &Result<Layout, String>| !found.as_ref().is_ok_and(|found| layout.is_same(found));
+    let others = nodes.iter().filter(|(_, facts)| facts.volume.as_ref().is_some_and(is_other));
+    others
+        .map(|(node, _)| format!("{node}: its '{}' is another volume, and stays as it is", layout.name))
+        .collect()
 }
 
 /// A minor and a port that are free on all nodes.
@@ -157,6 +164,7 @@ mod tests {
             ports: [7790].into(),
             volume: None,
             mistake: None,
+            obstacle: None,
             disk: Some(Ok(Place { disk, free: 20 << 30, is_zeroed: true, is_taken: false })),
             unfinished: None,
         }

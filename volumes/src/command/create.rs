@@ -5,7 +5,7 @@ use std::io::Read;
 
 use super::choose::{self, Network};
 use super::size::{parse, shown};
-use super::{CONNECT_MAX, Outcome, is_whole, says, wait, who};
+use super::{CONNECT_MAX, Outcome, all_clear, is_whole, says, wait, who};
 use crate::layout::{Layout, Member, check_name};
 use crate::message::{Change, Facts, Note, Task, Wanted};
 use crate::nodes::{Nodes, is_own};
@@ -93,8 +93,8 @@ pub fn run(args: &Args) -> Outcome {
     let begun = facts.iter().find_map(|(_, facts)| facts.unfinished.clone());
     let layout = match begun {
         Some(begun) => resumed(args, begun).and_then(|layout| {
-            let taken = choose::taken_since(&facts);
-            if taken.is_empty() { Ok(layout) } else { Err(taken) }
+            all_clear([choose::taken_since(&facts), choose::other_volumes(&layout, &facts)].concat())?;
+            Ok(layout)
         }),
         None => new_layout(args, &facts),
     };
@@ -189,15 +189,16 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
         port: numbers.1,
         disk,
     });
-    let secret = secret().map_err(|e| vec![format!("/dev/urandom: {e}")])?;
+    let secret = random_hex()?;
     let (name, bytes, minor) = (args.name.clone(), args.size, numbers.0);
     Ok(Layout { name, bytes, migrates: args.live_migration, minor, secret, members: members.collect() })
 }
 
 /// 128 random bits as text.
-fn secret() -> std::io::Result<String> {
+pub fn random_hex() -> Outcome<String> {
     let mut bytes = [0; 16];
-    std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    let read = std::fs::File::open("/dev/urandom").and_then(|mut random| random.read_exact(&mut bytes));
+    read.map_err(|e| vec![format!("/dev/urandom: {e}")])?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
@@ -206,6 +207,7 @@ fn make(nodes: &Nodes, args: &Args, layout: &Layout, facts: &[(String, Facts)]) 
     let one = |task: fn(String) -> Task| move |_: &_| Some(task(name.clone()));
     let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
     says(&format!("{}: disks, configuration and metadata", hosts.join(", ")));
+    let claim = random_hex()?;
     nodes.each::<()>(|node| {
         let (_, facts) = facts.iter().find(|(name, _)| *name == node.name)?;
         // Its own note says how far it came.
@@ -217,12 +219,10 @@ fn make(nodes: &Nodes, args: &Args, layout: &Layout, facts: &[(String, Facts)]) 
         // An interrupted command had ended on a node that has the volume without a note.
         let ended = facts.volume.is_some();
         Some(Task::Begin(Box::new(Note {
-            change: Change::Create,
-            layout,
-            text,
-            disk,
+            claim: (!ended).then(|| claim.clone()),
             is_made: ended,
             is_kept: ended,
+            ..Note::new(Change::Create, layout, text, disk)
         })))
     })?;
     nodes.each::<()>(one(|name| Task::Make { name }))?;

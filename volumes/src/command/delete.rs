@@ -6,8 +6,8 @@ use std::time::Instant;
 
 use palisade_control::{ResourceStatus, Role};
 
-use super::{CLOSE_MAX, LOOK_INTERVAL, Outcome, known, says, who};
-use crate::message::Task;
+use super::{CLOSE_MAX, LOOK_INTERVAL, Outcome, all_clear, choose, known, says, who};
+use crate::message::{Facts, Task};
 use crate::node::begun;
 use crate::nodes::{Nodes, is_own};
 
@@ -40,10 +40,12 @@ pub fn run(args: &Args) -> Outcome {
     let name = &args.name;
     // An interrupted command has noted the nodes.
     let layout = known(name).or_else(|why| begun(name).ok_or(why));
-    let names: BTreeSet<String> = match layout {
-        Ok(layout) => layout.members.into_iter().map(|member| member.host).collect(),
+    let names: BTreeSet<String> = match &layout {
+        Ok(layout) => layout.members.iter().map(|member| member.host.clone()).collect(),
         Err(why) if args.on.is_empty() => {
-            return Err([why, vec!["name the nodes with --on if it is on others".to_owned()]].concat());
+            return Err(
+                [why.clone(), vec!["name the nodes with --on if it is on others".to_owned()]].concat()
+            );
         }
         Err(_) => args.on.iter().cloned().collect(),
     };
@@ -51,6 +53,12 @@ pub fn run(args: &Args) -> Outcome {
         return Err(vec!["nothing was removed".to_owned()]);
     }
     let nodes = Nodes::connect(&names, &who(&format!("delete {name}")))?;
+    let facts: Vec<(String, Facts)> = nodes.each(|_| Some(Task::Look { name: name.clone(), disk: None }))?;
+    let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
+    if let Some(layout) = layout.ok().or_else(theirs) {
+        all_clear(choose::other_volumes(&layout, &facts))?;
+    }
+    nodes.each::<()>(|_| Some(Task::CheckRemove { name: name.clone() }))?;
     let began = Instant::now();
     let mut states: Vec<(String, Option<ResourceStatus>)>;
     loop {

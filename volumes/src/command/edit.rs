@@ -39,6 +39,34 @@ pub fn without(name: &str, text: &str, host: &str) -> Result<String, String> {
     checked(name, new, |found| found.member(host).is_none())
 }
 
+/// The text without a resource; `None` if only comments would be left.
+pub fn without_resource(name: &str, text: &str) -> Result<Option<String>, String> {
+    let tokens = tokens(text);
+    let section = resource(name, &tokens)?;
+    let mut rest = text.to_owned();
+    rest.replace_range(tokens[section.start].1.start..tokens[section.end].1.end, "");
+    Ok((section.len() + 1 < tokens.len()).then_some(rest))
+}
+
+type Token = (String, Range<usize>);
+
+/// The index of the brace that closes the one at `open`.
+fn closing(tokens: &[Token], open: usize) -> Option<usize> {
+    let mut depth = 0;
+    tokens.iter().enumerate().skip(open).find_map(|(at, (word, _))| {
+        depth += i32::from(word == "{") - i32::from(word == "}");
+        (depth == 0).then_some(at)
+    })
+}
+
+/// From the token `resource` to its closing brace.
+fn resource(name: &str, tokens: &[Token]) -> Result<Range<usize>, String> {
+    let opens = |three: &[Token]| three.iter().map(|(word, _)| word).eq(["resource", name, "{"]);
+    let begin =
+        tokens.windows(3).position(opens).ok_or_else(|| format!("'{name}' is not found in its file"))?;
+    Ok(begin..closing(tokens, begin + 2).ok_or("a brace is missing")?)
+}
+
 fn checked(name: &str, text: String, is_right: impl Fn(&Layout) -> bool) -> Result<String, String> {
     let found = read(name, &text).map_err(|why| format!("the changed file would be wrong: {why}"))?;
     if is_right(&found) { Ok(text) } else { Err(format!("the file of '{name}' has to be changed by hand")) }
@@ -61,20 +89,11 @@ impl Parts {
         let tokens = tokens(text);
         let (mut sections, mut named): (Vec<_>, Vec<_>) = (Vec::new(), Vec::new());
         let is = |at: usize, wanted: &str| tokens.get(at).is_some_and(|(word, _)| word == wanted);
-        let closed = |open: usize| {
-            let mut depth = 0;
-            tokens.iter().enumerate().skip(open).find_map(|(at, (word, _))| {
-                depth += i32::from(word == "{") - i32::from(word == "}");
-                (depth == 0).then_some(at)
-            })
-        };
-        let begin = (0..tokens.len()).find(|at| is(*at, "resource") && is(at + 1, name) && is(at + 2, "{"));
-        let begin = begin.ok_or_else(|| format!("'{name}' is not found in its file"))?;
-        let end = closed(begin + 2).ok_or("a brace is missing")?;
+        let Range { start: begin, end } = resource(name, &tokens)?;
         let mut at = begin + 3;
         while at < end {
             let open = (at..end).find(|at| is(*at, "{") || is(*at, ";")).unwrap_or(end);
-            let close = if is(open, "{") { closed(open).unwrap_or(end) } else { open };
+            let close = if is(open, "{") { closing(&tokens, open).unwrap_or(end) } else { open };
             if is(at, "on") && open == at + 2 {
                 sections.push((tokens[at + 1].0.clone(), tokens[at].1.start..tokens[close].1.end));
             }
@@ -93,7 +112,7 @@ impl Parts {
 }
 
 /// Words, braces and semicolons with their places; without comments and quotes.
-fn tokens(text: &str) -> Vec<(String, Range<usize>)> {
+fn tokens(text: &str) -> Vec<Token> {
     let mut found = Vec::new();
     let mut rest = text.char_indices().peekable();
     while let Some((begin, first)) = rest.next() {
@@ -102,7 +121,7 @@ fn tokens(text: &str) -> Vec<(String, Range<usize>)> {
             '"' => {
                 let mut word = String::new();
                 while let Some((_, c)) = rest.next_if(|(_, c)| *c != '"') {
-                    word.push(c);
+                    word.extend(if c == '\\' { rest.next().map(|(_, escaped)| escaped) } else { Some(c) });
                 }
                 let end = rest.next().map_or(text.len(), |(at, _)| at + 1);
                 found.push((word, begin..end));
@@ -160,5 +179,13 @@ mod tests {
             assert!(error.contains(why), "{error}");
         }
         assert!(without("web", TEXT, "dave").unwrap_err().contains("no section"));
+    }
+
+    #[test]
+    fn only_the_resource_leaves_its_file() {
+        assert_eq!(without_resource("web", TEXT), Ok(None));
+        let others = "global { usage-count no; }\nresource db { net { shared-secret \"\\\" }\"; } }\n";
+        let rest = without_resource("web", &format!("{others}{TEXT}")).unwrap().unwrap();
+        assert!(rest.starts_with(others) && !rest.contains("alice"), "{rest}");
     }
 }

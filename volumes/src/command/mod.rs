@@ -15,10 +15,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use palisade_conf::{Config, FileSource};
-use palisade_control::{DiskState, ResourceStatus};
+use palisade_control::{DiskState, ResourceStatus, Role};
 
 use crate::layout::Layout;
-use crate::message::Task;
+use crate::message::{Facts, Task};
 use crate::nodes::{Node, Nodes};
 
 /// What a command ends with: all reasons at once.
@@ -54,10 +54,35 @@ pub fn known(name: &str) -> Outcome<Layout> {
     Layout::of(config.resource(name).ok_or_else(none)?).map_err(reasons)
 }
 
-/// Sessions with all nodes of a volume.
+/// Sessions with the nodes of a volume. A diskless node that cannot be reached is reported and left out: it may be down,
+/// or have only `palisade-tiebreaker`.
 fn sessions(layout: &Layout, what: &str) -> Outcome<Nodes> {
     let names: BTreeSet<String> = layout.members.iter().map(|member| member.host.clone()).collect();
-    Nodes::connect(&names, &who(what))
+    let (nodes, reasons) = Nodes::reach(&names, &who(what));
+    if layout.replicas().any(|member| nodes.get(&member.host).is_err()) {
+        return Err(reasons);
+    }
+    check_same(&nodes, layout, |_| true)?;
+    let first = layout.replicas().next().map_or("", |member| &member.host);
+    let peers =
+        state(nodes.get(first)?, &layout.name).map_err(|why| vec![why])?.map(|state| state.connections);
+    if peers.iter().flatten().any(|peer| peer.peer_role == Role::Primary && nodes.get(&peer.name).is_err()) {
+        return Err(reasons);
+    }
+    reasons.iter().for_each(|why| says(&format!("left out, it has no disk: {why}")));
+    Ok(nodes)
+}
+
+/// Refuses if one of the chosen nodes has a resource of this name that is another volume.
+fn check_same(nodes: &Nodes, layout: &Layout, is_chosen: impl Fn(&str) -> bool + Sync) -> Outcome {
+    let look = || Task::Look { name: layout.name.clone(), disk: None };
+    let facts: Vec<(String, Facts)> = nodes.each(|node| is_chosen(&node.name).then(look))?;
+    all_clear(choose::other_volumes(layout, &facts))
+}
+
+/// Fails with the reasons, if there are any.
+fn all_clear(reasons: Vec<String>) -> Outcome {
+    if reasons.is_empty() { Ok(()) } else { Err(reasons) }
 }
 
 /// The state of a volume on a node.

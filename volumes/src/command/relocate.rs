@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use palisade_control::{ResourceStatus, Role};
 
-use super::{Outcome, choose, edit, is_whole, known, says, state, wait, who};
+use super::create::random_hex;
+use super::{Outcome, check_same, choose, edit, is_whole, known, says, state, wait, who};
 use crate::layout::{Layout, Member};
 use crate::message::{Change, Facts, Note, Room, Task, Wanted};
 use crate::nodes::Nodes;
@@ -43,6 +44,11 @@ pub fn run(args: &Args) -> Outcome {
     let user = state(nodes.get(from)?, name).map_err(|why| vec![why])?;
     if user.is_some_and(|state| state.role == Role::Primary) {
         return Err(vec![format!("{from}: '{name}' is in use there; move what uses it first")]);
+    }
+
+    check_same(&nodes, &layout, is_member)?;
+    if is_member(from) {
+        nodes.get(from)?.ask::<()>(&Task::CheckRemove { name: name.clone() }).map_err(|why| vec![why])?;
     }
 
     // Where the command was interrupted, the new node may be named in the file and not have it yet.
@@ -97,14 +103,8 @@ fn join(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<Stri
             let text = edit::with(name, text, layout.minor, &member).map_err(reason)?;
             let disk = facts.disk.as_ref().and_then(|place| Some(place.as_ref().ok()?.disk.clone()));
             let layout = Layout { bytes: room.volume_bytes, ..layout.clone() };
-            let note = Note {
-                change: Change::Join,
-                layout,
-                text: text.clone(),
-                disk,
-                is_made: false,
-                is_kept: false,
-            };
+            let note =
+                Note { claim: Some(random_hex()?), ..Note::new(Change::Join, layout, text.clone(), disk) };
             new.ask::<()>(&Task::Begin(Box::new(note))).map_err(reason)?;
             text
         }

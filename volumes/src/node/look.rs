@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use palisade_conf::{Config, FileSource};
+use palisade_conf::{Config, FileSource, MetaDisk, Resource};
 
-use super::note;
+use super::{note, tool};
+use crate::durable;
 use crate::layout::Layout;
 use crate::message::{Facts, Place, Wanted};
+use crate::nodes::is_own;
 use crate::storage::{self, Disk};
 
 pub fn facts(name: &str, disk: Option<&Wanted>) -> Facts {
@@ -32,7 +35,8 @@ pub fn facts(name: &str, disk: Option<&Wanted>) -> Facts {
         ports: ports(config.as_ref()),
         volume: resource.map(Layout::of),
         mistake,
-        disk: disk.map(|wanted| place(name, wanted)),
+        obstacle: (resource.is_none() && unfinished.is_none()).then(|| obstacle(name)).flatten(),
+        disk: disk.map(|wanted| place(name, wanted, config.as_ref())),
         unfinished,
     }
 }
@@ -43,11 +47,48 @@ pub fn configuration() -> Result<Option<Config>, String> {
     Config::load(&file, &FileSource).map(Some).map_err(|e| e.to_string())
 }
 
-fn place(name: &str, wanted: &Wanted) -> Result<Place, String> {
+/// The file that `create` writes.
+pub fn file_of(name: &str) -> PathBuf {
+    Path::new("/etc/drbd.d").join(format!("{name}.res"))
+}
+
+/// What uses a name that no configured resource has.
+fn obstacle(name: &str) -> Option<String> {
+    let file = file_of(name);
+    if durable::exists(&file) {
+        return Some(format!("{} is there already, and stays as it is; choose another name", file.display()));
+    }
+    (tool::state(name) != Ok(None))
+        .then(|| format!("a resource '{name}' runs there that is not in drbd.conf; choose another name"))
+}
+
+/// The resources that have a path as disk or meta-disk on this node, whether or not it exists now.
+pub fn users<'c>(config: Option<&'c Config>, path: &Path) -> Vec<&'c str> {
+    let real = |path: &Path| std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let path = real(path);
+    let uses = |resource: &&Resource| {
+        let own = resource.body.hosts.iter().filter(|host| host.names().iter().any(|name| is_own(name)));
+        own.flat_map(|host| host.volumes.iter()).any(|volume| {
+            let meta = match &volume.meta_disk {
+                Some(MetaDisk::Flexible(device) | MetaDisk::Indexed { device, .. }) => Some(device),
+                _ => None,
+            };
+            volume.disk.iter().chain(meta).any(|disk| real(Path::new(disk.as_str())) == path)
+        })
+    };
+    config
+        .into_iter()
+        .flat_map(Config::resources)
+        .filter(uses)
+        .map(|resource| resource.name.as_str())
+        .collect()
+}
+
+fn place(name: &str, wanted: &Wanted, config: Option<&Config>) -> Result<Place, String> {
     let pool = storage::choose(wanted.pool.as_deref())?;
     let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
     let disk = Disk { pool, name: name.to_owned() };
-    let is_taken = disk.bytes()?.is_some();
+    let is_taken = disk.exists()? || !users(config, &disk.path()).is_empty();
     Ok(Place { disk, free, is_zeroed, is_taken })
 }
 

@@ -6,6 +6,7 @@
 pub mod filesystem;
 mod look;
 mod note;
+mod remove;
 pub mod tool;
 pub mod work;
 

@@ -62,3 +62,14 @@ pub fn systemctl(verb: &str, name: &str) -> Result<(), String> {
     let mut directories = entries.filter(|path| path.is_dir()).chain([units.to_owned()]);
     directories.try_for_each(|path| File::open(&path).and_then(|dir| dir.sync_all()).map_err(about(&path)))
 }
+
+/// Has `palisade-tiebreaker` read the configuration again. Returns false if it does not run on this node.
+pub fn reload_tiebreaker() -> Result<bool, String> {
+    const UNIT: &str = "palisade-tiebreaker.service";
+    if !Path::new("/run/systemd/system").exists()
+        || run("systemctl", &["is-active", "--quiet", UNIT]).is_err()
+    {
+        return Ok(false);
+    }
+    run("systemctl", &["reload", UNIT]).map(|_| true)
+}

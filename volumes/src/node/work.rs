@@ -3,20 +3,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{filesystem, look, note, tool};
+use super::{filesystem, look, note, remove, tool};
 use crate::certificates;
 use crate::durable::{self, PRIVATE};
 use crate::layout::{Layout, disk_bytes};
-use crate::message::{Change, Note, Room, Task};
+use crate::message::{Room, Task};
 use crate::nodes::is_own;
 use crate::split_brain::side;
 use crate::storage::Disk;
 
 /// The data generation of new metadata.
 const JUST_CREATED: &str = "0000000000000004:";
-
-/// Where files of resources are.
-const FOLDER: &str = "/etc/drbd.d";
 
 /// `/etc/drbd.conf` where there is none.
 const CONFIGURATION: &str = "include \"drbd.d/*.res\";\n";
@@ -41,6 +38,10 @@ pub fn carry_out(task: Task) -> Result<(), String> {
             if before != text {
                 durable::edit(&path, &text)?;
             }
+            if tool::state(&name)?.is_none() && own_disk_path(&name)?.is_none() && tool::reload_tiebreaker()?
+            {
+                return Ok(());
+            }
             tool::drbdadm(&["adjust", &name]).map(drop)
         }
         Task::ForgetPeer { name, id } => {
@@ -48,7 +49,8 @@ pub fn carry_out(task: Task) -> Result<(), String> {
             let _ = tool::drbdsetup(&["forget-peer", &name, &id.to_string()]);
             Ok(())
         }
-        Task::Remove { name, data } => remove(&name, data),
+        Task::CheckRemove { name } => remove::check(&name),
+        Task::Remove { name, data } => remove::run(&name, data),
         Task::Grow { name, bytes } => own_disk(&name)?.grow(disk_bytes(bytes)),
         Task::Resize { name, equal } => {
             let clean: &[&str] = if equal { &["--", "--assume-clean"] } else { &[] };
@@ -71,20 +73,30 @@ pub fn carry_out(task: Task) -> Result<(), String> {
 fn make(name: &str) -> Result<(), String> {
     let mut noted = note::need(name)?;
     if let Some(disk) = &noted.disk {
-        disk.make(disk_bytes(noted.layout.bytes))?;
+        if noted.has_foreign_disk()? {
+            return Err(format!(
+                "{} was created by something else, and stays as it is",
+                disk.path().display()
+            ));
+        }
+        disk.make(disk_bytes(noted.layout.bytes), noted.claim.as_deref())?;
+        if noted.claim.take().is_some() {
+            note::write(&noted)?;
+        }
     }
-    let path = Path::new(FOLDER).join(format!("{name}.res"));
-    let text = &noted.text;
-    match fs::read_to_string(&path) {
-        Ok(found) if found == *text => {}
-        Ok(_) => return Err(format!("{} is there already, with another text", path.display())),
-        Err(_) => durable::write(&path, text, PRIVATE)?,
+    let path = look::file_of(name);
+    if !durable::exists(&path) {
+        durable::write(&path, &noted.text, PRIVATE)?;
+    } else if !fs::read(&path).is_ok_and(|found| found == noted.text.as_bytes()) {
+        return Err(format!("{} is there already, with another text", path.display()));
     }
     if palisade_conf::default_file("/etc", &palisade_conf::FileSource).is_none() {
         durable::write(Path::new("/etc/drbd.conf"), CONFIGURATION, PRIVATE)?;
     }
     if look::configuration()?.is_none_or(|config| config.resource(name).is_none()) {
-        return Err(format!("drbd.conf does not include {FOLDER}/*.res: add 'include \"drbd.d/*.res\";'"));
+        return Err(
+            "drbd.conf does not include /etc/drbd.d/*.res: add 'include \"drbd.d/*.res\";'".to_owned()
+        );
     }
     // A volume that runs has its metadata, whatever the note says.
     if noted.disk.is_some() && !noted.is_made && tool::state(name)?.is_none() {
@@ -120,62 +132,19 @@ pub fn file(name: &str) -> Result<(PathBuf, String), String> {
 }
 
 /// The disk that this node has for a volume.
-fn own_disk(name: &str) -> Result<Disk, String> {
+pub fn own_disk(name: &str) -> Result<Disk, String> {
+    Disk::at(&own_disk_path(name)?.ok_or_else(|| format!("this node has no disk of '{name}'"))?)
+}
+
+fn own_disk_path(name: &str) -> Result<Option<PathBuf>, String> {
     let config = look::configuration()?;
     let resource = config.as_ref().and_then(|config| config.resource(name));
-    let layout = Layout::of(resource.ok_or_else(|| format!("there is no '{name}'"))?)?;
-    Disk::at(&own_path(&layout).ok_or_else(|| format!("this node has no disk of '{name}'"))?)
+    Ok(own_path(&Layout::of(resource.ok_or_else(|| format!("there is no '{name}'"))?)?))
 }
 
 /// The disk of this node, as the configuration has it.
-fn own_path(layout: &Layout) -> Option<PathBuf> {
+pub fn own_path(layout: &Layout) -> Option<PathBuf> {
     layout.members.iter().find(|member| is_own(&member.host))?.disk.clone()
-}
-
-/// What is to be removed here, noted first: none if nothing is there.
-fn deletion(name: &str, data: bool) -> Result<Option<Note>, String> {
-    let noted = match note::read(name)? {
-        Some(begun) if !data && begun.change != Change::Delete && begun.is_kept => {
-            return Err(format!("'{name}' may hold data: only 'delete' removes it"));
-        }
-        Some(begun) => Note { change: Change::Delete, ..begun },
-        None if !data => return Ok(None),
-        None => {
-            let config = look::configuration()?;
-            let Some(resource) = config.as_ref().and_then(|config| config.resource(name)) else {
-                return Ok(None);
-            };
-            let layout = Layout::of(resource)?;
-            let disk = own_path(&layout).map(|path| Disk::at(&path)).transpose()?;
-            Note { change: Change::Delete, layout, text: String::new(), disk, is_made: true, is_kept: true }
-        }
-    };
-    note::write(&noted)?;
-    Ok(Some(noted))
-}
-
-fn remove(name: &str, data: bool) -> Result<(), String> {
-    let Some(noted) = deletion(name, data)? else { return Ok(()) };
-    let config = look::configuration()?;
-    let path = config.as_ref().and_then(|config| Some(config.resource(name)?.at.file().to_owned()));
-    if let Some((config, path)) = config.as_ref().zip(path.as_ref())
-        && config.resources().iter().any(|other| other.name != name && other.at.file() == path)
-    {
-        return Err(format!("{path} has other resources as well: give each a file of its own"));
-    }
-    if tool::state(name)?.is_some() {
-        tool::drbdsetup(&["down", name])?;
-    }
-    tool::systemctl("disable", name)?;
-    if let Some(path) = path {
-        durable::remove(Path::new(&path))?;
-    }
-    if let Some(disk) = &noted.disk {
-        disk.remove()?;
-    }
-    // Another volume of that name has a past of its own.
-    let _ = durable::remove(&palisade_metadata::note::history_of(name));
-    note::forget(name)
 }
 
 pub fn room(name: &str) -> Result<Room, String> {

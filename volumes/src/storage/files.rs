@@ -1,7 +1,7 @@
 //! Disks that are sparse files.
 
 use std::fs::{self, File};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -36,6 +36,11 @@ pub fn bytes(path: &Path) -> Result<Option<u64>, String> {
     }
 }
 
+/// Whether the path is a regular file that is one hole.
+pub fn is_blank(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.blocks() == 0)
+}
+
 /// Makes a file, or makes it larger. Its new part reads as zeroes.
 pub fn make(path: &Path, bytes: u64) -> Result<(), String> {
     let file = File::options().create(true).truncate(false).write(true).mode(0o600).open(path);
@@ -45,7 +50,6 @@ pub fn make(path: &Path, bytes: u64) -> Result<(), String> {
 
 /// A copy of its own, where there is room for it.
 pub fn copy(path: &Path, label: &str) -> Result<String, String> {
-    use std::os::unix::fs::MetadataExt as _;
     let used = fs::metadata(path).map_err(about(path))?.blocks() * 512;
     let directory = path.parent().ok_or("the file has no folder")?;
     let free = space(directory)?.free;

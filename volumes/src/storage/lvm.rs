@@ -80,8 +80,12 @@ pub fn disk(path: &Path) -> Result<Disk, String> {
     let about = |e: String| {
         format!("{} is neither a logical volume, nor one of ZFS, nor a file: {e}", path.display())
     };
-    let found = rows("lvs", "vg_name,lv_name,pool_lv", &[&path.to_string_lossy()]).map_err(about)?;
-    let row = found.into_iter().next().ok_or_else(|| about("LVM does not know it".to_owned()))?;
+    let found = rows("lvs", "vg_name,lv_name,pool_lv,lv_path,lv_dm_path", &[&path.to_string_lossy()])
+        .map_err(about)?;
+    // lvs takes /dev/md0 for the volume group md0, and lists all that is in it.
+    let real = |path: &Path| std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let is_it = |row: &Vec<String>| row[3..].iter().any(|own| real(Path::new(own)) == real(path));
+    let row = found.into_iter().find(is_it).ok_or_else(|| about("LVM does not know it".to_owned()))?;
     let thin = Some(row[2].clone()).filter(|pool| !pool.is_empty());
     Ok(Disk { pool: Pool::Lvm { group: row[0].clone(), thin }, name: row[1].clone() })
 }
@@ -92,13 +96,38 @@ pub fn bytes(group: &str, name: &str) -> Result<Option<u64>, String> {
     Ok(found.iter().find(|row| row[0] == name).and_then(|row| row[1].parse().ok()))
 }
 
-pub fn make(group: &str, thin: Option<&str>, name: &str, bytes: u64) -> Result<(), String> {
-    let size = format!("{bytes}b");
-    match thin {
-        Some(thin) => done("lvcreate", &["-y", "-n", name, "-V", &size, "--thinpool", thin, group]),
-        None => done("lvcreate", &["-y", "-W", "y", "-Z", "y", "-n", name, "-L", &size, group]),
+fn tag(claim: &str) -> String {
+    format!("palisade.volume={claim}")
+}
+
+pub fn make(
+    group: &str,
+    thin: Option<&str>,
+    name: &str,
+    bytes: u64,
+    claim: Option<&str>,
+) -> Result<(), String> {
+    let (size, tag) = (format!("{bytes}b"), claim.map(tag));
+    let mut args = match thin {
+        Some(thin) => vec!["-y", "-n", name, "-V", &size, "--thinpool", thin, group],
+        None => vec!["-y", "-W", "y", "-Z", "y", "-n", name, "-L", &size, group],
+    };
+    args.extend(tag.iter().flat_map(|tag| ["--addtag", tag]));
+    done("lvcreate", &args).map(drop)
+}
+
+pub fn has_claim(group: &str, name: &str, claim: &str) -> Result<bool, String> {
+    let found = rows("lvs", "lv_tags", &[&format!("{group}/{name}")])?;
+    Ok(found.iter().flatten().any(|tags| tags.split(',').any(|found| found == tag(claim))))
+}
+
+/// `lvremove` takes the thick snapshots of a volume with it.
+pub fn check_remove(group: &str, name: &str) -> Result<(), String> {
+    let found = rows("lvs", "lv_name,origin,pool_lv,lv_device_open", &[group])?;
+    match found.iter().find(|row| row[1] == name && row[2].is_empty() && row[3] == "open") {
+        Some(row) => Err(format!("its snapshot {group}/{} is in use", row[0])),
+        None => Ok(()),
     }
-    .map(drop)
 }
 
 pub fn grow(group: &str, name: &str, bytes: u64) -> Result<(), String> {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::durable;
 pub use pools::{all, choose};
 
 /// Room from which disks are made.
@@ -112,15 +113,42 @@ impl Disk {
         }
     }
 
-    /// Makes it, unless it is there.
-    pub fn make(&self, bytes: u64) -> Result<(), String> {
-        if self.bytes()?.is_some() {
-            return Ok(());
-        }
+    /// Whether anything has its name.
+    pub fn exists(&self) -> Result<bool, String> {
         match &self.pool {
-            Pool::Lvm { group, thin } => lvm::make(group, thin.as_deref(), &self.name, bytes),
-            Pool::Zfs { dataset } => zfs::make(dataset, &self.name, bytes),
+            Pool::Lvm { .. } => Ok(self.bytes()?.is_some()),
+            Pool::Zfs { dataset } => zfs::exists(&format!("{dataset}/{}", self.name)),
+            Pool::Files { .. } => Ok(durable::exists(&self.path())),
+        }
+    }
+
+    /// Creates it, unless it exists, and tags it with `claim`.
+    pub fn make(&self, bytes: u64, claim: Option<&str>) -> Result<(), String> {
+        match &self.pool {
+            Pool::Lvm { .. } if self.exists()? => Ok(()),
+            Pool::Lvm { group, thin } => lvm::make(group, thin.as_deref(), &self.name, bytes, claim),
+            Pool::Zfs { dataset } => zfs::make(dataset, &self.name, bytes, claim),
+            // A power cut may have left it empty.
+            Pool::Files { .. } if self.bytes()? >= Some(bytes) => Ok(()),
             Pool::Files { .. } => files::make(&self.path(), bytes),
+        }
+    }
+
+    /// Whether [`Self::make`] created it with that claim. Files have no tags: one without any data counts.
+    pub fn has_claim(&self, claim: &str) -> Result<bool, String> {
+        match &self.pool {
+            Pool::Lvm { group, .. } => lvm::has_claim(group, &self.name, claim),
+            Pool::Zfs { dataset } => zfs::has_claim(dataset, &self.name, claim),
+            Pool::Files { .. } => Ok(files::is_blank(&self.path())),
+        }
+    }
+
+    /// Fails if a snapshot that would be removed with it is in use.
+    pub fn check_remove(&self) -> Result<(), String> {
+        match &self.pool {
+            Pool::Lvm { group, .. } => lvm::check_remove(group, &self.name),
+            Pool::Zfs { dataset } if self.exists()? => zfs::check_remove(dataset, &self.name),
+            Pool::Zfs { .. } | Pool::Files { .. } => Ok(()),
         }
     }
 
@@ -146,7 +174,7 @@ impl Disk {
         match &self.pool {
             Pool::Lvm { group, .. } => lvm::remove(group, &self.name),
             Pool::Zfs { dataset } => zfs::remove(dataset, &self.name),
-            Pool::Files { .. } => crate::durable::remove(&self.path()),
+            Pool::Files { .. } => durable::remove(&self.path()),
         }
     }
 

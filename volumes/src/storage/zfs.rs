@@ -9,6 +9,9 @@ use super::{Disk, Pool, Space};
 
 const COMMAND_MAX: Duration = Duration::from_secs(60);
 
+/// The user property with the claim of a new volume.
+const CLAIM: &str = "palisade:volume";
+
 fn run(args: &[&str]) -> Result<Output, String> {
     let program = child::find_program("zfs").map_err(|e| e.to_string())?;
     child::run_logged(&program, args, COMMAND_MAX).map_err(|e| e.to_string())
@@ -41,18 +44,50 @@ pub fn disk(volume: &Path) -> Option<Disk> {
     Some(Disk { pool: Pool::Zfs { dataset }, name: volume.file_name()?.to_str()?.to_owned() })
 }
 
-pub fn bytes(dataset: &str, name: &str) -> Result<Option<u64>, String> {
-    let full = format!("{dataset}/{name}");
-    let output = run(&["list", "-H", "-o", "name", &full])?;
-    if output.success() {
-        return number(&full, "volsize").map(Some);
+/// Whether there is a volume, file system or snapshot of that name.
+pub fn exists(full: &str) -> Result<bool, String> {
+    let output = run(&["list", "-H", "-t", "all", "-d", "0", "-o", "name", "--", full])?;
+    if output.success() || output.reason().contains("does not exist") {
+        return Ok(output.success());
     }
-    let missing = output.reason().contains("does not exist");
-    if missing { Ok(None) } else { Err(format!("zfs list: {}", output.reason())) }
+    Err(format!("zfs list: {}", output.reason()))
 }
 
-pub fn make(dataset: &str, name: &str, bytes: u64) -> Result<(), String> {
-    done(&["create", "-V", &bytes.to_string(), &format!("{dataset}/{name}")]).map(drop)
+pub fn bytes(dataset: &str, name: &str) -> Result<Option<u64>, String> {
+    let full = format!("{dataset}/{name}");
+    exists(&full)?.then(|| number(&full, "volsize")).transpose()
+}
+
+/// Creates a volume, unless it exists.
+pub fn make(dataset: &str, name: &str, bytes: u64, claim: Option<&str>) -> Result<(), String> {
+    let (full, size) = (format!("{dataset}/{name}"), bytes.to_string());
+    if !exists(&full)? {
+        let property = claim.map(|claim| format!("{CLAIM}={claim}"));
+        let options: Vec<&str> = property.iter().flat_map(|property| ["-o", property]).collect();
+        done(&[&["create", "-V", &size], &options[..], &[&full]].concat())?;
+    }
+    Ok(())
+}
+
+pub fn has_claim(dataset: &str, name: &str, claim: &str) -> Result<bool, String> {
+    Ok(done(&["get", "-H", "-o", "value", CLAIM, &format!("{dataset}/{name}")])?.trim() == claim)
+}
+
+/// A clone or a hold of one of its snapshots keeps a volume from being destroyed.
+pub fn check_remove(dataset: &str, name: &str) -> Result<(), String> {
+    let full = format!("{dataset}/{name}");
+    let snapshots = done(&["list", "-Hp", "-t", "snapshot", "-d", "1", "-o", "name,userrefs,clones", &full])?;
+    for line in snapshots.lines() {
+        match line.split('\t').collect::<Vec<_>>()[..] {
+            [_, "0", "" | "-"] => {}
+            [snapshot, "0", clones] => return Err(format!("its snapshot {snapshot} has clones: {clones}")),
+            [snapshot, ..] => {
+                return Err(format!("its snapshot {snapshot} is held ('zfs holds {snapshot}')"));
+            }
+            [] => {}
+        }
+    }
+    Ok(())
 }
 
 pub fn grow(dataset: &str, name: &str, bytes: u64) -> Result<(), String> {
