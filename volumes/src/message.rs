@@ -98,6 +98,12 @@ pub enum Task {
         /// The new part of all disks reads as zeroes.
         equal: bool,
     },
+    /// Flushes and freezes the file system where the volume is mounted, until [`Task::Resume`] or the end of the session.
+    /// Answer: `()`.
+    Freeze {
+        /// The volume.
+        name: String,
+    },
     /// Holds writes back, until [`Task::Resume`] or the end of the session. Answer: `()`.
     Suspend {
         /// The volume.
@@ -108,6 +114,15 @@ pub enum Task {
         /// The volume.
         name: String,
     },
+    /// Fails if the name of the snapshot is taken. Answer: `()`.
+    CheckSnapshot {
+        /// The volume.
+        name: String,
+        /// What its name ends with.
+        label: String,
+    },
+    /// Removes the snapshots that this session has created. Answer: `()`.
+    DropSnapshots,
     /// Answer: the name of the snapshot.
     Snapshot {
         /// The volume.
@@ -203,7 +218,7 @@ pub enum Task {
 impl Task {
     /// Whether its time grows with the volume, so that no timeout fits. ssh still notices a node that is gone.
     pub fn is_unbounded(&self) -> bool {
-        matches!(self, Self::Format { .. } | Self::Stretch { .. } | Self::Copy { .. })
+        matches!(self, Self::Format { .. } | Self::Stretch { .. } | Self::Copy { .. } | Self::Freeze { .. })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -45,7 +46,8 @@ impl Node {
         let mut command = if is_own {
             let own = std::env::current_exe().map_err(|e| format!("this program is not found: {e}"))?;
             let mut command = Command::new(own);
-            command.args(["volume", "serve"]);
+            // Ctrl-C must not kill it: it thaws and resumes the volume when its input ends.
+            command.args(["volume", "serve"]).process_group(0);
             command
         } else {
             let mut command = Command::new("ssh");

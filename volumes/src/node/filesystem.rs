@@ -1,4 +1,4 @@
-//! The file system on a volume: creates, mounts and grows it.
+//! The file system on a volume: creates, mounts, freezes and grows it.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -106,6 +106,29 @@ pub fn mounts(device: &Path) -> Result<Vec<Mount>, String> {
         |mount: &Mount| mount.kind == "btrfs" || fs::metadata(&mount.at).is_ok_and(|root| root.dev() == rdev);
     let all = String::from_utf8_lossy(&table);
     Ok(all.lines().filter_map(Mount::parse).filter(is_on_device).filter(is_visible).collect())
+}
+
+/// Flushes and freezes the file system of a volume. Returns the mount point to [`thaw`], if there is one.
+pub fn freeze(name: &str) -> Result<Option<String>, String> {
+    let Some(device) = find_device(name)? else { return Ok(None) };
+    let mounts = mounts(&device)?;
+    // A container may have a single file of it mounted.
+    let Some(Mount { at, .. }) = mounts.into_iter().find(|mount| Path::new(&mount.at).is_dir()) else {
+        return Ok(None);
+    };
+    match tool::run_to_end("fsfreeze", &["--freeze", &at]) {
+        Ok(_) => Ok(Some(at)),
+        // The administrator has frozen it, and will thaw it.
+        Err(why) if why.ends_with("Device or resource busy") => Ok(None),
+        Err(why) if why.ends_with("Operation not supported") => {
+            tool::run_to_end("sync", &["-f", &at]).map(|_| None)
+        }
+        Err(why) => Err(why),
+    }
+}
+
+pub fn thaw(at: &str) -> Result<(), String> {
+    tool::run_to_end("fsfreeze", &["--unfreeze", at]).map(drop)
 }
 
 /// Grows a mounted file system to the size of its volume, and returns its mount point.

@@ -1,7 +1,7 @@
 //! The part of a command that runs on each node: `palisade volume serve` reads tasks from its standard input.
 //!
 //! A session ends when its input ends, or when the node that asks has been silent for [`SILENCE_MAX`]: it may have lost
-//! its power. What holds up others (the lock, suspended writes) ends with the session.
+//! its power. What holds up others (the lock, a frozen file system, suspended writes) ends with the session.
 
 pub mod filesystem;
 mod look;
@@ -22,6 +22,7 @@ use crate::certificates;
 use crate::layout::Layout;
 use crate::message::Task;
 use crate::split_brain::side;
+use crate::storage::Disk;
 
 /// The asking node sends an empty line more often.
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -42,6 +43,9 @@ pub fn begun(name: &str) -> Option<Layout> {
 struct Session {
     lock: Option<Lock>,
     suspended: BTreeSet<String>,
+    /// Mount points.
+    frozen: Vec<String>,
+    snapshots: Vec<Disk>,
 }
 
 /// Serves one session.
@@ -78,9 +82,7 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Resul
             break Ok(());
         }
     };
-    session.suspended.iter().for_each(|name| {
-        let _ = work::resume(name);
-    });
+    let _ = session.release();
     result
 }
 
@@ -92,7 +94,20 @@ impl Session {
             Task::State { name } => serde_json::to_value(tool::state(&name)?),
             Task::Room { name } => serde_json::to_value(work::room(&name)?),
             Task::File { name } => serde_json::to_value(work::file(&name)?),
-            Task::Snapshot { name, label } => serde_json::to_value(work::snapshot(&name, &label)?),
+            Task::Snapshot { name, label } => {
+                let disk = work::own_disk(&name)?;
+                let created = disk.snapshot(&label)?;
+                self.snapshots.push(disk.snapshot_of(&label));
+                Ok(Value::from(created))
+            }
+            Task::DropSnapshots => {
+                self.snapshots.drain(..).try_for_each(|snapshot| snapshot.remove())?;
+                Ok(Value::Null)
+            }
+            Task::Freeze { name } => {
+                self.frozen.extend(filesystem::freeze(&name)?);
+                Ok(Value::Null)
+            }
             Task::Side { name } => serde_json::to_value(side::tell(&name)?),
             Task::Files { name, volume, sectors } => {
                 serde_json::to_value(side::files(&name, volume, &sectors)?)
@@ -102,17 +117,24 @@ impl Session {
             Task::TlsShow { name } => serde_json::to_value(certificates::side::tell(&name)),
             Task::Stretch { name } => serde_json::to_value(filesystem::stretch(&name)?),
             Task::Suspend { name } => {
-                self.suspended.insert(name.clone());
-                return tool::drbdadm(&["suspend-io", &name]).map(|_| Value::Null);
-            }
-            Task::Resume { name } => {
-                work::resume(&name)?;
-                self.suspended.remove(&name);
+                // No engine serves it on a node with palisade-tiebreaker. I/O that was suspended by hand stays so.
+                if tool::state(&name)?.is_some_and(|state| !state.suspended_user) {
+                    self.suspended.insert(name.clone());
+                    tool::drbdadm(&["suspend-io", &name])?;
+                }
                 Ok(Value::Null)
             }
+            Task::Resume { .. } => return self.release().map(|()| Value::Null),
             task => return work::carry_out(task).map(|()| Value::Null),
         };
         value.map_err(|e| e.to_string())
+    }
+
+    /// Resumes I/O first: thawing writes to the device. One failure does not keep the rest frozen.
+    fn release(&mut self) -> Result<(), String> {
+        let resumed = std::mem::take(&mut self.suspended).into_iter().map(|name| work::resume(&name));
+        let thawed = self.frozen.drain(..).map(|at| filesystem::thaw(&at));
+        resumed.chain(thawed).collect::<Vec<_>>().into_iter().collect()
     }
 
     fn take_lock(&mut self, who: &str) -> Result<(), String> {

@@ -57,6 +57,7 @@ pub fn carry_out(task: Task) -> Result<(), String> {
             tool::drbdadm(&[clean, &["resize", &name]].concat()).map(drop)
         }
         Task::TlsCertificate { authority, certificate } => certificates::side::take(&authority, &certificate),
+        Task::CheckSnapshot { name, label } => check_snapshot(&name, &label),
         Task::Demote { name } => side::demote(&name),
         Task::GiveUp { name, peer } => side::give_up(&name, &peer),
         Task::Rejoin { name, peer } => side::rejoin(&name, &peer),
@@ -164,6 +165,14 @@ pub fn resume(name: &str) -> Result<(), String> {
     tool::drbdadm(&["resume-io", name]).map(drop)
 }
 
-pub fn snapshot(name: &str, label: &str) -> Result<String, String> {
-    own_disk(name)?.snapshot(label)
+/// Fails if anything has the name of the snapshot, or if a resource is configured to use it as a disk.
+fn check_snapshot(name: &str, label: &str) -> Result<(), String> {
+    let snapshot = own_disk(name)?.snapshot_of(label);
+    if snapshot.exists()? || !look::users(look::configuration()?.as_ref(), &snapshot.path()).is_empty() {
+        return Err(format!(
+            "{} is there already, and stays as it is; choose another label",
+            snapshot.path().display()
+        ));
+    }
+    Ok(())
 }

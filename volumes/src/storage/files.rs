@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use palisade_cluster::child;
@@ -48,7 +48,7 @@ pub fn make(path: &Path, bytes: u64) -> Result<(), String> {
     durable::sync_parent(path).map_err(about(path))
 }
 
-/// A copy of its own, where there is room for it.
+/// A full copy, where there is free space for it.
 pub fn copy(path: &Path, label: &str) -> Result<String, String> {
     let used = fs::metadata(path).map_err(about(path))?.blocks() * 512;
     let directory = path.parent().ok_or("the file has no folder")?;
@@ -61,27 +61,52 @@ pub fn copy(path: &Path, label: &str) -> Result<String, String> {
             used >> 20
         ));
     }
-    let copy = format!("{}.{label}", path.display());
-    let program = child::find_program("cp").map_err(|e| e.to_string())?;
-    let words = ["--sparse=always", "--", &path.to_string_lossy(), &copy];
-    let output = child::run(&program, &words, &[], WHOLE_COPY_MAX).map_err(|e| e.to_string())?;
-    if output.success() {
-        return Ok(copy);
-    }
-    let _ = fs::remove_file(&copy);
-    Err(format!("cp: {}", output.reason()))
+    cp(path, label, "--sparse=always", WHOLE_COPY_MAX)
 }
 
 /// A copy that shares its blocks is made at once. Any other would hold up the volume's writes until it is written.
 pub fn snapshot(path: &Path, label: &str) -> Result<String, String> {
-    let copy = PathBuf::from(format!("{}.{label}", path.display()));
+    cp(path, label, "--reflink=always", COPY_MAX)
+        .map_err(|why| format!("cannot create a copy of {} that shares its blocks: {why}", path.display()))
+}
+
+fn cp(path: &Path, label: &str, how: &str, timeout: Duration) -> Result<String, String> {
     let program = child::find_program("cp").map_err(|e| e.to_string())?;
-    let from_to = [path.to_string_lossy().into_owned(), copy.to_string_lossy().into_owned()];
-    let output = child::run(&program, &["--reflink=always", "--", &from_to[0], &from_to[1]], &[], COPY_MAX)
-        .map_err(|e| e.to_string())?;
-    if output.success() {
-        return Ok(from_to[1].clone());
+    let copy = path.with_added_extension(label);
+    // cp overwrites. Creating the file first makes sure that it is ours to fill, and to remove after a failure.
+    let file = File::options().create_new(true).write(true).mode(0o600).open(&copy).map_err(about(&copy))?;
+    let name = copy.to_string_lossy().into_owned();
+    let copied = match child::run(&program, &[how, "--", &path.to_string_lossy(), &name], &[], timeout) {
+        Ok(output) if output.success() => {
+            file.sync_all().and_then(|()| durable::sync_parent(&copy)).map_err(about(&copy))
+        }
+        Ok(output) => Err(output.reason()),
+        Err(error) => Err(error.to_string()),
+    };
+    if copied.is_err() {
+        let _ = durable::remove(&copy);
     }
-    let _ = fs::remove_file(&copy);
-    Err(format!("the file system below {} cannot share blocks: {}", path.display(), output.reason()))
+    copied.map(|()| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_never_replaces_or_removes_another_file() {
+        let pool = tempfile::tempdir().unwrap();
+        let at = |name: &str| pool.path().join(name);
+        fs::write(at("web"), "new").unwrap();
+        fs::write(at("web.old"), "precious").unwrap();
+        std::os::unix::fs::symlink(at("elsewhere"), at("web.link")).unwrap();
+        for label in ["old", "link"] {
+            snapshot(&at("web"), label).unwrap_err();
+            copy(&at("web"), label).unwrap_err();
+        }
+        assert_eq!(fs::read_to_string(at("web.old")).unwrap(), "precious");
+        assert!(at("web.link").is_symlink() && !at("elsewhere").exists());
+        assert_eq!(fs::read_to_string(copy(&at("web"), "v1.2").unwrap()).unwrap(), "new");
+        assert!(at("web.v1.2").exists());
+    }
 }

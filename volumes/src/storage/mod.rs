@@ -168,7 +168,7 @@ impl Disk {
 
     /// Removes it with its data, if it is there.
     pub fn remove(&self) -> Result<(), String> {
-        if self.bytes()?.is_none() {
+        if !self.exists()? {
             return Ok(());
         }
         match &self.pool {
@@ -200,9 +200,16 @@ impl Disk {
             Pool::Files { .. } => {
                 let copy =
                     files::snapshot(&self.path(), label).or_else(|_| files::copy(&self.path(), label))?;
+                let copy = shlex::try_quote(&copy).map_err(|e| e.to_string())?;
                 Ok(format!("mount {options},loop {copy} /mnt"))
             }
         }
+    }
+
+    /// The snapshot with that label, whether or not it exists.
+    pub fn snapshot_of(&self, label: &str) -> Self {
+        let separator = if matches!(self.pool, Pool::Zfs { .. }) { '@' } else { '.' };
+        Self { pool: self.pool.clone(), name: format!("{}{separator}{label}", self.name) }
     }
 
     /// Keeps its data as they are now under another name, which is given back.
