@@ -46,6 +46,11 @@ pub struct Member {
     pub disk: Option<PathBuf>,
 }
 
+/// A string of drbd.conf.
+pub fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
 impl Member {
     /// Its section of the file.
     pub fn section(&self, minor: u32) -> String {
@@ -55,11 +60,12 @@ impl Member {
             IpAddr::V6(address) => format!("ipv6 [{address}]:{port}"),
         };
         let disk = match disk {
-            Some(disk) => format!("disk \"{}\"; meta-disk internal;", disk.display()),
+            Some(disk) => format!("disk {}; meta-disk internal;", quoted(&disk.to_string_lossy())),
             None => "disk none;".to_owned(),
         };
+        let host = quoted(host);
         format!(
-            "    on \"{host}\" {{\n        node-id {id};\n        address {address};\n        \
+            "    on {host} {{\n        node-id {id};\n        address {address};\n        \
              volume 0 {{ device /dev/drbd{minor} minor {minor}; {disk} }}\n    }}\n"
         )
     }
@@ -80,7 +86,7 @@ impl Layout {
         for member in members {
             text += &member.section(*minor);
         }
-        let hosts: Vec<String> = members.iter().map(|member| format!("\"{}\"", member.host)).collect();
+        let hosts: Vec<String> = members.iter().map(|member| quoted(&member.host)).collect();
         let _ = writeln!(text, "    connection-mesh {{ hosts {}; }}\n}}", hosts.join(" "));
         text
     }
@@ -150,7 +156,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "_-+.".contains(c);
     if name.is_empty() || name.len() > 64 || !name.chars().all(allowed) || name.starts_with(['-', '.']) {
         return Err(format!(
-            "'{}' is no name for a volume: take up to 64 letters, digits and _ - + . and begin with none of the last two",
+            "invalid name '{}': use up to 64 letters, digits, '_', '+', '-' and '.', and do not start with '-' or '.'",
             name.escape_debug()
         ));
     }
@@ -181,7 +187,7 @@ mod tests {
             secret: "secret".to_owned(),
             members: vec![
                 member(0, "alice", Some("/dev/vg0/web")),
-                member(1, "bob", Some("/srv/with blank/web")),
+                member(1, "bob", Some(r#"/srv/3.5" disks\ #{/web"#)),
                 member(2, "charlie", None),
             ],
         }

@@ -5,7 +5,7 @@ use std::io::Read;
 
 use super::choose::{self, Network};
 use super::size::{parse, shown};
-use super::{CONNECT_MAX, Outcome, all_clear, is_whole, says, wait, who};
+use super::{CONNECT_MAX, Outcome, all_clear, edit, is_whole, says, wait, who};
 use crate::layout::{Layout, Member, check_name};
 use crate::message::{Change, Facts, Note, Task, Wanted};
 use crate::nodes::{Nodes, is_own};
@@ -191,7 +191,12 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
     });
     let secret = random_hex()?;
     let (name, bytes, minor) = (args.name.clone(), args.size, numbers.0);
-    Ok(Layout { name, bytes, migrates: args.live_migration, minor, secret, members: members.collect() })
+    let layout =
+        Layout { name, bytes, migrates: args.live_migration, minor, secret, members: members.collect() };
+    // A file with a mistake would stop every command on these nodes.
+    edit::read(&layout.name, &layout.text())
+        .map_err(|why| vec![format!("the name of a pool or node cannot be written into drbd.conf: {why}")])?;
+    Ok(layout)
 }
 
 /// 128 random bits as text.

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use palisade_conf::{Config, MemorySource};
 
-use crate::layout::{Layout, Member};
+use crate::layout::{Layout, Member, quoted};
 
 /// The volume of a text.
 pub fn read(name: &str, text: &str) -> Result<Layout, String> {
@@ -18,7 +18,7 @@ pub fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<Strin
     let parts = Parts::of(name, text)?;
     let mut new = text.to_owned();
     // From the end on, so that the places before stay right.
-    new.insert_str(parts.mesh.end, &format!(" \"{}\"", member.host));
+    new.insert_str(parts.mesh.end, &format!(" {}", quoted(&member.host)));
     new.insert_str(parts.hosts_end, &format!("\n{}", member.section(minor).trim_end()));
     checked(name, new, |found| found.member(&member.host).is_some())
 }
