@@ -1,7 +1,7 @@
 //! A volume as all its nodes have it, and the file in `/etc/drbd.d` that says so.
 
 use std::fmt::Write;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use palisade_conf::Resource;
@@ -52,6 +52,11 @@ pub fn quoted(text: &str) -> String {
 }
 
 impl Member {
+    /// Where it listens.
+    pub fn endpoint(&self) -> SocketAddr {
+        SocketAddr::new(self.address, self.port)
+    }
+
     /// Its section of the file.
     pub fn section(&self, minor: u32) -> String {
         let Self { host, id, address, port, disk } = self;

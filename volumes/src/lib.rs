@@ -77,7 +77,8 @@ fn ended(command: &str, result: command::Outcome) -> i32 {
         Ok(()) => 0,
         Err(reasons) => {
             for reason in reasons {
-                eprintln!("palisade {command}: {}.", reason.trim_end().trim_end_matches('.'));
+                let reason = reason.trim_end().trim_end_matches('.');
+                eprintln!("palisade {command}: {reason}{}", if reason.ends_with('?') { "" } else { "." });
             }
             1
         }

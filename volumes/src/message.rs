@@ -2,7 +2,7 @@
 //! answer. Secrets go this way and over no command line.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -130,6 +130,19 @@ pub enum Task {
         /// What its name ends with.
         label: String,
     },
+    /// Fails if [`Task::Format`] lacks its program, or if [`Task::Mount`] would hide something. Answer: `()`.
+    CheckFilesystem {
+        /// The volume.
+        name: String,
+        /// `ext4` or `xfs`.
+        kind: String,
+        /// The mount point.
+        at: Option<String>,
+    },
+    /// Listens at an address for [`Task::Probe`] of the other nodes, or stops with `None`. Answer: `()`.
+    Listen(Option<SocketAddr>),
+    /// Answer: those of the addresses to which no TCP connection can be opened, each with the error.
+    Probe(Vec<SocketAddr>),
     /// Makes a file system, unless the volume has one. Answer: `()`.
     Format {
         /// The volume.

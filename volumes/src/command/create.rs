@@ -2,16 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::io::Read;
+use std::net::SocketAddr;
 
 use super::choose::{self, Network};
 use super::size::{parse, shown};
-use super::{CONNECT_MAX, Outcome, all_clear, edit, is_whole, says, wait, who};
+use super::{CONNECT_MAX, Outcome, all_clear, edit, is_whole, says, state, wait, wait_connected, who};
 use crate::layout::{Layout, Member, check_name};
 use crate::message::{Change, Facts, Note, Task, Wanted};
-use crate::nodes::{Nodes, is_own};
+use crate::nodes::{Node, Nodes, is_own};
 
 /// File systems that it can make.
 pub const KINDS: [&str; 2] = ["ext4", "xfs"];
+
+const UNFINISHED: &str =
+    "Repeat the command to continue, or run 'palisade volume delete' to remove the rest.";
 
 /// Makes a volume on several nodes
 ///
@@ -41,7 +45,7 @@ pub struct Args {
     /// Make a file system on it
     #[arg(long, value_name = "KIND", value_parser = KINDS)]
     mkfs: Option<String>,
-    /// Mount it here, or on the first node if this one has nothing of the volume
+    /// Mount it on this empty or new directory: here, or on the first node if this one has nothing of the volume
     #[arg(long, value_name = "FOLDER", requires = "mkfs")]
     mount: Option<String>,
 }
@@ -91,6 +95,12 @@ pub fn run(args: &Args) -> Outcome {
     // The others are asked all the same: everything that is in the way is told at once.
     let facts = look(&nodes, args, &mut reasons)?;
     let begun = facts.iter().find_map(|(_, facts)| facts.unfinished.clone());
+    let is_new = begun.is_none();
+    let user = wanted.iter().find(|host| is_own(host)).or(args.on.first()).map_or("", String::as_str);
+    if let (Some(kind), Ok(user)) = (&args.mkfs, nodes.get(user)) {
+        let check = Task::CheckFilesystem { name: name.clone(), kind: kind.clone(), at: args.mount.clone() };
+        reasons.extend(user.ask::<()>(&check).err());
+    }
     let layout = match begun {
         Some(begun) => resumed(args, begun).and_then(|layout| {
             all_clear([choose::taken_since(&facts), choose::other_volumes(&layout, &facts)].concat())?;
@@ -102,11 +112,45 @@ pub fn run(args: &Args) -> Outcome {
         (Ok(layout), true) => layout,
         (layout, _) => return Err([reasons, layout.err().unwrap_or_default()].concat()),
     };
-    let made = make(&nodes, args, &layout, &facts);
-    if made.is_err() {
-        take_back(&nodes, name);
+    if is_new {
+        check_ports(&nodes, &layout)?;
     }
-    made
+    let equal = make(&nodes, &layout, &facts).inspect_err(|_| take_back(&nodes, name, false))?;
+    format_and_mount(nodes.get(user)?, args).inspect_err(|_| {
+        // A volume that an earlier command began may have been used since. With a node gone, the command can be repeated.
+        let all_answer = nodes.0.iter().all(|node| state(node, name).is_ok());
+        take_back(&nodes, name, is_new && all_answer);
+    })?;
+    nodes.each::<()>(|_| Some(Task::End { name: name.clone() })).inspect_err(|_| says(UNFINISHED))?;
+    report(args, &layout, equal, user);
+    Ok(())
+}
+
+/// Fails if two nodes cannot reach each other's port in either direction. One direction is enough for a connection.
+fn check_ports(nodes: &Nodes, layout: &Layout) -> Outcome {
+    let others = |node: &Node| {
+        layout.members.iter().filter(|member| member.host != node.name).map(Member::endpoint).collect()
+    };
+    nodes.each::<()>(|node| Some(Task::Listen(Some(layout.member(&node.name)?.endpoint()))))?;
+    let failed: Vec<(String, Vec<(SocketAddr, String)>)> =
+        nodes.each(|node| Some(Task::Probe(others(node))))?;
+    nodes.each::<()>(|_| Some(Task::Listen(None)))?;
+    let error = |from: &Member, to: &Member| {
+        let (_, errors) = failed.iter().find(|(node, _)| *node == from.host)?;
+        errors.iter().find(|(at, _)| *at == to.endpoint()).map(|(_, error)| error)
+    };
+    let mut reasons = Vec::new();
+    for from in &layout.members {
+        for to in layout.members.iter().filter(|to| to.id > from.id) {
+            if let (Some(error), Some(_)) = (error(from, to), error(to, from)) {
+                reasons.push(format!(
+                    "{}: cannot connect to {} at {} ({error}); does a firewall block TCP port {}?",
+                    from.host, to.host, to.address, to.port
+                ));
+            }
+        }
+    }
+    all_clear(reasons)
 }
 
 /// Asks all nodes; they answer in the order in which they were named.
@@ -207,7 +251,8 @@ pub fn random_hex() -> Outcome<String> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-fn make(nodes: &Nodes, args: &Args, layout: &Layout, facts: &[(String, Facts)]) -> Outcome {
+/// Brings the volume up on all nodes. Returns whether the disks are equal without a resync.
+fn make(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outcome<bool> {
     let name = &layout.name;
     let one = |task: fn(String) -> Task| move |_: &_| Some(task(name.clone()));
     let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
@@ -235,17 +280,7 @@ fn make(nodes: &Nodes, args: &Args, layout: &Layout, facts: &[(String, Facts)]) 
     says("connecting the nodes");
     let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
     let first = nodes.get(replicas.first().copied().unwrap_or_default())?;
-    let others = layout.members.len() - 1;
-    let all = |state: &palisade_control::ResourceStatus| {
-        state
-            .connections
-            .iter()
-            .filter(|c| c.connection_state == palisade_control::ConnectionState::Connected)
-            .count()
-            == others
-    };
-    wait(first, name, "connections to all nodes (does a firewall drop them?)", Some(CONNECT_MAX), all)
-        .map_err(|why| vec![why])?;
+    wait_connected(first, layout, |_| true)?;
 
     // From here on it may hold data.
     nodes.each::<()>(one(|name| Task::Keep { name }))?;
@@ -256,9 +291,11 @@ fn make(nodes: &Nodes, args: &Args, layout: &Layout, facts: &[(String, Facts)]) 
     if equal {
         wait(first, name, "good data on all disks", Some(CONNECT_MAX), is_whole).map_err(reason)?;
     }
-    let user =
-        layout.members.iter().find(|member| is_own(&member.host)).map_or(first.name.as_str(), |m| &m.host);
-    let user = nodes.get(user)?;
+    Ok(equal)
+}
+
+fn format_and_mount(user: &Node, args: &Args) -> Outcome {
+    let (name, reason) = (&args.name, |why: String| vec![why]);
     if let Some(kind) = &args.mkfs {
         says(&format!("{}: a file system ({kind})", user.name));
         user.ask::<()>(&Task::Format { name: name.clone(), kind: kind.clone() }).map_err(reason)?;
@@ -266,8 +303,6 @@ fn make(nodes: &Nodes, args: &Args, layout: &Layout, facts: &[(String, Facts)]) 
     if let Some(at) = &args.mount {
         user.ask::<()>(&Task::Mount { name: name.clone(), at: at.clone() }).map_err(reason)?;
     }
-    nodes.each::<()>(one(|name| Task::End { name }))?;
-    report(args, layout, equal, &user.name);
     Ok(())
 }
 
@@ -279,7 +314,7 @@ fn report(args: &Args, layout: &Layout, equal: bool, user: &str) {
         println!("{name}: mounted on {user} at {at}");
     }
     if !equal {
-        says("The disks are being made equal. The volume can be used meanwhile.");
+        says("The initial sync is running. The volume can be used meanwhile.");
     }
     if layout.members.len() == 2 {
         says("Two nodes that lose each other may both go on. A third one as --tiebreaker decides who does.");
@@ -287,13 +322,13 @@ fn report(args: &Args, layout: &Layout, equal: bool, user: &str) {
 }
 
 /// Takes back what was made. Where a node does not answer, its note stays, and the same command goes on from it.
-fn take_back(nodes: &Nodes, name: &str) {
-    let removed = nodes.each::<()>(|_| Some(Task::Remove { name: name.to_owned(), data: false }));
+fn take_back(nodes: &Nodes, name: &str, data: bool) {
+    let removed = nodes.each::<()>(|_| Some(Task::Remove { name: name.to_owned(), data }));
     match removed {
         Ok(_) => says("Nothing of the volume is left."),
         Err(reasons) => {
             reasons.iter().for_each(|why| says(&format!("not taken back: {why}")));
-            says("The same command goes on from there, and 'palisade volume delete' removes the rest.");
+            says(UNFINISHED);
         }
     }
 }

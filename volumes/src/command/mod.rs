@@ -14,10 +14,10 @@ pub mod snapshot;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use palisade_conf::{Config, FileSource};
-use palisade_control::{DiskState, ResourceStatus, Role};
+use palisade_conf::{Config, FileSource, hostnames_equal};
+use palisade_control::{ConnectionState, DiskState, ResourceStatus, Role};
 
-use crate::layout::Layout;
+use crate::layout::{Layout, Member};
 use crate::message::{Facts, Task};
 use crate::nodes::{Node, Nodes};
 
@@ -108,6 +108,30 @@ fn wait(
         }
         std::thread::sleep(LOOK_INTERVAL);
     }
+}
+
+/// Waits until a node is connected to all its peers that `is_needed`.
+fn wait_connected(node: &Node, layout: &Layout, is_needed: impl Fn(&Member) -> bool) -> Outcome {
+    let peers = layout.members.iter().filter(|member| member.host != node.name && is_needed(member));
+    let peers: Vec<&Member> = peers.collect();
+    let mut missing = peers.clone();
+    let waited = wait(node, &layout.name, "connections to its peers", Some(CONNECT_MAX), |state| {
+        let connected =
+            state.connections.iter().filter(|peer| peer.connection_state == ConnectionState::Connected);
+        missing.clone_from(&peers);
+        missing.retain(|member| !connected.clone().any(|peer| hostnames_equal(&peer.name, &member.host)));
+        missing.is_empty()
+    });
+    waited.map_err(|why| {
+        let hint = |member: &Member| {
+            let Member { host, address, port, .. } = member;
+            format!(
+                "{}: not connected to {host} at {address}; does a firewall block TCP port {port}?",
+                node.name
+            )
+        };
+        std::iter::once(why).chain(missing.into_iter().map(hint)).collect()
+    })
 }
 
 /// Whether a node sees good data on all disks of a volume.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use palisade_cluster::child;
 
 use super::tool;
-use crate::durable::about;
+use crate::durable::{self, about};
 
 const BLKID_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -23,6 +23,29 @@ fn find_device(name: &str) -> Result<Option<PathBuf>, String> {
 
 fn device(name: &str) -> Result<PathBuf, String> {
     find_device(name)?.ok_or_else(|| format!("'{name}' does not run"))
+}
+
+/// Fails if there is no `mkfs` for the kind, or if a mount would hide something.
+pub fn check(name: &str, kind: &str, at: Option<&str>) -> Result<(), String> {
+    child::find_program(format!("mkfs.{kind}")).map_err(|e| e.to_string())?;
+    let Some(at) = at.map(Path::new).filter(|at| durable::exists(at)) else { return Ok(()) };
+    // An interrupted command may have mounted it.
+    if let Some(device) = find_device(name)?
+        && is_mounted_at(&device, at)?
+    {
+        return Ok(());
+    }
+    let is_empty = fs::read_dir(at).map_err(about(at))?.next().is_none();
+    if is_mount_point(at) {
+        Err(format!("another file system is mounted at {}; choose another mount point", at.display()))
+    } else if is_empty {
+        Ok(())
+    } else {
+        Err(format!(
+            "{} is not empty, and the mount would hide its files; choose another mount point",
+            at.display()
+        ))
+    }
 }
 
 /// Creates a file system on a new volume. An existing one stays.

@@ -1,9 +1,9 @@
 //! What this node has, and what is taken there.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use palisade_conf::{Config, FileSource, MetaDisk, Resource};
 
@@ -13,6 +13,9 @@ use crate::layout::Layout;
 use crate::message::{Facts, Place, Wanted};
 use crate::nodes::is_own;
 use crate::storage::{self, Disk};
+
+/// Long enough for three SYNs.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn facts(name: &str, disk: Option<&Wanted>) -> Facts {
     let (config, mut mistake) = match configuration() {
@@ -90,6 +93,16 @@ fn place(name: &str, wanted: &Wanted, config: Option<&Config>) -> Result<Place, 
     let disk = Disk { pool, name: name.to_owned() };
     let is_taken = disk.exists()? || !users(config, &disk.path()).is_empty();
     Ok(Place { disk, free, is_zeroed, is_taken })
+}
+
+/// The addresses to which no TCP connection can be opened, each with the error.
+pub fn unreachable(addresses: &[SocketAddr]) -> Vec<(SocketAddr, String)> {
+    let probe =
+        |at: &SocketAddr| Some((*at, TcpStream::connect_timeout(at, PROBE_TIMEOUT).err()?.to_string()));
+    std::thread::scope(|scope| {
+        let probes: Vec<_> = addresses.iter().map(|at| scope.spawn(move || probe(at))).collect();
+        probes.into_iter().filter_map(|probe| probe.join().ok().flatten()).collect()
+    })
 }
 
 fn addresses() -> Vec<IpAddr> {

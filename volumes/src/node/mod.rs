@@ -12,6 +12,7 @@ pub mod work;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -46,6 +47,7 @@ struct Session {
     /// Mount points.
     frozen: Vec<String>,
     snapshots: Vec<Disk>,
+    listener: Option<TcpListener>,
 }
 
 /// Serves one session.
@@ -100,6 +102,12 @@ impl Session {
                 self.snapshots.push(disk.snapshot_of(&label));
                 Ok(Value::from(created))
             }
+            Task::Listen(at) => {
+                let listen = |at| TcpListener::bind(at).map_err(|e| format!("cannot listen on {at}: {e}"));
+                self.listener = at.map(listen).transpose()?;
+                Ok(Value::Null)
+            }
+            Task::Probe(addresses) => serde_json::to_value(look::unreachable(&addresses)),
             Task::DropSnapshots => {
                 self.snapshots.drain(..).try_for_each(|snapshot| snapshot.remove())?;
                 Ok(Value::Null)

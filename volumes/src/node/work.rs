@@ -61,6 +61,7 @@ pub fn carry_out(task: Task) -> Result<(), String> {
         Task::Demote { name } => side::demote(&name),
         Task::GiveUp { name, peer } => side::give_up(&name, &peer),
         Task::Rejoin { name, peer } => side::rejoin(&name, &peer),
+        Task::CheckFilesystem { name, kind, at } => filesystem::check(&name, &kind, at.as_deref()),
         Task::Format { name, kind } => filesystem::format(&name, &kind),
         Task::Mount { name, at } => filesystem::mount(&name, &at),
         Task::End { name } => {
