@@ -14,6 +14,18 @@ pub const PEERS_MAX: u32 = 7;
 /// Disks are made in steps of this many bytes.
 const STEP: u64 = 1 << 20;
 
+/// How the file of a volume begins.
+pub const HEADER: &str = "# Made by 'palisade volume";
+
+/// `rs-discard-granularity`: a resync does not allocate areas of this size that are all zeroes. It is the smallest chunk
+/// of a thin pool of LVM.
+pub const THIN_RESYNC_BYTES: u32 = 64 << 10;
+
+/// The value of the option `size`, which keeps a volume from taking the excess of its disks.
+pub fn size_value(bytes: u64) -> String {
+    format!("{}K", bytes / 1024)
+}
+
 /// One volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
@@ -81,11 +93,14 @@ impl Layout {
     pub fn text(&self) -> String {
         let Self { name, minor, secret, members, .. } = self;
         let migrates = if self.migrates { "        allow-two-primaries yes;\n" } else { "" };
+        let size = size_value(self.bytes);
         // Two nodes have no majority without each other.
         let quorum = if members.len() > 2 { "majority" } else { "off" };
         let mut text = format!(
-            "# Made by 'palisade volume'. It is yours: edit it on every node, then run 'drbdadm adjust {name}' there.\n\
+            "{HEADER}'. It is yours: edit it on every node, then run 'drbdadm adjust {name}' there.\n\
              resource \"{name}\" {{\n    options {{\n        quorum {quorum};\n        on-no-quorum io-error;\n    }}\n    \
+             disk {{\n        size {size};   # 'palisade volume grow' raises it; 'drbdadm resize' stops at it\n        \
+             rs-discard-granularity {THIN_RESYNC_BYTES};\n    }}\n    \
              net {{\n        cram-hmac-alg sha256;\n        shared-secret \"{secret}\";\n{migrates}    }}\n"
         );
         for member in members {
@@ -207,6 +222,8 @@ mod tests {
         config.check(&host).unwrap();
         let resource = config.resource("web").unwrap();
         assert_eq!(resource.view_as(&host).unwrap().peers.len(), 2);
+        let options = &resource.view_as(&host).unwrap().volumes[0].attach_options;
+        assert_eq!(["size", "rs-discard-granularity"].map(|name| options.value(name).is_some()), [true; 2]);
         let found = Layout::of(resource).unwrap();
         assert_eq!(found, Layout { bytes: 0, secret: String::new(), ..wanted });
         assert!(Layout { migrates: true, ..layout() }.text().contains("allow-two-primaries yes;"));

@@ -91,6 +91,13 @@ pub enum Task {
         /// What is to fit on it.
         bytes: u64,
     },
+    /// Changes the option `size` in the file of the volume. Answer: `()`.
+    SetSize {
+        /// The volume.
+        name: String,
+        /// The new size.
+        bytes: u64,
+    },
     /// The volume takes the room that its disks have. Answer: `()`.
     Resize {
         /// Its name.

@@ -1,10 +1,10 @@
-//! Adds a node to the file of a volume, or takes one out. Everything else in it stays as the administrator wrote it.
+//! Changes the nodes or the size in the file of a volume. Everything else in it stays as the administrator wrote it.
 
 use std::ops::Range;
 
 use palisade_conf::{Config, MemorySource};
 
-use crate::layout::{Layout, Member, quoted};
+use crate::layout::{HEADER, Layout, Member, quoted, size_value};
 
 /// The volume of a text.
 pub fn read(name: &str, text: &str) -> Result<Layout, String> {
@@ -37,6 +37,49 @@ pub fn without(name: &str, text: &str, host: &str) -> Result<String, String> {
         new.replace_range(begin..range.end, "");
     }
     checked(name, new, |found| found.member(host).is_none())
+}
+
+/// The text with another `size`. A hand-written resource that has none stays as it is: it takes what its disks have.
+pub fn with_size(name: &str, text: &str, bytes: u64) -> Result<String, String> {
+    let mut new = with_disk_option(name, text, "size", &size_value(bytes))?;
+    for value in values(name, &new, "size")?.into_iter().rev() {
+        new.replace_range(value, &size_value(bytes));
+    }
+    checked(name, new, |_| true)
+}
+
+/// The text with an option of the `disk` section, if it lacks the option and was written by `create`.
+pub fn with_disk_option(name: &str, text: &str, option: &str, value: &str) -> Result<String, String> {
+    let mut new = text.to_owned();
+    if !text.starts_with(HEADER) || !values(name, text, option)?.is_empty() {
+        return Ok(new);
+    }
+    let tokens = tokens(text);
+    let section = resource(name, &tokens)?;
+    let mut at = section.start + 3;
+    while at < section.end && !(tokens[at].0 == "disk" && tokens[at + 1].0 == "{") {
+        at = 1 + if tokens[at].0 == "{" { closing(&tokens, at).unwrap_or(section.end) } else { at };
+    }
+    if at < section.end {
+        new.insert_str(tokens[at + 1].1.end, &format!(" {option} {value};"));
+    } else {
+        new.insert_str(tokens[section.start + 2].1.end, &format!("\n    disk {{ {option} {value}; }}"));
+    }
+    checked(name, new, |_| true)
+}
+
+/// Where the values of an option are in the text of a resource.
+fn values(name: &str, text: &str, option: &str) -> Result<Vec<Range<usize>>, String> {
+    let tokens = tokens(text);
+    let statements = tokens[resource(name, &tokens)?].windows(4).filter_map(|four| match four {
+        [(before, _), (word, _), (_, value), (end, _)]
+            if matches!(&**before, "{" | ";") && word == option && end == ";" =>
+        {
+            Some(value.clone())
+        }
+        _ => None,
+    });
+    Ok(statements.collect())
 }
 
 /// The text without a resource; `None` if only comments would be left.
@@ -187,5 +230,16 @@ mod tests {
         let others = "global { usage-count no; }\nresource db { net { shared-secret \"\\\" }\"; } }\n";
         let rest = without_resource("web", &format!("{others}{TEXT}")).unwrap().unwrap();
         assert!(rest.starts_with(others) && !rest.contains("alice"), "{rest}");
+    }
+
+    #[test]
+    fn the_size_is_changed_and_only_added_to_a_generated_file() {
+        assert_eq!(with_size("web", TEXT, 8 << 20).unwrap(), TEXT);
+        let own = TEXT.replace("net { protocol C; }", "disk { al-extents 67; size 1M; }");
+        assert_eq!(with_size("web", &own, 8 << 20).unwrap(), own.replace("size 1M", "size 8192K"));
+        let generated = with_size("web", &format!("{HEADER}'.\n{TEXT}"), 8 << 20).unwrap();
+        assert!(generated.contains("resource web {\n    disk { size 8192K; }\n"), "{generated}");
+        let thin = with_disk_option("web", &generated, "rs-discard-granularity", "4096").unwrap();
+        assert!(thin.contains("disk { rs-discard-granularity 4096; size 8192K; }"), "{thin}");
     }
 }

@@ -4,6 +4,7 @@ use super::size::{parse, shown};
 use super::{Outcome, known, says, sessions};
 use crate::layout::disk_bytes;
 use crate::message::Task;
+use crate::nodes::Nodes;
 
 /// Largest step in which a pool makes disks.
 const STEP_MAX: u64 = 64 << 20;
@@ -34,10 +35,11 @@ pub fn run(args: &Args) -> Outcome {
             format!("{node}: its pool {} has {free} free, and {more} more are needed", room.pool)
         });
     let mut reasons: Vec<String> = short.collect();
-    // Pools have steps of their own: a volume may be a little larger than it was asked for.
+    // Pools have steps of their own: a volume without the option `size` may be a little larger than it was asked for.
     if rooms.iter().all(|(_, room)| room.volume_bytes >= bytes && room.bytes < need + STEP_MAX) {
         println!("{name}: it has {} already", shown(bytes));
-        return Ok(());
+        // An interrupted command may not have come to the file system.
+        return stretch(&nodes, name);
     }
     if rooms.iter().any(|(_, room)| room.volume_bytes > bytes) {
         reasons
@@ -48,15 +50,27 @@ pub fn run(args: &Args) -> Outcome {
     }
     says("enlarging the disks");
     nodes.each::<()>(|node| replicas(&node.name).then(|| Task::Grow { name: name.clone(), bytes }))?;
+    // The files first: with the old size in them, the next adjust would shrink the volume again.
+    nodes.each::<()>(|_| Some(Task::SetSize { name: name.clone(), bytes }))?;
+    for member in layout.members.iter().filter(|member| nodes.get(&member.host).is_err()) {
+        says(&format!(
+            "{}: its file still has the old size; copy the file of another node there",
+            member.host
+        ));
+    }
     let equal = rooms.iter().all(|(_, room)| room.is_zeroed);
     let first = nodes.get(&rooms[0].0)?;
     first.ask::<()>(&Task::Resize { name: name.clone(), equal }).map_err(|why| vec![why])?;
     println!("{name}: {}", shown(bytes));
+    stretch(&nodes, name)
+}
+
+fn stretch(nodes: &Nodes, name: &str) -> Outcome {
     let stretched: Vec<(String, Option<String>)> = nodes
-        .each(|_| Some(Task::Stretch { name: name.clone() }))
+        .each(|_| Some(Task::Stretch { name: name.to_owned() }))
         .map_err(|why| [why, vec!["the volume has grown, its file system has not".to_owned()]].concat())?;
     if let Some((node, at)) = stretched.into_iter().find_map(|(node, at)| Some((node, at?))) {
-        println!("{name}: the file system at {at} on {node} has grown with it");
+        println!("{name}: the file system at {at} on {node} fills the volume");
     } else {
         says("It is mounted nowhere. A file system on it keeps its size until resize2fs or xfs_growfs.");
     }

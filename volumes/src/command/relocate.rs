@@ -7,7 +7,7 @@ use palisade_control::{ResourceStatus, Role};
 
 use super::create::random_hex;
 use super::{Outcome, check_same, choose, edit, is_whole, known, says, state, wait, who};
-use crate::layout::{Layout, Member};
+use crate::layout::{Layout, Member, THIN_RESYNC_BYTES};
 use crate::message::{Change, Facts, Note, Room, Task, Wanted};
 use crate::nodes::Nodes;
 
@@ -100,7 +100,10 @@ fn join(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<Stri
         None => {
             let room: Room = nodes.get(from)?.ask(&Task::Room { name: name.clone() }).map_err(reason)?;
             let member = member(args, layout, &facts, asked, room.volume_bytes)?;
-            let text = edit::with(name, text, layout.minor, &member).map_err(reason)?;
+            let text =
+                edit::with_disk_option(name, text, "rs-discard-granularity", &THIN_RESYNC_BYTES.to_string())
+                    .map_err(reason)?;
+            let text = edit::with(name, &text, layout.minor, &member).map_err(reason)?;
             let disk = facts.disk.as_ref().and_then(|place| Some(place.as_ref().ok()?.disk.clone()));
             let layout = Layout { bytes: room.volume_bytes, ..layout.clone() };
             let note =

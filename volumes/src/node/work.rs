@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::{filesystem, look, note, remove, tool};
 use crate::certificates;
+use crate::command::edit;
 use crate::durable::{self, PRIVATE};
 use crate::layout::{Layout, disk_bytes};
 use crate::message::{Room, Task};
@@ -52,6 +53,11 @@ pub fn carry_out(task: Task) -> Result<(), String> {
         Task::CheckRemove { name } => remove::check(&name),
         Task::Remove { name, data } => remove::run(&name, data),
         Task::Grow { name, bytes } => own_disk(&name)?.grow(disk_bytes(bytes)),
+        Task::SetSize { name, bytes } => {
+            let (path, before) = file(&name)?;
+            let after = edit::with_size(&name, &before, bytes)?;
+            if after == before { Ok(()) } else { durable::edit(&path, &after) }
+        }
         Task::Resize { name, equal } => {
             let clean: &[&str] = if equal { &["--", "--assume-clean"] } else { &[] };
             tool::drbdadm(&[clean, &["resize", &name]].concat()).map(drop)
