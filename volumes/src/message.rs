@@ -344,6 +344,9 @@ pub struct Note {
     /// name while the command was interrupted.
     #[serde(default)]
     pub claim: Option<String>,
+    /// Of [`Change::Join`]: the node whose replica this one replaces.
+    #[serde(default)]
+    pub replaces: Option<String>,
     /// Its metadata are made.
     pub is_made: bool,
     /// The volume may hold data.
@@ -353,7 +356,7 @@ pub struct Note {
 impl Note {
     /// A change of which nothing is done yet.
     pub fn new(change: Change, layout: Layout, text: String, disk: Option<Disk>) -> Self {
-        Self { change, layout, text, disk, claim: None, is_made: false, is_kept: false }
+        Self { change, layout, text, disk, claim: None, replaces: None, is_made: false, is_kept: false }
     }
 
     /// Whether the name of the disk was taken by something else before the disk was created.

@@ -280,7 +280,7 @@ fn make(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outcome<bo
     says("connecting the nodes");
     let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
     let first = nodes.get(replicas.first().copied().unwrap_or_default())?;
-    wait_connected(first, layout, |_| true)?;
+    wait_connected(first, layout)?;
 
     // From here on it may hold data.
     nodes.each::<()>(one(|name| Task::Keep { name }))?;

@@ -110,9 +110,9 @@ fn wait(
     }
 }
 
-/// Waits until a node is connected to all its peers that `is_needed`.
-fn wait_connected(node: &Node, layout: &Layout, is_needed: impl Fn(&Member) -> bool) -> Outcome {
-    let peers = layout.members.iter().filter(|member| member.host != node.name && is_needed(member));
+/// Waits until a node is connected to all its peers.
+fn wait_connected(node: &Node, layout: &Layout) -> Outcome {
+    let peers = layout.members.iter().filter(|member| member.host != node.name);
     let peers: Vec<&Member> = peers.collect();
     let mut missing = peers.clone();
     let waited = wait(node, &layout.name, "connections to its peers", Some(CONNECT_MAX), |state| {

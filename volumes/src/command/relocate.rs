@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use palisade_control::{ResourceStatus, Role};
+use palisade_control::{DiskState, ResourceStatus, Role};
 
 use super::create::random_hex;
-use super::{Outcome, check_same, choose, edit, is_whole, known, says, state, wait, who};
+use super::{Outcome, check_same, choose, edit, is_whole, known, says, state, wait, wait_connected, who};
 use crate::layout::{Layout, Member, THIN_RESYNC_BYTES};
 use crate::message::{Change, Facts, Note, Room, Task, Wanted};
 use crate::nodes::Nodes;
@@ -38,6 +38,14 @@ pub fn run(args: &Args) -> Outcome {
     if layout.member(from).is_some_and(|member| member.disk.is_none()) {
         return Err(vec![format!("{from} has no disk of '{name}'")]);
     }
+    if from == to {
+        return Err(vec![format!("{from} is both the old and the new node")]);
+    }
+    if layout.member(to).is_some_and(|member| member.disk.is_none()) {
+        return Err(vec![format!(
+            "{to} is a diskless node of '{name}'; choose a node that has nothing of it"
+        )]);
+    }
     let hosts = layout.members.iter().map(|member| member.host.clone());
     let names: BTreeSet<String> = hosts.chain([from.clone(), to.clone()]).collect();
     let nodes = Nodes::connect(&names, &who(&format!("move {name}")))?;
@@ -51,11 +59,33 @@ pub fn run(args: &Args) -> Outcome {
         nodes.get(from)?.ask::<()>(&Task::CheckRemove { name: name.clone() }).map_err(|why| vec![why])?;
     }
 
-    // Where the command was interrupted, the new node may be named in the file and not have it yet.
-    let is_there = is_member(to) && facts(&nodes, args)?.unfinished.is_none();
-    let has_file = |host: &str| is_member(host) && (is_there || host != to);
-    let text = same_text(&nodes, name, has_file)?;
-    let text = if is_there { text } else { join(&nodes, args, &layout, &text)? };
+    let text = match facts(&nodes, args)?.unfinished {
+        Some(begun)
+            if begun.change != Change::Join || begun.replaces.as_ref().is_some_and(|old| old != from) =>
+        {
+            return Err(vec![format!("{to}: another change of '{name}' was interrupted there")]);
+        }
+        Some(begun) => {
+            says(&format!("{name}: going on with what was begun"));
+            if !begun.is_kept {
+                join(&nodes, args, &begun.text)?;
+            }
+            begun.text
+        }
+        None => {
+            let text = same_text(&nodes, name, is_member)?;
+            match (is_member(from), is_member(to)) {
+                (true, true) => return Err(vec![format!("{to} has a replica of '{name}' already")]),
+                (true, false) => {
+                    let text = begin(&nodes, args, &layout, &text)?;
+                    join(&nodes, args, &text)?;
+                    text
+                }
+                // An interrupted command had only the old disk left to remove.
+                (false, _) => text,
+            }
+        }
+    };
     leave(&nodes, args, &text)?;
     println!("{name}: moved from {from} to {to}");
     Ok(())
@@ -83,41 +113,56 @@ fn same_text(nodes: &Nodes, name: &str, has_file: impl Fn(&str) -> bool + Sync) 
     if reasons.is_empty() { Ok(text.clone()) } else { Err(reasons) }
 }
 
-/// Gives the new node a replica; the text has it afterwards.
-fn join(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<String> {
+/// Notes on the new node what it is to get. Returns the file with that node in it.
+fn begin(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<String> {
     let Args { name, from, to, .. } = args;
     let asked = choose::now_ms();
     let facts = facts(nodes, args)?;
     let asked = asked..choose::now_ms();
     let reason = |why: String| vec![why];
-    let new = nodes.get(to)?;
-    let text = match &facts.unfinished {
-        Some(begun) if begun.change == Change::Join => {
-            says(&format!("{name}: going on with what was begun"));
-            begun.text.clone()
-        }
-        Some(_) => return Err(vec![format!("{to}: another change of '{name}' was interrupted there")]),
-        None => {
-            let room: Room = nodes.get(from)?.ask(&Task::Room { name: name.clone() }).map_err(reason)?;
-            let member = member(args, layout, &facts, asked, room.volume_bytes)?;
-            let text =
-                edit::with_disk_option(name, text, "rs-discard-granularity", &THIN_RESYNC_BYTES.to_string())
-                    .map_err(reason)?;
-            let text = edit::with(name, &text, layout.minor, &member).map_err(reason)?;
-            let disk = facts.disk.as_ref().and_then(|place| Some(place.as_ref().ok()?.disk.clone()));
-            let layout = Layout { bytes: room.volume_bytes, ..layout.clone() };
-            let note =
-                Note { claim: Some(random_hex()?), ..Note::new(Change::Join, layout, text.clone(), disk) };
-            new.ask::<()>(&Task::Begin(Box::new(note))).map_err(reason)?;
-            text
-        }
+    let room: Room = nodes.get(from)?.ask(&Task::Room { name: name.clone() }).map_err(reason)?;
+    let member = member(args, layout, &facts, asked, room.volume_bytes)?;
+    let thin = THIN_RESYNC_BYTES.to_string();
+    let text = edit::with_disk_option(name, text, "rs-discard-granularity", &thin).map_err(reason)?;
+    let text = edit::with(name, &text, layout.minor, &member).map_err(reason)?;
+    // The new node gets a copy of the whole file.
+    if edit::without_resource(name, &text).map_err(reason)?.is_some() {
+        return Err(vec![format!(
+            "the file of '{name}' has other sections as well: give it a file of its own"
+        )]);
+    }
+    let disk = facts.disk.as_ref().and_then(|place| Some(place.as_ref().ok()?.disk.clone()));
+    let layout = Layout { bytes: room.volume_bytes, ..layout.clone() };
+    let note = Note {
+        claim: Some(random_hex()?),
+        replaces: Some(from.clone()),
+        ..Note::new(Change::Join, layout, text.clone(), disk)
+    };
+    nodes.get(to)?.ask::<()>(&Task::Begin(Box::new(note))).map_err(reason)?;
+    Ok(text)
+}
+
+/// Gives the new node its replica, and waits for the resync. `text` is the file with that node in it.
+fn join(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
+    let Args { name, to, .. } = args;
+    let reason = |why: String| vec![why];
+    let (new, layout) = (nodes.get(to)?, edit::read(name, text).map_err(reason)?);
+    let adjust_others = |text: &str| {
+        nodes.each::<()>(|node| {
+            (node.name != *to).then(|| Task::Adjust { name: name.clone(), text: text.to_owned() })
+        })
     };
     says(&format!("{to}: a new replica"));
-    nodes.each::<()>(|node| {
-        let is_old = layout.member(&node.name).is_some() && node.name != *to;
-        is_old.then(|| Task::Adjust { name: name.clone(), text: text.clone() })
-    })?;
-    new.ask::<()>(&Task::Make { name: name.clone() }).map_err(reason)?;
+    let connected = adjust_others(text)
+        .and_then(|_| new.ask::<()>(&Task::Make { name: name.clone() }).map_err(reason))
+        .and_then(|()| wait_connected(new, &layout));
+    if let Err(mut reasons) = connected {
+        let restored = adjust_others(&edit::without(name, text, to).map_err(reason)?);
+        let removed = restored
+            .and_then(|_| new.ask::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason));
+        reasons.extend(removed.err().into_iter().flatten().map(|why| format!("not taken back: {why}")));
+        return Err(reasons);
+    }
     let mut told = 0;
     wait(new, name, "", None, |state| {
         let done = percent(state);
@@ -125,12 +170,10 @@ fn join(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<Stri
             told = done / 10 * 10;
             says(&format!("{to}: {told} % resynced"));
         }
-        state.devices.iter().all(|device| device.disk_state == palisade_control::DiskState::UpToDate)
-            && is_whole(state)
+        is_up_to_date(state) && is_whole(state)
     })
     .map_err(reason)?;
-    new.ask::<()>(&Task::End { name: name.clone() }).map_err(reason)?;
-    Ok(text)
+    new.ask::<()>(&Task::Keep { name: name.clone() }).map_err(reason)
 }
 
 /// The new node of the volume, or all that speaks against it.
@@ -165,6 +208,10 @@ fn member(args: &Args, layout: &Layout, facts: &Facts, asked_ms: Range<u64>, byt
     }
 }
 
+fn is_up_to_date(state: &ResourceStatus) -> bool {
+    state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate)
+}
+
 /// How far the resync of a node's disk has come.
 fn percent(state: &ResourceStatus) -> u64 {
     let size =
@@ -193,13 +240,21 @@ fn check_rest(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
 
 /// Takes the replica away from the old node.
 fn leave(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
-    let Args { name, from, .. } = args;
+    let Args { name, from, to, .. } = args;
     let reason = |why: String| vec![why];
     let layout = edit::read(name, text).map_err(reason)?;
     if layout.member(from).is_none() {
         check_rest(nodes, args, text)?;
     }
     if let Some(old) = layout.member(from) {
+        // The new node may have rebooted since its resync.
+        let new = nodes.get(to)?;
+        if state(new, name).map_err(reason)?.is_none() {
+            let (_, text): (std::path::PathBuf, String) =
+                new.ask(&Task::File { name: name.clone() }).map_err(reason)?;
+            new.ask::<()>(&Task::Adjust { name: name.clone(), text }).map_err(reason)?;
+        }
+        wait(new, name, "", None, is_up_to_date).map_err(reason)?;
         says(&format!("{from}: its replica goes"));
         let text = edit::without(name, text, from).map_err(reason)?;
         let stays = |host: &str| host != from && layout.member(host).is_some();
@@ -209,6 +264,7 @@ fn leave(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
         nodes.each::<()>(|node| {
             stays(&node.name).then(|| Task::ForgetPeer { name: name.clone(), id: old.id })
         })?;
+        new.ask::<()>(&Task::End { name: name.clone() }).map_err(reason)?;
     }
     nodes.get(from)?.ask::<()>(&Task::Remove { name: name.clone(), data: true }).map_err(reason)
 }
