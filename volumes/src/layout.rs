@@ -17,6 +17,10 @@ const STEP: u64 = 1 << 20;
 /// How the file of a volume begins.
 pub const HEADER: &str = "# Made by 'palisade volume";
 
+/// The line in the file of a volume that a container engine created.
+pub const CONTAINER_MARK: &str =
+    "# Created by a container engine, which may delete it. Remove this line to prevent that.";
+
 /// `rs-discard-granularity`: a resync does not allocate areas of this size that are all zeroes. It is the smallest chunk
 /// of a thin pool of LVM.
 pub const THIN_RESYNC_BYTES: u32 = 64 << 10;
@@ -37,6 +41,9 @@ pub struct Layout {
     pub minor: u32,
     /// Two nodes may use it at once, for live migration.
     pub migrates: bool,
+    /// A container engine created it.
+    #[serde(default)]
+    pub for_containers: bool,
     /// By which the nodes know each other.
     pub secret: String,
     /// Its nodes.
@@ -93,12 +100,13 @@ impl Layout {
     pub fn text(&self) -> String {
         let Self { name, minor, secret, members, .. } = self;
         let migrates = if self.migrates { "        allow-two-primaries yes;\n" } else { "" };
+        let mark = if self.for_containers { format!("{CONTAINER_MARK}\n") } else { String::new() };
         let size = size_value(self.bytes);
         // Two nodes have no majority without each other.
         let quorum = if members.len() > 2 { "majority" } else { "off" };
         let mut text = format!(
             "{HEADER}'. It is yours: edit it on every node, then run 'drbdadm adjust {name}' there.\n\
-             resource \"{name}\" {{\n    options {{\n        quorum {quorum};\n        on-no-quorum io-error;\n    }}\n    \
+             {mark}resource \"{name}\" {{\n    options {{\n        quorum {quorum};\n        on-no-quorum io-error;\n    }}\n    \
              disk {{\n        size {size};   # 'palisade volume grow' raises it; 'drbdadm resize' stops at it\n        \
              rs-discard-granularity {THIN_RESYNC_BYTES};\n    }}\n    \
              net {{\n        cram-hmac-alg sha256;\n        shared-secret \"{secret}\";\n{migrates}    }}\n"
@@ -134,7 +142,15 @@ impl Layout {
         }
         minors.dedup();
         let [minor] = minors[..] else { return Err(other("has different minors on its nodes")) };
-        Ok(Self { bytes: 0, migrates: false, minor, secret: String::new(), members, name })
+        Ok(Self {
+            bytes: 0,
+            migrates: false,
+            for_containers: false,
+            minor,
+            secret: String::new(),
+            members,
+            name,
+        })
     }
 
     pub fn member(&self, host: &str) -> Option<&Member> {
@@ -204,6 +220,7 @@ mod tests {
             bytes: 10 << 30,
             minor: 100,
             migrates: false,
+            for_containers: false,
             secret: "secret".to_owned(),
             members: vec![
                 member(0, "alice", Some("/dev/vg0/web")),

@@ -286,6 +286,9 @@ pub struct Facts {
     pub obstacle: Option<String>,
     /// The disk that was asked for.
     pub disk: Option<Result<Place, String>>,
+    /// A container engine of that node has the volume.
+    #[serde(default)]
+    pub is_held: bool,
     /// What was begun there with this volume and is not finished.
     pub unfinished: Option<Note>,
 }

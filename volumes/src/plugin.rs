@@ -2,10 +2,14 @@
 //!
 //! A volume can be used on each of its nodes, on one at a time: mounting makes the node Primary. Which containers use it
 //! is noted in files, so that the program may end and start again.
+//!
+//! An engine knows the containers of its own node only, and prunes what those do not use. So `Remove` deletes data only if
+//! an engine created the volume, and this node is the last one that [holds](holders) it.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Read;
+use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -16,8 +20,8 @@ use serde_json::{Value, json};
 use tiny_http::{Header, Request, Response, Server};
 
 use crate::command::{CLOSE_MAX, LOOK_INTERVAL, Outcome, create, delete, known, list, size::parse};
-use crate::layout::check_name;
-use crate::node::{filesystem, tool};
+use crate::layout::{CONTAINER_MARK, check_name};
+use crate::node::{begun, filesystem, holders, tool, work};
 
 /// Requests that are answered at a time: making a volume takes seconds.
 const THREADS: usize = 4;
@@ -83,6 +87,9 @@ fn listen(path: &Path) -> Result<Server, String> {
             if std::os::unix::net::UnixStream::connect(path).is_ok() {
                 return Err(format!("somebody listens at {} already", path.display()));
             }
+            if fs::symlink_metadata(path).is_ok_and(|found| !found.file_type().is_socket()) {
+                return Err(format!("{} exists and is not a socket", path.display()));
+            }
             let _ = fs::remove_file(path);
             let listener = UnixListener::bind(path).map_err(about)?;
             // Who may write there is root on all nodes.
@@ -140,12 +147,12 @@ impl Plugin {
             _ => check_name(name)?,
         }
         match call {
-            "/VolumeDriver.Create" => self.create(question)?,
-            "/VolumeDriver.Remove" => {
-                delete::run(&delete::Args::of(name)).map_err(text)?;
-            }
+            "/VolumeDriver.Create" => self.create(question).and_then(|()| holders::hold(name))?,
+            "/VolumeDriver.Remove" => remove(name)?,
             "/VolumeDriver.Get" => {
                 known(name).map_err(text)?;
+                // Podman sends no `Create` for a volume that it finds this way.
+                holders::hold(name)?;
                 return Ok(json!({ "Volume": described(name), "Err": "" }));
             }
             "/VolumeDriver.Path" => return Ok(json!({ "Mountpoint": mount_point(name), "Err": "" })),
@@ -161,7 +168,7 @@ impl Plugin {
 
     /// Makes a volume. One that is there is the same one: each node is told of it.
     fn create(&self, question: &Question) -> Result<(), String> {
-        if known(&question.name).is_ok() {
+        if known(&question.name).is_ok() && begun(&question.name).is_none_or(|begun| !begun.for_containers) {
             return Ok(());
         }
         let mut given = question.opts.clone().unwrap_or_default();
@@ -205,6 +212,7 @@ impl Plugin {
                 Some(other) => return Err(format!("'{name}' is in use on {}", other.name)),
             }
         }
+        holders::hold(name)?;
         filesystem::mount(name, &mount_point(name).to_string_lossy())?;
         let noted = fs::create_dir_all(&user).map_err(|e| format!("{}: {e}", user.display()));
         if noted.is_err() && users(name) == 0 {
@@ -220,6 +228,21 @@ impl Plugin {
         // Other containers of this node may use it.
         if users(&question.name) == 0 { filesystem::unmount(&mount_point(&question.name)) } else { Ok(()) }
     }
+}
+
+fn remove(name: &str) -> Result<(), String> {
+    // An interrupted removal may have left only its note.
+    let is_ours = match work::file(name) {
+        Ok((_, text)) => text.lines().any(|line| line == CONTAINER_MARK),
+        Err(_) => begun(name).is_some(),
+    };
+    if is_ours && holders::is_held(name) {
+        return delete::run(&delete::Args::of(name)).map_err(text);
+    }
+    eprintln!(
+        "palisade volume plugin: the data of '{name}' is kept; 'palisade volume delete {name}' deletes it"
+    );
+    holders::release(name)
 }
 
 fn text(reasons: impl AsRef<[String]>) -> String {
@@ -246,7 +269,7 @@ fn user(question: &Question) -> Result<PathBuf, String> {
     let id = &question.id;
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     if id.is_empty() || id.len() > 128 || !id.chars().all(plain) {
-        return Err("the ID of who mounts it is missing or no plain word".to_owned());
+        return Err("missing or invalid mount ID".to_owned());
     }
     Ok(folder().join("users").join(&question.name).join(id))
 }
@@ -254,4 +277,20 @@ fn user(question: &Question) -> Result<PathBuf, String> {
 /// How many containers of this node use a volume.
 fn users(name: &str) -> usize {
     fs::read_dir(folder().join("users").join(name)).into_iter().flatten().count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_dead_socket_is_replaced() {
+        let home = tempfile::tempdir().unwrap();
+        let (file, socket) = (home.path().join("file"), home.path().join("socket"));
+        fs::write(&file, "precious").unwrap();
+        assert!(listen(&file).is_err_and(|why| why.contains("is not a socket")));
+        assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
+        drop(UnixListener::bind(&socket).unwrap());
+        assert!(listen(&socket).is_ok());
+    }
 }

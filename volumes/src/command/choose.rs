@@ -166,6 +166,7 @@ mod tests {
             mistake: None,
             obstacle: None,
             disk: Some(Ok(Place { disk, free: 20 << 30, is_zeroed: true, is_taken: false })),
+            is_held: false,
             unfinished: None,
         }
     }

@@ -48,10 +48,12 @@ pub struct Args {
     /// Mount it on this empty or new directory: here, or on the first node if this one has nothing of the volume
     #[arg(long, value_name = "FOLDER", requires = "mkfs")]
     mount: Option<String>,
+    #[arg(skip)]
+    for_containers: bool,
 }
 
 impl Args {
-    /// A volume with a file system.
+    /// A volume with a file system, for a container engine.
     pub fn new(
         name: &str,
         size: u64,
@@ -71,6 +73,7 @@ impl Args {
             live_migration: false,
             mkfs,
             mount: None,
+            for_containers: true,
         }
     }
 }
@@ -235,8 +238,15 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
     });
     let secret = random_hex()?;
     let (name, bytes, minor) = (args.name.clone(), args.size, numbers.0);
-    let layout =
-        Layout { name, bytes, migrates: args.live_migration, minor, secret, members: members.collect() };
+    let layout = Layout {
+        name,
+        bytes,
+        migrates: args.live_migration,
+        for_containers: args.for_containers,
+        minor,
+        secret,
+        members: members.collect(),
+    };
     // A file with a mistake would stop every command on these nodes.
     edit::read(&layout.name, &layout.text())
         .map_err(|why| vec![format!("the name of a pool or node cannot be written into drbd.conf: {why}")])?;

@@ -8,7 +8,7 @@ use palisade_control::{ResourceStatus, Role};
 
 use super::{CLOSE_MAX, LOOK_INTERVAL, Outcome, all_clear, choose, known, says, who};
 use crate::message::{Facts, Task};
-use crate::node::begun;
+use crate::node::{begun, holders};
 use crate::nodes::{Nodes, is_own};
 
 /// Whether somebody uses a volume.
@@ -27,12 +27,15 @@ pub struct Args {
     /// The nodes of a volume that is not configured here: of an interrupted 'create'
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
     on: Vec<String>,
+    /// Keep the volume if a container engine of another node has it.
+    #[arg(skip)]
+    unless_held: bool,
 }
 
 impl Args {
-    /// The removal of a volume, without a question.
+    /// The removal of a volume by a container engine of this node.
     pub fn of(name: &str) -> Self {
-        Self { name: name.to_owned(), yes: true, on: Vec::new() }
+        Self { name: name.to_owned(), yes: true, on: Vec::new(), unless_held: true }
     }
 }
 
@@ -54,6 +57,13 @@ pub fn run(args: &Args) -> Outcome {
     }
     let nodes = Nodes::connect(&names, &who(&format!("delete {name}")))?;
     let facts: Vec<(String, Facts)> = nodes.each(|_| Some(Task::Look { name: name.clone(), disk: None }))?;
+    if let Some((other, _)) =
+        facts.iter().find(|(node, facts)| args.unless_held && facts.is_held && !is_own(node))
+    {
+        says(&format!("{name}: kept, a container engine on {other} has it"));
+        // Under the locks, so that of two nodes that remove it at once the second deletes it.
+        return holders::release(name).map_err(|why| vec![why]);
+    }
     let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
     if let Some(layout) = layout.ok().or_else(theirs) {
         all_clear(choose::other_volumes(&layout, &facts))?;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use palisade_conf::{Config, FileSource, MetaDisk, Resource};
 
-use super::{note, tool};
+use super::{holders, note, tool};
 use crate::durable;
 use crate::layout::Layout;
 use crate::message::{Facts, Place, Wanted};
@@ -40,6 +40,7 @@ pub fn facts(name: &str, disk: Option<&Wanted>) -> Facts {
         mistake,
         obstacle: (resource.is_none() && unfinished.is_none()).then(|| obstacle(name)).flatten(),
         disk: disk.map(|wanted| place(name, wanted, config.as_ref())),
+        is_held: holders::is_held(name),
         unfinished,
     }
 }

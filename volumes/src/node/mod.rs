@@ -4,6 +4,7 @@
 //! its power. What holds up others (the lock, a frozen file system, suspended writes) ends with the session.
 
 pub mod filesystem;
+pub mod holders;
 mod look;
 mod note;
 mod remove;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use palisade_conf::{Config, HostIdentity, HostKind, Resource};
 
-use super::{look, note, tool, work};
+use super::{holders, look, note, tool, work};
 use crate::command::edit;
 use crate::durable;
 use crate::layout::Layout;
@@ -52,6 +52,7 @@ pub fn run(name: &str, data: bool) -> Result<(), String> {
     }
     // Another volume of that name has a past of its own.
     let _ = durable::remove(&palisade_metadata::note::history_of(name));
+    holders::release(name)?;
     note::forget(name)
 }
 
