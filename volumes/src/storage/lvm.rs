@@ -56,6 +56,12 @@ pub fn pools() -> Vec<Pool> {
     thick.chain(thin).collect()
 }
 
+/// The volume group of that name, also if it has a thin pool.
+pub fn pool(name: &str) -> Option<Pool> {
+    let mut groups = rows("vgs", "vg_name", &[]).ok()?.into_iter().flatten();
+    groups.find(|group| group == name).map(|group| Pool::Lvm { group, thin: None })
+}
+
 pub fn space(group: &str, thin: Option<&str>) -> Result<Space, String> {
     let missing = || format!("there is no {group}{}", thin.map(|t| format!("/{t}")).unwrap_or_default());
     let number = |text: &String| text.parse::<f64>().map_err(|_| missing());

@@ -73,7 +73,14 @@ pub fn all() -> Result<BTreeMap<String, Pool>, String> {
 
 /// The pool of that name, or without a name the only one. Configured pools go before those that are found.
 pub fn choose(name: Option<&str>) -> Result<Pool, String> {
-    pick(name, configured()?, found)
+    // Datasets and groups with a thin pool are not offered, but may be named.
+    pick(name, configured()?, || {
+        let mut pools = found();
+        if let Some(name) = name.filter(|name| !pools.contains_key(*name)) {
+            pools.extend(lvm::pool(name).or_else(|| zfs::pool(name)).map(|pool| (name.to_owned(), pool)));
+        }
+        pools
+    })
 }
 
 fn pick(

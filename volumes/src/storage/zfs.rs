@@ -1,13 +1,16 @@
 //! Disks that are volumes of ZFS.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use palisade_cluster::child::{self, Output};
 
 use super::{Disk, Pool, Space};
 
 const COMMAND_MAX: Duration = Duration::from_secs(60);
+
+const UDEV_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The user property with the claim of a new volume.
 const CLAIM: &str = "palisade:volume";
@@ -32,6 +35,12 @@ fn number(name: &str, property: &str) -> Result<u64, String> {
 pub fn pools() -> Vec<Pool> {
     let listed = done(&["list", "-H", "-d", "0", "-o", "name"]).unwrap_or_default();
     listed.lines().map(|name| Pool::Zfs { dataset: name.trim().to_owned() }).collect()
+}
+
+/// The file system dataset of that name, at any depth.
+pub fn pool(name: &str) -> Option<Pool> {
+    let listed = done(&["list", "-H", "-t", "filesystem", "-o", "name"]).ok()?;
+    listed.lines().any(|found| found == name).then(|| Pool::Zfs { dataset: name.to_owned() })
 }
 
 pub fn space(dataset: &str) -> Result<Space, String> {
@@ -66,6 +75,19 @@ pub fn make(dataset: &str, name: &str, bytes: u64, claim: Option<&str>) -> Resul
         let options: Vec<&str> = property.iter().flat_map(|property| ["-o", property]).collect();
         done(&[&["create", "-V", &size], &options[..], &[&full]].concat())?;
     }
+    // udev creates the link some time after `zfs create` has returned.
+    let link = Path::new("/dev/zvol").join(&full);
+    let deadline = Instant::now() + UDEV_TIMEOUT;
+    while !link.exists() {
+        if Instant::now() >= deadline {
+            let seconds = UDEV_TIMEOUT.as_secs();
+            return Err(format!(
+                "timed out after {seconds} s waiting for {}; is udev running?",
+                link.display()
+            ));
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
     Ok(())
 }
 
@@ -96,7 +118,16 @@ pub fn grow(dataset: &str, name: &str, bytes: u64) -> Result<(), String> {
 
 /// Its snapshots go with it.
 pub fn remove(dataset: &str, name: &str) -> Result<(), String> {
-    done(&["destroy", "-r", &format!("{dataset}/{name}")]).map(drop)
+    let deadline = Instant::now() + UDEV_TIMEOUT;
+    loop {
+        match done(&["destroy", "-r", &format!("{dataset}/{name}")]) {
+            // udev opens a volume to probe it right after the engine has closed it.
+            Err(why) if why.contains("is busy") && Instant::now() < deadline => {
+                std::thread::sleep(RETRY_INTERVAL);
+            }
+            result => return result.map(drop),
+        }
+    }
 }
 
 pub fn snapshot(dataset: &str, name: &str, label: &str) -> Result<String, String> {
