@@ -412,19 +412,80 @@ impl<'r> Look<'r> {
             let text = format!("Volume {}: {}.{then}", device.volume, progress(peer, device));
             return Some(trouble(Level::Busy, &about, &progress_short(peer, device), text, Vec::new()));
         }
-        let rests = device.replication_state == ReplicationState::Established;
-        let current = [own.disk_state, device.peer_disk_state].map(|disk| disk == DiskState::UpToDate);
-        if !rests || current != [true, true] || device.out_of_sync == 0 {
+        self.difference(peer, device)
+    }
+
+    /// What a verify has found. A reconnect copies the Primary's blocks, good or bad, so it is advised without a condition
+    /// only where a third replica confirms them.
+    fn difference(&self, peer: &ConnectionStatus, device: &PeerDeviceStatus) -> Option<Trouble> {
+        let (name, who, volume) = (&self.0.name, &peer.name, device.volume);
+        let is_comparable = |replica: &PeerDeviceStatus| {
+            replica.replication_state == ReplicationState::Established
+                && replica.peer_disk_state == DiskState::UpToDate
+        };
+        // A verify with another peer may still show which side is bad.
+        let verifies =
+            self.replicas(volume).any(|(_, other)| other.sync.is_some_and(|sync| sync.verify.is_some()));
+        let is_current = self.0.device(volume)?.disk_state == DiskState::UpToDate;
+        if device.out_of_sync == 0 || !is_comparable(device) || !is_current || verifies {
             return None;
         }
-        let size = bytes(device.out_of_sync as f64 * 1024.0);
-        let text = format!(
-            "Volume {} differs from that of {who} in {size}, as a verify has found. Connecting anew resyncs that; what the \
-             Primary has wins.",
-            device.volume
-        );
-        let remedy = ["disconnect", "connect"].map(|verb| format!("palisade drbdadm {verb} {about}"));
-        Some(trouble(Level::Bad, &about, &format!("differs from {who} in {size}"), text, remedy.into()))
+        let others: Vec<_> = self
+            .replicas(volume)
+            .filter(|(other, replica)| other.name != *who && is_comparable(replica))
+            .collect();
+        let is_outvoted =
+            !others.is_empty() && others.iter().all(|(_, other)| other.out_of_sync == device.out_of_sync);
+        let is_confirmed = others.iter().any(|(other, replica)| {
+            replica.out_of_sync == 0 && self.was_verified_beside(other, peer, volume)
+        });
+        let (about, size) = (format!("{name}:{who}"), bytes(device.out_of_sync as f64 * 1024.0));
+        let found = format!("Volume {volume} differs from that of {who} in {size}, as a verify has found.");
+        // A Primary refuses `invalidate`.
+        let overwrite = |on: &str, role: Role, condition: &str| {
+            let demote = if role == Role::Primary {
+                format!("palisade drbdadm secondary {name} && ")
+            } else {
+                String::new()
+            };
+            format!(
+                "{on}{demote}palisade drbdadm invalidate {name}/{volume}   # only if {condition}: overwrites it"
+            )
+        };
+        let here = overwrite("", self.0.role, "the copy of this node is the bad one");
+        let there =
+            overwrite(&format!("{who}# "), peer.peer_role, &format!("the copy of {who} is the bad one"));
+        let (text, remedy) = if is_confirmed && self.0.role == Role::Primary {
+            let remedy = ["disconnect", "connect"].map(|verb| format!("palisade drbdadm {verb} {about}"));
+            (format!("{found} Connecting anew resyncs that; what the Primary has wins."), remedy.into())
+        } else if is_outvoted {
+            let text = format!(
+                "{found} It differs as much from every other replica, so the disk of this node is probably the bad one. Do \
+                 not reconnect: that may copy its blocks over the good ones. Stop what uses the resource here, and take the \
+                 data of the others."
+            );
+            (text, vec![here])
+        } else {
+            let text = format!(
+                "{found} The log names the blocks: check which copy is the good one. A reconnect overwrites one copy with \
+                 the other, whether that is good or not: the Primary wins, or else the lower node-id."
+            );
+            (text, vec![there, here])
+        };
+        Some(trouble(Level::Bad, &about, &format!("differs from {who} in {size}"), text, remedy))
+    }
+
+    /// Whether `witness` was verified completely, and at about the same time as `peer` or later.
+    fn was_verified_beside(&self, witness: &ConnectionStatus, peer: &ConnectionStatus, volume: u16) -> bool {
+        const SAME_RUN_SECONDS: u64 = 3600;
+        let last = |peer: &ConnectionStatus| {
+            self.0.history.as_ref()?.peers.get(&peer.peer_node_id)?.verified.get(&volume)
+        };
+        last(witness).zip(last(peer)).is_some_and(|(witness, peer)| {
+            witness.complete
+                && witness.differed == 0
+                && witness.at.saturating_add(SAME_RUN_SECONDS) >= peer.at
+        })
     }
 
     /// A resync that does not go on.
@@ -797,7 +858,10 @@ mod tests {
                 |r| r.connections[0].peer_devices[0].out_of_sync = 8,
                 Level::Bad,
                 "differs from that of bob in 8.0 K",
-                &["palisade drbdadm disconnect r0:bob", "palisade drbdadm connect r0:bob"],
+                &[
+                    "bob# palisade drbdadm invalidate r0/0   # only if the copy of bob is the bad one",
+                    "palisade drbdadm secondary r0 && palisade drbdadm invalidate r0/0   # only if",
+                ],
             ),
             (
                 |r| r.connections[0].peer_devices[0].peer_disk_state = DiskState::Diskless,
@@ -900,5 +964,31 @@ mod tests {
             runs.text,
             "Volume 0: resync with bob: 50 %, 0 s left. Until then this node has no current copy."
         );
+    }
+
+    #[test]
+    fn a_reconnect_is_advised_only_if_a_third_replica_confirms_the_primary() {
+        let remedies = |charlie_differs: u64, charlie_verified_at: u64| {
+            let found = told(|r| {
+                let mut charlie =
+                    ConnectionStatus { name: "charlie".into(), peer_node_id: 2, ..r.connections[0].clone() };
+                charlie.peer_devices[0].out_of_sync = charlie_differs;
+                r.connections[0].peer_devices[0].out_of_sync = 4;
+                r.connections.push(charlie);
+                let verified = |at, differed| serde_json::json!({"verified": {"0": {"at": at, "complete": true, "differed": differed}}});
+                let peers = serde_json::json!({"1": verified(100_000, 4), "2": verified(charlie_verified_at, charlie_differs)});
+                r.history = serde_json::from_value(serde_json::json!({ "peers": peers })).unwrap();
+            });
+            (found[0].text.clone(), found.into_iter().flat_map(|trouble| trouble.remedy).collect::<Vec<_>>())
+        };
+        assert_eq!(
+            remedies(0, 99_990).1,
+            ["palisade drbdadm disconnect r0:bob", "palisade drbdadm connect r0:bob"]
+        );
+        assert!(remedies(4, 99_990).0.contains("this node is probably the bad one"));
+        for (differs, at) in [(4, 99_990), (8, 99_990), (0, 7)] {
+            let (_, lines) = remedies(differs, at);
+            assert!(!lines.is_empty() && lines.iter().all(|line| line.contains("# only if")), "{lines:?}");
+        }
     }
 }
