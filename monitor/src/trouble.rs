@@ -261,7 +261,9 @@ impl<'r> Look<'r> {
             "No current data is within reach. A node that is away may have newer data than this one: {who}."
         );
         let mut remedy = self.meet(&missing);
-        remedy.push(self.take_this_data(&missing));
+        if self.0.devices.iter().all(|device| device.disk_state != DiskState::Inconsistent) {
+            remedy.push(self.take_this_data(&missing));
+        }
         let short = format!("waits for data of {who}");
         // Without quorum nobody could be promoted. That comes first.
         (!missing.is_empty() && self.has_quorum())
@@ -584,6 +586,17 @@ impl<'r> Look<'r> {
         let own = self.replicas(device.volume).any(|(_, replica)| is_paused(replica));
         let on = theirs.map_or_else(String::new, |(peer, _)| format!("{}# ", peer.name));
         let mut remedy = self.meet(&away);
+        // A peer that was refused or disconnected is not lost, and a Primary had its data from there until then.
+        let is_alive =
+            |peer: &&ConnectionStatus| is_given_up(peer) || peer.waits_for.as_deref() == Some("own-demotion");
+        if away.iter().any(is_alive) || !away.is_empty() && self.0.role == Role::Primary {
+            let text = format!(
+                "Its disk is Inconsistent, and no connected node has a current one. It is resynced when one of these is \
+                 connected again: {}.",
+                names(&away)
+            );
+            return (text, remedy);
+        }
         let (text, when) = match (away.is_empty(), theirs.is_some() || own) {
             (true, false) => {
                 let text = "Its disk has no data yet, and neither has that of another node.";
@@ -989,6 +1002,24 @@ mod tests {
         for (differs, at) in [(4, 99_990), (8, 99_990), (0, 7)] {
             let (_, lines) = remedies(differs, at);
             assert!(!lines.is_empty() && lines.iter().all(|line| line.contains("# only if")), "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn an_inconsistent_disk_is_not_forced_beside_a_peer_that_is_not_lost() {
+        for (role, state, waits_for) in [
+            (Role::Secondary, ConnectionState::StandAlone, None),
+            (Role::Secondary, ConnectionState::StandAlone, Some("peer-data")),
+            (Role::Primary, ConnectionState::Connecting, None),
+            (Role::Primary, ConnectionState::Connecting, Some("own-demotion")),
+        ] {
+            let found = told(|r| {
+                (r.role, r.devices[0].disk_state) = (role, DiskState::Inconsistent);
+                r.connections[0].connection_state = state;
+                r.connections[0].waits_for = waits_for.map(str::to_owned);
+            });
+            assert!(found.iter().any(|trouble| trouble.text.contains("Inconsistent")), "{found:?}");
+            assert!(!format!("{found:?}").contains("primary --force"), "{found:?}");
         }
     }
 }
