@@ -1,6 +1,7 @@
 //! The state of all resources of a node, those of the kernel's DRBD too: for people (`palisade top`, `palisade explain`) and for Prometheus
 //! (`palisade metrics`).
 
+mod engines;
 pub mod explain;
 pub mod metrics;
 pub mod requests;

@@ -9,6 +9,13 @@ groups:
         annotations:
           summary: "Split brain of {{ $labels.name }} with {{ $labels.conn_name }}"
           description: "Both nodes wrote alone, and the changes of one will be lost. See 'Split brain' in operate.md."
+      - alert: PalisadeEngineDown
+        expr: palisade_engine_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The engine of {{ $labels.name }} is dead or hangs on {{ $labels.instance }}"
+          description: "The resource has no other metrics there. Run 'palisade explain' on that node."
       - alert: PalisadeNoQuorum
         expr: drbd_device_quorum == 0
         for: 1m

@@ -13,9 +13,11 @@ tests:
       - {series: 'drbd_device_state{instance="alice", name="web", volume="0", drbd_device_state="Outdated"}', values: 0x120}
       - {series: 'drbd_connection_state{instance="alice", name="web", conn_name="bob", drbd_connection_state="Connected"}', values: 1x120}
       - {series: 'drbd_peerdevice_outofsync_bytes{instance="alice", name="web", conn_name="bob", volume="0"}', values: 0x120}
+      - {series: 'palisade_engine_up{instance="alice", name="web"}', values: 1x120}
       - {series: 'up{job="palisade", instance="alice"}', values: 1x120}
     alert_rule_test:
       - {eval_time: 2h, alertname: PalisadeSplitBrain}
+      - {eval_time: 2h, alertname: PalisadeEngineDown}
       - {eval_time: 2h, alertname: PalisadeNoQuorum}
       - {eval_time: 2h, alertname: PalisadeFrozen}
       - {eval_time: 2h, alertname: PalisadeDiskLost}
@@ -32,6 +34,7 @@ tests:
       - {series: 'drbd_device_unintentionaldiskless{instance="alice", name="web", volume="0"}', values: 1x120}
       - {series: 'drbd_device_state{instance="alice", name="web", volume="0", drbd_device_state="Outdated"}', values: 1x120}
       - {series: 'drbd_connection_state{instance="alice", name="web", conn_name="bob", drbd_connection_state="Connected"}', values: 0x120}
+      - {series: 'palisade_engine_up{instance="alice", name="db"}', values: 0x120}
       - {series: 'up{job="drbd", instance="alice"}', values: 0x120}
       - {series: 'drbd_connection_state{instance="alice", name="log", conn_name="bob", drbd_connection_state="Connected"}', values: 1x120}
       - {series: 'drbd_peerdevice_outofsync_bytes{instance="alice", name="log", conn_name="bob", volume="0"}', values: 8192x120}
@@ -93,3 +96,10 @@ tests:
             exp_annotations:
               summary: alice gives no metrics
               description: The node is away, or 'palisade-metrics' does not run there.
+      - eval_time: 2m
+        alertname: PalisadeEngineDown
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: alice, name: db}
+            exp_annotations:
+              summary: The engine of db is dead or hangs on alice
+              description: "The resource has no other metrics there. Run 'palisade explain' on that node."

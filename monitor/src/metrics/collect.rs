@@ -1,7 +1,7 @@
 //! The metrics. Those that begin with `drbd` have the names, labels and units of drbd-reactor's, so that dashboards for
 //! DRBD work; the others begin with `palisade`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Instant;
 
 use palisade_control::{
@@ -120,9 +120,10 @@ impl Family<'_> {
     }
 }
 
-/// All metrics of these resources.
+/// All metrics of these resources. `up` says for each bundled engine whether it answers.
 pub fn text(
     all: &[ResourceStatus],
+    up: &BTreeMap<String, bool>,
     requests: &HashMap<u32, Requests>,
     since: &Since,
     now: Instant,
@@ -135,6 +136,9 @@ pub fn text(
     };
     single("drbdreactor_up", "Whether the metrics are served.", 1.0)?;
     single("drbd_resource_resources", "Resources of this node.", all.len() as f64)?;
+    let engines: Vec<_> = up.iter().map(|(name, is_up)| (vec![name.clone()], is_up)).collect();
+    let of = Family { registry: &registry, labels: RESOURCE };
+    of.is("palisade_engine_up", "Whether the engine of the resource answers.", &engines, |is_up| *is_up)?;
     resources(&registry, all, since, now)?;
     devices(&registry, all, since, now)?;
     times(&registry, all, requests)?;
@@ -346,7 +350,8 @@ mod tests {
     fn shown() -> String {
         let all: Vec<ResourceStatus> = ResourceStatus::read_all(STATUS).unwrap();
         let requests = Requests { reads: 8, read_ms: 4, writes: 2, write_ms: 3000 };
-        text(&all, &HashMap::from([(7, requests)]), &Since::default(), Instant::now()).unwrap()
+        let up = BTreeMap::from([("r0".to_owned(), true), ("dead".to_owned(), false)]);
+        text(&all, &up, &HashMap::from([(7, requests)]), &Since::default(), Instant::now()).unwrap()
     }
 
     #[test]
@@ -390,5 +395,13 @@ mod tests {
             used.iter().flat_map(|text| words(text)).filter(|word| !served.contains(word)).collect();
         // The sentence about its own names in the alerts.
         assert_eq!(unknown, ["palisade_"]);
+    }
+
+    #[test]
+    fn an_engine_that_does_not_answer_is_down() {
+        let text = shown();
+        for line in [r#"palisade_engine_up{name="dead"} 0"#, r#"palisade_engine_up{name="r0"} 1"#] {
+            assert!(text.lines().any(|found| found == line), "{text}");
+        }
     }
 }

@@ -1,25 +1,25 @@
 //! `palisade metrics`: the state of all resources of this node in numbers, for Prometheus.
 
 mod collect;
+mod http;
 mod since;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::requests::Requests;
-use palisade_control::{BackendError, ResourceStatus, all_status};
-use since::Since;
-use tiny_http::{Header, Response, Server};
+use palisade_control::running_resources;
 
-/// An engine that does not answer is left out after this time.
-const STATUS_MAX: Duration = Duration::from_secs(5);
+use crate::engines::{Answer, Engines, of_kernel};
+use crate::requests::Requests;
+use since::Since;
+
+/// An engine that does not answer within this time is reported as down. Prometheus waits 10 s by default.
+const STATUS_MAX: Duration = Duration::from_secs(3);
 
 /// Where drbd-reactor has its metrics, so that dashboards find them.
 const PORT: u16 = 9942;
-
-/// Requests that are answered at a time.
-const THREADS: usize = 2;
 
 /// Serves the state of all resources as metrics for Prometheus
 ///
@@ -47,8 +47,7 @@ fn address(text: &str) -> Result<SocketAddr, String> {
 #[must_use]
 pub fn run(args: &Args) -> i32 {
     let ended = if args.once {
-        let since = Since::default();
-        text(&Mutex::new(since)).map(|text| print!("{text}"))
+        collect(&Engines::new(STATUS_MAX), &mut Since::default()).map(|text| print!("{text}"))
     } else {
         serve(args.listen)
     };
@@ -63,42 +62,48 @@ pub fn run(args: &Args) -> i32 {
 
 fn serve(at: SocketAddr) -> Result<(), String> {
     let given = listenfd::ListenFd::from_env().take_tcp_listener(0).map_err(|e| e.to_string())?;
-    let server = match given {
-        Some(listener) => Server::from_listener(listener, None),
-        None => Server::http(at),
-    };
-    let server = server.map_err(|e| format!("nobody can be served at {at}: {e}"))?;
-    let since = Mutex::new(Since::default());
-    std::thread::scope(|scope| {
-        for _ in 0..THREADS {
-            scope.spawn(|| {
-                while let Ok(request) = server.recv() {
-                    let (status, text) = match text(&since) {
-                        Ok(text) => (200, text),
-                        Err(why) => (500, format!("{why}\n")),
-                    };
-                    let mut response = Response::from_string(text).with_status_code(status);
-                    if let Ok(kind) =
-                        Header::from_bytes("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-                    {
-                        response.add_header(kind);
-                    }
-                    // A reader that has gone needs no answer.
-                    let _ = request.respond(response);
-                }
-            });
+    let listener = given.map_or_else(|| TcpListener::bind(at), Ok);
+    let listener = listener.map_err(|e| format!("cannot listen on {at}: {e}"))?;
+    let engines = Engines::new(STATUS_MAX);
+    let shared = Mutex::new((Since::default(), None::<(Instant, Result<String, String>)>));
+    http::serve(&listener, || {
+        let asked = Instant::now();
+        let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let (since, last) = &mut *shared;
+        // Scrapes that arrive during a collection share its result, so that a slow engine does not queue them up.
+        match last.as_ref().filter(|(finished, _)| *finished > asked) {
+            Some((_, page)) => page.clone(),
+            None => {
+                let page = collect(&engines, since);
+                *last = Some((Instant::now(), page.clone()));
+                page
+            }
         }
     });
     Ok(())
 }
 
-fn text(since: &Mutex<Since>) -> Result<String, String> {
+fn collect(engines: &Engines, since: &mut Since) -> Result<String, String> {
     let began = Instant::now();
-    let all: Result<Vec<ResourceStatus>, BackendError> = all_status(STATUS_MAX);
-    let all = all.map_err(|e| e.to_string())?;
-    let mut since = since.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut all = of_kernel(None, STATUS_MAX)?;
+    let names = running_resources().map_err(|e| format!("the engines cannot be listed: {e}"))?;
+    let names: BTreeSet<String> =
+        names.into_iter().filter(|name| all.iter().all(|known| known.name != *name)).collect();
+    let mut up = BTreeMap::new();
+    for (name, answer) in engines.answers(names) {
+        match answer {
+            Answer::Runs(status) => {
+                all.push(*status);
+                up.insert(name, true);
+            }
+            // It is starting, or was taken down.
+            Answer::None if !engines.has_died(&name) => {}
+            Answer::None | Answer::Silent(_) => drop(up.insert(name, false)),
+            Answer::Denied(error) => return Err(error.to_string()),
+        }
+    }
     since.look(&all, began);
-    collect::text(&all, &Requests::of_all(&all), &since, began).map_err(|e| e.to_string())
+    collect::text(&all, &up, &Requests::of_all(&all), since, began).map_err(|e| e.to_string())
 }
 
 #[cfg(test)]
