@@ -67,39 +67,59 @@ fn title(view: &View, sample: &Sample) -> Line<'static> {
     )
 }
 
+const HEAD: [&str; 8] = ["NAME", "ROLE", "DISK", "PEERS", "WRITE/s", "WAIT", "READ/s", ""];
+
+/// The columns that give way to name and trouble on a narrow terminal, in this order.
+const OPTIONAL: [usize; 6] = [6, 5, 4, 3, 2, 1];
+
+const NAME_WIDTH_MAX: usize = 32;
+
+fn cells(row: &Row) -> [String; 8] {
+    let rate = |rate: f64| if rate > 0.0 { bytes(rate) } else { "-".to_owned() };
+    [
+        plain(&row.name),
+        row.role.to_string(),
+        row.disk.clone(),
+        format!("{}/{}", row.peers.0, row.peers.1),
+        rate(row.written),
+        row.latency.map_or_else(|| "-".to_owned(), wait),
+        rate(row.read),
+        plain(&row.says),
+    ]
+}
+
+/// The columns that fit, with their widths.
+fn columns(rows: &[[String; 8]], room: usize) -> Vec<(usize, usize)> {
+    let longest = |at: usize| rows.iter().map(|row| row[at].chars().count()).fold(HEAD[at].len(), usize::max);
+    let width = |at: usize| match at {
+        0 => longest(at).min(NAME_WIDTH_MAX),
+        // Numbers change with every sample, and the columns must not jump.
+        4 | 6 => 7,
+        5 => 6,
+        _ => longest(at),
+    };
+    let mut columns: Vec<(usize, usize)> = (0..HEAD.len()).map(|at| (at, width(at))).collect();
+    for optional in OPTIONAL {
+        if columns.iter().map(|(_, width)| width + 1).sum::<usize>() > room + 1 {
+            columns.retain(|(at, _)| *at != optional);
+        }
+    }
+    columns
+}
+
 fn table(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
-    // As wide as what stands in it: the last column needs the room.
-    let width = |cell: fn(&Row) -> usize, min: u16, max: u16| {
-        let longest = view.rows.iter().map(cell).max().unwrap_or(0);
-        Constraint::Length(u16::try_from(longest).unwrap_or(u16::MAX).clamp(min, max))
-    };
-    let widths = [
-        width(|row| row.name.chars().count(), 4, 24),
-        width(|row| row.role.as_str().len(), 4, 9),
-        width(|row| row.disk.len(), 4, 12),
-        Constraint::Length(5),
-        Constraint::Length(7),
-        Constraint::Length(6),
-        Constraint::Length(7),
-        Constraint::Min(10),
-    ];
-    let row = |row: &Row| {
-        let rate = |rate: f64| if rate > 0.0 { bytes(rate) } else { "-".to_owned() };
-        let cells = [
-            plain(&row.name),
-            row.role.to_string(),
-            row.disk.clone(),
-            format!("{}/{}", row.peers.0, row.peers.1),
-            rate(row.written),
-            row.latency.map_or_else(|| "-".to_owned(), wait),
-            rate(row.read),
-            plain(&row.says),
-        ];
-        TableRow::new(cells.map(Cell::from)).style(colour(row.level))
-    };
-    let head = ["NAME", "ROLE", "DISK", "PEERS", "WRITE/s", "WAIT", "READ/s", ""];
-    let table = Table::new(view.rows.iter().map(row), widths)
-        .header(TableRow::new(head).style(Style::new().add_modifier(Modifier::BOLD)))
+    let cells: Vec<[String; 8]> = view.rows.iter().map(cells).collect();
+    let columns = columns(&cells, area.width.into());
+    let widths = columns.iter().map(|&(at, width)| match HEAD[at] {
+        "" => Constraint::Fill(1),
+        _ => Constraint::Length(u16::try_from(width).unwrap_or(u16::MAX)),
+    });
+    let rows = view.rows.iter().zip(&cells).map(|(row, cells)| {
+        TableRow::new(columns.iter().map(|(at, _)| Cell::from(cells[*at].as_str()))).style(colour(row.level))
+    });
+    let head = TableRow::new(columns.iter().map(|(at, _)| HEAD[*at]));
+    let table = Table::new(rows, widths)
+        .header(head.style(Style::new().add_modifier(Modifier::BOLD)))
         .row_highlight_style(Style::new().add_modifier(Modifier::REVERSED));
     frame.render_stateful_widget(table, area, &mut view.table);
 }
@@ -175,7 +195,11 @@ mod tests {
          "connections": [{"peer-node-id": 1, "name": "b\u001b[2Job", "connection-state": "Connecting", "peer-role": "Unknown"}]}]"#;
 
     fn shown(width: u16, keys: &[KeyCode]) -> String {
-        let sample = Sample::new(ResourceStatus::read_all(ALL).unwrap(), HashMap::new(), &Sample::default());
+        drawn(ALL, width, keys)
+    }
+
+    fn drawn(all: &str, width: u16, keys: &[KeyCode]) -> String {
+        let sample = Sample::new(ResourceStatus::read_all(all).unwrap(), HashMap::new(), &Sample::default());
         let mut view = View::default();
         view.rows(&sample);
         keys.iter().for_each(|key| assert!(view.key(*key, KeyModifiers::NONE, &sample)));
@@ -201,5 +225,17 @@ mod tests {
         let one = shown(80, &[KeyCode::Enter]);
         assert!(one.contains("b\u{fffd}[2Job: Connecting") && !one.contains('\u{1b}'), "{one}");
         assert!(shown(80, &[KeyCode::Char('h')]).contains("sort by trouble"));
+    }
+
+    #[test]
+    fn numbers_give_way_to_names_and_troubles() {
+        let all = ALL.replace("\"web\"", "\"postgres-production-01\"").replace(", \"quorum\": false", "");
+        let all = all.replace(r"b\u001b[2Job", "charlie");
+        for (width, last, hidden) in [(100, "READ/s", "?"), (80, "WRITE/s", "READ"), (40, "NAME", "ROLE")] {
+            let screen = drawn(&all, width, &[]);
+            for whole in ["postgres-production-01", "charlie away", last] {
+                assert!(screen.contains(whole) && !screen.contains(hidden), "{screen}");
+            }
+        }
     }
 }
