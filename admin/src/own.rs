@@ -64,8 +64,17 @@ pub fn main(args: &[String]) -> i32 {
         },
         Err(error) if error.use_stderr() => {
             let word = args.first().map_or("", String::as_str);
-            if error.kind() == clap::error::ErrorKind::InvalidSubcommand {
-                let own = Own::command();
+            let own = Own::command();
+            let is_invalid = error.kind() == clap::error::ErrorKind::InvalidSubcommand;
+            if let (true, Some(tool), Some(given)) = (is_invalid, own.find_subcommand(word), args.get(1)) {
+                let commands = tool.get_subcommands().filter(|command| !command.is_hide_set());
+                let names: Vec<&str> = commands.map(clap::Command::get_name).collect();
+                let hint = suggestion(given, names.iter().copied());
+                eprintln!(
+                    "palisade {word}: unknown command '{given}'.{hint} The commands are: {}.",
+                    names.join(", ")
+                );
+            } else if is_invalid {
                 let own =
                     own.get_subcommands().map(clap::Command::get_name).filter(|name| *name != "generate");
                 let hint = suggestion(word, TOOLS.iter().map(|(name, _)| *name).chain(own));

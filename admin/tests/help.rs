@@ -269,3 +269,27 @@ fn pages_and_completions_are_well_formed() {
         }
     }
 }
+
+#[test]
+fn a_wrong_subcommand_is_named_and_the_manual_has_the_right_ones() {
+    let palisade = |words: &[&str]| {
+        std::process::Command::new(env!("CARGO_BIN_EXE_palisade")).args(words).output().unwrap()
+    };
+    for (tool, wrong, right) in
+        [("split-brain", "r0", "show, resolve"), ("volume", "creat", "mean 'create'"), ("tls", "x", "renew")]
+    {
+        let ran = palisade(&[tool, wrong]);
+        let said = String::from_utf8_lossy(&ran.stderr);
+        assert!(
+            said.contains(&format!("{tool}: unknown command '{wrong}'")) && said.contains(right),
+            "{said}"
+        );
+        assert_eq!(ran.status.code(), Some(20));
+    }
+    let folder = tempfile::tempdir().unwrap();
+    assert!(palisade(&["generate", "man", folder.path().to_str().unwrap()]).status.success());
+    let page = std::fs::read_to_string(folder.path().join("man8/palisade.8")).unwrap().replace('\\', "");
+    for words in [".SS volume create", "--tiebreaker", ".SS split-brain resolve", "--keep", "--days"] {
+        assert!(page.contains(words), "{words}");
+    }
+}

@@ -118,10 +118,20 @@ pub fn commands_section(tool: &Command) -> String {
     let mut text = String::from(".SH COMMANDS\n");
     let mut tool = tool.clone();
     tool.build();
-    for command in tool.get_subcommands().filter(|command| !command.is_hide_set()) {
+    describe_commands(&tool, "", &mut text);
+    text
+}
+
+/// Appends the subcommands at every depth. `prefix` is the words before their names.
+fn describe_commands(parent: &Command, prefix: &str, text: &mut String) {
+    for command in parent.get_subcommands().filter(|command| !command.is_hide_set()) {
+        if command.get_name() == "help" && !prefix.is_empty() {
+            continue;
+        }
+        let name = format!("{prefix}{}", command.get_name());
         let usage = command.clone().render_usage().to_string();
         let usage = usage.trim_start_matches("Usage:").trim().replace('\n', " ");
-        let _ = writeln!(text, ".SS {}\n{}", escaped(command.get_name()), escaped(&usage));
+        let _ = writeln!(text, ".SS {}\n{}", escaped(&name), escaped(&usage));
         if let Some(about) = command.get_about() {
             let _ = writeln!(text, ".PP\n{}", escaped(&about.to_string()));
         }
@@ -135,8 +145,10 @@ pub fn commands_section(tool: &Command) -> String {
             let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
             let _ = writeln!(text, "{}", escaped(&help));
         }
+        if command.get_name() != "help" {
+            describe_commands(command, &format!("{name} "), text);
+        }
     }
-    text
 }
 
 /// Text for a manual page.
