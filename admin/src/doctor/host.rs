@@ -24,8 +24,9 @@ pub fn look(running: &[ResourceStatus], findings: &mut Vec<Finding>) {
     let mut rings = false;
     for resource in running {
         rings |= engine(&resource.name, findings);
+        let is_bundled = Client::connect(&resource.name, STATUS_LIMIT).is_ok();
         for device in &resource.devices {
-            carrier(&format!("{}/{}", resource.name, device.volume), device.minor, findings);
+            carrier(&format!("{}/{}", resource.name, device.volume), device.minor, is_bundled, findings);
         }
     }
     if !rings {
@@ -80,10 +81,14 @@ fn ring_setting(value: &str) -> Option<Finding> {
 }
 
 /// Says what carries a device node, and why if there is something better.
-fn carrier(volume: &str, minor: u32, findings: &mut Vec<Finding>) {
+fn carrier(volume: &str, minor: u32, is_bundled: bool, findings: &mut Vec<Finding>) {
     let path = format!("/dev/drbd{minor}");
     let kind = fs::metadata(&path).ok().filter(|node| node.file_type().is_block_device());
     findings.push(match kind.map(|node| major(node.rdev())) {
+        // The bundled engine's node has the kernel's numbers while there is no device behind it.
+        Some(MAJOR_DRBD) if is_bundled => {
+            Finding::good("device", volume, format!("{path} is a placeholder until this node is promoted."))
+        }
         Some(MAJOR_DRBD) => Finding::good("device", volume, format!("{path} is the kernel's DRBD.")),
         Some(MAJOR_NBD) => Finding::good("device", volume, format!("{path} is carried by the kernel's nbd.")),
         Some(MAJOR_SHARED) if is_ublk(&path) => {

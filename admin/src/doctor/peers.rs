@@ -54,7 +54,11 @@ fn try_path(resource: &str, peer: &str, path: &PathView) -> Finding {
     let Some(address) = address(path) else {
         return Finding::advice(AREA, &about, format!("{shown} is not tried: it is no plain IP address."));
     };
-    match TcpStream::connect_timeout(&address, ANSWER_LIMIT) {
+    let answer = TcpStream::connect_timeout(&address, ANSWER_LIMIT);
+    if let Some(proxy) = &path.own_proxy {
+        return through_proxy(&about, resource, &shown, &proxy.hosts.join(" or "), answer.err());
+    }
+    match answer {
         Ok(_) => {
             let text = format!("{shown} answers, but the nodes are not connected.");
             let remedy = format!(
@@ -64,6 +68,27 @@ fn try_path(resource: &str, peer: &str, path: &PathView) -> Finding {
         }
         Err(error) => refused(&about, resource, peer, &shown, path.peer.port, &error),
     }
+}
+
+/// A path with a proxy leads to the proxy of this site, so the probe says nothing about the peer.
+fn through_proxy(
+    about: &str,
+    resource: &str,
+    shown: &str,
+    host: &str,
+    error: Option<std::io::Error>,
+) -> Finding {
+    let show = format!("{host}# drbd-proxy-ctl show hconnections   # why the other side is not there");
+    let Some(error) = error else {
+        let text = format!("the proxy of this node answers at {shown}, but the nodes are not connected.");
+        return Finding::advice(AREA, about, text).mend(show);
+    };
+    let text = format!(
+        "the proxy of this node does not answer at {shown} ({error}): it is stopped, lacks this resource, or has no \
+         connection to the other proxy."
+    );
+    let start = format!("{host}# systemctl start palisade-proxy && palisade drbdadm proxy-up {resource}");
+    Finding::warning(AREA, about, text).mend(format!("{start}\n{show}"))
 }
 
 fn refused(
@@ -105,5 +130,22 @@ mod tests {
         assert!(refused.contains("bob# palisade drbdadm adjust r0"), "{refused}");
         let silent = told(ErrorKind::TimedOut.into());
         assert!(silent.contains("--add-port=7789/tcp"), "{silent}");
+    }
+
+    #[test]
+    fn a_stopped_proxy_is_not_blamed_on_the_peer() {
+        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let text = format!(
+            "resource r0 {{ device minor 0; disk /d; meta-disk internal;
+              on alice {{ address 127.0.0.1:1; proxy on alice {{ inside 127.0.0.1:{port}; outside 10.0.0.1:3; }} }}
+              on bob {{ address 127.0.0.1:1; proxy on bob {{ inside 127.0.0.1:{port}; outside 10.0.0.2:3; }} }} }}"
+        );
+        let config =
+            palisade_conf::Config::load("/c", &palisade_conf::MemorySource::new().with("/c", text)).unwrap();
+        let bob = palisade_conf::HostIdentity { name: "bob".to_owned(), addresses: Vec::new() };
+        let mut findings = Vec::new();
+        look(&[config.resources()[0].view_as(&bob).unwrap()], &[], &mut findings);
+        let said = format!("{findings:?}");
+        assert!(said.contains("bob# systemctl start palisade-proxy") && !said.contains("alice#"), "{said}");
     }
 }

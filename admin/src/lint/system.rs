@@ -56,7 +56,10 @@ impl Facts for Here {
     }
 
     fn lvm_scans(&self, device: &str) -> Option<bool> {
-        self.lvm.as_ref()?.scans(device)
+        // LVM scans block devices only.
+        let is_block_device =
+            std::fs::metadata(device).is_ok_and(|found| found.file_type().is_block_device());
+        Some(is_block_device && self.lvm.as_ref()?.scans(device)?)
     }
 
     fn tls(&self, name: &str, keys: &dyn Fn(&str) -> Option<String>) -> Vec<TlsFact> {
@@ -105,5 +108,15 @@ mod tests {
         let two = node("  ring0_addr: 10.0.0.1\n  ring1_addr: 10.1.0.1") + &node("  ring0_addr: 10.0.0.2");
         assert_eq!(links(&two), Some(2));
         assert_eq!(links("totem {\n}\n"), None);
+    }
+
+    #[test]
+    fn lvm_scans_neither_a_file_nor_what_is_missing() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("lvm.conf");
+        std::fs::write(&file, "").unwrap();
+        let here = Here { host: adm::this_host(), lvm: Lvm::load(folder.path().to_str().unwrap()) };
+        assert!(here.lvm.is_some());
+        assert_eq!([here.lvm_scans(file.to_str().unwrap()), here.lvm_scans("/dev/none")], [Some(false); 2]);
     }
 }
