@@ -24,6 +24,7 @@ struct Given {
     scanned: Vec<String>,
     commands: Vec<&'static str>,
     tls: Vec<TlsFact>,
+    is_encrypted: bool,
 }
 
 impl Given {
@@ -42,11 +43,13 @@ impl Given {
                     given.files.insert((*path).to_owned(), FileFact::Found { mode });
                 }
                 ["size", path, bytes] => drop(given.sizes.insert((*path).to_owned(), bytes.parse().unwrap())),
+                ["encrypted"] => given.is_encrypted = true,
                 ["links", count] => given.links = Some(count.parse().unwrap()),
                 ["lvm", path] => given.scanned.push((*path).to_owned()),
                 ["command", name] => given.commands.push(name.to_string().leak()),
                 ["tls", kind, text @ ..] => given.tls.push(TlsFact {
-                    is_error: *kind == "error",
+                    is_error: *kind != "warning",
+                    is_about_name: *kind == "name",
                     text: text.join(" "),
                     mend: "palisade tls renew".to_owned(),
                 }),
@@ -79,8 +82,13 @@ impl Facts for Given {
     }
 
     fn tls(&self, name: &str, keys: &dyn Fn(&str) -> Option<String>) -> Vec<TlsFact> {
-        assert_eq!((name, keys("tls-privkey").as_deref()), ("alpha", Some("key")));
+        assert!(["alpha", "alpha_beta"].contains(&name), "{name}");
+        assert_eq!(keys("tls-privkey").as_deref(), Some("key"));
         self.tls.clone()
+    }
+
+    fn runs_encrypted(&self, _: &str) -> bool {
+        self.is_encrypted
     }
 
     fn drbdadm_commands(&self) -> Vec<&'static str> {
@@ -138,6 +146,17 @@ fn each_rule_finds_its_bad_example_and_leaves_the_good_one_alone() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+}
+
+#[test]
+fn a_name_that_the_peers_accept_is_no_error() {
+    let text = "resource r0 { net { tls yes; tls-privkey key; } @hosts }";
+    for (fact, is_found) in
+        [("name x", true), ("name x\nencrypted", false), ("error expired\nencrypted", true)]
+    {
+        let report = run(text, &Given::read(&format!("host alpha 10.0.0.1\ntls {fact}")));
+        assert_eq!(shown(&report).contains("error[tls-certificate]"), is_found, "{fact}");
+    }
 }
 
 #[test]

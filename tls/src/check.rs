@@ -24,6 +24,9 @@ pub struct Trouble {
     pub text: String,
     /// A command, or what to do.
     pub mend: String,
+    /// The certificate lacks the name, and is valid otherwise.
+    #[serde(skip)]
+    pub is_about_name: bool,
 }
 
 /// A certificate that this node uses.
@@ -53,7 +56,10 @@ pub fn look(host: &str, keys: &Keys, now: i64) -> Report {
         Ok(places) => look_at(&places, host, keys, now),
         Err(Fault(text)) => {
             let mend = "palisade tls init".to_owned();
-            Report { used: Vec::new(), troubles: vec![Trouble { is_error: true, text, mend }] }
+            Report {
+                used: Vec::new(),
+                troubles: vec![Trouble { is_error: true, text, mend, is_about_name: false }],
+            }
         }
     }
 }
@@ -72,7 +78,10 @@ pub fn look_at(places: &Places, host: &str, keys: &Keys, now: i64) -> Report {
 
 impl Report {
     fn add(&mut self, is_error: bool, text: String, mend: &str) {
-        let trouble = Trouble { is_error, text, mend: mend.to_owned() };
+        self.push(Trouble { is_error, text, mend: mend.to_owned(), is_about_name: false });
+    }
+
+    fn push(&mut self, trouble: Trouble) {
         if !self.troubles.contains(&trouble) {
             self.troubles.push(trouble);
         }
@@ -119,7 +128,9 @@ fn role(
                 Distrust::Early { .. } => "systemctl enable --now chrony   # or systemd-timesyncd",
                 _ => RENEW,
             };
-            report.add(true, format!("the certificate in {at} is refused by others: {why}"), mend);
+            let text = format!("the certificate in {at} is refused by others: {why}");
+            let is_about_name = matches!(why, Distrust::Name { .. });
+            report.push(Trouble { is_error: true, text, mend: mend.to_owned(), is_about_name });
         }
     }
     if let Some(store) = &files.truststore {

@@ -1,5 +1,5 @@
-//! `palisade lint`: reads configurations and says what is wrong or dangerous in them. It changes nothing and
-//! talks to no engine. The rules are `palisade_conf::lint`'s; here are the command line, what the rules ask
+//! `palisade lint`: reads configurations and says what is wrong or dangerous in them. It changes nothing.
+//! The rules are `palisade_conf::lint`'s; here are the command line, what the rules ask
 //! about this host, and the output.
 
 mod lvm;

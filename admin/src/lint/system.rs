@@ -1,15 +1,18 @@
-//! What the rules ask about this host. Everything is read, nothing is run.
+//! What the rules ask about this host. Nothing is changed.
 
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::time::Duration;
 
 use palisade_conf::HostIdentity;
 use palisade_conf::lint::{Facts, FileFact, TlsFact};
+use palisade_control::{ConnectionState, ConnectionStatus, all_status};
 use palisade_tls::{Keys, check};
 
 use super::lvm::Lvm;
 use crate::adm;
 
 const COROSYNC_CONF: &str = "/etc/corosync/corosync.conf";
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const LVM_FOLDER: &str = "/etc/lvm";
 
 /// This host.
@@ -69,7 +72,25 @@ impl Facts for Here {
             certificate: keys("tls-certificate"),
         };
         let found = check::look(name, &keys, palisade_tls::now()).troubles;
-        found.into_iter().map(|t| TlsFact { is_error: t.is_error, text: t.text, mend: t.mend }).collect()
+        found
+            .into_iter()
+            .map(|t| TlsFact {
+                is_error: t.is_error,
+                text: t.text,
+                mend: t.mend,
+                is_about_name: t.is_about_name,
+            })
+            .collect()
+    }
+
+    fn runs_encrypted(&self, resource: &str) -> bool {
+        let is_encrypted = |peer: &ConnectionStatus| {
+            peer.connection_state == ConnectionState::Connected && peer.tls == Some(true)
+        };
+        let all = all_status(STATUS_TIMEOUT).unwrap_or_default();
+        let peers =
+            all.iter().find(|status| status.name == resource).map_or(&[][..], |status| &status.connections);
+        !peers.is_empty() && peers.iter().all(is_encrypted)
     }
 
     fn drbdadm_commands(&self) -> Vec<&'static str> {

@@ -25,6 +25,8 @@ pub struct TlsFact {
     pub text: String,
     /// What ends it.
     pub mend: String,
+    /// The certificate lacks the name, and is valid otherwise.
+    pub is_about_name: bool,
 }
 
 /// Questions about this host. An answer that is not known keeps a rule silent.
@@ -62,6 +64,12 @@ pub trait Facts {
     fn tls(&self, name: &str, keys: &dyn Fn(&str) -> Option<String>) -> Vec<TlsFact> {
         let _ = (name, keys);
         Vec::new()
+    }
+
+    /// Whether the resource runs on this host, and all its connections are established and encrypted.
+    fn runs_encrypted(&self, resource: &str) -> bool {
+        let _ = resource;
+        false
     }
 
     /// Commands of `drbdadm`; none if they are not known.

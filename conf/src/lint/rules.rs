@@ -112,6 +112,8 @@ rules! {
         "no encrypted connection can be made, and there is no other";
     TLS_EXPIRES Warning "tls-expires" "a certificate that ends soon, or a key that others may read"
         "when a certificate ends, connections that break do not come back";
+    TLS_NAME Warning "tls-name" "a certificate without the name of a stacked section"
+        "the other site refuses it, unless its own file has another name for this one";
     ADDRESS_NOT_HERE Error "address-not-here" "an address this host does not have"
         "the engine cannot listen there, and no peer will reach it";
     LOOPBACK_ADDRESS Warning "loopback-address" "a loopback address between hosts"

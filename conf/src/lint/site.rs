@@ -129,6 +129,15 @@ fn certificates(seen: &Seen<'_>, lint: &mut Lint<'_>) {
     }
     let name = host.names().join("_");
     for found in lint.facts.tls(&name, &|option| seen.net_value(option)) {
+        // The name that counts is the one in the peer's file. Another site often has a file of its own.
+        if found.is_about_name && lint.facts.runs_encrypted(&seen.resource.name) {
+            continue;
+        }
+        if found.is_about_name && matches!(host.kind, HostKind::Stacked { .. }) {
+            let text = format!("if the other site calls this one {name}, {}", found.text);
+            seen.add(lint, rules::TLS_NAME, "tls", &text, &found.mend);
+            continue;
+        }
         let rule = if found.is_error { rules::TLS_CERTIFICATE } else { rules::TLS_EXPIRES };
         seen.add(lint, rule, "tls", &found.text, &found.mend);
     }
