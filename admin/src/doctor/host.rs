@@ -15,7 +15,7 @@ use crate::{engines, old_engines, system};
 /// Major numbers of the devices that can carry `/dev/drbdN`.
 const MAJOR_LOOP: u64 = 7;
 const MAJOR_NBD: u64 = 43;
-const MAJOR_DRBD: u64 = 147;
+pub const MAJOR_DRBD: u64 = 147;
 /// Of all disks whose driver has no number of its own, and of partitions.
 const MAJOR_SHARED: u64 = 259;
 

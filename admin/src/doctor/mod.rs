@@ -7,6 +7,7 @@ mod cluster;
 mod compare;
 mod configuration;
 mod host;
+mod lvm;
 mod peers;
 mod report;
 mod resources;
@@ -64,6 +65,7 @@ fn check(args: &Args) -> Result<i32, Failure> {
     let setup = configuration::look(file, &mut findings);
     let running = running(&mut findings);
     host::look(&running, &mut findings);
+    lvm::look(&setup.views, &running, &mut findings);
     resources::look(&setup.views, &running, &mut findings);
     cluster::look(&setup, &mut findings);
     peers::look(&setup.views, &running, &mut findings);

@@ -3,6 +3,9 @@
 
 use std::path::Path;
 
+/// Where LVM has its configuration.
+pub const FOLDER: &str = "/etc/lvm";
+
 /// What decides.
 pub struct Lvm {
     /// Names of the devices file, where it is in use.

@@ -2,7 +2,7 @@
 //! The rules are `palisade_conf::lint`'s; here are the command line, what the rules ask
 //! about this host, and the output.
 
-mod lvm;
+pub mod lvm;
 mod output;
 mod system;
 

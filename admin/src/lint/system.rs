@@ -8,12 +8,11 @@ use palisade_conf::lint::{Facts, FileFact, TlsFact};
 use palisade_control::{ConnectionState, ConnectionStatus, all_status};
 use palisade_tls::{Keys, check};
 
-use super::lvm::Lvm;
+use super::lvm::{self, Lvm};
 use crate::adm;
 
 const COROSYNC_CONF: &str = "/etc/corosync/corosync.conf";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
-const LVM_FOLDER: &str = "/etc/lvm";
 
 /// This host.
 pub struct Here {
@@ -23,7 +22,7 @@ pub struct Here {
 
 impl Here {
     pub fn new() -> Self {
-        Self { host: adm::this_host(), lvm: Lvm::load(LVM_FOLDER) }
+        Self { host: adm::this_host(), lvm: Lvm::load(lvm::FOLDER) }
     }
 }
 
