@@ -23,4 +23,5 @@ mod split_brain;
 mod tiebreaker;
 mod tools;
 mod troubles;
+mod volume_guards;
 mod volumes;

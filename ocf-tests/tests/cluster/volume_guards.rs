@@ -1,0 +1,253 @@
+//! Each command of `palisade volume` and `palisade tls` that writes or deletes, with something in its way that is not its own.
+
+#![allow(clippy::unwrap_used)]
+
+use crate::servers::{NODES, servers, shell, until};
+use palisade_ocf_tests::{Lab, Turn, must, staged};
+
+const THREE: &str = "--size 8M --on alice,bob --tiebreaker charlie";
+
+/// Pools of files on XFS, which can share blocks. The variables make `mkfs.xfs` accept a small disk.
+const POOL: &str = "TEST_DIR=1 TEST_DEV=1 QA_CHECK_FS=1 mkfs.xfs -q /dev/vdb && mkdir -p /var/lib/volumes && \
+                    mount /dev/vdb /var/lib/volumes && mkdir -p /etc/drbd.d";
+
+struct Site(Lab);
+
+impl Site {
+    fn new() -> Self {
+        let site = Self(servers());
+        for node in NODES {
+            site.run(node, POOL);
+        }
+        site
+    }
+
+    #[track_caller]
+    fn run(&self, node: &str, line: &str) -> String {
+        let ran = shell(&self.0, node, line);
+        assert!(ran.success, "{node}# {line}\n{}{}", ran.out, ran.err);
+        ran.out.trim().to_owned()
+    }
+
+    #[track_caller]
+    fn volume(&self, words: &str) -> String {
+        self.run("alice", &format!("palisade volume {words} 2>&1"))
+    }
+
+    #[track_caller]
+    fn refused(&self, words: &str, why: &str) {
+        let ran = shell(&self.0, "alice", &format!("palisade {words}"));
+        assert!(!ran.success && ran.err.contains(why), "{words}\n{}{}", ran.out, ran.err);
+    }
+
+    /// The command is refused because of a file on a node, which it leaves as it is.
+    #[track_caller]
+    fn keeps(&self, node: &str, path: &str, words: &str) {
+        self.0.write(node, path, "# precious").unwrap();
+        self.refused(words, node);
+        assert_eq!(self.run(node, &format!("cat '{path}' && rm '{path}'")), "# precious");
+    }
+
+    /// The files of a volume on all nodes.
+    fn files(&self, name: &str) -> Vec<String> {
+        let list = format!(
+            "ls -d /etc/drbd.d/{name}.res /var/lib/volumes/{name} /var/lib/palisade/volumes/{name}.json"
+        );
+        NODES
+            .iter()
+            .flat_map(|node| {
+                shell(&self.0, node, &list)
+                    .out
+                    .lines()
+                    .map(|file| format!("{node}:{file}"))
+                    .collect::<Vec<_>>()
+            })
+            .collect()
+    }
+}
+
+#[test]
+fn no_command_destroys_what_is_in_its_way() {
+    let _turn = Turn::take().unwrap();
+    let site = Site::new();
+    create(&site);
+    site.volume(&format!("create web {THREE} --mkfs ext4 --mount /srv/web"));
+    snapshot(&site);
+    relocate(&site);
+    small_tiebreaker(&site);
+    delete(&site);
+    containers(&site);
+    certificates(&site);
+}
+
+fn create(site: &Site) {
+    let create = format!("volume create x {THREE}");
+    site.keeps("bob", "/var/lib/volumes/x", &create);
+    site.keeps("charlie", "/etc/drbd.d/x.res", &create);
+    site.run("alice", "mkdir -p /srv/x /srv/other && mount -t tmpfs none /srv/other");
+    site.keeps("alice", "/srv/x/file", &format!("{create} --mkfs ext4 --mount /srv/x"));
+    site.refused(&format!("{create} --mkfs ext4 --mount /srv/other"), "another file system is mounted");
+    site.run("bob", "ln -s /root/elsewhere /var/lib/volumes/x");
+    site.refused(&create, "bob: /var/lib/volumes/x is there already");
+    site.run("bob", "rm /var/lib/volumes/x && test ! -e /root/elsewhere");
+
+    let firewall = |verb: &str| {
+        for rule in ["INPUT -p tcp --dport 7790 -j DROP", "OUTPUT -p tcp --dport 7790 -j DROP"] {
+            site.run("bob", &format!("iptables {verb} {rule}"));
+        }
+    };
+    firewall("-A");
+    site.refused(&create, "does a firewall block TCP port 7790?");
+    firewall("-D");
+    // XFS needs 300 MB.
+    site.refused(&format!("{create} --mkfs xfs"), "Nothing of the volume is left");
+    assert_eq!(site.files("x"), [""; 0]);
+
+    for node in ["alice", "bob"] {
+        let pools = "[files]\ndirectory = '/var/lib/volumes'\n[quote]\ndirectory = '/srv/3.5\" \\disks'\n\
+                     [break]\ndirectory = \"/srv/a\\nb\"\n";
+        site.run(node, "cp /etc/palisade/pools.toml /root");
+        site.0.write(node, "/etc/palisade/pools.toml", pools).unwrap();
+    }
+    site.refused(&format!("{create} --pool break"), "cannot be written into drbd.conf");
+    site.volume(&format!("create x {THREE} --pool quote"));
+    assert_eq!(site.run("alice", "blockdev --getsize64 /dev/drbd100"), "8388608");
+    site.volume("delete x --yes");
+    for node in ["alice", "bob"] {
+        assert_eq!(site.run(node, "cp /root/pools.toml /etc/palisade && find /srv/3* -type f"), "");
+    }
+}
+
+fn snapshot(site: &Site) {
+    let read = |label: &str| site.run("bob", &format!("debugfs -R 'cat /file' /var/lib/volumes/web.{label}"));
+    site.keeps("bob", "/var/lib/volumes/web.old", "volume snapshot web old");
+    site.run("alice", "test ! -e /var/lib/volumes/web.old && echo first >/srv/web/file");
+    site.volume("snapshot web old");
+    site.run("alice", "echo second >/srv/web/file");
+    site.refused("volume snapshot web old", "choose another label");
+    site.refused(&format!("volume create web.old {THREE}"), "is there already");
+    assert_eq!(read("old"), "first");
+
+    // What the administrator has frozen stays frozen.
+    site.run("alice", "fsfreeze -f /srv/web");
+    site.volume("snapshot web frozen");
+    site.run("alice", "fsfreeze -u /srv/web");
+    assert_eq!(read("frozen"), "second");
+
+    site.run("bob", "chattr +i /var/lib/volumes");
+    site.refused("volume snapshot web half", "bob: ");
+    site.run("bob", "chattr -i /var/lib/volumes && palisade drbdadm disconnect web");
+    site.run("alice", "test ! -e /var/lib/volumes/web.half && echo third >/srv/web/file");
+    assert!(site.volume("snapshot web stale").contains("bob: no snapshot"));
+    site.run("bob", "test ! -e /var/lib/volumes/web.stale && palisade drbdadm connect web");
+    until("the resync", || shell(&site.0, "alice", "palisade explain web").success);
+}
+
+fn relocate(site: &Site) {
+    let before = site.files("web");
+    for (to, why) in
+        [("alice", "has a replica"), ("charlie", "diskless"), ("bob", "both the old and the new")]
+    {
+        site.refused(&format!("volume move web bob {to}"), why);
+    }
+    site.keeps("dave", "/var/lib/volumes/web", "volume move web bob dave");
+    site.keeps("dave", "/etc/drbd.d/web.res", "volume move web bob dave");
+    site.0.write("dave", "/etc/drbd.conf", "# includes nothing").unwrap();
+    site.refused("volume move web bob dave", "does not include");
+    assert!(!site.run("alice", "cat /etc/drbd.d/web.res").contains("dave"));
+    assert_eq!(site.files("web"), before);
+
+    site.run("dave", "rm /etc/drbd.conf");
+    site.volume("move web bob dave");
+    let used: u32 = site.run("dave", "du -k /var/lib/volumes/web | cut -f1").parse().unwrap();
+    assert!(used < 4096, "the new replica has allocated {used} KiB");
+}
+
+fn small_tiebreaker(site: &Site) {
+    // The nodes have the other programs only.
+    let program = staged().unwrap().join("usr/sbin/palisade-tiebreaker");
+    let encoded = must(&["base64", program.to_str().unwrap()]).unwrap();
+    let install = "base64 -d | install /dev/stdin /usr/sbin/palisade-tiebreaker";
+    assert!(site.0.on("charlie", &["sh", "-c", install], &encoded).unwrap().success);
+    site.run(
+        "charlie",
+        "systemctl -q disable --now palisade@web.target; palisade drbdadm down web; systemctl start palisade-tiebreaker",
+    );
+    until("the tiebreaker", || shell(&site.0, "alice", "palisade explain web").success);
+    site.volume("snapshot web beside");
+    // An online resize2fs needs a capability that the lab may lack.
+    site.run("alice", "umount /srv/web");
+    site.volume("grow web 12M");
+    site.volume("move web dave bob");
+    until("the tiebreaker", || shell(&site.0, "bob", "palisade explain web").success);
+    site.run("alice", "palisade drbdadm adjust web");
+    assert_eq!(site.run("alice", "blockdev --getsize64 /dev/drbd100"), "12582912");
+    site.run("charlie", "systemctl stop palisade-tiebreaker && palisade drbdadm up web");
+}
+
+fn delete(site: &Site) {
+    let before = site.files("web");
+    let resource = |name: &str, disk: &str| {
+        format!(
+            "resource {name} {{ device minor 7; meta-disk internal; {disk}
+                on bob {{ node-id 0; address 10.0.0.8:7999; }} on erin {{ node-id 1; address 10.0.0.9:7999; }} }}\n"
+        )
+    };
+    for (disk, why) in [
+        ("disk /var/lib/volumes/web;", "is also a disk of 'other'"),
+        ("disk /root/other; disk { resync-after web/0; }", "'other' refers to 'web'"),
+    ] {
+        site.0.write("bob", "/etc/drbd.d/other.res", &resource("other", disk)).unwrap();
+        site.refused("volume delete web --yes", why);
+    }
+    site.run("bob", "rm /etc/drbd.d/other.res && mv /etc/drbd.d/web.res /root");
+    site.0.write("bob", "/etc/drbd.d/web.res", &resource("web", "disk /var/lib/volumes/web.old;")).unwrap();
+    for words in ["delete web --yes", "grow web 16M", "snapshot web s", "move web bob dave"] {
+        site.refused(&format!("volume {words}"), "bob: its 'web' is another volume");
+    }
+    site.run("bob", "{ echo 'global { usage-count no; }'; cat /root/web.res; } >/etc/drbd.d/web.res");
+    assert_eq!(site.files("web"), before);
+
+    site.run("alice", "rm /var/lib/volumes/web");
+    site.volume("delete web --yes");
+    assert_eq!(site.files("web"), ["bob:/etc/drbd.d/web.res"]);
+    assert_eq!(site.run("bob", "grep -v '^#' /etc/drbd.d/web.res"), "global { usage-count no; }");
+    site.run("bob", "test -e /var/lib/volumes/web.old");
+}
+
+const PODMAN: &str = r#"mkdir -p /etc/containers
+printf '[engine]\nevents_logger="file"\nvolume_plugin_timeout=120\n[engine.volume_plugins]\npalisade="/run/docker/plugins/palisade.sock"\n' >/etc/containers/containers.conf
+printf '[storage]\ndriver="vfs"\nrunroot="/run/containers/storage"\ngraphroot="/var/lib/containers/storage"\n' >/etc/containers/storage.conf
+systemctl start palisade-volumes.socket"#;
+
+fn containers(site: &Site) {
+    for node in ["alice", "bob"] {
+        site.run(node, PODMAN);
+    }
+    site.volume(&format!("create plain {THREE}"));
+    site.run("alice", "podman volume create --driver palisade -o size=8M -o on=alice,bob data");
+    let before = [site.files("plain"), site.files("data")];
+    let prune = |node| site.run(node, "podman volume reload && podman volume prune -f");
+    prune("bob");
+    site.run("bob", "for name in plain data; do podman volume create --driver palisade $name; done");
+    prune("alice");
+    assert_eq!([site.files("plain"), site.files("data")], before);
+    prune("bob");
+    assert_eq!([site.files("plain"), site.files("data")], [before[0].clone(), Vec::new()]);
+}
+
+fn certificates(site: &Site) {
+    let init = "tls init --ssh";
+    site.run("bob", "mkdir -p /etc/tlshd.d");
+    site.keeps("bob", "/etc/tlshd.d/ca.crt", init);
+    let nfs = "[authenticate.client]\nx509.crl=/etc/tlshd.d/crl\nx509.truststore=/root/nfs.pem\n";
+    site.0.write("bob", "/etc/tlshd.conf", nfs).unwrap();
+    site.keeps("bob", "/root/nfs.pem", init);
+    site.run("alice", "mkdir -p /etc/palisade/tls && echo mine >/etc/palisade/tls/ca.crt");
+    site.refused(init, "ca.crt exists already");
+    site.run("alice", "rm /etc/palisade/tls/ca.crt && palisade tls init --ssh");
+    site.run("bob", "echo '# another authority' >>/etc/tlshd.d/ca.crt");
+    site.run("alice", "palisade tls renew --ssh");
+    site.run("bob", "grep -x x509.crl=/etc/tlshd.d/crl /etc/tlshd.conf && grep another /etc/tlshd.d/ca.crt");
+    assert_eq!(site.run("bob", "cd /etc/tlshd.d; stat -c %a tls.crt ca.crt tls.key | xargs"), "644 644 600");
+}
