@@ -530,7 +530,24 @@ impl<'r> Look<'r> {
         let (name, volume) = (&self.0.name, device.volume);
         let about = format!("{name}/{volume}");
         let is_told = self.has_lost_all_data() || self.no_data().is_some();
+        let hangs = device.statistics.is_some_and(|counters| counters.blocked_lower);
         match device.disk_state {
+            state if hangs && !matches!(state, DiskState::Diskless | DiskState::Failed) => {
+                let text = "Its disk has not answered a request for seconds, and I/O waits for it. The kernel's log may say \
+                            why. The option 'disk-timeout' detaches such a disk automatically.";
+                let has_copy =
+                    self.replicas(volume).any(|(_, replica)| replica.peer_disk_state == DiskState::UpToDate);
+                let detach = has_copy.then(|| {
+                    format!("palisade drbdadm detach --force {about}   # only if it stays so: continues on the peers")
+                });
+                Some(trouble(
+                    Level::Bad,
+                    &about,
+                    "its disk does not answer",
+                    text.to_owned(),
+                    detach.into_iter().collect(),
+                ))
+            }
             DiskState::Diskless | DiskState::Failed if !device.client && !is_told => {
                 let goes_on = if self.is_current_somewhere(device) {
                     " The service goes on through the peers, with one copy less."
@@ -703,7 +720,16 @@ mod tests {
     #[test]
     fn each_trouble_names_what_ends_it() {
         type Case = (fn(&mut ResourceStatus), Level, &'static str, &'static [&'static str]);
-        let cases: [Case; 24] = [
+        let cases: [Case; 25] = [
+            (
+                |r| {
+                    r.devices[0].statistics =
+                        serde_json::from_str(r#"{"size": 8, "blocked-lower": true}"#).unwrap();
+                },
+                Level::Bad,
+                "Its disk has not answered",
+                &["palisade drbdadm detach --force r0/0   # only if it stays so"],
+            ),
             (|r| r.suspended_user = true, Level::Bad, "by hand", &["palisade drbdadm resume-io r0"]),
             (
                 |r| {
