@@ -53,7 +53,23 @@ impl Zfs {
     /// All snapshots that this program made.
     pub fn snapshots(&self) -> Result<Vec<Snapshot>> {
         let output = self.run(&["list", "-Hp", "-t", "snapshot", "-o", &format!("name,used,{PROPERTY}")])?;
-        Ok(output.lines().filter_map(snapshot).collect())
+        let mut found: Vec<Snapshot> = output.lines().filter_map(snapshot).collect();
+        if !found.is_empty() {
+            // `zfs send -p` copies the property to the snapshots of a backup.
+            let copies = self.run(&[
+                "get",
+                "-H",
+                "-t",
+                "snapshot",
+                "-s",
+                "received,inherited",
+                "-o",
+                "name",
+                PROPERTY,
+            ])?;
+            found.retain(|snapshot| !copies.lines().any(|copy| copy == snapshot.site.to_string()));
+        }
+        Ok(found)
     }
 
     /// Size and room of a volume.

@@ -382,3 +382,14 @@ fn an_empty_environment_is_named() {
         assert!(String::from_utf8_lossy(&out.stderr).contains("DRBD_RESOURCE is not set"));
     }
 }
+
+#[test]
+fn received_copies_of_zfs_snapshots_are_never_touched() {
+    let lab = Lab::new(ZVOLS, DONE);
+    let list = |volume, name| format!("{name}@before-resync\t4096\t{}\n", tags(volume, ""));
+    lab.put("zfs.list.out", &[list(0, "backup/a"), list(0, "tank/a"), list(1, "tank/b")].concat());
+    lab.put("zfs.get.out", "backup/a@before-resync\n");
+    assert_eq!(lab.call(CALL[1], &[]).0, Some(0));
+    let changes = lab.changes().join("\n");
+    assert!(changes.contains("zfs destroy tank/a@") && !changes.contains("backup"), "{changes}");
+}
