@@ -8,6 +8,7 @@ import itertools
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from checker import Checker
 from history import NEVER, DiskChange, History, Kind, Read, Violation, Write
 from timeline import GENERATION, Timeline
 
@@ -104,6 +105,21 @@ class Evidence:
             and timeline.state(node, "pdsk", at, stale) == "Outdated"
             for stale, at in self._stale_but_current(violation) for node in timeline.nodes)
 
+    def no_replica_trusted(self, violation: Violation) -> bool:
+        """A disk has failed, all replicas are back and connected, none is UpToDate, and one has every flushed write."""
+        timeline = self._timeline
+        if violation.kind != Kind.NEEDS_ADMIN:
+            return False
+        failed = any(state.name == "disk" and state.value == "Failed" for state in self._history.states)
+        connected = all(timeline.linked(one, other, NEVER) for one, other in itertools.combinations(timeline.replicas, 2))
+        waiting = all(timeline.state(node, "disk", NEVER) in ("Inconsistent", "Outdated", "Consistent")
+                      for node in timeline.replicas)
+        checker = Checker(self._history)
+        flushed = [write for write in checker.acknowledged if checker.flushed_at(write) < NEVER]
+        return failed and connected and waiting and any(
+            all(timeline.holds(node, write, block, NEVER) for write in flushed for block in write.blocks)
+            for node in timeline.replicas)
+
     def _stale_but_current(self, violation: Violation) -> Iterator[tuple[str, float]]:
         """Which replica, and when before the read, was UpToDate with quorum and had the old data that the read returned."""
         read, write, block, timeline = violation.witness, violation.missed, violation.block, self._timeline
@@ -150,4 +166,5 @@ RULES: dict[str, Callable[[Evidence, Violation], bool]] = {
     "deposed-primary-resynced": Evidence.deposed_primary_resynced,
     "diskless-vote": Evidence.diskless_vote,
     "stale-replica-promotable": Evidence.stale_replica_promotable,
+    "no-replica-trusted": Evidence.no_replica_trusted,
 }

@@ -191,3 +191,31 @@ class StaleReplicaTest(unittest.TestCase):
         self.assertEqual(story.names(), [None])
         story.state("charlie", 4, "bob", pdsk="Outdated")
         self.assertEqual(story.names(), ["stale-replica-promotable"])
+
+
+class NoReplicaTrustedTest(unittest.TestCase):
+    def story(self, left_by="Failed"):
+        story = healthy()
+        story.write(1, 1, to=["alice"])
+        story.flush(1, 2)
+        story.state("alice", 3, disk=left_by)
+        for node in ("alice", "bob", "charlie"):
+            story.state(node, 4, disk="Outdated")
+        story.history.observe(Kind.NEEDS_ADMIN, "")
+        return story
+
+    def test_known(self):
+        self.assertEqual(self.story().names(), ["no-replica-trusted"])
+
+    def test_not_without_a_disk_failure(self):
+        self.assertEqual(self.story(left_by="Detaching").names(), [None])
+
+    def test_not_if_replicas_stay_apart(self):
+        story = self.story()
+        story.link("alice", "bob", 5, "StandAlone")
+        self.assertEqual(story.names(), [None])
+
+    def test_not_if_a_flushed_write_is_on_no_disk(self):
+        story = self.story()
+        story.disk("alice", 5, blocks.ZEROES)
+        self.assertEqual(story.names(), [None])
