@@ -14,6 +14,7 @@ use crate::ldev::Then;
 use crate::rule::Rule;
 use crate::state::PdStates;
 use crate::tables::uuid::{self, UuidSet, is_generation, same};
+use crate::twopc::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use crate::write::writes::Request;
 use palisade_metadata::{PeerFlags, PeerSlot, Superblock};
@@ -215,7 +216,9 @@ impl Core {
         });
         // Nothing is completed while the fate of a lost peer is open; it may come back without having missed anything.
         let no_data = !self.st.data_accessible(v) && self.follows(Rule::GenerationNeedsCurrentData);
-        if handshaking || no_data || self.st.susp_fen {
+        // A Primary that is about to be demoted by force completes nothing more. Its generation would be a split brain.
+        let deposed = self.operations.iter().any(|o| o.change == Change::Demote { force: true });
+        if handshaking || no_data || self.st.susp_fen || deposed {
             return false;
         }
         // A diskless Primary asks afterwards: it accepts a peer that missed a generation by `unproven`.
