@@ -6,7 +6,7 @@ use crate::connection::{PeerDevice, Veto};
 use crate::core::Core;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
-use palisade_wire::{DdsFlags, Packet, Sizes};
+use palisade_wire::{DdsFlags, Packet, QueueLimits, Sizes};
 
 impl Core {
     pub(crate) fn send_sizes(&mut self, n: NodeId, v: VolumeNr) {
@@ -19,7 +19,10 @@ impl Core {
             max_bio_size: crate::types::BIO_SIZE_MAX,
             queue_order_type: 0,
             dds_flags: DdsFlags::empty(),
-            limits: Some(d.queue_limits()),
+            limits: Some(QueueLimits {
+                bm_block_shift: self.announced_block_shift(n, v),
+                ..d.queue_limits()
+            }),
         };
         self.send_data(n, Some(v), Packet::Sizes(sizes));
     }

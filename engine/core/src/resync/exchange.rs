@@ -127,7 +127,8 @@ impl Core {
             }
             None => OwnBitmap::Due,
         };
-        let bits = self.ldev(v).map_or(0, |l| l.bitmap.bits());
+        let wire = self.wire_block(n, v);
+        let bits = self.ldev(v).map_or(0, |l| wire.bits(&l.bitmap));
         let generation = self.my_generation(v);
         let serial = self.id();
         if let Some(p) = self.pds.get_mut(&(n, v)) {
@@ -152,15 +153,10 @@ impl Core {
         let rle = self.conns.get(&n).is_some_and(|c| c.net.use_rle);
         let Some(l) = self.attached(v) else { return };
         let Some(slot) = l.slot(n) else { return };
-        let bits = l.bitmap.bits();
-        let words = l.bitmap.words(slot);
-        let word_at = |i: u64| usize::try_from(i).ok().and_then(|i| words.get(i)).copied().unwrap_or(0);
-        let run_at = |bit: u64| {
-            let set = l.bitmap.test(slot, bit);
-            let end = if set { l.bitmap.next_clear(slot, bit) } else { l.bitmap.next_set(slot, bit) };
-            (set, end.unwrap_or(bits).max(bit + 1) - bit)
-        };
-        let mut sender = Sender::new(bits, HeaderKind::H100, rle);
+        let wire = self.wire_block(n, v);
+        let word_at = |index: u64| wire.word_at(&l.bitmap, slot, index);
+        let run_at = |bit: u64| wire.run_at(&l.bitmap, slot, bit);
+        let mut sender = Sender::new(wire.bits(&l.bitmap), HeaderKind::H100, rle);
         let packets: Vec<_> = std::iter::from_fn(|| sender.next_packet(run_at, word_at)).collect();
         for (packet, data) in packets {
             self.send(n, Stream::Data, Some(v.0), packet, Bytes::new(), data);
@@ -169,10 +165,11 @@ impl Core {
     }
 
     pub(crate) fn got_plain_bitmap(&mut self, n: NodeId, v: VolumeNr, data: &Bytes) {
+        let wire = self.wire_block(n, v);
         self.got_bitmap(n, v, |r, l, slot| {
             let mut bits = 0;
             let progress = r.plain(data, |i, w| {
-                l.or_words(slot, usize::try_from(i).unwrap_or(usize::MAX), &[w]);
+                wire.mark_word(l, slot, i, w);
                 bits += u64::from(w.count_ones());
             })?;
             Ok((progress, bits))
@@ -180,10 +177,11 @@ impl Core {
     }
 
     pub(crate) fn got_compressed_bitmap(&mut self, n: NodeId, v: VolumeNr, encoding: u8, data: &Bytes) {
+        let wire = self.wire_block(n, v);
         self.got_bitmap(n, v, |r, l, slot| {
             let mut bits = 0;
             let progress = r.compressed(encoding, data, |first, count| {
-                l.set_range(slot, first..first + count);
+                wire.mark_run(l, slot, first..first + count);
                 bits += count;
             })?;
             Ok((progress, bits))

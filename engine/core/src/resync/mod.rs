@@ -12,6 +12,7 @@
 mod checksum;
 pub(crate) mod exchange;
 mod finish;
+mod granularity;
 mod in_sync;
 mod pace;
 mod reconcile;

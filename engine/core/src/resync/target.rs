@@ -157,6 +157,7 @@ impl Core {
     /// The next run of dirty blocks from the cursor on: at most so many sectors but one block at least, and not across
     /// a multiple of `border` sectors.
     fn next_dirty(&mut self, n: NodeId, v: VolumeNr, largest: u64, border: u64) -> Option<(u64, u64)> {
+        let block = self.larger_block(n, v);
         let l = self.devs.get(&v)?.ldev.as_ref()?;
         let slot = l.slot(n)?;
         let t = self.pds.get_mut(&(n, v))?.link.target.as_mut()?;
@@ -169,6 +170,13 @@ impl Core {
         let run_end = l.bitmap.next_clear(slot, first).unwrap_or(l.bitmap.bits());
         let boundary = (first / max_bits + 1) * max_bits;
         let last = run_end.min(boundary).min(first + (largest / per_bit).max(1));
+        // Whole blocks of a source that has larger ones.
+        let unit = block / per_bit;
+        let first = first / unit * unit;
+        let last = last
+            .next_multiple_of(unit)
+            .min(first + u64::from(BIO_SIZE_MAX) / SECTOR / per_bit)
+            .min(l.bitmap.bits());
         t.cursor = last;
         let r = l.bitmap.sectors_of_bits(first..last);
         Some((r.start, r.end))
