@@ -118,6 +118,13 @@ impl Core {
         // A disk that is on its way out takes no part in the new generation, and its metadata must not name it.
         let takes_part = self.st.disk(v) > DiskState::Failed && (forced || !self.works_on_sources(v));
         let Some(mut set) = self.uuid_set(v).filter(|_| takes_part) else {
+            if let Some(in_use) = self.newer_generation_in_use(v).filter(|_| !self.st.is_sync_target(v)) {
+                self.update_device(v, |d| {
+                    if d.exposed_uuid == 0 {
+                        d.exposed_uuid = in_use;
+                    }
+                });
+            }
             self.new_exposed_generation(v);
             if self.follows(Rule::DisklessWritesNeedAllAnswers) {
                 // What a lost peer did not confirm is completed on the word of the others. They may have crashed since.
@@ -181,12 +188,21 @@ impl Core {
         }
     }
 
-    /// This disk is being filled, and its sources have the data that this node works on.
+    /// This disk is being resynced or is about to be, and its sources have the data that this node works on.
     fn works_on_sources(&self, v: VolumeNr) -> bool {
-        self.st.is_sync_target(v)
+        (self.st.is_sync_target(v) || self.newer_generation_in_use(v).is_some())
             && self.st.peer_has_data(v)
             && self.st.peers_with_data(v).all(|n| self.is_engine(n))
             && self.follows(Rule::SourcesBeginGeneration)
+    }
+
+    /// The generation of the UpToDate peers, if the own disk has not reached it.
+    fn newer_generation_in_use(&self, v: VolumeNr) -> Option<u64> {
+        let own = self.uuid_set(v).filter(|_| self.st.disk(v) < DiskState::UpToDate)?;
+        self.st
+            .peers_with_data(v)
+            .map(|n| self.their_generation(n, v))
+            .find(|theirs| is_generation(*theirs) && !own.knows(*theirs))
     }
 
     /// Whether a generation is pending, and this node is the one to begin it.
