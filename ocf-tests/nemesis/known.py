@@ -10,7 +10,7 @@ from pathlib import Path
 
 from checker import Checker
 from history import NEVER, DiskChange, History, Kind, Read, Violation, Write
-from timeline import GENERATION, Timeline
+from timeline import GENERATION, STOPPED, Timeline
 
 LIST = Path(__file__).resolve().parent.parent / "known-failures.txt"
 
@@ -105,6 +105,20 @@ class Evidence:
             and timeline.state(node, "pdsk", at, stale) == "Outdated"
             for stale, at in self._stale_but_current(violation) for node in timeline.nodes)
 
+    def unreconciled_replicas_serve(self, violation: Violation) -> bool:
+        """A diskless Primary used the crashed writer and a survivor while they were apart, and just one had the write."""
+        read, write, block, timeline = violation.witness, violation.missed, violation.block, self._timeline
+        if violation.kind != Kind.WENT_BACK or not read or not write or block is None:
+            return False
+        crashed = write.node
+        return any(timeline.state(primary, "role", at) == "Primary" and not timeline.has_disk(primary, at)
+                   and timeline.since(crashed, STOPPED, at) > write.began and not timeline.linked(crashed, survivor, at)
+                   and all(timeline.linked(primary, node, at) and timeline.state(node, "disk", at) == "UpToDate"
+                           for node in (crashed, survivor))
+                   and timeline.holds(crashed, write, block, at) != timeline.holds(survivor, write, block, at)
+                   for at in timeline.moments(write.began, read.began)
+                   for primary, survivor in itertools.product(timeline.nodes, timeline.replicas))
+
     def no_replica_trusted(self, violation: Violation) -> bool:
         """A disk has failed, all replicas are back and connected, none is UpToDate, and one has every flushed write."""
         timeline = self._timeline
@@ -166,5 +180,6 @@ RULES: dict[str, Callable[[Evidence, Violation], bool]] = {
     "deposed-primary-resynced": Evidence.deposed_primary_resynced,
     "diskless-vote": Evidence.diskless_vote,
     "stale-replica-promotable": Evidence.stale_replica_promotable,
+    "unreconciled-replicas-serve": Evidence.unreconciled_replicas_serve,
     "no-replica-trusted": Evidence.no_replica_trusted,
 }

@@ -193,6 +193,37 @@ class StaleReplicaTest(unittest.TestCase):
         self.assertEqual(story.names(), ["stale-replica-promotable"])
 
 
+class UnreconciledReplicasTest(unittest.TestCase):
+    def story(self):
+        """alice crashes and loses a write that bob keeps. charlie reads it from bob, and later from alice."""
+        story = healthy()
+        story.state("charlie", 0.5, disk="Diskless")
+        number = story.write(1, 1, to=["alice", "bob"])
+        story.state("alice", 2, **{timeline.STOPPED: ""})
+        story.disk("alice", 2, blocks.ZEROES, by_power_cut=True)
+        story.state("alice", 3, disk="UpToDate")
+        story.link("alice", "charlie", 3, "Connected")
+        story.state("charlie", 4, role="Primary")
+        story.read(3, 5, number)
+        story.write(3, 6, block=BLOCK + 1)
+        story.flush(3, 7)
+        story.read(3, 8, blocks.ZEROES)
+        return story
+
+    def test_known(self):
+        self.assertEqual(self.story().names(), ["unreconciled-replicas-serve"])
+
+    def test_not_if_the_replicas_were_connected(self):
+        story = self.story()
+        story.link("alice", "bob", 3.5, "Connected")
+        self.assertEqual(story.names(), [None])
+
+    def test_not_for_a_flushed_write(self):
+        story = self.story()
+        story.flush(1, 1.5)
+        self.assertEqual(story.names(), [None])
+
+
 class NoReplicaTrustedTest(unittest.TestCase):
     def story(self, left_by="Failed"):
         story = healthy()
