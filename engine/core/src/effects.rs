@@ -298,7 +298,7 @@ impl Core {
             if matches!(is, R::StartingSyncS | R::StartingSyncT | R::WFBitMapS | R::WFBitMapT) {
                 // The new resync may set the bits of these ranges for reasons of its own.
                 self.update_peer_device(n, v, |p| {
-                    p.link.late_acks.iter_mut().for_each(|late| late.overwritten = true)
+                    p.link.late_acks.iter_mut().for_each(|late| late.overwritten = true);
                 });
             }
             let verified = matches!(was, R::VerifyS | R::VerifyT);
