@@ -52,6 +52,12 @@ pub fn key(replace_what: &Replace) -> Result<Vec<u8>, String> {
             ));
         }
     }
+    // An interrupted command leaves a valid key there.
+    let next = place(KEY_NEXT);
+    let is_key = fs::read_to_string(&next).is_ok_and(|text| public_key(&text).is_ok());
+    if durable::exists(&next) && !is_key && !matches!(replace_what, Replace::All) {
+        return Err(format!("{} is in the way. Move it, or replace it with --force", next.display()));
+    }
     let mut path = place(KEY);
     if matches!(replace_what, Replace::All) || !path.exists() {
         path = place(KEY_NEXT);
