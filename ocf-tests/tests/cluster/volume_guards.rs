@@ -80,6 +80,33 @@ fn no_command_destroys_what_is_in_its_way() {
     certificates(&site);
 }
 
+#[test]
+fn an_interrupted_move_does_not_undo_later_changes() {
+    let _turn = Turn::take().unwrap();
+    let site = Site::new();
+    site.volume("create web --size 8M --on alice,bob");
+    // A handler that refuses the resync keeps the move waiting until it is killed.
+    site.0
+        .write("dave", "/etc/drbd.d/a.res", "common { handlers { before-resync-target \"exit 3\"; } }")
+        .unwrap();
+    let line = "echo $$ >/root/pid; exec palisade volume move web bob dave";
+    let mut running = site.0.begin("alice", &["sh", "-c", line]).unwrap();
+    until("the new replica", || shell(&site.0, "dave", "palisade drbdadm role web").success);
+    site.run("alice", "kill $(cat /root/pid)");
+    running.wait().unwrap();
+    site.refused("volume grow web 12M", "dave: another change of 'web' was interrupted");
+
+    site.run("dave", "rm /etc/drbd.d/a.res");
+    for node in ["alice", "bob"] {
+        site.run(node, "echo '# edited' >>/etc/drbd.d/web.res");
+    }
+    assert!(site.volume("move web bob dave").contains("starting over"));
+    for node in ["alice", "dave"] {
+        site.run(node, "grep -x '# edited' /etc/drbd.d/web.res");
+    }
+    site.refused("volume grow web 4M", "has 8 MiB already");
+}
+
 fn create(site: &Site) {
     let create = format!("volume create x {THREE}");
     site.keeps("bob", "/var/lib/volumes/x", &create);
@@ -240,6 +267,7 @@ fn certificates(site: &Site) {
     let init = "tls init --ssh";
     site.run("bob", "mkdir -p /etc/tlshd.d");
     site.keeps("bob", "/etc/tlshd.d/ca.crt", init);
+    site.keeps("bob", "/etc/tlshd.d/tls.key.next", init);
     let nfs = "[authenticate.client]\nx509.crl=/etc/tlshd.d/crl\nx509.truststore=/root/nfs.pem\n";
     site.0.write("bob", "/etc/tlshd.conf", nfs).unwrap();
     site.keeps("bob", "/root/nfs.pem", init);

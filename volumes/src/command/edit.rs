@@ -48,6 +48,11 @@ pub fn with_size(name: &str, text: &str, bytes: u64) -> Result<String, String> {
     checked(name, new, |_| true)
 }
 
+/// Whether the resource has the option `size`.
+pub fn has_size(name: &str, text: &str) -> bool {
+    values(name, text, "size").is_ok_and(|found| !found.is_empty())
+}
+
 /// The text with an option of the `disk` section, if it lacks the option and was written by `create`.
 pub fn with_disk_option(name: &str, text: &str, option: &str, value: &str) -> Result<String, String> {
     let mut new = text.to_owned();

@@ -1,9 +1,10 @@
 //! `palisade volume grow`.
 
 use super::size::{parse, shown};
-use super::{Outcome, known, says, sessions};
+use super::{Outcome, edit, known, says, sessions};
 use crate::layout::disk_bytes;
-use crate::message::Task;
+use crate::message::{Facts, Room, Task};
+use crate::node::work;
 use crate::nodes::Nodes;
 
 /// Largest step in which a pool makes disks.
@@ -25,8 +26,14 @@ pub fn run(args: &Args) -> Outcome {
     let (name, bytes) = (&args.name, args.size);
     let layout = known(name)?;
     let nodes = sessions(&layout, &format!("grow {name}"))?;
+    let facts: Vec<(String, Facts)> = nodes.each(|_| Some(Task::Look { name: name.clone(), disk: None }))?;
+    if let Some((node, _)) = facts.iter().find(|(_, facts)| facts.unfinished.is_some()) {
+        return Err(vec![format!(
+            "{node}: another change of '{name}' was interrupted there; repeat that command first"
+        )]);
+    }
     let replicas = |host: &str| layout.member(host).is_some_and(|member| member.disk.is_some());
-    let rooms: Vec<(String, crate::message::Room)> =
+    let rooms: Vec<(String, Room)> =
         nodes.each(|node| replicas(&node.name).then(|| Task::Room { name: name.clone() }))?;
     let need = disk_bytes(bytes);
     let short =
@@ -36,8 +43,10 @@ pub fn run(args: &Args) -> Outcome {
         });
     let mut reasons: Vec<String> = short.collect();
     // Pools have steps of their own: a volume without the option `size` may be a little larger than it was asked for.
-    if rooms.iter().all(|(_, room)| room.volume_bytes >= bytes && room.bytes < need + STEP_MAX) {
-        println!("{name}: it has {} already", shown(bytes));
+    let is_exact = edit::has_size(name, &work::file(name).map_err(|why| vec![why])?.1);
+    let is_rounded = |room: &Room| !is_exact && room.volume_bytes > bytes && room.bytes < need + STEP_MAX;
+    if rooms.iter().all(|(_, room)| room.volume_bytes == bytes || is_rounded(room)) {
+        println!("{name}: it has {} already", shown(rooms[0].1.volume_bytes));
         // An interrupted command may not have come to the file system.
         return stretch(&nodes, name);
     }

@@ -65,6 +65,16 @@ pub fn run(args: &Args) -> Outcome {
         {
             return Err(vec![format!("{to}: another change of '{name}' was interrupted there")]);
         }
+        // The note's copy of the file must not undo what was changed since, above all the size.
+        Some(begun) if !is_current(&nodes, args, &layout, &begun.text)? => {
+            let text = same_text(&nodes, name, |host| is_member(host) && host != to)?;
+            if !(begun.is_kept && is_member(to)) {
+                discard(&nodes, args, &layout, &begun, &text)?;
+                drop(nodes);
+                return run(args);
+            }
+            text
+        }
         Some(begun) => {
             says(&format!("{name}: going on with what was begun"));
             if !begun.is_kept {
@@ -113,6 +123,43 @@ fn same_text(nodes: &Nodes, name: &str, has_file: impl Fn(&str) -> bool + Sync) 
     if reasons.is_empty() { Ok(text.clone()) } else { Err(reasons) }
 }
 
+/// Whether every other node still has the file that an interrupted move noted: before the join, after it, or without the
+/// old node.
+fn is_current(nodes: &Nodes, args: &Args, layout: &Layout, noted: &str) -> Outcome<bool> {
+    let Args { name, from, to, .. } = args;
+    let stages = [Ok(noted.to_owned()), edit::without(name, noted, to), edit::without(name, noted, from)];
+    let files: Vec<(String, (std::path::PathBuf, String))> = nodes.each(|node| {
+        (layout.member(&node.name).is_some() && node.name != *to).then(|| Task::File { name: name.clone() })
+    })?;
+    Ok(files
+        .iter()
+        .all(|(_, (_, text))| with_thin_resync(name, text).is_ok_and(|text| stages.contains(&Ok(text)))))
+}
+
+fn with_thin_resync(name: &str, text: &str) -> Result<String, String> {
+    edit::with_disk_option(name, text, "rs-discard-granularity", &THIN_RESYNC_BYTES.to_string())
+}
+
+/// Removes the unfinished replica of an interrupted move whose note is out of date. `text` is the current file.
+fn discard(nodes: &Nodes, args: &Args, layout: &Layout, begun: &Note, text: &str) -> Outcome {
+    let Args { name, to, .. } = args;
+    let reason = |why: String| vec![why];
+    // Other nodes may be moving a volume of the same name there.
+    if !begun.layout.members.iter().all(|member| layout.member(&member.host).is_some()) {
+        return Err(vec![format!("{to}: its '{name}' is another volume, and stays as it is")]);
+    }
+    says(&format!("{name}: it has changed since the move was interrupted; starting over"));
+    nodes.get(to)?.ask::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason)?;
+    let Some(gone) = layout.member(to) else { return Ok(()) };
+    let text = edit::without(name, text, to).map_err(reason)?;
+    nodes.each::<()>(|node| {
+        (node.name != *to).then(|| Task::Adjust { name: name.clone(), text: text.clone() })
+    })?;
+    nodes
+        .each::<()>(|node| (node.name != *to).then(|| Task::ForgetPeer { name: name.clone(), id: gone.id }))
+        .map(drop)
+}
+
 /// Notes on the new node what it is to get. Returns the file with that node in it.
 fn begin(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<String> {
     let Args { name, from, to, .. } = args;
@@ -122,8 +169,7 @@ fn begin(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<Str
     let reason = |why: String| vec![why];
     let room: Room = nodes.get(from)?.ask(&Task::Room { name: name.clone() }).map_err(reason)?;
     let member = member(args, layout, &facts, asked, room.volume_bytes)?;
-    let thin = THIN_RESYNC_BYTES.to_string();
-    let text = edit::with_disk_option(name, text, "rs-discard-granularity", &thin).map_err(reason)?;
+    let text = with_thin_resync(name, text).map_err(reason)?;
     let text = edit::with(name, &text, layout.minor, &member).map_err(reason)?;
     // The new node gets a copy of the whole file.
     if edit::without_resource(name, &text).map_err(reason)?.is_some() {
@@ -264,7 +310,7 @@ fn leave(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
         nodes.each::<()>(|node| {
             stays(&node.name).then(|| Task::ForgetPeer { name: name.clone(), id: old.id })
         })?;
-        new.ask::<()>(&Task::End { name: name.clone() }).map_err(reason)?;
     }
+    nodes.get(to)?.ask::<()>(&Task::End { name: name.clone() }).map_err(reason)?;
     nodes.get(from)?.ask::<()>(&Task::Remove { name: name.clone(), data: true }).map_err(reason)
 }
