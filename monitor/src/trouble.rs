@@ -614,6 +614,23 @@ impl<'r> Look<'r> {
             );
             return (text, remedy);
         }
+        let has_lost_disk = |replica: &PeerDeviceStatus| {
+            matches!(replica.peer_disk_state, DiskState::Diskless | DiskState::Failed) && !replica.peer_client
+        };
+        let detached = self.replicas(device.volume).filter(|(_, replica)| has_lost_disk(replica));
+        let detached: Vec<&ConnectionStatus> = detached.map(|(peer, _)| peer).collect();
+        if !detached.is_empty() {
+            let who = names(&detached);
+            let text = format!(
+                "Its disk is Inconsistent, and no connected node has a current one. A disk that is not attached may have \
+                 the data: that of {who}."
+            );
+            remedy
+                .extend(detached.iter().map(|peer| format!("{}# palisade drbdadm adjust {name}", peer.name)));
+            let lost = names(&[detached, away].concat());
+            remedy.push(format!("{on}palisade drbdadm primary --force {name}   # only if new, or lost for good: the disk of {lost}"));
+            return (text, remedy);
+        }
         let (text, when) = match (away.is_empty(), theirs.is_some() || own) {
             (true, false) => {
                 let text = "Its disk has no data yet, and neither has that of another node.";
@@ -1047,5 +1064,16 @@ mod tests {
             assert!(found.iter().any(|trouble| trouble.text.contains("Inconsistent")), "{found:?}");
             assert!(!format!("{found:?}").contains("primary --force"), "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_detached_disk_is_tried_before_an_inconsistent_one_is_forced() {
+        let found = told(|r| {
+            (r.role, r.devices[0].disk_state) = (Role::Secondary, DiskState::Inconsistent);
+            r.connections[0].peer_devices[0].peer_disk_state = DiskState::Diskless;
+        });
+        assert!(found[0].text.contains("may have the data: that of bob"), "{found:?}");
+        assert_eq!(found[0].remedy[0], "bob# palisade drbdadm adjust r0");
+        assert!(found[0].remedy[1].contains("--force r0   # only if"), "{found:?}");
     }
 }
