@@ -143,10 +143,15 @@ impl Device {
 
     /// Its lack of quorum must not stop the other volumes: nothing that they depend on was written to it.
     pub fn is_new(&self) -> bool {
-        self.joining || self.is_blank()
+        self.joining || self.never_had_data()
     }
 
-    /// The volume never had data, as far as this node has seen.
+    /// The volume never had data, as far as this node has seen. A blank disk may be a replacement.
+    pub fn never_had_data(&self) -> bool {
+        self.is_blank() && crate::tables::uuid::is_just_created(self.exposed())
+    }
+
+    /// The disk, or without one what this node has seen, has no generation yet.
     pub fn is_blank(&self) -> bool {
         crate::tables::uuid::is_just_created(self.current_uuid())
     }

@@ -216,7 +216,7 @@ impl Core {
             return false;
         }
         // Of a volume that never had data, no peer can have an older copy.
-        let blank = d.ldev.is_some() && d.is_blank();
+        let blank = d.ldev.is_some() && d.never_had_data();
         let needless = self.is_primary() && (blank || self.stays_with_84(v));
         if let Some(d) = self.devs.get_mut(&v).filter(|_| needless) {
             d.new_uuid_needed = false;
