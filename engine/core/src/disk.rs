@@ -69,6 +69,8 @@ impl Core {
             // A replica that was not current any more had left before the crash, which took nothing from it.
             d.crash = match (crashed, flags.contains(DeviceFlags::PRIMARY_IND | DeviceFlags::WAS_UP_TO_DATE))
             {
+                // The flag also stays on a disk that failed while this process ran. That was no crash.
+                (true, _) if d.left_uuid == 0 || d.crash == Crash::Primary => Crash::Primary,
                 (true, _) if d.exposed_uuid == 0 && !d.new_uuid_needed => Crash::Primary,
                 (false, true) => Crash::Replica,
                 _ => Crash::None,
