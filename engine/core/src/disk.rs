@@ -51,6 +51,7 @@ impl Core {
         disk: DiskConfig,
     ) -> Result<bool, AdminError> {
         self.may_take_disk(v, &b, &disk)?;
+        self.restart_handshakes(v);
         let (flags, current) = (b.superblock.flags, b.superblock.current_uuid);
         let newer = b.newer.take();
         let l = self.prepare_disk(v, b, &disk)?;
@@ -110,6 +111,17 @@ impl Core {
             }
         }
         Ok(negotiates)
+    }
+
+    /// A peer that is connecting was told that there is no disk, and the two would connect without comparing their data.
+    fn restart_handshakes(&mut self, v: VolumeNr) {
+        for n in self.peers() {
+            if !self.st.connected(n)
+                && self.pds.get(&(n, v)).is_some_and(|p| p.link.handshake.negotiated.is_some())
+            {
+                self.connect_anew(n, "a disk was attached during the handshake");
+            }
+        }
     }
 
     /// Whether the disk fits this volume, this node and the data in use.
