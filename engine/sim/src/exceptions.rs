@@ -42,12 +42,14 @@ pub enum Known {
     DisklessVote,
     /// The lost write was only in caches when they were lost, and a later flush succeeded.
     FlushAfterLostCache,
-    /// The Primary was a sync target after another node had been promoted.
+    /// The Primary served a peer's data after another node had completed writes.
     DeposedPrimaryResynced,
     /// The node read from an UpToDate disk, and was cut off from the Primary that wrote since.
     DeposedPrimaryRead,
     /// After a disk has failed or was replaced, all disks are attached and connected, one has every write, and none is UpToDate.
     NoReplicaTrusted,
+    /// The lost write was not flushed by its own Primary, only by a successor without a disk.
+    UnreconciledReplicasServe,
 }
 
 /// How often each exception was used.

@@ -33,6 +33,8 @@ pub struct Version {
     pub reached: NodeMask,
     /// It may have been lost with a cache, and a Primary that has been without an UpToDate disk has flushed since.
     pub flushed_after_loss: bool,
+    /// The first flush that covered it was that of a later Primary without an UpToDate disk.
+    pub flushed_by_diskless_successor: bool,
     /// A node was without the disk that has it, while another disk lacked it.
     pub on_missing_disk: bool,
     request: u64,
@@ -52,6 +54,7 @@ const INITIAL: Version = Version {
     era: 0,
     reached: NodeMask::EMPTY,
     flushed_after_loss: false,
+    flushed_by_diskless_successor: false,
     on_missing_disk: false,
     request: 0,
     issued: 0,
@@ -158,12 +161,18 @@ impl History {
     }
 
     /// A flush that was issued at `issued` succeeded. `vouches` tells whether it also covers a version that may have been
-    /// lost with a cache before. `without_disk`: see [`Version::flushed_after_loss`].
-    pub fn flushed(&mut self, issued: u64, without_disk: bool, vouches: impl Fn(u64, &Version) -> bool) {
+    /// lost with a cache before. `without_disk`: the term of the Primary, if it has been without an UpToDate disk.
+    pub fn flushed(
+        &mut self,
+        issued: u64,
+        without_disk: Option<u64>,
+        vouches: impl Fn(u64, &Version) -> bool,
+    ) {
         for (sector, v) in self.versions().filter(|(_, v)| v.is_unflushed() && v.done <= issued) {
             v.stable = true;
+            v.flushed_by_diskless_successor = without_disk.is_some_and(|era| era > v.era);
             if v.excuse == Some(Excuse::UnflushedWrite) && vouches(sector, v) {
-                (v.excuse, v.flushed_after_loss) = (None, without_disk);
+                (v.excuse, v.flushed_after_loss) = (None, without_disk.is_some());
             }
         }
     }
@@ -313,7 +322,7 @@ mod tests {
     #[test]
     fn a_flushed_write_has_no_excuse() {
         let mut h = written();
-        h.flushed(21, false, |_, _| true);
+        h.flushed(21, None, |_, _| true);
         h.cache_lost(|_, _| false);
         assert!(matches!(h.check(0, 0, 50, 51), Verdict::Wrong(_)));
     }
@@ -322,7 +331,7 @@ mod tests {
     fn a_flush_covers_a_write_that_was_lost_before_it() {
         let mut h = written();
         h.cache_lost(|_, _| false);
-        h.flushed(30, true, |_, _| true);
+        h.flushed(30, Some(1), |_, _| true);
         assert!(matches!(h.check(0, 0, 50, 51), Verdict::Wrong(s) if s.missing[0].flushed_after_loss));
     }
 }

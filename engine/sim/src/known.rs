@@ -4,11 +4,11 @@
 
 use crate::exceptions::Known;
 use crate::history::{Stale, Version};
-use crate::node::Request;
+use crate::node::{Node, Request};
 use crate::world::{World, node_id};
 use palisade_core::state::State;
 use palisade_core::types::VolumeNr;
-use palisade_wire::enums::{DiskState, ReplState, Role};
+use palisade_wire::enums::{DiskState, Role};
 
 impl World {
     /// The node is without this disk: marks the writes that the disk has and another one lacks.
@@ -20,10 +20,10 @@ impl World {
         });
     }
 
-    /// Notes a Primary that lacks an UpToDate disk, or is resynced after another node has completed writes.
+    /// Notes a Primary that lacks an UpToDate disk, or serves a peer's data after another node has completed writes.
     pub(crate) fn note_states(&mut self, n: usize, s: &State) {
         let node = &mut self.nodes[n];
-        let target = s.pds.values().any(|p| p.repl == ReplState::SyncTarget);
+        let target = s.devs.iter().any(|(v, d)| d.disk != DiskState::UpToDate && s.data_accessible(*v));
         node.served_without_disk = s.role == Role::Primary
             && (node.served_without_disk && node.front_end
                 || s.devs.values().any(|d| d.disk != DiskState::UpToDate));
@@ -33,6 +33,13 @@ impl World {
 
     pub(crate) fn was_resynced_as_deposed(&self, n: usize) -> Option<Known> {
         self.nodes[n].resynced_as_deposed.then_some(Known::DeposedPrimaryResynced)
+    }
+
+    /// The Primary's quorum includes a replica that is without its disk.
+    pub(crate) fn counts_a_missing_disk(&self, n: usize, v: VolumeNr) -> Option<Known> {
+        let voters = self.core(n).filter(|_| self.has_quorum_option())?.state().connected_mask();
+        let missing = |m: &Node| m.diskful() && m.disk(v) <= DiskState::Failed;
+        voters.iter().any(|m| missing(&self.nodes[m.idx()])).then_some(Known::DisklessVote)
     }
 
     /// The content came from an UpToDate disk, and every missing write is of a later Primary that did not reach this node.
@@ -61,5 +68,6 @@ pub(crate) fn cause_of_loss(stale: &Stale) -> Option<Known> {
         w.flushed_after_loss
             .then_some(Known::FlushAfterLostCache)
             .or(w.on_missing_disk.then_some(Known::DisklessVote))
+            .or(w.flushed_by_diskless_successor.then_some(Known::UnreconciledReplicasServe))
     })
 }

@@ -184,7 +184,7 @@ pub struct Node {
     pub promotion_splits: bool,
     /// At some time since its promotion it had no UpToDate disk.
     pub served_without_disk: bool,
-    /// It was resynced as a Primary after another Primary had completed writes.
+    /// As a Primary it was resynced, or served a peer's data, after another Primary had completed writes.
     pub resynced_as_deposed: bool,
     /// Each write of metadata takes so much longer, nanoseconds.
     pub metadata_slow: u64,

@@ -32,7 +32,7 @@ impl World {
         kernel.then_some(Excuse::KernelPeer).or_else(|| self.lossy())
     }
 
-    fn has_quorum_option(&self) -> bool {
+    pub(crate) fn has_quorum_option(&self) -> bool {
         self.nodes.iter().any(|m| m.config.resource.quorum != QuorumOption::Off)
     }
 
@@ -100,7 +100,11 @@ impl World {
                 && node.drive(req.vnr).has(sector, w.stamp)
         };
         let vouches = |sector: u64, w: &Version| strict && (w.era == req.era || survived(sector, w));
-        self.histories[usize::from(req.vnr.0)].flushed(req.issued, node.served_without_disk, vouches);
+        self.histories[usize::from(req.vnr.0)].flushed(
+            req.issued,
+            node.served_without_disk.then_some(req.era),
+            vouches,
+        );
     }
 
     fn read_completed(&mut self, n: usize, req: &Request, data: &[u8]) {
@@ -151,7 +155,10 @@ impl World {
                 Some(excuse) => self.tally.excuse(excuse),
                 None => {
                     let text = format!("{}: two Primaries complete writes at the same time", self.name(n));
-                    self.fail_as(self.was_resynced_as_deposed(n), text);
+                    self.fail_as(
+                        self.was_resynced_as_deposed(n).or_else(|| self.counts_a_missing_disk(n, req.vnr)),
+                        text,
+                    );
                 }
             }
         }

@@ -171,7 +171,10 @@ impl Run<'_> {
             Some((s.disk(VOLUME), primary && quorum, primary, s.connected_mask().iter().count()))
         };
         // Nothing is acknowledged on both sides: somebody has it all.
-        let whole = |n: &usize| !self.protected() || self.w.has_everything(*n);
+        let whole = |n: &usize| {
+            !self.protected()
+                || self.w.nodes[*n].disk(VOLUME) > DiskState::Failed && self.w.has_everything(*n)
+        };
         let keep = (0..self.count()).filter(whole).max_by_key(rank);
         if refused && keep.is_none() {
             let cause = |n| self.w.first_stale(n).and_then(|stale| cause_of_loss(&stale));
