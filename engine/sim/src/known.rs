@@ -51,7 +51,7 @@ impl World {
         stale: &Stale,
     ) -> bool {
         let (v, node) = (req.vnr, &self.nodes[n]);
-        let Some(s) = self.core(n).map(|c| c.state()) else { return false };
+        let Some(s) = self.core(n).map(palisade_core::Core::state) else { return false };
         let from_peer = s
             .peers_of(v)
             .any(|(m, p)| p.pdsk == DiskState::UpToDate && self.nodes[m.idx()].drive(v).has(sector, stamp));

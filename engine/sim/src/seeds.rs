@@ -368,7 +368,7 @@ impl Run<'_> {
             }
             // Giving up the last current copy is the administrator's loss, not the engine's.
             Op::Detach(n, _) | Op::Invalidate(n) if !w.another_current(n) => {
-                w.tally.excuse(Excuse::LastCopySpared)
+                w.tally.excuse(Excuse::LastCopySpared);
             }
             Op::Detach(n, force) => {
                 if self.completes_early(n) && self.w.is_cut_off(n) {

@@ -461,7 +461,7 @@ impl World {
                 }
             }
             Output::DiskRead { id, vnr, sector, len } => {
-                self.submit(n, id, vnr, PendingIo::Read { sector, len })
+                self.submit(n, id, vnr, PendingIo::Read { sector, len });
             }
             Output::DiskWrite { id, vnr, sector, data, fua } => match to_stamps(&data) {
                 Some(stamps) => self.submit(n, id, vnr, PendingIo::Write { sector, stamps, fua }),

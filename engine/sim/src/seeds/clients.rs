@@ -87,7 +87,8 @@ impl Run<'_> {
         let first = (self.w.now / TICK) as usize;
         for i in 0..self.plan.managed.len() {
             let n = self.plan.managed[(first + i) % self.plan.managed.len()];
-            let Some(s) = self.w.core(n).map(|c| c.state()).filter(|s| s.role != Role::Primary) else {
+            let Some(s) = self.w.core(n).map(palisade_core::Core::state).filter(|s| s.role != Role::Primary)
+            else {
                 continue;
             };
             let promotes = s.primary_peers().is_empty() && !self.is_promoting(n);
