@@ -80,13 +80,13 @@ impl Core {
         self.compare_and_go(n, v, pdsk, occasion, None)
     }
 
-    /// Two Primaries connect, and at least one of them has no quorum. It will be demoted, so the other must keep trying.
+    /// One end of this connection is a Primary without quorum. It will be demoted, so both must keep trying, whether the
+    /// rival Primary is the other end or a third node.
     pub(crate) fn one_primary_lacks_quorum(&self, n: NodeId) -> bool {
         let peer_lacks = |(_, p): (_, &PeerDevice)| p.link.handshake.heard.is_some_and(|w| !w.quorum());
-        self.is_primary()
-            && self.connects_as_primary(n)
-            && self.cfg.resource.quorum != QuorumOption::Off
-            && (self.short_of_quorum(&self.st) || self.peer_devices(n).any(peer_lacks))
+        let here = self.is_primary() && self.short_of_quorum(&self.st);
+        let there = self.connects_as_primary(n) && self.peer_devices(n).any(peer_lacks);
+        self.cfg.resource.quorum != QuorumOption::Off && (here || there)
     }
 
     /// Another Primary has quorum, and this one has none.
