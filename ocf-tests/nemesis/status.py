@@ -74,7 +74,8 @@ def _peer_problem(peer: Peer | None, is_replica: bool, peer_is_replica: bool) ->
         return "unconfigured"
     if peer.connection != "Connected":
         return peer.connection
-    if peer.replication != "Established":
+    # A verify yields to the clients' I/O and can take minutes, with the cluster fully usable.
+    if peer.replication not in ("Established", "VerifyS", "VerifyT"):
         return f"{peer.replication}({peer.out_of_sync}K)"
     if peer_is_replica and peer.disk != "UpToDate":
         return f"peer-{peer.disk}"
