@@ -15,7 +15,7 @@ const STUB: &str = r#"#!/bin/sh
 d=${0%/*}; n=${0##*/}
 echo "$n $*" >>"$d/log"
 [ -e "$d/$n.hang" ] && exec sleep 60
-case "$n $*" in *"-t snapshot"*) n=zfs.list;; "zfs get"*) n=zfs.get;; esac
+case "$n $*" in "zfs get"*) n=zfs.get;; *"-t snapshot"*) n=zfs.list;; esac
 if [ -e "$d/$n.after" ] && grep -qE '^(lvcreate|zfs snapshot)' "$d/log"; then cat "$d/$n.after"
 elif [ -e "$d/$n" ] && [ ! -x "$d/$n" ]; then cat "$d/$n"
 elif [ -e "$d/$n.out" ]; then cat "$d/$n.out"; fi
