@@ -156,6 +156,9 @@ pub enum Task {
         name: String,
         /// `ext4` or `xfs`.
         kind: String,
+        /// This very command has created the volume.
+        #[serde(default)]
+        is_new: bool,
     },
     /// Mounts the volume. Answer: `()`.
     Mount {

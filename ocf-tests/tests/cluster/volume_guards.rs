@@ -107,6 +107,26 @@ fn an_interrupted_move_does_not_undo_later_changes() {
     site.refused("volume grow web 4M", "has 8 MiB already");
 }
 
+#[test]
+fn a_repeated_create_formats_no_volume_that_has_data() {
+    let _turn = Turn::take().unwrap();
+    let site = Site::new();
+    // A masked unit makes the command fail at its very end, where nothing is taken back.
+    let create = "volume create web --size 8M --on alice,bob --mkfs ext4";
+    site.run("alice", "systemctl mask -q palisade@web.target");
+    site.refused(create, "Repeat the command");
+    site.run("alice", "systemctl unmask -q palisade@web.target");
+    until("a mount on bob", || shell(&site.0, "bob", "mount /dev/drbd100 /mnt").success);
+    site.run("bob", "echo kept >/mnt/file && sync");
+    site.refused(create, "cannot read /dev/drbd100");
+    assert_eq!(site.run("bob", "cat /mnt/file && umount /mnt"), "kept");
+    site.run("bob", "yes | head -c 8192 | dd of=/dev/drbd100 conv=fsync status=none");
+    until("a refusal", || {
+        shell(&site.0, "alice", &format!("palisade {create}")).err.contains("there is data on")
+    });
+    assert_eq!(site.run("bob", "head -c 2 /var/lib/volumes/web"), "y");
+}
+
 fn create(site: &Site) {
     let create = format!("volume create x {THREE}");
     site.keeps("bob", "/var/lib/volumes/x", &create);

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::net::SocketAddr;
 
+use palisade_control::{ResourceStatus, Role};
+
 use super::choose::{self, Network};
 use super::size::{parse, shown};
 use super::{CONNECT_MAX, Outcome, all_clear, edit, is_whole, says, state, wait, wait_connected, who};
@@ -119,10 +121,13 @@ pub fn run(args: &Args) -> Outcome {
         check_ports(&nodes, &layout)?;
     }
     let equal = make(&nodes, &layout, &facts).inspect_err(|_| take_back(&nodes, name, false))?;
-    format_and_mount(nodes.get(user)?, args).inspect_err(|_| {
+    format_and_mount(nodes.get(user)?, args, is_new).inspect_err(|_| {
         // A volume that an earlier command began may have been used since. With a node gone, the command can be repeated.
-        let all_answer = nodes.0.iter().all(|node| state(node, name).is_ok());
-        take_back(&nodes, name, is_new && all_answer);
+        let is_idle = |node: &Node| {
+            let is_used = |state: ResourceStatus| node.name != user && state.role == Role::Primary;
+            state(node, name).is_ok_and(|state| !state.is_some_and(is_used))
+        };
+        take_back(&nodes, name, is_new && nodes.0.iter().all(is_idle));
     })?;
     nodes.each::<()>(|_| Some(Task::End { name: name.clone() })).inspect_err(|_| says(UNFINISHED))?;
     report(args, &layout, equal, user);
@@ -304,11 +309,11 @@ fn make(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outcome<bo
     Ok(equal)
 }
 
-fn format_and_mount(user: &Node, args: &Args) -> Outcome {
+fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Outcome {
     let (name, reason) = (&args.name, |why: String| vec![why]);
     if let Some(kind) = &args.mkfs {
         says(&format!("{}: a file system ({kind})", user.name));
-        user.ask::<()>(&Task::Format { name: name.clone(), kind: kind.clone() }).map_err(reason)?;
+        user.ask::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new }).map_err(reason)?;
     }
     if let Some(at) = &args.mount {
         user.ask::<()>(&Task::Mount { name: name.clone(), at: at.clone() }).map_err(reason)?;

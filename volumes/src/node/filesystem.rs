@@ -1,6 +1,7 @@
 //! The file system on a volume: creates, mounts, freezes and grows it.
 
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,6 +12,12 @@ use super::tool;
 use crate::durable::{self, about};
 
 const BLKID_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The signatures of file systems are within this many bytes from the start.
+const PROBED_BYTES: u64 = 1 << 20;
+
+/// So many bytes at the start are zero on a new volume of any pool, and still after an interrupted `mkfs.ext4`.
+const BLANK_BYTES: usize = 2048;
 
 /// Exit status of `blkid` if it finds no signature.
 const BLKID_NOTHING: i32 = 2;
@@ -48,14 +55,26 @@ pub fn check(name: &str, kind: &str, at: Option<&str>) -> Result<(), String> {
     }
 }
 
-/// Creates a file system on a new volume. An existing one stays.
-pub fn format(name: &str, kind: &str) -> Result<(), String> {
+/// Creates a file system on a new volume. An existing one stays. Unless this very command created the volume (`is_new`), it
+/// may have been used since, and has to look blank.
+pub fn format(name: &str, kind: &str, is_new: bool) -> Result<(), String> {
     let device = device(name)?.display().to_string();
+    // blkid finds nothing on a device that it cannot read, as while another node is Primary. So the device is read first, and
+    // stays open until the end: that keeps other nodes from being promoted.
+    let unreadable =
+        |e: std::io::Error| format!("cannot read {device} ({e}); is '{name}' in use on another node?");
+    let open = fs::File::options().read(true).write(true).open(&device).map_err(unreadable)?;
+    let mut start = Vec::new();
+    (&open).take(PROBED_BYTES).read_to_end(&mut start).map_err(unreadable)?;
+    let is_blank = start.get(..BLANK_BYTES).is_some_and(|start| start.iter().all(|byte| *byte == 0));
     let blkid = child::find_program("blkid").map_err(|e| e.to_string())?;
     let found = child::run(&blkid, &["-p", "-o", "value", "-s", "TYPE", &device], &[], BLKID_TIMEOUT);
     match found.map_err(|e| e.to_string())? {
         found if found.success() && found.stdout.trim() == kind => Ok(()),
         found if found.success() => Err(format!("there is data on {device} ({})", found.stdout.trim())),
+        found if found.code == BLKID_NOTHING && !is_new && !is_blank => {
+            Err(format!("there is data on {device}"))
+        }
         found if found.code == BLKID_NOTHING => {
             // mkfs.xfs appends its whole usage to the reason.
             let reason = |why: String| why.split(" Usage: ").next().unwrap_or_default().to_owned();

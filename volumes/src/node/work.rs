@@ -68,7 +68,7 @@ pub fn carry_out(task: Task) -> Result<(), String> {
         Task::GiveUp { name, peer } => side::give_up(&name, &peer),
         Task::Rejoin { name, peer } => side::rejoin(&name, &peer),
         Task::CheckFilesystem { name, kind, at } => filesystem::check(&name, &kind, at.as_deref()),
-        Task::Format { name, kind } => filesystem::format(&name, &kind),
+        Task::Format { name, kind, is_new } => filesystem::format(&name, &kind, is_new),
         Task::Mount { name, at } => filesystem::mount(&name, &at),
         Task::End { name } => {
             tool::systemctl("enable", &name)?;
