@@ -127,6 +127,34 @@ fn a_repeated_create_formats_no_volume_that_has_data() {
     assert_eq!(site.run("bob", "head -c 2 /var/lib/volumes/web"), "y");
 }
 
+#[test]
+fn a_deposed_primary_and_a_detached_disk_are_left_alone() {
+    let _turn = Turn::take().unwrap();
+    let site = Site::new();
+    site.volume(&format!("create web {THREE} --mkfs ext4 --mount /srv/web"));
+    site.run(
+        "alice",
+        "for chain in INPUT OUTPUT; do iptables -A $chain -p tcp -m multiport --ports 7790 -j DROP; done",
+    );
+    until("a mount on bob", || shell(&site.0, "bob", "mount /dev/drbd100 /mnt").success);
+    site.run("bob", "echo new >/mnt/file && sync");
+    site.run("alice", "iptables -F");
+    until("a deposed Primary", || {
+        shell(&site.0, "alice", "palisade explain web").out.contains("was cut off")
+    });
+    assert!(site.volume("snapshot web s").contains("alice: no snapshot"));
+    assert_eq!(site.run("bob", "umount /mnt && debugfs -R 'cat /file' /var/lib/volumes/web.s"), "new");
+    site.run("alice", "umount /srv/web");
+    until("the resync", || shell(&site.0, "alice", "palisade explain web").success);
+
+    site.run("bob", "palisade drbdadm detach web && cd /var/lib/volumes && rm web && echo mine >web");
+    site.refused("volume grow web 12M", "bob: its disk of 'web' is not attached");
+    site.run("alice", "palisade drbdadm down web");
+    site.volume("delete web --yes");
+    assert_eq!(site.files("web"), ["bob:/var/lib/volumes/web"]);
+    assert_eq!(site.run("bob", "cat /var/lib/volumes/web"), "mine");
+}
+
 fn create(site: &Site) {
     let create = format!("volume create x {THREE}");
     site.keeps("bob", "/var/lib/volumes/x", &create);

@@ -48,10 +48,12 @@ pub fn run(args: &Args) -> Outcome {
 fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, String)>> {
     let name = &layout.name;
     // A freeze on a volume whose I/O is stuck would wait, and could not be undone.
-    if let Some((node, _)) = states(nodes, name)?.iter().find(|(_, state)| is_stuck(state)) {
+    let active = states(nodes, name)?;
+    if let Some((node, _)) = active.iter().find(|(_, state)| is_stuck(state)) {
         return Err(vec![format!("{node}: the I/O of '{name}' is suspended; see 'palisade explain {name}'")]);
     }
-    nodes.each::<()>(|_| Some(Task::Freeze { name: name.clone() }))?;
+    let is_active = |host: &str| active.iter().any(|(node, _)| node == host);
+    nodes.each::<()>(|node| is_active(&node.name).then(|| Task::Freeze { name: name.clone() }))?;
     nodes.each::<()>(|_| Some(Task::Suspend { name: name.clone() }))?;
     for (node, _) in states(nodes, name)?.iter().filter(|(_, state)| state.role == Role::Primary) {
         // With protocols A and B a write completes before the peers have it.
@@ -75,11 +77,17 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
     })
 }
 
-/// The state on each node where the volume runs.
+/// The state on each node where the volume runs. A Primary that the others have replaced is left out: it cannot write.
 fn states(nodes: &Nodes, name: &str) -> Outcome<Vec<(String, ResourceStatus)>> {
     let all: Vec<(String, Option<ResourceStatus>)> =
         nodes.each(|_| Some(Task::State { name: name.to_owned() }))?;
-    Ok(all.into_iter().filter_map(|(node, state)| Some((node, state?))).collect())
+    let is_deposed = |state: &ResourceStatus| {
+        state.connections.iter().any(|peer| peer.waits_for.as_deref() == Some("own-demotion"))
+    };
+    Ok(all
+        .into_iter()
+        .filter_map(|(node, state)| Some((node, state.filter(|state| !is_deposed(state))?)))
+        .collect())
 }
 
 fn is_stuck(state: &ResourceStatus) -> bool {

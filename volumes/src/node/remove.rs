@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use palisade_conf::{Config, HostIdentity, HostKind, Resource};
+use palisade_conf::{Config, HostIdentity, HostKind, MetaDisk, Resource};
 
 use super::{holders, look, note, tool, work};
 use crate::command::edit;
@@ -70,7 +70,12 @@ fn plan(name: &str, data: bool, config: Option<&Config>) -> Result<Option<Note>,
         None => {
             let Some(resource) = config.and_then(|config| config.resource(name)) else { return Ok(None) };
             let layout = Layout::of(resource)?;
-            let disk = work::own_path(&layout).map(|path| disk_at(&path)).transpose()?.flatten();
+            let mut disk = work::own_path(&layout).map(|path| disk_at(&path)).transpose()?.flatten();
+            if !work::is_attached(name)?
+                && disk.as_ref().is_some_and(|disk| lacks_metadata(resource, &disk.path()))
+            {
+                disk = None;
+            }
             Ok(Some(Note {
                 is_made: true,
                 is_kept: true,
@@ -86,6 +91,16 @@ fn disk_at(path: &Path) -> Result<Option<Disk>, String> {
         Err(_) if !path.exists() => Ok(None),
         disk => disk.map(Some),
     }
+}
+
+/// Whether a file at the path of a detached disk is something else: it should end with metadata, and does not.
+fn lacks_metadata(resource: &Resource, path: &Path) -> bool {
+    let mut volumes = resource.body.hosts.iter().flat_map(|host| host.volumes.iter());
+    let is_internal = volumes.all(|volume| matches!(volume.meta_disk, None | Some(MetaDisk::Internal)));
+    let has_metadata = |format| {
+        tool::drbdmeta(&["-", format, &path.to_string_lossy(), "internal", "dump-superblock"]).is_ok()
+    };
+    is_internal && path.is_file() && !["v09", "v08"].into_iter().any(has_metadata)
 }
 
 fn check_others(noted: &Note, config: Option<&Config>) -> Result<(), String> {

@@ -39,6 +39,11 @@ pub fn drbdsetup(args: &[&str]) -> Result<String, String> {
     own("drbdsetup", args)
 }
 
+/// Runs drbdmeta in the same way.
+pub fn drbdmeta(args: &[&str]) -> Result<String, String> {
+    own("drbdmeta", args)
+}
+
 fn own(tool: &str, args: &[&str]) -> Result<String, String> {
     let own = std::env::current_exe().map_err(|e| format!("this program is not found: {e}"))?;
     run_at(&own, tool, &[&[tool], args].concat(), COMMAND_MAX)

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use palisade_control::{DeviceStatus, DiskState};
+
 use super::{filesystem, look, note, remove, tool};
 use crate::certificates;
 use crate::command::edit;
@@ -52,7 +54,15 @@ pub fn carry_out(task: Task) -> Result<(), String> {
         }
         Task::CheckRemove { name } => remove::check(&name),
         Task::Remove { name, data } => remove::run(&name, data),
-        Task::Grow { name, bytes } => own_disk(&name)?.grow(disk_bytes(bytes)),
+        Task::Grow { name, bytes } => {
+            // What is at the path of a detached disk may be anything.
+            if !is_attached(&name)? {
+                return Err(format!(
+                    "its disk of '{name}' is not attached: run 'drbdadm adjust {name}' there"
+                ));
+            }
+            own_disk(&name)?.grow(disk_bytes(bytes))
+        }
         Task::SetSize { name, bytes } => {
             let (path, before) = file(&name)?;
             let after = edit::with_size(&name, &before, bytes)?;
@@ -166,6 +176,11 @@ pub fn room(name: &str) -> Result<Room, String> {
         bytes: disk.bytes()?.unwrap_or(0),
         volume_bytes: statistics.map_or(0, |statistics| statistics.size * 1024),
     })
+}
+
+pub fn is_attached(name: &str) -> Result<bool, String> {
+    let has_disk = |device: &DeviceStatus| device.disk_state != DiskState::Diskless;
+    Ok(tool::state(name)?.is_some_and(|state| state.devices.iter().any(has_disk)))
 }
 
 pub fn resume(name: &str) -> Result<(), String> {

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use palisade_conf::hostnames_equal;
-use palisade_control::ConnectionState;
+use palisade_control::{ConnectionState, DiskState};
 
 use super::divide::{Alone, Division, Sides};
 use super::show;
@@ -66,6 +66,16 @@ fn check(sides: &Sides, divisions: &[Division], args: &Args) -> Outcome {
     for division in divisions {
         let loser = &roles(division, &args.keep).1.node;
         let Some((_, side)) = sides.told.iter().find(|(node, _)| node == loser) else { continue };
+        let keeper = &roles(division, &args.keep).0.node;
+        let kept =
+            sides.told.iter().filter(|(node, _)| node == keeper).flat_map(|(_, side)| &side.state.devices);
+        for device in kept.filter(|device| device.disk_state == DiskState::Diskless && !device.client) {
+            reasons.push(format!(
+                "{keeper}: its disk of volume {} is not attached, so that data cannot be kept; attach it while the nodes \
+                 are disconnected",
+                device.volume
+            ));
+        }
         reasons.extend(side.used.iter().map(|used| format!("{loser}: {used}")));
         if !args.no_copy {
             let why = side.copies.iter().filter_map(|copy| copy.as_ref().err());
