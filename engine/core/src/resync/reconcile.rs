@@ -208,7 +208,11 @@ impl Core {
 
     fn compare_dagtags(&mut self, n: NodeId) {
         let Some(&LostPosition { node: lost, dagtag: mine, .. }) = self.lost_primary.as_ref() else { return };
-        if self.st.connected(lost) || !self.st.connected(n) {
+        // An engine that has both positions acts on them. It would wait for a bitmap forever if this node did not, only
+        // because the lost node has restarted and connected in between.
+        let engine = self.conns.get(&n).is_some_and(|c| c.alike);
+        let is_back = if engine { self.st.primary_peers().has(lost) } else { self.st.connected(lost) };
+        if is_back || !self.st.connected(n) {
             return;
         }
         let Some(link) = self.conns.get_mut(&n).map(|c| &mut c.link).filter(|l| l.position_told) else {
