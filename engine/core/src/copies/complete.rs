@@ -41,7 +41,7 @@ impl Core {
         set.may_be_superseded() && self.follows(Rule::ReplacedDiskMayHaveBeenNewer)
     }
 
-    fn replicas_elsewhere(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn replicas_elsewhere(&self) -> impl Iterator<Item = NodeId> {
         self.conns.values().filter(|c| c.diskful).map(|c| c.peer)
     }
 

@@ -136,7 +136,7 @@ impl Core {
 
     /// This Primary has lost its quorum. The peer was current then, and is incomplete: somebody began to resync it, and may
     /// have gone on with it. A kernel that restarts does not know that. While the resync runs, it tells its source's
-    /// generation.
+    /// generation. Without a third replica there is no such source: the disk was replaced or invalidated.
     fn was_resynced_without_us(&self, n: NodeId, v: VolumeNr, pdsk: DiskState) -> bool {
         let abandoned = |p: &PeerDevice| {
             p.left.is_some_and(|l| l.current)
@@ -146,6 +146,7 @@ impl Core {
             && pdsk == DiskState::Inconsistent
             && !self.st.quorum(v)
             && self.pds.get(&(n, v)).is_some_and(abandoned)
+            && self.replicas_elsewhere().any(|source| source != n)
             && self.follows(Rule::NoQuorumFromAbandonedTarget)
     }
 
