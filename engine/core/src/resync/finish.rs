@@ -180,7 +180,9 @@ impl Core {
     /// The own disk has the source's data, and so its generation. Returns the nodes that are known to be older.
     fn take_generation(&mut self, n: NodeId, v: VolumeNr, source: &PeerUuids, unstable: bool) -> NodeMask {
         let start_uuid = self.target(n, v).map_or(0, |t| t.start_uuid);
-        let replaced = self.devs.get(&v).is_some_and(Device::is_blank);
+        // A second resync from a source that is not current says no more about the old disk than the first one did.
+        let replaced = self.devs.get(&v).is_some_and(Device::is_blank)
+            || self.uuid_set(v).is_some_and(|own| own.may_be_superseded());
         let Some(mut set) = self.uuid_set(v) else { return NodeMask::EMPTY };
         let mut older = 0;
         // A disk that only lacked what a resize added has followed the Primary meanwhile, and the source may not have said so.
