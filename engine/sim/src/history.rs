@@ -193,10 +193,16 @@ impl History {
         }
     }
 
-    /// Sets [`Version::on_missing_disk`] where `selected` says so.
-    pub fn disk_missing(&mut self, selected: impl Fn(u64, u64) -> bool) {
-        for (sector, v) in self.versions() {
-            v.on_missing_disk |= selected(sector, v.stamp);
+    /// Sets [`Version::on_missing_disk`] where `selected` says so. It gets the stamps that a disk with that write can have:
+    /// its own, and those of later writes other than zeroes.
+    pub fn disk_missing(&mut self, selected: impl Fn(u64, &[u64]) -> bool) {
+        for (sector, list) in &mut self.0 {
+            let mut stamps = Vec::new();
+            for v in list.iter_mut().rev() {
+                stamps.retain(|stamp| *stamp != 0);
+                stamps.push(v.stamp);
+                v.on_missing_disk |= selected(*sector, &stamps);
+            }
         }
     }
 

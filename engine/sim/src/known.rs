@@ -14,9 +14,9 @@ impl World {
     /// The node is without this disk: marks the writes that the disk has and another one lacks.
     pub(crate) fn note_missing_disk(&mut self, n: usize, v: VolumeNr) {
         let nodes = &self.nodes;
-        self.histories[usize::from(v.0)].disk_missing(|sector, stamp| {
-            nodes[n].drive(v).has(sector, stamp)
-                && nodes.iter().any(|m| m.diskful() && !m.drive(v).has(sector, stamp))
+        self.histories[usize::from(v.0)].disk_missing(|sector, stamps| {
+            let has = |m: &Node| stamps.iter().any(|stamp| m.drive(v).has(sector, *stamp));
+            has(&nodes[n]) && nodes.iter().any(|m| m.diskful() && !has(m))
         });
     }
 

@@ -212,8 +212,11 @@ impl World {
     /// The disk is about to be replaced by a blank one.
     pub(crate) fn disk_discarded(&mut self, n: usize, v: VolumeNr) {
         let nodes = &self.nodes;
+        // Zeroes have no number: a disk that lacks other writes may have them from before.
+        let complete: Vec<bool> = (0..nodes.len()).map(|m| self.stale_in(m, v).is_none()).collect();
         let elsewhere = |sector: u64, stamp: u64| {
-            (0..nodes.len()).any(|m| m != n && nodes[m].drive(v).has(sector, stamp))
+            let has = |m: usize| nodes[m].drive(v).has(sector, stamp) && (stamp != 0 || complete[m]);
+            (0..nodes.len()).any(|m| m != n && has(m))
         };
         // Where the disk is unique, so are the writes that led to its content.
         let unique = |sector: u64| {

@@ -1,4 +1,4 @@
-//! Plans that have shown a fault. One that is named after a known failure must still show exactly that failure.
+//! Plans that have shown a fault. One whose name, up to the first dot, is a known failure must still show exactly that failure.
 #![allow(clippy::unwrap_used)] // A test: what cannot be read fails it.
 
 use palisade_sim::exceptions::Known;
@@ -12,10 +12,11 @@ fn each_plan_passes_or_shows_its_known_failure() {
     let mut count = 0;
     for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("plans")).unwrap() {
         let path = entry.unwrap().path();
-        let name = path.file_stem().unwrap().to_str().unwrap();
+        let file = path.file_name().unwrap().to_str().unwrap();
+        let name = file.split('.').next().unwrap();
         let outcome = run(&Plan::read(&std::fs::read_to_string(&path).unwrap()).unwrap(), false);
-        assert_eq!(outcome.new_failure(), None, "{name}");
-        assert_eq!(outcome.known, Known::iter().find(|known| <&str>::from(known) == name), "{name}");
+        assert_eq!(outcome.new_failure(), None, "{file}");
+        assert_eq!(outcome.known, Known::iter().find(|known| <&str>::from(known) == name), "{file}");
         count += 1;
     }
     assert!(count > 0);
