@@ -129,10 +129,14 @@ impl Drop for Node {
 /// The nodes that a command is about.
 pub struct Nodes(pub Vec<Node>);
 
+/// The host name of this node.
+pub fn own_name() -> String {
+    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
+}
+
 /// Whether a name is this node's.
 pub fn is_own(name: &str) -> bool {
-    let own = nix::unistd::gethostname().unwrap_or_default();
-    palisade_conf::hostnames_equal(name, &own.to_string_lossy())
+    palisade_conf::hostnames_equal(name, &own_name())
 }
 
 impl Nodes {

@@ -327,3 +327,36 @@ fn certificates(site: &Site) {
     site.run("bob", "grep -x x509.crl=/etc/tlshd.d/crl /etc/tlshd.conf && grep another /etc/tlshd.d/ca.crt");
     assert_eq!(site.run("bob", "cd /etc/tlshd.d; stat -c %a tls.crt ca.crt tls.key | xargs"), "644 644 600");
 }
+
+#[test]
+fn the_remains_of_a_move_do_no_harm() {
+    let _turn = Turn::take().unwrap();
+    let site = Site::new();
+    site.volume(&format!("create web {THREE}"));
+    site.refused("volume create minor-100 --size 8M --on alice,bob", "as the number of a device");
+    assert!(site.volume("delete typo --yes --on alice,bob").contains("nothing was removed"));
+
+    site.run("bob", "palisade drbdadm disconnect web:alice");
+    for command in ["grow web 12M", "move web bob dave"] {
+        site.refused(&format!("volume {command}"), "'web' is not connected to");
+    }
+    site.run("bob", "palisade drbdadm connect web:alice");
+    until("the connection", || shell(&site.0, "alice", "palisade explain web").success);
+
+    // dave connects to alice and not to bob, so the move is undone.
+    site.run("dave", "for way in 'INPUT -s' 'OUTPUT -d'; do iptables -A $way 10.43.70.12 -j DROP; done");
+    let line = "until cp /var/lib/palisade/volumes/web.json /root/note; do sleep 0.1; done 2>/dev/null";
+    let mut copying = site.0.begin("dave", &["sh", "-c", line]).unwrap();
+    site.refused("volume move web bob dave", "not connected to bob");
+    copying.wait().unwrap();
+    site.run("dave", "iptables -F");
+    site.volume("grow web 12M");
+
+    // The note remains if dave is down meanwhile.
+    site.run("dave", "cp /root/note /var/lib/palisade/volumes/web.json && palisade volume delete web --yes");
+    site.run("dave", "test ! -e /var/lib/palisade/volumes/web.json");
+    site.run("alice", "palisade explain web && test -f /var/lib/volumes/web");
+
+    site.run("bob", "palisade drbdadm detach web && rm /var/lib/volumes/web");
+    site.refused("volume move web bob dave", "bob: the disk /var/lib/volumes/web is missing");
+}

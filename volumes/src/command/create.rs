@@ -84,6 +84,9 @@ pub fn run(args: &Args) -> Outcome {
     let name = &args.name;
     let wanted: BTreeSet<String> = args.on.iter().chain(&args.tiebreaker).cloned().collect();
     let mut reasons: Vec<String> = check_name(name).err().into_iter().collect();
+    if name.starts_with("minor-") {
+        reasons.push(format!("drbdadm reads '{name}' as the number of a device: choose another name"));
+    }
     if wanted.len() != args.on.len() + args.tiebreaker.iter().count() {
         reasons.push("each node can be named once".to_owned());
     }

@@ -7,9 +7,10 @@ use std::time::Instant;
 use palisade_control::{ResourceStatus, Role};
 
 use super::{CLOSE_MAX, LOOK_INTERVAL, Outcome, all_clear, choose, known, says, who};
+use crate::layout::Layout;
 use crate::message::{Facts, Task};
 use crate::node::{begun, holders};
-use crate::nodes::{Nodes, is_own};
+use crate::nodes::{Nodes, is_own, own_name};
 
 /// Whether somebody uses a volume.
 fn uses(state: &ResourceStatus) -> bool {
@@ -42,8 +43,9 @@ impl Args {
 pub fn run(args: &Args) -> Outcome {
     let name = &args.name;
     // An interrupted command has noted the nodes.
-    let layout = known(name).or_else(|why| begun(name).ok_or(why));
-    let names: BTreeSet<String> = match &layout {
+    let noted = begun(name);
+    let layout = known(name).or_else(|why| noted.clone().ok_or(why));
+    let mut names: BTreeSet<String> = match &layout {
         Ok(layout) => layout.members.iter().map(|member| member.host.clone()).collect(),
         Err(why) if args.on.is_empty() => {
             return Err(
@@ -52,11 +54,26 @@ pub fn run(args: &Args) -> Outcome {
         }
         Err(_) => args.on.iter().cloned().collect(),
     };
+    // The note of a move does not name the node that it was going to.
+    if noted.is_some() && !names.iter().any(|node| is_own(node)) {
+        names.insert(own_name());
+    }
     if !args.yes && !confirmed(name) {
         return Err(vec!["nothing was removed".to_owned()]);
     }
     let nodes = Nodes::connect(&names, &who(&format!("delete {name}")))?;
-    let facts: Vec<(String, Facts)> = nodes.each(|_| Some(Task::Look { name: name.clone(), disk: None }))?;
+    let mut facts: Vec<(String, Facts)> =
+        nodes.each(|_| Some(Task::Look { name: name.clone(), disk: None }))?;
+    if layout.is_ok() && names.iter().any(|node| is_own(node)) {
+        facts.retain(|(node, facts)| {
+            let stays = !is_own(node) && excludes_this_node(facts);
+            if stays {
+                says(&format!("{node}: its '{name}' does not include this node, and stays as it is"));
+            }
+            !stays
+        });
+        names.retain(|name| facts.iter().any(|(node, _)| node == name));
+    }
     if let Some((other, _)) =
         facts.iter().find(|(node, facts)| args.unless_held && facts.is_held && !is_own(node))
     {
@@ -68,11 +85,11 @@ pub fn run(args: &Args) -> Outcome {
     if let Some(layout) = layout.ok().or_else(theirs) {
         all_clear(choose::other_volumes(&layout, &facts))?;
     }
-    nodes.each::<()>(|_| Some(Task::CheckRemove { name: name.clone() }))?;
+    nodes.each::<()>(|node| names.contains(&node.name).then(|| Task::CheckRemove { name: name.clone() }))?;
     let began = Instant::now();
     let mut states: Vec<(String, Option<ResourceStatus>)>;
     loop {
-        states = nodes.each(|_| Some(Task::State { name: name.clone() }))?;
+        states = nodes.each(|node| names.contains(&node.name).then(|| Task::State { name: name.clone() }))?;
         let is_free = states.iter().all(|(_, state)| !state.as_ref().is_some_and(uses));
         if is_free || began.elapsed() >= CLOSE_MAX {
             break;
@@ -88,11 +105,25 @@ pub fn run(args: &Args) -> Outcome {
     // This node goes last. Until then it knows the others, and the same command can be given again.
     for last in [false, true] {
         nodes.each::<()>(|node| {
-            (is_own(&node.name) == last).then(|| Task::Remove { name: name.clone(), data: true })
+            (names.contains(&node.name) && is_own(&node.name) == last)
+                .then(|| Task::Remove { name: name.clone(), data: true })
         })?;
     }
-    println!("{name}: removed from {}", names.into_iter().collect::<Vec<_>>().join(", "));
+    let names = names.into_iter().collect::<Vec<_>>().join(", ");
+    if facts.iter().all(|(_, facts)| facts.volume.is_none() && facts.unfinished.is_none()) {
+        println!("{name}: there is no such volume on {names}; nothing was removed");
+    } else {
+        println!("{name}: removed from {names}");
+    }
     Ok(())
+}
+
+/// Whether a node has a finished volume that this node is no part of. Then this node has only the remains of a move or of an
+/// earlier volume of that name.
+fn excludes_this_node(facts: &Facts) -> bool {
+    let excludes = |layout: &Layout| !layout.members.iter().any(|member| is_own(&member.host));
+    facts.unfinished.is_none()
+        && facts.volume.as_ref().is_some_and(|volume| volume.as_ref().is_ok_and(excludes))
 }
 
 /// Asks for the name once more, which nobody types by mistake.

@@ -1,7 +1,9 @@
 //! `palisade volume grow`.
 
+use palisade_control::{DeviceStatus, DiskState};
+
 use super::size::{parse, shown};
-use super::{Outcome, edit, known, says, sessions};
+use super::{Outcome, all_connected, edit, known, replica_states, says, sessions};
 use crate::layout::disk_bytes;
 use crate::message::{Facts, Room, Task};
 use crate::node::work;
@@ -32,6 +34,14 @@ pub fn run(args: &Args) -> Outcome {
             "{node}: another change of '{name}' was interrupted there; repeat that command first"
         )]);
     }
+    let states = replica_states(&nodes, &layout)?;
+    // What is at the path of a detached disk may be anything.
+    let is_detached = |device: &DeviceStatus| device.disk_state == DiskState::Diskless;
+    if let Some((node, _)) = states.iter().find(|(_, state)| state.devices.iter().any(is_detached)) {
+        return Err(vec![format!(
+            "{node}: its disk of '{name}' is not attached: run 'drbdadm adjust {name}' there"
+        )]);
+    }
     let replicas = |host: &str| layout.member(host).is_some_and(|member| member.disk.is_some());
     let rooms: Vec<(String, Room)> =
         nodes.each(|node| replicas(&node.name).then(|| Task::Room { name: name.clone() }))?;
@@ -57,6 +67,7 @@ pub fn run(args: &Args) -> Outcome {
     if !reasons.is_empty() {
         return Err(reasons);
     }
+    all_connected(name, &states)?;
     says("enlarging the disks");
     nodes.each::<()>(|node| replicas(&node.name).then(|| Task::Grow { name: name.clone(), bytes }))?;
     // The files first: with the old size in them, the next adjust would shrink the volume again.

@@ -80,6 +80,29 @@ fn check_same(nodes: &Nodes, layout: &Layout, is_chosen: impl Fn(&str) -> bool +
     all_clear(choose::other_volumes(layout, &facts))
 }
 
+/// The state of each replica that runs.
+fn replica_states(nodes: &Nodes, layout: &Layout) -> Outcome<Vec<(String, ResourceStatus)>> {
+    let is_replica = |host: &str| layout.replicas().any(|member| member.host == host);
+    let states: Vec<(String, Option<ResourceStatus>)> =
+        nodes.each(|node| is_replica(&node.name).then(|| Task::State { name: layout.name.clone() }))?;
+    Ok(states.into_iter().filter_map(|(node, state)| Some((node, state?))).collect())
+}
+
+/// Fails if one of these nodes is not connected to another.
+fn all_connected(name: &str, states: &[(String, ResourceStatus)]) -> Outcome {
+    let apart = states.iter().find_map(|(node, state)| {
+        let mut lost =
+            state.connections.iter().filter(|peer| peer.connection_state != ConnectionState::Connected);
+        Some((node, lost.find(|peer| states.iter().any(|(other, _)| hostnames_equal(other, &peer.name)))?))
+    });
+    apart.map_or(Ok(()), |(node, peer)| {
+        Err(vec![format!(
+            "{node}: '{name}' is not connected to {}; see 'palisade explain {name}'",
+            peer.name
+        )])
+    })
+}
+
 /// Fails with the reasons, if there are any.
 fn all_clear(reasons: Vec<String>) -> Outcome {
     if reasons.is_empty() { Ok(()) } else { Err(reasons) }

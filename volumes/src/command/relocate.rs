@@ -6,7 +6,10 @@ use std::ops::Range;
 use palisade_control::{DiskState, ResourceStatus, Role};
 
 use super::create::random_hex;
-use super::{Outcome, check_same, choose, edit, is_whole, known, says, state, wait, wait_connected, who};
+use super::{
+    Outcome, all_connected, check_same, choose, edit, is_whole, known, replica_states, says, state, wait,
+    wait_connected, who,
+};
 use crate::layout::{Layout, Member, THIN_RESYNC_BYTES};
 use crate::message::{Change, Facts, Note, Room, Task, Wanted};
 use crate::nodes::Nodes;
@@ -167,6 +170,7 @@ fn begin(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<Str
     let facts = facts(nodes, args)?;
     let asked = asked..choose::now_ms();
     let reason = |why: String| vec![why];
+    all_connected(name, &replica_states(nodes, layout)?)?;
     let room: Room = nodes.get(from)?.ask(&Task::Room { name: name.clone() }).map_err(reason)?;
     let member = member(args, layout, &facts, asked, room.volume_bytes)?;
     let text = with_thin_resync(name, text).map_err(reason)?;
@@ -204,7 +208,11 @@ fn join(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
         .and_then(|()| wait_connected(new, &layout));
     if let Err(mut reasons) = connected {
         let restored = adjust_others(&edit::without(name, text, to).map_err(reason)?);
+        // A node that has connected once stays in the metadata, where it counts for quorum and limits the size.
+        let forget = |id| Task::ForgetPeer { name: name.clone(), id };
+        let id = layout.member(to).map(|member| member.id);
         let removed = restored
+            .and_then(|_| nodes.each::<()>(|node| id.filter(|_| node.name != *to).map(forget)))
             .and_then(|_| new.ask::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason));
         reasons.extend(removed.err().into_iter().flatten().map(|why| format!("not taken back: {why}")));
         return Err(reasons);
@@ -231,10 +239,11 @@ fn member(args: &Args, layout: &Layout, facts: &Facts, asked_ms: Range<u64>, byt
         reasons.push(format!("{to}: there is a resource '{}' already", args.name));
     }
     if facts.minors.contains(&layout.minor) {
-        reasons.push(format!("{to}: /dev/drbd{} is taken there", layout.minor));
+        reasons
+            .push(format!("{to}: /dev/drbd{} is taken there, and a volume keeps its device", layout.minor));
     }
     if facts.ports.contains(&port) {
-        reasons.push(format!("{to}: port {port} is taken there"));
+        reasons.push(format!("{to}: port {port} is taken there; free it, or choose another node"));
     }
     let disk =
         choose::disk(to, facts, bytes).map_err(|why| reasons.push(why)).ok().map(|place| place.disk.path());

@@ -3,7 +3,7 @@
 use palisade_conf::hostnames_equal;
 use palisade_control::{DiskState, ResourceStatus, Role};
 
-use super::{CONNECT_MAX, Outcome, known, says, sessions, wait};
+use super::{CONNECT_MAX, Outcome, all_connected, known, says, sessions, wait};
 use crate::layout::{Layout, check_name};
 use crate::message::Task;
 use crate::nodes::Nodes;
@@ -68,6 +68,9 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
     if good.is_empty() {
         return Err(vec![format!("no replica of '{name}' is UpToDate; see 'palisade explain {name}'")]);
     }
+    // Replicas that are apart and both UpToDate may be in a split brain.
+    let chosen: Vec<_> = states.iter().filter(|(node, _)| good.contains(&node.as_str())).cloned().collect();
+    all_connected(name, &chosen)?;
     for host in stale {
         says(&format!("{host}: no snapshot, its replica is down, disconnected or not UpToDate"));
     }

@@ -54,15 +54,7 @@ pub fn carry_out(task: Task) -> Result<(), String> {
         }
         Task::CheckRemove { name } => remove::check(&name),
         Task::Remove { name, data } => remove::run(&name, data),
-        Task::Grow { name, bytes } => {
-            // What is at the path of a detached disk may be anything.
-            if !is_attached(&name)? {
-                return Err(format!(
-                    "its disk of '{name}' is not attached: run 'drbdadm adjust {name}' there"
-                ));
-            }
-            own_disk(&name)?.grow(disk_bytes(bytes))
-        }
+        Task::Grow { name, bytes } => own_disk(&name)?.grow(disk_bytes(bytes)),
         Task::SetSize { name, bytes } => {
             let (path, before) = file(&name)?;
             let after = edit::with_size(&name, &before, bytes)?;

@@ -92,7 +92,10 @@ impl Disk {
         if path.is_file() {
             return files::disk(path).ok_or_else(|| format!("{} has no folder", path.display()));
         }
-        lvm::disk(path)
+        // An inactive logical volume has no path either, but LVM knows it.
+        let missing =
+            || format!("the disk {} is missing; create it, or activate it, and attach it", path.display());
+        lvm::disk(path).map_err(|why| if path.exists() { why } else { missing() })
     }
 
     /// The path for `drbd.conf`.
