@@ -357,6 +357,12 @@ fn the_check_finds_what_others_would_refuse() {
             "{found:?}"
         );
     }
+    // A certificate that is issued for less than a month is reported only in the last quarter of its life.
+    let brief = site.node("brief", "alice", 0, 10);
+    fs::set_permissions(site.path("brief.key"), fs::Permissions::from_mode(0o600)).unwrap();
+    assert_eq!(look(&brief, now()), []);
+    assert_eq!(look(&brief, now() + 7 * DAY), []);
+    assert!(matches!(&look(&brief, now() + 8 * DAY)[..], [(false, told)] if told.contains("expires on")));
     mode(0o644);
     assert!(matches!(&look(&alice, now())[..], [(false, told)] if told.contains("a.key has mode 0644")));
     let found = look(&site.node("b", "bob", 0, 200), now());
