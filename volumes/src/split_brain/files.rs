@@ -68,10 +68,18 @@ pub fn at(disk: &Path, sectors: &[u64]) -> Result<Vec<String>, String> {
     }
 }
 
+/// Runs a tool. Its own error text is not passed on: it can fill a screen, and that of xfs_db advises destroying the log.
 fn told(program: &str, args: &[&str]) -> Result<String, String> {
     let path = child::find_program(program).map_err(|e| e.to_string())?;
     let output = child::run(&path, args, &[], LOOK_MAX).map_err(|e| e.to_string())?;
-    if output.success() { Ok(output.stdout) } else { Err(format!("{program}: {}", output.reason())) }
+    if output.success() {
+        Ok(output.stdout)
+    } else if output.reason().contains("log which needs to be replayed") {
+        Err("cannot list the files of an XFS that is mounted or was not unmounted cleanly; unmount it (after a crash, \
+             mount it first) and repeat the command".to_owned())
+    } else {
+        Err(format!("{program} cannot read the file system, which may be damaged"))
+    }
 }
 
 /// The sectors at which the blocks of a file system begin that lie in these 4 KiB each.
@@ -84,7 +92,7 @@ fn starts(sectors: &[u64], block_bytes: u64) -> BTreeSet<u64> {
 const WORDS: usize = 500;
 
 fn ext4(disk: &str, sectors: &[u64]) -> Result<Vec<String>, String> {
-    let head = tool::run("dumpe2fs", &["-h", disk])?;
+    let head = told("dumpe2fs", &["-h", disk])?;
     let size = head.lines().find_map(|line| line.strip_prefix("Block size:")?.trim().parse::<u64>().ok());
     let size = size.ok_or("dumpe2fs does not tell the size of its blocks")?;
     let ask = |verb: &str, numbers: &BTreeSet<u64>| {
@@ -154,6 +162,41 @@ mod tests {
             tool::run(program, &[&options[..], &[&disk]].concat()).unwrap();
             assert_eq!(at(Path::new(&disk), &places(&[(0, size / 512)])).unwrap(), [name]);
         }
+    }
+
+    /// The tools print many lines, and xfs_db advises `xfs_repair -L`, which would destroy data of a mounted file system.
+    #[test]
+    fn a_file_system_that_cannot_be_inspected_gets_one_sentence() {
+        use std::os::unix::fs::FileExt;
+        let dir = tempfile::tempdir().unwrap();
+        let create = |program: &str, name: &str| {
+            let disk = dir.path().join(name);
+            let file = std::fs::File::create_new(&disk).unwrap();
+            file.set_len(320 << 20).unwrap();
+            tool::run(program, &["-q", disk.to_str().unwrap()]).unwrap();
+            (disk, file)
+        };
+
+        let (disk, file) = create("mkfs.xfs", "mounted");
+        let log = ["-r", "-c", "sb 0", "-c", "addr logstart", "-c", "daddr", disk.to_str().unwrap()];
+        let log: u64 = tool::run("xfs_db", &log).unwrap().split_whitespace().last().unwrap().parse().unwrap();
+        // Clears the flag that makes the only record of the log an unmount record.
+        file.write_all_at(&[0], (log + 1) * 512 + 9).unwrap();
+        assert_eq!(
+            at(&disk, &[0]).unwrap_err(),
+            "cannot list the files of an XFS that is mounted or was not unmounted cleanly; unmount it (after a crash, \
+             mount it first) and repeat the command"
+        );
+
+        let (disk, file) = create("mkfs.xfs", "damaged");
+        file.write_all_at(&[0x55; 1024], 512).unwrap();
+        assert_eq!(at(&disk, &[0]).unwrap_err(), "xfs_db cannot read the file system, which may be damaged");
+
+        let (disk, file) = create("mkfs.ext4", "no inodes");
+        // The field s_inodes_per_group.
+        file.write_all_at(&[0; 4], 1024 + 40).unwrap();
+        let why = ext4(disk.to_str().unwrap(), &[0]).unwrap_err();
+        assert_eq!(why, "dumpe2fs cannot read the file system, which may be damaged");
     }
 
     #[test]
