@@ -4,7 +4,7 @@ mod changes;
 mod create;
 mod device;
 mod dump;
-mod existing;
+pub mod existing;
 mod gi;
 mod job;
 mod log_text;

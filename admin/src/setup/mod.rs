@@ -5,6 +5,7 @@ mod events;
 mod freeze;
 pub mod letters;
 mod query;
+mod shrink;
 mod verbs;
 mod wait;
 mod xml_help;

@@ -3,6 +3,7 @@
 use palisade_conf::options::{self, Canonical, Class, Kind, Unit};
 use palisade_control::{Command, Endpoint, MetaIndex, Refusal, code};
 
+use super::shrink::Shrink;
 use super::{Call, EXIT_USAGE, events, freeze, hand_over, order, query, resource_of_minor, wait};
 use crate::cli::{Accepts, Failure, Flag, Takes};
 use crate::engines::{self, Server};
@@ -161,7 +162,7 @@ pub const VERBS: &[Verb] = &[
             ],
             &[],
         ),
-        |c| minor(c, resize),
+        resize,
     ),
     verb("new-resource", &["resource", "node_id"], accepts(&[], &[Class::Resource]), new_resource),
     verb("resource-options", R, accepts(SET_DEFAULTS, &[Class::Resource]), |c| {
@@ -425,7 +426,21 @@ pub fn number(name: &str) -> Option<Kind> {
     Some(Kind::Number { min, max, default, unit, clamps: false })
 }
 
-fn resize(c: &Call<'_>, minor: u32) -> Result<Command, Failure> {
+fn resize(c: &Call<'_>) -> Result<i32, Failure> {
+    let minor = c.minor(0)?;
+    if let Server::Kernel(kernel) = engines::server_of_minor(minor)? {
+        return hand_over(&kernel, c.args);
+    }
+    let command = resize_command(c, minor)?;
+    let (name, _) = resource_of_minor(minor)?;
+    let shrink = match command {
+        Command::Resize { size_sectors: Some(sectors), .. } => Shrink::check(minor, sectors)?,
+        _ => None,
+    };
+    order(&name, &minor.to_string(), &command).inspect(|_| shrink.iter().for_each(Shrink::announce))
+}
+
+fn resize_command(c: &Call<'_>, minor: u32) -> Result<Command, Failure> {
     let number =
         |name: &str| -> Result<Option<u32>, Failure> {
             let Some(text) = c.scanned.flag(name) else { return Ok(None) };

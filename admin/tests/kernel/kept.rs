@@ -21,6 +21,7 @@ const KEPT: &[(Why, &[Place])] = &[
         Choice("NBD clients that have a device open are known by number only"),
         &[("11-roles", "opened by sh (pid")],
     ),
+    (Choice("a shrink is announced (docs/deviations.md)"), &[("25-resize", "r0/0: shrunk from")]),
     (
         Choice("not kept in the metadata"),
         &[

@@ -18,6 +18,7 @@ mod outdating;
 mod paths;
 mod proxmox;
 mod servers;
+mod shrink;
 mod slow_line;
 mod split_brain;
 mod tiebreaker;

@@ -196,8 +196,13 @@ impl Engine {
         self.nbd_receive(id);
     }
 
-    pub(super) fn openers_changed(&mut self, vnr: VolumeNr) {
-        let rw = self.nbd_openers(vnr);
+    pub(crate) fn openers_changed(&mut self, vnr: VolumeNr) {
+        self.report_openers(vnr, 0);
+    }
+
+    /// Reports the openers of a volume to the core, with `more` writers than its NBD clients.
+    pub(crate) fn report_openers(&mut self, vnr: VolumeNr, more: u32) {
+        let rw = self.nbd_openers(vnr).saturating_add(more);
         let ro = u32::from(self.front.nodes.get(&vnr).is_some_and(|node| node.reads));
         self.inbox.push_back(Input::Openers { vnr, rw, ro });
         self.status_changed = true;

@@ -391,13 +391,16 @@ impl Engine {
         self.front_reply(Origin::Device(vnr), held.request.id, reply);
     }
 
-    /// Whether all users opened the device under the kernel's name for it: udev and others look at every device, and
-    /// should not wait for a Primary to go.
+    /// Whether all users are probes, which should not wait for a Primary to go.
     fn only_looked_at(&self, vnr: VolumeNr) -> bool {
+        let users = self.front.nodes.get(&vnr).and_then(|node| node.users.as_ref());
+        users.is_some_and(|users| !users.is_empty() && users.iter().all(|user| self.is_probe(vnr, user)))
+    }
+
+    /// Whether a user opened the device read-only under the kernel's name for it, as udev and others do with every device.
+    pub(crate) fn is_probe(&self, vnr: VolumeNr, user: &User) -> bool {
         let Some(volume) = self.local.volumes.get(&vnr.0) else { return false };
         let node = DeviceParams::new(volume.minor, 0).node();
-        let looks = |user: &User| matches!(user, User::Open { path, writes: false, .. } if *path != node);
-        let users = self.front.nodes.get(&vnr).and_then(|node| node.users.as_ref());
-        users.is_some_and(|users| !users.is_empty() && users.iter().all(looks))
+        matches!(user, User::Open { path, writes: false, .. } if *path != node)
     }
 }

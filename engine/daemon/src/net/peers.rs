@@ -544,6 +544,10 @@ impl Engine {
                             self.tls_succeeded(peer);
                         }
                         let Some(peer) = NodeId::new(peer) else { return };
+                        let guarded = match &r.packet {
+                            Packet::TwopcPrepRsz(request) => self.guard_against_shrink(r.volume, request),
+                            _ => None,
+                        };
                         self.inbox.push_back(Input::Packet {
                             peer,
                             stream,
@@ -552,6 +556,9 @@ impl Engine {
                             digest: r.digest,
                             data: r.data,
                         });
+                        if let Some(vnr) = guarded {
+                            self.openers_changed(vnr);
+                        }
                         self.feed();
                     }
                     Err(Broken::Chunk(e)) => {
