@@ -2,6 +2,7 @@
 
 use clap::{CommandFactory, Parser, Subcommand};
 use palisade_conf::{Config, FileSource};
+use palisade_monitor::trouble::{self, Trouble};
 
 use crate::cli::{print, suggestion};
 use crate::{EXIT_USAGE, TOOLS, adm, client, doctor, example, generate, lint, programs, upgrade, watch};
@@ -51,7 +52,9 @@ pub fn main(args: &[String]) -> i32 {
             Command::Notify(args) => programs::become_program("palisade-notify", &args.words),
             Command::Snapshot(args) => programs::become_program("palisade-snapshot", &args.words),
             Command::Client(args) => client::run(&args),
-            Command::Explain(args) => palisade_monitor::explain::run(&args, resources_here()),
+            Command::Explain(args) => {
+                palisade_monitor::explain::run(&args, resources_here(), interrupted_commands())
+            }
             Command::SplitBrain(args) => palisade_volumes::split_brain::run(&args),
             Command::Tls(args) => palisade_volumes::certificates::run(&args),
             Command::Watch(args) => watch::run(&args),
@@ -98,4 +101,10 @@ fn resources_here() -> Result<Vec<String>, String> {
     let host = adm::this_host();
     let here = config.resources().iter().filter(|resource| resource.view_as(&host).is_ok());
     Ok(here.map(|resource| resource.name.to_string()).collect())
+}
+
+/// The `palisade volume` commands that have to be repeated.
+pub fn interrupted_commands() -> Vec<Trouble> {
+    let found = palisade_volumes::interrupted().into_iter();
+    found.map(|one| trouble::interrupted(&one.name, one.what, one.remedy)).collect()
 }

@@ -351,6 +351,7 @@ pub fn resource_event(action: Action, resource: &ResourceStatus) -> Event {
             devices: Vec::new(),
             connections: Vec::new(),
             history: None,
+            obstacles: Box::default(),
             drbd8: None,
             name: resource.name.clone(),
             ..*resource

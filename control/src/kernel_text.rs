@@ -116,6 +116,7 @@ impl Object<'_> {
             devices: Vec::new(),
             connections: Vec::new(),
             history: None,
+            obstacles: Box::default(),
             drbd8: None,
         })
     }

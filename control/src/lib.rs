@@ -58,6 +58,6 @@ pub use running::{
 pub use settings::{Engine, ResourceSettings, Settings, SettingsError};
 pub use state::{ConnectionState, DiskState, ReplicationState, Role, UnknownState, WriteOrdering};
 pub use status::{
-    ConnectionStatus, DeviceStatistics, DeviceStatus, PathStatus, PeerDeviceStatus, ResourceStatus,
-    ResyncSuspended, SyncDetails, VerifyDetails,
+    ConnectionStatus, DeviceStatistics, DeviceStatus, Obstacles, PathStatus, PeerDeviceStatus,
+    ResourceStatus, ResyncSuspended, SyncDetails, VerifyDetails,
 };

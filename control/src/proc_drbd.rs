@@ -150,6 +150,7 @@ fn resource_of(name: &str, volumes: Vec<Volume>) -> ResourceStatus {
             peer_devices,
         }],
         history: None,
+        obstacles: Box::default(),
         drbd8: None,
     }
 }

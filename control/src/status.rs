@@ -4,6 +4,8 @@
 //! Fields the schema lacks but the text output needs come in addition and default to something harmless. Derived
 //! values (`percent-in-sync`, rates) are computed when rendering.
 
+use std::collections::BTreeMap;
+
 use std::fmt;
 
 use serde::de::{DeserializeOwned, Error as _};
@@ -50,10 +52,25 @@ pub struct ResourceStatus {
     /// What the engine remembers; not part of the schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
+    /// What the engine knows to be in the way of an attach or a promotion; not part of the schema.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub obstacles: Box<Obstacles>,
     /// The protocol of the connection, or a space without one, where programs for DRBD 8 are to find this resource
     /// (`drbd8-api-compatibility`); not part of the schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drbd8: Option<char>,
+}
+
+/// Causes of a failed attach or promotion that no state shows.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct Obstacles {
+    /// By volume: the node id of the peer with which the last attach found a split brain. The disk was detached again.
+    pub split_brain_at_attach: BTreeMap<u16, i32>,
+    /// By volume: the readers of this Secondary, which keep its peers from becoming Primary.
+    pub readers: BTreeMap<u16, String>,
+    /// Node id of the peer that declined the last promotion of this node, if that was recent.
+    pub promotion_declined_by: Option<i32>,
 }
 
 /// One volume on this node.

@@ -37,14 +37,14 @@ struct Explained {
 }
 
 /// Runs the command; prints, and gives the exit status. `configured` are the resources that this host is to have, or why
-/// that is not known.
+/// that is not known. `interrupted` are the troubles made by [`trouble::interrupted`].
 #[must_use]
-pub fn run(args: &Args, configured: Result<Vec<String>, String>) -> i32 {
+pub fn run(args: &Args, configured: Result<Vec<String>, String>, interrupted: Vec<Trouble>) -> i32 {
     let configured = configured.unwrap_or_else(|why| {
         eprintln!("palisade explain: it is not known what is to run here: {why}");
         Vec::new()
     });
-    let explained = match explain(args.resource.as_deref(), &configured) {
+    let explained = match explain(args.resource.as_deref(), &configured, interrupted) {
         Ok(explained) => explained,
         Err(why) => {
             eprintln!("palisade explain: {why}.");
@@ -67,7 +67,11 @@ pub fn run(args: &Args, configured: Result<Vec<String>, String>) -> i32 {
     i32::from(explained.iter().any(|one| !one.troubles.is_empty()))
 }
 
-fn explain(wanted: Option<&str>, configured: &[String]) -> Result<Vec<Explained>, String> {
+fn explain(
+    wanted: Option<&str>,
+    configured: &[String],
+    interrupted: Vec<Trouble>,
+) -> Result<Vec<Explained>, String> {
     let runs = |status: &ResourceStatus| Explained {
         name: status.name.clone(),
         role: status.role,
@@ -102,6 +106,13 @@ fn explain(wanted: Option<&str>, configured: &[String]) -> Result<Vec<Explained>
             }
             Answer::Denied(error) => return Err(error.to_string()),
         });
+    }
+    for trouble in interrupted.into_iter().filter(|trouble| is_wanted(&trouble.about)) {
+        match explained.iter_mut().find(|one| one.name == trouble.about) {
+            Some(one) => one.troubles.insert(0, trouble),
+            // The command may not have come as far as the configuration.
+            None => explained.push(broken(&trouble.about.clone(), trouble, false)),
+        }
     }
     explained.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(explained)

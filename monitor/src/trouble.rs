@@ -51,10 +51,13 @@ pub fn of(resource: &ResourceStatus) -> Vec<Trouble> {
     let mut found: Vec<Trouble> = causes.into_iter().flatten().collect();
     found.extend(look.quorum());
     found.extend(look.no_data());
+    found.extend(look.declined_promotion());
     found.extend(resource.connections.iter().flat_map(|peer| look.connection(peer)));
     found.extend(resource.devices.iter().filter_map(|device| look.disk(device)));
     found.sort_by_key(|trouble| std::cmp::Reverse(trouble.level));
     found.iter_mut().for_each(|trouble| trouble.since = began(resource, &trouble.about));
+    // Not before: the age of a disk's state is not that of its reader. No other trouble has a lower level.
+    found.extend(look.readers());
     found
 }
 
@@ -84,6 +87,13 @@ pub fn down(name: &str, was_killed: bool) -> Trouble {
     };
     let remedy = vec![format!("palisade drbdadm up {name}")];
     trouble(Level::Bad, name, short, text.to_owned(), remedy)
+}
+
+/// A `palisade volume` command that was interrupted. `what` names it as the subject of a sentence.
+#[must_use]
+pub fn interrupted(name: &str, what: &str, remedy: Vec<String>) -> Trouble {
+    let text = format!("{what} was interrupted. Repeat the command before you change anything else.");
+    trouble(Level::Bad, name, "a command was interrupted", text, remedy)
 }
 
 /// An engine that cannot be asked, and why: the words of whoever tried. `process` is its number, if that is known.
@@ -223,6 +233,60 @@ impl<'r> Look<'r> {
         Some(trouble(Level::Bad, &about, &short, text, remedy.collect()))
     }
 
+    fn peer(&self, node_id: i32) -> Option<&'r ConnectionStatus> {
+        self.0.connections.iter().find(|peer| peer.peer_node_id == node_id)
+    }
+
+    /// A disk that was detached again, because its attach found a split brain. The nodes have to meet with both disks
+    /// attached before one side can be discarded.
+    fn split_brain_at_attach(&self, device: &DeviceStatus) -> Option<Trouble> {
+        let peer = self.peer(*self.0.obstacles.split_brain_at_attach.get(&device.volume)?)?;
+        let (name, who) = (&self.0.name, &peer.name);
+        let about = format!("{name}/{}", device.volume);
+        let text = format!(
+            "Split brain: this disk and that of {who} were written independently, so this one was detached again. These \
+             commands discard nothing: they attach it while the nodes are disconnected. Then 'palisade explain {name}' \
+             shows how to choose a side."
+        );
+        let demote = (self.0.role == Role::Primary).then(|| format!("palisade drbdadm secondary {name}"));
+        let steps = [
+            format!("palisade drbdadm disconnect {name}"),
+            format!("palisade drbdadm attach {about}"),
+            format!("palisade drbdadm connect {name}"),
+        ];
+        // Every peer that saw the split brain has dropped its connection, not only the one that is named.
+        let peers =
+            self.0.connections.iter().map(|peer| format!("{}# palisade drbdadm adjust {name}", peer.name));
+        let remedy = demote.into_iter().chain(steps).chain(peers).collect();
+        Some(trouble(Level::Bad, &about, &format!("split brain with {who}"), text, remedy))
+    }
+
+    /// The protocol does not carry the peer's reason.
+    fn declined_promotion(&self) -> Option<Trouble> {
+        let (name, who) = (&self.0.name, &self.peer(self.0.obstacles.promotion_declined_by?)?.name);
+        let text = format!(
+            "{who} declined the last promotion of this node. The usual cause is a program that reads the device there, or a \
+             read-only mount. Stop that, and promote again."
+        );
+        let remedy = vec![format!("{who}# palisade explain {name}   # names the reader")];
+        Some(trouble(
+            Level::Weak,
+            &format!("{name}:{who}"),
+            &format!("{who} declined the promotion"),
+            text,
+            remedy,
+        ))
+    }
+
+    fn readers(&self) -> impl Iterator<Item = Trouble> {
+        self.0.obstacles.readers.iter().map(|(volume, users)| {
+            let text =
+                format!("No other node can become Primary while the device is read on this one: {users}.");
+            let about = format!("{}/{volume}", self.0.name);
+            trouble(Level::Busy, &about, "a reader blocks promotions", text, Vec::new())
+        })
+    }
+
     /// A Primary whose data is on no connected disk, but older data is.
     fn has_lost_all_data(&self) -> bool {
         self.waiting_for("own-demotion").iter().any(|peer| is_connected(peer))
@@ -332,7 +396,9 @@ impl<'r> Look<'r> {
         let waits = matches!(peer.waits_for.as_deref(), Some("own-demotion" | "peer-data"));
         let all_are = || self.0.suspended_fencing || self.quorum().is_some() || self.no_data().is_some();
         let is_split = || is_given_up(peer) && self.split_brain().is_some();
-        waits || !is_connected(peer) && (all_are() || is_split())
+        let is_split_at_attach =
+            self.0.obstacles.split_brain_at_attach.values().any(|id| *id == peer.peer_node_id);
+        waits || !is_connected(peer) && (all_are() || is_split() || is_split_at_attach)
     }
 
     fn connection(&self, peer: &ConnectionStatus) -> Vec<Trouble> {
@@ -527,6 +593,9 @@ impl<'r> Look<'r> {
     }
 
     fn disk(&self, device: &DeviceStatus) -> Option<Trouble> {
+        if let Some(split) = self.split_brain_at_attach(device) {
+            return Some(split);
+        }
         let (name, volume) = (&self.0.name, device.volume);
         let about = format!("{name}/{volume}");
         let is_told = self.has_lost_all_data() || self.no_data().is_some();

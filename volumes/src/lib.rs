@@ -10,6 +10,7 @@
 //! | [`plugin`] | the commands, for container engines |
 //! | [`storage`] | disks of LVM and ZFS, and files |
 //! | [`durable`] | file changes that survive a power cut |
+//! | [`mod@interrupted`] | commands that have to be repeated |
 //! | [`layout`] | the volume, and its file in `/etc/drbd.d` |
 //! | [`split_brain`] | `palisade split-brain`, over the same sessions |
 //! | [`certificates`] | `palisade tls`, over the same sessions |
@@ -20,6 +21,7 @@
 pub mod certificates;
 mod command;
 mod durable;
+mod interrupted;
 mod layout;
 mod message;
 mod node;
@@ -27,6 +29,8 @@ mod nodes;
 mod plugin;
 pub mod split_brain;
 mod storage;
+
+pub use interrupted::{Interrupted, interrupted};
 
 use clap::{Args as ClapArgs, Subcommand};
 

@@ -9,6 +9,7 @@ use super::report::Finding;
 const AREA: &str = "resource";
 
 pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
+    findings.extend(crate::own::interrupted_commands().into_iter().map(finding));
     for view in views {
         let name = view.resource.as_str();
         let Some(status) = running.iter().find(|status| status.name == name) else {

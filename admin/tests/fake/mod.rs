@@ -345,6 +345,7 @@ fn status(state: &State) -> Option<ResourceStatus> {
             })
             .collect(),
         history: None,
+        obstacles: Box::default(),
         drbd8: None,
     })
 }

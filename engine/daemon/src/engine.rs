@@ -20,6 +20,7 @@ use crate::handlers::Handlers;
 use crate::history::Past;
 use crate::net::peers::Net;
 use crate::net::{Agreed, LinkId};
+use crate::obstacles::Failures;
 use crate::record::Record;
 use crate::resync_order::ResyncOrder;
 use crate::ring::{Done, Fd, Op, Ring};
@@ -161,6 +162,7 @@ pub struct Engine {
     pub(crate) successor: Option<String>,
     pub(crate) record: Record,
     pub(crate) past: Past,
+    pub(crate) failures: Failures,
     pub(crate) resync_order: ResyncOrder,
     pending: HashMap<u64, Continuation>,
     id_next: u64,
@@ -209,6 +211,7 @@ impl Engine {
             successor: None,
             record: Record::default(),
             past: Past::of(name),
+            failures: Failures::default(),
             resync_order: ResyncOrder::default(),
             pending: HashMap::new(),
             id_next: 1,
@@ -469,6 +472,7 @@ impl Engine {
             }
             Output::Event(event) => {
                 self.status_changed = true;
+                self.review_declined_promotion();
                 if let Event::PeerDevice(_, vnr) | Event::Device(vnr) = event {
                     self.offer_again(vnr);
                 }

@@ -160,12 +160,15 @@ impl Engine {
         if !self.begin(Goal::Promote, Stage::Core, Some(reply)) {
             return;
         }
-        self.admin(Command::Promote { force }, |engine, result| match result {
-            Ok(()) => {
-                engine.front.openings.automatic = false;
-                engine.stage(Stage::Appear);
+        self.admin(Command::Promote { force }, |engine, result| {
+            engine.promotion_ended(&result);
+            match result {
+                Ok(()) => {
+                    engine.front.openings.automatic = false;
+                    engine.stage(Stage::Appear);
+                }
+                Err(e) => engine.finish(Reply::Refused(refusal(e))),
             }
-            Err(e) => engine.finish(Reply::Refused(refusal(e))),
         });
     }
 

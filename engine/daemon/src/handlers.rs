@@ -50,8 +50,8 @@ impl Handlers {
 
 impl Engine {
     pub(crate) fn run_handler(&mut self, id: HandlerId, call: &HandlerCall) {
-        if let Some(peer) = call.peer.filter(|_| call.name == "split-brain") {
-            self.handlers.split_brains.insert(peer.get());
+        if call.name == "split-brain" {
+            self.split_brain_found(call);
         }
         let Some(text) = self.local.handlers.get(call.name).cloned() else {
             if call.name == "fence-peer" {

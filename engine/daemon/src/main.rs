@@ -17,6 +17,7 @@ mod handlers;
 mod history;
 mod net;
 mod notes;
+mod obstacles;
 mod process;
 mod processors;
 mod record;

@@ -43,6 +43,7 @@ pub fn resource(name: &str, node_id: i32, status: &core::Status) -> ResourceStat
         devices: status.devices.iter().map(|d| device_status(d, state.suspended())).collect(),
         connections: status.connections.iter().map(connection_status).collect(),
         history: None,
+        obstacles: Box::default(),
         drbd8: None,
     }
 }

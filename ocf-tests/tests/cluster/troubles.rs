@@ -94,6 +94,20 @@ struct Site {
 }
 
 impl Site {
+    /// Three current replicas, with alice as Primary.
+    fn new() -> Self {
+        let options = ["--no-cluster", "--disk-size", "64M", "--disks", "2"];
+        let site = Self { lab: Lab::up(3, &staged().unwrap(), &options).unwrap(), told: RefCell::default() };
+        site.configure(&[]);
+        for node in NODES {
+            site.run(node, "palisade drbdadm create-md r0");
+            site.end(node, "does not run", "");
+        }
+        site.end("alice", "Its disk has no data yet", "");
+        site.is_well();
+        site
+    }
+
     fn run(&self, node: &str, command: &str) {
         let ran = self.lab.on(node, &["sh", "-c", command], "").unwrap();
         assert!(ran.success, "{node}# {command}\n{}{}", ran.out, ran.err);
@@ -187,16 +201,7 @@ impl Site {
 #[test]
 fn explain_says_what_ends_each_trouble() {
     let _turn = Turn::take().unwrap();
-    let options = ["--no-cluster", "--disk-size", "64M", "--disks", "2"];
-    let site = Site { lab: Lab::up(3, &staged().unwrap(), &options).unwrap(), told: RefCell::default() };
-    site.configure(&[]);
-    for node in NODES {
-        site.run(node, "palisade drbdadm create-md r0");
-        site.end(node, "does not run", "");
-    }
-    site.end("alice", "Its disk has no data yet", "");
-    site.is_well();
-
+    let site = Site::new();
     disks(&site);
     connections(&site);
     engines(&site);
@@ -216,6 +221,57 @@ fn explain_says_what_ends_each_trouble() {
             told.join("\n")
         );
     }
+}
+
+#[test]
+fn explain_names_a_split_brain_that_an_attach_finds() {
+    let _turn = Turn::take().unwrap();
+    let site = Site::new();
+    site.run("bob", "palisade drbdadm disconnect r0 && palisade drbdadm primary --force r0");
+    site.write("alice");
+    site.write("bob");
+    site.run(
+        "bob",
+        "palisade drbdadm secondary r0 && palisade drbdadm detach r0 && palisade drbdadm connect r0",
+    );
+    site.run("alice", "palisade drbdadm secondary r0");
+    for node in ["alice", "charlie"] {
+        site.run(node, "palisade drbdadm adjust r0");
+    }
+    site.has_connections("bob", 2, "Connected");
+    site.lab.on("bob", &["palisade", "drbdadm", "attach", "r0"], "").unwrap();
+    site.end("bob", "so this one was detached again", "");
+    site.has_connections("bob", 2, "StandAlone");
+    site.told("bob", "one side has to be given up");
+    site.told("charlie", "one side has to be given up");
+    site.end("alice", "one side has to be given up", "");
+    site.run("charlie", "palisade drbdadm adjust r0");
+    site.is_well();
+}
+
+#[test]
+fn explain_names_a_reader_that_blocks_a_promotion() {
+    let _turn = Turn::take().unwrap();
+    let site = Site::new();
+    site.run("alice", "mkfs.ext4 -q /dev/drbd0 && palisade drbdadm secondary r0");
+    for node in NODES {
+        site.run(node, "sed -i 's/auto-promote no;//' /etc/drbd.conf");
+    }
+    site.adjust();
+    until("the device of bob", || {
+        let ran = site.lab.on("bob", &["mount", "-o", "ro", "/dev/drbd0", "/mnt"], "").unwrap();
+        if ran.success { Ok(()) } else { Err(ran.err) }
+    });
+    site.run("alice", "! palisade drbdadm primary r0");
+    site.run("charlie", "! dd if=/dev/zero of=/dev/drbd0 bs=4k count=1 oflag=direct");
+    for node in ["alice", "charlie"] {
+        let declined = site.told(node, "bob declined the last promotion");
+        assert!(declined.remedy[0].starts_with("bob# palisade explain r0"), "{declined:?}");
+    }
+    assert!(site.told("bob", "No other node can become Primary").text.contains("/mnt"));
+    site.run("bob", "umount /mnt");
+    site.run("alice", "palisade drbdadm primary r0");
+    site.is_well();
 }
 
 fn disks(site: &Site) {

@@ -92,8 +92,15 @@ fn an_interrupted_move_does_not_undo_later_changes() {
     let line = "echo $$ >/root/pid; exec palisade volume move web bob dave";
     let mut running = site.0.begin("alice", &["sh", "-c", line]).unwrap();
     until("the new replica", || shell(&site.0, "dave", "palisade drbdadm role web").success);
+    assert!(
+        !shell(&site.0, "dave", "palisade explain web").out.contains("interrupted"),
+        "it is still running"
+    );
     site.run("alice", "kill $(cat /root/pid)");
     running.wait().unwrap();
+    until("the advice to repeat the move", || {
+        shell(&site.0, "dave", "palisade explain web").out.contains("palisade volume move web bob dave\n")
+    });
     site.refused("volume grow web 12M", "dave: another change of 'web' was interrupted");
 
     site.run("dave", "rm /etc/drbd.d/a.res");
@@ -105,6 +112,22 @@ fn an_interrupted_move_does_not_undo_later_changes() {
         site.run(node, "grep -x '# edited' /etc/drbd.d/web.res");
     }
     site.refused("volume grow web 4M", "has 8 MiB already");
+}
+
+#[test]
+fn explain_and_doctor_name_an_interrupted_create() {
+    let _turn = Turn::take().unwrap();
+    let site = Site::new();
+    site.run("alice", "systemctl mask -q palisade@web.target");
+    site.refused("volume create web --size 8.3M --on alice,bob --tiebreaker charlie", "Repeat the command");
+    site.run("alice", "systemctl unmask -q palisade@web.target");
+    let explained = shell(&site.0, "alice", "palisade explain web");
+    for said in [&explained.out, &shell(&site.0, "alice", "palisade doctor --no-ssh").out] {
+        assert!(said.contains("'palisade volume create' was interrupted"), "{said}");
+    }
+    assert!(!explained.success);
+    site.run("alice", explained.out.lines().nth(1).unwrap());
+    until("nothing to explain", || shell(&site.0, "alice", "palisade explain web").success);
 }
 
 #[test]

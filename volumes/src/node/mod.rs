@@ -22,7 +22,7 @@ use serde_json::Value;
 
 use crate::certificates;
 use crate::layout::Layout;
-use crate::message::Task;
+use crate::message::{Note, Task};
 use crate::split_brain::side;
 use crate::storage::Disk;
 
@@ -38,6 +38,20 @@ const LINE_BYTES_MAX: u64 = 4 << 20;
 /// The volume of a command that was interrupted on this node.
 pub fn begun(name: &str) -> Option<Layout> {
     note::read(name).ok().flatten().map(|note| note.layout)
+}
+
+/// The notes on this node, unless a command is running: then they may be its own.
+pub fn abandoned_notes() -> Vec<Note> {
+    // Without notes the lock file is not created.
+    if note::all().is_empty() {
+        return Vec::new();
+    }
+    let lock = Lock::take(&lock_folder().join("lock"), Duration::ZERO);
+    if matches!(lock, Err(LockError::Held { .. })) { Vec::new() } else { note::all() }
+}
+
+fn lock_folder() -> std::path::PathBuf {
+    palisade_control::runtime_dir().join("volume")
 }
 
 /// What this session holds.
@@ -147,7 +161,7 @@ impl Session {
     }
 
     fn take_lock(&mut self, who: &str) -> Result<(), String> {
-        let folder = palisade_control::runtime_dir().join("volume");
+        let folder = lock_folder();
         let owner = folder.join("owner");
         match Lock::take(&folder.join("lock"), LOCK_MAX) {
             Ok(lock) => {

@@ -23,6 +23,15 @@ pub fn read(name: &str) -> Result<Option<Note>, String> {
     }
 }
 
+/// All notes that can be read, by name.
+pub fn all() -> Vec<Note> {
+    let files = fs::read_dir(FOLDER).into_iter().flatten().flatten();
+    let mut notes: Vec<Note> =
+        files.filter_map(|file| read(file.file_name().to_str()?.strip_suffix(".json")?).ok()?).collect();
+    notes.sort_by(|a, b| a.layout.name.cmp(&b.layout.name));
+    notes
+}
+
 /// The note about a volume that has to be there.
 pub fn need(name: &str) -> Result<Note, String> {
     read(name)?.ok_or_else(|| format!("nothing was begun here with '{name}'"))

@@ -37,6 +37,7 @@ pub fn resource(role: Role, disks: &[DiskState], peers: &[&[DiskState]]) -> Reso
         devices,
         connections,
         history: None,
+        obstacles: Box::default(),
         drbd8: None,
     }
 }

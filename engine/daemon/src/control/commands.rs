@@ -198,6 +198,7 @@ impl Engine {
             node_unreserve(volume.minor);
         }
         self.front.sizes.remove(&vnr);
+        self.failures.split_at_attach.remove(&vnr);
         for peer in self.local.peers.values_mut() {
             peer.peer_devices.remove(&vnr.0);
         }
@@ -694,6 +695,7 @@ impl Engine {
         backing.md_flushes.set(md_flushes);
         backing.set_discard_zeroes(config.discard_zeroes_if_aligned);
         self.backings.insert(vnr, backing);
+        self.failures.split_at_attach.remove(&vnr);
         self.orphan_has_disk(vnr, &local.disk, &core.superblock);
         let (were_away, metadata_end) = (were_away(&core.superblock), core.layout.area_end());
         core.newer = Newer::read(minor);

@@ -293,6 +293,7 @@ impl Engine {
 
     fn risen(&mut self, until: Time, result: Result<(), AdminError>) {
         let now = self.now();
+        self.promotion_ended(&result);
         self.front.openings.role = match result {
             Ok(()) => {
                 self.front.openings.automatic = true;
