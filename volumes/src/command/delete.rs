@@ -64,7 +64,7 @@ pub fn run(args: &Args) -> Outcome {
     let nodes = Nodes::connect(&names, &who(&format!("delete {name}")))?;
     let mut facts: Vec<(String, Facts)> =
         nodes.each(|_| Some(Task::Look { name: name.clone(), disk: None }))?;
-    if layout.is_ok() && names.iter().any(|node| is_own(node)) {
+    if noted.is_some() {
         facts.retain(|(node, facts)| {
             let stays = !is_own(node) && excludes_this_node(facts);
             if stays {
