@@ -1,0 +1,68 @@
+//! The conditions that safety rests on, by name.
+//!
+//! The names exist for one test: the model checker removes each condition in turn, and must find a counterexample. Outside
+//! of this crate's tests every condition applies, and the names compile to nothing.
+
+/// A condition of the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(test, derive(strum::EnumIter))]
+pub(crate) enum Condition {
+    // A voter.
+    PromiseOnlyHigherTerm,
+    NoRosterOfLowerTerm,
+    KeepNewerRoster,
+    NoDataOfLowerTerm,
+    NoDataBeforePromise,
+    // An election.
+    ElectByQuorum,
+    ElectAloneOnlyIfDecided,
+    ElectAloneOnlyByAllHolders,
+    ElectOnlyHolders,
+    RenewOnlyOwnRoster,
+    // A decision.
+    HolderRecordsFirst,
+    CountOnlyRecords,
+    CountVotesPerProposal,
+    DecideByQuorum,
+    DecideAloneOnlyIfDecided,
+    DecideAloneOnlyByAllListed,
+    // Voters that come and go.
+    BlankVoterWaits,
+    AskAgainAfterNewerRoster,
+    AdmitByNewRoster,
+    AdmitOnlyIfDecided,
+    RestartCancelsAdmission,
+    OneVoterAtATime,
+    FenceOnlyOneOfTwo,
+    UnfenceOnlyInformed,
+    // Requests.
+    ServeOnlyIfDecided,
+    ServeOnlyIfAllCurrent,
+    HoldersConfirmWrites,
+    TargetsConfirmWrites,
+    HoldersConfirmReads,
+    // Caches and resyncs.
+    RestartEndsCurrent,
+    RestartAbortsResync,
+    ResumeOnlyHolder,
+    ResumeOnlyOne,
+    ResumeAbortsResyncs,
+    ResyncOnlyFromCurrent,
+    AddOnlyResynced,
+}
+
+impl Condition {
+    /// True, unless a test has removed the condition.
+    pub(crate) fn applies(self) -> bool {
+        #[cfg(test)]
+        if crate::model::REMOVED.get() == Some(self) {
+            return false;
+        }
+        true
+    }
+
+    /// `holds`, unless a test has removed the condition.
+    pub(crate) fn met(self, holds: bool) -> bool {
+        holds || !self.applies()
+    }
+}

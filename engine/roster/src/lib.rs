@@ -1,0 +1,39 @@
+//! Agreement on which copies of a volume have every write.
+//!
+//! A copy is written in place, so after a crash it is no prefix of a log. A Primary therefore writes to all copies, and what
+//! needs agreement is who "all" is: the *holders* of a [`Roster`].
+//!
+//! **Every holder of the newest decided roster has every flushed write.**
+//!
+//! | who | does what |
+//! | --- | --- |
+//! | [`Voter`] | every node, with or without a disk: durably records the highest [`Term`] and the newest roster |
+//! | [`Candidate`] | a node that is being promoted: collects promises for a new term, and with them the newest roster |
+//! | [`Owner`] | the Primary of a term: decides rosters, and says when a request may complete |
+//!
+//! Nothing here does I/O or reads a clock. Requests follow from the state and are idempotent, so the caller may send one at
+//! any time and repeat it. `condition.rs` lists what safety rests on; `model` explores this code exhaustively.
+//!
+//! # What the caller must do
+//!
+//! 1. Store a [`Voter`] before it is sent as a reply. A node with a disk stores it on that disk, so that a replaced disk is
+//!    blank and a detached one does not vote.
+//! 2. Execute a read, write, flush or resync request only if [`Voter::accepts`] its term, and finish the accepted ones before
+//!    replying to a higher term.
+//! 3. Call [`Owner::restarted`] before using a connection to a node that may have lost its cache or its record.
+//! 4. Copy a block in a resync only while every write to it has reached the source, and none is issued.
+
+mod candidate;
+mod condition;
+#[cfg(test)]
+mod model;
+mod nodes;
+mod owner;
+mod roster;
+mod voter;
+
+pub use candidate::{Candidate, NotElected};
+pub use nodes::{NODES_MAX, NodeId, NodeMask};
+pub use owner::{Owner, Refused};
+pub use roster::{Roster, Term, Version};
+pub use voter::{Record, Request, Voter};

@@ -1,0 +1,56 @@
+//! Terms, and the rosters that are decided in them.
+
+use crate::condition::Condition;
+use crate::nodes::{NodeId, NodeMask};
+
+/// The time in which one Primary may change the roster and the data. Terms are ordered by round first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Term {
+    /// Higher than every round that the candidate has seen.
+    pub round: u64,
+    /// A random number that a node draws when it is promoted and keeps until it is demoted. It makes the term unique even
+    /// if the node has lost its record.
+    pub promotion: u64,
+}
+
+/// Orders all rosters of a volume.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Version {
+    /// The term whose owner proposed the roster.
+    pub term: Term,
+    /// Counts the proposals of that term, from 0.
+    pub number: u64,
+}
+
+/// Who votes on a volume, and who has its data.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Roster {
+    /// Unique to this roster.
+    pub version: Version,
+    /// The nodes of which a quorum is a majority.
+    pub voters: NodeMask,
+    /// The voters whose disks have every flushed write.
+    pub holders: NodeMask,
+    /// Whether it is known to be decided. A roster without this flag may be decided as well.
+    pub decided: bool,
+}
+
+impl Roster {
+    /// The roster of a volume whose holders are equal and have never had a Primary.
+    #[must_use]
+    pub fn first(voters: NodeMask, holders: NodeMask) -> Self {
+        Self { version: Version::default(), voters: voters.or(holders), holders, decided: true }
+    }
+
+    /// The one of the two that knows more.
+    pub(crate) fn newer(self, other: Self) -> Self {
+        if (other.version, other.decided) > (self.version, self.decided) { other } else { self }
+    }
+
+    /// Whether `votes` are a majority. Of two voters, a `fenced` one counts as if it had voted: only one can be fenced at a
+    /// time, so the fence is a third vote. More voters have majorities that the fence knows nothing of.
+    pub(crate) fn is_majority(&self, votes: NodeMask, fenced: Option<NodeId>) -> bool {
+        let fenced = fenced.filter(|_| Condition::FenceOnlyOneOfTwo.met(self.voters.len() == 2));
+        fenced.map_or(votes, |node| votes.with(node)).and(self.voters).len() * 2 > self.voters.len()
+    }
+}
