@@ -20,6 +20,10 @@ impl Core {
     pub(crate) fn note_newer(&mut self) {
         for v in self.vnrs() {
             let newer = self.newer(v);
+            // After a crash the disk is what its superblock says, which may be older than the note.
+            if newer.is_none() && self.attached(v).is_some_and(|l| !l.superblock_is_stored()) {
+                continue;
+            }
             if let Some(d) = self.devs.get_mut(&v).filter(|d| d.newer != newer) {
                 d.newer.clone_from(&newer);
                 self.emit(Output::Newer { vnr: v, newer });

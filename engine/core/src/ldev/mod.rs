@@ -119,6 +119,11 @@ impl Ldev {
 
     // ----- what has to be on disk -----
 
+    /// Whether a crash would find the superblock as it is in memory.
+    pub fn superblock_is_stored(&self) -> bool {
+        self.sb_changes.are_stored() && self.noted.as_deref().is_none_or(|noted| *noted == self.sb)
+    }
+
     /// The superblock in memory may differ from the one on disk. Tells whether it has to be written.
     pub fn superblock_changed(&mut self) -> bool {
         let changed = self.noted.as_deref() != Some(&self.sb);

@@ -361,7 +361,14 @@ impl Core {
         }
         let whole = self.peers().into_iter().any(|m| self.lacks_only_what_was_added(m, v));
         let is_source = |r| matches!(r, R::SyncTarget | R::PausedSyncT | R::Behind | R::WFBitMapT);
-        let sync_target = !whole && !self.peers_at(v, is_source).is_empty();
+        // A target that has lost its source still lacks the generation that the new one follows.
+        let abandoned = self.st.disk(v) == DiskState::Inconsistent
+            && self
+                .devs
+                .get(&v)
+                .and_then(|d| d.newer.as_ref())
+                .is_some_and(|newer| same(newer.own, set.current));
+        let sync_target = !whole && (abandoned || !self.peers_at(v, is_source).is_empty());
         let received = set.receive_new_current(&ReceivedCurrent {
             own_id: self.me.get(),
             own_role: self.st.role,
