@@ -277,7 +277,7 @@ impl Core {
     /// A connect transaction did not succeed (`spec/state-machine.md` §7.3).
     pub(crate) fn connect_refused(&mut self, n: NodeId, mut op: Operation, r: Refusal) {
         let rr = self.conns.get(&n).map(|c| c.net.rr_conflict);
-        let one_yields = self.one_primary_lacks_quorum(n);
+        let one_yields = self.one_primary_will_yield(n);
         self.connect_aborted(n);
         if !self.conns.get(&n).is_some_and(|c| c.link.is_up()) {
             return;

@@ -80,13 +80,17 @@ impl Core {
         self.compare_and_go(n, v, pdsk, occasion, None)
     }
 
-    /// One end of this connection is a Primary without quorum. It will be demoted, so both must keep trying, whether the
-    /// rival Primary is the other end or a third node.
-    pub(crate) fn one_primary_lacks_quorum(&self, n: NodeId) -> bool {
-        let peer_lacks = |(_, p): (_, &PeerDevice)| p.link.handshake.heard.is_some_and(|w| !w.quorum());
-        let here = self.is_primary() && self.short_of_quorum(&self.st);
-        let there = self.connects_as_primary(n) && self.peer_devices(n).any(peer_lacks);
-        self.cfg.resource.quorum != QuorumOption::Off && (here || there)
+    /// One end of this connection is a Primary that cannot serve: it has no quorum, or no data apart from its only peer's. It
+    /// will be demoted, so both must keep trying, whether the rival Primary is the other end or a third node.
+    pub(crate) fn one_primary_will_yield(&self, n: NodeId) -> bool {
+        let votes = self.cfg.resource.quorum != QuorumOption::Off;
+        let no_data = |disk: DiskState| self.conns.len() == 1 && disk <= DiskState::Inconsistent;
+        let peer_cannot = |(_, p): (_, &PeerDevice)| {
+            p.link.handshake.heard.is_some_and(|w| votes && !w.quorum() || w.disk().is_some_and(no_data))
+        };
+        let cannot =
+            votes && self.short_of_quorum(&self.st) || self.st.devs.values().any(|d| no_data(d.disk));
+        self.is_primary() && cannot || self.connects_as_primary(n) && self.peer_devices(n).any(peer_cannot)
     }
 
     /// Another Primary has quorum, and this one has none.

@@ -245,7 +245,7 @@ impl Core {
                     if let Err(why) = self.evaluate_remote(t) {
                         // After a No the link stays StandAlone. Every other obstacle passes by itself.
                         let for_good =
-                            why == Refusal::TwoPrimaries && !self.one_primary_lacks_quorum(t.initiator);
+                            why == Refusal::TwoPrimaries && !self.one_primary_will_yield(t.initiator);
                         answer = if for_good { Answer::No } else { Answer::Retry };
                         declined = Some(format!("Declining to connect: {why} ({})", why.code()));
                     }
