@@ -143,13 +143,16 @@ fn situations() -> Vec<Situation> {
             objection: Objection::NewerElsewhere(id(2)),
             rule: Rule::NoQuorumForWhoIsOlder,
         },
-        // The peer was current when this Primary lost it together with its quorum.
+        // The peer was current when this Primary lost it together with its quorum. Node 2 may have resynced it.
         Situation {
-            node: Node::with(Primary, UpToDate, OLD).peer(1, Off, Outdated, OLD).knowing(|core| {
-                core.st.devs.get_mut(&V).unwrap().quorum = false;
-                let left = Left { unflushed: false, current: true, primary: false, restarted: false };
-                core.pds.get_mut(&(id(1), V)).unwrap().left = Some(left);
-            }),
+            node: Node::with(Primary, UpToDate, OLD)
+                .peer(1, Off, Outdated, OLD)
+                .peer(2, Off, Outdated, OLD)
+                .knowing(|core| {
+                    core.st.devs.get_mut(&V).unwrap().quorum = false;
+                    let left = Left { unflushed: false, current: true, primary: false, restarted: false };
+                    core.pds.get_mut(&(id(1), V)).unwrap().left = Some(left);
+                }),
             connects: (1, Inconsistent),
             objection: Objection::ReplacedMeanwhile,
             rule: Rule::NoQuorumFromAbandonedTarget,
