@@ -121,6 +121,18 @@ impl Site {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Waits until the output of a command is as wanted. A stream leaves the lists only after its sockets are closed.
+    fn shows(&self, command: &str, wanted: impl Fn(&str) -> bool) {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let shown = self.must(command);
+            if wanted(&shown) {
+                return;
+            }
+            assert!(Instant::now() < end, "{command}: {shown}");
+        }
+    }
+
     fn refuses(&self, command: &str) -> String {
         let output = self.ctl(&["-c", command]);
         assert_eq!(output.status.code(), Some(10), "{command}");
@@ -232,7 +244,7 @@ fn bytes_pass_both_ways_and_so_does_the_end() {
         found.clear();
         here.read_to_end(&mut found).unwrap();
         assert!(found == sent, "{plugin}");
-        assert_eq!(a.must("show subconnections"), "");
+        a.shows("show subconnections", str::is_empty);
     }
 }
 
@@ -247,7 +259,7 @@ fn a_full_buffer_delays_neither_the_control_stream_nor_loses_a_byte() {
     assert!((4 << 20..bytes.len()).contains(&taken), "{taken}");
     let usage = a.must("show memusage");
     assert!(usage.contains("of 4.0 MiB") && !usage.contains("\t0 B"), "{usage}");
-    assert!(a.must("show connections").starts_with("r0\tConnected\t2\t"));
+    a.shows("show connections", |line| line.starts_with("r0\tConnected\t2\t"));
 
     let begun = Instant::now();
     for byte in 0..100 {
@@ -295,9 +307,8 @@ fn a_plugin_changes_while_bytes_flow() {
         assert!(found == bytes, "{plugin}");
     }
     assert_eq!(a.must("show proxy-settings r0"), "proxy {\n    plugin {\n        zlib level 1;\n    }\n}\n");
-    let line = a.must("show subconnections");
-    let fields: Vec<u64> = line.trim().split('\t').filter_map(|field| field.parse().ok()).collect();
-    assert!(fields.contains(&((5 << 20) + 4)), "{line}");
+    let sent = ((5 << 20) + 4).to_string();
+    a.shows("show subconnections", |line| line.trim().split('\t').any(|field| field == sent));
 }
 
 #[test]
@@ -350,7 +361,7 @@ fn a_relay_that_dies_ends_the_streams_and_one_that_returns_serves_anew() {
     let mut found = Vec::new();
     assert!(data.read_to_end(&mut found).is_err() || found.is_empty());
     a.says("is lost");
-    assert!(a.must("show connections").starts_with("r0\tConnecting\t0\t0\t"));
+    a.shows("show connections", |line| line.starts_with("r0\tConnecting\t0\t0\t"));
 
     b.start();
     b.add(&a, "--memlimit=4M");
@@ -365,7 +376,7 @@ fn a_drbd_that_takes_no_connection_is_not_there_for_the_other_one() {
     early.write_all(b"early").unwrap();
     let mut found = Vec::new();
     assert!(early.read_to_end(&mut found).is_err() || found.is_empty());
-    assert!(a.must("show connections").starts_with("r0\tProxyConnected\t"));
+    a.shows("show connections", |line| line.starts_with("r0\tProxyConnected\t"));
     let door = b.listen();
     stream(&a, &door, b"later");
 }
@@ -396,8 +407,9 @@ fn a_side_without_a_relay_is_named_on_the_other_one() {
     a.start();
     a.add(&b, "");
     a.says("cannot be reached");
-    let reason = a.must("show connections");
-    assert!(reason.contains("Connecting") && reason.contains("start palisade-proxy there"), "{reason}");
+    a.shows("show connections", |line| {
+        line.contains("Connecting") && line.contains("start palisade-proxy there")
+    });
 
     // A DRBD that is configured without the relay connects to where the relay is expected, and reads no greeting.
     let door = TcpListener::bind(b.at(OUTSIDE)).unwrap();
@@ -479,8 +491,7 @@ fn a_wrong_certificate_and_a_side_without_tls_are_named() {
     encrypt(&b, &authority, "eve", &a, "a");
     begin(&mut a, &mut b);
     a.says(&format!("{}: the certificate of b is refused: it is for eve, and not for b", b.at(OUTSIDE)));
-    let reason = a.must("show connections");
-    assert!(reason.contains("Connecting") && reason.contains("eve"), "{reason}");
+    a.shows("show connections", |line| line.contains("Connecting") && line.contains("eve"));
 
     let (mut a, mut b) = Site::two();
     encrypt(&a, &authority, "a", &b, "b");
