@@ -101,6 +101,9 @@ impl Core {
         self.force("attach", |s| s.disk_event(v, DiskEvent::Attaches));
         self.determine_size(v);
         self.write_bitmap(v);
+        for n in self.peers() {
+            self.clear_outdated_flag(n, v);
+        }
         let has_a_say = |p: &PdStates| p.repl >= ReplState::Established && p.pdsk >= DiskState::Negotiating;
         let negotiates = self.st.peers_of(v).any(|(_, p)| has_a_say(p));
         if !negotiates {

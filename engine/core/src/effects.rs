@@ -424,13 +424,13 @@ impl Core {
     }
 
     fn write_flags_of_peers(&mut self, v: VolumeNr) {
-        let growing: Vec<NodeId> = self
-            .peers()
-            .into_iter()
-            .filter(|n| {
-                self.rules.follows(Rule::GrowingPeerIsNotOutdated) && self.gives_what_was_added(*n, v)
-            })
-            .collect();
+        let growing = |n: NodeId| {
+            self.is_engine(n)
+                && self.follows(Rule::GrowingPeerIsNotOutdated)
+                && self.gives_what_was_added(n, v)
+        };
+        let exempt: Vec<NodeId> =
+            self.peers().into_iter().filter(|n| growing(*n) || self.may_be_unfenced_soon(*n)).collect();
         let Some(l) = self.devs.get_mut(&v).and_then(|d| d.ldev.as_mut()) else { return };
         for (n, PdStates { repl, pdsk, .. }) in self.st.peers_of(v) {
             let Some(c) = self.conns.get(&n) else { continue };
@@ -440,7 +440,7 @@ impl Core {
             }
             p.flags.set(PeerFlags::CONNECTED, *repl > ReplState::Off);
             let behind = matches!(pdsk, DiskState::Inconsistent | DiskState::Outdated);
-            p.flags.set(PeerFlags::OUTDATED, behind && !(c.alike && growing.contains(&n)));
+            p.flags.set(PeerFlags::OUTDATED, behind && !exempt.contains(&n));
             p.flags.set(PeerFlags::FENCING, c.net.fencing != Fencing::DontCare);
             if *pdsk >= DiskState::Inconsistent && *pdsk != DiskState::DUnknown {
                 p.flags.set(PeerFlags::DEVICE_SEEN, true);

@@ -4,16 +4,18 @@
 //! counts only for the loss of the connection it was called for. What an exit code means, and when a freeze ends, is
 //! decided in `tables/fencing.rs` and `state.rs`.
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Phase};
 use crate::copies::equal::EqualBits;
 use crate::copies::own_disk::DiskEvent;
 use crate::core::{AfterHandler, Core, Todo};
 use crate::io::{HandlerCall, LogLevel};
+use crate::ldev::{Ldev, Then};
 use crate::rule::Rule;
 use crate::state::{Options, State, something_to_protect};
 use crate::tables::fencing::{self, Change, Fencing, HandlerExit, Lift};
 use crate::twopc::Stage;
 use crate::types::{NodeId, NodeMask, VolumeNr};
+use palisade_metadata::PeerFlags;
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 
 /// A call for one peer.
@@ -208,6 +210,33 @@ impl Core {
             all &= mask.0;
         }
         if self.devs.is_empty() { 0 } else { (all & u64::from(u32::MAX)) as u32 }
+    }
+
+    // ----- the peer's flag OUTDATED, which saves a promotion the call of fence-peer after a restart -----
+
+    /// The peer could be unfenced before a change of the superblock is stored.
+    pub(crate) fn may_be_unfenced_soon(&self, n: NodeId) -> bool {
+        self.conns
+            .get(&n)
+            .is_some_and(|c| c.net.fencing != Fencing::DontCare && c.link.phase >= Phase::Protocol)
+            && self.follows(Rule::OutdatedFlagEndsBeforeConnect)
+    }
+
+    /// Clears the flag for a peer that has a link. Data is not compared with it until that is stored.
+    pub(crate) fn clear_outdated_flag(&mut self, n: NodeId, v: VolumeNr) {
+        let due = self.may_be_unfenced_soon(n);
+        let Some(l) = self.ldev(v).filter(|_| due) else { return };
+        l.sb.peers[n.idx()].flags.set(PeerFlags::OUTDATED, false);
+        if !l.superblock_is_stored() {
+            self.superblock_changed(v);
+            self.when_durable(v, Then::Admit(n));
+        }
+    }
+
+    /// A superblock on disk may still call one of these peers Outdated.
+    pub(crate) fn clears_outdated_flag(&self, peers: NodeMask) -> bool {
+        let mut waiting = self.devs.values().filter_map(|d| d.ldev.as_ref()).flat_map(Ldev::waiting);
+        waiting.any(|then| matches!(then, Then::Admit(n) if peers.has(n)))
     }
 
     // ----- what follows from a change of states -----

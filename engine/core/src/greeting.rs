@@ -176,6 +176,9 @@ impl Core {
         let Some(p) = self.protocol_packet(n) else { return };
         self.send_data(n, None, Packet::Protocol(p.clone()));
         self.use_integrity(n, false, &p.integrity_alg);
+        for v in self.vnrs() {
+            self.clear_outdated_flag(n, v);
+        }
         if self.me < n && !self.speaks_84(n) {
             // The lower node does not wait for the peer's P_PROTOCOL (`spec/wire-protocol.md` §4.4).
             self.queue_connect(n, Duration::ZERO);

@@ -146,6 +146,7 @@ impl Core {
                 Then::Disconnect => self.phase_one(),
                 Then::SyncUuid { peer, uuid } => self.send_sync_uuid(peer, v, uuid),
                 Then::EndLog => self.end_log(v),
+                Then::Admit(_) => {}
             }
         }
     }

@@ -403,6 +403,9 @@ pub enum Rule {
     /// Two Secondaries call unfence-peer for each other only when no third replica may be writing. A Primary that is
     /// cut off has fenced them.
     UnfenceOnlyIfNobodyWrites,
+    /// The superblock stops calling a peer Outdated before that peer connects. Once connected, it can catch up and be
+    /// unfenced at any moment, and after a crash this node would be promoted without fencing it.
+    OutdatedFlagEndsBeforeConnect,
 
     // ----- size -----
     /// A replica that only lacks what a resize added counts as before when it loses the source. It has all that was
@@ -500,6 +503,7 @@ pub(crate) fn of_kernels() -> RuleSet {
         Rule::BitmapsOfPastGenerations,
         Rule::ReconnectIfSourceLostPrimary,
         Rule::EveryNodeTellsSize,
+        Rule::OutdatedFlagEndsBeforeConnect,
     ];
     RuleSet::all() - missing.into_iter().collect::<RuleSet>()
 }

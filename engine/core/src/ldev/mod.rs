@@ -33,6 +33,8 @@ pub(crate) enum Then {
     SyncUuid { peer: NodeId, uuid: u64 },
     /// Stop to write the activity log.
     EndLog,
+    /// Nothing: this peer may connect when the entry is gone.
+    Admit(NodeId),
 }
 
 /// The flush of the data after the last write of a Primary. Until then the superblock says that there is one.

@@ -116,6 +116,7 @@ impl Core {
             },
             Change::Demote { force } => self.step_demote(op, force),
             Change::Connect(n) => self.step_connect(op, n),
+            Change::Negotiate(_) if self.clears_outdated_flag(self.reachable()) => self.postpone(op, SOON),
             _ => self.attempt(op),
         }
     }

@@ -70,7 +70,7 @@ impl Core {
         let again = if connect {
             let ready = self.st.cstate(from) == ConnState::Connecting
                 && self.conns.get(&from).is_some_and(|c| c.link.phase == Phase::Ready);
-            !ready || from != initiator || self.orphans()
+            !ready || from != initiator || self.orphans() || self.clears_outdated_flag(from.mask())
         } else if self.follows(Rule::PingBeforeAnotherPrimary) && self.may_have_lost_a_primary(&t) {
             true
         } else {
