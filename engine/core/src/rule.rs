@@ -59,7 +59,7 @@ pub enum Rule {
     /// An attached disk becomes the source of older ones when all peers have answered, unless one of them replaces its
     /// data. Before that nobody knows what it is worth.
     AttachedSourceWaitsForAll,
-    /// While a node is resynced from a third one, it is in no split brain with a node that connects: they compare again
+    /// While a node is resynced from a third one, it is in no split brain with any other: they compare again
     /// later. It shows the generation of its source, and not yet what that descends from.
     NoSplitBrainDuringResync,
     /// A node that is Behind a Primary fills no third one. It shows the generation of that Primary, and has an earlier one.

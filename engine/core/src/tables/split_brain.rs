@@ -330,7 +330,7 @@ impl Work<'_, '_> {
     fn split_brain(&mut self) -> Result<(), Action> {
         let resynced = (self.c.me.flags | self.c.peer.flags).contains(UuidFlags::SYNC_TARGET);
         let waits = self.rules.follows(Rule::NoSplitBrainDuringResync);
-        if waits && resynced && self.n.phase == Phase::Connect {
+        if waits && resynced {
             self.log("One side is being resynced from a third node; comparing later");
             return Err(Action::Retry);
         }

@@ -82,10 +82,12 @@ fn no_split_brain_is_found_during_a_resync_from_a_third_node() {
         n.compare.me.flags |= UuidFlags::SYNC_TARGET;
         super::negotiate(&n, &Rules::of(rules))
     };
-    assert_eq!(resynced(waits, Phase::Connect).action, Action::Retry);
-    assert_eq!(resynced(waits, Phase::Connect).handlers, Vec::<&str>::new());
+    for phase in [Phase::Connect, Phase::Attach, Phase::Again] {
+        assert_eq!(resynced(waits, phase).action, Action::Retry);
+        assert_eq!(resynced(waits, phase).handlers, Vec::<&str>::new());
+    }
     assert!(unresolved(&resynced(RuleSet::empty(), Phase::Connect)));
-    assert!(unresolved(&resynced(waits, Phase::Again)));
+    assert!(unresolved(&resynced(RuleSet::empty(), Phase::Again)));
 }
 
 /// The table of §10.3: option, primary bits of both slots, both bit counts, resolver, self is source.
