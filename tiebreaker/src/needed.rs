@@ -106,6 +106,7 @@ mod tests {
                 pause: Pause::default(),
                 peer_quorum: disk.is_some(),
                 awaits_fencing: false,
+                fenced_client: false,
             };
             state.pds.insert((node(id), V), states);
         }

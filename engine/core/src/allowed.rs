@@ -142,7 +142,7 @@ fn may_change_disk(old: &State, new: &State, f: &Facts<'_>, o: Options, v: Volum
 fn may_leave_peer(old: &State, new: &State, n: NodeId, v: VolumeNr, x: &PdFacts) -> Result<(), Refusal> {
     let unfenced = |s: &State| {
         let apart = s.role == Role::Primary && s.repl(n, v) < ReplState::Established;
-        apart && (s.pdsk(n, v) > DiskState::Outdated || x.left_as_primary)
+        apart && (s.pds.get(&(n, v)).is_none_or(PdStates::needs_fencing) || x.left_as_primary)
     };
     // A peer without its disk has nothing to outdate. It is fenced like a lost peer once it has left.
     let leaves_diskless =

@@ -499,6 +499,7 @@ impl Core {
                 pause: state::Pause::default(),
                 peer_quorum: false,
                 awaits_fencing: false,
+                fenced_client: false,
             },
         );
     }

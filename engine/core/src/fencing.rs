@@ -184,9 +184,7 @@ impl Core {
                 best == Some(DiskState::DUnknown)
                     && peer.any(|((_, v), _)| self.st.disk(*v) == DiskState::Consistent)
             } else {
-                peer.any(|(key, p)| {
-                    p.repl < ReplState::Established && (p.pdsk > DiskState::Outdated || writes(key))
-                })
+                peer.any(|(key, p)| p.needs_fencing() || p.repl < ReplState::Established && writes(key))
             }
         };
         let fenceable =

@@ -78,6 +78,8 @@ pub struct PdStates {
     pub peer_quorum: bool,
     /// I/O is frozen until this lost peer is fenced or back (`spec/state-machine.md` §14.3, §14.5).
     pub awaits_fencing: bool,
+    /// This absent peer has no disk whose state could say that it is fenced.
+    pub fenced_client: bool,
 }
 
 impl DevStates {
@@ -88,6 +90,11 @@ impl DevStates {
 }
 
 impl PdStates {
+    /// Whether a Primary has to fence the peer before it goes on without it.
+    pub(crate) fn needs_fencing(&self) -> bool {
+        !self.fenced_client && !fencing::settled(self.repl, self.pdsk)
+    }
+
     /// Something happened to the peer's disk. Its state changes by nothing else.
     pub(crate) fn disk_event(&mut self, event: DiskEvent) {
         self.pdsk = event.leads_to(self.pdsk);
@@ -387,11 +394,13 @@ pub(crate) fn sanitize(old: &State, new: &mut State, f: &Facts<'_>) {
             let whole = old.connected(*n) && facts.is_some_and(|x| x.may_be_whole);
             // A peer that is meant to have no disk has none that could fall behind.
             let client = facts.is_some_and(|x| !x.diskful);
+            p.fenced_client |= client && matches!(p.pdsk, D::Inconsistent | D::Outdated);
             if whole || client || !(D::Inconsistent..=D::DUnknown).contains(&p.pdsk) {
                 p.disk_event(DiskEvent::Unreachable);
             }
-        } else if p.repl < R::Established {
-            p.pause.peer = false;
+        } else {
+            p.fenced_client = false;
+            p.pause.peer &= p.repl >= R::Established;
         }
     }
 
@@ -447,8 +456,7 @@ fn freeze_for_fencing(old: &State, new: &mut State, f: &Facts<'_>) {
         let freezes = f.pd.get(&(*n, *v)).is_some_and(|x| x.freezes);
         let lost = p.repl < ReplState::Established && p.pdsk == DiskState::DUnknown;
         let newly = lost && old.pdsk(*n, *v) != DiskState::DUnknown;
-        p.awaits_fencing =
-            protects && freezes && (newly || p.awaits_fencing && !fencing::settled(p.repl, p.pdsk));
+        p.awaits_fencing = protects && freezes && (newly || p.awaits_fencing) && p.needs_fencing();
     }
     new.susp_fen = new.pds.values().any(|p| p.awaits_fencing);
 }

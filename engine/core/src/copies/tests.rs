@@ -65,8 +65,14 @@ impl Node {
         conn.net.protocol = WireProtocol::C;
         self.0.conns.insert(n, conn);
         self.0.st.conns.insert(n, ConnStates { cstate, peer_role: Role::Secondary });
-        let state =
-            PdStates { repl, pdsk, pause: Pause::default(), peer_quorum: false, awaits_fencing: false };
+        let state = PdStates {
+            repl,
+            pdsk,
+            pause: Pause::default(),
+            peer_quorum: false,
+            awaits_fencing: false,
+            fenced_client: false,
+        };
         self.0.st.pds.insert((n, V), state);
         let mut device = PeerDevice::default();
         let set = generation(current);
