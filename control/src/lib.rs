@@ -31,6 +31,7 @@ mod running;
 mod settings;
 mod state;
 mod status;
+pub mod tiebreaker;
 
 /// Reads text files, however an editor saved them.
 pub use palisade_conf::text;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use palisade_control::{ResourceStatus, Role, render::plain, running_resources};
+use palisade_control::{ResourceStatus, Role, render::plain, running_resources, tiebreaker};
 use serde::Serialize;
 
 use crate::engines::{Answer, Engines, of_kernel};
@@ -92,11 +92,16 @@ fn explain(
     let with_engine = running_resources().map_err(|e| format!("the engines cannot be listed: {e}"))?;
     let mut names: BTreeSet<String> = with_engine.into_iter().chain(configured.iter().cloned()).collect();
     names.retain(|name| is_wanted(name) && !of_kernel.iter().any(|known| known.name == *name));
+    let voted = tiebreaker::resources();
     for (name, answer) in engines.answers(names) {
         explained.push(match answer {
             Answer::Runs(status) => runs(&status),
             Answer::Silent(trouble) => broken(&name, trouble, true),
             Answer::None => {
+                if let Some(status) = voted.iter().find(|status| status.name == name) {
+                    explained.push(Explained { troubles: trouble::of_tiebreaker(status), ..runs(status) });
+                    continue;
+                }
                 let died = engines.has_died(&name);
                 // What was never to run here, and has ended meanwhile, is no trouble.
                 if !died && !configured.contains(&name) {

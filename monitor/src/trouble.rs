@@ -89,6 +89,20 @@ pub fn down(name: &str, was_killed: bool) -> Trouble {
     trouble(Level::Bad, name, short, text.to_owned(), remedy)
 }
 
+/// The troubles of a resource that `palisade-tiebreaker` serves on this host. It has no disk, no device and no engine, so
+/// the remedies of [`of`] do not apply.
+#[must_use]
+pub fn of_tiebreaker(resource: &ResourceStatus) -> Vec<Trouble> {
+    let name = &resource.name;
+    let lost = resource.connections.iter().filter(|peer| peer.connection_state != ConnectionState::Connected);
+    lost.map(|ConnectionStatus { name: peer, .. }| {
+        let text = format!("palisade-tiebreaker runs here, and is not connected to {peer}.");
+        let remedy = vec![format!("{peer}# palisade explain {name}")];
+        trouble(Level::Weak, &format!("{name}:{peer}"), "not connected", text, remedy)
+    })
+    .collect()
+}
+
 /// A `palisade volume` command that was interrupted. `what` names it as the subject of a sentence.
 #[must_use]
 pub fn interrupted(name: &str, what: &str, remedy: Vec<String>) -> Trouble {

@@ -2,12 +2,11 @@
 //! kernel's DRBD 9.
 //!
 //! One event loop ([`server`]) runs a state machine of `palisade-core` for each resource ([`voter`]). [`config`] and
-//! [`plan`] say which ones, [`doors`] and [`link`] are the sockets to peers, [`control`] and [`sessions`] those to
+//! [`plan`] say which ones, [`doors`] and [`link`] are the sockets to peers, [`sessions`] those to
 //! clients. Nothing here decides what a packet or a state means: the core does.
 #![forbid(unsafe_code)]
 
 mod config;
-mod control;
 mod doors;
 mod link;
 mod metrics;
@@ -21,7 +20,7 @@ mod voter;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use config::Place;
-use control::{Answer, Request};
+use palisade_control::tiebreaker::{self as control, Answer, Request};
 use server::{Options, Server};
 use std::io::{IsTerminal, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -10,15 +10,6 @@ use palisade_core::state::State;
 use palisade_core::tables::quorum::{PeerFacts, QuorumInput, quorum};
 use palisade_core::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::{DiskState, Role};
-use serde::{Deserialize, Serialize};
-
-/// A peer that needs the vote.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Peer {
-    pub name: String,
-    /// Somebody uses its device: without the vote its I/O freezes or fails.
-    pub primary: bool,
-}
 
 /// What this process knows of a resource.
 #[derive(Clone, Copy, Debug)]

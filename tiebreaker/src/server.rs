@@ -1,7 +1,6 @@
 //! The process: one event loop around all resources, their sockets and the clients.
 
 use crate::config::{Place, Site};
-use crate::control::{Answer, Request, Shown, lock_path};
 use crate::doors::Doors;
 use crate::metrics::{self, Counts};
 use crate::plan::{Name, Plan};
@@ -10,6 +9,7 @@ use crate::sources::{Loop, Source, Sources, VoterId};
 use crate::voter::Voter;
 use mio::{Events, Interest, Poll, Registry, Token};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use palisade_control::tiebreaker::{Answer, Request, Shown, lock_path};
 use palisade_core::types::Time;
 use palisade_host::notify::Notifier;
 use palisade_host::system;

@@ -1,9 +1,9 @@
 //! Clients of the control socket and readers of the metrics: bytes in, bytes out. What a request means is for
 //! [`crate::server`] to say.
 
-use crate::control::{Answer, Request};
 use crate::sources::{Loop, Source, VoterId};
 use mio::{Interest, Token};
+use palisade_control::tiebreaker::{Answer, Request};
 use palisade_control::{FrameDecoder, encode};
 use palisade_core::types::Time;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,13 +1,12 @@
 //! How the answers of the running process look on the terminal.
 
-use crate::control::Shown;
-use crate::needed;
 use palisade_control::render::{TextOptions, status_json, status_text};
+use palisade_control::tiebreaker::{Dependent, Shown};
 use serde_json::{Value, json};
 
 /// What happens to the peers of a resource if this process ends: one sentence each.
-pub fn losses(resource: &str, needed: &[needed::Peer]) -> Vec<String> {
-    let loss = |peer: &needed::Peer| {
+pub fn losses(resource: &str, needed: &[Dependent]) -> Vec<String> {
+    let loss = |peer: &Dependent| {
         let then = if peer.primary { "I/O there freezes or fails" } else { "it cannot become Primary" };
         format!("{resource}: {} has quorum only with this vote; without it {then}.", peer.name)
     };

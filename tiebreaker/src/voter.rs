@@ -9,6 +9,7 @@ use crate::link::Link;
 use crate::needed;
 use crate::plan::{PeerPlan, Plan};
 use crate::sources::{Loop, VoterId};
+use palisade_control::tiebreaker::Dependent;
 use palisade_control::{Refusal, ResourceStatus};
 use palisade_core::config::CoreConfig;
 use palisade_core::io::{AdminId, Command, Input, IoError, LinkError, LogLevel, Output, PeerSpec};
@@ -386,7 +387,7 @@ impl Voter {
     }
 
     /// Peers that would lose quorum without this process.
-    pub fn needed_by(&self) -> Vec<needed::Peer> {
+    pub fn needed_by(&self) -> Vec<Dependent> {
         let diskful = self.plan.peers.iter().filter(|peer| peer.diskful);
         let servers: Vec<NodeId> = diskful.map(|peer| peer.id).collect();
         let name = |id: NodeId| self.plan.peer(id).map_or_else(String::new, |peer| peer.name.clone());
@@ -396,7 +397,7 @@ impl Voter {
             members: self.core.members(),
             servers: &servers,
         };
-        let peer = |(id, primary)| needed::Peer { name: name(id), primary };
+        let peer = |(id, primary)| Dependent { name: name(id), primary };
         known.needed_by().into_iter().map(peer).collect()
     }
 }

@@ -74,7 +74,8 @@ pub enum Task {
         /// Also if it may hold data. Without that, only what was begun and holds none goes.
         data: bool,
     },
-    /// Fails if [`Task::Remove`] would, or if it would break something else. Changes nothing. Answer: `()`.
+    /// Fails if [`Task::Remove`] would, or if it would break something else. Changes nothing. Answer: the path of a
+    /// disk that would not be removed, if any.
     CheckRemove {
         /// The volume.
         name: String,

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use palisade_conf::view::HostView;
+use palisade_control::ResourceStatus;
 
 use super::configuration::Setup;
 use super::report::Finding;
@@ -16,12 +17,15 @@ const AGENTS: [&str; 2] = ["resource.d/palisade/drbd", "resource.d/linbit/drbd"]
 const ENABLED: [&str; 2] = ["palisade.service", "drbd.service"];
 const WANTS: &str = "/etc/systemd/system/multi-user.target.wants";
 
-pub fn look(setup: &Setup, findings: &mut Vec<Finding>) {
-    if setup.views.is_empty() {
+/// Skips the resources in `voted`: `palisade-tiebreaker` needs no agent and fences nobody.
+pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>) {
+    let needs_engine = |view: &&HostView| voted.iter().all(|status| status.name != view.resource);
+    let views: Vec<&HostView> = setup.views.iter().filter(needs_engine).collect();
+    if views.is_empty() {
         return;
     }
     findings.extend(if which::which("cibadmin").is_ok() { agent() } else { boot() });
-    for view in &setup.views {
+    for view in views {
         let fences =
             view.peers.iter().any(|peer| peer.net.value("fencing").is_some_and(|value| value != "dont-care"));
         findings.push(protection(view, fences));

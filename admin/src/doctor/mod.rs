@@ -15,7 +15,7 @@ mod settings;
 
 use std::time::Duration;
 
-use palisade_control::{ResourceStatus, all_status};
+use palisade_control::{ResourceStatus, all_status, tiebreaker};
 
 use crate::cli::{Failure, print};
 use report::Finding;
@@ -64,11 +64,13 @@ fn check(args: &Args) -> Result<i32, Failure> {
     let mut findings = Vec::new();
     let setup = configuration::look(file, &mut findings);
     let running = running(&mut findings);
+    let mut voted = tiebreaker::resources();
+    voted.retain(|voted| running.iter().all(|status| status.name != voted.name));
     host::look(&running, &mut findings);
     lvm::look(&setup.views, &running, &mut findings);
-    resources::look(&setup.views, &running, &mut findings);
-    cluster::look(&setup, &mut findings);
-    peers::look(&setup.views, &running, &mut findings);
+    resources::look(&setup.views, &running, &voted, &mut findings);
+    cluster::look(&setup, &voted, &mut findings);
+    peers::look(&setup.views, &[running, voted].concat(), &mut findings);
     if !args.no_ssh {
         compare::look(&setup, &mut findings);
     }

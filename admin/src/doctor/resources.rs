@@ -8,10 +8,21 @@ use super::report::Finding;
 
 const AREA: &str = "resource";
 
-pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
+/// `voted` are the resources that `palisade-tiebreaker` serves here.
+pub fn look(
+    views: &[HostView],
+    running: &[ResourceStatus],
+    voted: &[ResourceStatus],
+    findings: &mut Vec<Finding>,
+) {
     findings.extend(crate::own::interrupted_commands().into_iter().map(finding));
     for view in views {
         let name = view.resource.as_str();
+        if let Some(status) = voted.iter().find(|status| status.name == name) {
+            findings.push(Finding::good(AREA, name, "palisade-tiebreaker votes for it."));
+            findings.extend(trouble::of_tiebreaker(status).into_iter().map(finding));
+            continue;
+        }
         let Some(status) = running.iter().find(|status| status.name == name) else {
             let remedy = format!("palisade drbdadm up {name}   # under Pacemaker the cluster does that");
             findings.push(Finding::warning(AREA, name, "it is down.").mend(remedy));

@@ -173,7 +173,9 @@ fn a_deposed_primary_and_a_detached_disk_are_left_alone() {
     site.run("bob", "palisade drbdadm detach web && cd /var/lib/volumes && rm web && echo mine >web");
     site.refused("volume grow web 12M", "bob: its disk of 'web' is not attached");
     site.run("alice", "palisade drbdadm down web");
-    site.volume("delete web --yes");
+    assert!(
+        site.volume("delete web --yes").contains("bob: /var/lib/volumes/web is missing or is not a disk")
+    );
     assert_eq!(site.files("web"), ["bob:/var/lib/volumes/web"]);
     assert_eq!(site.run("bob", "cat /var/lib/volumes/web"), "mine");
 }
@@ -272,6 +274,13 @@ fn small_tiebreaker(site: &Site) {
         "systemctl -q disable --now palisade@web.target; palisade drbdadm down web; systemctl start palisade-tiebreaker",
     );
     until("the tiebreaker", || shell(&site.0, "alice", "palisade explain web").success);
+    until("its own view", || shell(&site.0, "charlie", "palisade explain web").success);
+    assert!(site.run("charlie", "palisade volume list").ends_with("Diskless"));
+    let doctor = shell(&site.0, "charlie", "palisade doctor --no-ssh").out;
+    assert!(
+        doctor.contains("palisade-tiebreaker votes for it") && !doctor.contains("drbdadm up"),
+        "{doctor}"
+    );
     site.volume("snapshot web beside");
     // An online resize2fs needs a capability that the lab may lack.
     site.run("alice", "umount /srv/web");
@@ -346,6 +355,9 @@ fn certificates(site: &Site) {
     site.refused(init, "ca.crt exists already");
     site.run("alice", "rm /etc/palisade/tls/ca.crt && palisade tls init --ssh");
     site.run("bob", "echo '# another authority' >>/etc/tlshd.d/ca.crt");
+    for name in ["../x", ".", "''"] {
+        site.refused(&format!("tls renew --on {name}"), "invalid node name");
+    }
     site.run("alice", "palisade tls renew --ssh");
     site.run("bob", "grep -x x509.crl=/etc/tlshd.d/crl /etc/tlshd.conf && grep another /etc/tlshd.d/ca.crt");
     assert_eq!(site.run("bob", "cd /etc/tlshd.d; stat -c %a tls.crt ca.crt tls.key | xargs"), "644 644 600");

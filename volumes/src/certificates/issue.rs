@@ -63,6 +63,18 @@ impl Wanted {
     fn names(&self) -> Result<BTreeMap<String, Names>, String> {
         let mut names = configured()?;
         let given: Vec<&String> = self.on.iter().filter(|node| !node.is_empty()).collect();
+        let is_valid = |node: &String| names.contains_key(node) || is_host_name(node);
+        if let Some(node) = given
+            .iter()
+            .copied()
+            .find(|node| !is_valid(node))
+            .or(self.on.first().filter(|_| given.is_empty()))
+        {
+            return Err(format!(
+                "--on: invalid node name '{}'; use the name that 'uname -n' prints",
+                node.escape_debug()
+            ));
+        }
         if !given.is_empty() {
             let mut names_of = |node: &String| names.remove(node).unwrap_or_else(|| vec![node.clone()]);
             names = given.into_iter().map(|node| (node.clone(), names_of(node))).collect();
@@ -72,6 +84,12 @@ impl Wanted {
         }
         Ok(names)
     }
+}
+
+/// The name also becomes that of a directory beside the authority's files.
+fn is_host_name(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
 /// The hosts of drbd.conf, by their first names.

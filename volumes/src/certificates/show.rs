@@ -27,7 +27,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Outcome {
     let known = configured().map_err(|why| vec![why])?;
-    let own = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    let own = crate::nodes::own_name();
     let own = known.keys().find(|name| is_own(name)).cloned().unwrap_or(own);
     let (reports, mut reasons) = if args.ssh {
         let all: BTreeSet<String> = known.into_keys().chain([own]).collect();

@@ -225,6 +225,10 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
             None
         });
     }
+    // A node learns its address from the others. The caller reports those that are unreachable.
+    if facts.len() < 2 {
+        return Err(reasons);
+    }
     let addresses = choose::addresses(facts, args.network).unwrap_or_else(|why| {
         reasons.extend(why);
         Vec::new()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
 use std::time::Instant;
 
 use palisade_control::{ResourceStatus, Role};
@@ -85,7 +86,7 @@ pub fn run(args: &Args) -> Outcome {
     if let Some(layout) = layout.ok().or_else(theirs) {
         all_clear(choose::other_volumes(&layout, &facts))?;
     }
-    nodes.each::<()>(|node| names.contains(&node.name).then(|| Task::CheckRemove { name: name.clone() }))?;
+    check(&nodes, name, |node| names.contains(node))?;
     let began = Instant::now();
     let mut states: Vec<(String, Option<ResourceStatus>)>;
     loop {
@@ -114,6 +115,19 @@ pub fn run(args: &Args) -> Outcome {
         println!("{name}: there is no such volume on {names}; nothing was removed");
     } else {
         println!("{name}: removed from {names}");
+    }
+    Ok(())
+}
+
+/// Fails if a chosen node cannot remove the volume. Warns of each disk that a removal would leave.
+pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync) -> Outcome {
+    let left: Vec<(String, Option<PathBuf>)> =
+        nodes.each(|node| is_chosen(&node.name).then(|| Task::CheckRemove { name: name.to_owned() }))?;
+    for (node, path) in left.into_iter().filter_map(|(node, path)| Some((node, path?))) {
+        says(&format!(
+            "{node}: {} is missing or is not a disk of '{name}', and is not removed",
+            path.display()
+        ));
     }
     Ok(())
 }

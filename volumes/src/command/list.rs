@@ -1,7 +1,7 @@
 //! `palisade volume list`.
 
 use palisade_conf::{Config, FileSource};
-use palisade_control::{ResourceStatus, all_status};
+use palisade_control::{ResourceStatus, all_status, tiebreaker};
 use serde::Serialize;
 
 use super::Outcome;
@@ -43,7 +43,8 @@ pub fn run(args: &Args) -> Outcome {
         return Ok(());
     };
     let config = Config::load(&file, &FileSource).map_err(|e| vec![e.to_string()])?;
-    let states = all_status(std::time::Duration::from_secs(10)).map_err(|e| vec![e.to_string()])?;
+    let mut states = all_status(std::time::Duration::from_secs(10)).map_err(|e| vec![e.to_string()])?;
+    states.extend(tiebreaker::resources());
     let mut rows = Vec::new();
     for resource in config.resources() {
         // Others have their place in 'drbdadm status'.

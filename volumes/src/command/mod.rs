@@ -19,7 +19,7 @@ use palisade_control::{ConnectionState, DiskState, ResourceStatus, Role};
 
 use crate::layout::{Layout, Member};
 use crate::message::{Facts, Task};
-use crate::nodes::{Node, Nodes};
+use crate::nodes::{Node, Nodes, own_name};
 
 /// What a command ends with: all reasons at once.
 pub type Outcome<T = ()> = Result<T, Vec<String>>;
@@ -40,8 +40,7 @@ fn says(text: &str) {
 
 /// Who runs a command, for others who have to wait for it.
 fn who(what: &str) -> String {
-    let host = nix::unistd::gethostname().unwrap_or_default();
-    format!("'palisade volume {what}' of {}", host.to_string_lossy())
+    format!("'palisade volume {what}' of {}", own_name())
 }
 
 /// A volume, as the configuration of this node has it.

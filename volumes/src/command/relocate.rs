@@ -7,8 +7,8 @@ use palisade_control::{DiskState, ResourceStatus, Role};
 
 use super::create::random_hex;
 use super::{
-    Outcome, all_connected, check_same, choose, edit, is_whole, known, replica_states, says, state, wait,
-    wait_connected, who,
+    Outcome, all_connected, check_same, choose, delete, edit, is_whole, known, replica_states, says, state,
+    wait, wait_connected, who,
 };
 use crate::layout::{Layout, Member, THIN_RESYNC_BYTES};
 use crate::message::{Change, Facts, Note, Room, Task, Wanted};
@@ -59,7 +59,7 @@ pub fn run(args: &Args) -> Outcome {
 
     check_same(&nodes, &layout, is_member)?;
     if is_member(from) {
-        nodes.get(from)?.ask::<()>(&Task::CheckRemove { name: name.clone() }).map_err(|why| vec![why])?;
+        delete::check(&nodes, name, |node| node == from)?;
     }
 
     let text = match facts(&nodes, args)?.unfinished {

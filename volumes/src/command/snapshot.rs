@@ -66,7 +66,9 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
     let (good, stale): (Vec<&str>, Vec<&str>) =
         layout.replicas().map(|member| member.host.as_str()).partition(|host| has_all_writes(host, &states));
     if good.is_empty() {
-        return Err(vec![format!("no replica of '{name}' is UpToDate; see 'palisade explain {name}'")]);
+        return Err(vec![format!(
+            "no replica of '{name}' is known to have all writes; see 'palisade explain {name}'"
+        )]);
     }
     // Replicas that are apart and both UpToDate may be in a split brain.
     let chosen: Vec<_> = states.iter().filter(|(node, _)| good.contains(&node.as_str())).cloned().collect();

@@ -29,7 +29,7 @@ pub fn facts(name: &str, disk: Option<&Wanted>) -> Facts {
     let resource = config.as_ref().and_then(|config| config.resource(name));
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Facts {
-        host: nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned(),
+        host: crate::nodes::own_name(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         time_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
         addresses: addresses(),

@@ -109,6 +109,7 @@ impl Session {
             Task::Lock { who } => return self.take_lock(&who).map(|()| Value::Null),
             Task::Look { name, disk } => serde_json::to_value(look::facts(&name, disk.as_ref())),
             Task::State { name } => serde_json::to_value(tool::state(&name)?),
+            Task::CheckRemove { name } => serde_json::to_value(remove::check(&name)?),
             Task::Room { name } => serde_json::to_value(work::room(&name)?),
             Task::File { name } => serde_json::to_value(work::file(&name)?),
             Task::Snapshot { name, label } => {

@@ -1,7 +1,7 @@
 //! Removes a volume from this node: its disk, its section of the configuration and its unit link, and nothing else.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use palisade_conf::{Config, HostIdentity, HostKind, MetaDisk, Resource};
 
@@ -12,12 +12,16 @@ use crate::layout::Layout;
 use crate::message::{Change, Note};
 use crate::storage::Disk;
 
-/// Fails if the volume cannot be removed with its data, or if another resource needs it.
-pub fn check(name: &str) -> Result<(), String> {
+/// Fails if the volume cannot be removed with its data, or if another resource needs it. Returns the path of a disk that
+/// the configuration names and that would not be removed.
+pub fn check(name: &str) -> Result<Option<PathBuf>, String> {
     let config = look::configuration()?;
-    let Some(noted) = plan(name, true, config.as_ref())? else { return Ok(()) };
+    let Some(noted) = plan(name, true, config.as_ref())? else { return Ok(None) };
     check_others(&noted, config.as_ref())?;
-    noted.disk.as_ref().map_or(Ok(()), Disk::check_remove)
+    match &noted.disk {
+        Some(disk) => disk.check_remove().map(|()| None),
+        None => Ok(work::own_path(&noted.layout)),
+    }
 }
 
 /// Removes what there is of the volume. Without `data`, only a volume that was begun and holds none.
@@ -122,7 +126,7 @@ fn check_others(noted: &Note, config: Option<&Config>) -> Result<(), String> {
 /// Whether a resource is stacked on another one, or resyncs after it.
 fn refers_to(resource: &Resource, layout: &Layout) -> bool {
     let name = &layout.name;
-    let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    let host = crate::nodes::own_name();
     let view = resource.view_as(&HostIdentity { name: host, addresses: Vec::new() }).ok();
     let volumes = view.iter().flat_map(|view| &view.volumes);
     let mut after = volumes.filter_map(|volume| volume.attach_options.value("resync-after"));

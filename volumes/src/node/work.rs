@@ -52,7 +52,6 @@ pub fn carry_out(task: Task) -> Result<(), String> {
             let _ = tool::drbdsetup(&["forget-peer", &name, &id.to_string()]);
             Ok(())
         }
-        Task::CheckRemove { name } => remove::check(&name),
         Task::Remove { name, data } => remove::run(&name, data),
         Task::Grow { name, bytes } => own_disk(&name)?.grow(disk_bytes(bytes)),
         Task::SetSize { name, bytes } => {

@@ -1,7 +1,6 @@
-//! What clients and the running process say to each other on the control socket, in the frames of `palisade-control`.
+//! The control socket of `palisade-tiebreaker`: its messages, and a client.
 
-use crate::needed;
-use palisade_control::{FrameDecoder, FrameError, ResourceStatus, encode};
+use crate::{FrameDecoder, FrameError, ResourceStatus, encode};
 use serde::{Deserialize, Serialize};
 use std::fs::{File, TryLockError};
 use std::io::{self, Read, Write};
@@ -41,7 +40,16 @@ pub struct Shown {
     /// Whose it is, where each cluster has a file.
     pub cluster: Option<String>,
     /// Who has quorum only because of this process.
-    pub needed_by: Vec<needed::Peer>,
+    pub needed_by: Vec<Dependent>,
+}
+
+/// A peer that needs the vote.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Dependent {
+    /// Its connection name.
+    pub name: String,
+    /// Its device is in use: without the vote its I/O freezes or fails.
+    pub primary: bool,
 }
 
 /// Parts of the answer. The last one is [`Answer::Done`] or [`Answer::Refused`].
@@ -61,15 +69,24 @@ pub enum Answer {
 /// Why the running process could not be asked.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// Nothing listens on the socket.
     #[error(
         "No palisade-tiebreaker answers at {path}: {source}. Start it with 'systemctl start palisade-tiebreaker' or \
          'palisade-tiebreaker run', or name its socket with --socket."
     )]
-    Connect { path: PathBuf, source: io::Error },
+    Connect {
+        /// The socket.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The connection failed before the answer was complete.
     #[error("The answer of the running palisade-tiebreaker broke off: {0}.")]
     Broken(#[from] io::Error),
+    /// The answer is invalid.
     #[error("The running palisade-tiebreaker is of another version: {0}. Restart it.")]
     Frame(#[from] FrameError),
+    /// The request was refused.
     #[error("{0}")]
     Refused(String),
 }
@@ -97,6 +114,19 @@ pub fn wait_for_end(socket: &Path) -> io::Result<()> {
             Err(TryLockError::WouldBlock) => std::thread::sleep(POLL),
         }
     }
+}
+
+/// The resources that the tiebreaker of this host votes for. Empty if none answers.
+#[must_use]
+pub fn resources() -> Vec<ResourceStatus> {
+    let mut resources = Vec::new();
+    // Most hosts run none.
+    let _ = ask(Path::new(SOCKET), &Request::Status, |answer| {
+        if let Answer::Resource(shown) = answer {
+            resources.push(shown.status);
+        }
+    });
+    resources
 }
 
 /// Asks the running process; `part` gets the answer piece by piece.
