@@ -80,8 +80,9 @@ impl Core {
         self.compare_and_go(n, v, pdsk, occasion, None)
     }
 
-    /// One end of this connection is a Primary that cannot serve: it has no quorum, or no data apart from its only peer's. It
-    /// will be demoted, so both must keep trying, whether the rival Primary is the other end or a third node.
+    /// One of two rival Primaries cannot serve: it has no quorum, or no data apart from its only peer's. It will be demoted, so
+    /// both ends of this connection must keep trying. A rival that is a third node does not tell, but only one can have quorum.
+    /// A kernel gives up in that case, and so does this node towards it.
     pub(crate) fn one_primary_will_yield(&self, n: NodeId) -> bool {
         let votes = self.cfg.resource.quorum != QuorumOption::Off;
         let no_data = |disk: DiskState| self.conns.len() == 1 && disk <= DiskState::Inconsistent;
@@ -90,7 +91,9 @@ impl Core {
         };
         let cannot =
             votes && self.short_of_quorum(&self.st) || self.st.devs.values().any(|d| no_data(d.disk));
-        self.is_primary() && cannot || self.connects_as_primary(n) && self.peer_devices(n).any(peer_cannot)
+        let (here, there) = (self.is_primary(), self.connects_as_primary(n));
+        let is_third = self.is_engine(n) && !(here && there);
+        votes && is_third || here && cannot || there && self.peer_devices(n).any(peer_cannot)
     }
 
     /// Another Primary has quorum, and this one has none.
