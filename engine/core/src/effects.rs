@@ -62,7 +62,12 @@ impl Core {
         for v in self.vnrs() {
             self.write_flags(v);
             self.disk_changes(old, v);
-            if self.st.peers_of(v).any(|(n, p)| p.pdsk != old.pdsk(n, v)) {
+            let promoted = old.role != Role::Primary && self.is_primary();
+            if self
+                .st
+                .peers_of(v)
+                .any(|(n, p)| p.pdsk != old.pdsk(n, v) || promoted && self.resync_left_bits(n, v))
+            {
                 self.todo(Todo::Level(v));
             }
             if self.st.peers_of(v).any(|(n, p)| has_data(p.pdsk) && !has_data(old.pdsk(n, v))) {

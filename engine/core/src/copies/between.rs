@@ -77,6 +77,15 @@ impl Core {
         }
     }
 
+    /// A resync with this peer has ended, and blocks are still marked for it. `awaited.rs` returns to those only after a pause
+    /// without writes, which a Primary may never have.
+    pub(crate) fn resync_left_bits(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.is_engine(n)
+            && self.pds.get(&(n, v)).is_some_and(|p| p.resync_done_sectors > 0)
+            && self.st.rests_beside(n, v, DiskState::UpToDate)
+            && self.bits_towards(n, v) > self.verify_found(n, v)
+    }
+
     /// Both disks have all that a Primary wrote.
     fn both_follow_a_primary(&self, n: NodeId, v: VolumeNr) -> bool {
         self.st.disk(v) == DiskState::UpToDate
