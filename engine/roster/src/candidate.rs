@@ -37,6 +37,13 @@ impl Candidate {
         Self { term, promised: NodeMask::EMPTY, newest: None, renews: false }
     }
 
+    /// Starts an election for a Primary that has users. It succeeds only if no other Primary has proposed a roster since
+    /// this promotion's.
+    #[must_use]
+    pub fn renewing(term: Term) -> Self {
+        Self { renews: true, ..Self::new(term) }
+    }
+
     /// What to send to a voter, unless its promise counts already.
     #[must_use]
     pub fn request(&self, to: NodeId) -> Option<Request> {
@@ -71,9 +78,7 @@ impl Candidate {
     /// What is missing. More replies may change that, except for [`NotElected::Deposed`].
     pub fn elect(&self, fenced: Option<NodeId>) -> Result<Owner, NotElected> {
         let newest = self.newest.ok_or(NotElected::NoQuorum)?;
-        // A roster that follows a decided one is recorded by one of its holders first, so together they know of it.
-        let unanimous = Condition::ElectAloneOnlyIfDecided.met(newest.decided)
-            && Condition::ElectAloneOnlyByAllHolders.met(self.promised.contains(newest.holders));
+        let unanimous = newest.is_unanimous(self.promised);
         if !Condition::ElectByQuorum.met(unanimous || newest.is_majority(self.promised, fenced)) {
             return Err(NotElected::NoQuorum);
         }

@@ -23,6 +23,7 @@
 //! 3. Call [`Owner::restarted`] before using a connection to a node that may have lost its cache or its record.
 //! 4. Copy a block in a resync only while every write to it has reached the source, and none is issued.
 
+mod bytes;
 mod candidate;
 mod condition;
 #[cfg(test)]
@@ -32,6 +33,7 @@ mod owner;
 mod roster;
 mod voter;
 
+pub use bytes::Encoded;
 pub use candidate::{Candidate, NotElected};
 pub use nodes::{NODES_MAX, NodeId, NodeMask};
 pub use owner::{Owner, Refused};

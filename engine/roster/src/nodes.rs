@@ -62,7 +62,19 @@ impl fmt::Display for NodeId {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Hash)]
 pub struct NodeMask(pub u64);
 
+impl FromIterator<NodeId> for NodeMask {
+    fn from_iter<I: IntoIterator<Item = NodeId>>(nodes: I) -> Self {
+        nodes.into_iter().fold(Self::EMPTY, Self::with)
+    }
+}
+
 impl NodeMask {
+    /// The nodes of the set that satisfy a condition.
+    #[must_use]
+    pub fn filter(self, condition: impl Fn(NodeId) -> bool) -> Self {
+        self.iter().filter(|n| condition(*n)).collect()
+    }
+
     /// No node.
     pub const EMPTY: Self = Self(0);
 

@@ -97,22 +97,32 @@ impl Owner {
 
     /// Decides the latest proposal if enough voters have recorded it. `fenced` is a node that is fenced now.
     pub fn decide(&mut self, fenced: Option<NodeId>) {
-        // No election succeeds without a holder of one of the rosters that it may find.
-        let witnesses =
-            if Condition::DecideAloneOnlyByAllListed.applies() { self.listed } else { self.base.holders };
-        let unanimous =
-            Condition::DecideAloneOnlyIfDecided.met(self.base.decided) && self.recorded.contains(witnesses);
-        if !self.roster.decided
-            && Condition::DecideByQuorum.met(unanimous || self.base.is_majority(self.recorded, fenced))
-        {
+        if !self.roster.decided && Condition::DecideByQuorum.met(self.is_quorum(self.recorded, fenced)) {
             self.roster.decided = true;
             (self.base, self.listed, self.recorded) = (self.roster, self.roster.holders, NodeMask::EMPTY);
         }
     }
 
+    fn is_quorum(&self, votes: NodeMask, fenced: Option<NodeId>) -> bool {
+        // No election succeeds without a holder of one of the rosters that it may find.
+        let witnesses =
+            if Condition::DecideAloneOnlyByAllListed.applies() { self.listed } else { self.base.holders };
+        let unanimous =
+            Condition::DecideAloneOnlyIfDecided.met(self.base.decided) && votes.contains(witnesses);
+        unanimous || self.base.is_majority(votes, fenced)
+    }
+
+    /// Whether the latest proposal is decided once the `reachable` voters have replied. If it is decided already: whether
+    /// they could decide the next one.
+    #[must_use]
+    pub fn can_decide(&self, reachable: NodeMask) -> bool {
+        let votes = self.recorded.or(reachable);
+        !votes.and(self.base.holders).is_empty() && self.is_quorum(votes, None)
+    }
+
     fn propose(&mut self, voters: NodeMask, holders: NodeMask) {
         let version = Version { number: self.roster.version.number + 1, ..self.roster.version };
-        self.roster = Roster { version, voters, holders, decided: false };
+        self.roster = Roster { version, voters, holders, decided: false, ..self.roster };
         self.listed = self.listed.or(holders);
         self.current = self.current.and(holders);
         if Condition::CountVotesPerProposal.applies() {
@@ -172,7 +182,7 @@ impl Owner {
     pub fn renew(self, above: Term) -> Candidate {
         let own = self.roster.version.term;
         let round = own.round.max(above.round).saturating_add(1);
-        Candidate { renews: true, ..Candidate::new(Term { round, ..own }) }
+        Candidate::renewing(Term { round, ..own })
     }
 }
 

@@ -25,6 +25,8 @@ pub struct Version {
 /// Who votes on a volume, and who has its data.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Roster {
+    /// Random, and the same for all rosters since the first. Rosters of different lineages must never meet.
+    pub lineage: u64,
     /// Unique to this roster.
     pub version: Version,
     /// The nodes of which a quorum is a majority.
@@ -39,12 +41,25 @@ impl Roster {
     /// The roster of a volume whose holders are equal and have never had a Primary.
     #[must_use]
     pub fn first(voters: NodeMask, holders: NodeMask) -> Self {
-        Self { version: Version::default(), voters: voters.or(holders), holders, decided: true }
+        Self { lineage: 0, version: Version::default(), voters: voters.or(holders), holders, decided: true }
     }
 
     /// The one of the two that knows more.
-    pub(crate) fn newer(self, other: Self) -> Self {
+    #[must_use]
+    pub fn newer(self, other: Self) -> Self {
         if (other.version, other.decided) > (self.version, self.decided) { other } else { self }
+    }
+
+    /// Whether `votes` suffice for an election that finds this roster, if one of them is a holder.
+    #[must_use]
+    pub fn is_quorum(&self, votes: NodeMask) -> bool {
+        self.is_unanimous(votes) || self.is_majority(votes, None)
+    }
+
+    /// A roster that follows a decided one is recorded by one of its holders first, so together they know of it.
+    pub(crate) fn is_unanimous(&self, votes: NodeMask) -> bool {
+        Condition::ElectAloneOnlyIfDecided.met(self.decided)
+            && Condition::ElectAloneOnlyByAllHolders.met(votes.contains(self.holders))
     }
 
     /// Whether `votes` are a majority. Of two voters, a `fenced` one counts as if it had voted: only one can be fenced at a

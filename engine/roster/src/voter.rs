@@ -40,6 +40,18 @@ impl Voter {
         Self(Some(Record { promised: roster.version.term, roster }))
     }
 
+    /// The newest roster that it was given.
+    #[must_use]
+    pub fn roster(&self) -> Option<Roster> {
+        self.0.map(|record| record.roster)
+    }
+
+    /// The highest term that it has promised.
+    #[must_use]
+    pub fn promised(&self) -> Option<Term> {
+        self.0.map(|record| record.promised)
+    }
+
     /// Obeys a request, or ignores it.
     pub fn handle(&mut self, request: Request) {
         match (&mut self.0, request) {

@@ -1,0 +1,162 @@
+//! The encoding that disks, state files and packets share. Numbers are big-endian.
+//!
+//! | value | bytes | fields |
+//! | --- | --- | --- |
+//! | term | 16 | round, promotion |
+//! | roster | 44 | lineage (8), term, number (8), voters (4), holders (4), decided (4); all zero for none |
+//! | voter | 60 | promised term, roster; all zero for a blank voter |
+
+use crate::nodes::NodeMask;
+use crate::roster::{Roster, Term, Version};
+use crate::voter::{Record, Voter};
+
+/// A value with an encoding of `LEN` bytes.
+pub trait Encoded: Sized {
+    /// The length of the encoding.
+    const LEN: usize;
+
+    /// Appends the encoding.
+    fn encode(&self, out: &mut Vec<u8>);
+
+    /// Takes a value from the front of `bytes`. `None` if they are too short, or encode no valid value.
+    fn decode(bytes: &mut &[u8]) -> Option<Self>;
+}
+
+impl Encoded for u64 {
+    const LEN: usize = 8;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.to_be_bytes());
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        bytes.split_off(..Self::LEN)?.try_into().ok().map(Self::from_be_bytes)
+    }
+}
+
+impl Encoded for u32 {
+    const LEN: usize = 4;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.to_be_bytes());
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        bytes.split_off(..Self::LEN)?.try_into().ok().map(Self::from_be_bytes)
+    }
+}
+
+impl Encoded for NodeMask {
+    const LEN: usize = u32::LEN;
+
+    /// The upper half of a mask names no node.
+    fn encode(&self, out: &mut Vec<u8>) {
+        (self.0 as u32).encode(out);
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        u32::decode(bytes).map(|mask| Self(mask.into()))
+    }
+}
+
+impl Encoded for Term {
+    const LEN: usize = 2 * u64::LEN;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.round.encode(out);
+        self.promotion.encode(out);
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self { round: u64::decode(bytes)?, promotion: u64::decode(bytes)? })
+    }
+}
+
+/// What stands for no roster.
+fn zero() -> Roster {
+    Roster { decided: false, ..Roster::first(NodeMask::EMPTY, NodeMask::EMPTY) }
+}
+
+impl Encoded for Option<Roster> {
+    const LEN: usize = Term::LEN + 2 * u64::LEN + 2 * NodeMask::LEN + u32::LEN;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        let Roster { lineage, version, voters, holders, decided } = self.unwrap_or_else(zero);
+        lineage.encode(out);
+        version.term.encode(out);
+        version.number.encode(out);
+        voters.encode(out);
+        holders.encode(out);
+        u32::from(decided).encode(out);
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let lineage = u64::decode(bytes)?;
+        let version = Version { term: Term::decode(bytes)?, number: u64::decode(bytes)? };
+        let (voters, holders) = (NodeMask::decode(bytes)?, NodeMask::decode(bytes)?);
+        let decided = u32::decode(bytes).filter(|flag| *flag <= 1)? == 1;
+        let roster = Roster { lineage, version, voters, holders, decided };
+        if roster == zero() {
+            return Some(None);
+        }
+        (!holders.is_empty() && voters.contains(holders)).then_some(Some(roster))
+    }
+}
+
+impl Encoded for Voter {
+    const LEN: usize = Term::LEN + <Option<Roster>>::LEN;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0.map(|record| record.promised).unwrap_or_default().encode(out);
+        self.roster().encode(out);
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let promised = Term::decode(bytes)?;
+        match <Option<Roster>>::decode(bytes)? {
+            None => (promised == Term::default()).then_some(Self(None)),
+            Some(roster) => {
+                (promised >= roster.version.term).then_some(Self(Some(Record { promised, roster })))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encoded(voter: Voter) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        voter.encode(&mut bytes);
+        bytes
+    }
+
+    fn sample() -> Record {
+        let version = Version { term: Term { round: 3, promotion: 4 }, number: 5 };
+        let roster = Roster { lineage: 8, version, voters: NodeMask(7), holders: NodeMask(6), decided: true };
+        Record { promised: Term { round: 9, promotion: 2 }, roster }
+    }
+
+    #[test]
+    fn the_format_is_fixed() {
+        let voter = Voter(Some(sample()));
+        let words = [0, 9, 0, 2, 0, 8, 0, 3, 0, 4, 0, 5, 7, 6, 1];
+        let bytes: Vec<u8> = words.into_iter().flat_map(u32::to_be_bytes).collect();
+        assert_eq!(encoded(voter), bytes);
+        assert_eq!(Voter::decode(&mut &bytes[..]), Some(voter));
+        assert_eq!(encoded(Voter(None)), [0; Voter::LEN]);
+        assert_eq!(Voter::decode(&mut &[0; Voter::LEN][..]), Some(Voter(None)));
+    }
+
+    #[test]
+    fn invalid_records_are_rejected() {
+        let valid = sample();
+        let with =
+            |holders| Record { roster: Roster { holders: NodeMask(holders), ..valid.roster }, ..valid };
+        for record in [with(0), with(8), Record { promised: Term::default(), ..valid }] {
+            assert_eq!(Voter::decode(&mut &encoded(Voter(Some(record)))[..]), None, "{record:?}");
+        }
+        assert_eq!(Voter::decode(&mut &encoded(Voter(Some(valid)))[1..]), None);
+    }
+}
