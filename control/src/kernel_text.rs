@@ -149,6 +149,7 @@ impl Object<'_> {
                 _ => None,
             }),
             quorum: self.fields.get("quorum") != Some(&"no"),
+            guarantee: None,
             backing_dev: self.fields.get("backing_dev").filter(|d| **d != "none").map(|d| (*d).to_owned()),
             statistics,
         })

@@ -59,6 +59,6 @@ pub use running::{
 pub use settings::{Engine, ResourceSettings, Settings, SettingsError};
 pub use state::{ConnectionState, DiskState, ReplicationState, Role, UnknownState, WriteOrdering};
 pub use status::{
-    ConnectionStatus, DeviceStatistics, DeviceStatus, Obstacles, PathStatus, PeerDeviceStatus,
+    ConnectionStatus, DeviceStatistics, DeviceStatus, Guarantee, Obstacles, PathStatus, PeerDeviceStatus,
     ResourceStatus, ResyncSuspended, SyncDetails, VerifyDetails,
 };

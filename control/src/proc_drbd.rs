@@ -84,6 +84,7 @@ fn volume_of(line: &str, counters: &str, volume: u16, minor: u32) -> Option<Volu
             client: false,
             open: None,
             quorum: true,
+            guarantee: None,
             backing_dev: None,
             statistics: None,
         },

@@ -1,4 +1,4 @@
-//! Which engine serves a resource.
+//! Which engine serves a resource, and whether it uses the roster.
 //!
 //! `/etc/palisade/palisade.toml` may say so:
 //!
@@ -6,6 +6,8 @@
 //! engine = "bundled"        # or "kernel", for every resource
 //! [resource.r0]
 //! engine = "kernel"         # for this one
+//! [resource.r1]
+//! roster = true             # also valid for every resource
 //! ```
 //!
 //! Where it is silent, the kernel serves what its module knows and the bundled engine the rest.
@@ -41,6 +43,9 @@ pub struct Settings {
     /// Engine of every resource that has none of its own.
     #[serde(default)]
     pub engine: Option<Engine>,
+    /// The same for the roster.
+    #[serde(default)]
+    pub roster: bool,
     /// Settings of single resources.
     #[serde(default)]
     pub resource: BTreeMap<String, ResourceSettings>,
@@ -53,6 +58,9 @@ pub struct ResourceSettings {
     /// Its engine.
     #[serde(default)]
     pub engine: Option<Engine>,
+    /// Whether it uses the roster.
+    #[serde(default)]
+    pub roster: Option<bool>,
 }
 
 /// Why the settings could not be read.
@@ -109,6 +117,18 @@ impl Settings {
     pub fn engine_of(&self, resource: &str) -> Option<Engine> {
         self.resource.get(resource).and_then(|r| r.engine).or(self.engine)
     }
+
+    /// Whether the roster is enabled for any resource.
+    #[must_use]
+    pub fn has_any_roster(&self) -> bool {
+        self.roster || self.resource.values().any(|r| r.roster == Some(true))
+    }
+
+    /// Whether the roster is enabled for a resource.
+    #[must_use]
+    pub fn has_roster(&self, resource: &str) -> bool {
+        self.resource.get(resource).and_then(|r| r.roster).unwrap_or(self.roster)
+    }
 }
 
 #[cfg(test)]
@@ -121,6 +141,9 @@ mod tests {
             toml::from_str("engine = \"bundled\"\n[resource.r0]\nengine = \"kernel\"\n").unwrap();
         assert_eq!(s.engine_of("r0"), Some(Engine::Kernel));
         assert_eq!(s.engine_of("r1"), Some(Engine::Bundled));
+        assert!(!s.has_roster("r0"));
+        let s: Settings = toml::from_str("roster = true\n[resource.r0]\nroster = false\n").unwrap();
+        assert_eq!([s.has_roster("r0"), s.has_roster("r1")], [false, true]);
     }
 
     #[test]

@@ -98,6 +98,31 @@ pub struct DeviceStatus {
     /// Counters, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statistics: Option<DeviceStatistics>,
+    /// Absent unless the roster is enabled; not part of the schema.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guarantee: Option<Guarantee>,
+}
+
+impl DeviceStatus {
+    /// Whether its roster is in force.
+    #[must_use]
+    pub fn is_guaranteed(&self) -> bool {
+        self.guarantee == Some(Guarantee::InForce)
+    }
+}
+
+/// Whether the roster of a volume is in force (`docs/guarantee.md`), and if not, why.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Guarantee {
+    /// It is.
+    InForce,
+    /// The options rule it out.
+    UnsuitableOptions,
+    /// The peer with this node id runs without the roster.
+    UnsuitablePeer(i32),
+    /// It begins when all nodes are connected and all replicas are equal.
+    Waiting,
 }
 
 /// Counters of a volume.
@@ -394,6 +419,12 @@ fn objects<'a>(
 }
 
 impl ResourceStatus {
+    /// Whether the roster of every volume is in force.
+    #[must_use]
+    pub fn is_guaranteed(&self) -> bool {
+        !self.devices.is_empty() && self.devices.iter().all(DeviceStatus::is_guaranteed)
+    }
+
     /// Reads what the reference's `status --json` prints.
     ///
     /// # Errors

@@ -32,6 +32,9 @@ struct Explained {
     name: String,
     role: Role,
     troubles: Vec<Trouble>,
+    /// The roster of every volume is in force.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    guaranteed: bool,
     #[serde(skip)]
     runs: bool,
 }
@@ -76,12 +79,14 @@ fn explain(
         name: status.name.clone(),
         role: status.role,
         troubles: trouble::of(status),
+        guaranteed: status.is_guaranteed(),
         runs: true,
     };
     let broken = |name: &str, trouble, runs| Explained {
         name: name.to_owned(),
         role: Role::Unknown,
         troubles: vec![trouble],
+        guaranteed: false,
         runs,
     };
     let is_wanted = |name: &str| wanted.is_none_or(|wanted| wanted == name);
@@ -126,7 +131,8 @@ fn explain(
 fn text(one: &Explained) -> String {
     let Explained { name, role, troubles, .. } = one;
     if troubles.is_empty() {
-        return format!("{name}: it is {role}, connected to all its nodes, and current.\n");
+        let guarantee = if one.guaranteed { " It has the guarantee." } else { "" };
+        return format!("{name}: it is {role}, connected to all its nodes, and current.{guarantee}\n");
     }
     let mut text = String::new();
     for trouble in troubles {

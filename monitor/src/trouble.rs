@@ -1,6 +1,8 @@
 //! What is wrong with a resource, why, and which commands end it. [`of`] is the one place that judges a state for people:
 //! `palisade explain`, `palisade top` and `palisade doctor` say what it says.
 
+mod guarantee;
+
 use std::time::Duration;
 
 use palisade_control::{
@@ -56,7 +58,8 @@ pub fn of(resource: &ResourceStatus) -> Vec<Trouble> {
     found.extend(resource.devices.iter().filter_map(|device| look.disk(device)));
     found.sort_by_key(|trouble| std::cmp::Reverse(trouble.level));
     found.iter_mut().for_each(|trouble| trouble.since = began(resource, &trouble.about));
-    // Not before: the age of a disk's state is not that of its reader. No other trouble has a lower level.
+    // Not before: the age of a disk's state is not the age of these. They matter least.
+    found.extend(resource.devices.iter().filter_map(|device| guarantee::missing(resource, device)));
     found.extend(look.readers());
     found
 }

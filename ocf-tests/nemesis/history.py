@@ -97,6 +97,7 @@ class Kind(enum.StrEnum):
     SPLIT_BRAIN = "split-brain"
     DIED = "died"
     HANGS = "hangs"
+    DISSOLVED = "dissolved"
 
 
 @dataclass

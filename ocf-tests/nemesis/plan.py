@@ -57,20 +57,23 @@ class Plan:
     suspend_io: bool
     short_timeouts: bool
     steps: list[Step]
+    roster: bool = False
 
     def __str__(self) -> str:
-        return f"seed={self.seed} layout={self.layout.name}"
+        return f"seed={self.seed} layout={self.layout.name}{' roster' if self.roster else ''}"
 
 
-def create(seed: int, layout: Layout, seconds: float, kinds: list[str] | None = None) -> Plan:
+def create(seed: int, layout: Layout, seconds: float, kinds: list[str] | None = None, roster: bool = False) -> Plan:
     """With `kinds`, only those faults are drawn."""
     rng = random.Random(f"{seed} options")
     # A large volume has chunks in more extents than the smallest activity log holds.
     size, chunk_count = rng.choice([(40 * MIB, 24)] * 7 + [(400 * MIB, 160)])
     # The last MiB holds the metadata.
     chunks = sorted(rng.sample(range(0, (size - MIB) // blocks.SIZE, blocks.CHUNK), chunk_count))
+    # A resize dissolves the roster.
+    steps = [step for step in _schedule(seed, layout, seconds, kinds) if not (roster and step.kind == "resize")]
     return Plan(seed, layout, seconds, size, chunks, quorum=not layout.fencing, suspend_io=rng.random() < 0.25,
-                short_timeouts=rng.random() < 0.67, steps=_schedule(seed, layout, seconds, kinds))
+                short_timeouts=rng.random() < 0.67, steps=steps, roster=roster)
 
 
 def _schedule(seed: int, layout: Layout, seconds: float, kinds: list[str] | None) -> list[Step]:

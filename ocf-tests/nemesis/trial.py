@@ -26,6 +26,8 @@ TIMEOUT = 90
 STUCK_AFTER = 45
 RECOVERY_TIMEOUT = 180
 UNDO_INTERVAL = 4
+ROSTER_FOUNDED = "the roster is in force"
+ROSTER_DISSOLVED = "the roster is not in force"
 
 
 class Trial:
@@ -51,6 +53,12 @@ class Trial:
 
         if not wait_until(skip_initial_sync, TIMEOUT, 0.3) or self._await_recovery():
             raise HarnessError(f"the new cluster is not healthy: {' '.join(status.problems(cluster))}")
+
+        def has_roster() -> bool:
+            return all(ROSTER_FOUNDED in cluster.node_log(node) for node in layout.nodes)
+
+        if cluster.plan.roster and not wait_until(has_roster, TIMEOUT, 0.3):
+            raise HarnessError("the new cluster has no roster")
         for node in layout.engines:
             self.clients.start(node)
         if not wait_until(lambda: any(write.ok for write in self.history.writes), TIMEOUT):
@@ -125,6 +133,8 @@ class Trial:
             history.states += timeline.parse_log(node, log, cluster.epoch)
             for line in re.findall(".*panicked.*", log):
                 history.observe(Kind.DIED, line)
+            for line in re.findall(f".*{ROSTER_DISSOLVED}.*", log):
+                history.observe(Kind.DISSOLVED, f"{node}: {line}")
         for node, disk in cluster.disks.items():
             history.disks += (DiskChange(node, at - cluster.zero, block, number, by_power_cut)
                               for at, block, number, by_power_cut in disk.changes())

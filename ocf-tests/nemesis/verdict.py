@@ -12,10 +12,11 @@ EXAMPLES_PER_KIND = 3
 
 
 class Verdict:
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: History, roster: bool) -> None:
+        """With the roster, no failure is known."""
         self._history = history
         violations = check(history)
-        self._named = list(zip(violations, known.classify(history, violations, known.listed_names())))
+        self._named = list(zip(violations, known.classify(history, violations, set() if roster else known.listed_names())))
         self.errors = Counter(violation.kind for violation, name in self._named if name is None)
         self.known = Counter(name for _, name in self._named if name is not None)
 

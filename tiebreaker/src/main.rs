@@ -17,6 +17,7 @@ mod sessions;
 mod show;
 mod sources;
 mod voter;
+mod votes;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use config::Place;
@@ -53,6 +54,9 @@ enum Verb {
         /// Serve metrics for Prometheus there; a port alone is one of this host only
         #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = metrics_address)]
         metrics: Option<SocketAddr>,
+        /// Directory for the votes of resources that use the roster
+        #[arg(long, value_name = "DIRECTORY", default_value = "/var/lib/palisade-tiebreaker")]
+        state: PathBuf,
     },
     /// Show all resources, and who needs this vote now
     Status {
@@ -86,7 +90,7 @@ fn main() -> ExitCode {
     let place = Place { path: config, host };
     let done = match verb {
         Verb::Check => check(&place),
-        Verb::Run { metrics } => run(&Options { place, socket, metrics }),
+        Verb::Run { metrics, state } => run(&Options { place, socket, metrics, state }),
         Verb::Status { json, metrics } => status(&socket, json, metrics),
         Verb::Reload => ask(&socket, &Request::Reload),
         Verb::Stop { force } => stop(&socket, force),

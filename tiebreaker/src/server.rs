@@ -7,9 +7,11 @@ use crate::plan::{Name, Plan};
 use crate::sessions::{Sessions, Wish};
 use crate::sources::{Loop, Source, Sources, VoterId};
 use crate::voter::Voter;
-use mio::{Events, Interest, Poll, Registry, Token};
+use crate::votes::Votes;
+use mio::{Events, Interest, Poll, Registry, Token, Waker};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use palisade_control::tiebreaker::{Answer, Request, Shown, lock_path};
+use palisade_control::{Settings, SettingsError};
 use palisade_core::types::Time;
 use palisade_host::notify::Notifier;
 use palisade_host::system;
@@ -46,6 +48,8 @@ pub struct Options {
     pub socket: PathBuf,
     /// Where Prometheus asks.
     pub metrics: Option<SocketAddr>,
+    /// The directory of the state file.
+    pub state: PathBuf,
 }
 
 /// Why the process cannot go on.
@@ -53,6 +57,10 @@ pub struct Options {
 pub enum Error {
     #[error("{0}")]
     Configuration(#[from] crate::config::Wrong),
+    #[error("{0}")]
+    Settings(#[from] SettingsError),
+    #[error("Cannot use the state directory {path}: {source}. Name another one with --state.")]
+    State { path: PathBuf, source: io::Error },
     #[error(
         "Another palisade-tiebreaker runs here with the socket {0}. 'palisade-tiebreaker reload' has it read its \
          configuration again. To run a second one, for other resources, give it another --socket."
@@ -77,11 +85,13 @@ pub enum Error {
 struct Watch {
     registry: Registry,
     sources: Sources,
+    votes: Votes,
 }
 
 impl Watch {
     fn now(&mut self) -> Loop<'_> {
-        Loop { registry: &self.registry, sources: &mut self.sources, now: Time(system::now_ns()) }
+        let Self { registry, sources, votes } = self;
+        Loop { registry, sources, votes, now: Time(system::now_ns()) }
     }
 }
 
@@ -164,7 +174,12 @@ impl Server {
             listener.map_err(|source| Error::Metrics { address, source })
         });
         let poll = Poll::new()?;
-        let watch = Watch { registry: poll.registry().try_clone()?, sources: Sources::default() };
+        let mut sources = Sources::default();
+        let waker = Waker::new(poll.registry(), sources.add(Source::Votes))?;
+        // After the signals are blocked, because it starts a thread.
+        let votes = Votes::open(&options.state, Settings::load()?, waker)
+            .map_err(|source| Error::State { path: options.state.clone(), source })?;
+        let watch = Watch { registry: poll.registry().try_clone()?, sources, votes };
         let mut server = Self {
             poll,
             watch,
@@ -205,6 +220,7 @@ impl Server {
         let mut events = Events::with_capacity(EVENTS_MAX);
         let mut tokens: Vec<Token> = Vec::with_capacity(EVENTS_MAX);
         while !self.is_over() {
+            self.watch.votes.write();
             let wait = self.deadline().map(|at| at.since(Time(system::now_ns())));
             match self.poll.poll(&mut events, wait) {
                 Err(e) if e.kind() == ErrorKind::Interrupted => continue,
@@ -265,7 +281,18 @@ impl Server {
                 }
                 self.serve(id);
             }
+            Some(Source::Votes) => self.votes_written(),
             None => {}
+        }
+    }
+
+    fn votes_written(&mut self) {
+        let Some((waiters, ok)) = self.watch.votes.written() else { return };
+        for (id, write) in waiters {
+            if let Some(voter) = self.voters.get_mut(&id) {
+                voter.vote_stored(write, ok);
+                self.settle(id);
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! What the event loop hears from: each registered descriptor has a token, and each token one of these behind it.
 
+use crate::votes::Votes;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use palisade_core::types::{NodeId, Time};
@@ -29,6 +30,8 @@ pub enum Source {
     Metrics,
     /// Who reads the metrics.
     Reader(u64),
+    /// A write of the state file has ended.
+    Votes,
 }
 
 /// All tokens in use. One that was given back is used again, so an event may come for what had the token before: whoever
@@ -67,6 +70,7 @@ impl Sources {
 pub struct Loop<'a> {
     pub registry: &'a Registry,
     pub sources: &'a mut Sources,
+    pub votes: &'a mut Votes,
     pub now: Time,
 }
 

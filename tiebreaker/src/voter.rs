@@ -12,7 +12,7 @@ use crate::sources::{Loop, VoterId};
 use palisade_control::tiebreaker::Dependent;
 use palisade_control::{Refusal, ResourceStatus};
 use palisade_core::config::CoreConfig;
-use palisade_core::io::{AdminId, Command, Input, IoError, LinkError, LogLevel, Output, PeerSpec};
+use palisade_core::io::{AdminId, Command, Input, IoError, IoId, LinkError, LogLevel, Output, PeerSpec};
 use palisade_core::types::{NodeId, Time, VolumeNr};
 use palisade_core::{AdminError, Core};
 use palisade_host::{status, system};
@@ -105,7 +105,9 @@ impl Voter {
             Refusal::new(palisade_control::code::NO_MEMORY).with_info(why)
         })?;
         let (name, resource) = (plan.name.to_string(), plan.resource()?);
+        let has_roster = io.votes.has_roster(&name);
         let core = Core::new(CoreConfig { name, node_id: plan.node_id, resource, seed });
+        let core = if has_roster { core.with_roster() } else { core };
         let mut voter = Self {
             id,
             plan,
@@ -131,6 +133,19 @@ impl Voter {
     fn add_volume(&mut self, vnr: u16, minor: u32, io: &mut Loop<'_>) {
         self.order(Command::NewVolume { vnr: VolumeNr(vnr), minor }, io);
         self.order(Command::SetClient(VolumeNr(vnr)), io);
+        let name = self.plan.name.to_string();
+        if io.votes.has_roster(&name) {
+            self.order(Command::RestoreVote { vnr: VolumeNr(vnr), voter: io.votes.get(&name, vnr) }, io);
+        } else {
+            // The record would be stale when the roster is enabled again.
+            io.votes.forget(&name, vnr);
+        }
+    }
+
+    /// A write of the state file has ended. The core hears of it in the next [`Self::turn`].
+    pub fn vote_stored(&mut self, id: IoId, ok: bool) {
+        self.inbox
+            .push_back(Input::IoDone { id, result: if ok { Ok(bytes::Bytes::new()) } else { Err(IoError) } });
     }
 
     fn add_peer(&mut self, plan: &PeerPlan, io: &mut Loop<'_>) -> Result<(), Refusal> {
@@ -275,6 +290,9 @@ impl Voter {
                 if let Some(link) = self.peer(peer).and_then(|p| p.link.as_mut()) {
                     link.set_codec(receive, ctx);
                 }
+            }
+            Output::StoreVote { id, vnr, voter } => {
+                io.votes.set(&self.plan.name.to_string(), vnr.0, voter, (self.id, id));
             }
             Output::Connect(peer) => self.connect(peer, io),
             Output::CloseLink(peer) => self.close(peer, io),

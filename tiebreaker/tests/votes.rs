@@ -5,6 +5,7 @@
 mod support;
 
 use palisade_control::{Command as Ask, Reply};
+use palisade_metadata::vote_file::VoteFile;
 use palisade_metadata::{DeviceFlags, PeerFlags};
 use serde_json::Value;
 use std::fs::File;
@@ -68,6 +69,7 @@ impl Tiebreaker {
         let mut command = Command::new(TIEBREAKER);
         command.args(args).args(["--host", "n2", "--config"]).arg(self.path("drbd.conf"));
         command.arg("--socket").arg(self.path("run/socket")).stdin(Stdio::null());
+        command.env("PALISADE_CONFIG", self.path("palisade.toml"));
         command
     }
 
@@ -89,7 +91,14 @@ impl Tiebreaker {
 
     fn run(&mut self, args: &[&str]) {
         let log = File::options().create(true).append(true).open(self.path("log")).unwrap();
-        self.child = Some(self.command(&[&["run"], args].concat()).stderr(log).spawn().unwrap());
+        self.child = Some(
+            self.command(&[&["run"], args].concat())
+                .arg("--state")
+                .arg(self.path("state"))
+                .stderr(log)
+                .spawn()
+                .unwrap(),
+        );
         until("the control socket", || self.ask(&["status"]).status.success().then_some(()));
     }
 
@@ -226,12 +235,47 @@ fn the_other_server_takes_over_with_the_vote() {
     cluster.nodes[0].nbd().write(0, &[1; 4096]).unwrap();
     cluster.nodes[0].kill();
     lost(&mut cluster, 1, 0);
-    until("the promotion", || {
-        matches!(cluster.nodes[1].call(Ask::Primary { force: false }), Reply::Ok { .. }).then_some(())
-    });
+    cluster.nodes[1].promote_when_possible();
     let mut device = cluster.nodes[1].nbd();
     assert_eq!(device.read(0, 4096).unwrap(), [1; 4096]);
     device.write(0, &[2; 4096]).unwrap();
+}
+
+#[test]
+fn the_roster_survives_a_restart_and_a_damaged_state_file_is_rewritten() {
+    let setup =
+        Setup { nodes: 3, clients: &[2], quorum: "majority", name: "roster".into(), ..Setup::default() };
+    let mut cluster = Cluster::prepare(&setup);
+    let mut tiebreaker = Tiebreaker::new(&resource(&cluster));
+    std::fs::write(tiebreaker.path("palisade.toml"), "roster = true").unwrap();
+    tiebreaker.run(&[]);
+    for n in 0..2 {
+        cluster.nodes[n].set_roster(true);
+        cluster.up(n);
+    }
+    let (mut cluster, mut tiebreaker) = in_sync(cluster, tiebreaker);
+    cluster.nodes[..2].iter_mut().for_each(support::Node::await_guarantee);
+
+    let second = Tiebreaker::new(&resource(&cluster));
+    std::fs::write(second.path("palisade.toml"), "roster = true").unwrap();
+    let why = second.refused(&["run", "--state", tiebreaker.path("state").to_str().unwrap()]);
+    assert!(why.contains("another palisade-tiebreaker uses it"), "{why}");
+
+    tiebreaker.kill();
+    let path = tiebreaker.path("state/votes");
+    std::fs::write(&path, "damaged").unwrap();
+    tiebreaker.run(&[]);
+    assert!(tiebreaker.log().contains("does not vote until it is readmitted"));
+    until("the readmission", || VoteFile::<()>::open(path.clone()).0.get("roster", 0)?.roster());
+
+    cluster.nodes[0].nbd().write(0, &[1; 4096]).unwrap();
+    cluster.nodes[..2].iter_mut().for_each(support::Node::kill);
+    tiebreaker.kill();
+    tiebreaker.run(&[]);
+    cluster.nodes[1].apply_al();
+    cluster.up(1);
+    cluster.nodes[1].promote_when_possible();
+    assert_eq!(cluster.nodes[1].nbd().read(0, 4096).unwrap(), [1; 4096]);
 }
 
 /// The vote decided when the server was lost, and is not needed again for that.

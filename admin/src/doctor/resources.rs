@@ -33,6 +33,9 @@ pub fn look(
             let text = format!("it is up, {}, and its disks are current.", status.role);
             findings.push(Finding::good(AREA, name, text));
         }
+        if status.is_guaranteed() {
+            findings.push(Finding::good(AREA, name, "it has the guarantee."));
+        }
         findings.extend(troubles.into_iter().map(finding));
     }
 }

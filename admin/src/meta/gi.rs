@@ -33,7 +33,7 @@ pub fn set(job: &mut Job) -> Result<i32, Failure> {
         print("Operation canceled.\n");
         return Ok(0);
     }
-    job.store(&layout, &after)?;
+    job.store_overriding_roster(&layout, &after)?;
     Ok(0)
 }
 

@@ -91,6 +91,12 @@ impl Job {
         })
     }
 
+    /// Like [`Self::store`], for a change to what the disk claims about its data. The roster would overrule that, so the disk's
+    /// record of it is dropped, and the generation identifiers decide.
+    pub fn store_overriding_roster(&self, layout: &Layout, superblock: &Superblock) -> Result<(), Failure> {
+        self.store(layout, &Superblock { vote: None, ..superblock.clone() })
+    }
+
     /// Writes the superblock durably and remembers where it is.
     pub fn store(&self, layout: &Layout, superblock: &Superblock) -> Result<(), Failure> {
         image::write_superblock(&self.device.file, layout, superblock)

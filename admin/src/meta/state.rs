@@ -83,7 +83,7 @@ pub fn outdate(job: &mut Job) -> Result<i32, Failure> {
         return Err(Failure::new(EXIT_INCONSISTENT, "Device is inconsistent."));
     }
     superblock.flags.remove(DeviceFlags::WAS_UP_TO_DATE);
-    job.store(&layout, &superblock)?;
+    job.store_overriding_roster(&layout, &superblock)?;
     Ok(0)
 }
 
@@ -101,7 +101,7 @@ pub fn invalidate(job: &mut Job) -> Result<i32, Failure> {
             }
         }
     }
-    job.store(&layout, &superblock)?;
+    job.store_overriding_roster(&layout, &superblock)?;
     Ok(0)
 }
 

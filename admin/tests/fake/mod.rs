@@ -294,6 +294,7 @@ fn status(state: &State) -> Option<ResourceStatus> {
                 client: v.client,
                 open: Some(false),
                 quorum: true,
+                guarantee: None,
                 backing_dev: v.backing.as_ref().map(|b| b.disk.clone()),
                 statistics: Some(DeviceStatistics { size: 4056, ..DeviceStatistics::default() }),
             })

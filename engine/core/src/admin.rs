@@ -19,6 +19,9 @@ use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 
 pub(crate) type Answer = Result<(), AdminError>;
 
+/// Why a command that says which data counts dissolves the roster.
+pub(crate) const OVERRIDDEN: &str = "an administrator has overridden it";
+
 impl Core {
     pub(crate) fn admin(&mut self, id: AdminId, command: Command) {
         if let Some(answer) = self.command(id, command) {
@@ -28,7 +31,24 @@ impl Core {
 
     /// Carries the command out; `None` when the answer comes later.
     fn command(&mut self, id: AdminId, command: Command) -> Option<Answer> {
+        self.rosters_due();
         match command {
+            Command::Outdate(vnr)
+            | Command::Invalidate { vnr, .. }
+            | Command::InvalidateRemote { vnr, .. }
+            | Command::NewCurrentUuid { vnr, .. } => self.dissolve_roster(vnr, OVERRIDDEN),
+            Command::Connect { discard_my_data: true, .. } => self.dissolve_rosters(OVERRIDDEN),
+            _ => {}
+        }
+        match command {
+            Command::RestoreVote { vnr, voter } => {
+                let client = self.devs.get(&vnr).is_some_and(|d| d.client && d.ldev.is_none());
+                Some(
+                    client
+                        .then(|| self.vote_from_file(vnr, voter))
+                        .ok_or_else(|| ConfigError::HasDisk.into()),
+                )
+            }
             Command::NewVolume { vnr, minor } => Some(self.new_volume(vnr, minor)),
             Command::DelVolume(v) => Some(self.del_volume(v)),
             Command::NewPeer(spec) => Some(self.new_peer(spec)),

@@ -175,6 +175,7 @@ impl Core {
             R::Established if matches!(p.link.peer_repl, R::WFBitMapS | R::WFBitMapT) => Some(Passing::Asked),
             // The verdict of a resize did not come here, and the Primary sends what was added.
             R::Established if p.link.peer_repl == R::SyncSource => Some(Passing::Asked),
+            R::Established if self.roster_in_force(v) => None,
             R::Established
                 if (D::Inconsistent..D::UpToDate).contains(&disk)
                     && s.pdsk == D::UpToDate

@@ -188,6 +188,7 @@ pub(crate) struct VolumeLink {
     pub unacked: u32,
     /// A reconciliation with this peer is pending.
     pub reconciliation: bool,
+    pub seat: crate::roster::Seat,
 }
 
 /// A volume towards a peer.
@@ -244,6 +245,8 @@ pub(crate) struct Handshake {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Link {
     pub phase: Phase,
+    /// Both sides have offered the roster.
+    pub roster: bool,
     /// What the peer has to sign.
     pub challenge: Bytes,
     pub handshake: Handshake,

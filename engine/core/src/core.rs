@@ -70,6 +70,8 @@ pub(crate) enum IoTag {
     ReconcileFlush,
     /// A write of the metadata.
     Meta,
+    /// A write of the state file.
+    Vote,
 }
 
 /// Work that follows from a state change and is done after it (`spec/state-machine.md` §5.2).
@@ -107,6 +109,8 @@ pub(crate) enum Todo {
     Congested(NodeId),
     /// The next step of taking the resource down.
     Down,
+    /// Something that the roster depends on has changed.
+    Roster(VolumeNr),
 }
 
 /// What to do when a handler ended.
@@ -134,6 +138,10 @@ pub struct Core {
     pub(crate) plays_kernel: bool,
     /// What this node offers its peers.
     pub(crate) features: Features,
+    /// See [`Core::with_roster`].
+    pub(crate) offers_roster: bool,
+    /// Some volume's roster waits for a write to be settled.
+    pub(crate) roster_awaits_log: bool,
     pub(crate) me: NodeId,
     pub(crate) now: Time,
     pub(crate) out: VecDeque<Output>,
@@ -208,6 +216,8 @@ impl Core {
             rules: Rules::of(RuleSet::all()),
             plays_kernel: false,
             features: crate::link::FEATURES,
+            offers_roster: false,
+            roster_awaits_log: false,
             me,
             now: Time(0),
             out: VecDeque::new(),
@@ -388,6 +398,7 @@ impl Core {
             Todo::Congested(n) => self.congested(n),
             Todo::Down => self.down_step(),
             Todo::Thaw => self.thaw(),
+            Todo::Roster(v) => self.roster_step(v),
         }
     }
 

@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, VecDeque};
 pub(crate) struct Waiting {
     pub id: BlockId,
     pub op: BlockOp,
+    /// The core's next id when it was queued.
+    pub arrival: u64,
 }
 
 /// A generation that a diskless Primary has followed by another one.
@@ -109,6 +111,7 @@ pub(crate) struct Device {
     pub bm_writes: u64,
     /// Requests of the front end not yet completed.
     pub app_pending: u32,
+    pub agreement: crate::roster::Agreement,
 }
 
 impl Device {
@@ -143,7 +146,7 @@ impl Device {
 
     /// Its lack of quorum must not stop the other volumes: nothing that they depend on was written to it.
     pub fn is_new(&self) -> bool {
-        self.joining || self.never_had_data()
+        (self.joining || self.never_had_data()) && !self.agreement.is_in_force()
     }
 
     /// The volume never had data, as far as this node has seen. A blank disk may be a replacement.

@@ -84,6 +84,7 @@ impl Core {
                 d.unproven.clear();
             }
         }
+        self.vote_from_disk(v);
         // What this node has seen without a disk counts until the disk is current.
         let older =
             self.uuid_set(v).is_some_and(|s| self.devs.get(&v).is_some_and(|d| !s.knows(d.exposed_uuid)));
@@ -117,7 +118,7 @@ impl Core {
     }
 
     /// A peer that is connecting was told that there is no disk, and the two would connect without comparing their data.
-    fn restart_handshakes(&mut self, v: VolumeNr) {
+    pub(crate) fn restart_handshakes(&mut self, v: VolumeNr) {
         for n in self.peers() {
             if !self.st.connected(n)
                 && self.pds.get(&(n, v)).is_some_and(|p| p.link.handshake.negotiated.is_some())
@@ -144,7 +145,7 @@ impl Core {
             (foreign, ConfigError::NoMetadata),
             (too_small, ConfigError::DiskTooSmall),
             (whole && used > usable, ConfigError::ImplicitShrink),
-            (other_data && !peer_data, ConfigError::DataNotCurrent),
+            (other_data && !peer_data && !self.roster_in_force(v), ConfigError::DataNotCurrent),
         ];
         objections.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, why)| Err(why.into()))
     }
@@ -314,6 +315,7 @@ impl Core {
             self.peer_write_done(v, id, Err(crate::io::IoError));
         }
         self.emit(Output::DropBacking(v));
+        self.close_vote(v);
         // A resize that waited for this disk goes on without it.
         self.space_known(v);
         self.force("detach", |s| s.disk_event(v, DiskEvent::Released));

@@ -93,6 +93,8 @@ impl Core {
                     | Packet::State(_)
                     | Packet::CurrentUuid(_)
                     | Packet::EnableReplicationNext(_)
+                    | Packet::RosterOrder(_)
+                    | Packet::RosterReport(_)
             );
             if !config {
                 self.drop_link(n, ConnState::ProtocolError, "packet for an unknown volume");
@@ -107,6 +109,8 @@ impl Core {
             Packet::Uuids110(u) => self.got_uuids(n, v, &u),
             Packet::CurrentUuid(u) => self.got_current_uuid(n, v, &u),
             Packet::State(w) => self.got_state(n, v, w),
+            Packet::RosterOrder(order) => self.got_order(n, v, &order),
+            Packet::RosterReport(report) => self.got_report(n, v, &report),
             Packet::Bitmap => self.got_plain_bitmap(n, v, &tail.data),
             Packet::CompressedBitmap(c) => self.got_compressed_bitmap(n, v, c.encoding, &tail.data),
             other => self.data_packet(n, v, other, tail),
@@ -191,6 +195,7 @@ impl Core {
         self.update_device(v, |d| d.disk_ios = d.disk_ios.saturating_sub(1));
         match tag {
             IoTag::Meta => self.meta_done(v, result.is_ok()),
+            IoTag::Vote => self.vote_file_written(v, result.is_ok()),
             IoTag::AppWrite(r) => self.app_write_done(v, r, result.map(drop)),
             IoTag::AppRead(r) => self.app_read_done(v, r, result),
             IoTag::PeerWrite(r) => self.peer_write_done(v, r, result.map(drop)),

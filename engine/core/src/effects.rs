@@ -39,6 +39,8 @@ impl Core {
         self.log_change(old, tag);
         self.emit(Output::States(Box::new(self.st.clone())));
         for v in self.vnrs() {
+            self.note_losses(v);
+            self.roster_due(v);
             let q = self.quorum_of(&self.st, v);
             self.update_device(v, |d| {
                 d.had_quorum = q.real;
@@ -190,7 +192,7 @@ impl Core {
         if self.st.role != Role::Primary {
             return;
         }
-        for v in self.vnrs() {
+        for v in self.vnrs_without_roster() {
             let (disk, old_disk) = (self.st.disk(v), old.disk(v));
             if old.role != Role::Primary {
                 let seen = self.devs.get(&v).is_some_and(|d| !d.is_blank());
@@ -250,7 +252,7 @@ impl Core {
     }
 
     pub(crate) fn need_generation(&mut self, v: VolumeNr) {
-        if let Some(d) = self.devs.get_mut(&v) {
+        if let Some(d) = self.devs.get_mut(&v).filter(|d| !d.agreement.is_in_force()) {
             d.new_uuid_needed = true;
             d.asked_for_new_uuid.clear();
         }
@@ -654,7 +656,7 @@ impl Core {
         if ungraceful && peer_was_primary {
             for m in self.st.connected_mask().without(n).iter() {
                 let diskful = self.conns.get(&m).is_some_and(|c| c.diskful);
-                for v in self.vnrs() {
+                for v in self.vnrs_without_roster() {
                     // Who was resynced from the lost Primary's crashed disk has no position in its stream.
                     let usable = diskful
                         && self.st.pdsk(m, v) >= DiskState::Consistent

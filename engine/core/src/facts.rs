@@ -44,14 +44,20 @@ impl Core {
                 tiebreaker: conn.is_some_and(|c| c.net.tiebreaker),
             });
         }
-        quorum(&QuorumInput {
+        let counted = quorum(&QuorumInput {
             own_disk: s.disk(v),
             self_intentionally_diskless: dev.is_some_and(|d| d.client),
             quorum: self.cfg.resource.quorum,
             minimum_redundancy: self.cfg.resource.quorum_minimum_redundancy,
             had_quorum: dev.is_some_and(|d| d.had_quorum),
             peers: &peers,
-        })
+        });
+        match self.roster_quorum(s, v) {
+            Some(have) => {
+                Quorum { have, real: have, explanation: counted.explanation.filter(|_| !have), ..counted }
+            }
+            None => counted,
+        }
     }
 
     pub(crate) fn with_facts<R>(&self, f: impl FnOnce(&Facts<'_>) -> R) -> R {
@@ -119,6 +125,7 @@ impl Core {
             on_no_quorum: self.cfg.resource.on_no_quorum,
             on_no_data: self.cfg.resource.on_no_data,
             quorum: &|s: &State, v: VolumeNr| self.quorum_of(s, v),
+            judge_by_roster: &|s: &mut State, v: VolumeNr| self.judge_by_roster(s, v),
             unknown_fencing_peers,
             new_volumes: self.devs.iter().filter(|(_, d)| d.is_new()).map(|(v, _)| *v).collect(),
         })

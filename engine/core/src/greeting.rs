@@ -161,6 +161,7 @@ impl Core {
         let mut conn_flags = ConnFlags::empty();
         conn_flags.set(ConnFlags::DISCARD_MY_DATA, c.discard_my_data);
         conn_flags.set(ConnFlags::DRY_RUN, c.tentative);
+        conn_flags.set(ConnFlags::ROSTER, self.offers_roster && c.alike);
         Some(Protocol {
             protocol: c.net.protocol,
             after_sb_0p: c.net.after_sb_0pri,
@@ -225,6 +226,10 @@ impl Core {
         c.link.phase = Phase::Ready;
         c.spoke_9 |= c.apv >= APV_V9 && c.net.auth.is_some();
         c.link.features_deadline = None;
+        c.link.roster = (mine.conn_flags & p.conn_flags).contains(ConnFlags::ROSTER);
+        if !c.link.roster {
+            self.dissolve_rosters("a peer does not support it");
+        }
         self.use_integrity(n, true, &p.integrity_alg);
         if self.speaks_84(n) {
             self.connect_when_heard(n);

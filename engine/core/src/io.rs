@@ -28,6 +28,7 @@ use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
 use palisade_metadata::newer::Newer;
 use palisade_metadata::{Bitmap, Layout, Superblock};
+pub use palisade_roster::Voter;
 use palisade_wire::Packet;
 mod command;
 
@@ -395,6 +396,15 @@ pub enum Output {
         vnr: VolumeNr,
         /// To be given back with the disk.
         newer: Option<Newer>,
+    },
+    /// Replace the state file of a volume without a disk, durably; `None`: remove it. Only after [`Command::RestoreVote`].
+    StoreVote {
+        /// For `IoDone`.
+        id: IoId,
+        /// Volume.
+        vnr: VolumeNr,
+        /// The record.
+        voter: Option<Voter>,
     },
     /// The backing device is not used any more: release it (after all its operations completed).
     DropBacking(VolumeNr),

@@ -159,6 +159,7 @@ impl Core {
                 p.link = VolumeLink::default();
             }
         }
+        self.rosters_due();
         // Writes may have waited for the end of this handshake.
         for v in self.vnrs() {
             self.todo(Todo::Kick(v));
@@ -436,6 +437,7 @@ impl Core {
         self.verify_timers();
         self.reconcile_timer();
         self.awaited_timer();
+        self.roster_timer();
         self.request_of_84_timer();
     }
 
@@ -489,6 +491,7 @@ impl Core {
             self.disk_deadline(),
             self.reconcile_until,
             self.awaited_deadline(),
+            self.roster_deadline(),
             self.request_of_84_deadline(),
             self.running_targets().next().and(self.resync_timer),
             if handshaking { self.handshake_deadline() } else { None },

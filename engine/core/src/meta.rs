@@ -119,12 +119,14 @@ impl Core {
     /// What waited for the superblock goes on.
     pub(crate) fn superblock_is_durable(&mut self, v: VolumeNr) {
         self.run_then(v);
+        self.roster_due(v);
         self.todo(Todo::Kick(v));
         self.todo(Todo::KickPeers(v));
     }
 
     fn bitmap_durable(&mut self, v: VolumeNr) {
         self.ask_recorded(v);
+        self.roster_due(v);
         if matches!(self.attached(v), Some(Ldev { logging: Logging::Marks(_), .. })) {
             self.track_on(v);
         }

@@ -1,9 +1,9 @@
 //! Reads: from the own disk, or from a peer (`spec/state-machine.md` §13.2, `spec/wire-protocol.md` §9.11).
 
 use crate::config::ReadBalancing;
-use crate::core::{Core, IoTag};
+use crate::core::{Core, IoTag, Todo};
 use crate::intervals::overlap;
-use crate::io::{BlockId, BlockResult, IoError, IoId, Stream};
+use crate::io::{BlockId, BlockOp, BlockResult, IoError, IoId, Stream};
 #[cfg(doc)]
 use crate::io::{Input, Output};
 use crate::ldev::Ldev;
@@ -95,7 +95,7 @@ impl Core {
     fn route_read(&mut self, id: u64) {
         let Some(r) = self.reads.get(&id) else { return };
         let (v, sector, len, tried, local_failed) = (r.vnr, r.sector, r.len, r.tried, r.local_failed);
-        let local = !local_failed && self.local_read_ok(v, sector, len);
+        let local = !local_failed && self.may_read_from(self.me, v) && self.local_read_ok(v, sector, len);
         let remote = self.read_source(v, sectors(sector, len), tried);
         let balance = self.devs.get(&v).map(|d| d.cfg.read_balancing).unwrap_or_default();
         let prefer_remote = match balance {
@@ -112,6 +112,12 @@ impl Core {
             (true, Some(n)) if prefer_remote => self.read_remote(id, n),
             (true, _) => self.read_disk(v, IoTag::AppRead(id), sector, len),
             (false, Some(n)) => self.read_remote(id, n),
+            (false, None) if self.is_primary() && self.st.data_accessible(v) && !self.roster_admits(v) => {
+                if let Some(r) = self.reads.remove(&id) {
+                    self.requeue(v, r.block, BlockOp::Read { sector, len });
+                    self.todo(Todo::Kick(v));
+                }
+            }
             (false, None) if self.st.susp_nod => {
                 if let Some(r) = self.reads.get_mut(&id) {
                     r.parked = true;
@@ -163,7 +169,8 @@ impl Core {
             let marked = |l: &Ldev| l.differs(n, sectors.clone()) == Some(true) || self.their_bits(n, v) > 0;
             current.is_some_and(marked)
         };
-        let usable = self.st.peers_with_data(v).filter(|n| !tried.has(*n) && !lacks(*n));
+        let usable =
+            self.st.peers_with_data(v).filter(|n| !tried.has(*n) && !lacks(*n) && self.may_read_from(*n, v));
         let usable = usable.filter_map(|n| self.conns.get(&n)).filter(|c| c.net.allow_remote_read);
         // A synchronous peer surely has the data, unless it crashed.
         usable.min_by_key(|c| (Reverse(c.net.protocol.as_u8()), self.peer_crashed(c.peer, v))).map(|c| c.peer)

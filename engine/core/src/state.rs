@@ -348,6 +348,8 @@ pub(crate) struct Facts<'a> {
     pub on_no_data: OnNoData,
     /// Evaluates quorum of a volume in the given state.
     pub quorum: &'a dyn Fn(&State, VolumeNr) -> Quorum,
+    /// Judges the disks of a volume by its roster; false if it has none.
+    pub judge_by_roster: &'a dyn Fn(&mut State, VolumeNr) -> bool,
     /// Whether the metadata knows a node without connection object that has the flag FENCING and not OUTDATED: it may
     /// have newer data than an own disk that is Consistent.
     pub unknown_fencing_peers: Map<VolumeNr, bool>,
@@ -430,7 +432,9 @@ pub(crate) fn sanitize(old: &State, new: &mut State, f: &Facts<'_>) {
         new.disk_event(v, DiskEvent::Judged(disk));
         end_verify(old, new, f, v);
         select_sync_target(old, new, f, v);
-        raise_or_lower(old, new, f, v);
+        if !(f.judge_by_roster)(new, v) {
+            raise_or_lower(old, new, f, v);
+        }
     }
 
     freeze_for_fencing(old, new, f);

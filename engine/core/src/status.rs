@@ -1,5 +1,7 @@
 //! A snapshot of everything visible, for the control plane.
 
+pub use crate::roster::RosterState;
+
 use crate::connection::Connection;
 use crate::core::Core;
 use crate::resync::is_syncing;
@@ -34,6 +36,8 @@ pub struct DeviceStatus {
     pub disk: DiskState,
     /// Intentionally diskless.
     pub client: bool,
+    /// `None` if this core does not offer the roster.
+    pub roster: Option<RosterState>,
     /// Has quorum.
     pub quorum: bool,
     /// Size, KiB.
@@ -204,6 +208,7 @@ impl Core {
                     minor: d.minor,
                     disk: st.disk(d.vnr),
                     client: d.client,
+                    roster: self.roster_state(d.vnr),
                     quorum: st.quorum(d.vnr),
                     size_kib: d.size / 2,
                     read_kib: d.read_sectors / 2,
@@ -266,6 +271,9 @@ impl Core {
     }
 
     fn waits_for(&self, c: &Connection, states: &State) -> Option<WaitsFor> {
+        if self.devs.keys().any(|v| self.is_deposed(*v)) {
+            return Some(WaitsFor::OwnDemotion);
+        }
         let demotion = if c.link.is_up() { self.waits_for_demotion(c, states) } else { None };
         demotion.or_else(|| self.may_have_newer_data(c, states).then_some(WaitsFor::PeerData))
     }

@@ -8,7 +8,7 @@ use crate::config::Local;
 use crate::control::commands::Claim;
 use crate::control::{Control, ReplyTo};
 use crate::core_api::{
-    AdminError, AdminId, Command, Core, Event, Input, LogLevel, NodeId, Output, Stream, Time, VolumeNr,
+    AdminError, AdminId, Command, Core, Event, Input, IoId, LogLevel, NodeId, Output, Stream, Time, VolumeNr,
 };
 use crate::digests::Digests;
 use crate::disk::{Backing, Job, Outcome};
@@ -29,6 +29,7 @@ use bytes::Bytes;
 use palisade_control::Reply;
 use palisade_export::{BackendKind, BufferPool};
 use palisade_host::notify::Notifier;
+use palisade_metadata::vote_file::VoteFile;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fs::File;
 use std::io;
@@ -109,6 +110,8 @@ pub enum Token {
     LogApplied(Box<palisade_control::Command>),
     /// What is remembered is in its file.
     HistoryWritten,
+    /// A write of the roster's state file has ended.
+    VotesWritten,
     /// A program that is to take this engine's place has said whether it can.
     Successor(ReplyTo, String),
     /// A signal came.
@@ -162,6 +165,8 @@ pub struct Engine {
     pub(crate) successor: Option<String>,
     pub(crate) record: Record,
     pub(crate) past: Past,
+    /// `None` if the roster is not enabled.
+    pub(crate) votes: Option<VoteFile<IoId>>,
     pub(crate) failures: Failures,
     pub(crate) resync_order: ResyncOrder,
     pending: HashMap<u64, Continuation>,
@@ -211,6 +216,7 @@ impl Engine {
             successor: None,
             record: Record::default(),
             past: Past::of(name),
+            votes: None,
             failures: Failures::default(),
             resync_order: ResyncOrder::default(),
             pending: HashMap::new(),
@@ -242,7 +248,11 @@ impl Engine {
         } else {
             self.serve();
         }
-        while !((self.exit || self.successor.is_some()) && self.control.is_flushed() && self.past.is_kept()) {
+        while !((self.exit || self.successor.is_some())
+            && self.control.is_flushed()
+            && self.past.is_kept()
+            && self.votes_are_stored())
+        {
             let due = self.deadline();
             let until = due.into_iter().chain(self.control.rest.deadline()).min();
             self.ring.wait(until.map(|t| t.since(self.now())))?;
@@ -382,6 +392,7 @@ impl Engine {
             Token::Successor(to, program) => self.successor_answered(to, program, done.result),
             Token::Signal => self.signalled(),
             Token::HistoryWritten => self.history_written(),
+            Token::VotesWritten => self.votes_written(&done.result),
             Token::Nobody => {}
         }
         self.feed();
@@ -454,6 +465,7 @@ impl Engine {
             Output::Measure(vnr) => self.measure(vnr),
             Output::MetadataMoved { vnr, end } => self.note_metadata(vnr, end),
             Output::Newer { vnr, newer } => self.note_newer(vnr, newer.as_ref()),
+            Output::StoreVote { id, vnr, voter } => self.store_vote(id, vnr, voter),
             Output::DropBacking(vnr) => self.drop_backing(vnr),
             Output::BlockDone(id, result) => self.block_done(id, result),
             Output::AdminDone(id, result) => {

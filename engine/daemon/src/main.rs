@@ -28,6 +28,7 @@ mod resync_order;
 mod ring;
 mod stalls;
 mod sys;
+mod votes;
 
 use palisade_control::{ENGINE_TAKEN, EngineRecord, runtime_dir};
 use palisade_export::{GUARD_DEVICE, guard_device};

@@ -1,8 +1,9 @@
 //! The core's state in the model that clients know (`palisade-control`).
 
 use palisade_control::{
-    ConnectionState, ConnectionStatus, DeviceStatistics, DeviceStatus, DiskState, PeerDeviceStatus,
-    ReplicationState, ResourceStatus, ResyncSuspended, Role, SyncDetails, VerifyDetails, WriteOrdering,
+    ConnectionState, ConnectionStatus, DeviceStatistics, DeviceStatus, DiskState, Guarantee,
+    PeerDeviceStatus, ReplicationState, ResourceStatus, ResyncSuspended, Role, SyncDetails, VerifyDetails,
+    WriteOrdering,
 };
 use palisade_core::status as core;
 use palisade_wire::enums as wire;
@@ -48,6 +49,15 @@ pub fn resource(name: &str, node_id: i32, status: &core::Status) -> ResourceStat
     }
 }
 
+fn guarantee(roster: core::RosterState) -> Guarantee {
+    match roster {
+        core::RosterState::InForce => Guarantee::InForce,
+        core::RosterState::UnsuitableOptions => Guarantee::UnsuitableOptions,
+        core::RosterState::UnsuitablePeer(peer) => Guarantee::UnsuitablePeer(peer.get().into()),
+        core::RosterState::Waiting => Guarantee::Waiting,
+    }
+}
+
 fn device_status(d: &core::DeviceStatus, suspended: bool) -> DeviceStatus {
     DeviceStatus {
         volume: d.vnr.0,
@@ -57,6 +67,7 @@ fn device_status(d: &core::DeviceStatus, suspended: bool) -> DeviceStatus {
         open: Some(false),
         quorum: d.quorum,
         backing_dev: None,
+        guarantee: d.roster.map(guarantee),
         statistics: Some(DeviceStatistics {
             size: d.size_kib,
             read: d.read_kib,

@@ -25,6 +25,8 @@ pub mod note;
 mod parse;
 mod superblock;
 mod validate;
+mod vote;
+pub mod vote_file;
 
 pub use apply::{Applied, ApplyError, apply_al};
 pub use bitmap::{Bitmap, BitmapError};

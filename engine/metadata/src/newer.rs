@@ -39,7 +39,7 @@ impl Newer {
     pub fn write(minor: u32, newer: Option<&Self>) -> std::io::Result<()> {
         let path = Self::path(minor);
         match newer {
-            Some(newer) => replace(&path, &newer.text()),
+            Some(newer) => replace(&path, newer.text()),
             None => remove(&path),
         }
     }

@@ -80,14 +80,14 @@ pub fn history_of(resource: &str) -> PathBuf {
 }
 
 /// Replaces a note as a whole; the new one is on stable storage then.
-pub(crate) fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+pub(crate) fn replace(path: &Path, contents: impl AsRef<[u8]>) -> std::io::Result<()> {
     if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
         std::fs::create_dir_all(directory)?;
         sync_entry(directory)?;
     }
     let fresh = path.with_added_extension("new");
     let mut file = File::create(&fresh)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(contents.as_ref())?;
     file.sync_all()?;
     std::fs::rename(&fresh, path)?;
     sync_entry(path)

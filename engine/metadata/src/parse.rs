@@ -215,6 +215,7 @@ fn empty(version: Version) -> Superblock {
         al_stripe_size_4k: 0,
         peers,
         history: [0; HISTORY_LEN],
+        vote: None,
     }
 }
 

@@ -3,8 +3,9 @@
 use crate::layout::{Geometry, Kind, Layout, LayoutError, md_offset};
 use crate::{
     BLOCK_SIZE, BYTES_PER_BIT_MIN, Block, DeviceFlags, HISTORY_LEN, PEERS_MAX, PeerFlags, SECTOR_SIZE,
-    UUID_JUST_CREATED, be32, be64, put,
+    UUID_JUST_CREATED, be32, be64, put, vote,
 };
+use palisade_roster::Voter;
 
 /// v07 magic, recognised only to be refused or reported.
 pub(crate) const MAGIC_V07: u32 = 0x8374_026a;
@@ -98,6 +99,7 @@ impl Default for PeerSlot {
 /// | 0x58 | AL stripes, stripe size | max peers, node id |
 /// | 0x60 | zero | AL stripes, stripe size |
 /// | 0x70 | zero | 32 peer slots, 32 history UUIDs |
+/// | 0xc00, 0xe00 | zero | Palisade's own: two copies of the vote, or zero |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
     /// Format.
@@ -138,6 +140,8 @@ pub struct Superblock {
     pub peers: [PeerSlot; PEERS_MAX],
     /// History UUIDs, youngest first.
     pub history: [u64; HISTORY_LEN],
+    /// v09 only: this disk's record of the roster. `None` if the volume has no roster; blank if the record was damaged.
+    pub vote: Option<Voter>,
 }
 
 /// Why a block is no superblock.
@@ -176,6 +180,7 @@ impl Superblock {
             al_stripe_size_4k: 8,
             peers,
             history: [0; HISTORY_LEN],
+            vote: None,
         };
         sb.set_layout(layout);
         sb
@@ -222,6 +227,7 @@ impl Superblock {
             al_stripe_size_4k: 0,
             peers: [PeerSlot::EMPTY; PEERS_MAX],
             history: [0; HISTORY_LEN],
+            vote: None,
         };
         match version {
             Version::V08 => {
@@ -256,6 +262,7 @@ impl Superblock {
                 for (n, uuid) in sb.history.iter_mut().enumerate() {
                     *uuid = be64(block, AT_HISTORY + n * 8);
                 }
+                sb.vote = vote::read(block, sb.device_uuid);
             }
         }
         Ok(sb)
@@ -305,6 +312,9 @@ impl Superblock {
                 }
                 for (n, uuid) in self.history.iter().enumerate() {
                     put(&mut block, AT_HISTORY + n * 8, &uuid.to_be_bytes());
+                }
+                if let Some(voter) = &self.vote {
+                    vote::write(&mut block, voter, self.device_uuid);
                 }
             }
         }

@@ -137,6 +137,7 @@ impl Runner {
                 self.configure(&[], |c| c.volumes = count)
             }
             "internal" => self.configure(args, |c| c.internal = true),
+            "roster" => self.configure(args, |c| c.roster = true),
             "kernel" => self.configure(args, |c| c.kernel = true),
             "grow" => {
                 let (size, names) = args.split_last().ok_or("to which size?")?;

@@ -88,6 +88,12 @@ impl DataDisk {
         self.current.len() as u64
     }
 
+    /// What a power cut leaves for certain.
+    #[must_use]
+    pub fn stable(&self) -> &[u64] {
+        &self.stable
+    }
+
     /// The device becomes larger.
     pub fn grow(&mut self, sectors: u64) {
         self.current.resize(sectors as usize, 0);

@@ -49,6 +49,8 @@ pub struct Drive {
     pub noted: u64,
     /// What the engine had noted about newer data.
     pub newer: Option<Newer>,
+    /// The state file of a node without a disk.
+    pub vote: Option<palisade_core::Voter>,
 }
 
 impl Drive {
@@ -68,6 +70,7 @@ impl Drive {
             size: 0,
             noted: bytes as u64,
             newer: None,
+            vote: None,
         }
     }
 
@@ -156,6 +159,14 @@ impl Drive {
             }),
             disk,
         })
+    }
+
+    /// The roster in the superblock, or in the state file.
+    #[must_use]
+    pub fn recorded_roster(&self) -> Option<palisade_core::Roster> {
+        let Some(meta) = &self.meta else { return self.vote?.roster() };
+        let (kind, sectors) = self.kind();
+        image::read_superblock(meta, kind, sectors).ok()?.0.vote?.roster()
     }
 
     /// Extents the activity log on disk names now.

@@ -27,6 +27,10 @@ pub enum Excuse {
     DiscardedByAdministrator,
     /// The only disk that had the write was replaced.
     LastCopyReplaced,
+    /// The roster's only holder lost its disk or its record, so no other disk is known to have every write.
+    LastHolderReplaced,
+    /// Most voters lost their record before any of them was readmitted, so they may have decided a roster that nobody knows.
+    MajorityReplaced,
     /// The plan skipped a detach or an invalidate of the last UpToDate disk, which no administrator would give.
     LastCopySpared,
     /// The plan skipped a promotion that would be a split brain. Only with protocol A or B or a kernel peer, and only

@@ -255,6 +255,17 @@ impl History {
         })
     }
 
+    /// The first sector of a disk that lacks a flushed write without an excuse.
+    #[must_use]
+    pub fn first_unstable(&self, disk: &[u64], now: u64) -> Option<Stale> {
+        self.0.keys().find_map(|sector| {
+            match self.check(*sector, *disk.get(*sector as usize)?, now + 1, now + 1) {
+                Verdict::Wrong(stale) if stale.missing.iter().any(|v| v.stable) => Some(stale),
+                _ => None,
+            }
+        })
+    }
+
     /// Whether `held` is true of the last completed version of every sector.
     pub fn all_held(&self, held: impl Fn(u64, u64) -> bool) -> bool {
         self.0.iter().all(|(sector, list)| {

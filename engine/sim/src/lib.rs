@@ -16,6 +16,7 @@ pub mod commands;
 pub mod disk;
 pub mod drive;
 pub mod exceptions;
+mod guarantee;
 pub mod handlers;
 pub mod history;
 mod known;

@@ -28,6 +28,9 @@ impl World {
             self.command(n, Command::NewVolume { vnr, minor: n as u32 + 100 * u32::from(vnr.0) });
             if !self.nodes[n].diskful() {
                 self.command(n, Command::SetClient(vnr));
+                if self.nodes[n].config.roster {
+                    self.command(n, Command::RestoreVote { vnr, voter: self.nodes[n].drive(vnr).vote });
+                }
             }
         }
         for m in (0..self.nodes.len()).filter(|m| *m != n) {
@@ -77,7 +80,8 @@ impl World {
 
     /// Replaces a disk that is not attached by a new one, with fresh metadata and arbitrary data.
     pub fn replace_disk(&mut self, n: usize, vnr: VolumeNr) {
-        if self.nodes[n].drive(vnr).attached {
+        // Requests to a disk that was given up must not reach the new one.
+        if self.nodes[n].drive(vnr).attached || self.nodes[n].ios.values().any(|(v, _)| *v == vnr) {
             return;
         }
         self.disk_discarded(n, vnr);
@@ -110,6 +114,7 @@ impl World {
             return 0;
         }
         self.nodes[n].commands.insert(id, text);
+        self.note_command(&c);
         self.input(n, Input::Admin(AdminId(id), c));
         id
     }
@@ -139,7 +144,7 @@ impl World {
             (drive.attached, drive.hot) = (false, None);
         }
         for (vnr, io) in std::mem::take(&mut node.ios).into_values() {
-            let Drive { data, meta, .. } = node.drive_mut(vnr);
+            let Drive { data, meta, vote, .. } = node.drive_mut(vnr);
             match io {
                 PendingIo::Write { sector, stamps, .. } => data.arrived_partly(&mut rng, sector, &stamps),
                 PendingIo::Meta { pos, data: blocks, flush } => {
@@ -148,7 +153,8 @@ impl World {
                         data.flushed(flush);
                     }
                 }
-                PendingIo::Read { .. } | PendingIo::Digest(_) | PendingIo::Flush(_) => {}
+                PendingIo::Vote(voter) if rng.chance(50) => *vote = voter,
+                PendingIo::Read { .. } | PendingIo::Digest(_) | PendingIo::Flush(_) | PendingIo::Vote(_) => {}
             }
         }
         for (id, r) in std::mem::take(&mut node.requests) {

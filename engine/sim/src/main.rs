@@ -26,8 +26,8 @@ const NEEDLESS_PERCENT: u64 = 1;
 /// Time for making one failing seed smaller.
 const MINIMISE: Duration = Duration::from_secs(10);
 
-const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters] [--faults=MOST] [--all]
-       palisade-sim replay SEED [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters] [--faults=MOST] [--trace] [--minimised] [--write=FILE]
+const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster] [--offer-roster] [--faults=MOST] [--all]
+       palisade-sim replay SEED [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster] [--offer-roster] [--faults=MOST] [--trace] [--minimised] [--write=FILE]
        palisade-sim search FAULTS [PART/PARTS] [--late] [--all]
                       every fault at every moment of small worlds, so many after each other; --late: one is a late packet
        palisade-sim search WORLD NUMBER... [--trace]                                    one of these combinations
@@ -47,11 +47,14 @@ struct Source {
     without: RuleSet,
     /// Each plan keeps so many of its faults at most.
     faults: Option<usize>,
+    /// All nodes offer the roster, whatever the family.
+    roster: bool,
 }
 
 impl Source {
     fn plan(self, seed: u64) -> Plan {
         let plan = self.family.plan(seed).without(self.without);
+        let plan = if self.roster { plan.with_roster() } else { plan };
         match self.faults {
             Some(most) => plan.with_faults(most),
             None => plan,
@@ -63,7 +66,8 @@ impl Source {
         let faults = self.faults.map(|most| format!(" --faults={most}"));
         let without: String =
             self.without.iter().map(|r| format!(" --without={}", <&str>::from(r))).collect();
-        format!("{}{}{without}", self.family.option(), faults.unwrap_or_default())
+        let roster = if self.roster { " --offer-roster" } else { "" };
+        format!("{}{}{without}{roster}", self.family.option(), faults.unwrap_or_default())
     }
 }
 
@@ -85,7 +89,7 @@ fn main() -> ExitCode {
         };
         without.insert(rule);
     }
-    let source = Source { family, without, faults };
+    let source = Source { family, without, faults, roster: flag("--offer-roster") };
     match words.as_slice() {
         ["seeds", from, count] => match (from.parse(), count.parse()) {
             (Ok(from), Ok(count)) => many(source, from, count, flag("--all")),

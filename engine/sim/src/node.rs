@@ -49,6 +49,8 @@ pub struct NodeConfig {
     pub kernel: bool,
     /// As a kernel it is 9.2.18: it does not compare positions in the stream of a lost Primary when it connects.
     pub kernel_18: bool,
+    /// It offers the roster to its peers.
+    pub roster: bool,
     /// Rules that it leaves out.
     pub without: RuleSet,
 }
@@ -71,6 +73,7 @@ impl NodeConfig {
             unconfigured: BTreeSet::new(),
             kernel: false,
             kernel_18: false,
+            roster: false,
             without: RuleSet::empty(),
         }
     }
@@ -95,6 +98,8 @@ pub enum PendingIo {
         /// Stable on completion.
         fua: bool,
     },
+    /// A replacement of the state file.
+    Vote(Option<palisade_core::Voter>),
     /// A digest being computed.
     Digest(bytes::Bytes),
     /// Flush of what was completed up to that sequence number.
@@ -263,6 +268,7 @@ impl Node {
             CoreConfig { name: "r0".into(), node_id: id, resource: self.config.resource.clone(), seed };
         let core = Core::new(config).without(self.config.without);
         match (self.config.kernel, self.config.kernel_18) {
+            (false, _) if self.config.roster => core.with_roster(),
             (false, _) => core,
             (true, false) => core.as_kernel(Features::V9_2_19),
             (true, true) => core.as_kernel(Features::V9_2_18),

@@ -38,7 +38,7 @@ impl World {
 
     /// Records a violation, under the name of the known failure that it shows, if any.
     pub(crate) fn fail_as(&mut self, known: Option<Known>, text: String) {
-        match known.filter(|_| self.failure.is_none()) {
+        match known.filter(|_| self.failure.is_none() && !self.is_guaranteed()) {
             Some(known) => {
                 self.tally.failure(known);
                 self.known = Some(known);
@@ -83,6 +83,9 @@ impl World {
         let how = Completion { fua, reached, excuse };
         self.histories[usize::from(v.0)].complete(id, (req.sector, req.count), self.now, how, held);
         self.counts.0 += 1;
+        if fua {
+            self.check_holders(v);
+        }
         if excuse.is_none() {
             self.check_one_writer(n, req);
         }
@@ -105,6 +108,7 @@ impl World {
             node.served_without_disk.then_some(req.era),
             vouches,
         );
+        self.check_holders(req.vnr);
     }
 
     fn read_completed(&mut self, n: usize, req: &Request, data: &[u8]) {
@@ -129,7 +133,7 @@ impl World {
         let deposed = self.nodes.iter().any(|m| m.era > req.era) || self.is_deserted(n);
         if let Some(excuse) = self.reads_excused.or(self.lenient().filter(|_| deposed)) {
             self.tally.excuse(excuse);
-        } else if !self.reads_while_cut_off(n, req, found, stale) {
+        } else if self.is_guaranteed() || !self.reads_while_cut_off(n, req, found, stale) {
             let known = self.was_resynced_as_deposed(n).or_else(|| cause_of_loss(stale));
             self.fail_as(known, format!("{}: wrong data read: {}", self.name(n), stale.text));
         } else if self.nodes[n].front_end || self.has_quorum_option() {
@@ -180,6 +184,7 @@ impl World {
         if std::mem::take(&mut self.nodes[n].promotion_splits) {
             self.excuse_split_brain(Excuse::Unprotected);
         }
+        self.volumes().for_each(|v| self.check_holders(v));
         self.eras += 1;
         self.nodes[n].era = self.eras;
     }
@@ -211,6 +216,7 @@ impl World {
 
     /// The disk is about to be replaced by a blank one.
     pub(crate) fn disk_discarded(&mut self, n: usize, v: VolumeNr) {
+        self.check_holders(v);
         let nodes = &self.nodes;
         // Zeroes have no number: a disk that lacks other writes may have them from before.
         let complete: Vec<bool> = (0..nodes.len()).map(|m| self.stale_in(m, v).is_none()).collect();

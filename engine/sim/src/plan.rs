@@ -113,6 +113,10 @@ pub enum DiskOp {
     FailFlushes,
     /// Writes of metadata fail.
     FailMetadata,
+    /// Writes of metadata take seconds, on all disks of the node.
+    SlowMetadata,
+    /// While the node is down, its state file is deleted, or both copies of the record in its superblock are damaged.
+    LoseRecord,
     /// Nothing fails any more.
     Repair,
     /// A new disk takes its place, if it is detached.
@@ -191,11 +195,13 @@ pub enum Family {
     Congestion,
     /// Two replicas and a tiebreaker, three replicas, or two with fencing, under a manager that promotes whenever it can.
     Clusters,
+    /// The clusters with a quorum, in which a roster is in force. No failure is a known one.
+    Roster,
 }
 
 impl Family {
     /// All there are.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Faults,
         Self::Fencing,
         Self::Resize,
@@ -203,6 +209,7 @@ impl Family {
         Self::Kernel9,
         Self::Congestion,
         Self::Clusters,
+        Self::Roster,
     ];
 
     /// The plan of a seed.
@@ -216,6 +223,7 @@ impl Family {
             Self::Kernel9 => Plan::kernel9(seed),
             Self::Congestion => Plan::congestion(seed),
             Self::Clusters => Plan::clusters(seed),
+            Self::Roster => Plan::roster(seed),
         }
     }
 
@@ -230,6 +238,7 @@ impl Family {
             Self::Kernel9 => " --kernel9",
             Self::Congestion => " --congestion",
             Self::Clusters => " --clusters",
+            Self::Roster => " --roster",
         }
     }
 }

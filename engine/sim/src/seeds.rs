@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 const SETUP_NS: u64 = 300 * SECOND;
 /// For the first synchronisation, which takes up to four seconds.
 const FIRST_SYNC_NS: u64 = 6 * SECOND;
+/// Longer than some plans' `timeout`, and shorter than that of others.
+const SLOW_METADATA_NS: u64 = 4 * SECOND;
 /// Events of one seed at most.
 const STEPS_MAX: u64 = 3_000_000;
 
@@ -231,6 +233,10 @@ impl Run<'_> {
         let kernel = self.w.nodes.iter().any(|n| n.config.kernel);
         let limit = if kernel { SETUP_NS } else { FIRST_SYNC_NS };
         self.until(limit, "the new disks do not become UpToDate", World::all_up_to_date);
+        if self.w.allows_roster() {
+            self.until(FIRST_SYNC_NS, "no roster is founded", World::all_have_rosters);
+            self.w.begin_guarantee();
+        }
         if !self.plan.skip_initial_sync {
             self.w.command(first, Command::Demote { force: false });
             self.until(SETUP_NS, "the first demotion is not answered", World::all_answered);
@@ -436,7 +442,13 @@ impl Run<'_> {
             DiskOp::FailData => failing.data = true,
             DiskOp::FailFlushes => failing.flushes = true,
             DiskOp::FailMetadata => failing.metadata = true,
-            DiskOp::Repair => *failing = Failing::default(),
+            DiskOp::SlowMetadata => self.w.nodes[n].metadata_slow = SLOW_METADATA_NS,
+            DiskOp::LoseRecord if running => {}
+            DiskOp::LoseRecord => self.w.lose_record(n, vnr),
+            DiskOp::Repair => {
+                *failing = Failing::default();
+                self.w.nodes[n].metadata_slow = 0;
+            }
             DiskOp::Replace => self.w.replace_disk(n, vnr),
             DiskOp::Attach if running => {
                 self.w.attach(n, vnr);
@@ -600,6 +612,9 @@ impl Run<'_> {
             return;
         }
         self.rejoin(n);
+        if self.w.allows_roster() && !self.w.all_have_rosters() {
+            self.w.fail("the healed cluster has no roster");
+        }
     }
 
     /// A replica that was away gets what it missed, and the connections stay.

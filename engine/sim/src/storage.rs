@@ -26,7 +26,7 @@ impl World {
             _ => None,
         };
         let mut wrong = None;
-        if !drive.attached && !matches!(io, PendingIo::Digest(_)) {
+        if !drive.attached && !matches!(io, PendingIo::Digest(_) | PendingIo::Vote(_)) {
             wrong = Some(format!("{name}: {io:?} on a backing device that was released"));
         }
         if let Some((a, b, w)) = range(&io) {
@@ -56,7 +56,9 @@ impl World {
             return;
         }
         let d = match &io {
-            PendingIo::Meta { .. } => self.delay(self.speed.meta) + self.nodes[n].metadata_slow,
+            PendingIo::Meta { .. } | PendingIo::Vote(_) => {
+                self.delay(self.speed.meta) + self.nodes[n].metadata_slow
+            }
             PendingIo::Flush(_) => self.delay(self.speed.meta),
             _ => self.delay(self.speed.disk),
         };
@@ -90,6 +92,8 @@ impl World {
         }
         let Some((vnr, io)) = node.ios.remove(&id) else { return };
         let drive = &mut node.drives[usize::from(vnr.0)];
+        let superblock = drive.layout.map(|layout| layout.md_offset);
+        let records = matches!(io, PendingIo::Meta { pos, .. } if Some(pos) == superblock);
         let result = match io {
             PendingIo::Read { .. } | PendingIo::Write { .. } if drive.failing.data => Err(IoError),
             // A write of metadata begins with a flush of the data.
@@ -97,7 +101,11 @@ impl World {
                 drive.flush_failed = true;
                 Err(IoError)
             }
-            PendingIo::Meta { .. } if drive.failing.metadata => Err(IoError),
+            PendingIo::Meta { .. } | PendingIo::Vote(_) if drive.failing.metadata => Err(IoError),
+            PendingIo::Vote(voter) => {
+                drive.vote = voter;
+                Ok(Bytes::new())
+            }
             PendingIo::Read { sector, len } => {
                 let mut stamps = drive.data.read(sector, len);
                 // A front end may read what it is writing: each sector is old or new.
@@ -131,6 +139,9 @@ impl World {
                 }
             }
         };
+        if records {
+            self.newest_roster(vnr);
+        }
         self.input(n, Input::IoDone { id: IoId(id), result });
     }
 }

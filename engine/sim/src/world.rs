@@ -150,6 +150,8 @@ pub struct World {
     pub log: Option<Vec<String>>,
     /// Why a disk that was not new was resynced as a whole, the first time.
     pub whole_disk: Option<String>,
+    /// While the guarantee holds: the newest roster of each volume so far.
+    pub(crate) rosters: Option<Vec<Option<palisade_core::Roster>>>,
     /// Parcels wait here for the search of all orders, which says what arrives next.
     pub(crate) held: Option<Held>,
     pub(crate) queue: BinaryHeap<Reverse<Event>>,
@@ -212,6 +214,7 @@ impl World {
             shot: Vec::new(),
             log: None,
             whole_disk: None,
+            rosters: None,
             damaged: false,
             held: None,
             queue: BinaryHeap::new(),
@@ -483,6 +486,7 @@ impl World {
                 let flush = self.nodes[n].drive(vnr).data.sequence();
                 self.submit(n, id, vnr, PendingIo::Meta { pos, data, flush });
             }
+            Output::StoreVote { id, vnr, voter } => self.submit(n, id, vnr, PendingIo::Vote(voter)),
             Output::Measure(vnr) => {
                 let life = self.nodes[n].life;
                 self.schedule(self.now, What::Measured { node: n, life, vnr });
@@ -506,9 +510,13 @@ impl World {
             }
             Output::RunHandler { id, call } => self.run_handler(n, id, &call),
             Output::Event(_) => {}
-            Output::States(states) => self.note_states(n, &states),
+            Output::States(states) => {
+                self.note_states(n, &states);
+                self.check_targets(n, &states);
+            }
             Output::Log { scope, text, .. } => {
                 self.logged(n, &text);
+                self.check_not_dissolved(n, &text);
                 if text.starts_with(WHOLE_DISK) && self.whole_disk.is_none() {
                     self.whole_disk = Some(format!("{} {scope}: {text}", self.name(n)));
                 }

@@ -38,6 +38,8 @@ struct Machine {
     /// It plays the kernel's DRBD 9.2, or 9.2.18.
     kernel: bool,
     kernel_18: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    roster: bool,
     /// Options that not all nodes have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     options: Vec<String>,
@@ -98,15 +100,25 @@ fn chosen_for_peers(net: &NetConfig) -> Vec<String> {
 
 impl Machine {
     fn new(node: &NodeConfig, common: &[String]) -> Self {
-        let NodeConfig { volumes, sectors, max_peers, internal, kernel, kernel_18, .. } = *node;
+        let NodeConfig { volumes, sectors, max_peers, internal, kernel, kernel_18, roster, .. } = *node;
         let options = chosen(node).into_iter().filter(|option| !common.contains(option)).collect();
-        Self { name: node.name.clone(), volumes, sectors, max_peers, internal, kernel, kernel_18, options }
+        Self {
+            name: node.name.clone(),
+            volumes,
+            sectors,
+            max_peers,
+            internal,
+            kernel,
+            kernel_18,
+            roster,
+            options,
+        }
     }
 
     fn config(self, nodes: usize, common: &[String]) -> Result<NodeConfig, String> {
-        let Self { name, volumes, sectors, max_peers, internal, kernel, kernel_18, options } = self;
+        let Self { name, volumes, sectors, max_peers, internal, kernel, kernel_18, roster, options } = self;
         let new = NodeConfig::new(&name, nodes, sectors);
-        let mut node = NodeConfig { volumes, max_peers, internal, kernel, kernel_18, ..new };
+        let mut node = NodeConfig { volumes, max_peers, internal, kernel, kernel_18, roster, ..new };
         for option in common.iter().chain(&options) {
             let (key, value) = option.split_once(' ').ok_or_else(|| format!("'{option}' has no value"))?;
             options::set(&mut node, key, value)?;

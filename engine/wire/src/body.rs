@@ -105,7 +105,9 @@ flag_fields!(
     crate::UuidFlags,
     crate::TwopcFlags,
     crate::ConnFlags,
-    crate::DdsFlags
+    crate::DdsFlags,
+    crate::OrderFlags,
+    crate::ReportFlags
 );
 
 macro_rules! enum_fields {

@@ -11,7 +11,10 @@ use crate::packets::{
     FlushRequests, PeerAck, PeerDagtag, PeersInSync, Protocol, Sizes, StateReq, SyncParam, SyncUuid, Trim,
     Uuids, Uuids110, VerifyResult,
 };
-use crate::{DecodeCtx, Features, StateReply, StateWord, TwopcReply, TwopcRequest, WireError};
+use crate::{
+    DecodeCtx, Features, RosterOrder, RosterReport, StateReply, StateWord, TwopcReply, TwopcRequest,
+    WireError,
+};
 
 /// One of the two TCP streams of a connection (§2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -340,6 +343,10 @@ packets! {
     0x58 EnableReplicationNext(EnableReplication), "P_ENABLE_REPLICATION_NEXT", Data, since(110), NO_REPL, Nothing;
     /// Whether to replicate from now on.
     0x59 EnableReplication(EnableReplication), "P_ENABLE_REPLICATION", Data, since(110), NO_REPL, Nothing;
+    /// Palisade's own: what a candidate or an owner asks of a voter. It follows the peer-acks that it depends on.
+    0x7000 RosterOrder(RosterOrder), "P_ROSTER_ORDER", Control, since(124), NONE, Nothing;
+    /// Palisade's own: a voter's state. It follows the states and out-of-sync notes that it depends on.
+    0x7001 RosterReport(RosterReport), "P_ROSTER_REPORT", Data, since(124), NONE, Nothing;
     /// First packet of a control stream.
     0xfff1 InitialMeta, "P_INITIAL_META", Control, ANY, NONE, Nothing;
     /// First packet of a data stream.

@@ -28,6 +28,7 @@ mod error;
 mod header;
 mod negotiate;
 pub mod packets;
+mod roster;
 mod state_word;
 mod twopc;
 pub mod vli;
@@ -40,6 +41,7 @@ pub use error::WireError;
 pub use header::{Header, HeaderKind, decode_header};
 pub use negotiate::NegotiationError;
 pub use packets::*;
+pub use roster::{OrderFlags, ReportFlags, RosterOrder, RosterReport};
 pub use state_word::StateWord;
 pub use twopc::{TwopcBody, TwopcReply, TwopcRequest};
 

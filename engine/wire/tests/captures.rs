@@ -146,6 +146,8 @@ const NEVER_RECORDED: &[&str] = &[
     "P_RS_NEG_ACK",
     "P_ENABLE_REPLICATION_NEXT",
     "P_ENABLE_REPLICATION",
+    "P_ROSTER_ORDER",
+    "P_ROSTER_REPORT",
 ];
 
 /// Packets in all recordings; an independent dissector counts the same.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use bytes::{Bytes, BytesMut};
+use palisade_roster::{NodeMask, Roster, Term, Voter};
 use palisade_wire::*;
 use proptest::prelude::*;
 
@@ -283,6 +284,29 @@ fn sample(cmd: Cmd, ctx: &DecodeCtx, n: &mut Numbers) -> Packet {
         }
         Cmd::EnableReplicationNext => Packet::EnableReplicationNext(enable(n)),
         Cmd::EnableReplication => Packet::EnableReplication(enable(n)),
+        Cmd::RosterOrder => Packet::RosterOrder(RosterOrder {
+            serial: n.u64(),
+            incarnation: n.u64(),
+            flags: OrderFlags::from_bits_truncate(n.u32()),
+            term: Term { round: n.u64(), promotion: n.u64() },
+            roster: Some(roster(n)),
+            current: nodes(n),
+            source: nodes(n),
+            targets: nodes(n),
+            closing: nodes(n),
+            round: n.u64(),
+        }),
+        Cmd::RosterReport => Packet::RosterReport(RosterReport {
+            flags: ReportFlags::from_bits_truncate(n.u32()),
+            voter: Voter::new(roster(n)),
+            incarnation: n.u64(),
+            answers: n.u64(),
+            differs: nodes(n),
+            evict: nodes(n),
+            configured: nodes(n),
+            mark: n.u64(),
+            filled: n.u64(),
+        }),
         Cmd::InitialMeta => Packet::InitialMeta,
         Cmd::InitialData => Packet::InitialData,
         Cmd::ConnectionFeatures => Packet::ConnectionFeatures(ConnectionFeatures {
@@ -293,6 +317,15 @@ fn sample(cmd: Cmd, ctx: &DecodeCtx, n: &mut Numbers) -> Packet {
             receiver_node_id: n.u32(),
         }),
     }
+}
+
+fn nodes(n: &mut Numbers) -> NodeMask {
+    NodeMask(n.u32().into())
+}
+
+fn roster(n: &mut Numbers) -> Roster {
+    let holders = NodeMask(nodes(n).0 | 1);
+    Roster { lineage: n.u64(), ..Roster::first(NodeMask(holders.0 | nodes(n).0), holders) }
 }
 
 /// Lengths of digest and bulk data that fit the packet.

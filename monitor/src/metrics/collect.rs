@@ -183,6 +183,7 @@ fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Inst
     of.is("drbd_device_client", "It has no disk on purpose.", &objects, |d| d.client)?;
     of.is("drbd_device_unintentionaldiskless", "It has lost its disk.", &objects, is_lost)?;
     of.is("drbd_device_quorum", "It has quorum.", &objects, |d| d.quorum)?;
+    of.is("palisade_device_guaranteed", "Its roster is in force.", &objects, DeviceStatus::is_guaranteed)?;
     of.is("drbd_device_open", "Somebody has it open.", &objects, |d| d.open == Some(true))?;
     let number = |value: Number| move |d: &DeviceStatus| d.statistics.as_ref().map_or(0, value);
     of.is("drbd_device_alsuspended", "The activity log waits.", &objects, |d| {

@@ -145,7 +145,7 @@ class CheckerTest(unittest.TestCase):
         for kind in (Kind.DIFFER, Kind.NEEDS_ADMIN, Kind.NEEDS_CLOSE, Kind.SPLIT_BRAIN, Kind.DIED, Kind.HANGS):
             history = History()
             history.observe(kind, "seen")
-            verdict = Verdict(history)
+            verdict = Verdict(history, roster=False)
             self.assertEqual((verdict.word, verdict.details()), ("FAIL", f"{kind}: seen\n"))
 
     def test_a_saved_history_loads_unchanged(self):

@@ -50,6 +50,7 @@ fn device(volume: u16, disk_state: DiskState) -> DeviceStatus {
         client: false,
         open: None,
         quorum: true,
+        guarantee: None,
         backing_dev: None,
         statistics: None,
     }

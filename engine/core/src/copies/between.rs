@@ -21,6 +21,9 @@ impl Core {
     /// bits say otherwise. Those are never dropped: they are resynced, from whom [`Self::bits_between_equals`] says.
     pub(crate) fn settle_bits(&mut self, n: NodeId, v: VolumeNr) {
         self.kick_writes(v);
+        if self.roster_in_force(v) {
+            return;
+        }
         let behind = self.st.peer_role(n) == Role::Primary && !self.is_engine(n) && self.their_bits(n, v) > 0;
         self.update_peer_device(n, v, |p| p.link.joined_behind |= behind);
         match self.bits_between_equals(n, v) {
@@ -51,6 +54,9 @@ impl Core {
 
     /// Resyncs a peer of the own generation that lacks blocks: it was cut off, or attached while this node wrote.
     pub(crate) fn level_peer(&mut self, n: NodeId, v: VolumeNr) {
+        if self.roster_in_force(v) {
+            return;
+        }
         self.says_nothing_lacks(n, v);
         if self.both_follow_a_primary(n, v) {
             return self.clear_slot(n, v);

@@ -20,8 +20,10 @@ impl Core {
         if !any || self.transaction.is_some() || !self.follows(Rule::NewestBecomesCurrent) {
             return false;
         }
-        let newest = |v: &VolumeNr| behind(self.st.disk(*v)) && self.is_newest_of_all(*v);
-        let Some(v) = self.vnrs().into_iter().find(newest) else { return false };
+        let newest = |v: &VolumeNr| {
+            behind(self.st.disk(*v)) && !self.roster_was_just_dissolved(*v) && self.is_newest_of_all(*v)
+        };
+        let Some(v) = self.vnrs_without_roster().into_iter().find(newest) else { return false };
         self.info(v, "all replicas are there, and none has newer data than this one");
         self.force("newest", |s| s.disk_event(v, DiskEvent::IsCurrent));
         true

@@ -189,7 +189,7 @@ impl Core {
         if !self.follows(Rule::LeaveWhoIsOlder) {
             return;
         }
-        let volumes = self.vnrs();
+        let volumes = self.vnrs_without_roster();
         for n in self.st.connected_mask().without(lost).iter() {
             let could = |v: VolumeNr| self.st.pdsk(n, v) >= DiskState::Consistent;
             if volumes.iter().any(|v| could(*v) && self.gets_newer_data(n, *v) == Some(lost)) {
@@ -201,7 +201,7 @@ impl Core {
     /// The peer crashed as Primary and may lack completed writes. This disk is a survivor's and has them, or is about to
     /// get them: it is Outdated or Inconsistent only until its resync from another survivor ends.
     pub(crate) fn has_a_better_source(&self, n: NodeId, v: VolumeNr) -> bool {
-        if !self.follows(Rule::BetterSourceFirst) {
+        if self.roster_in_force(v) || !self.follows(Rule::BetterSourceFirst) {
             return false;
         }
         if self.equal_generation(n, v) {

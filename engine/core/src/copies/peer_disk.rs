@@ -39,7 +39,11 @@ impl Core {
             return self.saw_newer_than_84(n, v);
         }
         let diskless = self.devs.get(&v).is_some_and(|d| d.ldev.is_none());
-        if !diskless || self.is_primary() || !self.follows(Rule::DisklessKnowsWhoIsBehind) {
+        if !diskless
+            || self.is_primary()
+            || self.roster_in_force(v)
+            || !self.follows(Rule::DisklessKnowsWhoIsBehind)
+        {
             return false;
         }
         // A peer with quorum is about to follow the generation that another one has just begun. Without the option, so is
@@ -82,7 +86,12 @@ impl Core {
         let lacks_nothing = none && self.equal_generation(n, v) && self.bits_towards(n, v) == 0;
         let outdated = self.st.rests_beside(n, v, DiskState::Outdated);
         let source = self.is_primary() && self.st.disk(v) == DiskState::UpToDate && !self.speaks_84(n);
-        if outdated && lacks_nothing && source && self.follows(Rule::JoinsWithNothingLacking) {
+        if outdated
+            && lacks_nothing
+            && source
+            && !self.roster_in_force(v)
+            && self.follows(Rule::JoinsWithNothingLacking)
+        {
             self.force("joins", |s| s.peer_disk_event(n, v, DiskEvent::IsCurrent));
         }
     }

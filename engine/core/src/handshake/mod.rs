@@ -65,6 +65,13 @@ impl Core {
         if connecting && own == DiskState::Negotiating {
             return Err(Veto::Retry);
         }
+        if connecting && self.is_deposed(v) {
+            self.demote_if_frozen(v);
+            return Err(Veto::Retry);
+        }
+        if self.roster_in_force(v) {
+            return Ok(HandshakeResult::established());
+        }
         if self.attached(v).is_none() || own < DiskState::Negotiating {
             return self.diskless_handshake(n, v, pdsk);
         }
@@ -151,7 +158,7 @@ impl Core {
         let another_generation = told.zip(shown).is_some_and(|((told, ..), shown)| !same(told, shown));
         let changed =
             self.told_another_disk(n, v) || another_generation && self.st.disk(v) > DiskState::Failed;
-        changed && self.follows(Rule::BeginAgainIfToldOtherwise)
+        changed && !self.roster_in_force(v) && self.follows(Rule::BeginAgainIfToldOtherwise)
     }
 
     /// A connected or connecting node without a disk has seen data of a generation that this disk never heard of: a
@@ -185,7 +192,7 @@ impl Core {
     }
 
     /// `on-suspended-primary-outdated force-secondary`, whatever the state of the own disk.
-    fn demote_if_frozen(&mut self, v: VolumeNr) {
+    pub(crate) fn demote_if_frozen(&mut self, v: VolumeNr) {
         let demotes = |o: &Operation| matches!(o.change, Change::Demote { .. });
         if self.cfg.resource.on_suspended_primary_outdated == OnSuspendedPrimaryOutdated::ForceSecondary
             && (self.st.susp_quorum || self.st.susp_nod)

@@ -38,6 +38,13 @@ pub enum Command {
     },
     /// The volume is meant to be without a disk: a client of its peers, until a disk is attached.
     SetClient(VolumeNr),
+    /// A client votes on the roster, and has a state file for that ([`Output::StoreVote`]).
+    RestoreVote {
+        /// Volume.
+        vnr: VolumeNr,
+        /// What the file holds: `None` if it does not exist, a blank voter if it is damaged.
+        voter: Option<Voter>,
+    },
     /// Start connecting.
     Connect {
         /// Peer.

@@ -136,6 +136,13 @@ impl Ldev {
         changed
     }
 
+    /// Has the superblock written even if it has not changed. Returns the number of that change.
+    pub fn rewrite_superblock(&mut self) -> u64 {
+        self.noted = None;
+        self.superblock_changed();
+        self.sb_changes.made
+    }
+
     /// Some of the bitmap may have changed. Tells whether there is something to write.
     pub fn bitmap_changed(&mut self) -> bool {
         let changed = self.bitmap.dirty_count() > 0;

@@ -25,7 +25,7 @@ use palisade_wire::{CurrentUuid, Packet, UuidFlags};
 const UNPROVEN_MAX: usize = 16;
 
 /// Puts identifiers into a superblock.
-pub(super) fn name_generations(sb: &mut Superblock, s: &UuidSet) {
+pub(crate) fn name_generations(sb: &mut Superblock, s: &UuidSet) {
     sb.current_uuid = s.current;
     sb.history = s.history;
     for (i, p) in sb.peers.iter_mut().enumerate() {

@@ -13,6 +13,7 @@ mod uuids;
 
 pub(crate) use announced::{Announced, Voters};
 pub(crate) use deleted::Deleted;
+pub(crate) use generations::name_generations;
 pub use limits::DeviceLimits;
 pub(crate) use sizes::has_data;
 
@@ -77,7 +78,7 @@ impl Core {
         };
         let recorded = |v| self.uuid_set(v).is_some_and(|set| is_generation(set.slot(n.get())));
         !self.speaks_84(n)
-            && self.unidentified(n).any(|v| left(v) && recorded(v))
+            && self.unidentified(n).any(|v| left(v) && recorded(v) && !self.roster_in_force(v))
             && self.follows(Rule::CaughtUpElsewhere)
     }
 
@@ -111,6 +112,7 @@ impl Core {
     }
 
     pub(crate) fn send_volume_params(&mut self, n: NodeId, v: VolumeNr) {
+        self.introduce_roster(n, v);
         self.send_sync_param(n, v);
         self.send_sizes(n, v);
         self.send_uuids(n, v, UuidFlags::empty(), 0);

@@ -243,7 +243,9 @@ impl Core {
 
     fn compare_connected(&mut self, n: NodeId, v: VolumeNr) {
         let pdsk = self.st.pdsk(n, v);
-        if self.told(n, v).is_none() || pdsk < DiskState::Negotiating {
+        let attaches = [self.st.disk(v), self.st.pdsk(n, v)].contains(&DiskState::Negotiating);
+        if self.told(n, v).is_none() || pdsk < DiskState::Negotiating || self.roster_in_force(v) && !attaches
+        {
             return;
         }
         // Two Primaries with current data are not compared: a new generation of one may be on its way to the other.

@@ -193,6 +193,9 @@ impl Core {
             p.told.names_generations(PeerUuids { set, dirty_bits, flags, node_mask });
             p.link.handshake.identifiers_received = true;
         }
+        if self.roster_in_force(v) {
+            return self.send_held_params(n);
+        }
         self.stable_peer = got_stable.then_some((n, v));
         self.take_resynced_generation(n, v);
         // A kernel that follows a Primary to a new generation keeps the previous one in its history.
@@ -271,7 +274,7 @@ impl Core {
         }
         self.send_held_params(n);
         self.superblock_changed(v);
-        if self.st.repl(n, v) >= ReplState::Established && u.uuid != 0 {
+        if self.st.repl(n, v) >= ReplState::Established && u.uuid != 0 && !self.roster_in_force(v) {
             let primary = self.st.peer_role(n) == Role::Primary;
             self.follow_generation(n, v, u.uuid, primary, u.weak_nodes);
             // A kernel takes any other generation that a peer without a disk has seen for a newer one.
@@ -286,7 +289,7 @@ impl Core {
     /// A connected peer knows what this node has seen, and has become UpToDate in spite of it: the cluster goes on from
     /// its data.
     pub(crate) fn note_what_counts(&mut self, old: &State, v: VolumeNr) {
-        if !self.follows(Rule::UpToDatePeerCounts) {
+        if self.roster_in_force(v) || !self.follows(Rule::UpToDatePeerCounts) {
             return;
         }
         let became =
@@ -406,7 +409,7 @@ impl Core {
     /// of one and missed its end, if the two are connecting.
     pub(super) fn detect_finished(&mut self, n: NodeId, v: VolumeNr, handshaking: bool) -> Option<NodeId> {
         // For 8.4 the comparison does this by rules of its own.
-        if self.speaks_84(n) {
+        if self.speaks_84(n) || self.roster_in_force(v) {
             return None;
         }
         let mut set = self.uuid_set(v)?;

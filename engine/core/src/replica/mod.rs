@@ -80,7 +80,9 @@ impl Core {
         }
         let after = self.pds.get_mut(&(n, v)).map_or(0, |p| p.link.sequence.write(seq_num));
         let sectors = u64::from(len) / SECTOR;
-        let usable = self.st.disk(v) >= DiskState::Inconsistent && self.attached(v).is_some();
+        let usable = self.st.disk(v) >= DiskState::Inconsistent
+            && self.attached(v).is_some()
+            && self.accepts_writes_of(n, v);
         let id = self.id();
         let Some(c) = self.conns.get_mut(&n) else { return };
         let oldest = c.received.write(v, sector, len, block_id, usable.then_some(id));

@@ -57,11 +57,11 @@ impl Core {
     /// Who has the write, who has not (`spec/wire-protocol.md` §9.9).
     pub(crate) fn peer_acked(&mut self, writer: NodeId, mask: NodeMask, u: &Unacked) {
         let range = sectors(u.sector, u.len);
-        let (me, v) = (self.me, u.vnr);
+        let (me, v, hearsay) = (self.me, u.vnr, !self.roster_in_force(u.vnr));
         if let Some(l) = self.ldev(v) {
             let others = mask.without(me);
             l.mark_others(range.clone(), others);
-            for x in others.without(writer).iter().filter(|_| mask.has(me)) {
+            for x in others.without(writer).iter().filter(|_| hearsay && mask.has(me)) {
                 l.set_in_sync(x, range.clone());
             }
             if u.al {

@@ -125,7 +125,13 @@ impl Core {
                 self.prepare_bitmap(n, v, strategy, copy_from, theirs);
                 OwnBitmap::Due
             }
-            None => OwnBitmap::Due,
+            None => {
+                // Nothing else says that a new disk lacks everything: a crash may have lost the marks of its attach.
+                if self.roster_in_force(v) && self.devs.get(&v).is_some_and(Device::is_blank) {
+                    self.set_all_bits(v, None);
+                }
+                OwnBitmap::Due
+            }
         };
         let wire = self.wire_block(n, v);
         let bits = self.ldev(v).map_or(0, |l| wire.bits(&l.bitmap));
@@ -314,6 +320,7 @@ impl Core {
         let (Some(p), Some(own)) = (self.pds.get(&(n, v)), self.uuid_set(v)) else { return false };
         // A Primary can begin a generation before its own disk is whole, and write while its bitmap is on the way.
         self.st.disk(v) > DiskState::Inconsistent
+            && !self.roster_in_force(v)
             && !p.link.noted
             && !same(p.link.bitmap.generation, own.current)
             && p.told.of_disk().is_some_and(|theirs| own.knows(theirs.set.current))

@@ -50,6 +50,9 @@ impl Core {
                 && (from == primary || st.pdsk(*from, v) == DiskState::UpToDate)
         });
         if t.ending == Ending::No && !source_waits && !self.is_unfinished(n, v) {
+            if self.roster_in_force(v) {
+                return self.close_resync(n, v);
+            }
             if let Some(t) = self.target(n, v) {
                 t.ending = Ending::Ping;
             }
@@ -65,13 +68,19 @@ impl Core {
     }
 
     pub(crate) fn resync_flushed(&mut self, v: VolumeNr, n: NodeId, serial: u64, ok: bool) {
+        let mark = self.take_mark(n, v, serial);
         let is_it = |t: &&mut TargetState| t.ending == Ending::Flush && t.start_serial == serial;
         let Some(t) = self.target(n, v).filter(is_it) else { return };
         t.ending = Ending::No;
         if !ok {
             self.disk_error(v, true);
         } else if self.st.repl(n, v) == ReplState::SyncTarget && !self.is_unfinished(n, v) {
+            if mark.is_some() != self.roster_in_force(v) {
+                // The roster was dissolved during the flush.
+                return self.todo(Todo::CheckResyncEnd(n, v));
+            }
             self.target_finished(n, v);
+            mark.into_iter().for_each(|mark| self.is_filled(v, mark));
         }
     }
 
@@ -94,7 +103,8 @@ impl Core {
         // the source still sees.
         let stable_before = self.devs.get(&v).is_some_and(|d| d.stable_resync);
         let noted = self.has_only_notes(n, v);
-        let unstable = t.unstable && !stable_before || self.source_unstable(n, v) || noted;
+        let unstable =
+            (t.unstable && !stable_before || self.source_unstable(n, v) || noted) && !self.roster_in_force(v);
         let mut source_disk = self.st.pdsk(n, v);
         let mut older = NodeMask::EMPTY;
         if failed {
@@ -247,7 +257,7 @@ impl Core {
         }
     }
 
-    pub(super) fn request_flushes(&mut self, n: NodeId, v: VolumeNr) {
+    pub(crate) fn request_flushes(&mut self, n: NodeId, v: VolumeNr) {
         // The own peer-acks go out first. One that says that this node lacks a write must not come after the resync of
         // it.
         self.close_epoch();
@@ -259,7 +269,9 @@ impl Core {
             p.link.noted = false;
         }
         let modern = |n: &NodeId| self.conns.get(n).is_some_and(|c| c.apv >= 123);
-        let primaries: Vec<NodeId> = self.st.primary_peers().iter().filter(modern).collect();
+        // Where a roster is in force, its owner says when the end has come.
+        let asked = |n: &NodeId| modern(n) && !self.roster_in_force(v);
+        let primaries: Vec<NodeId> = self.st.primary_peers().iter().filter(asked).collect();
         let mut wait = BTreeSet::new();
         for m in self.st.connected_mask().iter().filter(modern) {
             let current = self.st.pdsk(m, v) == DiskState::UpToDate;

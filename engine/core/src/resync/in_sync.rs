@@ -20,7 +20,7 @@ const STEP: u64 = 1 << AL_EXTENT_SHIFT;
 impl Core {
     /// A resync with a peer has finished part of the device: tells the peers that are equal there.
     pub(super) fn area_finished(&mut self, n: NodeId, v: VolumeNr, range: std::ops::Range<u64>) {
-        if self.conns.len() < 2 {
+        if self.conns.len() < 2 || self.roster_in_force(v) {
             return;
         }
         let size = self.devs.get(&v).map_or(0, |d| d.size);
@@ -79,7 +79,11 @@ impl Core {
     pub(crate) fn got_peers_in_sync(&mut self, n: NodeId, v: VolumeNr, p: &PeersInSync) {
         let size = self.devs.get(&v).map_or(0, |d| d.size);
         let end = p.sector.saturating_add(u64::from(p.size) / SECTOR).min(size);
-        if p.sector >= end || !NodeMask(p.mask).has(self.me) || self.writes_open(v, &(p.sector..end)) {
+        if p.sector >= end
+            || self.roster_in_force(v)
+            || !NodeMask(p.mask).has(self.me)
+            || self.writes_open(v, &(p.sector..end))
+        {
             return;
         }
         let told = self.told(n, v).filter(|_| self.follows(Rule::InSyncNotForUnseenPrimary));

@@ -102,6 +102,8 @@ pub(crate) struct TargetState {
     pub compares: bool,
     pub failed: bool,
     pub ending: Ending,
+    /// Where a roster is in force, how far the end is.
+    pub closing: crate::roster::Closing,
     /// P_FLUSH_REQUESTS_ACKs that are awaited: (from, primary).
     pub flush_wait: BTreeSet<(NodeId, NodeId)>,
     pub flush_sequence: u64,

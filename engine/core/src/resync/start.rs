@@ -76,6 +76,7 @@ impl Core {
             compares,
             failed: false,
             ending: Ending::No,
+            closing: crate::roster::Closing::default(),
             flush_wait: BTreeSet::new(),
             flush_sequence: 0,
         };

@@ -77,7 +77,10 @@ impl Core {
         // Small requests are to add up to as much as large ones would.
         let quota = if thin.is_some() && !fixed { quota.div_ceil(full).saturating_mul(full) } else { quota };
         let largest = if csums { checksum::REQUEST_MAX } else { border };
-        if self.orphans() {
+        // Only a disk that comes back Inconsistent knows after a crash that it was being overwritten.
+        let unrecorded =
+            self.roster_in_force(v) && self.attached(v).is_some_and(|l| !l.superblock_is_stored());
+        if self.orphans() || unrecorded {
             return 0;
         }
         let mut asked = 0;
@@ -323,6 +326,7 @@ impl Core {
         if let Some((bitmap, slot)) = self.bitmap_slot(n, v) {
             bitmap.set_in_sync(slot, range);
         }
+        self.source_made_progress(n, v);
     }
 
     /// A block was written with the data of source `n`. Peers that are resynced from here have this node's bitmap of before.

@@ -128,12 +128,15 @@ impl Core {
         if let Change::Resync { peer, vnr, to } = change {
             let bits = if is_target(to) { EqualBits::TheirsToSend } else { EqualBits::MineToSend };
             let due = || {
+                if self.roster_in_force(vnr) {
+                    return is_target(to) && self.is_to_resync_from(peer, vnr);
+                }
                 self.st.repl(peer, vnr) == ReplState::Established
                     && self.bits_between_equals(peer, vnr) == bits
             };
             // What was queued for the bits of equal replicas may have lost its reason while it waited.
             if op.admin.is_none() && !due() {
-                return;
+                return self.roster_due(vnr);
             }
             // The disk that an administrator named as the source may have been left behind while this waited.
             if op.admin.is_some() && !is_verify(to) && !self.may_be_source(peer, vnr, to) {

@@ -9,7 +9,7 @@ use crate::copies::own_disk::DiskEvent;
 use crate::core::Core;
 use crate::io::AdminId;
 use crate::tables::refusal::Refusal;
-use crate::types::{NodeId, Time};
+use crate::types::{NodeId, Time, VolumeNr};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ const SOON: Duration = Duration::from_millis(10);
 
 impl Core {
     pub(crate) fn queue_operation(&mut self, change: Change, admin: Option<AdminId>, force: bool) {
+        self.rosters_due();
         self.operations.push_back(Operation {
             change,
             admin,
@@ -117,6 +118,11 @@ impl Core {
             Change::Demote { force } => self.step_demote(op, force),
             Change::Connect(n) => self.step_connect(op, n),
             Change::Negotiate(_) if self.clears_outdated_flag(self.reachable()) => self.postpone(op, SOON),
+            _ if self.awaits_removal(&op) => self.postpone(op, SOON),
+            Change::Resize(resize) => {
+                self.dissolve_roster(resize.vnr, "the volume is being resized");
+                self.attempt(op);
+            }
             _ => self.attempt(op),
         }
     }
@@ -180,6 +186,10 @@ impl Core {
         if c.link.phase != Phase::Ready && c.link.phase != Phase::Protocol
             || self.st.cstate(n) != ConnState::Connecting
         {
+            return;
+        }
+        if self.offers_roster && c.alike && c.link.phase == Phase::Protocol {
+            // The peer's P_PROTOCOL says whether it supports the roster, and queues the connect again.
             return;
         }
         if self.orphans() {
@@ -247,6 +257,12 @@ impl Core {
         let first = op.attempts == 1;
         let with = |up_to_date, outdate_peers| Some(Change::Promote { up_to_date, outdate_peers });
         let forced = up_to_date == Some(FORCED);
+        let lacks =
+            |v: &VolumeNr| self.roster_in_force(*v) && !(self.st.quorum(*v) && self.st.data_accessible(*v));
+        let overrides = op.force && matches!(r, Refusal::NoQuorum | Refusal::NoUpToDateData);
+        for v in self.vnrs().into_iter().filter(|v| overrides && lacks(v)).collect::<Vec<_>>() {
+            self.dissolve_roster(v, crate::admin::OVERRIDDEN);
+        }
         let again = match r {
             _ if op.attempts > ATTEMPTS_MAX => None,
             // A connection came up while its peer was being fenced.
@@ -335,6 +351,7 @@ impl Core {
             }
         }
         self.answer(op.admin, answer);
+        self.rosters_due();
         self.down_step();
     }
 

@@ -15,7 +15,7 @@ impl Core {
         }
         if let Some(d) = self.devs.get_mut(&v) {
             d.app_pending += 1;
-            d.waiting.push_back(Waiting { id, op });
+            d.waiting.push_back(Waiting { id, op, arrival: self.next_id });
         }
         self.kick(v);
     }
@@ -112,7 +112,7 @@ impl Core {
                 if r.al_held {
                     d.put_extents(r.sector, r.len);
                 }
-                d.waiting.push_front(Waiting { id: r.block, op: r.op() });
+                d.waiting.push_front(Waiting { id: r.block, op: r.op(), arrival: id });
             });
         }
     }
@@ -175,8 +175,17 @@ impl Core {
     fn start(&mut self, v: VolumeNr, i: usize) -> bool {
         let Some(w) = self.devs.get(&v).and_then(|d| d.waiting.get(i)) else { return false };
         let (sector, len) = w.op.range();
-        let (id, len) = (w.id, len as u32);
-        let payload = match w.op.clone() {
+        let (id, len, arrival) = (w.id, len as u32, w.arrival);
+        let op = w.op.clone();
+        // Without data the request fails below, whatever the roster says.
+        if self.st.data_accessible(v) {
+            let reads = matches!(op, BlockOp::Read { .. });
+            if !if reads { self.read_is_safe(v, arrival) } else { self.roster_admits(v) } {
+                return false;
+            }
+            self.note_use(v);
+        }
+        let payload = match op {
             BlockOp::Flush => {
                 self.take_waiting(v, i);
                 self.start_flush(v, id);
@@ -198,6 +207,12 @@ impl Core {
             BlockOp::WriteZeroes { unmap, .. } => Payload::Zeroes { unmap },
         };
         self.start_write(v, i, id, sector, len, payload)
+    }
+
+    /// Puts a request back to the front of the queue.
+    pub(crate) fn requeue(&mut self, v: VolumeNr, id: BlockId, op: BlockOp) {
+        let arrival = self.next_id;
+        self.update_device(v, |d| d.waiting.push_front(Waiting { id, op, arrival }));
     }
 
     pub(super) fn take_waiting(&mut self, v: VolumeNr, i: usize) {

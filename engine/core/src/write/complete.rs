@@ -6,8 +6,8 @@
 use super::writes::{Leg, Request, Verdict};
 use crate::copies::own_disk::DiskEvent;
 use crate::core::{Core, Todo};
-use crate::device::Waiting;
 use crate::io::{BlockResult, IoError};
+use crate::roster::Completion;
 use crate::rule::Rule;
 use crate::types::{NodeId, NodeMask, SECTOR, VolumeNr, sectors};
 use palisade_wire::BlockAck;
@@ -24,6 +24,8 @@ impl Core {
         }
         if result.is_err() {
             self.local_write_failed(v, sector, len);
+        } else {
+            self.local_write_completed(v);
         }
         self.maybe_complete(id);
         self.settle_request(id);
@@ -52,6 +54,7 @@ impl Core {
         }
         if equal {
             self.update_disk(v, |l| l.set_in_sync(n, range));
+            self.source_made_progress(n, v);
         }
         self.maybe_complete(a.block_id);
     }
@@ -63,6 +66,7 @@ impl Core {
             self.update_disk(v, |l| l.set_out_of_sync(n, a.sector..end));
         }
         self.writes.refused(n, a.block_id);
+        self.lose(n, v);
         // 8.4 had no disk when this write arrived, and the disks were compared before it said so.
         if self.speaks_84(n) && self.is_primary() && self.st.rests_beside(n, v, DiskState::UpToDate) {
             self.need_generation(v);
@@ -81,6 +85,19 @@ impl Core {
     pub(super) fn maybe_complete(&mut self, id: u64) {
         let Some(r) = self.writes.get(id) else { return };
         let (v, epoch) = (r.vnr, r.epoch);
+        if self.roster_in_force(v) {
+            match r.confirmed_by(self.me).map(|confirmed| self.completion(v, confirmed)) {
+                Some(Completion::Done) => self.complete(id, BlockResult::Done),
+                Some(Completion::Fails) => self.complete(id, BlockResult::IoError),
+                Some(Completion::Again) => {
+                    self.issue_again(id);
+                    self.todo(Todo::Kick(v));
+                    self.todo(Todo::KickPeers(v));
+                }
+                None => {}
+            }
+            return;
+        }
         let has_copy = self.st.disk(v) >= DiskState::Outdated || !self.follows(Rule::CopyMustStillBeThere);
         let lost = match r.verdict(self.frozen(), has_copy) {
             Verdict::Waits => return,
@@ -157,11 +174,9 @@ impl Core {
         let Some(op) = self.writes.get(id).map(Request::op) else { return };
         let Some(r) = self.writes.completed(id) else { return };
         let (v, sector, epoch) = (r.vnr, r.sector, r.epoch);
-        let again = Waiting { id: r.block, op };
-        self.update_device(v, |d| {
-            d.locks.remove(id, sector);
-            d.waiting.push_front(again);
-        });
+        let block = r.block;
+        self.update_device(v, |d| d.locks.remove(id, sector));
+        self.requeue(v, block, op);
         self.epoch.completed(epoch, false, self.now);
         self.settle_request(id);
     }

@@ -57,6 +57,7 @@ impl Core {
         let due = self.transfer_log.advance(self.cfg.resource.peer_ack_window_sectors, self.now);
         self.send_peer_acks(due);
         self.answer_flush_requests();
+        self.roster_log_advanced();
     }
 
     pub(crate) fn flush_peer_acks(&mut self) {

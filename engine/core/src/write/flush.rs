@@ -5,11 +5,12 @@
 
 use super::flushes::FlushRequest;
 use crate::core::{Core, IoTag, Todo};
-use crate::io::{BlockId, BlockResult};
+use crate::io::{BlockId, BlockOp, BlockResult};
 use crate::ldev::LastFlush;
+use crate::roster::Completion;
 use crate::rule::Rule;
 use crate::tables::uuid::{is_generation, same};
-use crate::types::{NodeId, VolumeNr};
+use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::enums::DiskState;
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ impl Core {
         // An UpToDate peer without open epoch has everything on stable storage already.
         let good = self.st.peers_with_data(v).any(|n| !peers.contains_key(&n));
         let id = self.id();
-        let lost = self.lost_peer_looks_equal(v);
+        let lost = !self.roster_in_force(v) && self.lost_peer_looks_equal(v);
         self.flushes.begin(id, FlushRequest { block, vnr: v, local_pending: local, good, peers, lost });
         if local {
             self.flush_disk(v, IoTag::AppFlush { id });
@@ -71,7 +72,9 @@ impl Core {
 
     pub(crate) fn app_flush_done(&mut self, v: VolumeNr, id: u64, ok: bool) {
         self.flushes.flushed(id, ok);
-        if !ok {
+        if ok {
+            self.local_flush_completed(v, id);
+        } else {
             self.disk_error(v, true);
         }
         self.maybe_finish_flush(id);
@@ -84,8 +87,27 @@ impl Core {
         }
     }
 
+    /// A flush waits for every node that has unflushed writes. So all have confirmed it, unless one was lost.
+    fn finish_flush_by_roster(&mut self, id: u64) {
+        let Some(f) = self.flushes.get(id).filter(|f| !f.local_pending && f.peers.is_empty()) else { return };
+        let (v, block) = (f.vnr, f.block);
+        let confirmed = if f.lost { NodeMask::EMPTY } else { self.reachable() };
+        self.flushes.end(id);
+        match self.completion(v, confirmed) {
+            Completion::Done => self.finish_block(v, block, BlockResult::Done),
+            Completion::Fails => self.finish_block(v, block, BlockResult::IoError),
+            Completion::Again => {
+                self.requeue(v, block, BlockOp::Flush);
+                self.todo(Todo::Kick(v));
+            }
+        }
+    }
+
     pub(super) fn maybe_finish_flush(&mut self, id: u64) {
         let Some(f) = self.flushes.get(id) else { return };
+        if self.roster_in_force(f.vnr) {
+            return self.finish_flush_by_roster(id);
+        }
         let up_to_date = self.st.disk(f.vnr) == DiskState::UpToDate;
         if f.waits(up_to_date, |n| self.is_synchronous(n)) || self.frozen() {
             return;

@@ -89,6 +89,7 @@ impl Core {
     /// Whether a write may start: no generation is due, and everything that has to be on disk before it is there.
     pub(super) fn may_write(&self, v: VolumeNr) -> bool {
         self.gate_open(v)
+            && self.roster_admits(v)
             && self.devs.get(&v).is_none_or(|d| !d.new_uuid_needed && d.asked_for_new_uuid.is_empty())
             && !self.pds.values().any(|p| p.link.handshake.shown_unproven)
             && (self.st.disk(v) != DiskState::Negotiating || !self.follows(Rule::WritesWaitForAttachedDisk))
@@ -114,6 +115,9 @@ impl Core {
         }
         let (repl, pdsk) = (self.st.repl(n, v), self.st.pdsk(n, v));
         match (repl, pdsk) {
+            _ if self.is_fed(n, v) => Share::Data,
+            (R::WFBitMapS | R::SyncSource | R::PausedSyncS, _) if self.roster_in_force(v) => Share::OutOfSync,
+            _ if self.roster_in_force(v) => Share::Nothing,
             (R::Ahead | R::WFBitMapS, _) => Share::OutOfSync,
             (R::SyncSource, DiskState::Inconsistent) if self.resyncs_writes(n, v) => Share::OutOfSync,
             (r, DiskState::UpToDate) if r >= R::Established => Share::Data,
@@ -134,7 +138,7 @@ impl Core {
 
     /// The peer gets writes by the resync from here, and no copies (`resync-without-replication`). The last quarter of the
     /// resync has both, so that it comes to an end however much is written.
-    fn resyncs_writes(&self, n: NodeId, v: VolumeNr) -> bool {
+    pub(crate) fn resyncs_writes(&self, n: NodeId, v: VolumeNr) -> bool {
         let begins = |p: &PeerDevice| {
             p.cfg.without_replication
                 && self.bits_towards(n, v) > p.resync_total_bits / 4
@@ -177,7 +181,8 @@ impl Core {
             }
         }
         let disk = self.st.disk(v);
-        let local = disk >= DiskState::Inconsistent && self.attached(v).is_some();
+        let wanted = !self.roster_in_force(v) || self.is_fed(self.me, v);
+        let local = disk >= DiskState::Inconsistent && self.attached(v).is_some() && wanted;
         if let Some(d) = self.devs.get_mut(&v) {
             if let Some(l) = &mut d.ldev {
                 // Marks the peers that do not get the data. If this disk does not get it, all are marked: they differ.

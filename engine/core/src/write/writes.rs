@@ -64,6 +64,8 @@ pub(crate) struct Request {
     pub local: Option<Leg>,
     /// The own disk was UpToDate: its success alone makes the write good.
     pub local_up_to_date: bool,
+    /// The own disk was released since.
+    local_released: bool,
     pub peers: Vec<PeerLeg>,
     pub dagtag: u64,
     pub epoch: u32,
@@ -129,6 +131,7 @@ impl Request {
             payload,
             local: None,
             local_up_to_date: false,
+            local_released: false,
             peers: Vec::new(),
             dagtag: 0,
             epoch: 0,
@@ -166,6 +169,14 @@ impl Request {
     /// No peer owes an answer.
     pub fn is_answered(&self) -> bool {
         self.peers.iter().all(|l| l.leg != Leg::Pending)
+    }
+
+    /// The nodes that have it and have not been lost since. `None` unless it is open and all have answered.
+    pub fn confirmed_by(&self, me: NodeId) -> Option<NodeMask> {
+        let answered = self.is_open() && self.local != Some(Leg::Pending) && self.is_answered();
+        let peers = self.peers.iter().filter(|l| l.leg == Leg::Ok && !l.gone).map(|l| l.node);
+        let own = (self.local == Some(Leg::Ok) && !self.local_released).then_some(me);
+        answered.then(|| peers.chain(own).collect())
     }
 
     /// Every replica that got it has it on stable storage, or is known to lack it.
@@ -324,7 +335,7 @@ impl Writes {
     /// The own disk is released, and its log with it. `has_writes`: what it has written counts all the same.
     pub fn disk_released(&mut self, v: VolumeNr, has_writes: bool) {
         for r in self.0.values_mut().filter(|r| r.vnr == v) {
-            r.al_held = false;
+            (r.al_held, r.local_released) = (false, true);
             r.local_up_to_date &= has_writes;
         }
     }

@@ -800,6 +800,7 @@ impl Cluster {
             | Output::DropBacking(_)
             | Output::MetadataMoved { .. }
             | Output::Newer { .. }
+            | Output::StoreVote { .. }
             | Output::FrontEnd { .. } => {}
             Output::States(state) => self.nodes[i].states.push(*state),
             Output::Event(event) => self.nodes[i].events.push(event),

@@ -415,7 +415,9 @@ impl Engine {
         let seed = crate::sys::random_bytes()
             .map_err(|e| refuse(code::NO_MEMORY, format!("The system gives no random numbers: {e}.")))?;
         let config = CoreConfig { name: name.to_owned(), node_id: node(node_id)?, resource, seed };
-        self.core = Some(Core::new(config));
+        self.open_votes()?;
+        let core = Core::new(config);
+        self.core = Some(if self.votes.is_some() { core.with_roster() } else { core });
         self.local.node_id = Some(node_id);
         let warnings = self.logged(options::lacking(Class::Resource, &Options::new(), &options));
         self.front.depth_max = Some(options::io_depth(&options));
@@ -430,6 +432,7 @@ impl Engine {
             volume.client = true;
         }
         self.admin(CoreCommand::SetClient(vnr), |_, _| {});
+        self.restore_vote(vnr);
     }
 
     fn new_minor(&mut self, to: ReplyTo, minor: u32, volume: u16, options: &Options) -> Outcome {
@@ -711,6 +714,7 @@ impl Engine {
             if let Some(volume) = e.local.volumes.get_mut(&vnr.0) {
                 volume.client = false;
             }
+            e.forget_vote(vnr);
             e.note_metadata(vnr, metadata_end);
         });
         Ok(())

@@ -286,6 +286,7 @@ impl Node {
         let mut process = Process::new(engine());
         process.args(options).arg(&self.name).env("PALISADE_RUNTIME_DIR", &self.dir);
         process.env("PALISADE_STATE_DIR", &self.dir);
+        process.env("PALISADE_CONFIG", self.dir.join("palisade.toml"));
         process.env("PALISADE_TLS_CONFIG", self.dir.join("tlshd.conf"));
         if !self.device {
             process.env("PALISADE_DEVICE", "none");
@@ -457,6 +458,21 @@ impl Node {
             handlers: handlers.iter().map(named).collect(),
             config_file: "/etc/drbd.conf".to_owned(),
             node_names: [(0, "n0".to_owned()), (1, "n1".to_owned())].into(),
+        });
+    }
+
+    /// Takes effect when the engine starts.
+    pub fn set_roster(&self, roster: bool) {
+        std::fs::write(self.dir.join("palisade.toml"), format!("roster = {roster}")).unwrap();
+    }
+
+    pub fn await_guarantee(&mut self) {
+        until("the guarantee", || self.status().is_guaranteed().then_some(()));
+    }
+
+    pub fn promote_when_possible(&mut self) {
+        until("the promotion", || {
+            matches!(self.call(Command::Primary { force: false }), Reply::Ok { .. }).then_some(())
         });
     }
 

@@ -10,6 +10,7 @@ use palisade_wire::enums::WireProtocol;
 
 /// Keeps this family's random numbers apart from those of the plan that it is derived from.
 const CLUSTERS: u64 = 0x636c_7573_7465_7273;
+const ROSTER: u64 = 0x726f_7374_6572;
 /// The smallest activity log.
 const SMALL_LOG: u16 = 7;
 /// Sectors of a disk with more extents of 4 MiB than that log holds.
@@ -21,16 +22,51 @@ enum Layout {
     TwoAndTiebreaker,
     ThreeReplicas,
     TwoWithFencing,
+    ThreeAndClient,
+    FourAndTiebreaker,
 }
 
 impl Plan {
     /// The plan of a seed of this family.
     #[must_use]
     pub fn clusters(seed: u64) -> Self {
+        let layouts = [Layout::TwoAndTiebreaker, Layout::ThreeReplicas, Layout::TwoWithFencing];
+        Self::cluster(seed, layouts[(seed % 3) as usize])
+    }
+
+    /// The plan of a seed of this family with a quorum, whose nodes offer the roster.
+    #[must_use]
+    pub fn roster(seed: u64) -> Self {
+        let layout = match seed % 8 {
+            0..=2 => Layout::TwoAndTiebreaker,
+            3..=5 => Layout::ThreeReplicas,
+            6 => Layout::ThreeAndClient,
+            _ => Layout::FourAndTiebreaker,
+        };
+        let mut plan = Self::cluster(seed, layout).with_roster();
+        let mut rng = Rng::new(seed ^ ROSTER);
+        let end = plan.steps.last().map_or(SECOND, |step| step.at);
+        for _ in 0..rng.below(5) {
+            let mut at = rng.range(SECOND, end + SECOND);
+            for op in routine(&mut rng, &plan.nodes) {
+                plan.steps.push(Step { at, op });
+                at += rng.range(MS, end / 3 + 2 * MS);
+            }
+        }
+        plan.steps.sort_by_key(|step| step.at);
+        plan
+    }
+
+    /// The same plan with nodes that offer the roster.
+    #[must_use]
+    pub fn with_roster(mut self) -> Self {
+        self.nodes.iter_mut().for_each(|node| node.roster = true);
+        self
+    }
+
+    fn cluster(seed: u64, layout: Layout) -> Self {
         let mut plan = Self::new(seed);
         let mut rng = Rng::new(seed ^ CLUSTERS);
-        let layout =
-            [Layout::TwoAndTiebreaker, Layout::ThreeReplicas, Layout::TwoWithFencing][(seed % 3) as usize];
         plan.nodes = nodes(&mut rng, layout, &plan.nodes[0]);
         let mounts_anywhere = rng.chance(50);
         plan.managed =
@@ -46,7 +82,12 @@ impl Plan {
 /// Timeouts and the like are those of `like`.
 fn nodes(rng: &mut Rng, layout: Layout, like: &NodeConfig) -> Vec<NodeConfig> {
     let fencing = layout == Layout::TwoWithFencing;
-    let count = if fencing { 2 } else { 3 };
+    let count = match layout {
+        Layout::TwoWithFencing => 2,
+        Layout::TwoAndTiebreaker | Layout::ThreeReplicas => 3,
+        Layout::ThreeAndClient => 4,
+        Layout::FourAndTiebreaker => 5,
+    };
     let mut node = like.clone();
     node.sectors = SMALL_DISK;
     if rng.chance(15) {
@@ -66,8 +107,8 @@ fn nodes(rng: &mut Rng, layout: Layout, like: &NodeConfig) -> Vec<NodeConfig> {
     node.net = vec![net; count];
     let mut nodes: Vec<_> =
         NAMES[..count].iter().map(|name| NodeConfig { name: (*name).into(), ..node.clone() }).collect();
-    if layout == Layout::TwoAndTiebreaker {
-        nodes[rng.below(3) as usize].sectors = 0;
+    if !fencing && layout != Layout::ThreeReplicas {
+        nodes[rng.below(count as u64) as usize].sectors = 0;
     }
     nodes
 }
@@ -123,5 +164,24 @@ fn fault(rng: &mut Rng, nodes: &[NodeConfig]) -> Vec<Op> {
         }
         88..=91 => vec![disk(DiskOp::FailData), disk(DiskOp::Replace), disk(DiskOp::Attach)],
         _ => vec![Op::OpenReader(a), Op::CloseReader(a)],
+    }
+}
+
+/// What an administrator may do without giving up the guarantee, or a fault of the records; and what undoes it.
+fn routine(rng: &mut Rng, nodes: &[NodeConfig]) -> Vec<Op> {
+    let count = nodes.len() as u64;
+    let a = rng.below(count) as usize;
+    let b = (a + 1 + rng.below(count - 1) as usize) % nodes.len();
+    let volume = rng.below(nodes[a].volumes.into()) as u16;
+    let disk = |op| Op::Disk(a, volume, op);
+    match rng.below(100) {
+        0..=29 => vec![Op::Disconnect(a, b, rng.chance(30)), Op::Connect(a, b)],
+        30..=39 => vec![Op::PauseSync(a, b), Op::ResumeSync(a, b)],
+        40..=49 => vec![Op::SuspendIo(a), Op::ResumeIo(a)],
+        50..=59 => vec![Op::Verify(a, b)],
+        60..=69 => vec![disk(DiskOp::FailMetadata), disk(DiskOp::Repair), disk(DiskOp::Attach)],
+        70..=79 => vec![Op::Crash(a), disk(DiskOp::LoseRecord), Op::Restart(a)],
+        80..=89 => vec![disk(DiskOp::SlowMetadata), disk(DiskOp::Repair)],
+        _ => vec![Op::Demote(a), Op::OpenReader(b), Op::CloseReader(b)],
     }
 }

@@ -40,6 +40,7 @@ impl Run<'_> {
         let largest = self.w.nodes.iter().map(|n| n.config.sectors).max().unwrap_or(0);
         for n in 0..self.count() {
             self.w.nodes[n].drives.iter_mut().for_each(|drive| drive.failing = Failing::default());
+            self.w.nodes[n].metadata_slow = 0;
             self.w.nodes[n].grow(largest);
             self.closing.insert(n);
             self.w.restart(n);
@@ -107,7 +108,9 @@ impl Run<'_> {
                 self.demote_kernels_without_data();
                 self.demote_whom_others_wait_for();
                 self.replace_data_beside_primary();
-                if self.plan.managed.is_empty() {
+                if self.w.is_guaranteed() {
+                    self.force_after_lost_records();
+                } else if self.plan.managed.is_empty() {
                     self.force_one();
                 } else {
                     self.w.volumes().for_each(|v| self.force_after_disk_failure(v));
@@ -267,6 +270,26 @@ impl Run<'_> {
                 self.w.command(n, Command::Invalidate { vnr: VOLUME, from: None, reset_bitmap: true });
             }
         }
+    }
+
+    /// Under the guarantee, only replaced disks and deleted state files call for `primary --force`.
+    fn force_after_lost_records(&mut self) {
+        let lost: Vec<_> = self.w.volumes().filter_map(|v| Some((v, self.w.why_nobody_knows(v)?))).collect();
+        let Some((v, excuse)) = lost.first().copied() else { return };
+        if !self.w.primaries().is_empty() {
+            return self.w.primaries().into_iter().for_each(|n| self.give_up(n));
+        }
+        let disks = (0..self.count()).filter(|n| self.w.nodes[*n].diskful());
+        let Some(keep) = disks.max_by_key(|n| (self.w.stale_in(*n, v).is_none(), self.w.nodes[*n].disk(v)))
+        else {
+            return;
+        };
+        self.w.tally.excuse(excuse);
+        self.administrator = true;
+        for (v, _) in lost {
+            self.w.start_volume_over(keep, v);
+        }
+        self.w.command(keep, Command::Promote { force: true });
     }
 
     /// A disk has failed, and no replica of the volume is UpToDate although all are connected. The administrator forces the best.

@@ -1,0 +1,235 @@
+//! The owner's policy: which nodes vote, which holders are current, and which are removed.
+//!
+//! A proposal is made only if the present nodes can decide it. A lost holder therefore stays one while there is no quorum,
+//! and may be the one to continue with.
+
+use super::lead::{Office, Survey};
+use crate::core::Core;
+use crate::twopc::{Change, Operation};
+use crate::types::{NodeId, NodeMask, VolumeNr};
+use palisade_roster::{Owner, Refused, Roster};
+use palisade_wire::ReportFlags;
+use palisade_wire::enums::{DiskState, Role};
+use std::time::Duration;
+
+/// How long a detach or a disconnect waits for the removal of the disk that leaves.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Core {
+    // ----- losses -----
+
+    /// Ceases to count on each node that is gone, has restarted, or obeys another term. This runs at once after every change,
+    /// before any request can complete.
+    pub(crate) fn note_losses(&mut self, v: VolumeNr) {
+        let Some(lead) = self.leadership(v) else { return };
+        let present = self.present(&self.st, v);
+        let is_lost = |n: NodeId, incarnation: u64| {
+            !present.has(n)
+                || self.incarnation(&self.st, n, v) != incarnation
+                || self.voter_of(n, v).promised().is_some_and(|promised| promised > lead.term)
+                || lead.current().has(n) && self.disk_of(&self.st, n, v) <= DiskState::Inconsistent
+        };
+        let lost: NodeMask =
+            lead.incarnations.iter().filter(|(n, i)| is_lost(**n, **i)).map(|(n, _)| *n).collect();
+        lost.iter().for_each(|n| self.lose(n, v));
+    }
+
+    /// The node may lack a write from now on.
+    pub(crate) fn lose(&mut self, n: NodeId, v: VolumeNr) {
+        let unflushed = match n == self.me {
+            true => self.agreement(v).is_some_and(|a| a.written > a.flushed),
+            false => self.writes.of(v).any(|r| r.completed && r.is_unconfirmed(n)),
+        };
+        self.update_lead(v, |lead| {
+            let incarnation = lead.incarnations.remove(&n);
+            if let Some(incarnation) = incarnation.filter(|_| unflushed && lead.current().has(n)) {
+                lead.exposed.insert(n, incarnation);
+            }
+            (lead.admitting, lead.targets, lead.survey) =
+                (lead.admitting.without(n), lead.targets.without(n), None);
+            let source = lead.source.take_if(|source| *source == n).is_some();
+            let aborted = if source { lead.rounds.keys().copied().collect() } else { NodeMask::EMPTY };
+            for m in aborted.with(n).iter() {
+                lead.rounds.remove(&m);
+                if let Office::Owner(owner) = &mut lead.office {
+                    owner.restarted(m);
+                }
+            }
+        });
+        self.roster_due(v);
+    }
+
+    // ----- changes of the roster -----
+
+    /// Applies a change to the owner, unless it is refused or the `reachable` voters could not decide the result.
+    pub(super) fn propose(
+        &mut self,
+        v: VolumeNr,
+        reachable: NodeMask,
+        change: impl FnOnce(&mut Owner) -> Result<(), Refused>,
+    ) -> bool {
+        let Some(before) = self.owner(v) else { return false };
+        let mut owner = before;
+        let proposes = |owner: &Owner| owner.roster().version != before.roster().version;
+        let applies = change(&mut owner).is_ok() && (!proposes(&owner) || owner.can_decide(reachable));
+        if applies {
+            self.update_lead(v, |lead| lead.office = Office::Owner(owner));
+        }
+        applies
+    }
+
+    /// The voters that can answer.
+    pub(super) fn reachable_votes(&mut self, v: VolumeNr) -> NodeMask {
+        self.votes(&self.st, v).and(self.silent(v).not())
+    }
+
+    pub(super) fn tend_holders(&mut self, v: VolumeNr) {
+        if self.owner(v).is_some() {
+            let reachable = self.reachable_votes(v);
+            self.tend_voters(v, reachable);
+            self.make_holders_current(v, reachable);
+            self.remove_holders(v, reachable);
+        }
+    }
+
+    fn tend_voters(&mut self, v: VolumeNr, reachable: NodeMask) {
+        let Some((roster, admitting)) =
+            self.owner(v).map(|o| o.roster()).zip(self.leadership(v).map(|l| l.admitting))
+        else {
+            return;
+        };
+        for n in self.present(&self.st, v).and(admitting.not()).iter() {
+            let incarnation = self.incarnation(&self.st, n, v);
+            let blank = incarnation != 0 && self.voter_of(n, v).0.is_none();
+            if blank && self.propose(v, reachable, |owner| owner.admit(n)) {
+                self.update_lead(v, |lead| {
+                    lead.admitting = lead.admitting.with(n);
+                    lead.incarnations.insert(n, incarnation);
+                });
+            }
+        }
+        // A new node is admitted first, so that it raises the majority only when it can vote.
+        if let Some(n) = reachable.and(roster.voters.not()).iter().next() {
+            self.propose(v, reachable, |owner| owner.set_voter(n, true));
+        } else if let Some(n) = self.retired_voters(v, roster).iter().next() {
+            self.propose(v, reachable, |owner| owner.set_voter(n, false));
+        }
+    }
+
+    /// The voters that no present node has in its configuration. A node that is alone may still be starting.
+    pub(super) fn retired_voters(&self, v: VolumeNr, roster: Roster) -> NodeMask {
+        let present = self.present(&self.st, v);
+        let known = present.iter().fold(present, |known, n| known.or(self.report_of(n, v).configured));
+        if present.len() > 1 { roster.voters.and(known.not()) } else { NodeMask::EMPTY }
+    }
+
+    /// The serial from which answers show every difference between disks; `None` while writes are unsettled.
+    pub(super) fn survey(&mut self, v: VolumeNr) -> Option<u64> {
+        let position = self.transfer_log.dagtag();
+        match self.update_lead(v, |lead| *lead.survey.get_or_insert(Survey::Settling(position)))? {
+            Survey::Asked(serial) => Some(serial),
+            Survey::Settling(position) if self.has_settled(position) => {
+                let serial = self.id();
+                self.update_lead(v, |lead| lead.survey = Some(Survey::Asked(serial)));
+                self.request_confirmation(v, serial);
+                Some(serial)
+            }
+            Survey::Settling(_) => None,
+        }
+    }
+
+    /// A holder becomes current if it is the first, or equal to the source. One that differs is removed, to be resynced.
+    fn make_holders_current(&mut self, v: VolumeNr, reachable: NodeMask) {
+        let Some(owner) = self.owner(v) else { return };
+        let waiting =
+            self.whole_holders(&self.st, v, owner.roster()).and(reachable).and(owner.current().not());
+        let first = owner.current().iter().min_by_key(|n| *n != self.me);
+        self.update_lead(v, |lead| lead.source = lead.source.filter(|n| owner.current().has(*n)).or(first));
+        if waiting.is_empty() {
+            self.update_lead(v, |lead| lead.survey = None);
+            return;
+        }
+        let Some(serial) = self.survey(v) else { return };
+        let Some(lead) = self.leadership(v) else { return };
+        let compared = lead.source.into_iter().fold(waiting, NodeMask::with);
+        if !compared.iter().all(|n| lead.incarnations.contains_key(&n) && self.has_confirmed(n, v, serial)) {
+            return;
+        }
+        let Some(source) = lead.source.or_else(|| self.best_holder(v, waiting)) else { return };
+        if !owner.current().has(source) && !self.propose(v, reachable, |owner| owner.resume(source)) {
+            return;
+        }
+        for n in waiting.without(source).iter() {
+            if self.report_of(n, v).differs.has(source) || self.report_of(source, v).differs.has(n) {
+                self.propose(v, reachable, |owner| owner.remove(n));
+            } else {
+                self.propose(v, reachable, |owner| owner.resync(source, n).and_then(|()| owner.resynced(n)));
+            }
+        }
+        self.update_lead(v, |lead| {
+            let current = lead.current();
+            lead.exposed.retain(|n, _| !current.has(*n));
+            lead.source = Some(source);
+            if lead.owner().is_some_and(|owner| owner.roster().holders.and(waiting) == current.and(waiting)) {
+                lead.survey = None;
+            }
+        });
+    }
+
+    /// A holder that has kept its cache has unflushed writes that the others may lack. The own disk is faster than a peer's.
+    fn best_holder(&self, v: VolumeNr, holders: NodeMask) -> Option<NodeId> {
+        let usable = holders.iter().filter(|n| !self.has_lost_writes(*n, v));
+        usable.min_by_key(|n| (self.reports(*n, v, ReportFlags::CRASHED), *n != self.me))
+    }
+
+    /// Removes the holders that requests would wait for, and those that are about to leave.
+    fn remove_holders(&mut self, v: VolumeNr, reachable: NodeMask) {
+        let Some(owner) = self.owner(v) else { return };
+        let staying =
+            self.whole_holders(&self.st, v, owner.roster()).and(reachable).and(self.evicted(v).not());
+        if owner.current().and(staying).is_empty() {
+            return;
+        }
+        // A steward has no requests, so an absent holder misses nothing.
+        let concerned = if self.is_primary() { owner.roster().holders } else { self.present(&self.st, v) };
+        for n in owner.roster().holders.and(concerned).and(staying.not()).iter() {
+            if self.propose(v, reachable, |owner| owner.remove(n)) && owner.current().has(n) {
+                self.lose(n, v);
+            }
+        }
+    }
+
+    // ----- leaving -----
+
+    /// The node whose disk this change takes away from the Primary.
+    fn leaver(&self, change: Change, v: VolumeNr) -> Option<NodeId> {
+        match change {
+            Change::Detach(detached) => (detached == v).then_some(self.me),
+            Change::Disconnect(n, _) if self.is_primary() => Some(n),
+            Change::Disconnect(n, _) => (self.st.peer_role(n) == Role::Primary).then_some(self.me),
+            _ => None,
+        }
+    }
+
+    /// See [`palisade_wire::RosterReport::evict`]. A resync would meet an I/O error that was passed on again.
+    pub(super) fn leavers(&self, v: VolumeNr) -> NodeMask {
+        let failing = self.attached(v).is_some_and(|l| l.passed_on_error).then_some(self.me);
+        self.operations.iter().filter_map(|op| self.leaver(op.change, v)).chain(failing).collect()
+    }
+
+    pub(super) fn evicted(&self, v: VolumeNr) -> NodeMask {
+        self.present(&self.st, v).iter().fold(NodeMask::EMPTY, |all, n| all.or(self.report_of(n, v).evict))
+    }
+
+    /// A disk that leaves is removed from the holders first, while it still votes. The others then keep quorum without it.
+    pub(crate) fn awaits_removal(&self, op: &Operation) -> bool {
+        let awaits = |v: &VolumeNr| {
+            let decided = self.agreement(*v).and_then(|a| a.decided).filter(|_| self.roster_decides(*v));
+            let holds = |(n, roster): (NodeId, Roster)| roster.holders.has(n) && roster.holders.len() > 1;
+            self.leaver(op.change, *v).zip(decided).is_some_and(holds)
+        };
+        (self.is_primary() || !self.st.primary_peers().is_empty())
+            && self.now.since(op.started) < LEAVE_TIMEOUT
+            && self.devs.keys().any(awaits)
+    }
+}

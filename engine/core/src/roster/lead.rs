@@ -1,0 +1,325 @@
+//! Who leads a volume, and its election.
+//!
+//! A Primary always leads. Without one, a steward leads as long as a connected node needs repair. It does not lead otherwise:
+//! an election drops the holders that are absent, and deposes a Primary that is only cut off.
+
+use super::refill::Round;
+use crate::core::Core;
+use crate::state::Map;
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use palisade_roster::{Candidate, NotElected, Owner, Request, Roster, Term};
+use palisade_wire::enums::DiskState;
+use palisade_wire::{OrderFlags, ReportFlags, RosterOrder};
+use std::time::Duration;
+
+/// How long repair has to be needed before a steward stands. Reports in flight or a promotion often make it unnecessary.
+const STEWARD_DELAY: Duration = Duration::from_millis(100);
+/// The same after the loss of a Primary, which may still run and return.
+const PRIMARY_RETURN: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Office {
+    Candidate(Candidate),
+    Owner(Owner),
+}
+
+/// A comparison of holders. It needs reports that account for every write so far.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Survey {
+    /// The writes up to this position have to be settled.
+    Settling(u64),
+    /// An answer to an order with at least this serial counts.
+    Asked(u64),
+}
+
+/// The state of a candidate or an owner.
+#[derive(Clone, Debug)]
+pub(super) struct Lead {
+    pub term: Term,
+    pub office: Office,
+    /// The incarnation in which each node has promised this term, or waits to be admitted.
+    pub incarnations: Map<NodeId, u64>,
+    /// Holders that had completed writes only in their cache when they ceased to be current, with that incarnation.
+    pub exposed: Map<NodeId, u64>,
+    pub admitting: NodeMask,
+    pub survey: Option<Survey>,
+    /// The current holder that others are compared with and resynced from.
+    pub source: Option<NodeId>,
+    pub targets: NodeMask,
+    /// The targets that get every write from some position on.
+    pub rounds: Map<NodeId, Round>,
+    /// The last number that a round was given.
+    pub round: u64,
+}
+
+impl Lead {
+    pub fn owner(&self) -> Option<Owner> {
+        match self.office {
+            Office::Owner(owner) => Some(owner),
+            Office::Candidate(_) => None,
+        }
+    }
+
+    pub fn current(&self) -> NodeMask {
+        self.owner().map_or(NodeMask::EMPTY, |owner| owner.current())
+    }
+}
+
+impl Core {
+    pub(super) fn leadership(&self, v: VolumeNr) -> Option<&Lead> {
+        self.agreement(v)?.lead.as_ref()
+    }
+
+    pub(super) fn update_lead<R>(&mut self, v: VolumeNr, change: impl FnOnce(&mut Lead) -> R) -> Option<R> {
+        self.devs.get_mut(&v)?.agreement.lead.as_mut().map(change)
+    }
+
+    pub(super) fn owner(&self, v: VolumeNr) -> Option<Owner> {
+        self.leadership(v)?.owner()
+    }
+
+    pub(super) fn lead(&mut self, v: VolumeNr) {
+        self.note_losses(v);
+        let Some(newest) = self.newest_roster(v) else { return };
+        let (primary, used) = (self.is_primary(), self.agreement(v).is_some_and(|a| a.used));
+        if !primary {
+            // Only a Primary owes its users the writes that no flush has covered.
+            self.update_lead(v, |lead| lead.exposed.clear());
+        }
+        let replaced = |lead: &Lead| {
+            (used || lead.owner().is_some()) && lead.term.promotion != newest.version.term.promotion
+        };
+        if self.leadership(v).is_some_and(replaced) {
+            self.step_down(v, "another node has led the volume meanwhile");
+        } else if used && newest.holders.iter().all(|n| self.has_lost_writes(n, v)) {
+            self.step_down(v, "completed writes may have been lost with the cache of the last replica");
+        }
+        if self.is_deposed(v) {
+            return;
+        }
+        let promised = self.present(&self.st, v).iter().filter_map(|n| self.voter_of(n, v).promised()).max();
+        let highest = promised.unwrap_or_default().max(newest.version.term);
+        let term = self.leadership(v).map(|lead| lead.term);
+        let outbid = term.is_none_or(|term| term < highest);
+        if !primary && term.is_some() && (outbid || self.steward_is_done(v, newest)) {
+            self.update_agreement(v, |a| a.lead = None);
+            return self.roster_due(v);
+        }
+        let wanted = primary || term.is_none() && self.steward_is_due(v, newest);
+        if wanted && outbid && self.could_be_elected(v, newest) {
+            let promotion = term.filter(|_| used).map_or_else(|| self.rng.next_u64(), |term| term.promotion);
+            self.stand(v, promotion, highest.round);
+        }
+        self.take_replies(v);
+        self.elect(v, newest);
+        self.tend_holders(v);
+        self.tend_targets(v);
+    }
+
+    /// Starts an election in a round above this one.
+    pub(super) fn stand(&mut self, v: VolumeNr, promotion: u64, above: u64) {
+        for n in self.leadership(v).map_or(NodeMask::EMPTY, Lead::current).iter() {
+            self.lose(n, v);
+        }
+        let term = Term { round: above.saturating_add(1), promotion };
+        let survey = Some(Survey::Settling(self.transfer_log.dagtag()));
+        self.update_agreement(v, |a| {
+            a.needs_steward = None;
+            a.lead = Some(Lead {
+                term,
+                office: Office::Candidate(if a.used {
+                    Candidate::renewing(term)
+                } else {
+                    Candidate::new(term)
+                }),
+                incarnations: Map::new(),
+                exposed: a.lead.take().map(|lead| lead.exposed).unwrap_or_default(),
+                admitting: NodeMask::EMPTY,
+                survey,
+                source: None,
+                targets: NodeMask::EMPTY,
+                rounds: Map::new(),
+                round: 0,
+            });
+        });
+        // Then the promises are the survey's answers too.
+        self.survey(v);
+    }
+
+    /// Ends the leadership. A Primary that has users is deposed, and disconnects so that another node can be promoted.
+    fn step_down(&mut self, v: VolumeNr, why: &str) {
+        let deposed = self.update_agreement(v, |a| {
+            (a.lead, a.deposed) = (None, a.used);
+            a.deposed
+        });
+        if deposed == Some(true) {
+            self.error(v, format!("{why}: this Primary fails its I/O until it is demoted"));
+            self.recalc("roster");
+            self.demote_if_frozen(v);
+            self.st.connected_mask().iter().for_each(|n| self.connect_anew(n, "this Primary is deposed"));
+        }
+    }
+
+    pub(crate) fn is_deposed(&self, v: VolumeNr) -> bool {
+        self.agreement(v).is_some_and(|a| a.deposed) && self.is_primary()
+    }
+
+    /// The node may have lost writes that this Primary has completed and not flushed.
+    pub(super) fn has_lost_writes(&self, n: NodeId, v: VolumeNr) -> bool {
+        let exposed = self.leadership(v).and_then(|lead| lead.exposed.get(&n));
+        let incarnation = self.incarnation(&self.st, n, v);
+        exposed.is_some_and(|then| incarnation != 0 && incarnation != *then)
+    }
+
+    /// The holders that a term can start from.
+    pub(super) fn usable_holders(&self, v: VolumeNr, roster: Roster) -> NodeMask {
+        self.whole_holders(&self.st, v, roster).filter(|n| !self.has_lost_writes(n, v))
+    }
+
+    fn could_be_elected(&self, v: VolumeNr, newest: Roster) -> bool {
+        newest.is_quorum(self.votes(&self.st, v)) && !self.usable_holders(v, newest).is_empty()
+    }
+
+    // ----- the steward -----
+
+    fn steward_is_due(&mut self, v: VolumeNr, newest: Roster) -> bool {
+        let busy = |n| self.report_of(n, v).flags.intersects(ReportFlags::LEADS | ReportFlags::SEES_PRIMARY);
+        let due = self.usable_holders(v, newest).iter().next() == Some(self.me)
+            && !self.present(&self.st, v).iter().any(busy)
+            && self.needs_repair(v, newest);
+        let away = self.lost_primary.as_ref().is_some_and(|lost| !self.st.connected(lost.node));
+        let now = self.now;
+        let since = self.update_agreement(v, |a| {
+            a.needs_steward = due.then(|| a.needs_steward.unwrap_or(now));
+            a.needs_steward
+        });
+        since
+            .flatten()
+            .is_some_and(|since| self.has_come(v, since + if away { PRIMARY_RETURN } else { STEWARD_DELAY }))
+    }
+
+    fn steward_is_done(&self, v: VolumeNr, newest: Roster) -> bool {
+        let present = self.present(&self.st, v);
+        let outranks = |n: NodeId| {
+            self.reports(n, v, ReportFlags::SEES_PRIMARY) && self.st.primary_peers().has(n)
+                || n < self.me && self.reports(n, v, ReportFlags::LEADS)
+        };
+        let idle =
+            |n| self.seat(n, v).is_some_and(|seat| seat.owes_since.is_none() && self.is_up_to_order(n, v));
+        let finished = self.owner(v).is_some_and(|owner| owner.roster().decided)
+            && !self.needs_repair(v, newest)
+            && present.iter().all(idle);
+        // Its writes as a Primary need the term until they are settled.
+        !self.writes.of(v).any(|r| r.submitted)
+            && (finished || present.iter().any(outranks) || !self.could_be_elected(v, newest))
+    }
+
+    fn is_up_to_order(&self, n: NodeId, v: VolumeNr) -> bool {
+        let sent = self.seat(n, v).and_then(|seat| seat.sent);
+        sent.is_some_and(|sent| RosterOrder { serial: 0, ..sent.order } == self.order_for(n, v).1)
+    }
+
+    /// A present node could vote or hold the data, and does not; or two holders differ.
+    fn needs_repair(&self, v: VolumeNr, newest: Roster) -> bool {
+        let whole = self.whole_holders(&self.st, v, newest);
+        let evicted = self.evicted(v);
+        let needs = |n: NodeId| {
+            self.voter_of(n, v).0.is_none()
+                || !newest.voters.has(n)
+                || !self.is_client(n, v) && !whole.has(n) && !evicted.has(n)
+                || whole.has(n) && !self.report_of(n, v).differs.and(whole).is_empty()
+        };
+        !self.retired_voters(v, newest).is_empty()
+            || self.present(&self.st, v).iter().any(|n| self.incarnation(&self.st, n, v) != 0 && needs(n))
+    }
+
+    // ----- the election -----
+
+    /// Passes each present node's latest answer to the candidate or owner. Doing so twice changes nothing.
+    fn take_replies(&mut self, v: VolumeNr) {
+        let Some(term) = self.leadership(v).map(|lead| lead.term) else { return };
+        for n in self.present(&self.st, v).iter() {
+            let (reply, incarnation) = (self.voter_of(n, v), self.incarnation(&self.st, n, v));
+            let confirmed = self.seat(n, v).and_then(|seat| seat.confirmed);
+            let ours =
+                confirmed.filter(|sent| sent.order.term == term && sent.order.incarnation == incarnation);
+            let Some(request) = ours.and_then(|sent| sent.request).filter(|_| incarnation != 0) else {
+                continue;
+            };
+            self.update_lead(v, |lead| {
+                if reply.promised() == Some(term) {
+                    lead.incarnations.insert(n, incarnation);
+                    lead.admitting = lead.admitting.without(n);
+                }
+                match &mut lead.office {
+                    Office::Candidate(candidate) => candidate.handle(n, request, &reply),
+                    Office::Owner(owner) => owner.handle(n, &reply),
+                }
+            });
+        }
+    }
+
+    fn elect(&mut self, v: VolumeNr, newest: Roster) {
+        let Some(Office::Candidate(candidate)) = self.leadership(v).map(|lead| lead.office) else { return };
+        // A holder that has not promised is left out of the new roster.
+        let usable = self.usable_holders(v, newest);
+        let awaited = usable.filter(|n| candidate.request(n).is_some());
+        if !awaited.and(self.silent(v).not()).is_empty() {
+            return;
+        }
+        match candidate.elect(None) {
+            Ok(owner) if !owner.roster().holders.and(usable).is_empty() => {
+                self.update_lead(v, |lead| lead.office = Office::Owner(owner));
+            }
+            Err(NotElected::Deposed) => self.step_down(v, "another node has led the volume meanwhile"),
+            Ok(_) | Err(NotElected::NoQuorum | NotElected::NoHolder(_)) => {}
+        }
+    }
+
+    /// The present nodes that have owed an answer for longer than `timeout`. Nothing waits for them if it can be avoided.
+    pub(super) fn silent(&mut self, v: VolumeNr) -> NodeMask {
+        let timeout = self.conns.values().map(|c| c.net.timeout).max().unwrap_or_default();
+        let owing = self.present(&self.st, v).iter().filter_map(|n| Some((n, self.seat(n, v)?.owes_since?)));
+        let owing: Vec<(NodeId, Time)> = owing.collect();
+        owing.into_iter().filter(|(_, since)| self.has_come(v, *since + timeout)).map(|(n, _)| n).collect()
+    }
+
+    /// What a node is to do. Without a leadership, the order only cancels earlier ones.
+    pub(super) fn order_for(&self, n: NodeId, v: VolumeNr) -> (Option<Request>, RosterOrder) {
+        let incarnation = self.incarnation(&self.st, n, v);
+        let Some(lead) = self.leadership(v).filter(|_| incarnation != 0) else { return Default::default() };
+        let request = match lead.office {
+            Office::Candidate(candidate) => candidate.request(n),
+            Office::Owner(owner) => owner.request(n),
+        };
+        // With nothing new to ask, the last request stands.
+        let last = self.seat(n, v).and_then(|seat| seat.sent).filter(|sent| sent.order.term == lead.term);
+        let last = last.filter(|sent| sent.order.incarnation == incarnation).and_then(|sent| sent.request);
+        let request = request.or(last).unwrap_or(Request::Promise { term: lead.term, seen: None });
+        let (mut flags, roster) = match request {
+            Request::Promise { .. } => (OrderFlags::PROMISE, None),
+            Request::Record(roster) => (OrderFlags::empty(), Some(roster)),
+            Request::Admit(roster) => (OrderFlags::ADMIT, Some(roster)),
+        };
+        flags.set(OrderFlags::LEASE, self.agreement(v).is_some_and(|a| self.now < a.reads_until));
+        let closing = lead.rounds.iter().filter(|(_, round)| matches!(round, Round::Numbered(_)));
+        let order = RosterOrder {
+            serial: 0,
+            incarnation,
+            flags,
+            term: lead.term,
+            roster,
+            current: lead.current(),
+            source: lead.source.into_iter().collect(),
+            targets: lead.targets,
+            closing: closing.map(|(n, _)| *n).collect(),
+            round: lead.round,
+        };
+        (Some(request), order)
+    }
+
+    /// The holders that are present with a record and a whole disk.
+    pub(super) fn whole_holders(&self, s: &crate::state::State, v: VolumeNr, roster: Roster) -> NodeMask {
+        roster.holders.and(self.votes(s, v)).filter(|n| self.disk_of(s, n, v) > DiskState::Inconsistent)
+    }
+}

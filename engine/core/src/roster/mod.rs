@@ -1,0 +1,175 @@
+//! Runs the agreement of [`palisade_roster`] for each volume. Where a roster is in force, it alone decides who has quorum,
+//! which disks are UpToDate, who resyncs whom, and when a request may start and complete. Generation identifiers are still
+//! maintained, for the day when a peer without a roster connects, but nothing is inferred from them.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `mode` | founds the first roster, and dissolves it when it cannot be kept |
+//! | `seat` | sends orders and reports |
+//! | `vote` | a voter: obeys orders, and stores its record before it answers |
+//! | `lead` | a candidate: the Primary, or a *steward*, a Secondary that leads only while there is something to repair |
+//! | `holders` | an owner: admits voters, and decides which holders are current |
+//! | `refill` | resyncs a node that is no holder, until it is one |
+//! | `requests` | holds back reads, writes and flushes that the roster does not allow |
+//! | `view` | derives quorum and disk states |
+//!
+//! Orders and reports state a whole situation, not a change. So [`Core::roster_step`] does not depend on which event made it
+//! run, and a lost link needs no recovery. A node exchanges them with itself too, without packets.
+//!
+//! A resync sends the blocks that either side has marked for the other. So **a block in which two disks differ is marked on
+//! one of them**. Bits are cleared only by a resync between the two, or when an owner has both current.
+
+mod holders;
+mod lead;
+mod mode;
+mod refill;
+mod requests;
+mod seat;
+mod view;
+mod vote;
+
+pub use mode::{DISSOLVED, RosterState};
+pub(crate) use refill::Closing;
+pub(crate) use requests::Completion;
+pub(crate) use seat::Seat;
+
+use crate::core::{Core, Todo};
+use crate::types::{Time, VolumeNr};
+use lead::Lead;
+use mode::Mode;
+use palisade_roster::Roster;
+use vote::Vote;
+
+/// A volume's part in the agreement.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Agreement {
+    mode: Mode,
+    /// `None` while there is neither a disk nor a state file.
+    vote: Option<Vote>,
+    /// The exchange with itself.
+    own: Seat,
+    /// The newest decided roster that it has heard of. It stays true when the link that brought it is lost.
+    decided: Option<Roster>,
+    lead: Option<Lead>,
+    /// This Primary has started requests, so its users must never see another Primary's data.
+    used: bool,
+    /// This Primary can no longer keep that promise, and fails its I/O until it is demoted.
+    deposed: bool,
+    /// Every voter is to answer an order with at least this serial.
+    confirm_from: u64,
+    /// The orders of this Primary ask for a lease until then.
+    reads_until: Time,
+    /// The first id that is later than the last local write, and the id of the last local flush that succeeded.
+    written: u64,
+    flushed: u64,
+    /// The mark up to which this node, a sync target, has everything; 0 for none.
+    filled: u64,
+    /// Since when a steward has been needed.
+    needs_steward: Option<Time>,
+    /// No founding and no resync starts before this time.
+    pause_until: Time,
+    /// When the step has to run even if nothing happens.
+    wake: Option<Time>,
+}
+
+impl Core {
+    /// A core that offers the roster to its peers. Its caller must carry out [`crate::io::Output::StoreVote`], and give
+    /// [`crate::io::Command::RestoreVote`] for each volume that is meant to have no disk.
+    #[must_use]
+    pub fn with_roster(self) -> Self {
+        Self { offers_roster: true, ..self }
+    }
+
+    /// The newest roster that this node knows of, if one is in force.
+    #[must_use]
+    pub fn roster(&self, v: VolumeNr) -> Option<Roster> {
+        self.newest_roster(v).filter(|_| self.roster_decides(v))
+    }
+
+    fn agreement(&self, v: VolumeNr) -> Option<&Agreement> {
+        self.devs.get(&v).map(|d| &d.agreement)
+    }
+
+    fn update_agreement<R>(&mut self, v: VolumeNr, change: impl FnOnce(&mut Agreement) -> R) -> Option<R> {
+        self.devs.get_mut(&v).map(|d| change(&mut d.agreement))
+    }
+
+    /// Schedules the step.
+    pub(crate) fn roster_due(&mut self, v: VolumeNr) {
+        if self.offers_roster {
+            self.todo(Todo::Roster(v));
+        }
+    }
+
+    pub(crate) fn rosters_due(&mut self) {
+        if self.offers_roster {
+            self.vnrs().into_iter().for_each(|v| self.roster_due(v));
+        }
+    }
+
+    /// Does whatever the present situation calls for.
+    pub(crate) fn roster_step(&mut self, v: VolumeNr) {
+        let primary = self.is_primary();
+        let released = self.update_agreement(v, |a| {
+            a.wake = None;
+            a.used &= primary;
+            !primary && std::mem::take(&mut a.deposed)
+        });
+        self.choose_mode(v);
+        if self.roster_in_force(v) {
+            self.obey_orders(v);
+            self.note_decided(v);
+        }
+        if self.roster_decides(v) {
+            self.lead(v);
+            self.note_decided(v);
+            self.expose_generation(v);
+            self.resync_as_ordered(v);
+            self.send_orders(v);
+        }
+        if self.roster_decides(v) || released == Some(true) {
+            self.recalc("roster");
+        }
+        self.send_reports(v);
+        self.todo(Todo::Kick(v));
+    }
+
+    /// Whether `time` has come. If not, the step runs again then.
+    fn has_come(&mut self, v: VolumeNr, time: Time) -> bool {
+        let come = self.now >= time;
+        if !come {
+            self.update_agreement(v, |a| a.wake = Some(a.wake.map_or(time, |wake| wake.min(time))));
+        }
+        come
+    }
+
+    pub(crate) fn roster_deadline(&self) -> Option<Time> {
+        self.devs.values().filter_map(|d| d.agreement.wake).min()
+    }
+
+    pub(crate) fn roster_timer(&mut self) {
+        if self.roster_deadline().is_some_and(|wake| wake <= self.now) {
+            self.rosters_due();
+        }
+    }
+
+    /// Whether every write up to this position is settled. If so, its peer-acks precede the next order, so the nodes have
+    /// marked who lacks it by the time they obey. If not, the step runs again when a write is settled.
+    fn has_settled(&mut self, position: u64) -> bool {
+        let settled = self.transfer_log.oldest().is_none_or(|oldest| oldest > position);
+        if settled {
+            self.flush_peer_acks();
+        } else {
+            self.roster_awaits_log = true;
+            self.close_epoch();
+        }
+        settled
+    }
+
+    /// A write was settled.
+    pub(crate) fn roster_log_advanced(&mut self) {
+        if std::mem::take(&mut self.roster_awaits_log) {
+            self.rosters_due();
+        }
+    }
+}

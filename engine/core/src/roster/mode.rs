@@ -1,0 +1,295 @@
+//! Whether a volume has a roster.
+//!
+//! A roster is founded when all nodes are connected and equal. It is dissolved when one of them cannot keep it: a kernel or an
+//! older engine, options that rule it out, or an administrator who overrides it. A node that has been without the roster may
+//! have data that the roster knows nothing of, so **off always wins** when two nodes meet, and the generation identifiers
+//! decide until all are equal again.
+
+use super::Agreement;
+use crate::config::{Fencing, QuorumOption};
+use crate::connection::Connection;
+use crate::core::Core;
+use crate::device::Device;
+use crate::state::is_target;
+use crate::types::{NodeId, NodeMask, VolumeNr};
+use palisade_roster::{Roster, Voter};
+use palisade_wire::enums::{DiskState, ReplState, WireProtocol};
+use palisade_wire::{ReportFlags, RosterReport};
+use std::time::Duration;
+
+/// Begins the log line that says why a roster was dissolved.
+pub const DISSOLVED: &str = "the roster is not in force until all replicas are equal again";
+/// Between a dissolution and the next founding, so that the nodes do not chase each other's reports.
+const FOUNDING_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Mode {
+    /// Neither the disk nor a state file tells. The node acts as if off, and follows the first peer that knows.
+    #[default]
+    Unknown,
+    Off,
+    /// Off, and this Primary holds back requests until it can found a roster.
+    Draining,
+    /// It has the first roster, but some node may not. Requests wait, and the states stay as they were.
+    Founding {
+        /// It is the node that has proposed it.
+        founder: bool,
+    },
+    InForce,
+}
+
+/// Whether a volume has a roster, and if not, why.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RosterState {
+    /// It decides.
+    InForce,
+    /// The options rule it out.
+    UnsuitableOptions,
+    /// A connected peer does not offer it.
+    UnsuitablePeer(NodeId),
+    /// It is founded when all nodes are connected and all replicas are equal.
+    Waiting,
+}
+
+impl Agreement {
+    pub(crate) fn is_in_force(&self) -> bool {
+        matches!(self.mode, Mode::Founding { .. } | Mode::InForce)
+    }
+}
+
+impl Core {
+    /// `None` if this core does not offer the roster.
+    pub(crate) fn roster_state(&self, v: VolumeNr) -> Option<RosterState> {
+        self.offers_roster.then(|| {
+            let lacks = |c: &&Connection| self.st.connected(c.peer) && !c.link.roster;
+            match self.conns.values().find(lacks) {
+                _ if self.roster_decides(v) => RosterState::InForce,
+                _ if !self.options_allow_roster() => RosterState::UnsuitableOptions,
+                Some(c) => RosterState::UnsuitablePeer(c.peer),
+                None => RosterState::Waiting,
+            }
+        })
+    }
+
+    /// The generation identifiers decide nothing.
+    pub(crate) fn roster_in_force(&self, v: VolumeNr) -> bool {
+        self.agreement(v).is_some_and(Agreement::is_in_force)
+    }
+
+    /// The command that has dissolved the roster, perhaps on another node, may be about to say whose data counts.
+    pub(crate) fn roster_was_just_dissolved(&self, v: VolumeNr) -> bool {
+        self.agreement(v).is_some_and(|a| a.mode == Mode::Off && self.now < a.pause_until)
+    }
+
+    pub(crate) fn vnrs_without_roster(&self) -> Vec<VolumeNr> {
+        self.devs.iter().filter(|(_, d)| !d.agreement.is_in_force()).map(|(v, _)| *v).collect()
+    }
+
+    /// In force, and the founding is complete.
+    pub(crate) fn roster_decides(&self, v: VolumeNr) -> bool {
+        self.mode(v) == Mode::InForce
+    }
+
+    pub(super) fn mode(&self, v: VolumeNr) -> Mode {
+        self.agreement(v).map_or(Mode::Off, |a| a.mode)
+    }
+
+    fn set_mode(&mut self, v: VolumeNr, mode: Mode) {
+        self.update_agreement(v, |a| a.mode = mode);
+    }
+
+    /// What a report says of the mode.
+    pub(super) fn mode_flags(&self, v: VolumeNr) -> ReportFlags {
+        let stored = self.stored_voter(v).0.is_some();
+        match self.mode(v) {
+            Mode::Unknown => ReportFlags::empty(),
+            Mode::Founding { founder: true } if stored => ReportFlags::IN_FORCE | ReportFlags::FOUNDS,
+            Mode::Founding { .. } if stored => ReportFlags::IN_FORCE,
+            Mode::InForce => ReportFlags::IN_FORCE,
+            Mode::Off | Mode::Draining if self.is_ready_for_roster(v) => {
+                ReportFlags::OFF | ReportFlags::READY
+            }
+            Mode::Off | Mode::Draining | Mode::Founding { .. } => ReportFlags::OFF,
+        }
+    }
+
+    /// A disk or a state file was opened. `has_data`: without a record, it has been used without a roster.
+    pub(super) fn mode_from_store(&mut self, v: VolumeNr, has_record: bool, has_data: bool) {
+        if has_record && self.mode(v) == Mode::Unknown {
+            self.set_mode(v, Mode::InForce);
+        } else if !has_record && has_data {
+            self.dissolve_roster(v, "the disk has been used without it");
+        }
+        self.check_lineage(v);
+    }
+
+    /// What a peer's report means for the mode.
+    pub(super) fn mode_from_report(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
+        let has = |flag| report.flags.contains(flag);
+        // On an established link, a plain `OFF` is from before the founding.
+        let connects = self.st.repl(n, v) < ReplState::Established;
+        match self.mode(v) {
+            Mode::Unknown if has(ReportFlags::IN_FORCE) => self.set_mode(v, Mode::InForce),
+            Mode::Off | Mode::Draining => {
+                let first = report.voter.roster().filter(|_| has(ReportFlags::FOUNDS) && !connects);
+                match first {
+                    Some(first) if self.is_ready_for_roster(v) && !self.is_primary() => {
+                        self.found_roster(v, first, false);
+                    }
+                    Some(_) => self.announce_dissolution(v),
+                    None => {}
+                }
+            }
+            mode if has(ReportFlags::OFF)
+                && (connects || mode == Mode::Unknown || has(ReportFlags::DISSOLVES)) =>
+            {
+                self.dissolve_roster(v, "a peer is without it");
+            }
+            Mode::Unknown | Mode::Founding { .. } | Mode::InForce => {}
+        }
+        self.check_lineage(v);
+    }
+
+    /// A disk of another volume has a valid record too. The generation identifiers refuse it as unrelated data.
+    fn check_lineage(&mut self, v: VolumeNr) {
+        let lineage = self.newest_roster(v).map(|roster| roster.lineage);
+        if self.known_rosters(v).any(|roster| Some(roster.lineage) != lineage) {
+            self.dissolve_roster(v, "a node has the roster of another volume");
+        }
+    }
+
+    /// Founds or dissolves the roster, if that is due.
+    pub(super) fn choose_mode(&mut self, v: VolumeNr) {
+        let has_data = self.devs.get(&v).is_some_and(|d| d.ldev.is_some() && !d.is_blank());
+        match self.mode(v) {
+            Mode::Unknown if has_data => self.dissolve_roster(v, "the disk has been used without it"),
+            Mode::Unknown => {}
+            Mode::Off | Mode::Draining => self.found_if_due(v),
+            _ if !self.options_allow_roster() => self.dissolve_roster(v, "the options rule it out"),
+            Mode::Founding { .. } if !self.is_whole_for_roster(v) => {
+                self.dissolve_roster(v, "its founding was interrupted");
+            }
+            Mode::Founding { .. } => {
+                let stored = self.stored_voter(v).0.is_some();
+                if stored && self.peers().into_iter().all(|n| self.reports(n, v, ReportFlags::IN_FORCE)) {
+                    self.set_mode(v, Mode::InForce);
+                    self.info(v, "the roster is in force");
+                }
+            }
+            Mode::InForce => {}
+        }
+    }
+
+    /// One Primary, synchronous writes, and a majority in which every node counts.
+    fn options_allow_roster(&self) -> bool {
+        let allows = |c: &Connection| {
+            c.net.protocol == WireProtocol::C
+                && !c.net.two_primaries
+                && c.net.fencing == Fencing::DontCare
+                && c.net.tiebreaker
+                && c.net.allow_remote_read
+        };
+        let resource = &self.cfg.resource;
+        resource.quorum == QuorumOption::Majority
+            && resource.quorum_minimum_redundancy == QuorumOption::Off
+            && self.conns.values().all(allows)
+    }
+
+    /// Every node is connected, and every disk is UpToDate.
+    fn is_whole_for_roster(&self, v: VolumeNr) -> bool {
+        let wanted = |n| if self.is_client(n, v) { DiskState::Diskless } else { DiskState::UpToDate };
+        let whole = |c: &Connection| c.link.roster && self.st.rests_beside(c.peer, v, wanted(c.peer));
+        self.st.disk(v) == wanted(self.me) && !self.conns.is_empty() && self.conns.values().all(whole)
+    }
+
+    fn is_ready_for_roster(&self, v: VolumeNr) -> bool {
+        let replica = |n: NodeId| !self.is_client(n, v);
+        let equal = |n: NodeId| !replica(n) || self.bits_towards(n, v) == 0 && self.equal_generation(n, v);
+        self.options_allow_roster()
+            && self.is_whole_for_roster(v)
+            && self.incarnation(&self.st, self.me, v) != 0
+            && self.operations.is_empty()
+            && self.attached(v).is_none_or(|l| l.announced.is_none() && self.peers().into_iter().all(equal))
+    }
+
+    /// The Primary founds the roster, because only it can hold back writes. Without one, the first replica does.
+    fn found_if_due(&mut self, v: VolumeNr) {
+        let voters = NodeMask(self.configured_mask()).with(self.me);
+        let holders = voters.filter(|n| !self.is_client(n, v));
+        let first = self.st.primary_peers().is_empty() && holders.iter().next() == Some(self.me);
+        let pause_until = self.agreement(v).map_or(self.now, |a| a.pause_until);
+        let due = self.has_come(v, pause_until)
+            && (self.is_primary() || first)
+            && !holders.is_empty()
+            && self.peers().into_iter().all(|n| self.reports(n, v, ReportFlags::READY))
+            && self.is_ready_for_roster(v);
+        self.set_mode(v, if due { Mode::Draining } else { Mode::Off });
+        if due && self.has_settled(self.transfer_log.dagtag()) {
+            let mut roster = Roster { lineage: self.rng.next_u64(), ..Roster::first(voters, holders) };
+            roster.version.term.promotion = self.rng.next_u64();
+            self.found_roster(v, roster, true);
+        }
+    }
+
+    fn found_roster(&mut self, v: VolumeNr, first: Roster, founder: bool) {
+        let primary = self.is_primary();
+        self.update_device(v, |d| {
+            d.new_uuid_needed = false;
+            d.asked_for_new_uuid.clear();
+            d.unproven.clear();
+            (d.agreement.mode, d.agreement.used) = (Mode::Founding { founder }, primary);
+        });
+        self.store_vote(v, Some(Voter::new(first)));
+        if primary {
+            self.stand(v, first.version.term.promotion, first.version.term.round);
+        }
+    }
+
+    /// Leaves the volume to its generation identifiers, here and on every node that this one meets.
+    pub(crate) fn dissolve_roster(&mut self, v: VolumeNr, why: &str) {
+        if !self.offers_roster || matches!(self.mode(v), Mode::Off | Mode::Draining) {
+            return;
+        }
+        let (was_in_force, pause_until) = (self.roster_in_force(v), self.now + FOUNDING_PAUSE);
+        self.update_agreement(v, |a| {
+            let (vote, used, deposed) = (a.vote.take(), a.used, a.deposed);
+            *a = Agreement { mode: Mode::Off, vote, used, deposed, pause_until, ..Agreement::default() };
+        });
+        self.towards_peers(v).for_each(|(_, p)| p.link.seat.forget_orders());
+        self.announce_dissolution(v);
+        self.roster_due(v);
+        if !was_in_force {
+            return;
+        }
+        self.warn(v, format!("{DISSOLVED}: {why}"));
+        self.store_vote(v, None);
+        self.gate_writes_on_superblock(v);
+        self.restart_handshakes(v);
+        if self.is_primary() {
+            self.need_generation(v);
+        }
+        for n in self.peers_at(v, is_target).iter() {
+            self.request_flushes(n, v);
+        }
+        self.recalc("roster");
+    }
+
+    pub(crate) fn dissolve_rosters(&mut self, why: &str) {
+        self.vnrs().into_iter().for_each(|v| self.dissolve_roster(v, why));
+    }
+
+    fn announce_dissolution(&mut self, v: VolumeNr) {
+        let flags = ReportFlags::OFF | ReportFlags::DISSOLVES;
+        for n in self.listeners().iter() {
+            self.send_report(n, v, RosterReport { flags, ..RosterReport::default() });
+        }
+    }
+
+    /// The node is meant to have no disk.
+    pub(super) fn is_client(&self, n: NodeId, v: VolumeNr) -> bool {
+        match self.conns.get(&n) {
+            Some(c) => !c.diskful,
+            None => n == self.me && self.devs.get(&v).is_some_and(|d: &Device| d.client),
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Orders go from a leader to the voters, and reports from every node to every other. Each is sent when it has changed.
+
+use crate::core::Core;
+use crate::state::State;
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use palisade_roster::{Request, Voter};
+use palisade_wire::enums::{ConnState, DiskState, ReplState};
+use palisade_wire::{Packet, ReportFlags, RosterOrder, RosterReport};
+
+/// An order that this node has sent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sent {
+    pub order: RosterOrder,
+    /// What it asks of the voter; `None` if only an answer.
+    pub request: Option<Request>,
+    pub at: Time,
+}
+
+/// The exchange with one node about one volume. It ends with the link.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Seat {
+    /// The peer's last report, and the last one that it was sent.
+    report: Option<RosterReport>,
+    told: Option<RosterReport>,
+
+    /// The last order to the node, and the last one that it has answered.
+    pub(super) sent: Option<Sent>,
+    pub(super) confirmed: Option<Sent>,
+    /// Since when it has owed an answer.
+    pub(super) owes_since: Option<Time>,
+
+    /// The node's last order, until it can be carried out.
+    pub(super) inbox: Option<RosterOrder>,
+    /// The order that this node obeys.
+    pub(super) obeyed: Option<RosterOrder>,
+    /// The serial of the last order that was carried out, and of the last one whose effect is stored.
+    pub(super) handled: u64,
+    pub(super) answered: u64,
+}
+
+impl Seat {
+    pub(super) fn forget_orders(&mut self) {
+        *self = Self { report: self.report, told: self.told, ..Self::default() };
+    }
+
+    /// The node has answered up to this serial.
+    pub(super) fn confirm(&mut self, answers: u64, now: Time) {
+        let Some(sent) = self.sent else { return };
+        if sent.order.serial == answers {
+            (self.confirmed, self.owes_since) = (Some(sent), None);
+        } else if self.report.is_some_and(|before| before.answers < answers) {
+            self.owes_since = Some(now);
+        }
+    }
+}
+
+impl Core {
+    pub(super) fn seat(&self, n: NodeId, v: VolumeNr) -> Option<&Seat> {
+        match n == self.me {
+            true => self.agreement(v).map(|a| &a.own),
+            false => self.pds.get(&(n, v)).map(|p| &p.link.seat),
+        }
+    }
+
+    pub(super) fn update_seat<R>(
+        &mut self,
+        n: NodeId,
+        v: VolumeNr,
+        change: impl FnOnce(&mut Seat) -> R,
+    ) -> Option<R> {
+        match n == self.me {
+            true => self.update_agreement(v, |a| change(&mut a.own)),
+            false => self.pds.get_mut(&(n, v)).map(|p| change(&mut p.link.seat)),
+        }
+    }
+
+    // ----- what is known of a node, this one included -----
+
+    /// What a peer has reported, or what this node would.
+    pub(super) fn report_of(&self, n: NodeId, v: VolumeNr) -> RosterReport {
+        match n == self.me {
+            true => self.own_report(n, v),
+            false => self.seat(n, v).and_then(|seat| seat.report).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn reports(&self, n: NodeId, v: VolumeNr, flags: ReportFlags) -> bool {
+        self.report_of(n, v).flags.contains(flags)
+    }
+
+    pub(super) fn voter_of(&self, n: NodeId, v: VolumeNr) -> Voter {
+        if n == self.me { self.stored_voter(v) } else { self.report_of(n, v).voter }
+    }
+
+    pub(super) fn disk_of(&self, s: &State, n: NodeId, v: VolumeNr) -> DiskState {
+        if n == self.me { s.disk(v) } else { s.pdsk(n, v) }
+    }
+
+    /// This node, and the connected peers for which the roster is in force.
+    pub(super) fn present(&self, s: &State, v: VolumeNr) -> NodeMask {
+        let connected = s.connected_mask().filter(|n| s.repl(n, v) >= ReplState::Established);
+        connected.filter(|n| self.reports(n, v, ReportFlags::IN_FORCE)).with(self.me)
+    }
+
+    /// See [`RosterReport::incarnation`]. The state of a disk changes before the report does.
+    pub(super) fn incarnation(&self, s: &State, n: NodeId, v: VolumeNr) -> u64 {
+        let disk = self.disk_of(s, n, v);
+        if !self.is_client(n, v) && (disk < DiskState::Inconsistent || disk == DiskState::DUnknown) {
+            0
+        } else if n == self.me {
+            self.vote(v).map_or(0, super::Vote::incarnation)
+        } else {
+            self.report_of(n, v).incarnation
+        }
+    }
+
+    /// The present nodes that have a record, and can change it.
+    pub(super) fn votes(&self, s: &State, v: VolumeNr) -> NodeMask {
+        self.present(s, v).filter(|n| self.incarnation(s, n, v) != 0 && self.voter_of(n, v).0.is_some())
+    }
+
+    // ----- reports -----
+
+    /// The peers that understand reports, and have been told of the volumes.
+    pub(super) fn listeners(&self) -> NodeMask {
+        let told = |n: NodeId, params_sent: bool| params_sent || self.st.connected(n);
+        let listening =
+            self.conns.values().filter(|c| c.link.roster && told(c.peer, c.link.handshake.params_sent));
+        listening.map(|c| c.peer).collect()
+    }
+
+    fn own_report(&self, to: NodeId, v: VolumeNr) -> RosterReport {
+        let mut flags = self.mode_flags(v);
+        let Some(a) = self.agreement(v).filter(|_| flags.contains(ReportFlags::IN_FORCE)) else {
+            return RosterReport { flags, ..RosterReport::default() };
+        };
+        flags.set(ReportFlags::LEADS, a.lead.is_some());
+        flags.set(ReportFlags::SEES_PRIMARY, self.is_primary() || !self.st.primary_peers().is_empty());
+        flags.set(ReportFlags::CRASHED, self.vote(v).is_some_and(|vote| vote.crashed));
+        flags.set(ReportFlags::DRAINED, self.is_drained(v));
+        let configured = NodeMask(self.configured_mask());
+        // What a verify has found is left to the administrator, who knows which side is right.
+        let differs = |n| self.bits_towards(n, v) > self.verify_found(n, v);
+        RosterReport {
+            flags,
+            voter: self.stored_voter(v),
+            incarnation: self.incarnation(&self.st, self.me, v),
+            answers: self.seat(to, v).map_or(0, |seat| seat.answered),
+            differs: configured.filter(differs),
+            evict: self.leavers(v),
+            configured,
+            mark: self.mark_for(to, v),
+            filled: if self.vote_is_stored(v) { a.filled } else { 0 },
+        }
+    }
+
+    pub(super) fn send_report(&mut self, n: NodeId, v: VolumeNr, report: RosterReport) {
+        self.update_seat(n, v, |seat| seat.told = Some(report));
+        self.send_data(n, Some(v), Packet::RosterReport(report));
+    }
+
+    pub(super) fn send_reports(&mut self, v: VolumeNr) {
+        for n in self.listeners().iter() {
+            let report = self.own_report(n, v);
+            if self.seat(n, v).is_some_and(|seat| seat.told != Some(report)) {
+                self.send_report(n, v, report);
+            }
+        }
+    }
+
+    /// In a handshake the report precedes the state, so both sides know the mode before they compare anything.
+    pub(crate) fn introduce_roster(&mut self, n: NodeId, v: VolumeNr) {
+        if self.conns.get(&n).is_some_and(|c| c.link.roster) {
+            self.send_report(n, v, self.own_report(n, v));
+        }
+    }
+
+    fn has_agreed_to_roster(&mut self, n: NodeId) -> bool {
+        let agreed = self.conns.get(&n).is_some_and(|c| c.link.roster);
+        if !agreed {
+            self.drop_link(n, ConnState::ProtocolError, "roster packet that was not agreed");
+        }
+        agreed
+    }
+
+    pub(crate) fn got_report(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
+        if !self.has_agreed_to_roster(n) {
+            return;
+        }
+        let now = self.now;
+        self.update_seat(n, v, |seat| {
+            seat.confirm(report.answers, now);
+            seat.report = Some(*report);
+        });
+        self.mode_from_report(n, v, report);
+        self.note_losses(v);
+        self.roster_due(v);
+    }
+
+    // ----- orders -----
+
+    /// Sends an order to each present node whose last one is out of date, or has to be confirmed again.
+    pub(super) fn send_orders(&mut self, v: VolumeNr) {
+        let confirm_from = self.agreement(v).map_or(0, |a| a.confirm_from);
+        for n in self.present(&self.st, v).iter() {
+            let Some(seat) = self.seat(n, v) else { continue };
+            let (request, order) = self.order_for(n, v);
+            let last = seat.sent.map(|sent| (sent.request, RosterOrder { serial: 0, ..sent.order }));
+            let changed = last.unwrap_or_default() != (request, order);
+            let unconfirmed =
+                seat.owes_since.is_none() && seat.sent.map_or(0, |s| s.order.serial) < confirm_from;
+            if changed || unconfirmed {
+                let order = RosterOrder { serial: self.id(), ..order };
+                self.send_order(n, v, Sent { order, request, at: self.now });
+            }
+        }
+    }
+
+    fn send_order(&mut self, n: NodeId, v: VolumeNr, sent: Sent) {
+        self.update_seat(n, v, |seat| {
+            seat.sent = Some(sent);
+            seat.owes_since.get_or_insert(sent.at);
+        });
+        if n == self.me {
+            self.take_order(n, v, &sent.order);
+        } else {
+            self.send_control(n, Some(v), Packet::RosterOrder(sent.order));
+            // To set the timer for the answer.
+            self.roster_due(v);
+        }
+    }
+
+    pub(crate) fn got_order(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder) {
+        if self.has_agreed_to_roster(n) {
+            self.take_order(n, v, order);
+        }
+    }
+
+    /// Whether the node has answered an order with at least this serial.
+    pub(super) fn has_confirmed(&self, n: NodeId, v: VolumeNr, serial: u64) -> bool {
+        self.seat(n, v).and_then(|seat| seat.confirmed).is_some_and(|sent| sent.order.serial >= serial)
+    }
+
+    /// Makes every present node answer an order with at least this serial.
+    pub(super) fn request_confirmation(&mut self, v: VolumeNr, serial: u64) {
+        if self.agreement(v).is_some_and(|a| a.confirm_from < serial) {
+            self.update_agreement(v, |a| a.confirm_from = serial);
+            self.roster_due(v);
+        }
+    }
+}

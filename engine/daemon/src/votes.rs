@@ -1,0 +1,79 @@
+//! Keeps the roster's records of volumes without a disk in a file.
+
+use crate::core_api::{Command, Input, IoError, IoId, VolumeNr};
+use crate::engine::{Engine, Token};
+use crate::ring::Op;
+use bytes::Bytes;
+use palisade_control::{Refusal, Settings, code};
+use palisade_core::io::Voter;
+use palisade_metadata::vote_file::{self, VoteFile};
+use std::io;
+
+impl Engine {
+    /// Opens the file if the settings enable the roster for this resource, and removes it otherwise.
+    pub(crate) fn open_votes(&mut self) -> Result<(), Refusal> {
+        let invalid = |why: String| Refusal::new(code::INVALID_REQUEST).with_info(why);
+        let settings = Settings::load().map_err(|e| invalid(e.to_string()))?;
+        let path = vote_file::path_of(&self.name);
+        if !settings.has_roster(&self.name) {
+            if let Err(e) = vote_file::remove(&path) {
+                tracing::warn!("{}: cannot remove {}: {e}", self.name, path.display());
+            }
+            return Ok(());
+        }
+        let (file, error) = VoteFile::open(path);
+        if let Some(e) = error {
+            let (name, path) = (&self.name, file.path().display());
+            tracing::warn!("{name}: cannot read {path}: {e}; this node does not vote until it is readmitted");
+        }
+        self.votes = Some(file);
+        Ok(())
+    }
+
+    /// The volume is meant to have no disk.
+    pub(crate) fn restore_vote(&mut self, vnr: VolumeNr) {
+        if let Some(file) = &self.votes {
+            let voter = file.get(&self.name, vnr.0);
+            self.admin(Command::RestoreVote { vnr, voter }, |_, _| {});
+        }
+    }
+
+    /// The volume has a disk, which keeps its record from now on.
+    pub(crate) fn forget_vote(&mut self, vnr: VolumeNr) {
+        if let Some(file) = &mut self.votes {
+            file.forget(&self.name, vnr.0);
+        }
+        self.write_votes();
+    }
+
+    pub(crate) fn store_vote(&mut self, id: IoId, vnr: VolumeNr, voter: Option<Voter>) {
+        match &mut self.votes {
+            Some(file) => file.set(&self.name, vnr.0, voter, id),
+            None => self.inbox.push_back(Input::IoDone { id, result: Err(IoError) }),
+        }
+        self.write_votes();
+    }
+
+    fn write_votes(&mut self) {
+        if let Some(write) = self.votes.as_mut().and_then(VoteFile::begin_write) {
+            self.ring.push(Token::VotesWritten, Op::call(move || write().map(|()| 0)));
+        }
+    }
+
+    pub(crate) fn votes_written(&mut self, result: &io::Result<u32>) {
+        let Some(file) = &mut self.votes else { return };
+        if let Err(e) = result {
+            tracing::warn!("{}: cannot write {}: {e}", self.name, file.path().display());
+        }
+        for id in file.finish_write() {
+            let result = result.as_ref().map(|_| Bytes::new()).map_err(|_| IoError);
+            self.inbox.push_back(Input::IoDone { id, result });
+        }
+        self.write_votes();
+    }
+
+    /// Whether the engine may end: a write that outlived it could replace a newer file of its successor.
+    pub(crate) fn votes_are_stored(&self) -> bool {
+        self.votes.as_ref().is_none_or(VoteFile::is_idle)
+    }
+}

@@ -1,0 +1,185 @@
+//! The roster's records of volumes without a disk. One file holds many, so one write serves all that changed meanwhile.
+//!
+//! The file is replaced as a whole. Numbers are big-endian:
+//!
+//! | bytes | field |
+//! | --- | --- |
+//! | 8 | magic |
+//! | for each volume: 4, n, 4, 60 | length of the resource's name, the name, the volume number, the voter ([`Encoded`]) |
+//! | 4 | CRC-32C of the above |
+
+use crate::note;
+use palisade_roster::{Encoded, Voter};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+const MAGIC: &[u8; 8] = b"PalVotes";
+/// Enough for 100,000 volumes.
+const FILE_BYTES_MAX: u64 = 32 << 20;
+
+type Votes = BTreeMap<(String, u32), Voter>;
+
+/// The contents of the file, and who waits for them to be stored.
+#[derive(Debug)]
+pub struct VoteFile<Waiter> {
+    path: PathBuf,
+    votes: Votes,
+    /// Who waits for the next write. `None` if nothing has changed.
+    next: Option<Vec<Waiter>>,
+    /// The same for the write in progress.
+    writing: Option<Vec<Waiter>>,
+}
+
+/// The file of the engine of a resource.
+#[must_use]
+pub fn path_of(resource: &str) -> PathBuf {
+    note::state_directory(None).join(format!("{resource}.votes"))
+}
+
+/// Removes the file of a node that runs without the roster, because its records would be stale afterwards.
+///
+/// # Errors
+/// Of the file system.
+pub fn remove(path: &Path) -> io::Result<()> {
+    note::remove(path)
+}
+
+impl<Waiter> VoteFile<Waiter> {
+    /// Reads the file. One that is missing has no records. So has one that cannot be read, and the error is returned with it:
+    /// a voter without a record is safe, because it does not vote until it is readmitted.
+    pub fn open(path: PathBuf) -> (Self, Option<io::Error>) {
+        let (votes, error) = match read(&path) {
+            Ok(votes) => (votes, None),
+            Err(e) => (Votes::new(), Some(e).filter(|e| e.kind() != io::ErrorKind::NotFound)),
+        };
+        (Self { path, votes, next: None, writing: None }, error)
+    }
+
+    /// Where it is.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The record of a volume.
+    pub fn get(&self, resource: &str, volume: u16) -> Option<Voter> {
+        self.votes.get(&(resource.to_owned(), volume.into())).copied()
+    }
+
+    /// Replaces or removes the record of a volume. [`Self::finish_write`] returns `waiter` when that is stored, or has failed.
+    pub fn set(&mut self, resource: &str, volume: u16, voter: Option<Voter>, waiter: Waiter) {
+        let key = (resource.to_owned(), volume.into());
+        match voter {
+            Some(voter) => self.votes.insert(key, voter),
+            None => self.votes.remove(&key),
+        };
+        self.next.get_or_insert_default().push(waiter);
+    }
+
+    /// Removes the record of a volume that no longer votes from this file.
+    pub fn forget(&mut self, resource: &str, volume: u16) {
+        if self.votes.remove(&(resource.to_owned(), volume.into())).is_some() {
+            self.next.get_or_insert_default();
+        }
+    }
+
+    /// Whether no write is due or in progress.
+    pub fn is_idle(&self) -> bool {
+        self.next.is_none() && self.writing.is_none()
+    }
+
+    /// Returns the next write, if one is due and none is in progress. It blocks, so the caller runs it on another thread.
+    pub fn begin_write(&mut self) -> Option<impl FnOnce() -> io::Result<()> + Send + use<Waiter>> {
+        if self.writing.is_some() {
+            return None;
+        }
+        self.writing = Some(self.next.take()?);
+        let (path, bytes) = (self.path.clone(), encode(&self.votes));
+        Some(move || note::replace(&path, bytes))
+    }
+
+    /// The write has ended. Returns who waited for it.
+    pub fn finish_write(&mut self) -> Vec<Waiter> {
+        self.writing.take().unwrap_or_default()
+    }
+}
+
+fn read(path: &Path) -> io::Result<Votes> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    decode(&bytes).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is damaged"))
+}
+
+fn encode(votes: &Votes) -> Vec<u8> {
+    let mut bytes = MAGIC.to_vec();
+    for ((resource, volume), voter) in votes {
+        (resource.len() as u32).encode(&mut bytes);
+        bytes.extend(resource.as_bytes());
+        volume.encode(&mut bytes);
+        voter.encode(&mut bytes);
+    }
+    crc32c::crc32c(&bytes).encode(&mut bytes);
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Option<Votes> {
+    let (checked, crc) = bytes.split_last_chunk()?;
+    let mut rest =
+        checked.strip_prefix(MAGIC).filter(|_| u32::from_be_bytes(*crc) == crc32c::crc32c(checked))?;
+    let mut votes = Votes::new();
+    while !rest.is_empty() {
+        let length = u32::decode(&mut rest)? as usize;
+        let resource = str::from_utf8(rest.split_off(..length)?).ok()?.to_owned();
+        votes.insert((resource, u32::decode(&mut rest)?), Voter::decode(&mut rest)?);
+    }
+    Some(votes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use palisade_roster::{NodeMask, Roster};
+
+    fn voter(holders: u64) -> Voter {
+        Voter::new(Roster::first(NodeMask(7), NodeMask(holders)))
+    }
+
+    #[test]
+    fn changes_during_a_write_share_the_next_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("votes");
+        let (mut file, error) = VoteFile::open(path.clone());
+        assert!(error.is_none() && file.is_idle());
+        file.set("r0", 0, Some(voter(3)), 'a');
+        let first = file.begin_write().unwrap();
+        file.set("r0", 0, Some(voter(1)), 'b');
+        file.set("r1", 2, Some(voter(2)), 'c');
+        assert!(file.begin_write().is_none());
+        let stored = |resource, volume| VoteFile::<()>::open(path.clone()).0.get(resource, volume);
+
+        first().unwrap();
+        assert_eq!(file.finish_write(), ['a']);
+        assert_eq!([stored("r0", 0), stored("r1", 2)], [Some(voter(3)), None]);
+
+        file.begin_write().unwrap()().unwrap();
+        assert_eq!(file.finish_write(), ['b', 'c']);
+        assert_eq!([stored("r0", 0), stored("r1", 2)], [Some(voter(1)), Some(voter(2))]);
+
+        file.forget("r0", 0);
+        file.begin_write().unwrap()().unwrap();
+        assert_eq!([stored("r0", 0), stored("r1", 2)], [None, Some(voter(2))]);
+    }
+
+    #[test]
+    fn a_damaged_or_truncated_file_has_no_records() {
+        let votes = Votes::from([(("r0".to_owned(), 0), voter(3))]);
+        let bytes = encode(&votes);
+        assert_eq!(decode(&bytes), Some(votes));
+        for at in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 1;
+            assert_eq!([decode(&damaged), decode(&bytes[..at])], [None, None]);
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! What is checked while a roster is in force: no failure is a known one, and the roster's own invariant holds.
+//!
+//! The invariant is checked against the records and the data on stable storage, not against what a core believes.
+
+use crate::exceptions::Excuse;
+use crate::world::{World, node_id};
+use palisade_core::config::{Fencing, QuorumOption};
+use palisade_core::io::Command;
+use palisade_core::state::State;
+use palisade_core::types::{NodeMask, VolumeNr};
+use palisade_core::{DISSOLVED, Roster, Voter};
+use palisade_wire::enums::{ReplState, WireProtocol};
+
+impl World {
+    /// Whether the nodes will found a roster once they are equal.
+    pub(crate) fn allows_roster(&self) -> bool {
+        !self.drbd84
+            && self.nodes.iter().map(|n| &n.config).all(|n| {
+                let synchronous =
+                    n.net.iter().all(|c| c.protocol == WireProtocol::C && c.fencing == Fencing::DontCare);
+                n.roster && !n.kernel && n.resource.quorum == QuorumOption::Majority && synchronous
+            })
+    }
+
+    /// A roster is in force for every volume on every node.
+    #[must_use]
+    pub fn all_have_rosters(&self) -> bool {
+        let has = |n| self.core(n).is_some_and(|c| self.volumes().all(|v| c.roster(v).is_some()));
+        (0..self.nodes.len()).all(has)
+    }
+
+    /// From here on the guarantee holds, until an administrator overrides it.
+    pub fn begin_guarantee(&mut self) {
+        self.rosters = Some(vec![None; self.histories.len()]);
+    }
+
+    pub(crate) fn is_guaranteed(&self) -> bool {
+        self.rosters.is_some()
+    }
+
+    /// These commands may dissolve a roster.
+    pub(crate) fn note_command(&mut self, command: &Command) {
+        let overrides = matches!(
+            command,
+            Command::Promote { force: true }
+                | Command::Connect { discard_my_data: true, .. }
+                | Command::Outdate(_)
+                | Command::Invalidate { .. }
+                | Command::InvalidateRemote { .. }
+                | Command::NewCurrentUuid { .. }
+                | Command::Resize(_)
+                | Command::SetResource(_)
+                | Command::SetNet { .. }
+        );
+        if overrides {
+            self.rosters = None;
+        }
+    }
+
+    /// No fault does.
+    pub(crate) fn check_not_dissolved(&mut self, n: usize, logged: &str) {
+        if self.is_guaranteed() && logged.starts_with(DISSOLVED) {
+            self.fail(format!("{}: {logged}", self.name(n)));
+        }
+    }
+
+    /// The newest roster that any node has ever stored.
+    pub(crate) fn newest_roster(&mut self, v: VolumeNr) -> Option<Roster> {
+        let newest = self.rosters.as_mut()?.get_mut(usize::from(v.0))?;
+        let nodes = &self.nodes;
+        let before = *newest;
+        *newest =
+            nodes.iter().filter_map(|n| n.drive(v).recorded_roster()).chain(before).reduce(Roster::newer);
+        let roster = (*newest)?;
+        if before.is_some_and(|before| before.version.term.promotion != roster.version.term.promotion) {
+            // The fail-over leaves out the Primary, so an unflushed write is certain only if a holder still has it.
+            let held =
+                |sector, stamp| roster.holders.iter().any(|n| nodes[n.idx()].drive(v).has(sector, stamp));
+            self.histories[usize::from(v.0)].cache_lost(|sector, stamp| stamp != 0 && held(sector, stamp));
+        }
+        Some(roster)
+    }
+
+    /// Deletes a state file, or damages the record in a superblock.
+    pub(crate) fn lose_record(&mut self, n: usize, v: VolumeNr) {
+        self.check_holders(v);
+        let drive = self.nodes[n].drive_mut(v);
+        drive.vote = None;
+        // A node without metadata has nothing to edit.
+        let _ = drive.edit_superblock(|sb| sb.vote = sb.vote.map(|_| Voter(None)));
+    }
+
+    /// The nodes that have a record.
+    fn recording(&self, v: VolumeNr) -> NodeMask {
+        (0..self.nodes.len())
+            .filter(|n| self.nodes[*n].drive(v).recorded_roster().is_some())
+            .map(node_id)
+            .collect()
+    }
+
+    /// Every holder of the newest roster has every flushed write on stable storage, unless its disk was replaced.
+    pub(crate) fn check_holders(&mut self, v: VolumeNr) {
+        let Some(roster) = self.newest_roster(v) else { return };
+        for n in roster.holders.and(self.recording(v)).iter() {
+            if let Some(stale) =
+                self.history(v).first_unstable(self.nodes[n.idx()].drive(v).data.stable(), self.now)
+            {
+                self.fail(format!(
+                    "{} is a holder and lacks a flushed write: {}",
+                    self.name(n.idx()),
+                    stale.text
+                ));
+            }
+        }
+    }
+
+    /// No holder is overwritten.
+    pub(crate) fn check_targets(&mut self, n: usize, s: &State) {
+        let overwritten = s.pds.iter().filter(|(_, p)| p.repl == ReplState::SyncTarget);
+        for v in overwritten.map(|((_, v), _)| *v) {
+            if self.newest_roster(v).is_some_and(|roster| roster.holders.has(node_id(n))) {
+                self.fail(format!("{} is a holder and a sync target", self.name(n)));
+            }
+        }
+    }
+
+    /// Why no node can know that its data is current, although all are connected.
+    pub(crate) fn why_nobody_knows(&mut self, v: VolumeNr) -> Option<Excuse> {
+        let (roster, recording) = (self.newest_roster(v)?, self.recording(v));
+        let known = self.nodes.iter().filter_map(|n| n.drive(v).recorded_roster()).reduce(Roster::newer);
+        if roster.holders.and(recording).is_empty() {
+            Some(Excuse::LastHolderReplaced)
+        } else {
+            known.is_none_or(|known| !known.is_quorum(recording)).then_some(Excuse::MajorityReplaced)
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The two packets of the roster. They are not DRBD's: a node sends them only after [`ConnFlags::ROSTER`] was agreed.
+//!
+//! Both state a whole situation, so a later one replaces an earlier one.
+
+#[cfg(doc)]
+use crate::ConnFlags;
+use crate::WireError;
+use crate::body::{Field, Reader, any, layout};
+use bitflags::bitflags;
+use bytes::BytesMut;
+use palisade_roster::{Encoded, NodeMask, Roster, Term, Voter};
+
+bitflags! {
+    /// What an order asks for. With neither `PROMISE` nor a roster it only asks for an answer.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+    pub struct OrderFlags: u32 {
+        /// Promise the term.
+        const PROMISE = 1;
+        /// Record the roster even if blank.
+        const ADMIT = 2;
+        /// Promise no other term for the length of a lease.
+        const LEASE = 4;
+    }
+
+    /// A node's situation. With neither `IN_FORCE` nor `OFF` it does not know whether the volume has a roster.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+    pub struct ReportFlags: u32 {
+        /// The roster decides here.
+        const IN_FORCE = 1;
+        /// DRBD's generation identifiers decide here.
+        const OFF = 2;
+        /// With `OFF`: the node would accept a first roster.
+        const READY = 4;
+        /// With `IN_FORCE`: the record is a first roster, which the receiver is to accept.
+        const FOUNDS = 8;
+        /// With `OFF`: the receiver is to drop its roster.
+        const DISSOLVES = 16;
+        /// The node is a candidate or an owner.
+        const LEADS = 32;
+        /// The node is Primary, or connected to a Primary.
+        const SEES_PRIMARY = 64;
+        /// The disk may have lost its cache while a Primary wrote to it.
+        const CRASHED = 128;
+        /// The node is a sync target, and has fetched every block that it knew to differ.
+        const DRAINED = 256;
+    }
+}
+
+macro_rules! encoded_fields {
+    ($($type:ty),*) => {$(
+        impl Field for $type {
+            const LEN: usize = <$type as Encoded>::LEN;
+            fn get(from: &mut Reader<'_>, name: &'static str) -> Result<Self, WireError> {
+                let mut bytes = from.bytes(<Self as Field>::LEN)?;
+                Self::decode(&mut bytes).ok_or_else(|| from.invalid(name, 0))
+            }
+            fn put(&self, out: &mut BytesMut) {
+                let mut bytes = Vec::new();
+                self.encode(&mut bytes);
+                out.extend_from_slice(&bytes);
+            }
+        }
+    )*};
+}
+encoded_fields!(NodeMask, Term, Option<Roster>, Voter);
+
+layout! {
+    /// P_ROSTER_ORDER.
+    #[derive(Default)]
+    RosterOrder: 104 bytes, pad 0, check any;
+    {
+        /// Increases with each order; echoed in [`RosterReport::answers`].
+        serial: u64,
+        /// The receiver's [`RosterReport::incarnation`]. Another incarnation answers, but does not obey.
+        incarnation: u64,
+        /// What to do.
+        flags: OrderFlags,
+        /// The sender's term.
+        term: Term,
+        /// The roster to record.
+        roster: Option<Roster>,
+        /// The holders that are equal.
+        current: NodeMask,
+        /// The one node that the targets resync from.
+        source: NodeMask,
+        /// The nodes that are to resync. A decided roster has removed them.
+        targets: NodeMask,
+        /// The targets that get every write, and whose source knows of all that they missed.
+        closing: NodeMask,
+        /// Increases whenever a target joins `closing`.
+        round: u64,
+    }
+}
+
+layout! {
+    /// P_ROSTER_REPORT.
+    #[derive(Default)]
+    RosterReport: 108 bytes, pad 0, check any;
+    {
+        /// The sender's situation.
+        flags: ReportFlags,
+        /// What it has on stable storage.
+        voter: Voter,
+        /// Changes whenever it may have lost a cache or its record; 0 if it cannot store a record.
+        incarnation: u64,
+        /// The serial of the receiver's last order that it has carried out.
+        answers: u64,
+        /// The nodes for which its bitmap has bits.
+        differs: NodeMask,
+        /// The nodes that it asks the owner to remove from the holders, and not to resync.
+        evict: NodeMask,
+        /// The nodes in its configuration.
+        configured: NodeMask,
+        /// From a source to a closing target: the round as of which it has no bits left for it; else 0.
+        mark: u64,
+        /// From a target: the mark up to which its disk has everything on stable storage; else 0.
+        filled: u64,
+    }
+}

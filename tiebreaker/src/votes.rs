@@ -1,0 +1,89 @@
+//! The state file with the roster's records of all resources, and the thread that writes it.
+
+use crate::sources::VoterId;
+use mio::Waker;
+use palisade_control::Settings;
+use palisade_core::io::{IoId, Voter};
+use palisade_metadata::vote_file::VoteFile;
+use std::fs::{DirBuilder, File, TryLockError};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver, Sender};
+
+type Write = Box<dyn FnOnce() -> io::Result<()> + Send>;
+
+/// The records, and which resources have one.
+pub struct Votes {
+    settings: Settings,
+    file: VoteFile<(VoterId, IoId)>,
+    writes: Sender<Write>,
+    results: Receiver<io::Result<()>>,
+    _lock: Option<File>,
+}
+
+/// Two processes would replace each other's records with old ones.
+fn lock(directory: &Path) -> io::Result<File> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    File::open(directory.join(".."))?.sync_all()?;
+    let file = palisade_control::open_lock_file(&directory.join("lock"))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(io::Error::other("another palisade-tiebreaker uses it")),
+        Err(TryLockError::Error(e)) => Err(e),
+    }
+}
+
+impl Votes {
+    /// Reads the file in `directory`. `waker` is woken when a write has ended.
+    pub fn open(directory: &Path, settings: Settings, waker: Waker) -> io::Result<Self> {
+        let lock = settings.has_any_roster().then(|| lock(directory)).transpose()?;
+        let (file, error) = VoteFile::open(directory.join("votes"));
+        if let Some(e) = error {
+            let path = file.path().display();
+            tracing::warn!("cannot read {path}: {e}; this node does not vote until it is readmitted");
+        }
+        let ((writes, queue), (done, results)) = (mpsc::channel::<Write>(), mpsc::channel());
+        std::thread::Builder::new().name("votes".to_owned()).spawn(move || {
+            for write in queue {
+                // Either fails only when the process ends.
+                let _ = (done.send(write()), waker.wake());
+            }
+        })?;
+        Ok(Self { settings, file, writes, results, _lock: lock })
+    }
+
+    /// Whether the settings enable the roster for a resource.
+    pub fn has_roster(&self, resource: &str) -> bool {
+        self.settings.has_roster(resource)
+    }
+
+    pub fn get(&self, resource: &str, volume: u16) -> Option<Voter> {
+        self.file.get(resource, volume)
+    }
+
+    pub fn set(&mut self, resource: &str, volume: u16, voter: Option<Voter>, waiter: (VoterId, IoId)) {
+        self.file.set(resource, volume, voter, waiter);
+    }
+
+    pub fn forget(&mut self, resource: &str, volume: u16) {
+        self.file.forget(resource, volume);
+    }
+
+    /// Starts one write for all changes since the last one.
+    pub fn write(&mut self) {
+        if let Some(write) = self.file.begin_write() {
+            // The thread lives as long as the sender.
+            let _ = self.writes.send(Box::new(write));
+        }
+    }
+
+    /// If a write has ended, returns who waited for it and whether it succeeded.
+    pub fn written(&mut self) -> Option<(Vec<(VoterId, IoId)>, bool)> {
+        let result = self.results.try_recv().ok()?;
+        if let Err(e) = &result {
+            tracing::warn!("cannot write {}: {e}", self.file.path().display());
+        }
+        Some((self.file.finish_write(), result.is_ok()))
+    }
+}
