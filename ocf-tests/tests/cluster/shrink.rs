@@ -71,6 +71,7 @@ fn a_mounted_volume_does_not_shrink() {
     site.refused("alice", "adjust", "/mnt");
     site.refused("bob", "adjust", "Declined by peer alice");
     site.run("alice", "umount /mnt");
+    until("the close", || site.run("alice", "palisade drbdadm status r0").contains("open:no"));
     assert!(
         site.run("bob", "palisade drbdadm adjust r0").contains("r0/0: shrunk from 49152 KiB to 32768 KiB.")
     );

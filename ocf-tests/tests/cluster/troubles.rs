@@ -270,7 +270,11 @@ fn explain_names_a_reader_that_blocks_a_promotion() {
     }
     assert!(site.told("bob", "No other node can become Primary").text.contains("/mnt"));
     site.run("bob", "umount /mnt");
-    site.run("alice", "palisade drbdadm primary r0");
+    // The engine learns of a close afterwards.
+    until("a promotion", || {
+        let ran = site.lab.on("alice", &["palisade", "drbdadm", "primary", "r0"], "").unwrap();
+        if ran.success { Ok(()) } else { Err(ran.err) }
+    });
     site.is_well();
 }
 

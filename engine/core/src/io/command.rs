@@ -42,7 +42,7 @@ pub enum Command {
     RestoreVote {
         /// Volume.
         vnr: VolumeNr,
-        /// What the file holds: `None` if it does not exist, a blank voter if it is damaged.
+        /// What the file holds: `None` if it has no valid record of the volume.
         voter: Option<Voter>,
     },
     /// Start connecting.
