@@ -90,7 +90,7 @@ impl DevStates {
 }
 
 impl PdStates {
-    /// Whether a Primary has to fence the peer before it goes on without it.
+    /// Whether a Primary has to fence the peer before it continues without it.
     pub(crate) fn needs_fencing(&self) -> bool {
         !self.fenced_client && !fencing::settled(self.repl, self.pdsk)
     }

@@ -1,6 +1,6 @@
 //! When a request of the front end may start, and when it may complete.
 //!
-//! A request that cannot complete when all of its answers are in goes back to the queue, and starts anew under the next roster.
+//! A request that cannot complete when all of its answers are in goes back to the queue, and restarts under the next roster.
 //! So a request never depends on what a node confirmed before it was lost.
 
 use super::Mode;
