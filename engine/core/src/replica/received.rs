@@ -83,7 +83,7 @@ impl Received {
     /// The disk has answered.
     pub fn written(&mut self, id: u64) {
         self.update(id, |u| u.done = true);
-        self.epochs.write_ended();
+        self.epochs.write_ended(id);
     }
 
     /// How far everything is written.

@@ -14,7 +14,8 @@ struct Epoch {
     block_ids: Vec<u64>,
     /// So many of them were reported by P_CONFIRM_STABLE.
     confirmed: usize,
-    unfinished: u32,
+    /// The requests that have not ended. A queued one ends early if its disk is detached.
+    unfinished: BTreeSet<u64>,
     /// Arrived, to be started when this epoch is the oldest.
     queued: Vec<u64>,
     volumes: BTreeSet<VolumeNr>,
@@ -66,7 +67,7 @@ impl ReceivedEpochs {
         let Some(e) = self.0.back_mut() else { return false };
         e.block_ids.push(block_id);
         if let Some((id, v)) = accepted {
-            e.unfinished += 1;
+            e.unfinished.insert(id);
             e.volumes.insert(v);
             if !oldest {
                 e.queued.push(id);
@@ -85,16 +86,16 @@ impl ReceivedEpochs {
         self.0.push_back(Epoch::default());
     }
 
-    pub fn write_ended(&mut self) {
-        if let Some(e) = self.0.front_mut() {
-            e.unfinished = e.unfinished.saturating_sub(1);
+    pub fn write_ended(&mut self, id: u64) {
+        if let Some(e) = self.0.iter_mut().find(|e| e.unfinished.contains(&id)) {
+            e.unfinished.remove(&id);
         }
     }
 
     /// Nothing, while the epoch is open or something of it is on its way.
     pub fn next(&mut self) -> Option<Next> {
         let e = self.0.front()?;
-        let barrier = e.barrier.filter(|_| e.unfinished == 0)?;
+        let barrier = e.barrier.filter(|_| e.unfinished.is_empty())?;
         match e.flush {
             Flush::Part(_) | Flush::Runs { .. } => None,
             Flush::No => Some(Next::Flush(e.volumes.clone())),
@@ -173,7 +174,7 @@ mod tests {
         epochs.barrier(5);
         assert!(!epochs.write(72, Some((2, V))), "its epoch is not the oldest");
         assert_eq!(epochs.next(), None);
-        epochs.write_ended();
+        epochs.write_ended(1);
         assert_eq!(epochs.next(), Some(Next::Flush([V].into())));
         epochs.flushes(9, 1);
         assert_eq!(epochs.next(), None);
@@ -182,6 +183,18 @@ mod tests {
         let ack = BarrierAck { barrier: 5, set_size: 2 };
         assert_eq!(epochs.next(), Some(Next::Acknowledge(ack, vec![2])));
         assert_eq!(epochs.next(), None);
+    }
+
+    #[test]
+    fn a_queued_write_that_fails_does_not_finish_the_oldest_epoch() {
+        let mut epochs = ReceivedEpochs::default();
+        epochs.write(70, Some((1, V)));
+        epochs.barrier(5);
+        epochs.write(71, Some((2, VolumeNr(1))));
+        epochs.write_ended(2);
+        assert_eq!(epochs.next(), None);
+        epochs.write_ended(1);
+        assert_eq!(epochs.next(), Some(Next::Flush([V].into())));
     }
 
     #[test]
@@ -195,8 +208,8 @@ mod tests {
         epochs.flushes(9, 1);
         let report = ConfirmStable { oldest_block_id: 70, youngest_block_id: 71, set_size: 2 };
         assert_eq!(epochs.flushed(9, true), Some((true, Some(report))));
-        for _ in 0..3 {
-            epochs.write_ended();
+        for id in 1..=3 {
+            epochs.write_ended(id);
         }
         epochs.barrier(5);
         epochs.next();
@@ -214,8 +227,8 @@ mod tests {
         epochs.flushes(9, 2);
         assert_eq!(epochs.flushed(9, false), None);
         assert_eq!(epochs.flushed(9, true), Some((true, None)));
-        epochs.write_ended();
-        epochs.write_ended();
+        epochs.write_ended(1);
+        epochs.write_ended(2);
         epochs.barrier(5);
         epochs.next();
         epochs.flushes(10, 2);
