@@ -13,7 +13,7 @@ fn lint(text: &str, args: &[&str]) -> Output {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("r.conf"), text).unwrap();
     Command::new(env!("CARGO_BIN_EXE_palisade"))
-        .args(["lint", "--elsewhere", "r.conf"])
+        .args(["lint", "--elsewhere", "--allow", "no-guarantee", "r.conf"])
         .args(args)
         .current_dir(folder.path())
         .env("NO_COLOR", "1")

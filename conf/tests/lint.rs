@@ -112,9 +112,16 @@ fn shown(report: &Report) -> String {
     text
 }
 
-fn run(text: &str, facts: &Given) -> Report {
+fn run_all_rules(text: &str, facts: &Given) -> Report {
     let text = text.replace("@hosts", HOSTS);
     lint("input.conf", &MemorySource::new().with("input.conf", text), facts)
+}
+
+/// Without the advice that two ordinary hosts always get.
+fn run(text: &str, facts: &Given) -> Report {
+    let mut report = run_all_rules(text, facts);
+    report.findings.retain(|found| found.rule.name != "no-guarantee");
+    report
 }
 
 #[test]
@@ -129,6 +136,7 @@ fn each_rule_finds_its_bad_example_and_leaves_the_good_one_alone() {
         let (bad, rest) = rest.split_once("--- good\n").unwrap();
         let (good, expected) = rest.split_once("--- findings\n").unwrap();
         let given = Given::read(facts);
+        let run = if rule.name == "no-guarantee" { run_all_rules } else { run };
         let report = run(bad, &given);
         if !report.findings.iter().any(|found| found.rule.name == rule.name) {
             wrong.push(format!("{}: not found in its bad example:\n{}", rule.name, shown(&report)));

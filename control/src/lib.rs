@@ -60,5 +60,5 @@ pub use settings::{Engine, ResourceSettings, Settings, SettingsError};
 pub use state::{ConnectionState, DiskState, ReplicationState, Role, UnknownState, WriteOrdering};
 pub use status::{
     ConnectionStatus, DeviceStatistics, DeviceStatus, Guarantee, Obstacles, PathStatus, PeerDeviceStatus,
-    ResourceStatus, ResyncSuspended, SyncDetails, VerifyDetails,
+    ResourceStatus, ResyncSuspended, RosterStatus, SyncDetails, VerifyDetails,
 };

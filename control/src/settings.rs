@@ -7,7 +7,7 @@
 //! [resource.r0]
 //! engine = "kernel"         # for this one
 //! [resource.r1]
-//! roster = true             # also valid for every resource
+//! roster = false            # also valid for every resource
 //! ```
 //!
 //! Where it is silent, the kernel serves what its module knows and the bundled engine the rest.
@@ -45,7 +45,7 @@ pub struct Settings {
     pub engine: Option<Engine>,
     /// The same for the roster.
     #[serde(default)]
-    pub roster: bool,
+    pub roster: Option<bool>,
     /// Settings of single resources.
     #[serde(default)]
     pub resource: BTreeMap<String, ResourceSettings>,
@@ -118,16 +118,10 @@ impl Settings {
         self.resource.get(resource).and_then(|r| r.engine).or(self.engine)
     }
 
-    /// Whether the roster is enabled for any resource.
-    #[must_use]
-    pub fn has_any_roster(&self) -> bool {
-        self.roster || self.resource.values().any(|r| r.roster == Some(true))
-    }
-
-    /// Whether the roster is enabled for a resource.
+    /// Whether the roster is enabled for a resource. It is by default.
     #[must_use]
     pub fn has_roster(&self, resource: &str) -> bool {
-        self.resource.get(resource).and_then(|r| r.roster).unwrap_or(self.roster)
+        self.resource.get(resource).and_then(|r| r.roster).or(self.roster).unwrap_or(true)
     }
 }
 
@@ -141,8 +135,8 @@ mod tests {
             toml::from_str("engine = \"bundled\"\n[resource.r0]\nengine = \"kernel\"\n").unwrap();
         assert_eq!(s.engine_of("r0"), Some(Engine::Kernel));
         assert_eq!(s.engine_of("r1"), Some(Engine::Bundled));
-        assert!(!s.has_roster("r0"));
-        let s: Settings = toml::from_str("roster = true\n[resource.r0]\nroster = false\n").unwrap();
+        assert!(s.has_roster("r0"));
+        let s: Settings = toml::from_str("roster = false\n[resource.r1]\nroster = true\n").unwrap();
         assert_eq!([s.has_roster("r0"), s.has_roster("r1")], [false, true]);
     }
 

@@ -71,6 +71,32 @@ pub struct Obstacles {
     pub readers: BTreeMap<u16, String>,
     /// Node id of the peer that declined the last promotion of this node, if that was recent.
     pub promotion_declined_by: Option<i32>,
+    /// By volume, where a roster is in force.
+    pub rosters: BTreeMap<u16, RosterStatus>,
+}
+
+/// What a volume's roster says of the nodes. The numbers are node ids, this node's included.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct RosterStatus {
+    /// The replicas that have every write.
+    pub holders: Vec<i32>,
+    /// Those of them that are connected, with their disk and their record.
+    pub usable: Vec<i32>,
+    /// The connected voters that do not vote.
+    pub abstaining: Vec<i32>,
+    /// Those of them that were restored from an older copy.
+    pub restored: Vec<i32>,
+    /// Those of them that cannot store a vote.
+    pub unwritable: Vec<i32>,
+    /// The voters that are not in this node's configuration.
+    pub unconfigured: Vec<i32>,
+    /// The connected replica with the newest complete data.
+    pub newest: Option<i32>,
+    /// This Primary serves no I/O until it is demoted.
+    pub deposed: bool,
+    /// This node can be promoted only by fencing its peer.
+    pub needs_fence: bool,
 }
 
 /// One volume on this node.
@@ -98,7 +124,7 @@ pub struct DeviceStatus {
     /// Counters, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statistics: Option<DeviceStatistics>,
-    /// Absent unless the roster is enabled; not part of the schema.
+    /// Absent for a kernel and an older engine; not part of the schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guarantee: Option<Guarantee>,
 }
@@ -117,8 +143,12 @@ impl DeviceStatus {
 pub enum Guarantee {
     /// It is.
     InForce,
+    /// `palisade.toml` turns it off.
+    Disabled,
     /// The options rule it out.
     UnsuitableOptions,
+    /// The metadata is v08.
+    UnsuitableMetadata,
     /// The peer with this node id runs without the roster.
     UnsuitablePeer(i32),
     /// It begins when all nodes are connected and all replicas are equal.

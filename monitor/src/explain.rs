@@ -7,6 +7,7 @@ use palisade_control::{ResourceStatus, Role, render::plain, running_resources, t
 use serde::Serialize;
 
 use crate::engines::{Answer, Engines, of_kernel};
+use crate::guarantee::{self, Missing};
 use crate::trouble::{self, Trouble};
 
 /// An engine answers at once, unless it hangs or the machine is very busy.
@@ -35,6 +36,8 @@ struct Explained {
     /// The roster of every volume is in force.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     guaranteed: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unguaranteed: Vec<Missing>,
     #[serde(skip)]
     runs: bool,
 }
@@ -80,6 +83,7 @@ fn explain(
         role: status.role,
         troubles: trouble::of(status),
         guaranteed: status.is_guaranteed(),
+        unguaranteed: guarantee::missing(status),
         runs: true,
     };
     let broken = |name: &str, trouble, runs| Explained {
@@ -87,6 +91,7 @@ fn explain(
         role: Role::Unknown,
         troubles: vec![trouble],
         guaranteed: false,
+        unguaranteed: Vec::new(),
         runs,
     };
     let is_wanted = |name: &str| wanted.is_none_or(|wanted| wanted == name);
@@ -130,17 +135,20 @@ fn explain(
 
 fn text(one: &Explained) -> String {
     let Explained { name, role, troubles, .. } = one;
+    let mut text = String::new();
     if troubles.is_empty() {
         let guarantee = if one.guaranteed { " It has the guarantee." } else { "" };
-        return format!("{name}: it is {role}, connected to all its nodes, and current.{guarantee}\n");
+        text = format!("{name}: it is {role}, connected to all its nodes, and current.{guarantee}\n");
     }
-    let mut text = String::new();
     for trouble in troubles {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let lasts = trouble.since.map(|since| now.saturating_sub(Duration::from_secs(since)));
         let lasts = lasts.map_or_else(String::new, |lasts| format!(" (for {})", trouble::time(lasts)));
         text += &format!("{}: {}{lasts}\n", plain(&trouble.about), plain(&trouble.text));
         trouble.remedy.iter().for_each(|line| text += &format!("    {}\n", plain(line)));
+    }
+    for missing in &one.unguaranteed {
+        text += &format!("{}: {}\n", plain(&missing.about), plain(&missing.text));
     }
     text
 }

@@ -3,6 +3,7 @@
 
 mod engines;
 pub mod explain;
+pub mod guarantee;
 pub mod metrics;
 pub mod requests;
 pub mod top;

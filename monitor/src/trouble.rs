@@ -1,7 +1,7 @@
 //! What is wrong with a resource, why, and which commands end it. [`of`] is the one place that judges a state for people:
 //! `palisade explain`, `palisade top` and `palisade doctor` say what it says.
 
-mod guarantee;
+mod roster;
 
 use std::time::Duration;
 
@@ -49,17 +49,23 @@ pub struct Trouble {
 #[must_use]
 pub fn of(resource: &ResourceStatus) -> Vec<Trouble> {
     let look = Look(resource);
-    let causes = [look.by_hand(), look.fencing(), look.split_brain(), look.cut_off(), look.newer_data()];
+    let causes = [look.by_hand(), look.fencing(), look.split_brain()];
     let mut found: Vec<Trouble> = causes.into_iter().flatten().collect();
-    found.extend(look.quorum());
-    found.extend(look.no_data());
-    found.extend(look.declined_promotion());
-    found.extend(resource.connections.iter().flat_map(|peer| look.connection(peer)));
-    found.extend(resource.devices.iter().filter_map(|device| look.disk(device)));
+    let blocked = look.blocked_by_roster();
+    if blocked.is_empty() {
+        found.extend(
+            [look.cut_off(), look.newer_data(), look.quorum(), look.no_data(), look.declined_promotion()]
+                .into_iter()
+                .flatten(),
+        );
+        found.extend(resource.connections.iter().flat_map(|peer| look.connection(peer)));
+        found.extend(resource.devices.iter().filter_map(|device| look.disk(device)));
+        found.extend(look.abstentions());
+    }
+    found.extend(blocked);
     found.sort_by_key(|trouble| std::cmp::Reverse(trouble.level));
     found.iter_mut().for_each(|trouble| trouble.since = began(resource, &trouble.about));
     // Not before: the age of a disk's state is not the age of these. They matter least.
-    found.extend(resource.devices.iter().filter_map(|device| guarantee::missing(resource, device)));
     found.extend(look.readers());
     found
 }
@@ -103,6 +109,7 @@ pub fn of_tiebreaker(resource: &ResourceStatus) -> Vec<Trouble> {
         let remedy = vec![format!("{peer}# palisade explain {name}")];
         trouble(Level::Weak, &format!("{name}:{peer}"), "not connected", text, remedy)
     })
+    .chain(Look(resource).abstentions())
     .collect()
 }
 
@@ -330,7 +337,10 @@ impl<'r> Look<'r> {
                  resynced.",
                 names(&others)
             );
-            (text, vec![format!("palisade drbdadm secondary {name}")])
+            // Frozen I/O keeps its users from ending.
+            let frozen = self.0.suspended_quorum || self.0.suspended_fencing || self.0.suspended_no_data;
+            let force = frozen.then(|| self.give_up_use("if it is still in use"));
+            (text, [format!("palisade drbdadm secondary {name}")].into_iter().chain(force).collect())
         };
         Some(trouble(Level::Bad, name, "has to be demoted", text, remedy))
     }
@@ -456,6 +466,7 @@ impl<'r> Look<'r> {
             _ => {
                 let behind = |device: &DeviceStatus| {
                     matches!(device.disk_state, DiskState::Outdated | DiskState::Consistent)
+                        && !self.is_current_somewhere(device)
                 };
                 let then = if self.0.devices.iter().any(behind) {
                     "It may have newer data than this node, which is resynced when it is back."

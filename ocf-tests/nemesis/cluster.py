@@ -64,10 +64,10 @@ class Cluster(contextlib.ExitStack):
         for node in self.layout.nodes:
             self._booted(node)
             self._node_path(node, "/etc/drbd.conf").write_text(configuration, encoding="utf-8")
-            if self.plan.roster:
+            if not self.plan.roster:
                 settings = self._node_path(node, "/etc/palisade/palisade.toml")
                 settings.parent.mkdir(exist_ok=True)
-                settings.write_text("roster = true\n", encoding="utf-8")
+                settings.write_text("roster = false\n", encoding="utf-8")
             self.plug_disk(node)
             if node in self.disks and not self.drbdadm(node, "create-md"):
                 raise HarnessError(f"create-md failed on {node}")

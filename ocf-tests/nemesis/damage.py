@@ -66,7 +66,7 @@ def _split(trial: Trial) -> None:
 
 
 def _plan(layout: plan.Layout, quorum: bool = True) -> Plan:
-    return dataclasses.replace(plan.create(1, layout, 0), quorum=quorum, suspend_io=False, short_timeouts=True)
+    return dataclasses.replace(plan.create(1, layout, 0, roster=quorum), quorum=quorum, suspend_io=False, short_timeouts=True)
 
 
 _PAIR = dataclasses.replace(plan.LAYOUTS["fencing"], name="unprotected", fencing=False)

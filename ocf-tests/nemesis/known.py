@@ -1,4 +1,4 @@
-"""Attributes violations to the entries of ocf-tests/known-failures.txt.
+"""Attributes violations to the entries of ocf-tests/failures-without-roster.txt.
 
 A rule needs the symptom and its cause: the faults, the engines' states and the disks' contents at the decisive moment.
 A violation that no rule explains is an error, and so is one whose name is missing from the list.
@@ -12,7 +12,7 @@ from checker import Checker
 from history import NEVER, DiskChange, History, Kind, Read, Violation, Write
 from timeline import GENERATION, STOPPED, Timeline
 
-LIST = Path(__file__).resolve().parent.parent / "known-failures.txt"
+LIST = Path(__file__).resolve().parent.parent / "failures-without-roster.txt"
 
 # A log line is stamped when the node's syslog receives it, which can be later than a client's next operation.
 LOG_DELAY = 0.5

@@ -57,13 +57,13 @@ class Plan:
     suspend_io: bool
     short_timeouts: bool
     steps: list[Step]
-    roster: bool = False
+    roster: bool = True
 
     def __str__(self) -> str:
-        return f"seed={self.seed} layout={self.layout.name}{' roster' if self.roster else ''}"
+        return f"seed={self.seed} layout={self.layout.name}{'' if self.roster else ' no-roster'}"
 
 
-def create(seed: int, layout: Layout, seconds: float, kinds: list[str] | None = None, roster: bool = False) -> Plan:
+def create(seed: int, layout: Layout, seconds: float, kinds: list[str] | None = None, roster: bool = True) -> Plan:
     """With `kinds`, only those faults are drawn."""
     rng = random.Random(f"{seed} options")
     # A large volume has chunks in more extents than the smallest activity log holds.

@@ -133,7 +133,8 @@ class Trial:
             history.states += timeline.parse_log(node, log, cluster.epoch)
             for line in re.findall(".*panicked.*", log):
                 history.observe(Kind.DIED, line)
-            for line in re.findall(f".*{ROSTER_DISSOLVED}.*", log):
+            # The first attempt to found it may be aborted. No client runs before it is in force.
+            for line in re.findall(f".*{ROSTER_DISSOLVED}.*", log.partition(ROSTER_FOUNDED)[2]):
                 history.observe(Kind.DISSOLVED, f"{node}: {line}")
         for node, disk in cluster.disks.items():
             history.disks += (DiskChange(node, at - cluster.zero, block, number, by_power_cut)

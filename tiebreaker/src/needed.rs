@@ -1,15 +1,17 @@
 //! Who has quorum only because of this process, as far as it can tell.
 //!
-//! It asks the table that the peers themselves decide by ([`palisade_core::tables::quorum`]) with what is known of them
+//! It asks the roster, or else the table that the peers themselves decide by ([`palisade_core::tables::quorum`]) with what is known of them
 //! here. Mostly nobody needs the vote: two connected servers are enough, and a server that went on with it after the loss
 //! of the other one knows from then on that the other one cannot (`spec/state-machine.md` §15.6). The vote decides at the
 //! moment of the loss.
 
+use palisade_core::Roster;
 use palisade_core::config::ResourceConfig;
 use palisade_core::state::State;
 use palisade_core::tables::quorum::{PeerFacts, QuorumInput, quorum};
 use palisade_core::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::{DiskState, Role};
+use std::collections::BTreeMap;
 
 /// What this process knows of a resource.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +22,10 @@ pub struct Known<'a> {
     pub members: NodeMask,
     /// Peers with a disk.
     pub servers: &'a [NodeId],
+    /// The volumes whose roster is in force.
+    pub rosters: &'a BTreeMap<VolumeNr, Roster>,
+    /// This node.
+    pub me: NodeId,
 }
 
 impl Known<'_> {
@@ -32,6 +38,12 @@ impl Known<'_> {
 
     fn needs(&self, id: NodeId, v: VolumeNr) -> bool {
         let Self { state, config, .. } = self;
+        if let Some(roster) = self.rosters.get(&v) {
+            let others = state.connected_mask();
+            return roster.holders.has(id)
+                && roster.is_quorum(others.with(self.me), None)
+                && !roster.is_quorum(others, None);
+        }
         let others = self.servers.iter().filter(|other| **other != id).map(|other| {
             let pdsk = state.pdsk(*other, v);
             PeerFacts {
@@ -103,7 +115,14 @@ mod tests {
         }
         let config = ResourceConfig { quorum: QuorumOption::Majority, ..ResourceConfig::default() };
         let servers: Vec<NodeId> = state.conns.keys().copied().collect();
-        let known = Known { state: &state, config: &config, members, servers: &servers };
+        let known = Known {
+            state: &state,
+            config: &config,
+            members,
+            servers: &servers,
+            rosters: &BTreeMap::new(),
+            me: node(31),
+        };
         known.needed_by().into_iter().map(|(id, primary)| (id.get(), primary)).collect()
     }
 

@@ -10,8 +10,8 @@ use crate::voter::Voter;
 use crate::votes::Votes;
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use palisade_control::Settings;
 use palisade_control::tiebreaker::{Answer, Request, Shown, lock_path};
-use palisade_control::{Settings, SettingsError};
 use palisade_core::types::Time;
 use palisade_host::notify::Notifier;
 use palisade_host::system;
@@ -57,10 +57,6 @@ pub struct Options {
 pub enum Error {
     #[error("{0}")]
     Configuration(#[from] crate::config::Wrong),
-    #[error("{0}")]
-    Settings(#[from] SettingsError),
-    #[error("Cannot use the state directory {path}: {source}. Name another one with --state.")]
-    State { path: PathBuf, source: io::Error },
     #[error(
         "Another palisade-tiebreaker runs here with the socket {0}. 'palisade-tiebreaker reload' has it read its \
          configuration again. To run a second one, for other resources, give it another --socket."
@@ -176,9 +172,10 @@ impl Server {
         let poll = Poll::new()?;
         let mut sources = Sources::default();
         let waker = Waker::new(poll.registry(), sources.add(Source::Votes))?;
+        let settings =
+            Settings::load().inspect_err(|e| tracing::warn!("{e}; using the defaults")).unwrap_or_default();
         // After the signals are blocked, because it starts a thread.
-        let votes = Votes::open(&options.state, Settings::load()?, waker)
-            .map_err(|source| Error::State { path: options.state.clone(), source })?;
+        let votes = Votes::open(&options.state, settings, waker)?;
         let watch = Watch { registry: poll.registry().try_clone()?, sources, votes };
         let mut server = Self {
             poll,

@@ -134,8 +134,11 @@ impl Voter {
         self.order(Command::NewVolume { vnr: VolumeNr(vnr), minor }, io);
         self.order(Command::SetClient(VolumeNr(vnr)), io);
         let name = self.plan.name.to_string();
+        if !io.votes.is_usable() {
+            return;
+        }
         if io.votes.has_roster(&name) {
-            self.order(Command::RestoreVote { vnr: VolumeNr(vnr), voter: io.votes.get(&name, vnr) }, io);
+            self.order(Command::RestoreVote { vnr: VolumeNr(vnr), ledger: io.votes.get(&name, vnr) }, io);
         } else {
             // The record would be stale when the roster is enabled again.
             io.votes.forget(&name, vnr);
@@ -291,8 +294,8 @@ impl Voter {
                     link.set_codec(receive, ctx);
                 }
             }
-            Output::StoreVote { id, vnr, voter } => {
-                io.votes.set(&self.plan.name.to_string(), vnr.0, voter, (self.id, id));
+            Output::StoreVote { id, vnr, ledger } => {
+                io.votes.set(&self.plan.name.to_string(), vnr.0, ledger, (self.id, id));
             }
             Output::Connect(peer) => self.connect(peer, io),
             Output::CloseLink(peer) => self.close(peer, io),
@@ -409,7 +412,11 @@ impl Voter {
         let diskful = self.plan.peers.iter().filter(|peer| peer.diskful);
         let servers: Vec<NodeId> = diskful.map(|peer| peer.id).collect();
         let name = |id: NodeId| self.plan.peer(id).map_or_else(String::new, |peer| peer.name.clone());
+        let volumes = self.core.state().devs.keys();
+        let rosters = volumes.filter_map(|v| Some((*v, self.core.roster(*v)?))).collect();
         let known = needed::Known {
+            rosters: &rosters,
+            me: self.plan.node_id,
             state: self.core.state(),
             config: self.core.resource_config(),
             members: self.core.members(),

@@ -3,7 +3,7 @@
 use crate::sources::VoterId;
 use mio::Waker;
 use palisade_control::Settings;
-use palisade_core::io::{IoId, Voter};
+use palisade_core::io::{IoId, Ledger};
 use palisade_metadata::vote_file::VoteFile;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io;
@@ -19,7 +19,8 @@ pub struct Votes {
     file: VoteFile<(VoterId, IoId)>,
     writes: Sender<Write>,
     results: Receiver<io::Result<()>>,
-    _lock: Option<File>,
+    /// `None` if the directory cannot be used.
+    lock: Option<File>,
 }
 
 /// Two processes would replace each other's records with old ones.
@@ -37,9 +38,16 @@ fn lock(directory: &Path) -> io::Result<File> {
 impl Votes {
     /// Reads the file in `directory`. `waker` is woken when a write has ended.
     pub fn open(directory: &Path, settings: Settings, waker: Waker) -> io::Result<Self> {
-        let lock = settings.has_any_roster().then(|| lock(directory)).transpose()?;
+        let lock = lock(directory).inspect_err(|e| {
+            tracing::warn!(
+                "cannot use {}: {e}; this node does not vote for resources that have a roster, and others do not get one. \
+                 Fix that or give another directory with --state, and restart",
+                directory.display()
+            );
+        });
+        let lock = lock.ok();
         let (file, error) = VoteFile::open(directory.join("votes"));
-        if let Some(e) = error {
+        if let Some(e) = error.filter(|_| lock.is_some()) {
             let path = file.path().display();
             tracing::warn!("cannot read {path}: {e}; this node does not vote until it is readmitted");
         }
@@ -50,7 +58,7 @@ impl Votes {
                 let _ = (done.send(write()), waker.wake());
             }
         })?;
-        Ok(Self { settings, file, writes, results, _lock: lock })
+        Ok(Self { settings, file, writes, results, lock })
     }
 
     /// Whether the settings enable the roster for a resource.
@@ -58,12 +66,17 @@ impl Votes {
         self.settings.has_roster(resource)
     }
 
-    pub fn get(&self, resource: &str, volume: u16) -> Option<Voter> {
+    /// Whether this process may read and write the file.
+    pub fn is_usable(&self) -> bool {
+        self.lock.is_some()
+    }
+
+    pub fn get(&self, resource: &str, volume: u16) -> Option<Ledger> {
         self.file.get(resource, volume)
     }
 
-    pub fn set(&mut self, resource: &str, volume: u16, voter: Option<Voter>, waiter: (VoterId, IoId)) {
-        self.file.set(resource, volume, voter, waiter);
+    pub fn set(&mut self, resource: &str, volume: u16, ledger: Option<Ledger>, waiter: (VoterId, IoId)) {
+        self.file.set(resource, volume, ledger, waiter);
     }
 
     pub fn forget(&mut self, resource: &str, volume: u16) {

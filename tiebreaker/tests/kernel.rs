@@ -71,6 +71,8 @@ fn program() -> Program {
         .arg(dir.path().join("drbd.conf"))
         .arg("--socket")
         .arg(dir.path().join("socket"))
+        .arg("--state")
+        .arg(dir.path().join("state"))
         .stdin(Stdio::null())
         .stderr(log)
         .spawn()

@@ -70,6 +70,9 @@ impl Tiebreaker {
         command.args(args).args(["--host", "n2", "--config"]).arg(self.path("drbd.conf"));
         command.arg("--socket").arg(self.path("run/socket")).stdin(Stdio::null());
         command.env("PALISADE_CONFIG", self.path("palisade.toml"));
+        if args.first() == Some(&"run") {
+            command.arg("--state").arg(self.path("state"));
+        }
         command
     }
 
@@ -91,14 +94,7 @@ impl Tiebreaker {
 
     fn run(&mut self, args: &[&str]) {
         let log = File::options().create(true).append(true).open(self.path("log")).unwrap();
-        self.child = Some(
-            self.command(&[&["run"], args].concat())
-                .arg("--state")
-                .arg(self.path("state"))
-                .stderr(log)
-                .spawn()
-                .unwrap(),
-        );
+        self.child = Some(self.command(&[&["run"], args].concat()).stderr(log).spawn().unwrap());
         until("the control socket", || self.ask(&["status"]).status.success().then_some(()));
     }
 
@@ -129,9 +125,15 @@ impl Drop for Tiebreaker {
 
 /// Both servers UpToDate and connected with each other and the tiebreaker; node 0 is Primary.
 fn voting(name: &str) -> (Cluster, Tiebreaker) {
+    voting_with(name, "")
+}
+
+/// The same with this `palisade.toml` on the tiebreaker.
+fn voting_with(name: &str, settings: &str) -> (Cluster, Tiebreaker) {
     let setup = Setup { nodes: 3, clients: &[2], quorum: "majority", name: name.into(), ..Setup::default() };
     let mut cluster = Cluster::prepare(&setup);
     let mut tiebreaker = Tiebreaker::new(&resource(&cluster));
+    std::fs::write(tiebreaker.path("palisade.toml"), settings).unwrap();
     tiebreaker.run(&[]);
     (0..2).for_each(|n| cluster.up(n));
     in_sync(cluster, tiebreaker)
@@ -243,30 +245,22 @@ fn the_other_server_takes_over_with_the_vote() {
 
 #[test]
 fn the_roster_survives_a_restart_and_a_damaged_state_file_is_rewritten() {
-    let setup =
-        Setup { nodes: 3, clients: &[2], quorum: "majority", name: "roster".into(), ..Setup::default() };
-    let mut cluster = Cluster::prepare(&setup);
-    let mut tiebreaker = Tiebreaker::new(&resource(&cluster));
-    std::fs::write(tiebreaker.path("palisade.toml"), "roster = true").unwrap();
-    tiebreaker.run(&[]);
-    for n in 0..2 {
-        cluster.nodes[n].set_roster(true);
-        cluster.up(n);
-    }
-    let (mut cluster, mut tiebreaker) = in_sync(cluster, tiebreaker);
+    let (mut cluster, mut tiebreaker) = voting("roster");
     cluster.nodes[..2].iter_mut().for_each(support::Node::await_guarantee);
 
-    let second = Tiebreaker::new(&resource(&cluster));
-    std::fs::write(second.path("palisade.toml"), "roster = true").unwrap();
-    let why = second.refused(&["run", "--state", tiebreaker.path("state").to_str().unwrap()]);
-    assert!(why.contains("another palisade-tiebreaker uses it"), "{why}");
+    let other =
+        Cluster::prepare(&Setup { nodes: 3, clients: &[2], name: "other".into(), ..Setup::default() });
+    let mut second = Tiebreaker::new(&resource(&other));
+    std::os::unix::fs::symlink(tiebreaker.path("state"), second.path("state")).unwrap();
+    second.run(&[]);
+    assert!(second.log().contains("another palisade-tiebreaker uses it"));
 
     tiebreaker.kill();
     let path = tiebreaker.path("state/votes");
     std::fs::write(&path, "damaged").unwrap();
     tiebreaker.run(&[]);
     assert!(tiebreaker.log().contains("does not vote until it is readmitted"));
-    until("the readmission", || VoteFile::<()>::open(path.clone()).0.get("roster", 0)?.roster());
+    until("the readmission", || VoteFile::<()>::open(path.clone()).0.get("roster", 0)?.voter().roster());
 
     cluster.nodes[0].nbd().write(0, &[1; 4096]).unwrap();
     cluster.nodes[..2].iter_mut().for_each(support::Node::kill);
@@ -274,6 +268,7 @@ fn the_roster_survives_a_restart_and_a_damaged_state_file_is_rewritten() {
     tiebreaker.run(&[]);
     cluster.nodes[1].apply_al();
     cluster.up(1);
+    until("the need for the vote", || (!tiebreaker.ok(&["status"]).contains("Nobody needs")).then_some(()));
     cluster.nodes[1].promote_when_possible();
     assert_eq!(cluster.nodes[1].nbd().read(0, 4096).unwrap(), [1; 4096]);
 }
@@ -338,10 +333,10 @@ fn an_outdated_server_never_gets_the_vote() {
     cluster.nodes[1].ok(Ask::Primary { force: false });
 }
 
-/// A tiebreaker that began after the last write cannot know whose data are current. Its vote makes no quorum.
+/// Without a roster, a tiebreaker that began after the last write cannot know whose data are current. Its vote makes no quorum.
 #[test]
 fn a_vote_makes_no_quorum_where_there_was_none() {
-    let (mut cluster, mut tiebreaker) = voting("none");
+    let (mut cluster, mut tiebreaker) = voting_with("none", "roster = false");
     cluster.nodes[1].kill();
     lost(&mut cluster, 0, 1);
     // Only node 0 has this.

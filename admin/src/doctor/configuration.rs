@@ -21,6 +21,9 @@ pub struct Setup {
 
 /// Reads the file that drbdadm reads, or another one.
 pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
+    if let Err(e) = palisade_control::Settings::load() {
+        findings.push(Finding::error(AREA, "", format!("no resource can come up: {e}")));
+    }
     let host = adm::this_host();
     let Some(file) = file.map(str::to_owned).or_else(|| palisade_conf::default_file("/etc", &FileSource))
     else {

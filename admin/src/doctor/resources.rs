@@ -1,7 +1,9 @@
 //! The resources of this host as they run. What is wrong with them is said by [`palisade_monitor::trouble`].
 
 use palisade_conf::view::HostView;
+use palisade_control::Guarantee;
 use palisade_control::ResourceStatus;
+use palisade_monitor::guarantee;
 use palisade_monitor::trouble::{self, Level, Trouble};
 
 use super::report::Finding;
@@ -37,6 +39,10 @@ pub fn look(
             findings.push(Finding::good(AREA, name, "it has the guarantee."));
         }
         findings.extend(troubles.into_iter().map(finding));
+        // Lint's finding names the option.
+        let missing =
+            guarantee::missing(status).into_iter().filter(|m| m.cause != Guarantee::UnsuitableOptions);
+        findings.extend(missing.map(|m| Finding::advice(AREA, &m.about, m.text)));
     }
 }
 

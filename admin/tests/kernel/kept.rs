@@ -188,6 +188,27 @@ const KEPT: &[(Why, &[Place])] = &[
             ("30-tiebreaker", "events2 vm1 resource name:r0: only ours: force-io-failures:no may_promote:no"),
         ],
     ),
+    (
+        Choice("a replica that the roster has dropped is Outdated, and the generation changes at once"),
+        &[
+            ("30-tiebreaker with a roster", "vm2: peer-disk: want DUnknown, got Outdated"),
+            ("30-tiebreaker with a roster", "\"DUnknown\",, got \"peer-disk-state\": \"Outdated\""),
+            ("30-tiebreaker with a roster", "03-vm2-isolated vm1 drbdadm show-gi"),
+            ("30-tiebreaker with a roster", "03-vm2-isolated vm2 drbdadm show-gi"),
+            ("30-tiebreaker with a roster", "only ours: peer-client:no peer-disk:Outdated replication:Off"),
+        ],
+    ),
+    (
+        Chance("a replica that returns has quorum, and is Outdated until it is a holder again"),
+        &[
+            ("30-tiebreaker with a roster", ": only ours: client:no disk:Outdated quorum:yes"),
+            ("30-tiebreaker with a roster", ": only recorded: client:no disk:UpToDate quorum:yes"),
+            (
+                "30-tiebreaker with a roster",
+                "vm2 resource name:r0: only ours: force-io-failures:no may_promote:no",
+            ),
+        ],
+    ),
     (Choice("the kernel's events came out of order"), &[("30-tiebreaker", "events2 vm1 skipped")]),
     (
         Choice("the slot of a node that is away is cleared earlier"),
@@ -443,10 +464,10 @@ const KEPT: &[(Why, &[Place])] = &[
     ),
 ];
 
-/// The places of a scenario.
+/// The places of a scenario. Those of a recording apply to its variants as well.
 fn places(scenario: &str) -> impl Iterator<Item = (&'static Why, &'static str)> {
     let all = KEPT.iter().flat_map(|(why, places)| places.iter().map(move |(at, part)| (why, *at, *part)));
-    all.filter(move |(_, at, _)| *at == scenario).map(|(why, _, part)| (why, part))
+    all.filter(move |(_, at, _)| scenario.starts_with(at)).map(|(why, _, part)| (why, part))
 }
 
 /// Whether a difference has a reason to stay.

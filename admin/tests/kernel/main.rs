@@ -24,6 +24,8 @@ use recording::{Recording, Step};
 const LASTING: Duration = Duration::from_secs(1);
 
 struct Replay {
+    /// The name of the recording, and after a space that of a variant.
+    scenario: &'static str,
     recording: Recording,
     lab: Lab,
     differences: Vec<String>,
@@ -32,10 +34,14 @@ struct Replay {
 }
 
 impl Replay {
-    fn run(name: &str) -> Vec<String> {
-        let recording = Recording::open(name);
+    fn run(name: &'static str) -> Vec<String> {
+        let (recorded, variant) = name.split_once(' ').unwrap_or((name, ""));
+        let recording = Recording::open(recorded);
         let lab = Lab::new(recording.nodes(), recording.device_bytes(), recording.has_failing_disks());
-        let mut replay = Self { recording, lab, differences: Vec::new(), damaged: false };
+        for node in lab.nodes().iter().filter(|_| variant == "without a roster") {
+            std::fs::write(lab.home(node).join("palisade.toml"), "roster = false\n").unwrap();
+        }
+        let mut replay = Self { scenario: name, recording, lab, differences: Vec::new(), damaged: false };
         let steps = replay.recording.steps();
         for (at, step) in steps.iter().enumerate() {
             if matches!(step, Step::Run { line, .. } if line.contains("pause-sync")) {
@@ -145,7 +151,7 @@ impl Replay {
             // One after the other, as they were recorded.
             for (command, want) in &parts {
                 let what = format!("{label} {node} {command}");
-                found.extend(look(self.recording.name(), &what, &mut uuids, |uuids| {
+                found.extend(look(self.scenario, &what, &mut uuids, |uuids| {
                     self.compare(uuids, &node, command, want)
                 }));
             }
@@ -247,7 +253,7 @@ fn a_history_begins_late_only_before_the_first_connect() {
     assert_eq!(compare::history(&all, &all[5..], true).len(), 5);
 }
 
-fn replay(name: &str) {
+fn replay(name: &'static str) {
     let wrong = kept::wrong(name, Replay::run(name));
     assert!(wrong.is_empty(), "{} differences\n{}", wrong.len(), wrong.join("\n"));
 }
@@ -277,7 +283,8 @@ scenarios! {
     resize => "25-resize",
     invalidate => "27-invalidate",
     three_nodes => "28-three-nodes",
-    tiebreaker => "30-tiebreaker",
+    tiebreaker_without_a_roster => "30-tiebreaker without a roster",
+    tiebreaker_with_a_roster => "30-tiebreaker with a roster",
     dual_primary => "32-dual-primary",
     protocol_switch => "34-protocol-switch",
     fencing_resource_only => "36-fencing-resource-only",

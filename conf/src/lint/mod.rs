@@ -6,6 +6,7 @@
 //! answer is not known the rule is silent. Values of `shared-secret` never leave this module.
 
 mod facts;
+mod guarantee;
 mod problems;
 mod resources;
 mod rules;

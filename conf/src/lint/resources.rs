@@ -79,6 +79,7 @@ const CHECKS: &[Check] = &[
     dual_primary,
     fencing,
     quorum,
+    super::guarantee::check,
     waiting_times,
     network_timeouts,
     integrity,

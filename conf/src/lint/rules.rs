@@ -140,6 +140,8 @@ rules! {
         "the resource comes up and does without what the option is for";
     RESYNC_AFTER_LOOP Error "resync-after-loop" "resources that wait for each other"
         "none of them is ever resynced";
+    NO_GUARANTEE Advice "no-guarantee" "options that rule out the guarantee"
+        "without the roster, overlapping failures can lose a flushed write or leave the volume waiting for an administrator";
     STACKED Advice "stacked" "stacked resources"
         "a third node in a connection-mesh replicates without a second layer and without manual failover";
     PROXY_CSUMS Advice "proxy-csums" "a proxy without checksum-based resync"

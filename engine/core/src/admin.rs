@@ -2,9 +2,9 @@
 
 use crate::config::{DiskConfig, Fencing, NetConfig};
 use crate::connection::Connection;
-use crate::copies::own_disk::DiskEvent;
 use crate::core::{AdminError, Core, Todo};
 use crate::device::Device;
+use crate::disk_event::DiskEvent;
 use crate::io::{AdminId, Command, Event, PeerSpec};
 use crate::ldev::{Ldev, Then};
 use crate::state::{ConnStates, DevStates, Options, Pause, State};
@@ -33,21 +33,10 @@ impl Core {
     fn command(&mut self, id: AdminId, command: Command) -> Option<Answer> {
         self.rosters_due();
         match command {
-            Command::Outdate(vnr)
-            | Command::Invalidate { vnr, .. }
-            | Command::InvalidateRemote { vnr, .. }
-            | Command::NewCurrentUuid { vnr, .. } => self.dissolve_roster(vnr, OVERRIDDEN),
-            Command::Connect { discard_my_data: true, .. } => self.dissolve_rosters(OVERRIDDEN),
-            _ => {}
-        }
-        match command {
-            Command::RestoreVote { vnr, voter } => {
-                let client = self.devs.get(&vnr).is_some_and(|d| d.client && d.ldev.is_none());
-                Some(
-                    client
-                        .then(|| self.vote_from_file(vnr, voter))
-                        .ok_or_else(|| ConfigError::HasDisk.into()),
-                )
+            Command::RestoreVote { vnr, ledger } => Some(self.open_state_file(vnr, ledger)),
+            Command::ExpectTakeover(expected) => {
+                self.expects_takeover = expected;
+                Some(Ok(()))
             }
             Command::NewVolume { vnr, minor } => Some(self.new_volume(vnr, minor)),
             Command::DelVolume(v) => Some(self.del_volume(v)),
@@ -90,6 +79,9 @@ impl Core {
                 None
             }
             Command::ResumeIo(v) => {
+                if self.st.susp_fen && self.fence_is_a_vote() {
+                    self.dissolve_rosters(OVERRIDDEN);
+                }
                 if self.st.suspended() {
                     self.new_generation(v, false);
                 }
@@ -167,6 +159,7 @@ impl Core {
 
     fn set_client(&mut self, v: VolumeNr) -> Answer {
         self.devs.get_mut(&v).ok_or_else(unknown_volume)?.client = true;
+        self.vote_from_file(v);
         self.recalc("diskless");
         Ok(())
     }
@@ -397,7 +390,9 @@ impl Core {
         if self.st.disk(v) == DiskState::Outdated {
             return Ok(());
         }
-        self.request_change("outdate", |s| s.disk_event(v, DiskEvent::Judged(DiskState::Outdated)))
+        let outdate = |s: &mut State| s.disk_event(v, DiskEvent::Judged(DiskState::Outdated));
+        self.override_roster(v, |core| core.would(Options::default(), outdate))?;
+        self.request_change("outdate", outdate)
     }
 
     fn invalidate(&mut self, id: AdminId, v: VolumeNr, from: Option<NodeId>, reset: bool) -> Option<Answer> {
@@ -447,6 +442,7 @@ impl Core {
         if !reset || !self.is_primary() {
             return Some(Err(Refusal::NeedConnection.into()));
         }
+        self.dissolve_roster(v, OVERRIDDEN);
         self.set_all_bits(v, Some(n));
         self.need_generation(v);
         Some(Ok(()))
@@ -470,6 +466,7 @@ impl Core {
         if beyond(ReplState::Off) && !skip {
             return Some(Err(ConfigError::NotStandAlone.into()));
         }
+        self.dissolve_roster(v, OVERRIDDEN);
         let random = self.rng.next_u64() & !1;
         if clear {
             self.declare_equal(v, random | u64::from(self.is_primary()));
@@ -538,7 +535,8 @@ impl Core {
         }
         if self.is_primary() {
             if !self.is_demoting() {
-                // The demotion was refused.
+                // The demotion was refused, or a promotion has overtaken it. The node then keeps its connections.
+                self.cancel_down_steps();
                 let id = self.down.take();
                 let why = AdminError::from(Refusal::DeviceInUse).because("failed to demote");
                 self.answer(id, Err(why));

@@ -5,9 +5,9 @@
 //! connects anew, by means every peer understands.
 
 use crate::connection::{AttachTalk, PeerDevice, Veto};
-use crate::copies::equal::EqualBits;
-use crate::copies::told::PeerUuids;
 use crate::core::{AfterHandler, Core};
+use crate::inference::equal::EqualBits;
+use crate::inference::told::PeerUuids;
 use crate::resize::Grown;
 use crate::rule::Rule;
 use crate::state::PdStates;

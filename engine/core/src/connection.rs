@@ -2,9 +2,9 @@
 
 use crate::auth::DigestAlg;
 use crate::config::{NetConfig, PeerDeviceConfig};
-use crate::copies::told::Told;
 use crate::fencing::PeerCalls;
 use crate::handshake::HandshakeResult;
+use crate::inference::told::Told;
 use crate::io::{CodecCtx, PeerSpec};
 use crate::replica::received::Received;
 use crate::resize::Grown;
@@ -325,6 +325,7 @@ pub(crate) struct Connection {
     pub was_connected: bool,
     /// Times the connection was established: tells what was begun for an earlier loss of it.
     pub connects: u64,
+    pub fence: crate::roster::Fence,
     /// fence-peer and unfence-peer.
     pub calls: PeerCalls,
     pub peer_role_hint: Role,

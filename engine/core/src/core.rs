@@ -9,11 +9,12 @@ use crate::config::{CoreConfig, ResourceConfig};
 use crate::connection::{Connection, PeerDevice};
 use crate::device::Devices;
 use crate::dispatch::Tail;
+use crate::inference::reconcile::LostPosition;
 use crate::io::{AdminId, Event, HandlerCall, HandlerId, Input, IoId, Output};
 use crate::link::Asking;
 use crate::read::ReadRequest;
 use crate::replica::peer_writes::PeerWrites;
-use crate::resync::{ChecksumStep, LostPosition};
+use crate::resync::ChecksumStep;
 use crate::rule::{RuleSet, Rules, of_kernels};
 use crate::state::{self, Map, Options, State};
 use crate::tables::refusal::Refusal;
@@ -142,6 +143,8 @@ pub struct Core {
     pub(crate) offers_roster: bool,
     /// Some volume's roster waits for a write to be settled.
     pub(crate) roster_awaits_log: bool,
+    /// See [`crate::io::Command::ExpectTakeover`].
+    pub(crate) expects_takeover: bool,
     pub(crate) me: NodeId,
     pub(crate) now: Time,
     pub(crate) out: VecDeque<Output>,
@@ -168,7 +171,7 @@ pub struct Core {
     /// Since when the present readers keep peers from becoming Primary.
     pub(crate) reader_refused: Option<Time>,
     /// Whether writes wait for the peers that only vote.
-    pub(crate) voters: crate::params::Voters,
+    pub(crate) voters: crate::inference::announced::Voters,
     pub(crate) members: NodeMask,
     pub(crate) down: Option<AdminId>,
     /// suspend-io, answered when nothing is in flight any more.
@@ -218,6 +221,7 @@ impl Core {
             features: crate::link::FEATURES,
             offers_roster: false,
             roster_awaits_log: false,
+            expects_takeover: false,
             me,
             now: Time(0),
             out: VecDeque::new(),
@@ -237,7 +241,7 @@ impl Core {
             reader_refused: None,
             finished_tids: VecDeque::new(),
             operations: VecDeque::new(),
-            voters: crate::params::Voters::default(),
+            voters: crate::inference::announced::Voters::default(),
             members: me.mask(),
             down: None,
             suspending: Vec::new(),

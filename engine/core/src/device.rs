@@ -2,8 +2,8 @@
 
 use crate::config::DiskConfig;
 use crate::connection::{Connection, PeerDevice};
-use crate::copies::Crash;
 use crate::core::Core;
+use crate::inference::Crash;
 use crate::intervals::Intervals;
 use crate::io::{AdminId, BlockId, BlockOp, Resize};
 use crate::ldev::Ldev;

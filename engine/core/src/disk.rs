@@ -6,9 +6,10 @@
 use crate::admin::{Answer, unknown_volume};
 use crate::config::{DiskConfig, OnIoError};
 use crate::connection::{AttachTalk, PeerDevice};
-use crate::copies::Crash;
-use crate::copies::own_disk::{DiskEvent, worth_by_metadata};
 use crate::core::{AdminError, AfterHandler, Core, Todo};
+use crate::disk_event::DiskEvent;
+use crate::inference::Crash;
+use crate::inference::own_disk::worth_by_metadata;
 use crate::io::{AdminId, Backing, Output};
 use crate::ldev::{Ldev, Then};
 use crate::rule::Rule;
@@ -18,9 +19,12 @@ use crate::tables::uuid::{is_just_created, same};
 use crate::tracking::{Logging, was_without_bitmap};
 use crate::twopc::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
-use palisade_metadata::{DeviceFlags, Layout, PeerFlags, Superblock};
+use palisade_metadata::{DeviceFlags, Layout, PeerFlags, Seal, Superblock};
 use palisade_wire::UuidFlags;
 use palisade_wire::enums::{DiskState, ReplState};
+
+/// Begins the log line that says how much of a disk has to be compared.
+pub const UNVERIFIED: &str = "the metadata is damaged, or was being written at a crash";
 
 impl Core {
     pub(crate) fn attach(
@@ -151,9 +155,14 @@ impl Core {
     }
 
     /// The disk with its bitmap: a slot for each peer, and all marks that are due.
-    fn prepare_disk(&self, v: VolumeNr, mut b: Backing, disk: &DiskConfig) -> Result<Ldev, AdminError> {
+    fn prepare_disk(&mut self, v: VolumeNr, mut b: Backing, disk: &DiskConfig) -> Result<Ldev, AdminError> {
         let (flags, used) = (b.superblock.flags, b.superblock.effective_size_sectors);
         let (fresh, equal) = (used == 0, is_as_others(&b.superblock));
+        let unverified = mark_unverified(&mut b);
+        if unverified > 0 {
+            let kib = unverified * u64::from(b.bitmap.bytes_per_bit()) / 1024;
+            self.warn(v, format!("{UNVERIFIED}: {kib} KiB will be compared with the other replicas"));
+        }
         b.superblock.node_id = self.me.get().into();
         let size = if fresh { b.layout.usable_sectors } else { used };
         if b.bitmap.sectors() != size && b.bitmap.resize(size, !equal).is_err() {
@@ -161,6 +170,7 @@ impl Core {
         }
         let slots = slots_for(disk, &b.layout);
         let mut l = Ldev::new(b, slots, if disk.al_updates { Logging::On } else { Logging::Off });
+        l.unverified = unverified > 0;
         l.sb.al_nr_extents = slots.into();
         // Whichever node was Primary: a replica may have writes that no other disk has.
         let unlogged_crash = DeviceFlags::PRIMARY_IND | DeviceFlags::AL_DISABLED;
@@ -315,7 +325,6 @@ impl Core {
             self.peer_write_done(v, id, Err(crate::io::IoError));
         }
         self.emit(Output::DropBacking(v));
-        self.close_vote(v);
         // A resize that waited for this disk goes on without it.
         self.space_known(v);
         self.force("detach", |s| s.disk_event(v, DiskEvent::Released));
@@ -343,6 +352,12 @@ impl Core {
         }
         self.force(reason, |s| s.disk_event(v, DiskEvent::Fails));
     }
+}
+
+/// Marks the blocks whose bits the seal does not vouch for, and returns how many they are.
+fn mark_unverified(b: &mut Backing) -> u64 {
+    b.superblock.seal = b.superblock.vote.map(|_| Seal::verified(&b.superblock, &b.bitmap));
+    b.superblock.seal.map_or(0, |seal| seal.mark_open(&mut b.bitmap))
 }
 
 /// The tools gave the disk its generation, and nobody has attached it yet: it is as all others of that generation, and

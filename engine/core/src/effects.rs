@@ -2,13 +2,14 @@
 
 use crate::config::{Fencing, OnNoQuorum};
 use crate::connection::{Follows, Left, VolumeLink};
-use crate::copies::Crash;
 use crate::core::{AfterHandler, Core, Todo};
 use crate::device::Device;
+use crate::inference::Crash;
 use crate::io::{BlockResult, Output};
 use crate::ldev::LastFlush;
 use crate::params::has_data;
 use crate::resync::is_syncing;
+use crate::roster::Fence;
 use crate::rule::Rule;
 use crate::state::{PdStates, State, is_target};
 use crate::tables::uuid::{PRIMARY_BIT, is_just_created};
@@ -463,6 +464,7 @@ impl Core {
             return;
         }
         if matches!(is, DiskState::Failed | DiskState::Detaching) {
+            self.vote_leaves_disk(v);
             self.todo(Todo::DiskGone(v));
         }
         if is >= DiskState::Inconsistent && was < DiskState::Inconsistent {
@@ -609,6 +611,7 @@ impl Core {
         if let Some(c) = self.conns.get_mut(&n) {
             c.was_connected = true;
             c.connects += 1;
+            c.fence = Fence::NotAsked;
             c.discard_my_data = false;
             c.link.tx_dagtag = Some(dagtag);
         }

@@ -5,11 +5,12 @@
 //! decided in `tables/fencing.rs` and `state.rs`.
 
 use crate::connection::{Connection, Phase};
-use crate::copies::equal::EqualBits;
-use crate::copies::own_disk::DiskEvent;
 use crate::core::{AfterHandler, Core, Todo};
+use crate::disk_event::DiskEvent;
+use crate::inference::equal::EqualBits;
 use crate::io::{HandlerCall, LogLevel};
 use crate::ldev::{Ldev, Then};
+use crate::roster::Fence;
 use crate::rule::Rule;
 use crate::state::{Options, State, something_to_protect};
 use crate::tables::fencing::{self, Change, Fencing, HandlerExit, Lift};
@@ -46,7 +47,7 @@ impl Core {
     pub(crate) fn fence_peer(&mut self, n: NodeId) {
         let Some(c) = self.conns.get(&n) else { return };
         let call = Call::Fence(c.connects);
-        if c.calls.running != Some(call) {
+        if c.calls.running != Some(call) || c.fence == Fence::NotAsked {
             self.call_for_peer(n, call);
         }
     }
@@ -77,7 +78,12 @@ impl Core {
             Call::Fence(_) => ("fence-peer", self.up_to_date_nodes(false)),
             Call::Unfence => ("unfence-peer", self.up_to_date_nodes(!self.is_primary())),
         };
-        self.update_connection(n, |c| c.calls.running = Some(call));
+        self.update_connection(n, |c| {
+            c.calls.running = Some(call);
+            if call != Call::Unfence && c.fence != Fence::Granted {
+                c.fence = Fence::Asked;
+            }
+        });
         let call = HandlerCall {
             name,
             vnr: None,
@@ -119,6 +125,10 @@ impl Core {
         for line in &result.log {
             self.log(level, n, line.clone());
         }
+        // A handshake since the call may have led to an unfence.
+        let outcome = if result.fenced { Fence::Granted } else { Fence::Refused };
+        self.update_connection(n, |c| c.fence = if c.fence == Fence::Asked { outcome } else { c.fence });
+        self.rosters_due();
         match result.change {
             Change::Nothing => {}
             Change::PeerDisk(disk) => self.peer_is_fenced(n, disk),
@@ -264,6 +274,9 @@ impl Core {
     pub(crate) fn unfence_whole(&mut self) {
         for n in self.peers() {
             let equal = |v: &VolumeNr| {
+                if self.roster_in_force(*v) {
+                    return self.roster_allows_unfence(n, *v);
+                }
                 !self.follows(Rule::UnfenceAfterBits)
                     || !matches!(
                         self.bits_between_equals(n, *v),

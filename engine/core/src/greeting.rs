@@ -65,7 +65,7 @@ impl Core {
         }
         c.codec.apv = apv;
         c.codec.features = c.features;
-        crate::verify::set_digest_lens(&mut c.codec, &c.net);
+        crate::verify::set_digest_lens(c);
         let ctx = c.codec;
         let auth = c.net.auth.is_some();
         c.link.phase = if auth { Phase::Challenge } else { Phase::Protocol };
@@ -227,7 +227,9 @@ impl Core {
         c.spoke_9 |= c.apv >= APV_V9 && c.net.auth.is_some();
         c.link.features_deadline = None;
         c.link.roster = (mine.conn_flags & p.conn_flags).contains(ConnFlags::ROSTER);
-        if !c.link.roster {
+        if c.link.roster {
+            self.use_digests(n);
+        } else {
             self.dissolve_rosters("a peer does not support it");
         }
         self.use_integrity(n, true, &p.integrity_alg);

@@ -28,7 +28,7 @@ use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
 use palisade_metadata::newer::Newer;
 use palisade_metadata::{Bitmap, Layout, Superblock};
-pub use palisade_roster::Voter;
+pub use palisade_roster::Ledger;
 use palisade_wire::Packet;
 mod command;
 
@@ -397,14 +397,14 @@ pub enum Output {
         /// To be given back with the disk.
         newer: Option<Newer>,
     },
-    /// Replace the state file of a volume without a disk, durably; `None`: remove it. Only after [`Command::RestoreVote`].
+    /// Replace the record of a volume in the state file, durably; `None`: remove it. Only after [`Command::RestoreVote`].
     StoreVote {
         /// For `IoDone`.
         id: IoId,
         /// Volume.
         vnr: VolumeNr,
         /// The record.
-        voter: Option<Voter>,
+        ledger: Option<Ledger>,
     },
     /// The backing device is not used any more: release it (after all its operations completed).
     DropBacking(VolumeNr),

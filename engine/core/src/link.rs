@@ -2,8 +2,8 @@
 //! (`spec/wire-protocol.md` §4).
 
 use crate::connection::{Connection, Handshake, Link, Phase, Veto, VolumeHandshake, VolumeLink};
-use crate::copies::own_disk::DiskEvent;
 use crate::core::{Core, Todo};
+use crate::disk_event::DiskEvent;
 use crate::io::{AdminId, CodecCtx, LinkError, Output, Stream};
 use crate::rule::Rule;
 use crate::tables::refusal::Refusal;
@@ -171,9 +171,11 @@ impl Core {
         if matches!(self.st.cstate(n), ConnState::StandAlone | ConnState::Disconnecting) {
             return;
         }
-        for cstate in [ConnState::Unconnected, ConnState::Connecting] {
-            self.force("connecting", |s| s.set_cstate(n, cstate));
+        self.force("connecting", |s| s.set_cstate(n, ConnState::Unconnected));
+        if self.shuns_peer() {
+            return;
         }
+        self.force("connecting", |s| s.set_cstate(n, ConnState::Connecting));
         let Some(c) = self.conns.get_mut(&n) else { return };
         if !c.dialing {
             c.dialing = true;

@@ -2,11 +2,11 @@
 //! in which order.
 
 use crate::core::{Core, IoTag, Todo};
+use crate::inference::announced::Voters;
 use crate::io::Output;
 use crate::ldev::jobs::{Progress, Writes};
 use crate::ldev::relayout::Due;
 use crate::ldev::{Ldev, Then};
-use crate::params::Voters;
 use crate::tracking::Logging;
 use crate::types::{NodeId, VolumeNr};
 use palisade_metadata::DeviceFlags;
@@ -107,7 +107,7 @@ impl Core {
 
     fn meta_writes(&mut self, v: VolumeNr, writes: Writes) {
         self.update_device(v, |d| {
-            d.bm_writes += writes.of_bitmap;
+            d.bm_writes += writes.bitmap.len() as u64;
             d.al_writes += writes.of_log;
         });
         for (pos, data) in writes.blocks {

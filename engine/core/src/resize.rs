@@ -5,8 +5,8 @@
 //! is resynced without an exchange of bitmaps. Nothing is written there before the new size is on this node's disk.
 //! Data in use never shrinks, unless the administrator named the size and nobody has the device open.
 
-use crate::copies::own_disk::DiskEvent;
 use crate::core::{AdminError, AfterHandler, Core};
+use crate::disk_event::DiskEvent;
 use crate::io::{AdminId, Measured, Output, Resize};
 use crate::ldev::relayout::{Due, layout_for};
 use crate::rule::Rule;
@@ -384,6 +384,13 @@ impl Core {
 
     /// Gives the volume that size. Writes wait until it is on disk, and the bits of what was added (`fill`) before it.
     pub(crate) fn take_size(&mut self, v: VolumeNr, size: u64, fill: bool) {
+        if self
+            .devs
+            .get(&v)
+            .is_some_and(|d| d.ldev.is_some() && !d.is_blank() && ![0, size].contains(&d.size))
+        {
+            self.dissolve_roster(v, "the volume is being resized");
+        }
         let up_to_date = self.st.disk(v) == DiskState::UpToDate
             || self.st.peers_of(v).any(|(n, p)| self.st.connected(n) && p.pdsk == DiskState::UpToDate);
         let Some(d) = self.devs.get_mut(&v) else { return };

@@ -17,7 +17,7 @@ pub type RuleSet = EnumSet<Rule>;
 #[strum(serialize_all = "kebab-case")]
 pub enum Rule {
     // ----- who has the newer data -----
-    /// Bits between two replicas of one generation are resynced, and never dropped (`copies/equal.rs` says who sends).
+    /// Bits between two replicas of one generation are resynced, and never dropped (`inference/equal.rs` says who sends).
     /// After a crash they may be the only trace of a write.
     ResyncBetweenEquals,
     /// Nobody becomes current by a replica of its own generation while a Primary is connected that works on another one.
@@ -514,9 +514,8 @@ impl Core {
         self.rules.follows(rule)
     }
 
-    /// The rules that had a say so far. The others made no difference to what this node did.
-    #[must_use]
-    pub fn asked(&self) -> RuleSet {
-        self.rules.asked.get()
+    /// The rules that had a say since the last call. The others made no difference to what this node did.
+    pub fn take_asked(&mut self) -> RuleSet {
+        self.rules.asked.take()
     }
 }

@@ -5,7 +5,8 @@
 //! follows from a change that became current is in `effects.rs`.
 
 use crate::config::{Fencing, OnNoData, OnNoQuorum};
-use crate::copies::own_disk::{DiskEvent, raise_or_lower, worth_by_peers};
+use crate::disk_event::DiskEvent;
+use crate::inference::own_disk::{raise_or_lower, worth_by_peers};
 use crate::rule::{Rule, Rules};
 use crate::tables::fencing;
 use crate::tables::quorum::Quorum;

@@ -1,6 +1,6 @@
 //! A snapshot of everything visible, for the control plane.
 
-pub use crate::roster::RosterState;
+pub use crate::roster::{RosterState, RosterView};
 
 use crate::connection::Connection;
 use crate::core::Core;

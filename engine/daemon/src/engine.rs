@@ -465,7 +465,7 @@ impl Engine {
             Output::Measure(vnr) => self.measure(vnr),
             Output::MetadataMoved { vnr, end } => self.note_metadata(vnr, end),
             Output::Newer { vnr, newer } => self.note_newer(vnr, newer.as_ref()),
-            Output::StoreVote { id, vnr, voter } => self.store_vote(id, vnr, voter),
+            Output::StoreVote { id, vnr, ledger } => self.store_vote(id, vnr, ledger),
             Output::DropBacking(vnr) => self.drop_backing(vnr),
             Output::BlockDone(id, result) => self.block_done(id, result),
             Output::AdminDone(id, result) => {

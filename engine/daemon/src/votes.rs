@@ -1,11 +1,11 @@
-//! Keeps the roster's records of volumes without a disk in a file.
+//! Keeps the roster's records of volumes without a working disk in a file.
 
 use crate::core_api::{Command, Input, IoError, IoId, VolumeNr};
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
 use bytes::Bytes;
 use palisade_control::{Refusal, Settings, code};
-use palisade_core::io::Voter;
+use palisade_core::io::Ledger;
 use palisade_metadata::vote_file::{self, VoteFile};
 use std::io;
 
@@ -30,25 +30,17 @@ impl Engine {
         Ok(())
     }
 
-    /// The volume is meant to have no disk.
+    /// Gives the core what the file has of a new volume.
     pub(crate) fn restore_vote(&mut self, vnr: VolumeNr) {
         if let Some(file) = &self.votes {
-            let voter = file.get(&self.name, vnr.0);
-            self.admin(Command::RestoreVote { vnr, voter }, |_, _| {});
+            let ledger = file.get(&self.name, vnr.0);
+            self.admin(Command::RestoreVote { vnr, ledger }, |_, _| {});
         }
     }
 
-    /// The volume has a disk, which keeps its record from now on.
-    pub(crate) fn forget_vote(&mut self, vnr: VolumeNr) {
-        if let Some(file) = &mut self.votes {
-            file.forget(&self.name, vnr.0);
-        }
-        self.write_votes();
-    }
-
-    pub(crate) fn store_vote(&mut self, id: IoId, vnr: VolumeNr, voter: Option<Voter>) {
+    pub(crate) fn store_vote(&mut self, id: IoId, vnr: VolumeNr, ledger: Option<Ledger>) {
         match &mut self.votes {
-            Some(file) => file.set(&self.name, vnr.0, voter, id),
+            Some(file) => file.set(&self.name, vnr.0, ledger, id),
             None => self.inbox.push_back(Input::IoDone { id, result: Err(IoError) }),
         }
         self.write_votes();

@@ -77,7 +77,11 @@ fn run(program: &str, arguments: &[&Path]) {
 
 /// Two nodes, each with its own device node; the first is Primary.
 fn primary(name: &str, minor: u32, protocol: &str) -> Cluster {
-    let setup = Setup { bytes: SMALL, name: name.into(), minor, device: true, ..Setup::default() };
+    primary_of(Setup::default(), name, minor, protocol)
+}
+
+fn primary_of(setup: Setup, name: &str, minor: u32, protocol: &str) -> Cluster {
+    let setup = Setup { bytes: SMALL, name: name.into(), minor, device: true, ..setup };
     let mut cluster = Cluster::prepare(&setup);
     // An emulated processor answers late.
     cluster.net.set("ping-timeout", "50");
@@ -86,7 +90,7 @@ fn primary(name: &str, minor: u32, protocol: &str) -> Cluster {
     for (node, number) in cluster.nodes.iter_mut().zip(minor..) {
         (node.minor, node.name) = (number, format!("{name}{number}"));
     }
-    (0..2).for_each(|n| cluster.up(n));
+    (0..cluster.nodes.len()).for_each(|n| cluster.up(n));
     cluster.connected();
     cluster.nodes[0].ok(Command::NewCurrentUuid { minor, clear_bitmap: true, force_resync: false });
     cluster.in_sync();
@@ -189,6 +193,18 @@ fn who_writes_does_not_notice_that_engines_die_and_are_replaced() {
     }
 }
 
+#[test]
+fn a_device_with_the_guarantee_outlives_its_engines() {
+    let setup = Setup { nodes: 3, clients: &[2], quorum: "majority", ..Setup::default() };
+    let mut cluster = primary_of(setup, "guaranteed", 967, "C");
+    cluster.nodes[0].await_guarantee();
+    if outlives(&cluster.nodes[0]) {
+        goes_on(cluster, number("PALISADE_KILLS", 5));
+    } else {
+        fails_with_its_engine(cluster);
+    }
+}
+
 /// The peer may lack writes that were acknowledged: it must not be what the node is resynced from.
 #[test]
 fn a_peer_that_was_behind_takes_no_write_away() {
@@ -265,7 +281,10 @@ fn fails_with_its_engine(mut cluster: Cluster) {
     user.write_all_at(&[1; BLOCK], 0).and_then(|()| user.sync_all()).unwrap_err();
     cluster.nodes[0].spawn_resuming();
     let status = cluster.nodes[0].status();
-    assert_eq!((status.role, status.devices.len(), status.connections.len()), (Role::Secondary, 1, 1));
+    assert_eq!(
+        (status.role, status.devices.len(), status.connections.len()),
+        (Role::Secondary, 1, cluster.nodes.len() - 1)
+    );
     drop(user);
     cluster.connected();
     cluster.in_sync();

@@ -1,11 +1,12 @@
 //! The core's state in the model that clients know (`palisade-control`).
 
 use palisade_control::{
-    ConnectionState, ConnectionStatus, DeviceStatistics, DeviceStatus, DiskState, Guarantee,
-    PeerDeviceStatus, ReplicationState, ResourceStatus, ResyncSuspended, Role, SyncDetails, VerifyDetails,
-    WriteOrdering,
+    ConnectionState, ConnectionStatus, DeviceStatistics, DeviceStatus, DiskState, Guarantee, Obstacles,
+    PeerDeviceStatus, ReplicationState, ResourceStatus, ResyncSuspended, Role, RosterStatus, SyncDetails,
+    VerifyDetails, WriteOrdering,
 };
 use palisade_core::status as core;
+use palisade_core::types::NodeMask;
 use palisade_wire::enums as wire;
 
 /// Both models spell the states alike.
@@ -44,16 +45,37 @@ pub fn resource(name: &str, node_id: i32, status: &core::Status) -> ResourceStat
         devices: status.devices.iter().map(|d| device_status(d, state.suspended())).collect(),
         connections: status.connections.iter().map(connection_status).collect(),
         history: None,
-        obstacles: Box::default(),
+        obstacles: Box::new(Obstacles {
+            rosters: status.devices.iter().filter_map(roster).collect(),
+            ..Obstacles::default()
+        }),
         drbd8: None,
     }
 }
 
+fn roster(d: &core::DeviceStatus) -> Option<(u16, RosterStatus)> {
+    let Some(core::RosterState::InForce(view)) = d.roster else { return None };
+    let ids = |nodes: NodeMask| nodes.iter().map(|n| n.get().into()).collect();
+    let roster = RosterStatus {
+        holders: ids(view.holders),
+        usable: ids(view.usable),
+        abstaining: ids(view.abstaining),
+        restored: ids(view.restored),
+        unwritable: ids(view.unwritable),
+        unconfigured: ids(view.unconfigured),
+        newest: view.newest.map(|n| n.get().into()),
+        deposed: view.deposed,
+        needs_fence: view.needs_fence,
+    };
+    Some((d.vnr.0, roster))
+}
+
 fn guarantee(roster: core::RosterState) -> Guarantee {
     match roster {
-        core::RosterState::InForce => Guarantee::InForce,
+        core::RosterState::InForce(_) => Guarantee::InForce,
         core::RosterState::UnsuitableOptions => Guarantee::UnsuitableOptions,
         core::RosterState::UnsuitablePeer(peer) => Guarantee::UnsuitablePeer(peer.get().into()),
+        core::RosterState::UnsuitableMetadata => Guarantee::UnsuitableMetadata,
         core::RosterState::Waiting => Guarantee::Waiting,
     }
 }
@@ -67,7 +89,7 @@ fn device_status(d: &core::DeviceStatus, suspended: bool) -> DeviceStatus {
         open: Some(false),
         quorum: d.quorum,
         backing_dev: None,
-        guarantee: d.roster.map(guarantee),
+        guarantee: Some(d.roster.map_or(Guarantee::Disabled, guarantee)),
         statistics: Some(DeviceStatistics {
             size: d.size_kib,
             read: d.read_kib,

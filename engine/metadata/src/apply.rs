@@ -1,7 +1,7 @@
 //! Applying the activity log to the bitmap after a crash (`spec/metadata.md` §7.5).
 
 use crate::al::{Outcome, Replay};
-use crate::{AL_EXTENT_SECTORS, Bitmap, DeviceFlags, Superblock};
+use crate::{AL_EXTENT_SECTORS, Bitmap, DeviceFlags, Seal, Superblock};
 
 /// What applying did.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +39,9 @@ pub enum ApplyError {
 /// superblock clean. Pure: the caller then writes **bitmap, ring, superblock** in that order, each
 /// durable before the next, so that an interrupted run can be repeated.
 ///
+/// A disk with a roster does not trust a log that has an invalid block, because that may have been the newest
+/// transaction. It marks everything instead, and its seal stays open wherever the bitmap did not match.
+///
 /// With a bitmap made by [`Bitmap::with_padding`] the result is bit for bit that of the reference tool;
 /// with an exact bitmap an extent that reaches over the device's end is cut. An extent that reaches over
 /// the end of a padded bitmap is cut as well, where the reference skips it altogether and so loses marks.
@@ -53,7 +56,13 @@ pub fn apply_al(
         Outcome::NoUsableLog => Some(ApplyError::NoUsableLog),
         Outcome::NoUpdate => Some(ApplyError::NoUpdate),
     };
-    if let (Some(error), true) = (error, primary) {
+    let mut seal = superblock.vote.map(|_| Seal::verified(superblock, bitmap));
+    if seal.is_some() && primary && (error.is_some() || replay.invalid_blocks > 0) {
+        seal = None;
+        for slot in 0..bitmap.slots() {
+            bitmap.set_all(slot);
+        }
+    } else if let (Some(error), true) = (error, primary) {
         return Err(error);
     }
     let mut applied = Applied {
@@ -61,7 +70,7 @@ pub fn apply_al(
         marked_bytes: 0,
         skipped_extents: Vec::new(),
         reinitialize_ring: replay.outcome != Outcome::Clean,
-        ignored: error,
+        ignored: error.filter(|_| !primary),
     };
     let hot = primary.then_some(&replay.hot_extents).into_iter().flatten();
     for &extent in hot {
@@ -75,6 +84,8 @@ pub fn apply_al(
         }
     }
     applied.marked_bytes = applied.marked_bits.saturating_mul(u64::from(bitmap.bytes_per_bit()));
+    seal.iter_mut().for_each(|seal| seal.update(bitmap));
+    superblock.seal = seal;
     superblock.mark_clean();
     Ok(applied)
 }

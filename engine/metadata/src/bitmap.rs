@@ -200,8 +200,13 @@ impl Bitmap {
 
     /// Number of set bits in a range.
     pub fn count(&self, slot: usize, bits: Range<u64>) -> u64 {
+        self.words_in(slot, bits).map(|(_, word)| u64::from(word.count_ones())).sum()
+    }
+
+    /// The words that hold a range, with their indexes. Bits outside of the range are zero.
+    pub(crate) fn words_in(&self, slot: usize, bits: Range<u64>) -> impl Iterator<Item = (usize, u64)> {
         let words = &self.slots[slot].words;
-        pieces(self.cut(bits)).map(|(w, mask)| u64::from((words[w] & mask).count_ones())).sum()
+        pieces(self.cut(bits)).map(|(w, mask)| (w, words[w] & mask))
     }
 
     /// Number of set bits of a slot, kept up to date.

@@ -23,6 +23,7 @@ mod layout;
 pub mod newer;
 pub mod note;
 mod parse;
+mod seal;
 mod superblock;
 mod validate;
 mod vote;
@@ -36,6 +37,7 @@ pub use layout::{
     Geometry, Kind, Layout, LayoutError, bitmap_bits, bitmap_bytes, md_offset, tool_max_sectors,
 };
 pub use parse::{ParseError, ParsedDump, Run, parse_dump};
+pub use seal::Seal;
 pub use superblock::{DecodeError, PeerSlot, Superblock, Version};
 pub use validate::{DriverCheck, DriverError, ToolError};
 

@@ -216,6 +216,7 @@ fn empty(version: Version) -> Superblock {
         peers,
         history: [0; HISTORY_LEN],
         vote: None,
+        seal: None,
     }
 }
 

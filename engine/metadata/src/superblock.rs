@@ -2,10 +2,10 @@
 
 use crate::layout::{Geometry, Kind, Layout, LayoutError, md_offset};
 use crate::{
-    BLOCK_SIZE, BYTES_PER_BIT_MIN, Block, DeviceFlags, HISTORY_LEN, PEERS_MAX, PeerFlags, SECTOR_SIZE,
+    BLOCK_SIZE, BYTES_PER_BIT_MIN, Block, DeviceFlags, HISTORY_LEN, PEERS_MAX, PeerFlags, SECTOR_SIZE, Seal,
     UUID_JUST_CREATED, be32, be64, put, vote,
 };
-use palisade_roster::Voter;
+use palisade_roster::Ledger;
 
 /// v07 magic, recognised only to be refused or reported.
 pub(crate) const MAGIC_V07: u32 = 0x8374_026a;
@@ -99,6 +99,7 @@ impl Default for PeerSlot {
 /// | 0x58 | AL stripes, stripe size | max peers, node id |
 /// | 0x60 | zero | AL stripes, stripe size |
 /// | 0x70 | zero | 32 peer slots, 32 history UUIDs |
+/// | 0xa00 | zero | Palisade's own: the seal, or zero |
 /// | 0xc00, 0xe00 | zero | Palisade's own: two copies of the vote, or zero |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
@@ -141,7 +142,9 @@ pub struct Superblock {
     /// History UUIDs, youngest first.
     pub history: [u64; HISTORY_LEN],
     /// v09 only: this disk's record of the roster. `None` if the volume has no roster; blank if the record was damaged.
-    pub vote: Option<Voter>,
+    pub vote: Option<Ledger>,
+    /// Only beside a vote. `None` there means that nothing can be verified: the superblock may be damaged.
+    pub seal: Option<Seal>,
 }
 
 /// Why a block is no superblock.
@@ -181,6 +184,7 @@ impl Superblock {
             peers,
             history: [0; HISTORY_LEN],
             vote: None,
+            seal: None,
         };
         sb.set_layout(layout);
         sb
@@ -228,6 +232,7 @@ impl Superblock {
             peers: [PeerSlot::EMPTY; PEERS_MAX],
             history: [0; HISTORY_LEN],
             vote: None,
+            seal: None,
         };
         match version {
             Version::V08 => {
@@ -263,6 +268,7 @@ impl Superblock {
                     *uuid = be64(block, AT_HISTORY + n * 8);
                 }
                 sb.vote = vote::read(block, sb.device_uuid);
+                sb.seal = sb.vote.and_then(|_| Seal::read(block));
             }
         }
         Ok(sb)
@@ -313,8 +319,9 @@ impl Superblock {
                 for (n, uuid) in self.history.iter().enumerate() {
                     put(&mut block, AT_HISTORY + n * 8, &uuid.to_be_bytes());
                 }
-                if let Some(voter) = &self.vote {
-                    vote::write(&mut block, voter, self.device_uuid);
+                if let Some(ledger) = &self.vote {
+                    vote::write(&mut block, ledger, self.device_uuid);
+                    self.seal.inspect(|seal| seal.write(&mut block));
                 }
             }
         }

@@ -1,25 +1,26 @@
 //! The roster's records of volumes without a disk. One file holds many, so one write serves all that changed meanwhile.
 //!
-//! The file is replaced as a whole. Numbers are big-endian:
+//! The file is replaced as a whole, and removed when it has no record. A file that is not valid is never overwritten, because it
+//! may be another program's: it is renamed first. Numbers are big-endian:
 //!
 //! | bytes | field |
 //! | --- | --- |
 //! | 8 | magic |
-//! | for each volume: 4, n, 4, 60 | length of the resource's name, the name, the volume number, the voter ([`Encoded`]) |
+//! | for each volume: 4, n, 4, 196 | length of the resource's name, the name, the volume number, the ledger ([`Encoded`]) |
 //! | 4 | CRC-32C of the above |
 
 use crate::note;
-use palisade_roster::{Encoded, Voter};
+use palisade_roster::{Encoded, Ledger};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-const MAGIC: &[u8; 8] = b"PalVotes";
+const MAGIC: &[u8; 8] = b"PalVote2";
 /// Enough for 100,000 volumes.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 
-type Votes = BTreeMap<(String, u32), Voter>;
+type Votes = BTreeMap<(String, u32), Ledger>;
 
 /// The contents of the file, and who waits for them to be stored.
 #[derive(Debug)]
@@ -38,12 +39,30 @@ pub fn path_of(resource: &str) -> PathBuf {
     note::state_directory(None).join(format!("{resource}.votes"))
 }
 
-/// Removes the file of a node that runs without the roster, because its records would be stale afterwards.
+/// Removes the file, if there is one and it is valid.
 ///
 /// # Errors
 /// Of the file system.
 pub fn remove(path: &Path) -> io::Result<()> {
-    note::remove(path)
+    match read(path) {
+        Ok(_) => note::remove(path),
+        Err(e) if is_missing(&e) || e.kind() == io::ErrorKind::InvalidData => Ok(()),
+        Err(e) => Err(e),
+    }
+}
+
+fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+/// Renames a file that is not valid to `NAME.invalid-N`.
+fn set_aside(path: &Path) -> io::Result<()> {
+    if read(path).is_err_and(|e| e.kind() == io::ErrorKind::InvalidData) {
+        let mut names = (1..u32::MAX).map(|n| path.with_added_extension(format!("invalid-{n}")));
+        let free = names.find(|name| name.symlink_metadata().is_err());
+        std::fs::rename(path, free.ok_or(io::ErrorKind::AlreadyExists)?)?;
+    }
+    Ok(())
 }
 
 impl<Waiter> VoteFile<Waiter> {
@@ -52,7 +71,7 @@ impl<Waiter> VoteFile<Waiter> {
     pub fn open(path: PathBuf) -> (Self, Option<io::Error>) {
         let (votes, error) = match read(&path) {
             Ok(votes) => (votes, None),
-            Err(e) => (Votes::new(), Some(e).filter(|e| e.kind() != io::ErrorKind::NotFound)),
+            Err(e) => (Votes::new(), Some(e).filter(|e| !is_missing(e))),
         };
         (Self { path, votes, next: None, writing: None }, error)
     }
@@ -63,15 +82,15 @@ impl<Waiter> VoteFile<Waiter> {
     }
 
     /// The record of a volume.
-    pub fn get(&self, resource: &str, volume: u16) -> Option<Voter> {
+    pub fn get(&self, resource: &str, volume: u16) -> Option<Ledger> {
         self.votes.get(&(resource.to_owned(), volume.into())).copied()
     }
 
     /// Replaces or removes the record of a volume. [`Self::finish_write`] returns `waiter` when that is stored, or has failed.
-    pub fn set(&mut self, resource: &str, volume: u16, voter: Option<Voter>, waiter: Waiter) {
+    pub fn set(&mut self, resource: &str, volume: u16, ledger: Option<Ledger>, waiter: Waiter) {
         let key = (resource.to_owned(), volume.into());
-        match voter {
-            Some(voter) => self.votes.insert(key, voter),
+        match ledger {
+            Some(ledger) => self.votes.insert(key, ledger),
             None => self.votes.remove(&key),
         };
         self.next.get_or_insert_default().push(waiter);
@@ -95,8 +114,11 @@ impl<Waiter> VoteFile<Waiter> {
             return None;
         }
         self.writing = Some(self.next.take()?);
-        let (path, bytes) = (self.path.clone(), encode(&self.votes));
-        Some(move || note::replace(&path, bytes))
+        let (path, bytes) = (self.path.clone(), (!self.votes.is_empty()).then(|| encode(&self.votes)));
+        Some(move || match bytes {
+            Some(bytes) => set_aside(&path).and_then(|()| note::replace(&path, bytes)),
+            None => remove(&path),
+        })
     }
 
     /// The write has ended. Returns who waited for it.
@@ -113,11 +135,11 @@ fn read(path: &Path) -> io::Result<Votes> {
 
 fn encode(votes: &Votes) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
-    for ((resource, volume), voter) in votes {
+    for ((resource, volume), ledger) in votes {
         (resource.len() as u32).encode(&mut bytes);
         bytes.extend(resource.as_bytes());
         volume.encode(&mut bytes);
-        voter.encode(&mut bytes);
+        ledger.encode(&mut bytes);
     }
     crc32c::crc32c(&bytes).encode(&mut bytes);
     bytes
@@ -131,7 +153,7 @@ fn decode(bytes: &[u8]) -> Option<Votes> {
     while !rest.is_empty() {
         let length = u32::decode(&mut rest)? as usize;
         let resource = str::from_utf8(rest.split_off(..length)?).ok()?.to_owned();
-        votes.insert((resource, u32::decode(&mut rest)?), Voter::decode(&mut rest)?);
+        votes.insert((resource, u32::decode(&mut rest)?), Ledger::decode(&mut rest)?);
     }
     Some(votes)
 }
@@ -139,10 +161,10 @@ fn decode(bytes: &[u8]) -> Option<Votes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use palisade_roster::{NodeMask, Roster};
+    use palisade_roster::{NodeMask, Roster, Voter};
 
-    fn voter(holders: u64) -> Voter {
-        Voter::new(Roster::first(NodeMask(7), NodeMask(holders)))
+    fn ledger(holders: u64) -> Ledger {
+        Ledger { voter: Voter::new(Roster::first(NodeMask(7), NodeMask(holders))), ..Ledger::default() }
     }
 
     #[test]
@@ -151,29 +173,49 @@ mod tests {
         let path = directory.path().join("votes");
         let (mut file, error) = VoteFile::open(path.clone());
         assert!(error.is_none() && file.is_idle());
-        file.set("r0", 0, Some(voter(3)), 'a');
+        file.set("r0", 0, Some(ledger(3)), 'a');
         let first = file.begin_write().unwrap();
-        file.set("r0", 0, Some(voter(1)), 'b');
-        file.set("r1", 2, Some(voter(2)), 'c');
+        file.set("r0", 0, Some(ledger(1)), 'b');
+        file.set("r1", 2, Some(ledger(2)), 'c');
         assert!(file.begin_write().is_none());
         let stored = |resource, volume| VoteFile::<()>::open(path.clone()).0.get(resource, volume);
 
         first().unwrap();
         assert_eq!(file.finish_write(), ['a']);
-        assert_eq!([stored("r0", 0), stored("r1", 2)], [Some(voter(3)), None]);
+        assert_eq!([stored("r0", 0), stored("r1", 2)], [Some(ledger(3)), None]);
 
         file.begin_write().unwrap()().unwrap();
         assert_eq!(file.finish_write(), ['b', 'c']);
-        assert_eq!([stored("r0", 0), stored("r1", 2)], [Some(voter(1)), Some(voter(2))]);
+        assert_eq!([stored("r0", 0), stored("r1", 2)], [Some(ledger(1)), Some(ledger(2))]);
 
         file.forget("r0", 0);
         file.begin_write().unwrap()().unwrap();
-        assert_eq!([stored("r0", 0), stored("r1", 2)], [None, Some(voter(2))]);
+        assert_eq!([stored("r0", 0), stored("r1", 2)], [None, Some(ledger(2))]);
+    }
+
+    #[test]
+    fn another_program_s_file_is_neither_removed_nor_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("votes");
+        for n in 1..=2 {
+            std::fs::write(&path, format!("ballot {n}")).unwrap();
+            remove(&path).unwrap();
+            let (mut file, error) = VoteFile::open(path.clone());
+            assert_eq!(error.unwrap().kind(), io::ErrorKind::InvalidData);
+            file.set("r0", 0, Some(ledger(3)), ());
+            file.begin_write().unwrap()().unwrap();
+        }
+        for n in 1..=2 {
+            let kept = std::fs::read_to_string(directory.path().join(format!("votes.invalid-{n}")));
+            assert_eq!(kept.unwrap(), format!("ballot {n}"));
+        }
+        remove(&path).unwrap();
+        assert!(!path.exists());
     }
 
     #[test]
     fn a_damaged_or_truncated_file_has_no_records() {
-        let votes = Votes::from([(("r0".to_owned(), 0), voter(3))]);
+        let votes = Votes::from([(("r0".to_owned(), 0), ledger(3))]);
         let bytes = encode(&votes);
         assert_eq!(decode(&bytes), Some(votes));
         for at in 0..bytes.len() {

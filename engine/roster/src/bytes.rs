@@ -5,8 +5,10 @@
 //! | term | 16 | round, promotion |
 //! | roster | 44 | lineage (8), term, number (8), voters (4), holders (4), decided (4); all zero for none |
 //! | voter | 60 | promised term, roster; all zero for a blank voter |
+//! | ledger | 196 | voter, serial (4), restored (4), seen (32 × 4) |
 
-use crate::nodes::NodeMask;
+use crate::ledger::Ledger;
+use crate::nodes::{NODES_MAX, NodeMask};
 use crate::roster::{Roster, Term, Version};
 use crate::voter::{Record, Voter};
 
@@ -46,6 +48,31 @@ impl Encoded for u32 {
     }
 }
 
+impl Encoded for bool {
+    const LEN: usize = u32::LEN;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        u32::from(*self).encode(out);
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        u32::decode(bytes).filter(|flag| *flag <= 1).map(|flag| flag == 1)
+    }
+}
+
+impl<const N: usize> Encoded for [u32; N] {
+    const LEN: usize = N * u32::LEN;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.iter().flat_map(|number| number.to_be_bytes()));
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let numbers: &[[u8; 4]; N] = bytes.split_off(..Self::LEN)?.as_chunks().0.try_into().ok()?;
+        Some(numbers.map(u32::from_be_bytes))
+    }
+}
+
 impl Encoded for NodeMask {
     const LEN: usize = u32::LEN;
 
@@ -78,7 +105,7 @@ fn zero() -> Roster {
 }
 
 impl Encoded for Option<Roster> {
-    const LEN: usize = Term::LEN + 2 * u64::LEN + 2 * NodeMask::LEN + u32::LEN;
+    const LEN: usize = Term::LEN + 2 * u64::LEN + 2 * NodeMask::LEN + bool::LEN;
 
     fn encode(&self, out: &mut Vec<u8>) {
         let Roster { lineage, version, voters, holders, decided } = self.unwrap_or_else(zero);
@@ -87,14 +114,14 @@ impl Encoded for Option<Roster> {
         version.number.encode(out);
         voters.encode(out);
         holders.encode(out);
-        u32::from(decided).encode(out);
+        decided.encode(out);
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let lineage = u64::decode(bytes)?;
         let version = Version { term: Term::decode(bytes)?, number: u64::decode(bytes)? };
         let (voters, holders) = (NodeMask::decode(bytes)?, NodeMask::decode(bytes)?);
-        let decided = u32::decode(bytes).filter(|flag| *flag <= 1)? == 1;
+        let decided = bool::decode(bytes)?;
         let roster = Roster { lineage, version, voters, holders, decided };
         if roster == zero() {
             return Some(None);
@@ -119,6 +146,22 @@ impl Encoded for Voter {
                 (promised >= roster.version.term).then_some(Self(Some(Record { promised, roster })))
             }
         }
+    }
+}
+
+impl Encoded for Ledger {
+    const LEN: usize = Voter::LEN + u32::LEN + bool::LEN + <[u32; NODES_MAX]>::LEN;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.voter.encode(out);
+        self.serial.encode(out);
+        self.restored.encode(out);
+        self.seen.encode(out);
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let (voter, serial, restored) = (Voter::decode(bytes)?, u32::decode(bytes)?, bool::decode(bytes)?);
+        Some(Self { voter, serial, restored, seen: Encoded::decode(bytes)? })
     }
 }
 
@@ -147,6 +190,13 @@ mod tests {
         assert_eq!(Voter::decode(&mut &bytes[..]), Some(voter));
         assert_eq!(encoded(Voter(None)), [0; Voter::LEN]);
         assert_eq!(Voter::decode(&mut &[0; Voter::LEN][..]), Some(Voter(None)));
+
+        let ledger = Ledger { voter, serial: 2, restored: true, seen: [3; NODES_MAX] };
+        let rest = [2, 1].into_iter().chain([3; NODES_MAX]).flat_map(u32::to_be_bytes);
+        let (bytes, mut out): (Vec<u8>, _) = (bytes.into_iter().chain(rest).collect(), Vec::new());
+        ledger.encode(&mut out);
+        assert_eq!((&out, out.len()), (&bytes, Ledger::LEN));
+        assert_eq!(Ledger::decode(&mut &bytes[..]), Some(ledger));
     }
 
     #[test]

@@ -16,8 +16,8 @@
 //!
 //! # What the caller must do
 //!
-//! 1. Store a [`Voter`] before it is sent as a reply. A node with a disk stores it on that disk, so that a replaced disk is
-//!    blank and a detached one does not vote.
+//! 1. Store a [`Voter`] before it is sent as a reply, in a [`Ledger`]. A node with a disk stores it on that disk, so that a
+//!    replaced disk is blank. A node has one ledger that counts: if it cannot reach that, it does not vote.
 //! 2. Execute a read, write, flush or resync request only if [`Voter::accepts`] its term, and finish the accepted ones before
 //!    replying to a higher term.
 //! 3. Call [`Owner::restarted`] before using a connection to a node that may have lost its cache or its record.
@@ -26,6 +26,7 @@
 mod bytes;
 mod candidate;
 mod condition;
+mod ledger;
 #[cfg(test)]
 mod model;
 mod nodes;
@@ -35,6 +36,7 @@ mod voter;
 
 pub use bytes::Encoded;
 pub use candidate::{Candidate, NotElected};
+pub use ledger::Ledger;
 pub use nodes::{NODES_MAX, NodeId, NodeMask};
 pub use owner::{Owner, Refused};
 pub use roster::{Roster, Term, Version};

@@ -115,9 +115,9 @@ impl Owner {
     /// Whether the latest proposal is decided once the `reachable` voters have replied. If it is decided already: whether
     /// they could decide the next one.
     #[must_use]
-    pub fn can_decide(&self, reachable: NodeMask) -> bool {
+    pub fn can_decide(&self, reachable: NodeMask, fenced: Option<NodeId>) -> bool {
         let votes = self.recorded.or(reachable);
-        !votes.and(self.base.holders).is_empty() && self.is_quorum(votes, None)
+        !votes.and(self.base.holders).is_empty() && self.is_quorum(votes, fenced)
     }
 
     fn propose(&mut self, voters: NodeMask, holders: NodeMask) {

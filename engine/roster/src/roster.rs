@@ -50,10 +50,11 @@ impl Roster {
         if (other.version, other.decided) > (self.version, self.decided) { other } else { self }
     }
 
-    /// Whether `votes` suffice for an election that finds this roster, if one of them is a holder.
+    /// Whether `votes` suffice for an election that finds this roster, if one of them is a holder. `fenced` is a node that
+    /// is fenced now.
     #[must_use]
-    pub fn is_quorum(&self, votes: NodeMask) -> bool {
-        self.is_unanimous(votes) || self.is_majority(votes, None)
+    pub fn is_quorum(&self, votes: NodeMask, fenced: Option<NodeId>) -> bool {
+        self.is_unanimous(votes) || self.is_majority(votes, fenced)
     }
 
     /// A roster that follows a decided one is recorded by one of its holders first, so together they know of it.

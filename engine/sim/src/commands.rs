@@ -330,6 +330,7 @@ impl Runner {
             "detach" => Command::Detach { vnr, force },
             "outdate" => Command::Outdate(vnr),
             "down" => Command::Down,
+            "expect-takeover" => Command::ExpectTakeover(true),
             "resize" => Command::Resize(Resize {
                 vnr,
                 size_sectors: match rest.first().filter(|w| w.starts_with(|c: char| c.is_ascii_digit())) {

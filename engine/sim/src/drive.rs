@@ -1,13 +1,18 @@
 //! The backing devices of one volume on one machine, and what the tools do to them.
 
-use crate::disk::{DataDisk, MetaDisk};
+use crate::disk::{DataDisk, MetaDisk, SECTOR};
 use crate::node::NodeConfig;
+use crate::plan::Damage;
 use palisade_core::config::DiskConfig;
 use palisade_core::io::{Backing, Command, Measured};
+use palisade_core::tables::uuid::is_just_created;
 use palisade_core::types::VolumeNr;
+use palisade_core::{Ledger, Roster};
 use palisade_metadata::image::{self, BlockIo, Extent, Fill};
 use palisade_metadata::newer::Newer;
-use palisade_metadata::{DeviceFlags, Geometry, Kind, Layout, PeerFlags, Superblock, Version, al};
+use palisade_metadata::{
+    BLOCK_SIZE, DeviceFlags, Geometry, Kind, Layout, PeerFlags, Superblock, Version, al,
+};
 use std::collections::BTreeSet;
 
 /// Bytes of a metadata device: superblock, 32 KiB of activity log, the bitmap.
@@ -22,6 +27,8 @@ pub struct Failing {
     pub flushes: bool,
     /// Writes of metadata.
     pub metadata: bool,
+    /// Writes of the state file.
+    pub file: bool,
 }
 
 /// The data and metadata devices of a volume.
@@ -32,7 +39,7 @@ pub struct Drive {
     /// Metadata device; `None` on a diskless node.
     pub meta: Option<MetaDisk>,
     /// The metadata is at the end of the data device.
-    internal: bool,
+    pub(crate) internal: bool,
     /// The core holds the devices.
     pub attached: bool,
     /// Extents named by the activity log on disk; recomputed after it was written.
@@ -49,8 +56,14 @@ pub struct Drive {
     pub noted: u64,
     /// What the engine had noted about newer data.
     pub newer: Option<Newer>,
-    /// The state file of a node without a disk.
-    pub vote: Option<palisade_core::Voter>,
+    /// The state file.
+    pub vote: Option<Ledger>,
+    /// A copy of the devices and the state file, to be restored later.
+    pub copy: Option<Box<Drive>>,
+    /// It was restored, and a record below this serial is from the copy.
+    pub restored_below: u32,
+    /// The last request that was issued before it lost power.
+    pub lost_power_at: u64,
 }
 
 impl Drive {
@@ -71,6 +84,9 @@ impl Drive {
             noted: bytes as u64,
             newer: None,
             vote: None,
+            copy: None,
+            restored_below: 0,
+            lost_power_at: 0,
         }
     }
 
@@ -78,6 +94,12 @@ impl Drive {
     #[must_use]
     pub fn has(&self, sector: u64, stamp: u64) -> bool {
         self.data.current.get(sector as usize) == Some(&stamp)
+    }
+
+    /// The same if it has not lost power since that write: what outlasts a power cut without a flush is chance.
+    #[must_use]
+    pub fn has_kept(&self, sector: u64, stamp: u64) -> bool {
+        self.has(sector, stamp) && stamp >= crate::history::stamp(self.lost_power_at + 1, 0)
     }
 
     /// Where the metadata is, and the sectors of the data device if that is another one.
@@ -161,12 +183,51 @@ impl Drive {
         })
     }
 
-    /// The roster in the superblock, or in the state file.
-    #[must_use]
-    pub fn recorded_roster(&self) -> Option<palisade_core::Roster> {
-        let Some(meta) = &self.meta else { return self.vote?.roster() };
+    fn superblock(&self) -> Option<(Superblock, Layout)> {
         let (kind, sectors) = self.kind();
-        image::read_superblock(meta, kind, sectors).ok()?.0.vote?.roster()
+        image::read_superblock(self.meta.as_ref()?, kind, sectors).ok().map(|(sb, layout, _)| (sb, layout))
+    }
+
+    /// The ledger in the superblock; without a disk, that in the state file.
+    #[must_use]
+    pub fn ledger(&self) -> Option<Ledger> {
+        if self.meta.is_some() { self.superblock()?.0.vote } else { self.vote }
+    }
+
+    /// Whether [`Self::ledger`] has a vote, and is not that of a restored copy.
+    #[must_use]
+    pub fn has_record(&self) -> bool {
+        self.ledger().is_some_and(|ledger| ledger.voter().0.is_some() && ledger.serial >= self.restored_below)
+    }
+
+    /// It has a record, and its disk is not a new one.
+    #[must_use]
+    pub fn can_hold(&self) -> bool {
+        self.has_record() && self.superblock().is_some_and(|(sb, _)| !is_just_created(sb.current_uuid))
+    }
+
+    /// The newer roster of the superblock and the state file.
+    #[must_use]
+    pub fn recorded_roster(&self) -> Option<Roster> {
+        [self.ledger(), self.vote].into_iter().filter_map(|l| l?.voter().roster()).reduce(Roster::newer)
+    }
+
+    /// Damages the metadata where that matters most.
+    pub fn damage(&self, what: Damage) {
+        let Some((meta, (sb, layout))) = self.meta.as_ref().zip(self.superblock()) else { return };
+        match what {
+            Damage::Bitmap => {
+                meta.write(layout.bitmap_pos(), &[0; BLOCK_SIZE]);
+            }
+            Damage::Log => {
+                let newest = image::read_log(meta, &sb, &layout).ok().and_then(|log| log.newest_number);
+                meta.write(layout.al_transaction_pos(newest.unwrap_or(0)), &[0; 8]);
+            }
+            Damage::Superblock => {
+                let flags = (sb.flags | DeviceFlags::CONSISTENT) - DeviceFlags::PRIMARY_IND;
+                meta.write(layout.md_offset, &Superblock { flags, ..sb }.encode()[..SECTOR]);
+            }
+        }
     }
 
     /// Extents the activity log on disk names now.

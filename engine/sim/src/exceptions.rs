@@ -38,7 +38,7 @@ pub enum Excuse {
     PromotionWithheld,
 }
 
-/// A failure from `ocf-tests/known-failures.txt`, which describes each.
+/// A failure from `ocf-tests/failures-without-roster.txt`, which describes each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, EnumIter, IntoStaticStr)]
 #[strum(serialize_all = "kebab-case")]
 pub enum Known {
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn every_known_failure_is_on_the_list() {
-        let list = include_str!("../../../ocf-tests/known-failures.txt");
+        let list = include_str!("../../../ocf-tests/failures-without-roster.txt");
         for known in Known::iter() {
             let entry = format!("{}: ", <&str>::from(known));
             assert!(list.lines().any(|line| line.starts_with(&entry)), "{known:?}");

@@ -2,13 +2,14 @@
 //!
 //! The invariant is checked against the records and the data on stable storage, not against what a core believes.
 
+use crate::drive::Drive;
 use crate::exceptions::Excuse;
 use crate::world::{World, node_id};
 use palisade_core::config::{Fencing, QuorumOption};
 use palisade_core::io::Command;
 use palisade_core::state::State;
 use palisade_core::types::{NodeMask, VolumeNr};
-use palisade_core::{DISSOLVED, Roster, Voter};
+use palisade_core::{DISSOLVED, Ledger, Roster};
 use palisade_wire::enums::{ReplState, WireProtocol};
 
 impl World {
@@ -16,9 +17,13 @@ impl World {
     pub(crate) fn allows_roster(&self) -> bool {
         !self.drbd84
             && self.nodes.iter().map(|n| &n.config).all(|n| {
-                let synchronous =
-                    n.net.iter().all(|c| c.protocol == WireProtocol::C && c.fencing == Fencing::DontCare);
-                n.roster && !n.kernel && n.resource.quorum == QuorumOption::Majority && synchronous
+                let fenced = n.net.iter().all(|c| c.fencing == Fencing::ResourceAndStonith);
+                let protected = match n.resource.quorum {
+                    QuorumOption::Majority => true,
+                    QuorumOption::Off => fenced && n.sectors > 0 && self.nodes.len() == 2,
+                    _ => false,
+                };
+                n.roster && !n.kernel && protected && n.net.iter().all(|c| c.protocol == WireProtocol::C)
             })
     }
 
@@ -73,9 +78,10 @@ impl World {
             nodes.iter().filter_map(|n| n.drive(v).recorded_roster()).chain(before).reduce(Roster::newer);
         let roster = (*newest)?;
         if before.is_some_and(|before| before.version.term.promotion != roster.version.term.promotion) {
-            // The fail-over leaves out the Primary, so an unflushed write is certain only if a holder still has it.
-            let held =
-                |sector, stamp| roster.holders.iter().any(|n| nodes[n.idx()].drive(v).has(sector, stamp));
+            // The fail-over leaves out the Primary, so an unflushed write is certain only if a holder has kept it.
+            let held = |sector, stamp| {
+                roster.holders.iter().any(|n| nodes[n.idx()].drive(v).has_kept(sector, stamp))
+            };
             self.histories[usize::from(v.0)].cache_lost(|sector, stamp| stamp != 0 && held(sector, stamp));
         }
         Some(roster)
@@ -87,21 +93,44 @@ impl World {
         let drive = self.nodes[n].drive_mut(v);
         drive.vote = None;
         // A node without metadata has nothing to edit.
-        let _ = drive.edit_superblock(|sb| sb.vote = sb.vote.map(|_| Voter(None)));
+        let _ = drive.edit_superblock(|sb| sb.vote = sb.vote.map(|_| Ledger::default()));
     }
 
-    /// The nodes that have a record.
-    fn recording(&self, v: VolumeNr) -> NodeMask {
-        (0..self.nodes.len())
-            .filter(|n| self.nodes[*n].drive(v).recorded_roster().is_some())
-            .map(node_id)
-            .collect()
+    /// Takes a snapshot of a node's disk and state file.
+    pub(crate) fn copy_drive(&mut self, n: usize, v: VolumeNr) {
+        let drive = self.nodes[n].drive_mut(v);
+        drive.copy = Some(Box::new(drive.clone()));
+    }
+
+    /// Rolls a node that is down back to its snapshot, if that can be detected: the other nodes have recorded a later serial, and
+    /// the node needs one of their votes.
+    pub(crate) fn restore_drive(&mut self, n: usize, v: VolumeNr) {
+        let Some(copy) = self.nodes[n].drive_mut(v).copy.take() else { return };
+        let Some(ledger) = copy.vote.or(copy.ledger()).filter(|_| copy.vote.is_none() || copy.meta.is_none())
+        else {
+            return;
+        };
+        let others = || self.nodes.iter().enumerate().filter(|(m, _)| *m != n).map(|(_, node)| node.drive(v));
+        let seen = others().map(|drive| drive.ledger().map_or(0, |l| l.seen(node_id(n)))).min().unwrap_or(0);
+        let fenced = self.cluster.as_ref().map(|_| node_id(usize::from(n == 0)));
+        let alone = ledger.voter().roster().is_none_or(|roster| roster.is_quorum(node_id(n).mask(), fenced));
+        if seen > ledger.serial && !alone {
+            self.check_holders(v);
+            self.disk_discarded(n, v);
+            let drive = self.nodes[n].drive_mut(v);
+            *drive =
+                Drive { attached: false, hot: None, restored_below: seen, failing: drive.failing, ..*copy };
+        }
+    }
+
+    fn nodes_whose_drive(&self, v: VolumeNr, is: impl Fn(&Drive) -> bool) -> NodeMask {
+        (0..self.nodes.len()).filter(|n| is(self.nodes[*n].drive(v))).map(node_id).collect()
     }
 
     /// Every holder of the newest roster has every flushed write on stable storage, unless its disk was replaced.
     pub(crate) fn check_holders(&mut self, v: VolumeNr) {
         let Some(roster) = self.newest_roster(v) else { return };
-        for n in roster.holders.and(self.recording(v)).iter() {
+        for n in roster.holders.and(self.nodes_whose_drive(v, Drive::can_hold)).iter() {
             if let Some(stale) =
                 self.history(v).first_unstable(self.nodes[n.idx()].drive(v).data.stable(), self.now)
             {
@@ -126,12 +155,13 @@ impl World {
 
     /// Why no node can know that its data is current, although all are connected.
     pub(crate) fn why_nobody_knows(&mut self, v: VolumeNr) -> Option<Excuse> {
-        let (roster, recording) = (self.newest_roster(v)?, self.recording(v));
+        let (roster, recording) = (self.newest_roster(v)?, self.nodes_whose_drive(v, Drive::has_record));
         let known = self.nodes.iter().filter_map(|n| n.drive(v).recorded_roster()).reduce(Roster::newer);
-        if roster.holders.and(recording).is_empty() {
+        // A later roster that only the lost record had tells nobody anything.
+        if known.unwrap_or(roster).holders.and(self.nodes_whose_drive(v, Drive::can_hold)).is_empty() {
             Some(Excuse::LastHolderReplaced)
         } else {
-            known.is_none_or(|known| !known.is_quorum(recording)).then_some(Excuse::MajorityReplaced)
+            known.is_none_or(|known| !known.is_quorum(recording, None)).then_some(Excuse::MajorityReplaced)
         }
     }
 }

@@ -26,11 +26,11 @@ impl World {
         node.core = Some(Box::new(node.boot(node_id(n), seed)));
         for vnr in self.volumes() {
             self.command(n, Command::NewVolume { vnr, minor: n as u32 + 100 * u32::from(vnr.0) });
+            if self.nodes[n].config.roster {
+                self.command(n, Command::RestoreVote { vnr, ledger: self.nodes[n].drive(vnr).vote });
+            }
             if !self.nodes[n].diskful() {
                 self.command(n, Command::SetClient(vnr));
-                if self.nodes[n].config.roster {
-                    self.command(n, Command::RestoreVote { vnr, voter: self.nodes[n].drive(vnr).vote });
-                }
             }
         }
         for m in (0..self.nodes.len()).filter(|m| *m != n) {
@@ -89,7 +89,7 @@ impl World {
         let node = &mut self.nodes[n];
         let mut drive = Drive::new(&node.config);
         drive.data.damage(0, node.config.sectors);
-        drive.size = node.drive(vnr).size;
+        (drive.size, drive.vote) = (node.drive(vnr).size, node.drive(vnr).vote);
         let created = drive.create_md(node.config.max_peers);
         *node.drive_mut(vnr) = drive;
         if let Err(e) = created {
@@ -130,7 +130,6 @@ impl World {
         let now = self.now;
         let left_behind = self.left_behind(n);
         let node = &mut self.nodes[n];
-        node.asked = node.asked();
         node.core = None;
         node.likeness = None;
         node.life += 1;
@@ -153,7 +152,7 @@ impl World {
                         data.flushed(flush);
                     }
                 }
-                PendingIo::Vote(voter) if rng.chance(50) => *vote = voter,
+                PendingIo::Vote(ledger) if rng.chance(50) => *vote = ledger,
                 PendingIo::Read { .. } | PendingIo::Digest(_) | PendingIo::Flush(_) | PendingIo::Vote(_) => {}
             }
         }
@@ -163,7 +162,10 @@ impl World {
             }
         }
         if power {
-            self.nodes[n].drives.iter_mut().for_each(|drive| drive.data.power_loss(&mut rng));
+            for drive in &mut self.nodes[n].drives {
+                drive.data.power_loss(&mut rng);
+                drive.lost_power_at = self.next;
+            }
         }
         // A killed node keeps its disk's contents. But as after a power loss, a peer that comes back may be the
         // one to go by.

@@ -156,6 +156,7 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
     let failures: Mutex<Vec<(u64, String)>> = Mutex::new(Vec::new());
     let tally = Mutex::new(Tally::default());
     let totals = Mutex::new((0u64, 0u64, 0u64, 0u64));
+    let asked = Mutex::new(RuleSet::empty());
     let needless: Mutex<Vec<(u64, String)>> = Mutex::new(Vec::new());
     std::thread::scope(|s| {
         for _ in 0..THREADS {
@@ -173,6 +174,9 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
                             t.2 + o.counts.2,
                             t.3 + u64::from(o.administrator),
                         );
+                    }
+                    if let Ok(mut asked) = asked.lock() {
+                        *asked |= o.asked_under_roster;
                     }
                     if let Ok(mut tally) = tally.lock() {
                         tally.add_run(&o.tally);
@@ -200,6 +204,17 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
         failures.len()
     );
     print!("runs with exceptions:\n{}", tally.into_inner().unwrap_or_default());
+    let asked = asked.into_inner().unwrap_or_default();
+    if !asked.is_empty() {
+        println!(
+            "{} of {} rules were asked while the roster was in force",
+            asked.len(),
+            RuleSet::all().len()
+        );
+        if all {
+            println!("{}", asked.iter().map(<&str>::from).collect::<Vec<_>>().join(" "));
+        }
+    }
     let needless = needless.into_inner().unwrap_or_default();
     let many_needless = needless.len() as u64 * 100 > count * NEEDLESS_PERCENT;
     if let Some((seed, text)) = needless.first() {

@@ -99,7 +99,7 @@ pub enum PendingIo {
         fua: bool,
     },
     /// A replacement of the state file.
-    Vote(Option<palisade_core::Voter>),
+    Vote(Option<palisade_core::Ledger>),
     /// A digest being computed.
     Digest(bytes::Bytes),
     /// Flush of what was completed up to that sequence number.
@@ -155,8 +155,6 @@ pub struct Node {
     pub core: Option<Box<Core>>,
     /// What the core holds as one number, if it was asked for since the last input.
     pub likeness: Option<u64>,
-    /// Rules that had a say before its core was stopped.
-    pub asked: RuleSet,
     /// Its connections when the present input came.
     pub connected_before: NodeMask,
     /// It was connected, or Primary, since it started: until then the peers may go on without it.
@@ -206,7 +204,6 @@ impl Node {
             config,
             core: None,
             likeness: None,
-            asked: RuleSet::empty(),
             connected_before: NodeMask::EMPTY,
             joined: false,
             life: 0,
@@ -273,12 +270,6 @@ impl Node {
             (true, false) => core.as_kernel(Features::V9_2_19),
             (true, true) => core.as_kernel(Features::V9_2_18),
         }
-    }
-
-    /// Rules that had a say so far.
-    #[must_use]
-    pub fn asked(&self) -> RuleSet {
-        self.asked | self.core.as_ref().map_or(RuleSet::empty(), |core| core.asked())
     }
 
     /// Creates the metadata of every volume.

@@ -4,6 +4,7 @@
 //! before, every read counts, and one Primary writes at a time. [`crate::exceptions`] lists everything else.
 
 use crate::disk::to_stamps;
+use crate::drive::Drive;
 use crate::exceptions::{Excuse, Known};
 use crate::history::{Completion, Stale, Verdict, Version};
 use crate::known::cause_of_loss;
@@ -133,7 +134,9 @@ impl World {
         let deposed = self.nodes.iter().any(|m| m.era > req.era) || self.is_deserted(n);
         if let Some(excuse) = self.reads_excused.or(self.lenient().filter(|_| deposed)) {
             self.tally.excuse(excuse);
-        } else if self.is_guaranteed() || !self.reads_while_cut_off(n, req, found, stale) {
+        } else if self.is_guaranteed() && (self.nodes[n].front_end || self.has_quorum_option())
+            || !self.reads_while_cut_off(n, req, found, stale)
+        {
             let known = self.was_resynced_as_deposed(n).or_else(|| cause_of_loss(stale));
             self.fail_as(known, format!("{}: wrong data read: {}", self.name(n), stale.text));
         } else if self.nodes[n].front_end || self.has_quorum_option() {
@@ -247,7 +250,7 @@ impl World {
 
     /// A running replica is gone, with its machine or its disk. Only a flush makes a write outlive all who have it.
     pub(crate) fn lost_a_copy(&mut self, left_behind: NodeMask) {
-        let quorum = self.has_quorum_option();
+        let (quorum, guaranteed) = (self.has_quorum_option(), self.is_guaranteed());
         let nodes = &self.nodes;
         for (v, history) in (0..).map(VolumeNr).zip(&mut self.histories) {
             let current = |m: usize| nodes[m].disk(v) == DiskState::UpToDate && !left_behind.has(node_id(m));
@@ -259,7 +262,9 @@ impl World {
             let enough = !quorum || (0..nodes.len()).filter(guards).count() * 2 > nodes.len();
             // Zeroes have no number: a replica may have them from before.
             history.cache_lost(|sector, stamp| {
-                let holds = |m: usize| current(m) && nodes[m].joined && nodes[m].drive(v).has(sector, stamp);
+                let has =
+                    |d: &Drive| if guaranteed { d.has_kept(sector, stamp) } else { d.has(sector, stamp) };
+                let holds = |m: usize| current(m) && nodes[m].joined && has(nodes[m].drive(v));
                 stamp != 0 && enough && (0..nodes.len()).any(holds)
             });
         }

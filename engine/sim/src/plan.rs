@@ -117,10 +117,29 @@ pub enum DiskOp {
     SlowMetadata,
     /// While the node is down, its state file is deleted, or both copies of the record in its superblock are damaged.
     LoseRecord,
+    /// While the node is down, its metadata is damaged.
+    Damage(Damage),
+    /// Writes of the state file fail.
+    FailStateFile,
+    /// A snapshot is taken of the disk and the state file.
+    Copy,
+    /// While the node is down, both are rolled back to that snapshot.
+    Restore,
     /// Nothing fails any more.
     Repair,
     /// A new disk takes its place, if it is detached.
     Replace,
+}
+
+/// What is damaged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Damage {
+    /// All bits are lost.
+    Bitmap,
+    /// The newest transaction is unreadable.
+    Log,
+    /// The flags claim a whole disk that no Primary was writing.
+    Superblock,
 }
 
 impl Op {

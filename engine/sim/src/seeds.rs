@@ -52,6 +52,8 @@ pub struct Outcome {
     pub sent: BTreeSet<(u64, usize, usize)>,
     /// Rules that had a say. Without the others the run would be the same.
     pub asked: RuleSet,
+    /// Those that had one while the guarantee held.
+    pub asked_under_roster: RuleSet,
 }
 
 impl Outcome {
@@ -111,7 +113,8 @@ pub fn run(plan: &Plan, trace: bool) -> Outcome {
         status: r.w.status(),
         moments: r.moments,
         sent: r.sent,
-        asked: r.w.nodes.iter().fold(RuleSet::empty(), |all, node| all | node.asked()),
+        asked: r.w.asked,
+        asked_under_roster: r.w.asked_under_roster,
     }
 }
 
@@ -360,6 +363,8 @@ impl Run<'_> {
                 self.closing.insert(n);
             }
             Op::Grow(who, sectors) => {
+                // The next connection may resize the volume.
+                w.rosters = None;
                 for n in (0..w.nodes.len()).filter(|n| who >> n & 1 == 1) {
                     w.nodes[n].grow(sectors);
                 }
@@ -443,7 +448,11 @@ impl Run<'_> {
             DiskOp::FailFlushes => failing.flushes = true,
             DiskOp::FailMetadata => failing.metadata = true,
             DiskOp::SlowMetadata => self.w.nodes[n].metadata_slow = SLOW_METADATA_NS,
-            DiskOp::LoseRecord if running => {}
+            DiskOp::FailStateFile => failing.file = true,
+            DiskOp::Copy => self.w.copy_drive(n, vnr),
+            DiskOp::LoseRecord | DiskOp::Damage(_) | DiskOp::Restore if running => {}
+            DiskOp::Damage(what) => self.w.nodes[n].drive(vnr).damage(what),
+            DiskOp::Restore => self.w.restore_drive(n, vnr),
             DiskOp::LoseRecord => self.w.lose_record(n, vnr),
             DiskOp::Repair => {
                 *failing = Failing::default();
@@ -728,6 +737,7 @@ pub fn run_caught(plan: &Plan) -> Outcome {
             moments: Vec::new(),
             sent: BTreeSet::new(),
             asked: RuleSet::empty(),
+            asked_under_roster: RuleSet::empty(),
         }
     })
 }

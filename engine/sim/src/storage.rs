@@ -93,7 +93,8 @@ impl World {
         let Some((vnr, io)) = node.ios.remove(&id) else { return };
         let drive = &mut node.drives[usize::from(vnr.0)];
         let superblock = drive.layout.map(|layout| layout.md_offset);
-        let records = matches!(io, PendingIo::Meta { pos, .. } if Some(pos) == superblock);
+        let records = matches!(io, PendingIo::Meta { pos, .. } if Some(pos) == superblock)
+            || matches!(io, PendingIo::Vote(_));
         let result = match io {
             PendingIo::Read { .. } | PendingIo::Write { .. } if drive.failing.data => Err(IoError),
             // A write of metadata begins with a flush of the data.
@@ -101,9 +102,10 @@ impl World {
                 drive.flush_failed = true;
                 Err(IoError)
             }
-            PendingIo::Meta { .. } | PendingIo::Vote(_) if drive.failing.metadata => Err(IoError),
-            PendingIo::Vote(voter) => {
-                drive.vote = voter;
+            PendingIo::Meta { .. } if drive.failing.metadata => Err(IoError),
+            PendingIo::Vote(_) if drive.failing.file => Err(IoError),
+            PendingIo::Vote(ledger) => {
+                drive.vote = ledger;
                 Ok(Bytes::new())
             }
             PendingIo::Read { sector, len } => {

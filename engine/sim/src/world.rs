@@ -8,6 +8,7 @@ use crate::link::{Held, Link, Parcel, Session};
 use crate::node::{Node, NodeConfig, PendingIo, VOLUME};
 use crate::rng::Rng;
 
+use palisade_core::RuleSet;
 use palisade_core::io::{Command, HandlerId, Input, LinkError, Output};
 use palisade_core::types::{NodeId, Time, VolumeNr};
 use palisade_core::{Core, WHOLE_DISK};
@@ -152,6 +153,9 @@ pub struct World {
     pub whole_disk: Option<String>,
     /// While the guarantee holds: the newest roster of each volume so far.
     pub(crate) rosters: Option<Vec<Option<palisade_core::Roster>>>,
+    /// The rules that had a say, and those of them that had one while the guarantee held.
+    pub(crate) asked: RuleSet,
+    pub(crate) asked_under_roster: RuleSet,
     /// Parcels wait here for the search of all orders, which says what arrives next.
     pub(crate) held: Option<Held>,
     pub(crate) queue: BinaryHeap<Reverse<Event>>,
@@ -215,6 +219,8 @@ impl World {
             log: None,
             whole_disk: None,
             rosters: None,
+            asked: RuleSet::empty(),
+            asked_under_roster: RuleSet::empty(),
             damaged: false,
             held: None,
             queue: BinaryHeap::new(),
@@ -384,6 +390,11 @@ impl World {
                 break;
             }
         }
+        let asked = core.take_asked();
+        self.asked |= asked;
+        if self.is_guaranteed() && !asked.is_empty() && self.volumes().all(|v| core.roster(v).is_some()) {
+            self.asked_under_roster |= asked;
+        }
         let due = core.next_timeout();
         self.nodes[n].joined |=
             !core.state().connected_mask().is_empty() || core.state().role == Role::Primary;
@@ -486,7 +497,7 @@ impl World {
                 let flush = self.nodes[n].drive(vnr).data.sequence();
                 self.submit(n, id, vnr, PendingIo::Meta { pos, data, flush });
             }
-            Output::StoreVote { id, vnr, voter } => self.submit(n, id, vnr, PendingIo::Vote(voter)),
+            Output::StoreVote { id, vnr, ledger } => self.submit(n, id, vnr, PendingIo::Vote(ledger)),
             Output::Measure(vnr) => {
                 let life = self.nodes[n].life;
                 self.schedule(self.now, What::Measured { node: n, life, vnr });

@@ -37,12 +37,20 @@ bitflags! {
         const DISSOLVES = 16;
         /// The node is a candidate or an owner.
         const LEADS = 32;
-        /// The node is Primary, or connected to a Primary.
+        /// The node is Primary, about to be so again after a restart, or connected to a Primary.
         const SEES_PRIMARY = 64;
         /// The disk may have lost its cache while a Primary wrote to it.
         const CRASHED = 128;
         /// The node is a sync target, and has fetched every block that it knew to differ.
         const DRAINED = 256;
+        /// The node has no working disk, and keeps its record in a state file.
+        const IN_FILE = 512;
+        /// Its bitmap marks blocks that may well be equal, so a resync compares digests.
+        const UNVERIFIED = 1024;
+        /// Its disk or state file was restored from an older copy.
+        const RESTORED = 2048;
+        /// The node is a replica, and knows that it is no holder.
+        const REMOVED = 4096;
     }
 }
 
@@ -95,12 +103,16 @@ layout! {
 layout! {
     /// P_ROSTER_REPORT.
     #[derive(Default)]
-    RosterReport: 108 bytes, pad 0, check any;
+    RosterReport: 128 bytes, pad 0, check any;
     {
         /// The sender's situation.
         flags: ReportFlags,
         /// What it has on stable storage.
         voter: Voter,
+        /// The serial that it has on stable storage.
+        serial: u32,
+        /// The highest serial that it has seen from the receiver.
+        seen: u32,
         /// Changes whenever it may have lost a cache or its record; 0 if it cannot store a record.
         incarnation: u64,
         /// The serial of the receiver's last order that it has carried out.
@@ -111,6 +123,10 @@ layout! {
         evict: NodeMask,
         /// The nodes in its configuration.
         configured: NodeMask,
+        /// The connected nodes that report `REMOVED`.
+        removed: NodeMask,
+        /// With `READY`: its current UUID.
+        generation: u64,
         /// From a source to a closing target: the round as of which it has no bits left for it; else 0.
         mark: u64,
         /// From a target: the mark up to which its disk has everything on stable storage; else 0.

@@ -380,18 +380,28 @@ fn frozen(site: &Site) {
 }
 
 fn cut_off(site: &Site) {
-    for (policy, says, case) in [
-        ("io-error", "went on without it: bob, charlie", ""),
-        ("suspend-io", "others went on without this Primary", "others went on"),
+    for (policy, has_guarantee, says, case) in [
+        ("io-error", true, "went on without it: bob, charlie", ""),
+        ("suspend-io", true, "went on without it: bob, charlie", "still in use"),
+        (
+            "suspend-io; quorum-minimum-redundancy 2",
+            false,
+            "others went on without this Primary",
+            "others went on",
+        ),
     ] {
         let options = format!("quorum majority; on-no-quorum {policy};");
         site.configure(&[("OPTIONS", &options)]);
         site.adjust();
+        until(&format!("the guarantee: {has_guarantee}"), || {
+            let text = site.lab.on("alice", &["palisade", "explain", "r0"], "").unwrap().out;
+            if text.contains("It has the guarantee") == has_guarantee { Ok(()) } else { Err(text) }
+        });
         site.cut_alice_off();
         site.run("bob", "palisade drbdadm primary r0");
         site.write("bob");
         site.lab.order("heal", &[]).unwrap();
-        if policy == "suspend-io" {
+        if !has_guarantee {
             site.has_connections("alice", 2, "StandAlone");
         }
         site.end("alice", says, case);

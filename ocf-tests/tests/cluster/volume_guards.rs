@@ -271,7 +271,8 @@ fn small_tiebreaker(site: &Site) {
     assert!(site.0.on("charlie", &["sh", "-c", install], &encoded).unwrap().success);
     site.run(
         "charlie",
-        "systemctl -q disable --now palisade@web.target; palisade drbdadm down web; systemctl start palisade-tiebreaker",
+        "systemctl -q disable --now palisade@web.target; palisade drbdadm down web; \
+         systemctl start palisade-tiebreaker || ! journalctl -n 20 -u palisade-tiebreaker",
     );
     until("the tiebreaker", || shell(&site.0, "alice", "palisade explain web").success);
     until("its own view", || shell(&site.0, "charlie", "palisade explain web").success);

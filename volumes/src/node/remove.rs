@@ -56,7 +56,7 @@ pub fn run(name: &str, data: bool) -> Result<(), String> {
     }
     // Another volume of that name has a past of its own.
     let _ = durable::remove(&palisade_metadata::note::history_of(name));
-    let _ = durable::remove(&palisade_metadata::vote_file::path_of(name));
+    let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));
     holders::release(name)?;
     note::forget(name)
 }

@@ -4,8 +4,8 @@
 //! Each side decides alone who is resynced from whom. So this side must judge by exactly what it has shown.
 
 use crate::connection::Connection;
-use crate::copies::Crash;
 use crate::core::Core;
+use crate::inference::Crash;
 use crate::rule::Rule;
 use crate::tables::compare::Repair;
 use crate::tables::uuid::{NOT_MEANINGFUL, UuidSet, is_generation, is_just_created, same};

@@ -4,8 +4,8 @@
 //! The source must have the sync UUID on disk before it sends it. The target must have it before it asks for a block.
 //! After an interruption both know the resync by it.
 
-use crate::copies::equal::EqualBits;
 use crate::core::Core;
+use crate::inference::equal::EqualBits;
 use crate::ldev::Then;
 use crate::twopc::Change;
 use crate::types::{NodeId, VolumeNr};

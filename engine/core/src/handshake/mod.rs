@@ -1,16 +1,12 @@
 //! Whether two nodes may be connected, and what that means for each volume (`spec/state-machine.md` §9).
 //!
-//! What only this node knows may be against a connection: [`crate::copies::objections`]. The comparison itself is in
-//! [`compare`], and what a node without a disk does in [`diskless`].
-
-mod compare;
-mod diskless;
+//! Where no roster is in force, [`crate::inference`] compares the two copies, and may object to the connection.
 
 use crate::config::{OnNoQuorum, OnSuspendedPrimaryOutdated, QuorumOption};
 use crate::connection::{PeerDevice, Veto};
-use crate::copies::objections::Objection;
-use crate::copies::own_disk::DiskEvent;
 use crate::core::Core;
+use crate::disk_event::DiskEvent;
+use crate::inference::objections::Objection;
 use crate::io::LogLevel;
 use crate::rule::Rule;
 use crate::tables::uuid::{is_just_created, same};
@@ -38,10 +34,10 @@ pub(crate) struct HandshakeResult {
 }
 
 /// The handshake of one volume comes to a result, or the connection has to wait or to end.
-type Outcome = Result<HandshakeResult, Veto>;
+pub(crate) type Outcome = Result<HandshakeResult, Veto>;
 
 impl HandshakeResult {
-    fn established() -> Self {
+    pub(crate) fn established() -> Self {
         Self { repl: ReplState::Established, pdsk: None, own_disk: None }
     }
 }
@@ -122,12 +118,18 @@ impl Core {
     }
 
     /// Not now: the peer tries again later.
-    fn not_yet(&mut self, n: NodeId, v: VolumeNr, level: LogLevel, why: impl Into<String>) -> Veto {
+    pub(crate) fn not_yet(
+        &mut self,
+        n: NodeId,
+        v: VolumeNr,
+        level: LogLevel,
+        why: impl Into<String>,
+    ) -> Veto {
         self.log(level, (n, v), why);
         Veto::Retry
     }
 
-    fn objects(&mut self, n: NodeId, v: VolumeNr, objection: Objection) -> Veto {
+    pub(crate) fn objects(&mut self, n: NodeId, v: VolumeNr, objection: Objection) -> Veto {
         let (level, why) = self.told_as(objection);
         self.not_yet(n, v, level, why)
     }
@@ -172,7 +174,7 @@ impl Core {
     /// This node is Primary, lost quorum, and meets data that went on without it (`spec/state-machine.md` §15.5). What
     /// it could not complete since then is given up where the options say so; the connection has to wait for its
     /// demotion.
-    fn give_way(&mut self, v: VolumeNr) -> Veto {
+    pub(crate) fn give_way(&mut self, v: VolumeNr) -> Veto {
         let options = &self.cfg.resource;
 
         match (options.on_no_quorum, options.on_suspended_primary_outdated) {

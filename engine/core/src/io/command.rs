@@ -38,13 +38,16 @@ pub enum Command {
     },
     /// The volume is meant to be without a disk: a client of its peers, until a disk is attached.
     SetClient(VolumeNr),
-    /// A client votes on the roster, and has a state file for that ([`Output::StoreVote`]).
+    /// A new volume has a state file, in which it votes while it has no disk ([`Output::StoreVote`]).
     RestoreVote {
         /// Volume.
         vnr: VolumeNr,
         /// What the file holds: `None` if it has no valid record of the volume.
-        voter: Option<Voter>,
+        ledger: Option<Ledger>,
     },
+    /// Whether users of a dead engine's device wait for this node to become Primary again. Where a roster is in force, no other
+    /// node leads meanwhile unless it is promoted, and this Primary fails its I/O if one has.
+    ExpectTakeover(bool),
     /// Start connecting.
     Connect {
         /// Peer.

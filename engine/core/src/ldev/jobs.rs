@@ -7,7 +7,7 @@ use super::activity_log::Prepared;
 use super::relayout::{Due, Relaid, Relayout};
 use crate::types::AL_EXTENT_SHIFT;
 use bytes::Bytes;
-use palisade_metadata::BLOCK_SIZE;
+use palisade_metadata::{BLOCK_SIZE, Seal};
 use std::ops::Range;
 
 /// Bitmap blocks written in one job, neighbours together. What the activity log has to write waits for it.
@@ -19,8 +19,10 @@ pub(super) enum Job {
     Superblock { change: u64 },
     /// Changed bitmap blocks of evicted extents first, then the journal block.
     ActivityLog { prepared: Prepared, block_written: bool },
-    /// Changed bitmap blocks. This change of the bitmap is on disk with them.
-    Bitmap { change: u64 },
+    /// Changed bitmap blocks. This change of the bitmap is on disk with them, and the seal is true then.
+    Bitmap { change: u64, seal: Option<Box<Seal>> },
+    /// The superblock with another seal, and then perhaps the bitmap blocks that it was opened for.
+    Seal(Option<Box<(Job, Writes)>>),
     /// A step of moving the metadata.
     Relayout(Box<Relayout>),
 }
@@ -43,12 +45,21 @@ impl Jobs {
 }
 
 /// Blocks for the metadata area, by their position in bytes.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Writes {
     pub blocks: Vec<(u64, Bytes)>,
-    /// How many blocks of the bitmap and of the activity log they are, for the counters.
-    pub of_bitmap: u64,
+    /// How many blocks of the activity log they are.
     pub of_log: u64,
+    /// Which blocks of the bitmap they are, in ascending order.
+    pub bitmap: Vec<u64>,
+}
+
+impl Writes {
+    /// Whether they include one of these blocks of the bitmap.
+    fn touch(&self, blocks: &Range<u64>) -> bool {
+        let first = self.bitmap.partition_point(|block| *block < blocks.start);
+        self.bitmap.get(first).is_some_and(|block| blocks.contains(block))
+    }
 }
 
 /// What has become of a job.
@@ -76,8 +87,7 @@ impl Ldev {
             return Some(Progress::Relayout(relaid));
         }
         let (job, writes) = if self.sb_changes.made > self.sb_changes.stored && self.announced.is_none() {
-            let blocks = vec![(self.layout.md_offset, Bytes::copy_from_slice(&self.sb.encode()))];
-            (Job::Superblock { change: self.sb_changes.made }, Writes { blocks, ..Writes::default() })
+            (Job::Superblock { change: self.sb_changes.made }, self.superblock())
         } else if let Some(prepared) = self.al.prepare() {
             let bitmap = self.evicted(&prepared);
             let block_written = bitmap.blocks.is_empty();
@@ -85,18 +95,49 @@ impl Ldev {
             (Job::ActivityLog { prepared, block_written }, writes)
         } else if !self.bitmap_changes.are_stored() {
             let writes = self.changed_bitmap();
+            let seal = self.sb.vote.map(|_| {
+                let mut seal = self.seal;
+                seal.open_changed(&self.bitmap, |blocks| writes.touch(&blocks));
+                Box::new(seal.closed(&self.sb, &self.bitmap))
+            });
             if writes.blocks.is_empty() {
                 // A transaction of the activity log wrote the blocks already.
-                self.bitmap_changes.stored = self.bitmap_changes.made;
-                return Some(Progress::Bitmap);
+                return Some(self.bitmap_written(self.bitmap_changes.made, seal));
             }
             let all = self.bitmap.dirty_count() == 0;
             let change = if all { self.bitmap_changes.made } else { self.bitmap_changes.stored };
-            (Job::Bitmap { change }, writes)
+            (Job::Bitmap { change, seal }, writes)
+        } else if !self.seal_is_stored {
+            (Job::Seal(None), self.superblock())
         } else {
             return None;
         };
+        if self.sb.vote.is_none() {
+            self.seal = Seal::default();
+        } else if !writes.bitmap.is_empty()
+            && self.seal.open_changed(&self.bitmap, |blocks| writes.touch(&blocks))
+        {
+            let superblock = self.superblock();
+            return Some(self.runs(Job::Seal(Some(Box::new((job, writes)))), superblock));
+        }
         Some(self.runs(job, writes))
+    }
+
+    fn superblock(&mut self) -> Writes {
+        let (mut sb, _) = self.superblock_for_disk();
+        (sb.seal, self.seal_is_stored) = (Some(self.seal), true);
+        Writes {
+            blocks: vec![(self.layout.md_offset, Bytes::copy_from_slice(&sb.encode()))],
+            ..Writes::default()
+        }
+    }
+
+    fn bitmap_written(&mut self, change: u64, seal: Option<Box<Seal>>) -> Progress {
+        self.bitmap_changes.stored = change;
+        if let Some(seal) = seal.filter(|seal| **seal != self.seal) {
+            (self.seal, self.seal_is_stored) = (*seal, false);
+        }
+        Progress::Bitmap
     }
 
     fn runs(&mut self, job: Job, writes: Writes) -> Progress {
@@ -123,31 +164,32 @@ impl Ldev {
                 self.runs(Job::ActivityLog { prepared, block_written: true }, writes)
             }
             Job::ActivityLog { .. } => Progress::Extents(self.al.commit()),
-            Job::Bitmap { change } => {
-                self.bitmap_changes.stored = change;
-                Progress::Bitmap
-            }
+            Job::Bitmap { change, seal } => self.bitmap_written(change, seal),
+            Job::Seal(Some(next)) => self.runs(next.0, next.1),
+            Job::Seal(None) => Progress::Superblock,
             Job::Relayout(relayout) => Progress::Relayout(self.relayout_stepped(relayout)),
         })
     }
 
     /// The changed bitmap blocks of extents that the journal is about to forget.
     fn evicted(&mut self, prepared: &Prepared) -> Writes {
-        let mut blocks = Vec::new();
+        let mut writes = Writes::default();
         for extent in &prepared.evicted {
             let first = u64::from(*extent) << AL_EXTENT_SHIFT;
             let bits = self.bitmap.bits_touching(first..first + (1 << AL_EXTENT_SHIFT));
             for nr in self.bitmap.take_dirty_in(self.bitmap.blocks_of_bits(bits)) {
-                blocks.push((self.layout.bitmap_block_pos(nr), self.bitmap_blocks(nr..nr + 1)));
+                writes.blocks.push((self.layout.bitmap_block_pos(nr), self.bitmap_blocks(nr..nr + 1)));
+                writes.bitmap.push(nr);
             }
         }
-        Writes { of_bitmap: blocks.len() as u64, blocks, of_log: 0 }
+        writes.bitmap.sort_unstable();
+        writes
     }
 
     fn journal(&self, prepared: &Prepared) -> Writes {
         let pos = self.layout.al_transaction_pos(prepared.block.number);
         let block = prepared.block.encode().ok().map(|block| (pos, Bytes::copy_from_slice(&block)));
-        Writes { blocks: block.into_iter().collect(), of_bitmap: 0, of_log: 1 }
+        Writes { blocks: block.into_iter().collect(), of_log: 1, ..Writes::default() }
     }
 
     fn changed_bitmap(&mut self) -> Writes {
@@ -157,7 +199,7 @@ impl Ldev {
             let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
             blocks.push((self.layout.bitmap_block_pos(*first), self.bitmap_blocks(*first..last + 1)));
         }
-        Writes { blocks, of_bitmap: changed.len() as u64, of_log: 0 }
+        Writes { blocks, bitmap: changed, of_log: 0 }
     }
 
     /// Neighbouring blocks of the bitmap as they are written.

@@ -8,14 +8,14 @@ pub(crate) mod relayout;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use crate::inference::announced::Announced;
 use crate::io::{AdminId, Backing};
-use crate::params::Announced;
 use crate::resync::exchange::add_bits;
 use crate::tracking::Logging;
 use crate::types::{NodeId, NodeMask};
 use activity_log::ActivityLog;
 use jobs::Jobs;
-use palisade_metadata::{Bitmap, DeviceFlags, Layout, PeerFlags, PeerSlot, Superblock};
+use palisade_metadata::{Bitmap, DeviceFlags, Layout, PeerFlags, PeerSlot, Seal, Superblock};
 use std::ops::{Range, RangeInclusive};
 
 /// What runs when the superblock of a certain generation is on stable storage.
@@ -83,6 +83,11 @@ pub(crate) struct Ldev {
     pub sb_changes: Changes,
     /// Of requests to write all of the bitmap that has changed.
     pub bitmap_changes: Changes,
+    /// It has marked blocks because its metadata could not be verified, and they have not been compared yet.
+    pub unverified: bool,
+    /// The checksums that go into the superblock beside a vote, and whether the one on disk has them.
+    seal: Seal,
+    seal_is_stored: bool,
     /// The superblock as of the last change.
     noted: Option<Box<Superblock>>,
     /// No write reaches the data before this change of the superblock is on disk.
@@ -94,8 +99,11 @@ pub(crate) struct Ldev {
 }
 
 impl Ldev {
-    pub fn new(b: Backing, al_slots: u16, logging: Logging) -> Self {
+    pub fn new(mut b: Backing, al_slots: u16, logging: Logging) -> Self {
         Self {
+            unverified: false,
+            seal: b.superblock.seal.take().unwrap_or_default(),
+            seal_is_stored: true,
             attached_in: b.superblock.current_uuid,
             sb: b.superblock,
             bitmap: b.bitmap,
@@ -145,9 +153,14 @@ impl Ldev {
 
     /// Some of the bitmap may have changed. Tells whether there is something to write.
     pub fn bitmap_changed(&mut self) -> bool {
-        let changed = self.bitmap.dirty_count() > 0;
+        let changed = self.bitmap_is_unsettled();
         self.bitmap_changes.made += u64::from(changed);
         changed
+    }
+
+    /// A block has to be written, or a part has to be sealed.
+    fn bitmap_is_unsettled(&self) -> bool {
+        self.bitmap.dirty_count() > 0 || self.sb.vote.is_some() && self.seal.is_open()
     }
 
     /// All of the bitmap is on disk.
@@ -160,11 +173,11 @@ impl Ldev {
         if self.jobs.are_running() || self.jobs.failed {
             return false;
         }
-        let bitmap = self.bitmap.dirty_count() > 0;
+        let bitmap = self.bitmap_is_unsettled();
         if bitmap && self.bitmap_changes.are_stored() {
             self.bitmap_changes.made += 1;
         }
-        bitmap || self.sb_changes.made > self.sb_changes.stored
+        bitmap || self.sb_changes.made > self.sb_changes.stored || !self.seal_is_stored
     }
 
     // ----- what waits for it -----

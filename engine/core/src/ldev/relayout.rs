@@ -11,7 +11,7 @@ use super::Ldev;
 use super::jobs::{Job, Writes};
 use bytes::Bytes;
 use palisade_metadata::al::initialized_block;
-use palisade_metadata::{Geometry, Kind, Layout, LayoutError};
+use palisade_metadata::{Geometry, Kind, Layout, LayoutError, Seal};
 use std::collections::BTreeMap;
 
 const BLOCK: u64 = 4096;
@@ -212,6 +212,9 @@ impl Ldev {
     pub(super) fn begin_relayout(&mut self) -> Option<Relaid> {
         let due = std::mem::take(&mut self.jobs.due);
         (due != Due::default()).then(|| {
+            // Its superblocks have no seal. The next write of the bitmap makes one.
+            self.seal = Seal::default();
+            self.bitmap_changes.made += u64::from(self.sb.vote.is_some());
             let relayout = Relayout::new(self, due);
             self.relayout_goes_on(Box::new(relayout))
         })

@@ -4,12 +4,12 @@
 //! When peers hear of a new one is in [`super::announced`]. Unless it is forced, none may begin while a handshake
 //! shows the present one to a peer.
 
-use super::announced::is_replica;
 use crate::connection::Connection;
-use crate::copies::Crash;
-use crate::copies::told::PeerUuids;
 use crate::core::{Core, Todo};
 use crate::device::{Device, Unproven};
+use crate::inference::Crash;
+use crate::inference::announced::is_replica;
+use crate::inference::told::PeerUuids;
 use crate::ldev::Then;
 use crate::rule::Rule;
 use crate::state::PdStates;

@@ -3,7 +3,6 @@
 //!
 //! This file sends them; each kind that arrives has a file of its own.
 
-mod announced;
 mod deleted;
 mod generations;
 mod limits;
@@ -11,16 +10,15 @@ mod sizes;
 mod states;
 mod uuids;
 
-pub(crate) use announced::{Announced, Voters};
 pub(crate) use deleted::Deleted;
 pub(crate) use generations::name_generations;
 pub use limits::DeviceLimits;
 pub(crate) use sizes::has_data;
 
 use crate::connection::{PeerDevice, Veto};
-use crate::copies::Crash;
 use crate::core::Core;
 use crate::device::Device;
+use crate::inference::Crash;
 use crate::rule::Rule;
 use crate::tables::uuid::is_generation;
 use crate::types::{NodeId, NodeMask, VolumeNr};

@@ -4,10 +4,10 @@
 //! In a handshake a state must never count before the peer's sizes are known and the generations are compared.
 
 use crate::connection::{AttachTalk, OwnBitmap, PeerDevice, Veto};
-use crate::copies::own_disk::DiskEvent;
-use crate::copies::told::PeerUuids;
 use crate::core::{Core, Todo};
+use crate::disk_event::DiskEvent;
 use crate::handshake::{HandshakeResult, Occasion};
+use crate::inference::told::PeerUuids;
 use crate::rule::Rule;
 use crate::state::{State, is_target};
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};

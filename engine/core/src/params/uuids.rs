@@ -4,11 +4,11 @@
 //! A disk that is on its way out must not speak for the volume, nor follow a generation.
 
 use crate::connection::PeerDevice;
-use crate::copies::Crash;
-use crate::copies::own_disk::DiskEvent;
-use crate::copies::told::PeerUuids;
 use crate::core::{Core, Todo};
 use crate::device::Device;
+use crate::disk_event::DiskEvent;
+use crate::inference::Crash;
+use crate::inference::told::PeerUuids;
 use crate::io::Event;
 use crate::resync::exchange::add_bits;
 use crate::rule::Rule;

@@ -6,8 +6,8 @@
 use super::received::{Note, Unacked};
 use crate::connection::Follows;
 use crate::core::{Core, Todo};
+use crate::inference::reconcile::LostPosition;
 use crate::ldev::Ldev;
-use crate::resync::LostPosition;
 use crate::state::State;
 use crate::types::{NodeId, NodeMask, VolumeNr, sectors};
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};

@@ -6,6 +6,7 @@
 
 use super::{SourcePhase, TargetPhase};
 use crate::auth::DigestAlg;
+use crate::connection::Connection;
 use crate::core::{Core, IoTag};
 use crate::io::{IoError, Output, Stream};
 use crate::types::{NodeId, SECTOR, VolumeNr};
@@ -29,8 +30,11 @@ pub(crate) enum ChecksumStep {
 impl Core {
     /// The algorithm for a resync that begins now, if it is to use one.
     pub(super) fn resync_digest(&self, n: NodeId, v: VolumeNr) -> Option<DigestAlg> {
+        if self.marks_are_unverified(n, v) {
+            return self.conns.get(&n)?.csums_alg();
+        }
         let net = &self.conns.get(&n)?.net;
-        let crashed = self.devs.get(&v).is_some_and(|d| d.crash != crate::copies::Crash::None)
+        let crashed = self.devs.get(&v).is_some_and(|d| d.crash != crate::inference::Crash::None)
             || self.peer_crashed(n, v)
             || self.lost_primary.as_ref().is_some_and(|l| !self.st.connected(l.node));
         net.csums_alg.filter(|_| crashed || !net.csums_after_crash_only)
@@ -86,7 +90,7 @@ impl Core {
 
     /// As source: the block was read for a request with a digest.
     pub(super) fn digest_for_target(&mut self, v: VolumeNr, n: NodeId, id: u64, data: Bytes) {
-        let Some(alg) = self.conns.get(&n).and_then(|c| c.net.csums_alg) else {
+        let Some(alg) = self.conns.get(&n).and_then(Connection::csums_alg) else {
             return self.answer_block(n, v, id, data);
         };
         if let Some(r) = self.source_request(n, v, id) {

@@ -4,9 +4,9 @@
 //! Received bits are merged into the own slot; this file must never drop a bit.
 
 use crate::connection::{BitmapExchange, OwedBits, OwnBitmap, PeerDevice, Preparation};
-use crate::copies::own_disk::DiskEvent;
 use crate::core::{AfterHandler, Core, Todo};
 use crate::device::Device;
+use crate::disk_event::DiskEvent;
 use crate::io::Stream;
 use crate::rule::Rule;
 use crate::state::is_target;

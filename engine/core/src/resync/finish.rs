@@ -5,11 +5,12 @@
 //! earlier write may still arrive.
 
 use super::{Ending, TargetState};
-use crate::copies::Crash;
-use crate::copies::own_disk::{DiskEvent, a_primary_works_on_other_data};
-use crate::copies::told::PeerUuids;
 use crate::core::{AfterHandler, Core, IoTag, Todo};
 use crate::device::Device;
+use crate::disk_event::DiskEvent;
+use crate::inference::Crash;
+use crate::inference::own_disk::a_primary_works_on_other_data;
+use crate::inference::told::PeerUuids;
 use crate::rule::Rule;
 use crate::tables::uuid::{TargetFinished, same};
 use crate::types::{NodeId, NodeMask, VolumeNr};

@@ -13,9 +13,7 @@ mod checksum;
 pub(crate) mod exchange;
 mod finish;
 mod granularity;
-mod in_sync;
 mod pace;
-mod reconcile;
 mod source;
 mod start;
 mod target;
@@ -24,7 +22,6 @@ mod unchanged;
 
 pub(crate) use checksum::ChecksumStep;
 pub(crate) use pace::{Load, Pace};
-pub(crate) use reconcile::LostPosition;
 pub(crate) use thin::Answer;
 
 use crate::auth::DigestAlg;

@@ -5,8 +5,8 @@
 
 use super::{Ending, Pace, TargetPhase, TargetState, is_syncing};
 use crate::connection::{OwnBitmap, PeerDevice, Preparation};
-use crate::copies::own_disk::DiskEvent;
 use crate::core::{Core, Todo};
+use crate::disk_event::DiskEvent;
 use crate::io::Event;
 use crate::rule::Rule;
 use crate::state::{State, is_target};

@@ -71,7 +71,8 @@ impl Core {
         let Some(before) = self.owner(v) else { return false };
         let mut owner = before;
         let proposes = |owner: &Owner| owner.roster().version != before.roster().version;
-        let applies = change(&mut owner).is_ok() && (!proposes(&owner) || owner.can_decide(reachable));
+        let applies =
+            change(&mut owner).is_ok() && (!proposes(&owner) || owner.can_decide(reachable, self.fenced(v)));
         if applies {
             self.update_lead(v, |lead| lead.office = Office::Owner(owner));
         }
@@ -109,18 +110,36 @@ impl Core {
             }
         }
         // A new node is admitted first, so that it raises the majority only when it can vote.
-        if let Some(n) = reachable.and(roster.voters.not()).iter().next() {
+        if let Some(n) = reachable.and(self.wanted_voters(v)).and(roster.voters.not()).iter().next() {
             self.propose(v, reachable, |owner| owner.set_voter(n, true));
         } else if let Some(n) = self.retired_voters(v, roster).iter().next() {
             self.propose(v, reachable, |owner| owner.set_voter(n, false));
         }
     }
 
-    /// The voters that no present node has in its configuration. A node that is alone may still be starting.
+    /// Every replica votes, and clients only to break a tie. Otherwise clients that are down would cost the replicas their quorum.
+    pub(super) fn wanted_voters(&self, v: VolumeNr) -> NodeMask {
+        let nodes = NodeMask(self.configured_mask()).with(self.me);
+        let clients = nodes.filter(|n| self.is_client(n, v));
+        let replicas = nodes.and(clients.not());
+        match replicas.len() {
+            2 => nodes,
+            count => clients.iter().take(usize::from(count % 2 == 0)).fold(replicas, NodeMask::with),
+        }
+    }
+
+    /// The voters that no present node has in its configuration, and the clients that are not to vote. A client votes until
+    /// the replica that takes its place does. A node that is alone may still be starting.
     pub(super) fn retired_voters(&self, v: VolumeNr, roster: Roster) -> NodeMask {
         let present = self.present(&self.st, v);
         let known = present.iter().fold(present, |known, n| known.or(self.report_of(n, v).configured));
-        if present.len() > 1 { roster.voters.and(known.not()) } else { NodeMask::EMPTY }
+        let wanted = self.wanted_voters(v);
+        let needless = match wanted.and(roster.voters.not()).is_empty() {
+            true => NodeMask(self.configured_mask()).with(self.me).and(wanted.not()),
+            false => NodeMask::EMPTY,
+        };
+        let retired = roster.voters.and(known.not().or(needless.and(roster.holders.not())));
+        if present.len() > 1 { retired } else { NodeMask::EMPTY }
     }
 
     /// The serial from which answers show every difference between disks; `None` while writes are unsettled.

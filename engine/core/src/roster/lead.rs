@@ -16,6 +16,7 @@ use std::time::Duration;
 const STEWARD_DELAY: Duration = Duration::from_millis(100);
 /// The same after the loss of a Primary, which may still run and return.
 const PRIMARY_RETURN: Duration = Duration::from_secs(30);
+const REPLACED: &str = "another node has led the volume meanwhile";
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Office {
@@ -81,16 +82,18 @@ impl Core {
     pub(super) fn lead(&mut self, v: VolumeNr) {
         self.note_losses(v);
         let Some(newest) = self.newest_roster(v) else { return };
+        self.check_takeover(v, newest);
         let (primary, used) = (self.is_primary(), self.agreement(v).is_some_and(|a| a.used));
         if !primary {
             // Only a Primary owes its users the writes that no flush has covered.
+            self.update_agreement(v, |a| a.written = 0);
             self.update_lead(v, |lead| lead.exposed.clear());
         }
         let replaced = |lead: &Lead| {
             (used || lead.owner().is_some()) && lead.term.promotion != newest.version.term.promotion
         };
         if self.leadership(v).is_some_and(replaced) {
-            self.step_down(v, "another node has led the volume meanwhile");
+            self.step_down(v, REPLACED);
         } else if used && newest.holders.iter().all(|n| self.has_lost_writes(n, v)) {
             self.step_down(v, "completed writes may have been lost with the cache of the last replica");
         }
@@ -114,6 +117,20 @@ impl Core {
         self.elect(v, newest);
         self.tend_holders(v);
         self.tend_targets(v);
+    }
+
+    /// The users of a dead engine's device may continue only if nobody has led since that engine.
+    fn check_takeover(&mut self, v: VolumeNr, newest: Roster) {
+        let (primary, expected) = (self.is_primary(), self.expects_takeover);
+        let opened_in = self.vote(v).and_then(|vote| vote.opened_in);
+        let replaced = self.update_agreement(v, |a| {
+            a.continues = a.continues.or(opened_in.filter(|_| expected)).filter(|_| primary && !a.used);
+            a.used |= a.continues.is_some_and(|promotion| promotion != newest.version.term.promotion);
+            a.used && a.continues.is_some()
+        });
+        if replaced == Some(true) {
+            self.step_down(v, REPLACED);
+        }
     }
 
     /// Starts an election in a round above this one.
@@ -168,7 +185,7 @@ impl Core {
     pub(super) fn has_lost_writes(&self, n: NodeId, v: VolumeNr) -> bool {
         let exposed = self.leadership(v).and_then(|lead| lead.exposed.get(&n));
         let incarnation = self.incarnation(&self.st, n, v);
-        exposed.is_some_and(|then| incarnation != 0 && incarnation != *then)
+        exposed.is_some_and(|then| incarnation != 0 && incarnation != *then) && self.has_disk(&self.st, n, v)
     }
 
     /// The holders that a term can start from.
@@ -177,7 +194,8 @@ impl Core {
     }
 
     fn could_be_elected(&self, v: VolumeNr, newest: Roster) -> bool {
-        newest.is_quorum(self.votes(&self.st, v)) && !self.usable_holders(v, newest).is_empty()
+        newest.is_quorum(self.votes(&self.st, v), self.fenced(v))
+            && !self.usable_holders(v, newest).is_empty()
     }
 
     // ----- the steward -----
@@ -225,8 +243,9 @@ impl Core {
         let evicted = self.evicted(v);
         let needs = |n: NodeId| {
             self.voter_of(n, v).0.is_none()
-                || !newest.voters.has(n)
-                || !self.is_client(n, v) && !whole.has(n) && !evicted.has(n)
+                || !newest.voters.has(n) && self.wanted_voters(v).has(n)
+                || self.has_disk(&self.st, n, v) && !whole.has(n) && !evicted.has(n)
+                || !self.roster_allows_unfence(n, v) && n != self.me
                 || whole.has(n) && !self.report_of(n, v).differs.and(whole).is_empty()
         };
         !self.retired_voters(v, newest).is_empty()
@@ -257,6 +276,12 @@ impl Core {
                 }
             });
         }
+        let fenced = self.fenced(v);
+        self.update_lead(v, |lead| {
+            if let Office::Owner(owner) = &mut lead.office {
+                owner.decide(fenced);
+            }
+        });
     }
 
     fn elect(&mut self, v: VolumeNr, newest: Roster) {
@@ -267,11 +292,12 @@ impl Core {
         if !awaited.and(self.silent(v).not()).is_empty() {
             return;
         }
-        match candidate.elect(None) {
+        match candidate.elect(self.fenced(v)) {
             Ok(owner) if !owner.roster().holders.and(usable).is_empty() => {
                 self.update_lead(v, |lead| lead.office = Office::Owner(owner));
+                self.update_agreement(v, |a| a.used |= a.continues.take().is_some());
             }
-            Err(NotElected::Deposed) => self.step_down(v, "another node has led the volume meanwhile"),
+            Err(NotElected::Deposed) => self.step_down(v, REPLACED),
             Ok(_) | Err(NotElected::NoQuorum | NotElected::NoHolder(_)) => {}
         }
     }

@@ -7,38 +7,51 @@
 //! | `mode` | founds the first roster, and dissolves it when it cannot be kept |
 //! | `seat` | sends orders and reports |
 //! | `vote` | a voter: obeys orders, and stores its record before it answers |
+//! | `store` | keeps that record on the disk or in a state file |
+//! | `witness` | detects a store that was restored from an older copy |
 //! | `lead` | a candidate: the Primary, or a *steward*, a Secondary that leads only while there is something to repair |
 //! | `holders` | an owner: admits voters, and decides which holders are current |
+//! | `fence` | lets a fence vote for one of two nodes |
 //! | `refill` | resyncs a node that is no holder, until it is one |
 //! | `requests` | holds back reads, writes and flushes that the roster does not allow |
 //! | `view` | derives quorum and disk states |
+//! | `generation` | maintains the generation identifiers |
 //!
 //! Orders and reports state a whole situation, not a change. So [`Core::roster_step`] does not depend on which event made it
 //! run, and a lost link needs no recovery. A node exchanges them with itself too, without packets.
 //!
 //! A resync sends the blocks that either side has marked for the other. So **a block in which two disks differ is marked on
-//! one of them**. Bits are cleared only by a resync between the two, or when an owner has both current.
+//! one of them**. Bits are cleared only by a resync between the two, or when an owner has both current. Where a
+//! disk's [`palisade_metadata::Seal`] does not vouch for its marks, it marks everything, and the resync compares digests.
 
+mod fence;
+mod generation;
 mod holders;
 mod lead;
 mod mode;
 mod refill;
 mod requests;
 mod seat;
+mod store;
 mod view;
 mod vote;
+mod witness;
 
+pub(crate) use fence::Fence;
 pub use mode::{DISSOLVED, RosterState};
 pub(crate) use refill::Closing;
 pub(crate) use requests::Completion;
 pub(crate) use seat::Seat;
+pub use view::RosterView;
+pub use witness::RESTORED;
 
 use crate::core::{Core, Todo};
 use crate::types::{Time, VolumeNr};
 use lead::Lead;
 use mode::Mode;
 use palisade_roster::Roster;
-use vote::Vote;
+use store::{StateFile, Vote};
+use witness::Witness;
 
 /// A volume's part in the agreement.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +59,9 @@ pub(crate) struct Agreement {
     mode: Mode,
     /// `None` while there is neither a disk nor a state file.
     vote: Option<Vote>,
+    /// `None` if the caller keeps none.
+    file: Option<StateFile>,
+    witness: Witness,
     /// The exchange with itself.
     own: Seat,
     /// The newest decided roster that it has heard of. It stays true when the link that brought it is lost.
@@ -53,6 +69,8 @@ pub(crate) struct Agreement {
     lead: Option<Lead>,
     /// This Primary has started requests, so its users must never see another Primary's data.
     used: bool,
+    /// This Primary has taken over the users of that promotion, and is not elected yet.
+    continues: Option<u64>,
     /// This Primary can no longer keep that promise, and fails its I/O until it is demoted.
     deposed: bool,
     /// Every voter is to answer an order with at least this serial.
@@ -66,15 +84,21 @@ pub(crate) struct Agreement {
     filled: u64,
     /// Since when a steward has been needed.
     needs_steward: Option<Time>,
+    /// Since when this Primary has needed the vote of a connected peer that has none.
+    lacks_vote: Option<Time>,
+    /// It has disconnected that peer, to have it fenced.
+    shuns_peer: bool,
     /// No founding and no resync starts before this time.
     pause_until: Time,
+    /// A founding has failed here, and none is accepted before this time.
+    unready_until: Time,
     /// When the step has to run even if nothing happens.
     wake: Option<Time>,
 }
 
 impl Core {
     /// A core that offers the roster to its peers. Its caller must carry out [`crate::io::Output::StoreVote`], and give
-    /// [`crate::io::Command::RestoreVote`] for each volume that is meant to have no disk.
+    /// [`crate::io::Command::RestoreVote`] for each new volume.
     #[must_use]
     pub fn with_roster(self) -> Self {
         Self { offers_roster: true, ..self }
@@ -115,17 +139,20 @@ impl Core {
             a.used &= primary;
             !primary && std::mem::take(&mut a.deposed)
         });
+        self.tend_store(v);
         self.choose_mode(v);
         if self.roster_in_force(v) {
             self.obey_orders(v);
             self.note_decided(v);
         }
         if self.roster_decides(v) {
+            self.tend_serials(v);
             self.lead(v);
             self.note_decided(v);
             self.expose_generation(v);
             self.resync_as_ordered(v);
             self.send_orders(v);
+            self.seek_fence(v);
         }
         if self.roster_decides(v) || released == Some(true) {
             self.recalc("roster");

@@ -5,13 +5,16 @@
 //! have data that the roster knows nothing of, so **off always wins** when two nodes meet, and the generation identifiers
 //! decide until all are equal again.
 
-use super::Agreement;
+use super::{Agreement, RosterView};
 use crate::config::{Fencing, QuorumOption};
 use crate::connection::Connection;
 use crate::core::Core;
 use crate::device::Device;
 use crate::state::is_target;
-use crate::types::{NodeId, NodeMask, VolumeNr};
+use crate::tables::refusal::Refusal;
+use crate::tables::uuid::same;
+use crate::types::{NodeId, Time, VolumeNr};
+use palisade_metadata::Version;
 use palisade_roster::{Roster, Voter};
 use palisade_wire::enums::{DiskState, ReplState, WireProtocol};
 use palisade_wire::{ReportFlags, RosterReport};
@@ -21,6 +24,11 @@ use std::time::Duration;
 pub const DISSOLVED: &str = "the roster is not in force until all replicas are equal again";
 /// Between a dissolution and the next founding, so that the nodes do not chase each other's reports.
 const FOUNDING_PAUSE: Duration = Duration::from_secs(1);
+/// Requests wait while a roster is founded.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
+/// After a state file could not take the first roster.
+const FOUNDING_RETRY: Duration = Duration::from_secs(300);
+pub(super) const OTHER_VOLUME: &str = "a node has the roster of another volume";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Mode {
@@ -34,6 +42,7 @@ pub(super) enum Mode {
     Founding {
         /// It is the node that has proposed it.
         founder: bool,
+        since: Time,
     },
     InForce,
 }
@@ -42,9 +51,11 @@ pub(super) enum Mode {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RosterState {
     /// It decides.
-    InForce,
+    InForce(RosterView),
     /// The options rule it out.
     UnsuitableOptions,
+    /// The metadata is v08, which has no place for it.
+    UnsuitableMetadata,
     /// A connected peer does not offer it.
     UnsuitablePeer(NodeId),
     /// It is founded when all nodes are connected and all replicas are equal.
@@ -63,8 +74,9 @@ impl Core {
         self.offers_roster.then(|| {
             let lacks = |c: &&Connection| self.st.connected(c.peer) && !c.link.roster;
             match self.conns.values().find(lacks) {
-                _ if self.roster_decides(v) => RosterState::InForce,
+                _ if self.roster_decides(v) => RosterState::InForce(self.roster_view(v)),
                 _ if !self.options_allow_roster() => RosterState::UnsuitableOptions,
+                _ if !self.metadata_allows_roster(v) => RosterState::UnsuitableMetadata,
                 Some(c) => RosterState::UnsuitablePeer(c.peer),
                 None => RosterState::Waiting,
             }
@@ -103,7 +115,7 @@ impl Core {
         let stored = self.stored_voter(v).0.is_some();
         match self.mode(v) {
             Mode::Unknown => ReportFlags::empty(),
-            Mode::Founding { founder: true } if stored => ReportFlags::IN_FORCE | ReportFlags::FOUNDS,
+            Mode::Founding { founder: true, .. } if stored => ReportFlags::IN_FORCE | ReportFlags::FOUNDS,
             Mode::Founding { .. } if stored => ReportFlags::IN_FORCE,
             Mode::InForce => ReportFlags::IN_FORCE,
             Mode::Off | Mode::Draining if self.is_ready_for_roster(v) => {
@@ -154,7 +166,7 @@ impl Core {
     fn check_lineage(&mut self, v: VolumeNr) {
         let lineage = self.newest_roster(v).map(|roster| roster.lineage);
         if self.known_rosters(v).any(|roster| Some(roster.lineage) != lineage) {
-            self.dissolve_roster(v, "a node has the roster of another volume");
+            self.dissolve_roster(v, OTHER_VOLUME);
         }
     }
 
@@ -165,64 +177,90 @@ impl Core {
             Mode::Unknown if has_data => self.dissolve_roster(v, "the disk has been used without it"),
             Mode::Unknown => {}
             Mode::Off | Mode::Draining => self.found_if_due(v),
+            _ if !self.metadata_allows_roster(v) => self.dissolve_roster(v, "the metadata is v08"),
+            // The resource is still being configured, or is being taken down.
+            Mode::InForce if self.conns.is_empty() && !self.is_primary() || self.down.is_some() => {}
             _ if !self.options_allow_roster() => self.dissolve_roster(v, "the options rule it out"),
             Mode::Founding { .. } if !self.is_whole_for_roster(v) => {
                 self.dissolve_roster(v, "its founding was interrupted");
             }
-            Mode::Founding { .. } => {
+            Mode::Founding { since, .. } => {
                 let stored = self.stored_voter(v).0.is_some();
                 if stored && self.peers().into_iter().all(|n| self.reports(n, v, ReportFlags::IN_FORCE)) {
                     self.set_mode(v, Mode::InForce);
                     self.info(v, "the roster is in force");
+                } else if self.own_incarnation(v) == 0 {
+                    self.dissolve_roster(v, "this node cannot store it");
+                    let retry = self.now + FOUNDING_RETRY;
+                    self.update_agreement(v, |a| a.unready_until = retry);
+                } else if self.has_come(v, since + FOUNDING_TIMEOUT) {
+                    self.dissolve_roster(v, "its founding has timed out");
                 }
             }
             Mode::InForce => {}
         }
     }
 
-    /// One Primary, synchronous writes, and a majority in which every node counts.
+    /// One Primary, synchronous writes, and either a majority in which every node counts, or two replicas that wait for a fence.
     fn options_allow_roster(&self) -> bool {
         let allows = |c: &Connection| {
             c.net.protocol == WireProtocol::C
                 && !c.net.two_primaries
-                && c.net.fencing == Fencing::DontCare
                 && c.net.tiebreaker
                 && c.net.allow_remote_read
         };
         let resource = &self.cfg.resource;
-        resource.quorum == QuorumOption::Majority
+        let fences = |c: &Connection| c.net.fencing == Fencing::ResourceAndStonith && c.diskful;
+        let pair =
+            self.conns.len() == 1 && self.conns.values().all(fences) && self.devs.values().all(|d| !d.client);
+        (resource.quorum == QuorumOption::Majority || self.fence_is_a_vote() && pair)
             && resource.quorum_minimum_redundancy == QuorumOption::Off
+            && !self.conns.is_empty()
             && self.conns.values().all(allows)
+    }
+
+    fn metadata_allows_roster(&self, v: VolumeNr) -> bool {
+        self.attached(v).is_none_or(|l| l.sb.version == Version::V09)
     }
 
     /// Every node is connected, and every disk is UpToDate.
     fn is_whole_for_roster(&self, v: VolumeNr) -> bool {
         let wanted = |n| if self.is_client(n, v) { DiskState::Diskless } else { DiskState::UpToDate };
         let whole = |c: &Connection| c.link.roster && self.st.rests_beside(c.peer, v, wanted(c.peer));
-        self.st.disk(v) == wanted(self.me) && !self.conns.is_empty() && self.conns.values().all(whole)
+        self.st.disk(v) == wanted(self.me) && self.conns.values().all(whole)
     }
 
     fn is_ready_for_roster(&self, v: VolumeNr) -> bool {
         let replica = |n: NodeId| !self.is_client(n, v);
-        let equal = |n: NodeId| !replica(n) || self.bits_towards(n, v) == 0 && self.equal_generation(n, v);
+        let equal = |n: NodeId| !replica(n) || self.bits_towards(n, v) == 0;
         self.options_allow_roster()
+            && self.metadata_allows_roster(v)
             && self.is_whole_for_roster(v)
             && self.incarnation(&self.st, self.me, v) != 0
+            && self.agreement(v).is_some_and(|a| a.unready_until <= self.now)
+            && self.vote_is_stored(v)
             && self.operations.is_empty()
             && self.attached(v).is_none_or(|l| l.announced.is_none() && self.peers().into_iter().all(equal))
     }
 
     /// The Primary founds the roster, because only it can hold back writes. Without one, the first replica does.
     fn found_if_due(&mut self, v: VolumeNr) {
-        let voters = NodeMask(self.configured_mask()).with(self.me);
+        let voters = self.wanted_voters(v);
         let holders = voters.filter(|n| !self.is_client(n, v));
         let first = self.st.primary_peers().is_empty() && holders.iter().next() == Some(self.me);
-        let pause_until = self.agreement(v).map_or(self.now, |a| a.pause_until);
-        let due = self.has_come(v, pause_until)
+        let pause_until = self.agreement(v).map_or(self.now, |a| a.pause_until.max(a.unready_until));
+        let due = self.has_come(v, pause_until);
+        let generation = |n| self.report_of(n, v).generation;
+        let due = due
             && (self.is_primary() || first)
             && !holders.is_empty()
             && self.peers().into_iter().all(|n| self.reports(n, v, ReportFlags::READY))
-            && self.is_ready_for_roster(v);
+            && self.is_ready_for_roster(v)
+            && holders.iter().map(generation).all(|one| holders.iter().all(|n| same(one, generation(n))));
+        if self.options_allow_roster() && self.is_whole_for_roster(v) && !self.is_ready_for_roster(v) {
+            // Marks are cleared without a change of state.
+            self.has_come(v, self.now + FOUNDING_PAUSE);
+        }
         self.set_mode(v, if due { Mode::Draining } else { Mode::Off });
         if due && self.has_settled(self.transfer_log.dagtag()) {
             let mut roster = Roster { lineage: self.rng.next_u64(), ..Roster::first(voters, holders) };
@@ -232,14 +270,14 @@ impl Core {
     }
 
     fn found_roster(&mut self, v: VolumeNr, first: Roster, founder: bool) {
-        let primary = self.is_primary();
+        let (primary, since) = (self.is_primary(), self.now);
         self.update_device(v, |d| {
             d.new_uuid_needed = false;
             d.asked_for_new_uuid.clear();
             d.unproven.clear();
-            (d.agreement.mode, d.agreement.used) = (Mode::Founding { founder }, primary);
+            (d.agreement.mode, d.agreement.used) = (Mode::Founding { founder, since }, primary);
         });
-        self.store_vote(v, Some(Voter::new(first)));
+        self.store_vote(v, Voter::new(first));
         if primary {
             self.stand(v, first.version.term.promotion, first.version.term.round);
         }
@@ -250,10 +288,13 @@ impl Core {
         if !self.offers_roster || matches!(self.mode(v), Mode::Off | Mode::Draining) {
             return;
         }
-        let (was_in_force, pause_until) = (self.roster_in_force(v), self.now + FOUNDING_PAUSE);
+        self.stop_shunning(v);
+        let was_in_force = self.roster_in_force(v);
+        let pause_until = self.now + if was_in_force { FOUNDING_PAUSE } else { Duration::ZERO };
         self.update_agreement(v, |a| {
-            let (vote, used, deposed) = (a.vote.take(), a.used, a.deposed);
-            *a = Agreement { mode: Mode::Off, vote, used, deposed, pause_until, ..Agreement::default() };
+            let (vote, file, used, deposed) = (a.vote.take(), a.file, a.used, a.deposed);
+            *a =
+                Agreement { mode: Mode::Off, vote, file, used, deposed, pause_until, ..Agreement::default() };
         });
         self.towards_peers(v).for_each(|(_, p)| p.link.seat.forget_orders());
         self.announce_dissolution(v);
@@ -262,7 +303,7 @@ impl Core {
             return;
         }
         self.warn(v, format!("{DISSOLVED}: {why}"));
-        self.store_vote(v, None);
+        self.store_ledger(v, None);
         self.gate_writes_on_superblock(v);
         self.restart_handshakes(v);
         if self.is_primary() {
@@ -272,6 +313,23 @@ impl Core {
             self.request_flushes(n, v);
         }
         self.recalc("roster");
+    }
+
+    /// Dissolves the roster for an administrator's command, unless `check` finds that the command would be refused anyway.
+    pub(crate) fn override_roster<T>(
+        &mut self,
+        v: VolumeNr,
+        check: impl FnOnce(&Self) -> Result<T, Refusal>,
+    ) -> Result<(), Refusal> {
+        if self.roster_in_force(v) {
+            let mode = self.mode(v);
+            self.set_mode(v, Mode::Off);
+            let allowed = check(self);
+            self.set_mode(v, mode);
+            allowed?;
+        }
+        self.dissolve_roster(v, crate::admin::OVERRIDDEN);
+        Ok(())
     }
 
     pub(crate) fn dissolve_rosters(&mut self, why: &str) {

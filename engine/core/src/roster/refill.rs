@@ -48,8 +48,9 @@ impl Core {
         // A disk may be overwritten only when its removal is decided.
         let removed = if roster.decided { roster.voters } else { lead.targets }.and(roster.holders.not());
         let willing = removed.and(reachable).and(self.evicted(v).not());
-        let targets = willing
-            .filter(|n| source.is_some() && !self.is_client(n, v) && lead.incarnations.contains_key(&n));
+        let targets = willing.filter(|n| {
+            source.is_some() && self.has_disk(&self.st, n, v) && lead.incarnations.contains_key(&n)
+        });
         let dropped = lead.targets.and(targets.not());
         dropped.iter().for_each(|n| self.abort_round(n, v));
         self.update_lead(v, |lead| lead.targets = targets);

@@ -89,7 +89,12 @@ impl Core {
     }
 
     pub(super) fn voter_of(&self, n: NodeId, v: VolumeNr) -> Voter {
-        if n == self.me { self.stored_voter(v) } else { self.report_of(n, v).voter }
+        match n == self.me {
+            true => self.stored_voter(v),
+            false => {
+                self.seat(n, v).and_then(|seat| seat.report.as_ref()).map(|r| r.voter).unwrap_or_default()
+            }
+        }
     }
 
     pub(super) fn disk_of(&self, s: &State, n: NodeId, v: VolumeNr) -> DiskState {
@@ -102,16 +107,30 @@ impl Core {
         connected.filter(|n| self.reports(n, v, ReportFlags::IN_FORCE)).with(self.me)
     }
 
-    /// See [`RosterReport::incarnation`]. The state of a disk changes before the report does.
+    /// See [`RosterReport::incarnation`]. It is 0 while the record moves, because the state of a disk changes before the report.
     pub(super) fn incarnation(&self, s: &State, n: NodeId, v: VolumeNr) -> u64 {
-        let disk = self.disk_of(s, n, v);
-        if !self.is_client(n, v) && (disk < DiskState::Inconsistent || disk == DiskState::DUnknown) {
-            0
-        } else if n == self.me {
-            self.vote(v).map_or(0, super::Vote::incarnation)
-        } else {
-            self.report_of(n, v).incarnation
+        let (incarnation, in_file) = self.store_of(n, v);
+        if in_file == self.has_disk(s, n, v) { 0 } else { incarnation }
+    }
+
+    /// The incarnation of a node's store, and whether that is its state file.
+    fn store_of(&self, n: NodeId, v: VolumeNr) -> (u64, bool) {
+        if n == self.me {
+            return (self.own_incarnation(v), self.vote(v).is_some_and(|vote| vote.in_file));
         }
+        let report = self.seat(n, v).and_then(|seat| seat.report.as_ref());
+        let report = report.filter(|report| !self.is_older_than_seen(n, v, report));
+        report.map_or((0, false), |report| (report.incarnation, report.flags.contains(ReportFlags::IN_FILE)))
+    }
+
+    pub(super) fn has_disk(&self, s: &State, n: NodeId, v: VolumeNr) -> bool {
+        let disk = self.disk_of(s, n, v);
+        disk >= DiskState::Inconsistent && disk != DiskState::DUnknown
+    }
+
+    /// Like [`Self::votes`], with the nodes whose record is moving.
+    pub(super) fn prospective_votes(&self, s: &State, v: VolumeNr) -> NodeMask {
+        self.present(s, v).filter(|n| self.store_of(n, v).0 != 0 && self.voter_of(n, v).0.is_some())
     }
 
     /// The present nodes that have a record, and can change it.
@@ -132,11 +151,24 @@ impl Core {
     fn own_report(&self, to: NodeId, v: VolumeNr) -> RosterReport {
         let mut flags = self.mode_flags(v);
         let Some(a) = self.agreement(v).filter(|_| flags.contains(ReportFlags::IN_FORCE)) else {
-            return RosterReport { flags, ..RosterReport::default() };
+            let generation = if flags.contains(ReportFlags::READY) { self.my_generation(v) } else { 0 };
+            return RosterReport { flags, generation, ..RosterReport::default() };
         };
         flags.set(ReportFlags::LEADS, a.lead.is_some());
-        flags.set(ReportFlags::SEES_PRIMARY, self.is_primary() || !self.st.primary_peers().is_empty());
-        flags.set(ReportFlags::CRASHED, self.vote(v).is_some_and(|vote| vote.crashed));
+        let primary = self.is_primary() || self.expects_takeover;
+        flags.set(ReportFlags::SEES_PRIMARY, primary || !self.st.primary_peers().is_empty());
+        flags.set(
+            ReportFlags::REMOVED,
+            !self.is_client(self.me, v) && a.decided.is_some_and(|r| !r.holders.has(self.me)),
+        );
+        let vote = a.vote.as_ref();
+        flags.set(ReportFlags::CRASHED, vote.is_some_and(|vote| vote.crashed));
+        flags.set(ReportFlags::IN_FILE, vote.is_some_and(|vote| vote.in_file));
+        flags.set(
+            ReportFlags::RESTORED,
+            vote.is_some_and(|vote| vote.stored.restored) || a.witness.rolled_back,
+        );
+        flags.set(ReportFlags::UNVERIFIED, self.attached(v).is_some_and(|l| l.unverified));
         flags.set(ReportFlags::DRAINED, self.is_drained(v));
         let configured = NodeMask(self.configured_mask());
         // What a verify has found is left to the administrator, who knows which side is right.
@@ -144,11 +176,15 @@ impl Core {
         RosterReport {
             flags,
             voter: self.stored_voter(v),
-            incarnation: self.incarnation(&self.st, self.me, v),
+            serial: vote.map_or(0, |vote| vote.stored.serial),
+            seen: if to == self.me { 0 } else { a.witness.seen(to) },
+            incarnation: self.own_incarnation(v),
             answers: self.seat(to, v).map_or(0, |seat| seat.answered),
             differs: configured.filter(differs),
             evict: self.leavers(v),
             configured,
+            removed: self.st.connected_mask().filter(|n| self.reports(n, v, ReportFlags::REMOVED)),
+            generation: 0,
             mark: self.mark_for(to, v),
             filled: if self.vote_is_stored(v) { a.filled } else { 0 },
         }
@@ -171,6 +207,9 @@ impl Core {
     /// In a handshake the report precedes the state, so both sides know the mode before they compare anything.
     pub(crate) fn introduce_roster(&mut self, n: NodeId, v: VolumeNr) {
         if self.conns.get(&n).is_some_and(|c| c.link.roster) {
+            if self.fence_is_a_vote() && self.roster_in_force(v) {
+                self.update_connection(n, |c| c.fence = super::Fence::NotAsked);
+            }
             self.send_report(n, v, self.own_report(n, v));
         }
     }
@@ -193,6 +232,7 @@ impl Core {
             seat.report = Some(*report);
         });
         self.mode_from_report(n, v, report);
+        self.witness_report(n, v, report);
         self.note_losses(v);
         self.roster_due(v);
     }

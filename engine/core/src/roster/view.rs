@@ -1,14 +1,62 @@
 //! Quorum and disk states as the roster has them. They are what administrators and cluster managers see, and they refuse a
 //! promotion early. No write depends on them being right.
 
+use super::Fence;
 use crate::core::Core;
 use crate::state::State;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Roster;
 use palisade_wire::ReportFlags;
-use palisade_wire::enums::DiskState;
+use palisade_wire::enums::{DiskState, Role};
+
+/// What explains a volume's state to an administrator.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RosterView {
+    /// The holders of the newest roster.
+    pub holders: NodeMask,
+    /// Those that are present, with a record and a whole disk.
+    pub usable: NodeMask,
+    /// The voters that are present and do not vote.
+    pub abstaining: NodeMask,
+    /// Those of them that were restored.
+    pub restored: NodeMask,
+    /// Those of them that cannot store a vote.
+    pub unwritable: NodeMask,
+    /// The voters that are not in this node's configuration.
+    pub unconfigured: NodeMask,
+    /// The present node whose whole disk has the newest generation.
+    pub newest: Option<NodeId>,
+    /// This Primary fails its I/O until it is demoted.
+    pub deposed: bool,
+    /// This holder has a quorum only with the fence's vote.
+    pub needs_fence: bool,
+}
 
 impl Core {
+    pub(super) fn roster_view(&self, v: VolumeNr) -> RosterView {
+        let (s, roster) = (&self.st, self.newest_roster(v));
+        let (present, votes) = (self.present(s, v), self.prospective_votes(s, v));
+        let abstaining = roster.map_or(present, |roster| roster.voters.and(present)).and(votes.not());
+        let usable = roster.map_or(NodeMask::EMPTY, |roster| self.whole_holders(s, v, roster));
+        let ids =
+            |n| if n == self.me { self.uuid_set(v) } else { self.told(n, v).map(|told| told.set.clone()) };
+        let whole =
+            present.filter(|n| self.has_disk(s, n, v) && self.disk_of(s, n, v) > DiskState::Inconsistent);
+        let precedes = |n, m| ids(n).zip(ids(m)).is_some_and(|(one, other)| other.went_on_from(one.current));
+        let configured = NodeMask(self.configured_mask()).with(self.me);
+        RosterView {
+            holders: roster.map_or(NodeMask::EMPTY, |roster| roster.holders),
+            usable,
+            abstaining,
+            restored: abstaining.filter(|n| self.reports(n, v, ReportFlags::RESTORED)),
+            unwritable: abstaining.filter(|n| self.report_of(n, v).incarnation == 0),
+            unconfigured: roster.map_or(NodeMask::EMPTY, |roster| roster.voters).and(configured.not()),
+            newest: whole.iter().find(|n| !whole.iter().any(|m| precedes(*n, m))),
+            deposed: self.is_deposed(v),
+            needs_fence: usable.has(self.me) && self.lacks_second_vote(s, v),
+        }
+    }
+
     pub(super) fn known_rosters(&self, v: VolumeNr) -> impl Iterator<Item = Roster> {
         let recorded = self.conns.keys().chain([&self.me]).filter_map(move |n| self.voter_of(*n, v).roster());
         recorded
@@ -29,32 +77,45 @@ impl Core {
         }
     }
 
+    /// A node without peers is still being configured, or is meant to be alone. Its metadata tells which, and its promotion
+    /// dissolves the roster.
+    fn roster_judges(&self, v: VolumeNr) -> bool {
+        self.roster_decides(v) && !self.conns.is_empty()
+    }
+
     /// Whether the volume has quorum in these states. `None` if no roster says so.
     pub(crate) fn roster_quorum(&self, s: &State, v: VolumeNr) -> Option<bool> {
         if self.is_deposed(v) && s.role == self.st.role {
             return Some(false);
         }
-        if !self.roster_decides(v) {
+        if !self.roster_judges(v) {
             return None;
         }
+        if self.fence_is_a_vote() && s.role != Role::Primary {
+            return Some(true);
+        }
         let Some(newest) = self.newest_roster(v) else { return Some(false) };
-        let (votes, holders) = (self.votes(s, v), self.whole_holders(s, v, newest));
+        let (votes, holders) = (self.prospective_votes(s, v), self.whole_holders(s, v, newest));
+        if self.fence_is_a_vote() {
+            // The fence can replace the peer's vote, but not the own.
+            return Some(votes.has(self.me) || newest.is_quorum(votes, self.fenced(v)));
+        }
         let follows = |n: NodeId| {
             self.reports(n, v, ReportFlags::LEADS) && s.pds.get(&(n, v)).is_some_and(|p| p.peer_quorum)
         };
         Some(match self.owner(v) {
             // It lacks data, not votes.
-            _ if holders.is_empty() => newest.is_quorum(votes),
+            _ if holders.is_empty() => newest.is_quorum(votes, None),
             _ if holders.iter().all(|n| self.has_lost_writes(n, v)) => false,
-            Some(owner) if self.is_primary() => owner.can_decide(votes),
-            _ => newest.is_quorum(votes) || s.primary_peers().iter().any(follows),
+            Some(owner) if self.is_primary() => owner.can_decide(votes, None),
+            _ => newest.is_quorum(votes, None) || s.primary_peers().iter().any(follows),
         })
     }
 
     /// Sets each whole disk to UpToDate if it is a holder, else to Outdated. Returns false if no roster says so.
     pub(crate) fn judge_by_roster(&self, s: &mut State, v: VolumeNr) -> bool {
-        use crate::copies::own_disk::DiskEvent::Judged;
-        if !self.roster_decides(v) {
+        use crate::disk_event::DiskEvent::Judged;
+        if !self.roster_judges(v) {
             return false;
         }
         let newest = self.newest_roster(v);
@@ -63,9 +124,13 @@ impl Core {
         let survivors = whole.filter(|n| !self.reports(n, v, ReportFlags::CRASHED));
         let differ = |n, m| self.report_of(n, v).differs.has(m) || self.report_of(m, v).differs.has(n);
         let current = self.leadership(v).map_or(NodeMask::EMPTY, super::Lead::current);
-        let worth = |n: NodeId| {
+        // Without a quorum option, the disk states say whether a node may be promoted. So a holder is raised only if it knows.
+        let uncertain = self.lacks_second_vote(s, v);
+        let worth = |n: NodeId, disk: DiskState| {
             if !whole.has(n) {
                 DiskState::Outdated
+            } else if uncertain {
+                disk
             } else if !survivors.or(current).has(n) && survivors.iter().any(|m| differ(n, m)) {
                 DiskState::Consistent
             } else {
@@ -74,17 +139,28 @@ impl Core {
         };
         let decided = self.agreement(v).and_then(|a| a.decided);
         if s.disk(v) > DiskState::Inconsistent {
-            s.disk_event(v, Judged(worth(self.me)));
+            let lost_primary = !self.st.primary_peers().and(s.connected_mask().not()).is_empty();
+            let doubtful = lost_primary || self.st.disk(v) < DiskState::Inconsistent;
+            let best =
+                if doubtful && s.role != Role::Primary { DiskState::Consistent } else { DiskState::UpToDate };
+            s.disk_event(v, Judged(worth(self.me, s.disk(v).min(best))));
         }
         let connected = s.connected_mask();
-        for (n, p) in
-            s.peers_of_mut(v).filter(|(n, p)| p.pdsk > DiskState::Inconsistent && !self.is_client(*n, v))
-        {
-            if connected.has(n) && p.pdsk != DiskState::DUnknown {
-                p.disk_event(Judged(worth(n)));
-            } else if !connected.has(n) {
-                let removed = decided.is_some_and(|roster| !roster.holders.has(n));
-                p.disk_event(Judged(if removed { DiskState::Outdated } else { DiskState::DUnknown }));
+        let informed = connected.iter().fold(NodeMask::EMPTY, |all, m| all.or(self.report_of(m, v).removed));
+        let omits = |roster: Option<Roster>, n| roster.is_some_and(|roster| !roster.holders.has(n));
+        for (n, p) in s.peers_of_mut(v).filter(|(n, _)| !self.is_client(*n, v)) {
+            let fenced = self.conns.get(&n).is_some_and(|c| c.fence == Fence::Granted);
+            if connected.has(n) {
+                if p.pdsk > DiskState::Inconsistent && p.pdsk != DiskState::DUnknown {
+                    p.disk_event(Judged(worth(n, p.pdsk)));
+                }
+            } else if !omits(newest, n) {
+                if self.fence_is_a_vote() && !fenced {
+                    p.disk_event(Judged(DiskState::DUnknown));
+                }
+            } else if omits(decided, n) && informed.has(n) && !p.awaits_fencing {
+                // As in DRBD, an absent disk is Outdated only if it knows that.
+                p.disk_event(Judged(p.pdsk.min(DiskState::Outdated)));
             }
         }
         true

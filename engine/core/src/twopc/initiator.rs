@@ -7,9 +7,9 @@
 use super::operations::{FORCED, tag};
 use super::{Change, Offer, Operation, Progress, Reply, Stage, Transaction};
 use crate::connection::{Connection, Veto};
-use crate::copies::equal::EqualBits;
-use crate::copies::own_disk::DiskEvent;
 use crate::core::Core;
+use crate::disk_event::DiskEvent;
+use crate::inference::equal::EqualBits;
 use crate::resize::SizeChange;
 use crate::rule::Rule;
 use crate::state::{Options, State, is_target, is_verify};
@@ -141,6 +141,12 @@ impl Core {
             // The disk that an administrator named as the source may have been left behind while this waited.
             if op.admin.is_some() && !is_verify(to) && !self.may_be_source(peer, vnr, to) {
                 return self.conclude(op, Err(Refusal::NoUpToDateData));
+            }
+            if op.admin.is_some()
+                && !is_verify(to)
+                && let Err(r) = self.override_roster(vnr, |core| core.evaluate(change))
+            {
+                return self.refused(op, r);
             }
         }
         // Local evaluation. A connect is evaluated when the handshake is complete.
@@ -450,6 +456,7 @@ impl Core {
         self.primary_is_back(&new);
         if matches!(change, Change::Promote { up_to_date: Some(_), .. }) {
             for v in &begin {
+                self.supersede_holders(*v);
                 self.supersede_incomplete(*v);
             }
         }

@@ -13,8 +13,8 @@ mod participant;
 
 pub(crate) use operations::FORCED;
 
-use crate::copies::own_disk::DiskEvent;
 use crate::core::{Core, Todo};
+use crate::disk_event::DiskEvent;
 use crate::io::{AdminId, Resize};
 use crate::resize::SizeChange;
 use crate::rule::Rule;

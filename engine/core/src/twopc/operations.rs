@@ -5,8 +5,8 @@
 
 use super::{Change, Fenced, Offer, Operation, Stage};
 use crate::connection::Phase;
-use crate::copies::own_disk::DiskEvent;
 use crate::core::Core;
+use crate::disk_event::DiskEvent;
 use crate::io::AdminId;
 use crate::tables::refusal::Refusal;
 use crate::types::{NodeId, Time, VolumeNr};
@@ -113,17 +113,26 @@ impl Core {
                 }
                 Stage::Fencing => self.fencing_answered(op),
                 _ if self.orphans() => self.put_back(op, Stage::Later(self.now + SOON)),
-                _ => self.attempt(op),
+                _ => {
+                    self.override_fence(&op);
+                    self.attempt(op);
+                }
             },
             Change::Demote { force } => self.step_demote(op, force),
             Change::Connect(n) => self.step_connect(op, n),
             Change::Negotiate(_) if self.clears_outdated_flag(self.reachable()) => self.postpone(op, SOON),
             _ if self.awaits_removal(&op) => self.postpone(op, SOON),
-            Change::Resize(resize) => {
-                self.dissolve_roster(resize.vnr, "the volume is being resized");
-                self.attempt(op);
-            }
             _ => self.attempt(op),
+        }
+    }
+
+    /// A promotion that is forced past its fence would never get that fence's vote.
+    fn override_fence(&mut self, op: &Operation) {
+        if let Change::Promote { up_to_date, outdate_peers } = op.change
+            && (up_to_date == Some(FORCED) || outdate_peers)
+            && self.fence_is_a_vote()
+        {
+            self.dissolve_rosters(crate::admin::OVERRIDDEN);
         }
     }
 
@@ -270,7 +279,10 @@ impl Core {
                 with(None, outdate_peers)
             }
             Refusal::NoUpToDateData if op.force && !forced => with(Some(FORCED), outdate_peers),
-            Refusal::NoUpToDateData if up_to_date.is_none() => return self.fence_first(op, r, true),
+            Refusal::NoUpToDateData if up_to_date.is_none() => {
+                self.expel_peer_without_vote();
+                return self.fence_first(op, r, true);
+            }
             Refusal::PrimaryNeedsFencing if op.force && forced && !outdate_peers => with(up_to_date, true),
             Refusal::NoQuorum if op.force && !outdate_peers => with(up_to_date, true),
             Refusal::PrimaryNeedsFencing => return self.fence_first(op, r, false),
@@ -319,6 +331,11 @@ impl Core {
     fn is_down_step(&self, op: &Operation) -> bool {
         let connected = matches!(op.change, Change::Disconnect(n, _) if self.st.connected(n));
         self.down.is_some() && op.admin.is_none() && connected
+    }
+
+    pub(crate) fn cancel_down_steps(&mut self) {
+        let is_step = |op: &Operation| op.admin.is_none() && matches!(op.change, Change::Disconnect(..));
+        self.operations.retain(|op| !is_step(op) || op.stage == Stage::Running);
     }
 
     pub(super) fn conclude(&mut self, op: Operation, r: Result<(), Refusal>) {

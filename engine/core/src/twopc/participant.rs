@@ -5,8 +5,8 @@
 
 use super::{ANSWER_AGAIN, Answer, Change, Progress, Reply, Transaction, Wanted};
 use crate::connection::{Phase, Veto};
-use crate::copies::own_disk::DiskEvent;
 use crate::core::Core;
+use crate::disk_event::DiskEvent;
 use crate::io::Output;
 use crate::rule::Rule;
 use crate::state::{Options, State};

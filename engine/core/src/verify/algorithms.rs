@@ -4,18 +4,24 @@
 
 use crate::auth::DigestAlg;
 use crate::config::NetConfig;
-use crate::connection::Veto;
+use crate::connection::{Connection, Veto};
 use crate::core::{AdminError, Core};
-use crate::io::CodecCtx;
 use crate::tables::refusal::ConfigError;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::{ConnState, ReplState};
 use palisade_wire::{AlgName, Packet, SyncParam};
 
 /// Digests of a resync or verify that the codec has to expect.
-pub(crate) fn set_digest_lens(ctx: &mut CodecCtx, net: &NetConfig) {
-    ctx.csums_digest_len = net.csums_alg.map_or(0, DigestAlg::output_len);
-    ctx.verify_digest_len = net.verify_alg.map_or(0, DigestAlg::output_len);
+pub(crate) fn set_digest_lens(c: &mut Connection) {
+    c.codec.csums_digest_len = c.csums_alg().map_or(0, DigestAlg::output_len);
+    c.codec.verify_digest_len = c.net.verify_alg.map_or(0, DigestAlg::output_len);
+}
+
+impl Connection {
+    /// What a resync compares blocks with, if it does. Peers with a roster always can.
+    pub(crate) fn csums_alg(&self) -> Option<DigestAlg> {
+        self.net.csums_alg.or(self.link.roster.then_some(DigestAlg::Sha256))
+    }
 }
 
 fn wire_name(alg: Option<DigestAlg>) -> AlgName {
@@ -99,9 +105,9 @@ impl Core {
     }
 
     /// From here on both directions carry digests of the present algorithms.
-    fn use_digests(&mut self, n: NodeId) {
+    pub(crate) fn use_digests(&mut self, n: NodeId) {
         let Some(c) = self.conns.get_mut(&n) else { return };
-        set_digest_lens(&mut c.codec, &c.net);
+        set_digest_lens(c);
         let (mut own, mut theirs) = (c.codec, c.codec);
         own.data_digest_len = c.net.integrity_alg.map_or(0, DigestAlg::output_len);
         theirs.data_digest_len = c.peer_integrity.map_or(0, DigestAlg::output_len);

@@ -4,8 +4,8 @@
 //! is issued anew after the thaw.
 
 use super::writes::{Leg, Request, Verdict};
-use crate::copies::own_disk::DiskEvent;
 use crate::core::{Core, Todo};
+use crate::disk_event::DiskEvent;
 use crate::io::{BlockResult, IoError};
 use crate::roster::Completion;
 use crate::rule::Rule;

@@ -432,7 +432,6 @@ impl Engine {
             volume.client = true;
         }
         self.admin(CoreCommand::SetClient(vnr), |_, _| {});
-        self.restore_vote(vnr);
     }
 
     fn new_minor(&mut self, to: ReplyTo, minor: u32, volume: u16, options: &Options) -> Outcome {
@@ -451,6 +450,7 @@ impl Engine {
         let lacking = options::lacking(Class::Device, &Options::new(), &options);
         self.ask_for_device(to, vnr, CoreCommand::NewVolume { vnr, minor }, lacking, move |e| {
             e.local.volumes.insert(volume, LocalVolume::new(minor, options));
+            e.restore_vote(vnr);
             if client {
                 e.set_client(vnr);
             }
@@ -714,7 +714,6 @@ impl Engine {
             if let Some(volume) = e.local.volumes.get_mut(&vnr.0) {
                 volume.client = false;
             }
-            e.forget_vote(vnr);
             e.note_metadata(vnr, metadata_end);
         });
         Ok(())

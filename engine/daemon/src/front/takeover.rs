@@ -64,6 +64,8 @@ pub(crate) struct Takeover {
     seen_primary: Option<NodeId>,
     /// When to ask the core again for the promotion; none while it is asked.
     ask_at: Option<Time>,
+    /// What the core was last told by [`Command::ExpectTakeover`].
+    expected: bool,
     /// When something has to be decided at the latest.
     next: Option<Time>,
 }
@@ -235,6 +237,11 @@ impl Engine {
 
     /// Goes on with devices that wait; called once per turn.
     pub(crate) fn takeover_continues(&mut self) {
+        let expected = self.front.takeover.is_busy();
+        if std::mem::replace(&mut self.front.takeover.expected, expected) != expected {
+            self.admin(Command::ExpectTakeover(expected), |_, _| {});
+            self.feed();
+        }
         if self.front.takeover.waiting.is_empty() || self.is_vanishing() || self.exit {
             self.front.takeover.next = None;
             return;

@@ -55,6 +55,8 @@ pub struct Node {
     pub options: Options,
     /// The kernel refuses io_uring to this node, as many distributions and containers do.
     pub no_uring: bool,
+    /// Another engine than the one under test.
+    pub program: Option<PathBuf>,
     child: Option<Child>,
     control: Option<Client>,
 }
@@ -119,6 +121,13 @@ fn options(pairs: &[(&str, &str)]) -> Options {
     pairs.iter().copied().collect()
 }
 
+fn create_disk(path: &Path, bytes: u64) {
+    let file = File::options().read(true).write(true).create(true).truncate(true).open(path).unwrap();
+    file.set_len(bytes).unwrap();
+    let layout = Layout::compute(Kind::Internal, bytes, None, Geometry::new(4)).unwrap();
+    create_md(&file, &layout, &Superblock::fresh(Version::V09, &layout)).unwrap();
+}
+
 impl Cluster {
     /// Nodes with disks, connected to each other, Secondary.
     pub fn start(setup: &Setup) -> Self {
@@ -139,10 +148,7 @@ impl Cluster {
                 let home = dir.path().join(format!("n{id}"));
                 std::fs::create_dir(&home).unwrap();
                 let disk = home.join("disk");
-                let file = File::options().read(true).write(true).create_new(true).open(&disk).unwrap();
-                file.set_len(setup.bytes).unwrap();
-                let layout = Layout::compute(Kind::Internal, setup.bytes, None, Geometry::new(4)).unwrap();
-                create_md(&file, &layout, &Superblock::fresh(Version::V09, &layout)).unwrap();
+                create_disk(&disk, setup.bytes);
                 let client = setup.clients.contains(&id);
                 Node {
                     id,
@@ -158,6 +164,7 @@ impl Cluster {
                     auto_promote_timeout: 20,
                     options: Options::new(),
                     no_uring: false,
+                    program: None,
                     child: None,
                     control: None,
                 }
@@ -283,7 +290,7 @@ impl Node {
     }
 
     pub fn process(&self, options: &[&str]) -> Process {
-        let mut process = Process::new(engine());
+        let mut process = Process::new(self.program.clone().unwrap_or_else(engine));
         process.args(options).arg(&self.name).env("PALISADE_RUNTIME_DIR", &self.dir);
         process.env("PALISADE_STATE_DIR", &self.dir);
         process.env("PALISADE_CONFIG", self.dir.join("palisade.toml"));
@@ -383,6 +390,11 @@ impl Node {
     pub fn superblock(&self) -> Superblock {
         let file = File::open(&self.disk).unwrap();
         palisade_metadata::image::read_superblock(&file, Kind::Internal, None).unwrap().0
+    }
+
+    /// An empty disk with new metadata takes the place of the old one.
+    pub fn replace_disk(&self) {
+        create_disk(&self.disk, self.disk.metadata().unwrap().len());
     }
 
     /// The backing file becomes larger.

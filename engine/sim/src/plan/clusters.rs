@@ -1,7 +1,7 @@
 //! The family of the clusters that people run: protocol C, protected by quorum or fencing, under a manager that promotes
 //! whenever it can. Faults overlap, and each is repaired some time later.
 
-use super::{DiskOp, NAMES, Op, Plan, Step};
+use super::{Damage, DiskOp, NAMES, Op, Plan, Step};
 use crate::node::NodeConfig;
 use crate::rng::Rng;
 use crate::world::{MS, SECOND, US};
@@ -22,8 +22,16 @@ enum Layout {
     TwoAndTiebreaker,
     ThreeReplicas,
     TwoWithFencing,
+    /// With a quorum too.
+    ThreeWithFencing,
     ThreeAndClient,
     FourAndTiebreaker,
+}
+
+impl Layout {
+    fn fences(self) -> bool {
+        matches!(self, Self::TwoWithFencing | Self::ThreeWithFencing)
+    }
 }
 
 impl Plan {
@@ -34,13 +42,15 @@ impl Plan {
         Self::cluster(seed, layouts[(seed % 3) as usize])
     }
 
-    /// The plan of a seed of this family with a quorum, whose nodes offer the roster.
+    /// The plan of a seed of this family whose nodes offer the roster.
     #[must_use]
     pub fn roster(seed: u64) -> Self {
-        let layout = match seed % 8 {
+        let layout = match seed % 12 {
             0..=2 => Layout::TwoAndTiebreaker,
             3..=5 => Layout::ThreeReplicas,
-            6 => Layout::ThreeAndClient,
+            6..=8 => Layout::TwoWithFencing,
+            9 => Layout::ThreeWithFencing,
+            10 => Layout::ThreeAndClient,
             _ => Layout::FourAndTiebreaker,
         };
         let mut plan = Self::cluster(seed, layout).with_roster();
@@ -52,6 +62,15 @@ impl Plan {
                 plan.steps.push(Step { at, op });
                 at += rng.range(MS, end / 3 + 2 * MS);
             }
+        }
+        // A node that loses its record forgets what it has witnessed.
+        let forgets = |step: &Step| matches!(step.op, Op::Disk(_, _, DiskOp::Replace | DiskOp::LoseRecord));
+        if rng.chance(40) && !plan.steps.iter().any(forgets) {
+            let n = rng.below(plan.nodes.len() as u64) as usize;
+            let (copied, restored) = (rng.range(MS, end), rng.range(end / 2, end + SECOND));
+            plan.steps.push(Step { at: copied, op: Op::Disk(n, 0, DiskOp::Copy) });
+            let ops = [Op::Crash(n), Op::Disk(n, 0, DiskOp::Restore), Op::Restart(n)];
+            plan.steps.extend((restored..).zip(ops).map(|(at, op)| Step { at, op }));
         }
         plan.steps.sort_by_key(|step| step.at);
         plan
@@ -73,7 +92,7 @@ impl Plan {
             (0..plan.nodes.len()).filter(|n| mounts_anywhere || plan.nodes[*n].sectors > 0).collect();
         plan.skip_initial_sync = true;
         plan.careful = false;
-        plan.fencing = layout == Layout::TwoWithFencing;
+        plan.fencing = layout.fences();
         plan.steps = steps(&mut rng, &plan.nodes);
         plan
     }
@@ -81,10 +100,10 @@ impl Plan {
 
 /// Timeouts and the like are those of `like`.
 fn nodes(rng: &mut Rng, layout: Layout, like: &NodeConfig) -> Vec<NodeConfig> {
-    let fencing = layout == Layout::TwoWithFencing;
+    let fencing = layout.fences();
     let count = match layout {
         Layout::TwoWithFencing => 2,
-        Layout::TwoAndTiebreaker | Layout::ThreeReplicas => 3,
+        Layout::TwoAndTiebreaker | Layout::ThreeReplicas | Layout::ThreeWithFencing => 3,
         Layout::ThreeAndClient => 4,
         Layout::FourAndTiebreaker => 5,
     };
@@ -95,7 +114,7 @@ fn nodes(rng: &mut Rng, layout: Layout, like: &NodeConfig) -> Vec<NodeConfig> {
     }
     node.volumes = if rng.chance(25) { 2 } else { 1 };
     node.max_peers = if rng.chance(50) { count as u32 - 1 } else { 7 };
-    node.resource.quorum = if fencing { QuorumOption::Off } else { QuorumOption::Majority };
+    node.resource.quorum = if count == 2 { QuorumOption::Off } else { QuorumOption::Majority };
     if rng.chance(50) {
         node.resource.on_suspended_primary_outdated = OnSuspendedPrimaryOutdated::ForceSecondary;
     }
@@ -174,7 +193,7 @@ fn routine(rng: &mut Rng, nodes: &[NodeConfig]) -> Vec<Op> {
     let b = (a + 1 + rng.below(count - 1) as usize) % nodes.len();
     let volume = rng.below(nodes[a].volumes.into()) as u16;
     let disk = |op| Op::Disk(a, volume, op);
-    match rng.below(100) {
+    match rng.below(140) {
         0..=29 => vec![Op::Disconnect(a, b, rng.chance(30)), Op::Connect(a, b)],
         30..=39 => vec![Op::PauseSync(a, b), Op::ResumeSync(a, b)],
         40..=49 => vec![Op::SuspendIo(a), Op::ResumeIo(a)],
@@ -182,6 +201,11 @@ fn routine(rng: &mut Rng, nodes: &[NodeConfig]) -> Vec<Op> {
         60..=69 => vec![disk(DiskOp::FailMetadata), disk(DiskOp::Repair), disk(DiskOp::Attach)],
         70..=79 => vec![Op::Crash(a), disk(DiskOp::LoseRecord), Op::Restart(a)],
         80..=89 => vec![disk(DiskOp::SlowMetadata), disk(DiskOp::Repair)],
-        _ => vec![Op::Demote(a), Op::OpenReader(b), Op::CloseReader(b)],
+        90..=99 => vec![Op::Demote(a), Op::OpenReader(b), Op::CloseReader(b)],
+        100..=109 => vec![disk(DiskOp::FailStateFile), disk(DiskOp::Repair)],
+        _ => {
+            let damage = [Damage::Bitmap, Damage::Log, Damage::Superblock][rng.below(3) as usize];
+            vec![Op::Crash(a), disk(DiskOp::Damage(damage)), Op::Restart(a)]
+        }
     }
 }

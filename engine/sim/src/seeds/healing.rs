@@ -64,7 +64,8 @@ impl Run<'_> {
             }
             self.w.compare_replicas();
             self.w.check_bounds();
-            let frozen = (0..self.count()).any(|n| self.w.core(n).is_some_and(|c| c.state().suspended()));
+            let unusable = |c: &Core| c.state().suspended() || c.state().fail_io;
+            let frozen = (0..self.count()).any(|n| self.w.core(n).is_some_and(unusable));
             // Nobody stays fenced, and no handler that was begun before comes too late.
             let free =
                 self.w.cluster.as_ref().is_none_or(|c| c.fenced.is_empty() && c.busy_until < self.w.now);
@@ -121,6 +122,9 @@ impl Run<'_> {
             for n in 0..self.count() {
                 let Some(c) = self.w.core(n) else { continue };
                 let s = c.state().clone();
+                if s.fail_io && s.role != Role::Primary {
+                    self.w.openers(n, 0);
+                }
                 if s.susp_user && !s.susp_fen {
                     self.w.command(n, Command::ResumeIo(VOLUME));
                 }

@@ -4,8 +4,8 @@
 //! data the cluster went on with. The identifiers of its own disk do not tell that, and those of the peers are in
 //! memory. So whoever keeps notes for this core writes down the peer with the newest data, until the own disk is current.
 
-use crate::copies::told::PeerUuids;
 use crate::core::Core;
+use crate::inference::told::PeerUuids;
 use crate::io::Output;
 use crate::rule::Rule;
 use crate::tables::NODES;

@@ -2,9 +2,9 @@
 //!
 //! Neither side may clear a bit for an area with writes whose fate is open.
 
-use crate::copies::Crash;
-use crate::copies::told::PeerUuids;
 use crate::core::{Core, Todo};
+use crate::inference::Crash;
+use crate::inference::told::PeerUuids;
 use crate::intervals::overlap;
 use crate::ldev::Ldev;
 use crate::rule::Rule;
@@ -19,7 +19,7 @@ const STEP: u64 = 1 << AL_EXTENT_SHIFT;
 
 impl Core {
     /// A resync with a peer has finished part of the device: tells the peers that are equal there.
-    pub(super) fn area_finished(&mut self, n: NodeId, v: VolumeNr, range: std::ops::Range<u64>) {
+    pub(crate) fn area_finished(&mut self, n: NodeId, v: VolumeNr, range: std::ops::Range<u64>) {
         if self.conns.len() < 2 || self.roster_in_force(v) {
             return;
         }

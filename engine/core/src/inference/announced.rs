@@ -8,9 +8,9 @@
 //! not know of the generation would help an older replica to go on without what was written in it. So with quorum, writes
 //! wait for their answer as well.
 
-use super::generations::name_generations;
 use crate::core::{Core, Todo};
 use crate::ldev::Ldev;
+use crate::params::name_generations;
 use crate::state::PdStates;
 use crate::tables::quorum::QuorumOption;
 use crate::tables::uuid::{UuidSet, same};
@@ -43,7 +43,7 @@ pub(crate) enum Voters {
 }
 
 /// The peer has a copy of the data.
-pub(super) fn is_replica(disk: DiskState) -> bool {
+pub(crate) fn is_replica(disk: DiskState) -> bool {
     disk > DiskState::Failed && disk != DiskState::DUnknown
 }
 
@@ -59,7 +59,7 @@ impl Ldev {
 
 impl Core {
     /// Holds the superblock back that will name the next generation. Call it before the identifiers change.
-    pub(super) fn hold_generation(&mut self, v: VolumeNr) {
+    pub(crate) fn hold_generation(&mut self, v: VolumeNr) {
         let Some(before) = self.uuid_set(v).filter(|_| !self.replicas(v).is_empty()) else { return };
         if let Some(l) = self.ldev(v) {
             let change = l.sb_changes.made;
@@ -74,7 +74,7 @@ impl Core {
     }
 
     /// The replicas were told of the present generation: asks whether they are there.
-    pub(super) fn generation_announced(&mut self, v: VolumeNr) {
+    pub(crate) fn generation_announced(&mut self, v: VolumeNr) {
         let Some(present) = self.uuid_set(v) else { return };
         let asked = self.replicas(v).into_iter().map(|n| (n, self.ask_whether_there(n))).collect();
         if let Some(a) = self.ldev(v).and_then(|l| l.announced.as_mut()) {
@@ -122,7 +122,7 @@ impl Core {
     }
 
     /// The peers without a copy were told of the generation: no write before all of them have heard of it.
-    pub(super) fn voters_told(&mut self, v: VolumeNr) {
+    pub(crate) fn voters_told(&mut self, v: VolumeNr) {
         let votes = |(n, p): (NodeId, &PdStates)| self.st.connected(n) && !is_replica(p.pdsk);
         if self.cfg.resource.quorum != QuorumOption::Off
             && self.is_primary()
@@ -158,14 +158,14 @@ impl Core {
     }
 
     /// The next generation descends from those that were taken back: a replica may have one of them.
-    pub(super) fn remember_taken_back(&mut self, v: VolumeNr, set: &mut UuidSet) {
+    pub(crate) fn remember_taken_back(&mut self, v: VolumeNr, set: &mut UuidSet) {
         for told in self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.taken_back)).unwrap_or_default() {
             set.push_history(self.me.get(), told.current);
         }
     }
 
     /// A connecting replica has a generation that was taken back here: it is the present one after all.
-    pub(super) fn take_again(&mut self, v: VolumeNr, theirs: u64) {
+    pub(crate) fn take_again(&mut self, v: VolumeNr, theirs: u64) {
         let Some(d) = self.devs.get_mut(&v) else { return };
         if let Some(i) = d.taken_back.iter().position(|told| same(told.current, theirs)) {
             let set = d.taken_back.swap_remove(i);

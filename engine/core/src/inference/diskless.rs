@@ -1,9 +1,9 @@
 //! A connection of which one side, or both, have no disk (`spec/state-machine.md` §9.8).
 
-use super::{HandshakeResult, Outcome};
 use crate::connection::Veto;
 use crate::core::{Core, Todo};
 use crate::device::Device;
+use crate::handshake::{HandshakeResult, Outcome};
 use crate::io::LogLevel;
 use crate::rule::Rule;
 use crate::tables::uuid::{UuidSet, is_generation, is_just_created, same};
@@ -12,7 +12,7 @@ use palisade_wire::enums::{DiskState, ReplState};
 
 impl Core {
     /// The peer has no disk.
-    pub(super) fn handshake_with_diskless(&mut self, n: NodeId, v: VolumeNr, connecting: bool) -> Outcome {
+    pub(crate) fn handshake_with_diskless(&mut self, n: NodeId, v: VolumeNr, connecting: bool) -> Outcome {
         if connecting && self.told_another_disk(n, v) {
             return Err(Veto::Retry);
         }
@@ -46,7 +46,7 @@ impl Core {
     }
 
     /// This node has no disk (`spec/state-machine.md` §9.8).
-    pub(super) fn diskless_handshake(&mut self, n: NodeId, v: VolumeNr, pdsk: DiskState) -> Outcome {
+    pub(crate) fn diskless_handshake(&mut self, n: NodeId, v: VolumeNr, pdsk: DiskState) -> Outcome {
         let mut result = HandshakeResult::established();
         let Some(u) = self.told(n, v).cloned() else { return Ok(result) };
         let exposed = self.devs.get(&v).map_or(0, Device::exposed);

@@ -1,4 +1,6 @@
-//! Who has current data, and who gives it to whom?
+//! DRBD's way to tell who has current data, and who resyncs whom: each pair of nodes infers it from generation identifiers,
+//! flags and disk states. It decides beside kernels and older engines, and for volumes whose options rule out a roster.
+//! **To understand a volume with the guarantee, skip this module and read [`crate::roster`].**
 //!
 //! | two copies meet | who gives | the log says `by rule=` | decided by |
 //! | --- | --- | --- | --- |
@@ -9,32 +11,41 @@
 //! | one generation, a Primary crashed, protocol C | its survivor | `lost-quorum`, whoever lost it | `tables::compare::equal_currents` |
 //! | the same with protocol A or B | the crashed Primary | `crashed-primary` | the same |
 //! | one generation, both crashed | the better disk | `both-off` | the same |
-//! | both have lost a Primary | who got further in its stream | `reconcile-*` | `tables::split_brain`; when connected `resync/reconcile.rs` |
+//! | both have lost a Primary | who got further in its stream | `reconcile-*` | `tables::split_brain`; when connected [`reconcile`] |
 //! | connected, one generation, some blocks differ | a Primary with a current disk; else who did not crash, has the better disk, alone has them marked, has the lower node id | – | [`equal`]; `between` has it done |
 //!
 //! | one copy | decided by |
 //! | --- | --- |
 //! | the own disk: whether it is current beside the peers that are there | [`own_disk`] |
-//! | a peer's disk that calls itself current, seen by a node without a disk | `peer_disk`, and `handshake::diskless` while it connects |
+//! | a peer's disk that calls itself current, seen by a node without a disk | `peer_disk`, and `diskless` while it connects |
 //! | a Primary is lost: whether the own disk still counts | [`own_disk`], `lost_primary` |
 //! | all copies are there, and none is current: the newest becomes it | `complete` |
+//! | a new generation: who has to hear of it before it is stored | [`announced`] |
+//! | data that this node knows of and its disk lacks | `newer` |
+//! | bits that a third node says are needless | `in_sync` |
 //!
 //! Each node says in its identifiers what a crash may have taken from its copy ([`Crash`]). [`told`] has what the peers say.
 
+pub(crate) mod announced;
 mod between;
+mod compare;
 mod complete;
+mod diskless;
 pub(crate) mod equal;
+mod in_sync;
 mod lost_primary;
+mod newer;
 pub(crate) mod objections;
 pub(crate) mod own_disk;
 mod peer_disk;
+pub(crate) mod reconcile;
 #[cfg(test)]
 mod tests;
 pub(crate) mod told;
 
-use crate::copies::told::PeerUuids;
 use crate::core::Core;
 use crate::device::Device;
+use crate::inference::told::PeerUuids;
 use crate::rule::Rule;
 use crate::tables::uuid::{is_generation, same};
 use crate::types::{NodeId, VolumeNr};

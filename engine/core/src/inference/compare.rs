@@ -1,10 +1,10 @@
 //! Two disks are compared: gathers the facts for `tables::split_brain::negotiate`, and does what it says to bitmaps and
 //! identifiers (`spec/state-machine.md` §9.5).
 
-use super::{HandshakeResult, Occasion, Outcome};
 use crate::connection::{Connection, Preparation, Veto};
-use crate::copies::told::PeerUuids;
 use crate::core::{AfterHandler, Core};
+use crate::handshake::{HandshakeResult, Occasion, Outcome};
+use crate::inference::told::PeerUuids;
 use crate::rule::Rule;
 use crate::state::Options;
 use crate::tables::compare::{Compare, Side, by_bitmaps};
@@ -25,7 +25,7 @@ struct Shown {
 }
 
 impl Core {
-    pub(super) fn compare_and_go(
+    pub(crate) fn compare_and_go(
         &mut self,
         n: NodeId,
         v: VolumeNr,

@@ -1,8 +1,9 @@
 //! What becomes of the own disk when a Primary is lost, and nobody else is one.
 
-use super::own_disk::{DiskEvent, may_be_up_to_date};
+use super::own_disk::may_be_up_to_date;
 use crate::connection::PeerDevice;
 use crate::core::Core;
+use crate::disk_event::DiskEvent;
 use crate::rule::Rule;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::DiskState;

@@ -1,9 +1,9 @@
 //! What a peer's disk is worth. It may call itself current because it does not know what this node knows.
 
-use super::own_disk::DiskEvent;
 use super::told::PeerUuids;
 use crate::connection::PeerDevice;
 use crate::core::Core;
+use crate::disk_event::DiskEvent;
 use crate::rule::Rule;
 use crate::tables::quorum::QuorumOption;
 use crate::tables::uuid::{is_generation, is_just_created, same};

@@ -2,9 +2,9 @@
 //! else can have gone on without it.
 
 use super::equal::EqualBits;
-use crate::copies::own_disk::DiskEvent;
-use crate::copies::told::PeerUuids;
 use crate::core::Core;
+use crate::disk_event::DiskEvent;
+use crate::inference::told::PeerUuids;
 use crate::rule::Rule;
 use crate::tables::uuid::{UuidSet, is_generation, is_just_created};
 use crate::types::{NodeId, NodeMask, VolumeNr};

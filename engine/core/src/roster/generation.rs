@@ -1,0 +1,70 @@
+//! Keeps the generation identifiers true while the roster decides, for the day when it no longer does.
+
+use crate::core::{Core, Todo};
+use crate::tables::uuid::{NewCurrent, is_generation, is_just_created, same};
+use crate::types::{NODES_MAX, VolumeNr};
+use palisade_roster::{Roster, Version};
+use palisade_wire::enums::DiskState;
+
+/// The current UUID of the holders of a roster.
+fn generation(version: Version) -> u64 {
+    // An odd multiplier: different numbers give different generations.
+    const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
+    (version.term.promotion ^ (version.term.round << 32).wrapping_add(version.number).wrapping_mul(SPREAD))
+        << 1
+}
+
+impl Core {
+    /// Each roster is a generation that its holders share, and that leaves the other disks behind.
+    pub(super) fn adopt_generation(&mut self, v: VolumeNr, roster: Roster) {
+        let holds = roster.holders.has(self.me) && self.st.disk(v) > DiskState::Inconsistent;
+        let current = generation(roster.version);
+        let Some(mut set) = self.uuid_set(v).filter(|set| holds && !same(set.current, current)) else {
+            return;
+        };
+        let state = |n| if self.is_client(n, v) { DiskState::Diskless } else { DiskState::UpToDate };
+        let mut pdsk = [DiskState::DUnknown; NODES_MAX];
+        self.peers().into_iter().for_each(|n| pdsk[n.idx()] = state(n));
+        let former = set.current;
+        set.new_current(&NewCurrent {
+            own_id: self.me.get(),
+            primary: self.is_primary(),
+            dagtag: self.transfer_log.dagtag(),
+            configured: self.configured_mask(),
+            pdsk: &pdsk,
+            weak: roster.holders.not().0,
+            has_slot: self.slot_mask(v),
+            max_peers: self.attached(v).map_or(0, |l| l.sb.max_peers as u8),
+            random: current,
+            random_initial: current,
+            unseen: true,
+        });
+        roster.holders.iter().for_each(|n| set.clear_slot(self.me.get(), n.get()));
+        set.push_history(self.me.get(), former);
+        // Not written on its own: the record follows at once.
+        self.update_disk(v, |l| crate::params::name_generations(&mut l.sb, &set));
+        self.todo(Todo::SendUuids { vnr: v, except: None, got_stable: false });
+    }
+
+    /// This disk is about to be made current by a force that has dissolved the roster. Replicas that were holders for longer
+    /// get its data by the bitmaps. Without their generation in its slots, that would look like a split brain.
+    pub(crate) fn supersede_holders(&mut self, v: VolumeNr) {
+        let Some(mut set) = self.uuid_set(v).filter(|_| self.roster_was_just_dissolved(v)) else { return };
+        for n in self.st.connected_mask().iter().filter(|n| self.has_disk(&self.st, *n, v)) {
+            let theirs = self.their_generation(n, v);
+            if is_generation(theirs) && !is_just_created(theirs) && !set.knows(theirs) {
+                set.replace_slot(self.me.get(), n.get(), theirs, self.transfer_log.dagtag());
+            }
+        }
+        self.store_uuids(v, &set);
+    }
+
+    /// A node that uses or votes on data that it does not have names the generation of that data.
+    pub(super) fn expose_generation(&mut self, v: VolumeNr) {
+        let decided =
+            self.agreement(v).and_then(|a| a.decided).filter(|roster| roster.version.term.round > 0);
+        let lacks = self.attached(v).is_none() || self.is_primary() && self.st.disk(v) < DiskState::UpToDate;
+        let exposed = if lacks { decided.map(|roster| generation(roster.version)) } else { Some(0) };
+        self.update_device(v, |d| d.exposed_uuid = exposed.unwrap_or(d.exposed_uuid));
+    }
+}

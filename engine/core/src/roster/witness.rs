@@ -1,0 +1,153 @@
+//! Detects a disk or a state file that was restored from an older copy. [`Ledger`] says how.
+
+use crate::core::Core;
+use crate::device::Device;
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use palisade_roster::Ledger;
+use palisade_wire::enums::DiskState;
+use palisade_wire::{ReportFlags, RosterReport};
+use std::time::Duration;
+
+/// How often a disk that is being written advances its serial. A copy that lacks less than that is not detected.
+const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a state file is rewritten only for the serials of others.
+const FILE_INTERVAL: Duration = Duration::from_secs(60);
+/// Begins the log line of a node that finds itself restored.
+pub const RESTORED: &str = "this node's disk or state file is older than its peers remember";
+
+/// What a node knows of serials.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Witness {
+    /// Only its `seen` is used. It outlasts a disk.
+    memory: Ledger,
+    /// The highest serial of this node that a peer has seen.
+    own: u32,
+    /// Sectors written to the disk when the serial last advanced.
+    written: u64,
+    /// When to look for something to store.
+    due: Option<Time>,
+    /// Every replica was restored, and this one has resumed voting.
+    pub rolled_back: bool,
+}
+
+impl Witness {
+    pub fn seen(&self, n: NodeId) -> u32 {
+        self.memory.seen(n)
+    }
+
+    pub fn recall(&mut self, ledger: &Ledger) {
+        NodeId::all().for_each(|n| self.memory.witness(n, ledger.seen(n)));
+    }
+
+    /// The ledger with what was seen of the others.
+    pub fn added_to(&self, mut ledger: Ledger, me: NodeId) -> Ledger {
+        NodeId::all().filter(|n| *n != me).for_each(|n| ledger.witness(n, self.seen(n)));
+        ledger
+    }
+}
+
+impl Core {
+    /// A peer has sent a report.
+    pub(super) fn witness_report(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
+        if self.roster_in_force(v) && report.flags.contains(ReportFlags::IN_FORCE) {
+            self.update_agreement(v, |a| {
+                a.witness.memory.witness(n, report.serial);
+                a.witness.own = a.witness.own.max(report.seen);
+            });
+            self.check_own_serial(v);
+        }
+    }
+
+    /// The peer has not noticed yet that it was restored.
+    pub(super) fn is_older_than_seen(&self, n: NodeId, v: VolumeNr, report: &RosterReport) -> bool {
+        self.agreement(v).is_some_and(|a| report.serial < a.witness.seen(n))
+    }
+
+    pub(super) fn check_own_serial(&mut self, v: VolumeNr) {
+        if let Some(serial) = self.agreement(v).filter(|a| a.is_in_force()).map(|a| a.witness.own) {
+            self.confront(v, serial);
+        }
+    }
+
+    /// This node has had that serial. If its store has a lower one, no bitmap says what the disk lacks.
+    pub(super) fn confront(&mut self, v: VolumeNr, serial: u32) {
+        let me = self.me;
+        let Some(vote) = self.vote_mut(v) else { return };
+        let mut ledger = vote.ledger.unwrap_or_default();
+        if !ledger.confront(serial) {
+            return;
+        }
+        let on_disk = !vote.in_file;
+        // The disk stays suspect until it has that serial, wherever the ledger moves.
+        ledger.witness(me, serial);
+        vote.disk_serial = serial;
+        vote.stored = Ledger { serial: vote.stored.serial, ..ledger };
+        if ledger.restored {
+            self.warn(v, format!("{RESTORED}: it does not vote or serve until they have readmitted it"));
+        }
+        self.reincarnate(v);
+        if on_disk && !self.devs.get(&v).is_some_and(Device::is_blank) {
+            // The superblock that has the new serial also demands the marks.
+            self.update_disk(v, |l| l.unverified = true);
+            self.set_all_bits(v, None);
+        }
+        self.store_ledger(v, Some(ledger));
+    }
+
+    /// Advances the serial of a disk that is being written, and stores the serials of others.
+    pub(super) fn tend_serials(&mut self, v: VolumeNr) {
+        self.accept_rollback(v);
+        let Some((d, mut ledger)) = self.devs.get(&v).zip(self.ledger(v)) else { return };
+        let (witness, sectors) = (&d.agreement.witness, d.written_sectors);
+        let in_file = self.vote(v).is_some_and(|vote| vote.in_file);
+        let in_use = !in_file && (self.is_primary() || !self.st.primary_peers().is_empty());
+        let written = !in_file && sectors != witness.written;
+        if !in_use && !written && witness.added_to(ledger, self.me) == ledger {
+            return;
+        }
+        let next = self.now + if in_file { FILE_INTERVAL } else { SERIAL_INTERVAL };
+        let due = self.update_agreement(v, |a| *a.witness.due.get_or_insert(next)).unwrap_or(next);
+        if !self.has_come(v, due) {
+            return;
+        }
+        self.update_agreement(v, |a| (a.witness.due, a.witness.written) = (None, sectors));
+        if written {
+            ledger.advance();
+            self.write_ledger(v, Some(ledger));
+        } else {
+            self.store_what_was_seen(v);
+        }
+        self.roster_due(v);
+    }
+
+    pub(super) fn store_what_was_seen(&mut self, v: VolumeNr) {
+        if let Some((a, ledger)) = self.agreement(v).zip(self.ledger(v))
+            && a.witness.added_to(ledger, self.me) != ledger
+        {
+            self.write_ledger(v, Some(ledger));
+        }
+    }
+
+    /// If every replica was restored to one generation, an administrator has rolled the volume back, and no disk has anything newer. The replicas
+    /// vote again. All nodes have to be present, so that none of them serves the newer data to its users.
+    fn accept_rollback(&mut self, v: VolumeNr) {
+        let Some(ledger) = self.ledger(v).filter(|ledger| ledger.restored) else { return };
+        let (nodes, present) = (NodeMask(self.configured_mask()).with(self.me), self.present(&self.st, v));
+        let alike = |n| n == self.me || self.equal_generation(n, v);
+        let whole = |n| self.disk_of(&self.st, n, v) > DiskState::Inconsistent;
+        let restored =
+            |n| self.is_client(n, v) || self.reports(n, v, ReportFlags::RESTORED) && alike(n) && whole(n);
+        let idle = !self.is_primary() && self.st.primary_peers().is_empty();
+        if idle && !self.is_client(self.me, v) && present.contains(nodes) && nodes.iter().all(restored) {
+            self.warn(v, "every replica was restored: the volume continues with the older data");
+            self.update_agreement(v, |a| a.witness.rolled_back = true);
+            self.store_vote(v, ledger.voter);
+        }
+    }
+
+    /// Whether a resync between the two is to compare digests. A new disk has nothing to compare.
+    pub(crate) fn marks_are_unverified(&self, n: NodeId, v: VolumeNr) -> bool {
+        [self.me, n].into_iter().any(|m| self.reports(m, v, ReportFlags::UNVERIFIED))
+            && !self.devs.get(&v).is_some_and(Device::is_blank)
+    }
+}

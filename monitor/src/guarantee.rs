@@ -1,0 +1,67 @@
+//! Why a volume does not have the guarantee. That is advice, not a trouble: the volume works as DRBD's would.
+
+use palisade_control::{DeviceStatus, Guarantee, ResourceStatus};
+use serde::Serialize;
+
+/// A volume without the guarantee.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Missing {
+    /// The volume, as in `r0/0`.
+    pub about: String,
+    /// Why, and how to get it.
+    pub text: String,
+    /// The cause.
+    pub cause: Guarantee,
+}
+
+/// The volumes of a resource that an engine serves without the guarantee.
+#[must_use]
+pub fn missing(resource: &ResourceStatus) -> Vec<Missing> {
+    let lacks = |device: &DeviceStatus| {
+        let cause = device.guarantee?;
+        let text = format!("The guarantee does not apply: {}.", why_not(resource, cause)?);
+        Some(Missing { about: format!("{}/{}", resource.name, device.volume), text, cause })
+    };
+    resource.devices.iter().filter_map(lacks).collect()
+}
+
+fn why_not(resource: &ResourceStatus, guarantee: Guarantee) -> Option<String> {
+    Some(match guarantee {
+        Guarantee::InForce => return None,
+        Guarantee::Disabled => {
+            "/etc/palisade/palisade.toml had 'roster = false' when the resource came up".to_owned()
+        }
+        Guarantee::Waiting => "it begins when all nodes are connected and all replicas are equal".to_owned(),
+        Guarantee::UnsuitableOptions => {
+            "the options rule it out. 'palisade lint' says which to change".to_owned()
+        }
+        Guarantee::UnsuitableMetadata => {
+            "the metadata is v08. Take the resource down here, and convert it with 'drbdadm create-md'"
+                .to_owned()
+        }
+        Guarantee::UnsuitablePeer(id) => format!(
+            "{} runs the kernel's DRBD or an older Palisade, or has 'roster = false' in /etc/palisade/palisade.toml",
+            resource.connections.iter().find(|peer| peer.peer_node_id == id)?.name
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_engine_s_volume_without_the_guarantee_is_named() {
+        let json = r#"[{"name": "r0", "node-id": 0, "role": "Secondary", "devices": [{"volume": 0, "minor": 0, "disk-state":
+            "UpToDate"}], "connections": [{"peer-node-id": 1, "name": "bob", "connection-state": "Connected", "peer-role":
+            "Secondary"}]}]"#;
+        let mut resource = ResourceStatus::read_all(json).unwrap().remove(0);
+        let mut text = |guarantee| {
+            resource.devices[0].guarantee = guarantee;
+            missing(&resource).pop().map(|found| found.text)
+        };
+        assert_eq!([text(None), text(Some(Guarantee::InForce))], [None, None]);
+        assert!(text(Some(Guarantee::UnsuitablePeer(1))).unwrap().contains("bob runs the kernel's DRBD"));
+        assert!(text(Some(Guarantee::UnsuitableOptions)).unwrap().contains("palisade lint"));
+    }
+}
