@@ -10,14 +10,14 @@ pub(crate) enum DiskEvent {
     Negotiates,
     /// What the metadata, a comparison with a peer or the states of all peers say.
     Judged(DiskState),
-    /// It has the newest data: somebody who has them counts it in, nobody else can have gone on, or it was forced.
+    /// It has the newest data: a current peer confirms that, no other node can have written, or it was forced.
     IsCurrent,
     /// It has what the source had. An unstable source was itself behind a Primary.
     Resynced {
         source: DiskState,
         unstable: bool,
     },
-    /// Others go on without it.
+    /// The other nodes continue without it.
     LeftBehind,
     /// Some of its blocks are not what they were.
     LosesBlocks,

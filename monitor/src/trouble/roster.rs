@@ -183,7 +183,7 @@ impl<'r> Volume<'_, 'r> {
              fenced itself."
         );
         let mut remedy = self.look.meet(&self.look.away());
-        remedy.push(format!("palisade drbdadm primary {name}   # only to go on without {who}"));
+        remedy.push(format!("palisade drbdadm primary {name}   # only to continue without {who}"));
         remedy.extend(self.force(&format!("if that is refused, and the data of {who} is lost for good")));
         Some(self.bad(&format!("waits for {who}"), text, remedy))
     }
