@@ -141,11 +141,11 @@ uninstall:  ## remove what install put there
 	rm -f $(TOOLS:%=$(SHARE)/bash-completion/completions/%) $(TOOLS:%=$(SHARE)/zsh/$(ZSH_FOLDER)/_%)
 	rm -f $(TOOLS:%=$(SHARE)/fish/vendor_completions.d/%.fish)
 
-# The folder holds nothing but debian/ (debian/rules).
+# The folder holds nothing but debian/ (packaging/debian/rules).
 deb:  ## build the packages for Debian, into target/packages/deb
 	rm -rf $(PACKAGES)/deb
 	install -d $(PACKAGES)/deb/palisade
-	cp -r debian $(PACKAGES)/deb/palisade/
+	cp -r packaging/debian $(PACKAGES)/deb/palisade/
 	cd $(PACKAGES)/deb/palisade && PALISADE_SOURCES=$(CURDIR) dpkg-buildpackage -b -us -uc
 	rm -rf $(PACKAGES)/deb/palisade
 

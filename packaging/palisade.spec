@@ -102,7 +102,7 @@ find %{buildroot}/usr/share/man -type f -exec gzip -9n {} +
 mkdir -p %{lists}
 for package in palisade palisade-agents palisade-tiebreaker palisade-proxy palisade-drbd-utils palisade-linstor; do
     # Manual pages are compressed by now.
-    sed -n 's|^usr/|/usr/|; \|/man/|s|[^*]$|&*|; \|^/usr/|p' debian/$package.install > %{lists}/$package
+    sed -n 's|^usr/|/usr/|; \|/man/|s|[^*]$|&*|; \|^/usr/|p' packaging/debian/$package.install > %{lists}/$package
 done
 
 %files -f %{lists}/palisade
@@ -129,33 +129,33 @@ done
 %files linstor -f %{lists}/palisade-linstor
 %license LICENSE
 
-%post -f debian/palisade.postinst
+%post -f packaging/debian/palisade.postinst
 
-%preun -f debian/palisade.prerm
+%preun -f packaging/debian/palisade.prerm
 
-%postun -f debian/palisade.postrm
+%postun -f packaging/debian/palisade.postrm
 
-%post agents -f debian/palisade-agents.postinst
+%post agents -f packaging/debian/palisade-agents.postinst
 
-%preun agents -f debian/palisade-agents.prerm
+%preun agents -f packaging/debian/palisade-agents.prerm
 
-%post tiebreaker -f debian/palisade-tiebreaker.postinst
+%post tiebreaker -f packaging/debian/palisade-tiebreaker.postinst
 
-%preun tiebreaker -f debian/palisade-tiebreaker.prerm
+%preun tiebreaker -f packaging/debian/palisade-tiebreaker.prerm
 
-%postun tiebreaker -f debian/palisade-tiebreaker.postrm
+%postun tiebreaker -f packaging/debian/palisade-tiebreaker.postrm
 
-%post proxy -f debian/palisade-proxy.postinst
+%post proxy -f packaging/debian/palisade-proxy.postinst
 
-%preun proxy -f debian/palisade-proxy.prerm
+%preun proxy -f packaging/debian/palisade-proxy.prerm
 
-%postun proxy -f debian/palisade-proxy.postrm
+%postun proxy -f packaging/debian/palisade-proxy.postrm
 
-%post drbd-utils -f debian/palisade-drbd-utils.postinst
+%post drbd-utils -f packaging/debian/palisade-drbd-utils.postinst
 
-%post linstor -f debian/palisade-linstor.postinst
+%post linstor -f packaging/debian/palisade-linstor.postinst
 
-%postun linstor -f debian/palisade-linstor.postrm
+%postun linstor -f packaging/debian/palisade-linstor.postrm
 
 %changelog
 * Sun Dec 20 2026 Palisade maintainers <maintainers@palisade.example> - 0.1.0-1

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use palisade_cluster::child;
+use palisade_pacemaker::child;
 
 /// `$PALISADE_ADMIN`, else the program installed with this agent, else the one in `$PATH`.
 pub fn find() -> Option<PathBuf> {

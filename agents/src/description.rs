@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use palisade_cluster::Environment;
+use palisade_pacemaker::Environment;
 
 /// Type of a parameter in the meta-data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

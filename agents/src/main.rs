@@ -5,7 +5,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use palisade_cluster::called;
+use palisade_pacemaker::called;
 
 mod admin;
 mod attr;
@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     }
     let known: Vec<&str> = AGENTS.iter().map(|(name, _)| *name).collect();
     eprintln!("Usage: palisade-agents AGENT ACTION\nAgents: {}", known.join(" "));
-    palisade_cluster::ExitCode::Args.into()
+    palisade_pacemaker::ExitCode::Args.into()
 }
 
 /// The reader of our output may have gone; that is no failure of the action.

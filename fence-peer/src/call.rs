@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 use std::time::Instant;
 
-use palisade_cluster::Environment;
-use palisade_cluster::log::HandlerLog;
+use palisade_pacemaker::Environment;
+use palisade_pacemaker::log::HandlerLog;
 
 use crate::outcome::Outcome;
 

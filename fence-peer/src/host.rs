@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use palisade_cluster::child::{self, ChildError, Output};
-use palisade_cluster::cib::tool::Copy;
-use palisade_cluster::cib::{Cib, CibError, CibTool};
 use palisade_control::{BackendError, ResourceStatus, status_for_handler};
+use palisade_pacemaker::child::{self, ChildError, Output};
+use palisade_pacemaker::cib::tool::Copy;
+use palisade_pacemaker::cib::{Cib, CibError, CibTool};
 
 /// Gives the state of a resource with these minors within a limit, while its engine may wait for this handler;
 /// `None` if it is down.

@@ -9,7 +9,7 @@
 
 use std::process::ExitCode;
 
-use palisade_cluster::called;
+use palisade_pacemaker::called;
 
 mod call;
 mod crm;

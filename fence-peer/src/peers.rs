@@ -3,9 +3,9 @@
 //! The peers that are named here may be shot or outdated. So the answer is exact, or an error: never this node, never a
 //! node that DRBD is still connected to, never a guess among several.
 
-use palisade_cluster::Environment;
-use palisade_cluster::handler::{NODE_ID_MAX, UpToDateNodes};
 use palisade_control::{ConnectionState, ResourceStatus};
+use palisade_pacemaker::Environment;
+use palisade_pacemaker::handler::{NODE_ID_MAX, UpToDateNodes};
 
 use crate::host::Host;
 
@@ -155,7 +155,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_node_that_is_connected_is_not_lost() {
-        let text = include_str!("../../control/tests/data/status-9.2.18.json");
+        let text = include_str!("../../lib/control/tests/data/status-9.2.18.json");
         let mut status = ResourceStatus::read_all(text).unwrap().remove(0);
         status.connections.truncate(1);
         status.connections[0].peer_node_id = 1;

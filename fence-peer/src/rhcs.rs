@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use palisade_cluster::Deadline;
-use palisade_cluster::syslog::DAEMON;
+use palisade_pacemaker::Deadline;
+use palisade_pacemaker::syslog::DAEMON;
 use tracing::{error, info, warn};
 
 use crate::call::Call;
@@ -218,7 +218,7 @@ fn domain_in(text: &str) -> Domain {
 mod tests {
     use super::*;
     use crate::testing::{Machine, call};
-    use palisade_cluster::Environment;
+    use palisade_pacemaker::Environment;
 
     const NINE: [(&str, &str); 4] = [
         ("DRBD_PEER_NODE_ID", "1"),

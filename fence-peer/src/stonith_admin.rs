@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use palisade_cluster::Deadline;
-use palisade_cluster::syslog::LOCAL5;
+use palisade_pacemaker::Deadline;
+use palisade_pacemaker::syslog::LOCAL5;
 use tracing::{error, info};
 
 use crate::call::Call;
@@ -75,7 +75,7 @@ fn fence(call: &Call, host: &Host) -> Outcome {
 mod tests {
     use super::*;
     use crate::testing::{Machine, call};
-    use palisade_cluster::Environment;
+    use palisade_pacemaker::Environment;
 
     const EIGHT: [(&str, &str); 4] =
         [("DRBD_PEER", "bob"), ("DRBD_PEERS", "bob"), ("DRBD_MINOR", "0"), ("DRBD_RESOURCE", "r0")];

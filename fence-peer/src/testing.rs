@@ -3,8 +3,8 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::Instant;
 
-use palisade_cluster::Environment;
-use palisade_cluster::cib::{Cib, CibError};
+use palisade_pacemaker::Environment;
+use palisade_pacemaker::cib::{Cib, CibError};
 
 use crate::call::Call;
 use crate::host::Host;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use palisade_cluster::Environment;
-use palisade_cluster::handler::Generation;
 use palisade_control::{BackendError, DiskState, ResourceStatus};
+use palisade_pacemaker::Environment;
+use palisade_pacemaker::handler::Generation;
 
 use crate::host::Host;
 
@@ -80,7 +80,7 @@ pub(crate) mod tests {
         _minors: &[u32],
         _limit: Duration,
     ) -> Result<Option<ResourceStatus>, BackendError> {
-        let text = include_str!("../../control/tests/data/status-9.2.18.json");
+        let text = include_str!("../../lib/control/tests/data/status-9.2.18.json");
         let mut all = ResourceStatus::read_all(text).unwrap();
         let mut status = all.remove(0);
         match name {

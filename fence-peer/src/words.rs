@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use palisade_cluster::deadline::DURATION_MAX;
+use palisade_pacemaker::deadline::DURATION_MAX;
 
 /// What was found among the arguments.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -1,9 +1,9 @@
-//! What is fuzzed of `palisade-cluster`: any text may be refused as a CIB, none may panic or loop; what is
+//! What is fuzzed of `palisade-pacemaker`: any text may be refused as a CIB, none may panic or loop; what is
 //! read survives being written, and a change never comes without the version it belongs to. Used by the
 //! libFuzzer target and by an ordinary test.
 
-use palisade_cluster::cib::xml::Element;
-use palisade_cluster::cib::{Cib, Location};
+use palisade_pacemaker::cib::xml::Element;
+use palisade_pacemaker::cib::{Cib, Location};
 
 /// Reads the text and asks everything of it that handlers ask.
 pub fn cib(input: &[u8]) {

@@ -407,7 +407,7 @@ fn sink(mut raw: RawSink, mail_defaults: &Mail, place: &Place<'_>) -> Result<Sin
         "webhook" => Way::Webhook(webhook(raw, place)?),
         "syslog" => {
             let facility = raw.facility.take().unwrap_or_else(|| "local5".to_owned());
-            let known = palisade_cluster::syslog::facility(&facility).is_some();
+            let known = palisade_pacemaker::syslog::facility(&facility).is_some();
             place.check(
                 known,
                 "facility",

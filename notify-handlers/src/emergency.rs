@@ -14,7 +14,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use nix::sys::reboot::{RebootMode, reboot};
-use palisade_cluster::child;
+use palisade_pacemaker::child;
 
 use crate::event::Kind;
 use crate::log::Log;

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use palisade_cluster::syslog::ROOT_VARIABLE;
+use palisade_pacemaker::syslog::ROOT_VARIABLE;
 
 use crate::config::Config;
 use crate::deliver::{self, CLAIM_S, broken_text, unix_now, with_config_error};

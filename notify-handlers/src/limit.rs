@@ -102,7 +102,7 @@ impl Limiter {
 mod tests {
     use super::*;
     use crate::event::Kind;
-    use palisade_cluster::Environment;
+    use palisade_pacemaker::Environment;
 
     const POLICY: Policy = Policy { burst: 2, window_s: 10 };
 

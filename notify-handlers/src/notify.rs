@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use nix::unistd::gethostname;
-use palisade_cluster::Environment;
+use palisade_pacemaker::Environment;
 
 use crate::Call;
 use crate::config::is_recipient;
@@ -134,7 +134,7 @@ impl Options {
     }
 
     fn facility(&mut self, name: String) {
-        if palisade_cluster::syslog::facility(&name).is_some() {
+        if palisade_pacemaker::syslog::facility(&name).is_some() {
             self.facility = Some(name);
         } else {
             self.mistakes.push(format!("\"{name}\" is not a syslog facility; {FACILITY} is used."));

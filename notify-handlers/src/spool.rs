@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use palisade_cluster::lock::{Lock, LockError};
+use palisade_pacemaker::lock::{Lock, LockError};
 use serde::{Deserialize, Serialize};
 
 use crate::event::Event;
@@ -317,7 +317,7 @@ pub fn write_atomically(path: &Path, bytes: &[u8], mode: u32, durable: bool) -> 
 mod tests {
     use super::*;
     use crate::event::Kind;
-    use palisade_cluster::Environment;
+    use palisade_pacemaker::Environment;
 
     fn entry() -> Entry {
         Entry::new(Event::new(Kind::IoError, "x", &Environment::default(), "alpha"))

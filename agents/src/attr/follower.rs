@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use palisade_cluster::{Environment, ExitCode, Pacemaker, PacemakerError};
 use palisade_control::Kernel;
+use palisade_pacemaker::{Environment, ExitCode, Pacemaker, PacemakerError};
 
 use super::files::Files;
 use super::parameters::Parameters;

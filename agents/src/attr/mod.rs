@@ -9,8 +9,8 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
-use palisade_cluster::log::OcfLog;
-use palisade_cluster::{Deadline, Environment, ExitCode as Ocf, Pacemaker, ocf};
+use palisade_pacemaker::log::OcfLog;
+use palisade_pacemaker::{Deadline, Environment, ExitCode as Ocf, Pacemaker, ocf};
 
 use crate::print;
 

@@ -1,7 +1,7 @@
 //! The parameters and the meta-data of the agent (`spec/ocf-agents.md` §3).
 
-use palisade_cluster::Environment;
-use palisade_cluster::ocf::is_true;
+use palisade_pacemaker::Environment;
+use palisade_pacemaker::ocf::is_true;
 
 use crate::description::{Definition, Description, Kind, Operation, once, optional};
 

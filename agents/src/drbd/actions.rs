@@ -4,9 +4,11 @@
 use std::cell::OnceCell;
 use std::time::{Duration, Instant};
 
-use palisade_cluster::notify::contains;
-use palisade_cluster::{Environment, ExitCode, NotifyOperation, NotifyPhase, Pacemaker, PacemakerError, ocf};
 use palisade_control::{ResourceStatus, Role};
+use palisade_pacemaker::notify::contains;
+use palisade_pacemaker::{
+    Environment, ExitCode, NotifyOperation, NotifyPhase, Pacemaker, PacemakerError, ocf,
+};
 
 use super::Action;
 use super::facts::{Facts, connected};

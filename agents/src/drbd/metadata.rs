@@ -1,6 +1,6 @@
 //! What the `meta-data` action says about this agent.
 
-use palisade_cluster::Environment;
+use palisade_pacemaker::Environment;
 
 use super::parameters::DEFINITIONS;
 use crate::description::{Description, Operation, once};

@@ -32,8 +32,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use palisade_cluster::log::OcfLog;
-use palisade_cluster::{Environment, ExitCode as Ocf, Pacemaker, ocf};
+use palisade_pacemaker::log::OcfLog;
+use palisade_pacemaker::{Environment, ExitCode as Ocf, Pacemaker, ocf};
 
 mod actions;
 mod facts;

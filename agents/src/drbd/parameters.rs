@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use palisade_cluster::Environment;
-use palisade_cluster::ocf::is_true;
+use palisade_pacemaker::Environment;
+use palisade_pacemaker::ocf::is_true;
 
 use crate::description::{Definition, Kind, optional};
 

@@ -9,8 +9,8 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use palisade_cluster::child::{self, ChildError, Output};
 use palisade_control::{Backend, BackendError, ClientError, Engine, Kernel, ResourceStatus, Settings};
+use palisade_pacemaker::child::{self, ChildError, Output};
 
 use super::parameters::Version;
 

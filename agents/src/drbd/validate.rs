@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use palisade_cluster::{Environment, ExitCode};
+use palisade_pacemaker::{Environment, ExitCode};
 
 use super::Action;
 use super::parameters::{Parameters, Version};

@@ -1,4 +1,4 @@
-//! The file in which an engine keeps what it remembers for the next one (`control/src/history.rs`).
+//! The file in which an engine keeps what it remembers for the next one (`lib/control/src/history.rs`).
 
 use crate::core_api::Time;
 use crate::engine::{Engine, Token};

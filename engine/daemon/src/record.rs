@@ -1,5 +1,5 @@
 //! The record that this engine keeps for the next one, and going on with what another one left
-//! (`control/src/record.rs`).
+//! (`lib/control/src/record.rs`).
 
 use crate::control::ReplyTo;
 use crate::disk;

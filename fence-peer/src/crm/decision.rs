@@ -1,6 +1,6 @@
 //! The decision tables of `spec/fence-peer.md` §3.3 and §3.4, as pure functions.
 
-use palisade_cluster::cib::NodeState;
+use palisade_pacemaker::cib::NodeState;
 
 use crate::outcome::Outcome;
 

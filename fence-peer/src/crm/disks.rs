@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use palisade_cluster::Environment;
 use palisade_control::{
     BackendError, ConnectionState, ConnectionStatus, DiskState, PeerDeviceStatus, ResourceStatus, Role,
 };
+use palisade_pacemaker::Environment;
 
 use super::decision::LocalData;
 

@@ -3,9 +3,9 @@
 
 use std::fmt::Write as _;
 
-use palisade_cluster::Environment;
-use palisade_cluster::cib::Location;
-use palisade_cluster::handler::{NODE_ID_MAX, UpToDateNodes};
+use palisade_pacemaker::Environment;
+use palisade_pacemaker::cib::Location;
+use palisade_pacemaker::handler::{NODE_ID_MAX, UpToDateNodes};
 
 use super::decision::{Facts, Look, PeerState, decide, when_time_is_over};
 use super::disks::{Disks, Peer};
@@ -143,7 +143,7 @@ fn shown(location: &Location) -> String {
 }
 
 /// The time limits, and whether they are long enough.
-fn budget(text: &mut String, context: &Context<'_>, cib: &palisade_cluster::cib::Cib, waits: bool) {
+fn budget(text: &mut String, context: &Context<'_>, cib: &palisade_pacemaker::cib::Cib, waits: bool) {
     let options = context.options;
     let write = options.dc_timeout.max(std::time::Duration::from_secs(5));
     let _ = writeln!(

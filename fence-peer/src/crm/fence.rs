@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use palisade_cluster::Deadline;
-use palisade_cluster::cib::tool::{Question, QuorumQuestion, Writer};
-use palisade_cluster::cib::{Cib, CibError, Location};
+use palisade_pacemaker::Deadline;
+use palisade_pacemaker::cib::tool::{Question, QuorumQuestion, Writer};
+use palisade_pacemaker::cib::{Cib, CibError, Location};
 
 use super::decision::{self, Decision, Facts, Fencing, Look, PeerState, decide, look, when_time_is_over};
 use super::disks::Disks;

@@ -1,9 +1,9 @@
 //! Which nodes may have the role, and which are banned. DRBD's host names and node ids are matched with the cluster's
 //! node names (`spec/fence-peer.md` §3.1 4).
 
-use palisade_cluster::Environment;
-use palisade_cluster::cib::{Cib, Expression, Location, Node};
-use palisade_cluster::handler::UpToDateNodes;
+use palisade_pacemaker::Environment;
+use palisade_pacemaker::cib::{Cib, Expression, Location, Node};
+use palisade_pacemaker::handler::UpToDateNodes;
 
 use super::options::Options;
 

@@ -16,12 +16,12 @@ use std::cell::OnceCell;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use palisade_cluster::cib::tool::{Copy, QuorumQuestion};
-use palisade_cluster::cib::{Cib, CibError, CibTool};
-use palisade_cluster::handler::Generation;
-use palisade_cluster::lock::Lock;
-use palisade_cluster::log::HandlerLog;
-use palisade_cluster::{Deadline, Environment};
+use palisade_pacemaker::cib::tool::{Copy, QuorumQuestion};
+use palisade_pacemaker::cib::{Cib, CibError, CibTool};
+use palisade_pacemaker::handler::Generation;
+use palisade_pacemaker::lock::Lock;
+use palisade_pacemaker::log::HandlerLog;
+use palisade_pacemaker::{Deadline, Environment};
 
 use crate::call::Call;
 use crate::outcome::Outcome;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use palisade_cluster::{Environment, syslog};
+use palisade_pacemaker::{Environment, syslog};
 
 const LOCK_DIR: &str = "/var/run/drbd/lock";
 const ID_PREFIX: &str = "drbd-fence-by-handler";
@@ -179,7 +179,7 @@ impl Parsed {
             self.complaints.push(format!("'{value}' of {long} is no number of seconds and ignored."));
             return;
         };
-        let bound = Duration::from_secs(seconds.into()).min(palisade_cluster::deadline::DURATION_MAX);
+        let bound = Duration::from_secs(seconds.into()).min(palisade_pacemaker::deadline::DURATION_MAX);
         match long {
             "--timeout" => self.options.timeout = bound,
             "--dc-timeout" => self.options.dc_timeout = bound,

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use palisade_cluster::{Deadline, child};
+use palisade_pacemaker::{Deadline, child};
 
 use super::Context;
 
@@ -49,7 +49,7 @@ pub(super) fn if_primary(context: &Context<'_>) {
     let actions = Actions { disarmed };
     let stonith = context
         .tool
-        .query(palisade_cluster::cib::tool::Copy::Local, STEP)
+        .query(palisade_pacemaker::cib::tool::Copy::Local, STEP)
         .map_or(true, |cib| cib.switch("fencing-enabled"));
     if stonith {
         actions.terminate(context);

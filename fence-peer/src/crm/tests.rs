@@ -1,8 +1,8 @@
 //! The decision tables row by row, and what holds for unfencing in every state.
 
-use palisade_cluster::Environment;
-use palisade_cluster::cib::{Cib, Expression, Location, NodeState};
 use palisade_control::{ConnectionState, DiskState, ResourceStatus};
+use palisade_pacemaker::Environment;
+use palisade_pacemaker::cib::{Cib, Expression, Location, NodeState};
 use proptest::prelude::*;
 
 use super::decision::{
@@ -370,7 +370,7 @@ fn everybody_up_to_date_needs_somebody() {
 /// Another node may have resynced it since, and it may go on as Primary.
 #[test]
 fn a_peer_that_is_away_counts_as_away_whatever_its_disk_was() {
-    let text = include_str!("../../../control/tests/data/status-9.2.18.json");
+    let text = include_str!("../../../lib/control/tests/data/status-9.2.18.json");
     let mut status = ResourceStatus::read_all(text).unwrap().remove(0);
     status.connections[0].connection_state = ConnectionState::Connecting;
     for disk in [DiskState::DUnknown, DiskState::Outdated, DiskState::Inconsistent, DiskState::UpToDate] {

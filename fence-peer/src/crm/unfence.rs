@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use palisade_cluster::Deadline;
-use palisade_cluster::cib::{Cib, Location, Node};
-use palisade_cluster::handler::UpToDateNodes;
+use palisade_pacemaker::Deadline;
+use palisade_pacemaker::cib::{Cib, Location, Node};
+use palisade_pacemaker::handler::UpToDateNodes;
 
 use super::decision::LocalData;
 use super::disks::{Disks, Peer, PeerData};
@@ -54,7 +54,7 @@ pub(super) struct Facts<'a> {
     /// Node ids that must be connected, besides this node's.
     pub others: &'a [u8],
     /// The nodes that may be admitted, with their expressions. The flag marks this node.
-    pub candidates: &'a [(Member, bool, palisade_cluster::cib::Expression)],
+    pub candidates: &'a [(Member, bool, palisade_pacemaker::cib::Expression)],
     /// All nodes of the resource, none if the cluster does not know all of them.
     pub nodes: &'a [Node<'a>],
 }
@@ -77,7 +77,7 @@ pub(super) fn plan(facts: &Facts<'_>) -> Plan {
     };
     let mut wider = have.clone();
     for (member, own, expression) in facts.candidates {
-        let there = |e: &palisade_cluster::cib::Expression| {
+        let there = |e: &palisade_pacemaker::cib::Expression| {
             (&e.attribute, &e.value) == (&expression.attribute, &expression.value)
         };
         if good(member, *own) && !have.admitted.iter().any(there) {
@@ -248,7 +248,7 @@ fn candidates(
     cib: &Cib,
     target: &str,
     members: Option<&Members>,
-) -> Vec<(Member, bool, palisade_cluster::cib::Expression)> {
+) -> Vec<(Member, bool, palisade_pacemaker::cib::Expression)> {
     let Some(members) = members else { return Vec::new() };
     let attribute = context.options.attribute.as_deref();
     let all = expressions(cib, &context.ids(target), attribute, &members.included);

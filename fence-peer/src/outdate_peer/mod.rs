@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use palisade_cluster::syslog::LOCAL5;
+use palisade_pacemaker::syslog::LOCAL5;
 use tracing::{error, info, warn};
 
 pub mod sections;
@@ -22,7 +22,7 @@ use crate::outdater::client;
 use crate::outdater::config::{Config, PATH, PORT_DEFAULT, Secret};
 use crate::peers::{PeersError, lost_peers};
 use crate::words::Words;
-use palisade_cluster::Deadline;
+use palisade_pacemaker::Deadline;
 use sections::Section;
 use verdict::Answer;
 

@@ -1,6 +1,6 @@
 //! The handler with a recorded ssh, and with the outdater of another thread.
 
-use palisade_cluster::Environment;
+use palisade_pacemaker::Environment;
 
 use super::*;
 use crate::testing::{Machine, call};

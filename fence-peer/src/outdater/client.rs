@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 
-use palisade_cluster::Deadline;
+use palisade_pacemaker::Deadline;
 
 use super::config::Secret;
 use super::frame::{self, Found, Greeting, Question};

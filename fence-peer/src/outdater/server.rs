@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use palisade_cluster::Deadline;
+use palisade_pacemaker::Deadline;
 use tracing::{info, warn};
 
 use super::config::Secret;

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use palisade_cluster::Deadline;
+use palisade_pacemaker::Deadline;
 
 use super::config::Secret;
 use super::frame::{self, Answer as Said, FRAME_BYTES_MAX, Found, Greeting, Question};

@@ -3,8 +3,8 @@
 //!
 //! The answer is "outdated" only if every volume is, because the peer goes on writing then.
 
-use palisade_cluster::Deadline;
 use palisade_control::{Backend, BackendError, DiskState, ResourceStatus, Role};
+use palisade_pacemaker::Deadline;
 
 use super::frame::{Answer, Found};
 use crate::outdate_peer::verdict::Definite;
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn outdated_is_said_only_when_it_is_true() {
-        let text = include_str!("../../../control/tests/data/status-9.2.18.json");
+        let text = include_str!("../../../lib/control/tests/data/status-9.2.18.json");
         let mut status = ResourceStatus::read_all(text).unwrap().remove(0);
         assert_eq!(doubt(None), None);
         assert!(doubt(Some(&status)).unwrap().contains("Primary"));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use palisade_cluster::cib::xml::Element;
+use palisade_pacemaker::cib::xml::Element;
 
 use crate::host::Host;
 

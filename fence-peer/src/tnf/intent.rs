@@ -1,6 +1,6 @@
 //! What the cluster intends with the peer, from one reading of the CIB (`spec/fence-peer.md` §12).
 
-use palisade_cluster::cib::{Cib, Node};
+use palisade_pacemaker::cib::{Cib, Node};
 
 /// What the cluster did or will do.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use palisade_cluster::Environment;
+use palisade_pacemaker::Environment;
 
 use super::intent::tests::bob;
 use super::*;

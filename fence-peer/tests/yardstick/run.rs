@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use palisade_cluster::cib::xml::Element;
+use palisade_pacemaker::cib::xml::Element;
 
 use crate::case::{After, Case, Cibadmin};
 

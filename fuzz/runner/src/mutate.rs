@@ -99,7 +99,7 @@ pub struct Corpus(Vec<Vec<u8>>);
 
 impl Corpus {
     pub fn load() -> Self {
-        let packed = include_bytes!("../../../conf/tests/golden/cases.tar.zst");
+        let packed = include_bytes!("../../../lib/conf/tests/golden/cases.tar.zst");
         let mut archive = tar::Archive::new(zstd::Decoder::new(packed.as_slice()).unwrap());
         let mut files = Vec::new();
         for entry in archive.entries().unwrap() {

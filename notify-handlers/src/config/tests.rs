@@ -1,6 +1,6 @@
 //! The configuration's rules, and the example that is installed.
 
-use palisade_cluster::Environment;
+use palisade_pacemaker::Environment;
 
 use super::*;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use palisade_cluster::child;
+use palisade_pacemaker::child;
 
 use super::Delivered;
 use crate::event::Event;

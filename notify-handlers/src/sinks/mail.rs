@@ -12,8 +12,8 @@ use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, SmtpTransport, Transport as _};
-use palisade_cluster::child;
-use palisade_cluster::syslog::one_line;
+use palisade_pacemaker::child;
+use palisade_pacemaker::syslog::one_line;
 
 use super::{Delivered, command, pem, secret};
 use crate::config::{Mail, Security, Transport, is_recipient};

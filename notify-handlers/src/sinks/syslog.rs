@@ -1,7 +1,7 @@
 //! The system's log: a line, or where the journal runs an entry with fields (`journalctl PALISADE_EVENT=split-brain`,
 //! `journalctl DRBD_RESOURCE=r0`).
 
-use palisade_cluster::syslog::{self, Severity};
+use palisade_pacemaker::syslog::{self, Severity};
 
 use super::Delivered;
 use crate::event::Event;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use palisade_cluster::ExitCode;
 use palisade_control::Role::{Primary, Secondary};
 use palisade_control::{ConnectionState, DiskState, ResourceStatus};
+use palisade_pacemaker::ExitCode;
 
 use super::{Node, SCORE_BEFORE, healthy, no_data, refused, resource};
 use crate::drbd::Action;

@@ -8,12 +8,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use palisade_cluster::child::ChildError;
-use palisade_cluster::{Environment, ExitCode, PacemakerError};
 use palisade_control::{
     ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState,
     ResourceStatus, ResyncSuspended, Role, WriteOrdering,
 };
+use palisade_pacemaker::child::ChildError;
+use palisade_pacemaker::{Environment, ExitCode, PacemakerError};
 
 use super::Action;
 use super::actions::{Agent, Clock, Cluster};

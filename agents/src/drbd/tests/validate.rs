@@ -1,7 +1,7 @@
 //! Checks before an action, and the exit codes they give.
 
-use palisade_cluster::{Environment, ExitCode};
 use palisade_control::Role::Secondary;
+use palisade_pacemaker::{Environment, ExitCode};
 
 use super::{Node, healthy};
 use crate::drbd::Action;

@@ -1,5 +1,5 @@
 //! While its state does not change, the engine shows it in a file. Clients that ask many engines read the files and wake
-//! nobody (`control/src/at_rest.rs`).
+//! nobody (`lib/control/src/at_rest.rs`).
 //!
 //! Signs of life, which peers exchange every few seconds, leave the file as it is: with hundreds of engines, to make it
 //! anew after each would cost more than all else that they do at rest.

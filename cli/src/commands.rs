@@ -1,0 +1,111 @@
+//! The commands `palisade` has beside the reference's tools.
+
+use clap::{CommandFactory, Parser, Subcommand};
+use palisade_conf::{Config, FileSource};
+
+use crate::drbd_tools::{adm, client};
+use crate::inspect::trouble::{self, Trouble};
+use crate::inspect::{doctor, explain, fence, lint, metrics, top, watch};
+use crate::manage::{example, handlers, split_brain, tls, upgrade_engine, volume};
+use crate::output::{print, suggestion};
+use crate::{EXIT_USAGE, TOOLS, generate};
+
+/// Replicated block devices: the tools drbdadm, drbdsetup and drbdmeta, and checks of their configuration
+#[derive(Debug, Parser)]
+#[command(
+    name = "palisade",
+    version,
+    subcommand_required = true,
+    arg_required_else_help = true,
+    after_help = "palisade drbdadm|drbdsetup|drbdmeta ARGUMENTS... runs that tool, as do links of these names."
+)]
+pub struct Own {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Doctor(doctor::Args),
+    Lint(lint::Args),
+    Fence(fence::Args),
+    Notify(handlers::Notify),
+    Snapshot(handlers::Snapshot),
+    Client(client::Args),
+    Volume(volume::Args),
+    Metrics(metrics::Args),
+    Top(top::Args),
+    Explain(explain::Args),
+    SplitBrain(split_brain::Args),
+    Tls(tls::Args),
+    Watch(watch::Args),
+    Example(example::Args),
+    UpgradeEngine(upgrade_engine::Args),
+    Generate(generate::Args),
+}
+
+/// Runs `palisade` with these arguments; prints and gives the exit status.
+pub fn main(args: &[String]) -> i32 {
+    let called = std::iter::once("palisade").chain(args.iter().map(String::as_str));
+    match Own::try_parse_from(called) {
+        Ok(own) => match own.command {
+            Command::Doctor(args) => doctor::run(&args),
+            Command::Lint(args) => lint::run(&args),
+            Command::Fence(args) => fence::run(&args),
+            Command::Notify(args) => handlers::become_program("palisade-notify", &args.words),
+            Command::Snapshot(args) => handlers::become_program("palisade-snapshot", &args.words),
+            Command::Client(args) => client::run(&args),
+            Command::Explain(args) => explain::run(&args, resources_here(), interrupted_commands()),
+            Command::SplitBrain(args) => split_brain::run(&args),
+            Command::Tls(args) => tls::run(&args),
+            Command::Watch(args) => watch::run(&args),
+            Command::Top(args) => top::run(&args),
+            Command::Metrics(args) => metrics::run(&args),
+            Command::Volume(args) => volume::run(&args),
+            Command::Example(args) => example::run(&args),
+            Command::UpgradeEngine(args) => upgrade_engine::run(&args),
+            Command::Generate(args) => generate::run(&args),
+        },
+        Err(error) if error.use_stderr() => {
+            let word = args.first().map_or("", String::as_str);
+            let own = Own::command();
+            let is_invalid = error.kind() == clap::error::ErrorKind::InvalidSubcommand;
+            if let (true, Some(tool), Some(given)) = (is_invalid, own.find_subcommand(word), args.get(1)) {
+                let commands = tool.get_subcommands().filter(|command| !command.is_hide_set());
+                let names: Vec<&str> = commands.map(clap::Command::get_name).collect();
+                let hint = suggestion(given, names.iter().copied());
+                eprintln!(
+                    "palisade {word}: unknown command '{given}'.{hint} The commands are: {}.",
+                    names.join(", ")
+                );
+            } else if is_invalid {
+                let own =
+                    own.get_subcommands().map(clap::Command::get_name).filter(|name| *name != "generate");
+                let hint = suggestion(word, TOOLS.iter().map(|(name, _)| *name).chain(own));
+                eprintln!("palisade: unknown tool '{word}'.{hint}");
+            } else {
+                eprint!("{error}");
+            }
+            EXIT_USAGE
+        }
+        Err(help) => {
+            print(&help.to_string());
+            0
+        }
+    }
+}
+
+/// The resources that the configuration has for this host, or why it cannot be read.
+fn resources_here() -> Result<Vec<String>, String> {
+    let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(Vec::new()) };
+    let config = Config::load(&file, &FileSource).map_err(|error| error.to_string())?;
+    let host = adm::this_host();
+    let here = config.resources().iter().filter(|resource| resource.view_as(&host).is_ok());
+    Ok(here.map(|resource| resource.name.to_string()).collect())
+}
+
+/// The `palisade volume` commands that have to be repeated.
+pub fn interrupted_commands() -> Vec<Trouble> {
+    let found = volume::interrupted::interrupted().into_iter();
+    found.map(|one| trouble::interrupted(&one.name, one.what, one.remedy)).collect()
+}

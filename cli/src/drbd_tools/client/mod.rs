@@ -1,0 +1,152 @@
+//! `palisade client COMMAND...`: runs an unmodified client of the kernel's DRBD, such as the shell agent
+//! `ocf:linbit:drbd`, which takes DRBD for absent as long as there is no `/proc/drbd`.
+//!
+//! Only the kernel can make a file in `/proc`. The client therefore gets a mount namespace of its own, in
+//! which `/proc` is a directory of links to the real one, plus `drbd`. Nothing outside changes. Processes
+//! born later have no entry of their own there (`self` is always right), so this is for programs that look
+//! for DRBD and not for other processes. An engine that is started from there lives outside.
+
+mod served;
+mod sysfs;
+mod sysfs_tree;
+mod volumes;
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::symlink;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+
+use crate::output::Failure;
+
+/// Where the real `/proc` is for a client.
+const REAL_PROC: &str = "/run/palisade-client/proc";
+
+const VERSION_FILE: &str = "/proc/drbd";
+
+/// As shells say that a command cannot be run.
+const EXIT_NO_COMMAND: i32 = 127;
+
+/// What failed, and how.
+type Failed = (&'static str, io::Error);
+
+/// Runs a program that takes DRBD for absent without /proc/drbd where it finds that file
+///
+/// It is meant for the agent ocf:linbit:drbd and its like. Without root the program runs as it is: it could not do
+/// anything to DRBD, but Pacemaker asks agents for their meta-data without root.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Also show `/sys/block/drbdN`, for programs that read the size of a device there
+    #[arg(long)]
+    sysfs: bool,
+    /// Serve that: the program starts itself with this
+    #[arg(long, hide = true, exclusive = true)]
+    serve_sysfs: Option<PathBuf>,
+    /// The same for `/proc/drbd`
+    #[arg(long, hide = true, exclusive = true)]
+    serve_volumes: bool,
+    /// The program and its arguments
+    #[arg(required = true, value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
+    command: Vec<std::ffi::OsString>,
+}
+
+/// Runs what the arguments after `client` name; returns only if that fails.
+pub fn run(args: &Args) -> i32 {
+    if args.serve_sysfs.is_some() || args.serve_volumes {
+        return match args.serve_sysfs.as_deref().map_or_else(volumes::serve, sysfs::serve) {
+            Ok(()) => 0,
+            Err(e) => Failure::new(crate::EXIT_USAGE, format!("palisade client: {e}.")).report(),
+        };
+    }
+    // Not the lossy texts of the parsed arguments: the program gets its own as they are.
+    let words = std::env::args_os().skip_while(|word| word != "client").skip(1);
+    let own = |word: &OsString| word == "--sysfs" && args.sysfs;
+    start(words.skip_while(own).collect(), args.sysfs).report()
+}
+
+fn start(mut words: Vec<OsString>, sysfs: bool) -> Failure {
+    if words.first().is_some_and(|word| word == "--") {
+        words.remove(0);
+    }
+    if nix::unistd::geteuid().is_root()
+        && let Err((what, e)) = prepare(sysfs)
+    {
+        let text =
+            format!("palisade client: {what} failed: {e}. It needs the right to mount. Nothing was run.");
+        return Failure::new(crate::EXIT_USAGE, text);
+    }
+    let program = words.remove(0);
+    // libudev otherwise refuses a device whose directory is not on the kernel's sysfs.
+    let lenient = sysfs.then_some(("SYSTEMD_DEVICE_VERIFY_SYSFS", "0"));
+    let error = Command::new(&program).args(words).envs(lenient).exec();
+    Failure::new(EXIT_NO_COMMAND, format!("palisade client: cannot run {}: {error}.", program.display()))
+}
+
+/// Gives this process what the kernel's DRBD would have made, as far as it is not there.
+fn prepare(sysfs: bool) -> Result<(), Failed> {
+    let version = !Path::new(VERSION_FILE).exists();
+    let sysfs = sysfs && !sysfs::is_seen();
+    if !version && !sysfs {
+        return Ok(());
+    }
+    // Who serves it stays outside, where it keeps no file system in use.
+    let served = sysfs.then(sysfs::begin).transpose().map_err(|e| ("serving /sys/block", e))?;
+    let os = |what| move |e: nix::Error| (what, io::Error::from(e));
+    let none: Option<&str> = None;
+    unshare(CloneFlags::CLONE_NEWNS).map_err(os("making a mount namespace"))?;
+    // What is mounted outside later is seen here; what is mounted here is seen by nobody else.
+    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none).map_err(os("separating mounts"))?;
+    served.map_or(Ok(()), sysfs::mount).map_err(|e| ("mounting /sys/block", e))?;
+    if version { show_version() } else { Ok(()) }
+}
+
+/// Makes a `/proc` with `drbd` in it.
+fn show_version() -> Result<(), Failed> {
+    let os = |what| move |e: nix::Error| (what, io::Error::from(e));
+    let none: Option<&str> = None;
+    fs::create_dir_all(REAL_PROC).map_err(|e| ("making /run/palisade-client", e))?;
+    mount(Some("/proc"), REAL_PROC, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)
+        .map_err(os("binding /proc"))?;
+    let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    mount(Some("palisade-client"), "/proc", Some("tmpfs"), safe, Some("mode=0555,size=1m"))
+        .map_err(os("mounting a directory on /proc"))?;
+    let volumes = volumes::are_wanted();
+    fill(volumes).map_err(|e| ("filling /proc", e))?;
+    if volumes && let Err(e) = volumes::show() {
+        eprintln!("palisade client: /proc/drbd stays as it is when the program begins: {e}.");
+    }
+    let read_only = safe | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
+    mount(none, "/proc", none, read_only, none).map_err(os("making /proc read-only"))
+}
+
+fn fill(volumes: bool) -> io::Result<()> {
+    for entry in fs::read_dir(REAL_PROC)? {
+        let entry = entry?;
+        symlink(entry.path(), Path::new("/proc").join(entry.file_name()))?;
+    }
+    fs::write(
+        VERSION_FILE,
+        if volumes { volumes::text() } else { crate::drbd_tools::adm::usage::proc_drbd() },
+    )
+}
+
+/// The real `/proc`, also for what a client started.
+pub fn proc_dir() -> PathBuf {
+    let seen = Path::new("/proc");
+    if is_client() { PathBuf::from(REAL_PROC) } else { seen.to_owned() }
+}
+
+/// The mount namespace of the machine, if this process runs in that of a client: what outlives the client
+/// belongs there, or it would keep every file system in use that is mounted now.
+pub fn machine_namespace() -> Option<File> {
+    if is_client() { File::open(Path::new(REAL_PROC).join("1/ns/mnt")).ok() } else { None }
+}
+
+fn is_client() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|to| to == Path::new(REAL_PROC).join("self"))
+}

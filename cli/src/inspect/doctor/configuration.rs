@@ -1,0 +1,88 @@
+//! The configuration: what `palisade lint` finds, and the resources that are for this host.
+
+use palisade_conf::lint::{Severity, Spot};
+use palisade_conf::view::HostView;
+use palisade_conf::{Config, FileSource, HostIdentity, Resource};
+
+use super::report::Finding;
+use crate::drbd_tools::adm;
+use crate::inspect::lint;
+
+const AREA: &str = "configuration";
+const EXAMPLE: &str = "copy the file of another node, or begin with one of 'palisade example'";
+
+/// What the other looks ask about.
+pub struct Setup {
+    pub host: HostIdentity,
+    /// The file; empty if there is none.
+    pub file: String,
+    /// The resources of this host, as it sees them.
+    pub views: Vec<HostView>,
+}
+
+/// Reads the file that drbdadm reads, or another one.
+pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
+    if let Err(e) = palisade_control::Settings::load() {
+        findings.push(Finding::error(AREA, "", format!("no resource can come up: {e}")));
+    }
+    let host = adm::this_host();
+    let Some(file) = file.map(str::to_owned).or_else(|| palisade_conf::default_file("/etc", &FileSource))
+    else {
+        findings.push(Finding::error(AREA, "", "there is no /etc/drbd.conf.").mend(EXAMPLE));
+        return Setup { host, file: String::new(), views: Vec::new() };
+    };
+    let report = lint::of_this_host(&file);
+    for found in &report.findings {
+        let place = found
+            .place
+            .as_ref()
+            .map_or_else(|| file.clone(), |Spot { file, line, .. }| format!("{file}:{line}"));
+        let finding = Finding::new(AREA, Some(found.rule.severity), &place, found.message.clone());
+        findings.push(finding.mend(found.help.clone()));
+    }
+    let Ok(config) = Config::load(&file, &FileSource) else {
+        return Setup { host, file, views: Vec::new() };
+    };
+    let views = views(&config, &host, findings);
+    let serious = report.findings.iter().any(|found| found.rule.severity == Severity::Error);
+    if !serious && !views.is_empty() {
+        findings.push(Finding::good(AREA, "", format!("{file} has {} for this host.", count(views.len()))));
+    }
+    Setup { host, file, views }
+}
+
+fn count(resources: usize) -> String {
+    format!("{resources} resource{}", if resources == 1 { "" } else { "s" })
+}
+
+/// The resources of this host. It is a finding if there is none: the usual cause is a host name that the file does not
+/// know.
+fn views(config: &Config, host: &HostIdentity, findings: &mut Vec<Finding>) -> Vec<HostView> {
+    let views: Vec<HostView> =
+        config.resources().iter().filter_map(|resource| resource.view_as(host).ok()).collect();
+    if views.is_empty() {
+        let mut names: Vec<String> = config.resources().iter().flat_map(hosts).collect();
+        names.sort_unstable();
+        names.dedup();
+        findings.push(if names.is_empty() {
+            Finding::error(AREA, "", format!("{} has no resource.", config.file())).mend(EXAMPLE)
+        } else {
+            let names = names.join(", ");
+            let text = format!(
+                "no resource is for this host, which is called '{}'. The file names {names}.",
+                host.name
+            );
+            let remedy = "hostnamectl set-hostname NAME   # or name this host in an 'on' section";
+            Finding::error("names", "", text).mend(remedy)
+        });
+    }
+    views
+}
+
+fn hosts(resource: &Resource) -> impl Iterator<Item = String> {
+    resource
+        .body
+        .hosts
+        .iter()
+        .flat_map(|host| host.names().iter().map(ToString::to_string).collect::<Vec<_>>())
+}

@@ -1,0 +1,170 @@
+//! This node: the engine, how it does its I/O, what carries its devices, and the clock.
+
+use std::fs;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::Path;
+
+use nix::sys::socket::{getsockopt, sockopt};
+use nix::sys::stat::{major, minor};
+use palisade_control::{Client, ResourceStatus};
+
+use super::STATUS_LIMIT;
+use super::report::Finding;
+use crate::engines;
+use crate::old_engines;
+use crate::system;
+
+/// Major numbers of the devices that can carry `/dev/drbdN`.
+const MAJOR_LOOP: u64 = 7;
+const MAJOR_NBD: u64 = 43;
+pub const MAJOR_DRBD: u64 = 147;
+/// Of all disks whose driver has no number of its own, and of partitions.
+const MAJOR_SHARED: u64 = 259;
+
+pub fn look(running: &[ResourceStatus], findings: &mut Vec<Finding>) {
+    program(findings);
+    let mut rings = false;
+    for resource in running {
+        rings |= engine(&resource.name, findings);
+        let is_bundled = Client::connect(&resource.name, STATUS_LIMIT).is_ok();
+        for device in &resource.devices {
+            carrier(&format!("{}/{}", resource.name, device.volume), device.minor, is_bundled, findings);
+        }
+    }
+    if !rings {
+        let setting = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
+        findings.extend(ring_setting(setting.trim()));
+    }
+    if running.iter().all(|resource| resource.devices.is_empty()) {
+        findings.push(front_ends(Path::new("/")));
+    }
+    clock(findings);
+}
+
+fn program(findings: &mut Vec<Finding>) {
+    findings.push(match engines::daemon_program() {
+        Some(path) => Finding::good("engine", "", format!("{} is installed.", path.display())),
+        None if palisade_control::Kernel::loaded() => {
+            Finding::good("engine", "", "the kernel's DRBD is loaded, and palisaded is not installed.")
+        }
+        None => {
+            let text = "the engine palisaded is neither beside this program nor in PATH.";
+            Finding::error("engine", "", text).mend("install the package 'palisade', or set PALISADED")
+        }
+    });
+}
+
+/// Looks at a running engine of our own; says whether it has an io_uring.
+fn engine(resource: &str, findings: &mut Vec<Finding>) -> bool {
+    let Ok(client) = Client::connect(resource, STATUS_LIMIT) else { return false };
+    if old_engines::version_if_old(resource).is_some() {
+        let text = "its engine is an old one: another one was installed since it started.";
+        let remedy = format!(
+            "palisade drbdadm down {resource} && palisade drbdadm up {resource}   # when the resource may pause"
+        );
+        findings.push(Finding::advice("engine", resource, text).mend(remedy));
+    }
+    let Ok(peer) = getsockopt(&client, sockopt::PeerCredentials) else { return false };
+    let Ok(files) = fs::read_dir(format!("/proc/{}/fd", peer.pid())) else { return false };
+    let is_ring = |path: &Path| path.to_string_lossy().contains("io_uring");
+    let has = files.flatten().any(|file| fs::read_link(file.path()).is_ok_and(|to| is_ring(&to)));
+    if !has {
+        let text = "its engine works without io_uring, which costs speed.";
+        findings.push(Finding::advice("io_uring", resource, text).mend(ALLOW_RINGS));
+    }
+    has
+}
+
+const ALLOW_RINGS: &str = "sysctl -w kernel.io_uring_disabled=0   # before the resource is started";
+
+fn ring_setting(value: &str) -> Option<Finding> {
+    let text = "io_uring is switched off on this node. Engines work without it, and are slower.";
+    (value == "2").then(|| Finding::advice("io_uring", "", text).mend(ALLOW_RINGS))
+}
+
+/// Says what carries a device node, and why if there is something better.
+fn carrier(volume: &str, minor: u32, is_bundled: bool, findings: &mut Vec<Finding>) {
+    let path = format!("/dev/drbd{minor}");
+    let kind = fs::metadata(&path).ok().filter(|node| node.file_type().is_block_device());
+    findings.push(match kind.map(|node| major(node.rdev())) {
+        // The bundled engine's node has the kernel's numbers while there is no device behind it.
+        Some(MAJOR_DRBD) if is_bundled => {
+            Finding::good("device", volume, format!("{path} is a placeholder until this node is promoted."))
+        }
+        Some(MAJOR_DRBD) => Finding::good("device", volume, format!("{path} is the kernel's DRBD.")),
+        Some(MAJOR_NBD) => Finding::good("device", volume, format!("{path} is carried by the kernel's nbd.")),
+        Some(MAJOR_SHARED) if is_ublk(&path) => {
+            Finding::good("device", volume, format!("{path} is carried by the kernel's ublk."))
+        }
+        Some(MAJOR_LOOP) => {
+            let text =
+                format!("{path} is carried by FUSE and a loop device, since the kernel's nbd was not there.");
+            Finding::advice("device", volume, text).mend("modprobe nbd   # before the resource is started")
+        }
+        Some(other) => {
+            Finding::error("device", volume, format!("{path} is a foreign device (major {other})."))
+        }
+        None => {
+            let text = format!("{path} is not there. It comes with the first connection to good data.");
+            Finding::advice("device", volume, text)
+        }
+    });
+}
+
+/// Whether a node leads to a disk of the kernel's ublk driver.
+fn is_ublk(path: &str) -> bool {
+    let Ok(node) = fs::metadata(path) else { return false };
+    let disk = format!("/sys/dev/block/{}:{}", major(node.rdev()), minor(node.rdev()));
+    fs::read_link(disk).is_ok_and(|disk| disk.to_string_lossy().contains("/ublkb"))
+}
+
+/// Whether a device could be made, where none is yet.
+fn front_ends(root: &Path) -> Finding {
+    let there = |path: &str| root.join(path).exists();
+    if ["sys/module/ublk_drv", "sys/module/nbd", "sys/module/drbd"].into_iter().any(there) {
+        return Finding::good("device", "", "the kernel can carry /dev/drbdN.");
+    }
+    if there("dev/fuse") && there("dev/loop-control") {
+        let text =
+            "nbd is not loaded. The engine loads it if it can, and takes FUSE and a loop device otherwise.";
+        return Finding::good("device", "", text);
+    }
+    let text = "this kernel has neither nbd, nor FUSE and loop devices: there will be no /dev/drbdN.";
+    Finding::error("device", "", text).mend("modprobe nbd   # or: modprobe -a fuse loop")
+}
+
+fn clock(findings: &mut Vec<Finding>) {
+    if system::clock_is_synchronised() == Some(false) {
+        let text = "the clock is not synchronised, so logs of the nodes cannot be compared.";
+        let remedy = "systemctl enable --now chrony   # or systemd-timesyncd";
+        findings.push(Finding::advice("clock", "", text).mend(remedy));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn front_ends_are_told_from_what_is_there() {
+        let root = tempfile::tempdir().unwrap();
+        let make = |path: &str| fs::create_dir_all(root.path().join(path)).unwrap();
+        let none = front_ends(root.path());
+        assert!(format!("{none:?}").contains("neither nbd"), "{none:?}");
+        make("dev/fuse");
+        make("dev/loop-control");
+        let fuse = front_ends(root.path());
+        assert!(format!("{fuse:?}").contains("FUSE and a loop device"), "{fuse:?}");
+        make("sys/module/nbd");
+        let nbd = front_ends(root.path());
+        assert!(format!("{nbd:?}").contains("the kernel can carry"), "{nbd:?}");
+    }
+
+    #[test]
+    fn only_the_setting_that_stops_root_is_told() {
+        assert!(ring_setting("2").is_some());
+        for value in ["0", "1", ""] {
+            assert_eq!(ring_setting(value), None, "{value}");
+        }
+    }
+}

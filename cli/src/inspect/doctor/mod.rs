@@ -1,0 +1,89 @@
+//! `palisade doctor`: says what is missing or wrong on this node and towards its peers, each with what mends it. It
+//! changes nothing.
+//!
+//! Each file looks at one area and gives findings. `report.rs` prints them.
+
+mod cluster;
+mod compare;
+mod configuration;
+mod host;
+mod lvm;
+mod peers;
+mod report;
+mod resources;
+mod settings;
+
+use std::time::Duration;
+
+use palisade_control::{ResourceStatus, all_status, tiebreaker};
+
+use crate::output::{Failure, print};
+use report::Finding;
+
+/// Exit statuses: warnings, and errors, were found.
+const EXIT_WARNINGS: i32 = 1;
+const EXIT_ERRORS: i32 = 2;
+
+/// An engine or the kernel answers at once unless it is stuck.
+const STATUS_LIMIT: Duration = Duration::from_secs(10);
+
+/// Say what is missing or wrong on this node and with its peers
+///
+/// Looks at the configuration, the engine, io_uring, devices, the clock, the cluster, fencing and quorum, and at every
+/// peer: whether it answers, and whether it has the same configuration. The latter is asked by ssh.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Exit status: 0 nothing to correct, 1 warnings, 2 errors, 20 the check could not be made."
+)]
+pub struct Args {
+    /// Configuration file; the one drbdadm reads if none is given
+    #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
+    config_file: Option<String>,
+    /// Print the findings as JSON
+    #[arg(long)]
+    json: bool,
+    /// Do not ask the peers by ssh
+    #[arg(long)]
+    no_ssh: bool,
+    /// Answer the question of another node's doctor, which comes as JSON on standard input
+    #[arg(long, hide = true)]
+    answer: bool,
+}
+
+/// Runs the check; prints and gives the exit status.
+pub fn run(args: &Args) -> i32 {
+    check(args).unwrap_or_else(|failure| failure.report())
+}
+
+fn check(args: &Args) -> Result<i32, Failure> {
+    let file = args.config_file.as_deref();
+    if args.answer {
+        print(&compare::answer(std::io::stdin().lock(), file)?);
+        return Ok(0);
+    }
+    let mut findings = Vec::new();
+    let setup = configuration::look(file, &mut findings);
+    let running = running(&mut findings);
+    let mut voted = tiebreaker::resources();
+    voted.retain(|voted| running.iter().all(|status| status.name != voted.name));
+    host::look(&running, &mut findings);
+    lvm::look(&setup.views, &running, &mut findings);
+    resources::look(&setup.views, &running, &voted, &mut findings);
+    cluster::look(&setup, &voted, &mut findings);
+    peers::look(&setup.views, &[running, voted].concat(), &mut findings);
+    if !args.no_ssh {
+        compare::look(&setup, &mut findings);
+    }
+    print(&if args.json { report::json(&findings) } else { report::text(&findings) });
+    Ok(report::status(&findings))
+}
+
+/// What both engines say. An engine that does not answer is a finding.
+fn running(findings: &mut Vec<Finding>) -> Vec<ResourceStatus> {
+    all_status(STATUS_LIMIT).unwrap_or_else(|error| {
+        let text = format!("the state of the resources cannot be read: {error}.");
+        let remedy = "journalctl -b -u 'palisaded@*'   # why the engine does not answer";
+        findings.push(Finding::error("engine", "", text).mend(remedy));
+        Vec::new()
+    })
+}

@@ -1,0 +1,169 @@
+//! Asks each engine itself, and all at the same time: one that hangs must neither hide behind the state that it showed last
+//! nor hold up the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::time::{Duration, Instant};
+
+use nix::sys::socket::{getsockopt, sockopt};
+use palisade_control::{Client, ClientError, EngineRecord, Kernel, ResourceStatus, runtime_dir};
+
+use crate::inspect::trouble::{self, Trouble};
+
+/// What came of asking for a resource.
+pub enum Answer {
+    Runs(Box<ResourceStatus>),
+    /// An engine is there, and says nothing that can be understood.
+    Silent(Trouble),
+    /// No engine is there.
+    None,
+    /// Only root may ask.
+    Denied(ClientError),
+}
+
+/// What the kernel's DRBD serves.
+pub fn of_kernel(wanted: Option<&str>, timeout: Duration) -> Result<Vec<ResourceStatus>, String> {
+    let Some(kernel) = Kernel::loaded().then(Kernel::find).and_then(Result::ok) else {
+        return Ok(Vec::new());
+    };
+    let mut all = kernel.status(None, timeout).map_err(|e| e.to_string())?;
+    all.retain(|status| wanted.is_none_or(|name| name == status.name));
+    Ok(all)
+}
+
+/// The engines that listen in a folder.
+#[derive(Clone)]
+pub struct Engines {
+    folder: PathBuf,
+    answer_max: Duration,
+    /// How many threads wait for each engine.
+    waiting: Arc<Mutex<BTreeMap<String, usize>>>,
+}
+
+/// Connecting to an engine whose backlog is full blocks without a timeout. So many threads may do that for one engine.
+const WAITING_MAX: usize = 16;
+
+impl Engines {
+    /// The engines of this node, each of which has `answer_max` to answer.
+    pub fn new(answer_max: Duration) -> Self {
+        Self { folder: runtime_dir(), answer_max, waiting: Arc::default() }
+    }
+
+    /// Whether an engine was killed or has crashed, for a resource that has none.
+    pub fn has_died(&self, name: &str) -> bool {
+        EngineRecord::path(&self.socket(name)).exists()
+    }
+
+    fn socket(&self, name: &str) -> PathBuf {
+        self.folder.join(format!("{name}.sock"))
+    }
+
+    /// Asks all of them at once. Who has not answered in time does not answer.
+    pub fn answers(&self, names: BTreeSet<String>) -> BTreeMap<String, Answer> {
+        let (sender, receiver) = mpsc::channel();
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.retain(|_, count| *count > 0);
+        for name in &names {
+            let count = waiting.entry(name.clone()).or_default();
+            if *count >= WAITING_MAX {
+                continue;
+            }
+            let (engines, name, sender) = (self.clone(), name.clone(), sender.clone());
+            let asks = std::thread::Builder::new().spawn(move || {
+                let answer = engines.ask(&name);
+                let mut waiting = engines.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+                waiting.entry(name.clone()).and_modify(|count| *count -= 1);
+                let _ = sender.send((name, answer));
+            });
+            *count += usize::from(asks.is_ok());
+        }
+        drop(waiting);
+        drop(sender);
+        // The threads themselves give up a little earlier.
+        let deadline = Instant::now() + self.answer_max + Duration::from_secs(1);
+        let next = || receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok();
+        let mut answers: BTreeMap<String, Answer> = std::iter::from_fn(next).collect();
+        for name in names {
+            answers.entry(name).or_insert_with_key(|name| {
+                Answer::Silent(trouble::silent(name, "it takes no connection", None))
+            });
+        }
+        answers
+    }
+
+    fn ask(&self, name: &str) -> Answer {
+        let (socket, begun) = (self.socket(name), Instant::now());
+        let asked = Client::connect_path(name, &socket, self.answer_max)
+            .and_then(|mut engine| engine.status(self.answer_max.saturating_sub(begun.elapsed())));
+        match asked {
+            Ok(Some(status)) => Answer::Runs(Box::new(status)),
+            // It ends, or begins.
+            Ok(None) | Err(ClientError::NotRunning { .. } | ClientError::Closed { .. }) => Answer::None,
+            Err(error @ ClientError::Denied { .. }) => Answer::Denied(error),
+            Err(ClientError::Incompatible { version, .. }) => {
+                Answer::Silent(trouble::other_version(name, &version, process(&socket)))
+            }
+            Err(ClientError::Timeout { .. }) => {
+                let why = format!("it has not answered for {} s", self.answer_max.as_secs());
+                Answer::Silent(trouble::silent(name, &why, process(&socket)))
+            }
+            Err(error) => Answer::Silent(trouble::silent(name, &error.to_string(), process(&socket))),
+        }
+    }
+}
+
+/// The process that listens on a socket.
+fn process(socket: &Path) -> Option<i32> {
+    let engine = UnixStream::connect(socket).ok()?;
+    getsockopt(&engine, sockopt::PeerCredentials).ok().map(|peer| peer.pid())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use palisade_control::{PROTOCOL_VERSION, ServerMessage, encode};
+    use std::io::Write;
+    use std::os::unix::net::UnixListener;
+
+    /// One engine hangs, one ends while it is asked, one is of another version, and one has left its socket.
+    #[test]
+    fn no_engine_holds_up_the_others() {
+        let folder = tempfile::tempdir().unwrap();
+        let engines = Engines { folder: folder.path().to_owned(), ..Engines::new(Duration::from_secs(1)) };
+        let listen = |name: &str| UnixListener::bind(engines.socket(name)).unwrap();
+        let _hangs = listen("hangs");
+        let (ends, other) = (listen("ends"), listen("other"));
+        drop(listen("gone"));
+        std::thread::spawn(move || drop(ends.accept()));
+        std::thread::spawn(move || {
+            let hello = ServerMessage::Hello {
+                protocol: PROTOCOL_VERSION + 1,
+                resource: "other".to_owned(),
+                version: "9.9".to_owned(),
+            };
+            let (mut asker, _) = other.accept().unwrap();
+            asker.write_all(&encode(&hello).unwrap()).unwrap();
+            // It is asked for its number, too.
+            let _second = other.accept();
+        });
+
+        let begun = Instant::now();
+        let names = ["hangs", "ends", "other", "gone", "never"].map(str::to_owned);
+        let mut answers = engines.answers(names.into());
+        assert!(begun.elapsed() < Duration::from_secs(30));
+        for name in ["ends", "gone", "never"] {
+            assert!(matches!(answers.remove(name), Some(Answer::None)), "{name}");
+        }
+        let me = std::process::id();
+        for (name, text, first) in [
+            ("hangs", "it has not answered for 1 s", format!("kill -KILL {me}   # only if it stays so")),
+            ("other", "of version 9.9", format!("kill {me}")),
+        ] {
+            let Some(Answer::Silent(trouble)) = answers.remove(name) else { panic!("{name}") };
+            assert!(trouble.text.contains(text), "{trouble:?}");
+            assert_eq!(trouble.remedy, [first, format!("palisade drbdadm up {name}")]);
+        }
+    }
+}

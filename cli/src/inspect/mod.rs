@@ -1,0 +1,13 @@
+//! Commands that report state and change nothing. They also cover resources of the kernel's DRBD.
+
+pub mod doctor;
+mod engines;
+pub mod explain;
+pub mod fence;
+mod guarantee;
+pub mod lint;
+pub mod metrics;
+mod requests;
+pub mod top;
+pub mod trouble;
+pub mod watch;

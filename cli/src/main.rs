@@ -1,0 +1,56 @@
+//! The `palisade` program. It also runs as `drbdadm`, `drbdsetup` or `drbdmeta`, chosen by its name or its first argument.
+//!
+//! | module | commands |
+//! | --- | --- |
+//! | [`drbd_tools`] | `drbdadm`, `drbdsetup`, `drbdmeta`, `client` |
+//! | [`manage`] | `volume`, `split-brain`, `tls`, `example`, `upgrade-engine`, `notify`, `snapshot` |
+//! | [`inspect`] | `explain`, `doctor`, `lint`, `fence test`, `top`, `watch`, `metrics` |
+//! | [`generate`] | manual pages and shell completions |
+
+mod commands;
+mod drbd_tools;
+mod engines;
+mod generate;
+mod inspect;
+mod manage;
+mod minors;
+mod old_engines;
+mod output;
+mod progress;
+mod system;
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use drbd_tools::{adm, meta, setup};
+
+/// A tool of this program: its name and what it does with its arguments.
+type Tool = (&'static str, fn(&[String]) -> i32);
+
+const TOOLS: &[Tool] = &[("drbdadm", adm::main), ("drbdsetup", setup::main), ("drbdmeta", meta::main)];
+
+const EXIT_USAGE: i32 = 20;
+
+fn main() -> ExitCode {
+    let mut args = std::env::args_os().map(|a| a.to_string_lossy().into_owned());
+    let called = args.next().unwrap_or_default();
+    let called = Path::new(&called).file_name().map_or(called.clone(), |n| n.to_string_lossy().into_owned());
+    let mut args: Vec<String> = args.collect();
+    if let Some((_, run)) = tool(&called) {
+        return exit(run(&args));
+    }
+    let named = args.first().and_then(|name| tool(name));
+    if let Some((_, run)) = named {
+        args.remove(0);
+        return exit(run(&args));
+    }
+    exit(commands::main(&args))
+}
+
+fn tool(name: &str) -> Option<&'static Tool> {
+    TOOLS.iter().find(|(n, _)| *n == name)
+}
+
+fn exit(code: i32) -> ExitCode {
+    ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX))
+}

@@ -1,0 +1,328 @@
+//! `palisade example`: Pacemaker configurations for replicated volumes, with the names of the reader's `drbd.conf`.
+//!
+//! [`catalogue`] has each example once. The files in `crm-examples/` are what this command prints for the names of
+//! `crm-examples/conf`; a test keeps them equal.
+
+mod catalogue;
+mod cluster;
+mod crmsh;
+mod guest;
+mod needs;
+mod pcs;
+mod site;
+#[cfg(test)]
+mod tests;
+mod volume;
+mod xml;
+
+use std::fmt::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use clap::{Parser, ValueEnum};
+use palisade_conf::{BUNDLED_ENGINE, Config, FileSource, LoadOptions, MemorySource};
+
+use crate::output::{Failure, print, suggestion};
+use catalogue::{EXAMPLES, Example};
+use cluster::RoleNames;
+use needs::Line;
+use site::{Address, Given, Site};
+use volume::Volume;
+
+/// The printed example does not work with this `drbd.conf` yet.
+const EXIT_INCOMPLETE: i32 = 1;
+const EXIT_USAGE: i32 = crate::EXIT_USAGE;
+
+/// Print a Pacemaker configuration for a replicated volume
+///
+/// Without a name it lists the examples.
+#[derive(Debug, Parser)]
+#[command(
+    name = "example",
+    after_help = "Exit status: 0 printed, 1 printed and drbd.conf does not fit yet, 20 not printed."
+)]
+pub struct Args {
+    /// Which example
+    #[arg(value_name = "NAME")]
+    name: Option<String>,
+    /// Fill in this resource of drbd.conf; r0/1 is its volume 1
+    #[arg(short, long, value_name = "RESOURCE", requires = "name")]
+    resource: Option<String>,
+    /// Read this file in place of /etc/drbd.conf
+    #[arg(short, long, value_name = "FILE", requires = "resource", value_hint = clap::ValueHint::FilePath)]
+    config_file: Option<String>,
+    /// Whom it is for
+    #[arg(long, value_name = "FORM", default_value = "crmsh", requires = "name")]
+    format: Form,
+    /// Address that moves with the service, such as 10.0.0.100/24
+    #[arg(long, value_name = "ADDRESS", requires = "name")]
+    ip: Option<String>,
+    /// Where the file system is mounted
+    #[arg(long, value_name = "DIRECTORY", requires = "name", value_hint = clap::ValueHint::DirPath)]
+    mount: Option<String>,
+    /// Type of the file system
+    #[arg(long, value_name = "TYPE", requires = "name")]
+    fstype: Option<String>,
+    /// Release of Pacemaker, such as 2.0; without it the installed one
+    #[arg(long, value_name = "VERSION", requires = "name")]
+    pacemaker: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Form {
+    /// crm configure
+    Crmsh,
+    /// A shell script of pcs commands
+    Pcs,
+    /// The CIB, for cibadmin
+    Xml,
+    /// The virtual machine of an example that has one
+    Libvirt,
+}
+
+/// Prints an example or the list; gives the exit status.
+pub fn run(args: &Args) -> i32 {
+    let result = match &args.name {
+        None => {
+            print(&list());
+            Ok(0)
+        }
+        Some(name) => example(name, args),
+    };
+    result.unwrap_or_else(|text| Failure::new(EXIT_USAGE, format!("palisade example: {text}.")).report())
+}
+
+/// Every example with its purpose.
+fn list() -> String {
+    let mut out = String::new();
+    for example in EXAMPLES {
+        let _ = writeln!(out, "{:<24}{}", example.name, example.about);
+    }
+    out.push_str(
+        "\npalisade example NAME --resource RESOURCE prints one with the names of your drbd.conf.\n",
+    );
+    out
+}
+
+fn example(name: &str, args: &Args) -> Result<i32, String> {
+    let example = find(name)?;
+    let given = given(args)?;
+    let roles = roles(args.pacemaker.as_deref())?;
+    let volume = match &args.resource {
+        Some(resource) => configured(resource, args.config_file.as_deref())?,
+        None => sample(example)?,
+    };
+    if let Some(ip) = given.ip.map(|address| address.ip)
+        && !matches!(volume.shape, volume::Shape::Floating)
+        && let Some(node) = volume.owner_of(ip)
+    {
+        return Err(format!("{ip} is the address of {node}: the service needs one of its own"));
+    }
+    let site = Site::new(volume, given, roles);
+    let printed = printed(example, &site, args.format)?;
+    if let Some(option) = site.unused() {
+        return Err(format!("'{name}' has no use for {option}"));
+    }
+    print(&printed.text);
+    if args.resource.is_none() {
+        return Ok(0);
+    }
+    if site.invents_ip() && !matches!(site.volume.shape, volume::Shape::Floating) {
+        eprintln!("palisade example: {} is made up. Say with --ip which address clients use.", site.ip().ip);
+    }
+    let mut code = 0;
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-%+./:=@_".contains(c);
+    if !site.volume.resource.chars().all(is_allowed) {
+        let name = &site.volume.resource;
+        eprintln!("palisade example: ocf:palisade:drbd refuses the name \"{name}\": rename the resource.");
+        code = EXIT_INCOMPLETE;
+    }
+    for line in printed.needs.iter().filter(|line| !line.is_there) {
+        eprintln!("palisade example: '{}' in drbd.conf lacks: {}", site.volume.resource, line.text);
+        code = EXIT_INCOMPLETE;
+    }
+    Ok(code)
+}
+
+fn find(name: &str) -> Result<&'static Example, String> {
+    EXAMPLES.iter().find(|example| example.name == name).ok_or_else(|| {
+        let names = || EXAMPLES.iter().map(|example| example.name);
+        let known = names().collect::<Vec<_>>().join(", ");
+        format!("there is no example '{name}'.{} There are {known}", suggestion(name, names()))
+    })
+}
+
+fn given(args: &Args) -> Result<Given, String> {
+    if let Some(mount) = &args.mount
+        && (!mount.starts_with('/') || mount.trim_end_matches('/').is_empty())
+    {
+        return Err(format!("'{mount}' is no mount point: it takes a path such as /srv/data"));
+    }
+    // A line break would end a statement, and other control characters are not allowed in XML.
+    for text in [&args.mount, &args.fstype].into_iter().flatten() {
+        if text.is_empty() || text.contains(char::is_control) {
+            return Err(format!("{text:?} is empty or has characters that cannot be printed"));
+        }
+    }
+    Ok(Given {
+        mount: args.mount.as_ref().map(|mount| mount.trim_end_matches('/').to_owned()),
+        fstype: args.fstype.clone(),
+        ip: args.ip.as_deref().map(Address::parse).transpose()?,
+        // The sample without --resource is the same on every host.
+        postgresql: args.resource.as_ref().and_then(|_| postgresql_programs(Path::new("/usr"))),
+    })
+}
+
+/// The directory of the newest installed `pg_ctl`: Debian has one for each major release, others use `/usr/bin`.
+fn postgresql_programs(usr: &Path) -> Option<String> {
+    let releases = std::fs::read_dir(usr.join("lib/postgresql")).into_iter().flatten().flatten();
+    let mut releases: Vec<u32> =
+        releases.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    releases.sort_unstable();
+    let debian = releases.iter().rev().map(|release| usr.join(format!("lib/postgresql/{release}/bin")));
+    let found = debian.chain([usr.join("bin")]).find(|directory| directory.join("pg_ctl").is_file())?;
+    found.to_str().map(str::to_owned)
+}
+
+/// How the roles are called in the release that was named, else in the installed one, else today.
+fn roles(version: Option<&str>) -> Result<RoleNames, String> {
+    const TODAY: (u32, u32) = (3, 0);
+    let (major, minor) = match version {
+        Some(text) => {
+            release(text).ok_or_else(|| format!("'{text}' is no release of Pacemaker such as 2.1"))?
+        }
+        None => installed().unwrap_or(TODAY),
+    };
+    if major < 2 {
+        return Err(format!(
+            "Pacemaker {major}.{minor} has no promotable clones: the examples need 2.0 or later"
+        ));
+    }
+    Ok(RoleNames::of(major, minor))
+}
+
+/// The first two numbers of a version.
+fn release(text: &str) -> Option<(u32, u32)> {
+    let mut numbers = text.split(['.', '-', '+']);
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+fn installed() -> Option<(u32, u32)> {
+    // It is in sbin, which not every user's PATH has.
+    let mut programs = ["pacemakerd", "/usr/sbin/pacemakerd"].into_iter();
+    let output = programs.find_map(|program| {
+        Command::new(program).arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).output().ok()
+    })?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    release(text.lines().next()?.strip_prefix("Pacemaker ")?.trim())
+}
+
+/// The volume of the example's own `drbd.conf`.
+fn sample(example: &Example) -> Result<Volume, String> {
+    let sample = example.sample;
+    let source = MemorySource::new().with(sample.file, sample.text);
+    let config = Config::load(sample.file, &source).map_err(|error| error.to_string())?;
+    Volume::of(&config, sample.resource, None)
+}
+
+/// A volume of the reader's `drbd.conf`: `r0`, or `r0/1`.
+fn configured(wanted: &str, file: Option<&str>) -> Result<Volume, String> {
+    let (name, vnr) = match wanted.split_once('/') {
+        Some((name, vnr)) => {
+            let vnr = vnr.parse().map_err(|_| format!("'{vnr}' is no number of a volume"))?;
+            (name, Some(vnr))
+        }
+        None => (wanted, None),
+    };
+    let file = match file {
+        Some(file) => file.to_owned(),
+        None => palisade_conf::default_file("/etc", &FileSource).ok_or_else(|| {
+            "there is no /etc/drbd.conf. Write the resource first, or leave out --resource".to_owned()
+        })?,
+    };
+    let options = LoadOptions { module_version: Some(BUNDLED_ENGINE), ..LoadOptions::default() };
+    let config =
+        Config::load_for(&[name], &file, &FileSource, &options).map_err(|error| error.to_string())?;
+    if config.resource(name).is_none() {
+        let names = || config.resources().iter().map(|resource| resource.name.as_str());
+        let known = match names().collect::<Vec<_>>().join(", ") {
+            known if known.is_empty() => "It has none: write one first".to_owned(),
+            known => format!("It has {known}"),
+        };
+        let hint = suggestion(name, names());
+        return Err(format!("there is no resource '{name}' in {file}.{hint} {known}"));
+    }
+    Volume::of(&config, name, vnr)
+}
+
+/// What an example looks like.
+struct Printed {
+    text: String,
+    needs: Vec<Line>,
+}
+
+fn printed(example: &Example, site: &Site, form: Form) -> Result<Printed, String> {
+    let filled = (example.build)(site)?;
+    let needs: Vec<Line> = example.needs.iter().flat_map(|need| need.lines(&site.volume)).collect();
+    let body = match form {
+        Form::Crmsh => crmsh::text(&filled.cluster, site.roles),
+        Form::Pcs => pcs::text(&filled.cluster, site.roles),
+        Form::Xml => xml::text(&filled.cluster, site.roles),
+        Form::Libvirt => {
+            let guest = example.guest.ok_or_else(|| format!("'{}' has no virtual machine", example.name))?;
+            guest(site)
+        }
+    };
+    if form == Form::Libvirt {
+        return Ok(Printed { text: body, needs });
+    }
+    let head = comment(&[example.about.to_owned(), example.when.to_owned()], form);
+    let mut notes = filled.before;
+    if !needs.is_empty() {
+        notes.push(format!("drbd.conf needs in resource {}:", site.volume.resource));
+        notes.extend(needs.iter().map(|line| format!("    {}", line.text)));
+    }
+    notes.push(format!("Load it: {}", load(form)));
+    // They stand at the end, because crmsh keeps comments in the cluster with the resource that follows them.
+    let notes = comment(&notes, form);
+    Ok(Printed { text: format!("{head}{body}{notes}"), needs })
+}
+
+fn load(form: Form) -> &'static str {
+    match form {
+        Form::Crmsh | Form::Libvirt => "crm configure load update FILE",
+        Form::Pcs => "sh FILE",
+        Form::Xml => "cibadmin -M -c -o configuration -x FILE",
+    }
+}
+
+/// Lines that the cluster does not read.
+fn comment(lines: &[String], form: Form) -> String {
+    let mut out = String::new();
+    if form == Form::Xml {
+        out.push_str("<!--\n");
+        if lines.iter().any(|line| line.contains("--")) {
+            out.push_str("  Two dashes cannot stand in a comment of XML: write - - without the blank.\n");
+        }
+        for line in lines {
+            // Twice, because a row of dashes is replaced in pairs.
+            let line = line.replace("--", "- -").replace("--", "- -");
+            let _ = writeln!(out, "  {line}");
+        }
+        out.push_str("-->\n");
+        return out;
+    }
+    for line in lines {
+        let _ = writeln!(out, "# {line}");
+    }
+    out
+}
+
+/// A word that a shell reads as this text, whatever is in it.
+fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "%+,-./:=@_".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', "'\\''"))
+}

@@ -1,0 +1,374 @@
+//! What the node on which a command runs says to each node of a volume: one line of JSON for a task, and one for its
+//! answer. Secrets go this way and over no command line.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::manage::storage::Disk;
+use crate::manage::volume::layout::Layout;
+
+/// What a node is to do.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Task {
+    /// Keeps others from changing volumes there, until the end of the session. Answer: `()`.
+    Lock {
+        /// Who asks, in words.
+        who: String,
+    },
+    /// Answer: [`Facts`].
+    Look {
+        /// The volume that it is about.
+        name: String,
+        /// The disk that the volume is to get there.
+        disk: Option<Wanted>,
+    },
+    /// Notes what is to be done, so that it can be finished after a power cut. Answer: `()`.
+    Begin(Box<Note>),
+    /// Makes disk, file and metadata as noted, and brings the volume up. Answer: `()`.
+    Make {
+        /// Its name.
+        name: String,
+    },
+    /// The volume is about to hold data: from now on nothing of it is taken back. Answer: `()`.
+    Keep {
+        /// Its name.
+        name: String,
+    },
+    /// Gives the volume its first data generation. Answer: `()`.
+    First {
+        /// Its name.
+        name: String,
+        /// All disks read as zeroes.
+        equal: bool,
+    },
+    /// Answer: the state, if it runs ([`palisade_control::ResourceStatus`]).
+    State {
+        /// Its name.
+        name: String,
+    },
+    /// Another file for a volume that is there, which then runs as it says. Answer: `()`.
+    Adjust {
+        /// Its name.
+        name: String,
+        /// The file.
+        text: String,
+    },
+    /// The file of a volume. Answer: its path and text.
+    File {
+        /// Its name.
+        name: String,
+    },
+    /// Forgets a node that has left. Answer: `()`.
+    ForgetPeer {
+        /// The volume.
+        name: String,
+        /// Its node id.
+        id: u32,
+    },
+    /// Takes the volume down and removes its disk, file and note, as far as they are there. Answer: `()`.
+    Remove {
+        /// Its name.
+        name: String,
+        /// Also if it may hold data. Without that, only what was begun and holds none goes.
+        data: bool,
+    },
+    /// Fails if [`Task::Remove`] would, or if it would break something else. Changes nothing. Answer: the path of a
+    /// disk that would not be removed, if any.
+    CheckRemove {
+        /// The volume.
+        name: String,
+    },
+    /// Answer: [`Room`].
+    Room {
+        /// The volume.
+        name: String,
+    },
+    /// Makes the disk larger. Answer: `()`.
+    Grow {
+        /// The volume.
+        name: String,
+        /// What is to fit on it.
+        bytes: u64,
+    },
+    /// Changes the option `size` in the file of the volume. Answer: `()`.
+    SetSize {
+        /// The volume.
+        name: String,
+        /// The new size.
+        bytes: u64,
+    },
+    /// The volume takes the room that its disks have. Answer: `()`.
+    Resize {
+        /// Its name.
+        name: String,
+        /// The new part of all disks reads as zeroes.
+        equal: bool,
+    },
+    /// Flushes and freezes the file system where the volume is mounted, until [`Task::Resume`] or the end of the session.
+    /// Answer: `()`.
+    Freeze {
+        /// The volume.
+        name: String,
+    },
+    /// Holds writes back, until [`Task::Resume`] or the end of the session. Answer: `()`.
+    Suspend {
+        /// The volume.
+        name: String,
+    },
+    /// Answer: `()`.
+    Resume {
+        /// The volume.
+        name: String,
+    },
+    /// Fails if the name of the snapshot is taken. Answer: `()`.
+    CheckSnapshot {
+        /// The volume.
+        name: String,
+        /// What its name ends with.
+        label: String,
+    },
+    /// Removes the snapshots that this session has created. Answer: `()`.
+    DropSnapshots,
+    /// Answer: the name of the snapshot.
+    Snapshot {
+        /// The volume.
+        name: String,
+        /// What its name ends with.
+        label: String,
+    },
+    /// Fails if [`Task::Format`] lacks its program, or if [`Task::Mount`] would hide something. Answer: `()`.
+    CheckFilesystem {
+        /// The volume.
+        name: String,
+        /// `ext4` or `xfs`.
+        kind: String,
+        /// The mount point.
+        at: Option<String>,
+    },
+    /// Listens at an address for [`Task::Probe`] of the other nodes, or stops with `None`. Answer: `()`.
+    Listen(Option<SocketAddr>),
+    /// Answer: those of the addresses to which no TCP connection can be opened, each with the error.
+    Probe(Vec<SocketAddr>),
+    /// Makes a file system, unless the volume has one. Answer: `()`.
+    Format {
+        /// The volume.
+        name: String,
+        /// `ext4` or `xfs`.
+        kind: String,
+        /// This very command has created the volume.
+        #[serde(default)]
+        is_new: bool,
+    },
+    /// Mounts the volume. Answer: `()`.
+    Mount {
+        /// The volume.
+        name: String,
+        /// Where.
+        at: String,
+    },
+    /// Makes a mounted file system as large as its volume. Answer: where it is mounted, if it is.
+    Stretch {
+        /// The volume.
+        name: String,
+    },
+    /// Answer: [`Side`](crate::manage::split_brain::side::Side).
+    Side {
+        /// The resource.
+        name: String,
+    },
+    /// Answer: the files that lie at places of a volume.
+    Files {
+        /// The resource.
+        name: String,
+        /// Number of the volume.
+        volume: u16,
+        /// The places.
+        sectors: Vec<u64>,
+    },
+    /// Makes this node Secondary. Answer: `()`.
+    Demote {
+        /// The resource.
+        name: String,
+    },
+    /// Keeps a copy of each disk. Answer: the commands that show what is in them.
+    Copy {
+        /// The resource.
+        name: String,
+        /// What the names of the copies end with.
+        label: String,
+        /// Bytes that will be overwritten.
+        changes: u64,
+    },
+    /// Connects to a peer and takes its data in the place of the own. Answer: `()`.
+    GiveUp {
+        /// The resource.
+        name: String,
+        /// The peer.
+        peer: String,
+    },
+    /// Connects to a peer again. Answer: `()`.
+    Rejoin {
+        /// The resource.
+        name: String,
+        /// The peer.
+        peer: String,
+    },
+    /// The public half of the node's private key, as DER.
+    TlsKey {
+        /// Which certificates give way.
+        replace: Replace,
+    },
+    /// The node's certificate, and that of its authority. Answer: `()`.
+    TlsCertificate {
+        /// PEM.
+        authority: String,
+        /// PEM.
+        certificate: String,
+    },
+    /// Answer: [`Report`](palisade_tls::check::Report).
+    TlsShow {
+        /// How others call the node.
+        name: String,
+    },
+    /// Everything is done: the note goes, and the volume comes up at boot. Answer: `()`.
+    End {
+        /// The volume.
+        name: String,
+    },
+}
+
+impl Task {
+    /// Whether its time grows with the volume, so that no timeout fits. ssh still notices a node that is gone.
+    pub fn is_unbounded(&self) -> bool {
+        matches!(self, Self::Format { .. } | Self::Stretch { .. } | Self::Copy { .. } | Self::Freeze { .. })
+    }
+}
+
+/// Which certificates of a node others may replace.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Replace {
+    /// None that is there.
+    Nothing,
+    /// Those of this authority, whose certificate is here as PEM.
+    Of(String),
+    /// All, and the private key with them.
+    All,
+}
+
+/// A disk that is to be made.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Wanted {
+    /// In which pool; none: the only one.
+    pub pool: Option<String>,
+}
+
+/// What a node tells of itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Facts {
+    /// `uname -n`.
+    pub host: String,
+    /// Of this program.
+    pub version: String,
+    /// Milliseconds since 1970.
+    pub time_ms: u64,
+    /// Its addresses.
+    pub addresses: Vec<IpAddr>,
+    /// The address of the asking node, and its own one, as ssh sees them.
+    pub reached: Option<(IpAddr, IpAddr)>,
+    /// Minors that are taken.
+    pub minors: BTreeSet<u32>,
+    /// TCP ports that are taken.
+    pub ports: BTreeSet<u16>,
+    /// The volume, if it is configured there.
+    pub volume: Option<Result<Layout, String>>,
+    /// A mistake in the configuration.
+    pub mistake: Option<String>,
+    /// What keeps a new volume from having this name there, apart from its disk.
+    #[serde(default)]
+    pub obstacle: Option<String>,
+    /// The disk that was asked for.
+    pub disk: Option<Result<Place, String>>,
+    /// A container engine of that node has the volume.
+    #[serde(default)]
+    pub is_held: bool,
+    /// What was begun there with this volume and is not finished.
+    pub unfinished: Option<Note>,
+}
+
+/// Where a disk would be made.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Place {
+    /// The disk.
+    pub disk: Disk,
+    /// Bytes that are free in its pool.
+    pub free: u64,
+    /// It will read as zeroes.
+    pub is_zeroed: bool,
+    /// Something has that name already.
+    pub is_taken: bool,
+}
+
+/// The disk of a volume, and what is left where it is.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Room {
+    /// The pool, in words.
+    pub pool: String,
+    /// Bytes that are free there.
+    pub free: u64,
+    /// New parts of disks read as zeroes.
+    pub is_zeroed: bool,
+    /// Bytes of the disk.
+    pub bytes: u64,
+    /// Bytes of the volume.
+    pub volume_bytes: u64,
+}
+
+/// What a command does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// A new volume.
+    Create,
+    /// A new replica of a volume that is there.
+    Join,
+    /// The volume leaves this node.
+    Delete,
+}
+
+/// What one node has to do for a change. It is on its disk until the end of the change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Note {
+    /// The change.
+    pub change: Change,
+    /// The volume.
+    pub layout: Layout,
+    /// Its file.
+    pub text: String,
+    /// The node's own disk.
+    pub disk: Option<Disk>,
+    /// Set until the disk is known to exist: the tag by which it is told from one that was created by hand under the same
+    /// name while the command was interrupted.
+    #[serde(default)]
+    pub claim: Option<String>,
+    /// Of [`Change::Join`]: the node whose replica this one replaces.
+    #[serde(default)]
+    pub replaces: Option<String>,
+    /// Its metadata are made.
+    pub is_made: bool,
+    /// The volume may hold data.
+    pub is_kept: bool,
+}
+
+impl Note {
+    /// A change of which nothing is done yet.
+    pub fn new(change: Change, layout: Layout, text: String, disk: Option<Disk>) -> Self {
+        Self { change, layout, text, disk, claim: None, replaces: None, is_made: false, is_kept: false }
+    }
+
+    /// Whether the name of the disk was taken by something else before the disk was created.
+    pub fn has_foreign_disk(&self) -> Result<bool, String> {
+        let (Some(disk), Some(claim)) = (&self.disk, &self.claim) else { return Ok(false) };
+        Ok(disk.exists()? && !disk.has_claim(claim)?)
+    }
+}

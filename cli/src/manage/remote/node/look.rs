@@ -1,0 +1,164 @@
+//! What this node has, and what is taken there.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use palisade_conf::{Config, FileSource, MetaDisk, Resource};
+
+use super::{holders, note, tool};
+use crate::manage::durable;
+use crate::manage::remote::message::{Facts, Place, Wanted};
+use crate::manage::remote::nodes::is_own;
+use crate::manage::storage::{self, Disk};
+use crate::manage::volume::layout::Layout;
+
+/// Long enough for three SYNs.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub fn facts(name: &str, disk: Option<&Wanted>) -> Facts {
+    let (config, mut mistake) = match configuration() {
+        Ok(config) => (config, None),
+        Err(why) => (None, Some(why)),
+    };
+    let unfinished = note::read(name).unwrap_or_else(|why| {
+        mistake = Some(why);
+        None
+    });
+    let resource = config.as_ref().and_then(|config| config.resource(name));
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Facts {
+        host: crate::manage::remote::nodes::own_name(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        time_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
+        addresses: addresses(),
+        reached: std::env::var("SSH_CONNECTION").ok().and_then(|text| reached(&text)),
+        minors: minors(config.as_ref()),
+        ports: ports(config.as_ref()),
+        volume: resource.map(Layout::of),
+        mistake,
+        obstacle: (resource.is_none() && unfinished.is_none()).then(|| obstacle(name)).flatten(),
+        disk: disk.map(|wanted| place(name, wanted, config.as_ref())),
+        is_held: holders::is_held(name),
+        unfinished,
+    }
+}
+
+/// The configuration; none where there is no file yet.
+pub fn configuration() -> Result<Option<Config>, String> {
+    let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(None) };
+    Config::load(&file, &FileSource).map(Some).map_err(|e| e.to_string())
+}
+
+/// The file that `create` writes.
+pub fn file_of(name: &str) -> PathBuf {
+    Path::new("/etc/drbd.d").join(format!("{name}.res"))
+}
+
+/// What uses a name that no configured resource has.
+fn obstacle(name: &str) -> Option<String> {
+    let file = file_of(name);
+    if durable::exists(&file) {
+        return Some(format!("{} is there already, and stays as it is; choose another name", file.display()));
+    }
+    (tool::state(name) != Ok(None))
+        .then(|| format!("a resource '{name}' runs there that is not in drbd.conf; choose another name"))
+}
+
+/// The resources that have a path as disk or meta-disk on this node, whether or not it exists now.
+pub fn users<'c>(config: Option<&'c Config>, path: &Path) -> Vec<&'c str> {
+    let real = |path: &Path| std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let path = real(path);
+    let uses = |resource: &&Resource| {
+        let own = resource.body.hosts.iter().filter(|host| host.names().iter().any(|name| is_own(name)));
+        own.flat_map(|host| host.volumes.iter()).any(|volume| {
+            let meta = match &volume.meta_disk {
+                Some(MetaDisk::Flexible(device) | MetaDisk::Indexed { device, .. }) => Some(device),
+                _ => None,
+            };
+            volume.disk.iter().chain(meta).any(|disk| real(Path::new(disk.as_str())) == path)
+        })
+    };
+    config
+        .into_iter()
+        .flat_map(Config::resources)
+        .filter(uses)
+        .map(|resource| resource.name.as_str())
+        .collect()
+}
+
+fn place(name: &str, wanted: &Wanted, config: Option<&Config>) -> Result<Place, String> {
+    let pool = storage::choose(wanted.pool.as_deref())?;
+    let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
+    let disk = Disk { pool, name: name.to_owned() };
+    let is_taken = disk.exists()? || !users(config, &disk.path()).is_empty();
+    Ok(Place { disk, free, is_zeroed, is_taken })
+}
+
+/// The addresses to which no TCP connection can be opened, each with the error.
+pub fn unreachable(addresses: &[SocketAddr]) -> Vec<(SocketAddr, String)> {
+    let probe =
+        |at: &SocketAddr| Some((*at, TcpStream::connect_timeout(at, PROBE_TIMEOUT).err()?.to_string()));
+    std::thread::scope(|scope| {
+        let probes: Vec<_> = addresses.iter().map(|at| scope.spawn(move || probe(at))).collect();
+        probes.into_iter().filter_map(|probe| probe.join().ok().flatten()).collect()
+    })
+}
+
+fn addresses() -> Vec<IpAddr> {
+    let ip = |interface: nix::ifaddrs::InterfaceAddress| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
+    };
+    nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(ip).collect()
+}
+
+/// The asking node and this one, out of what sshd says: both addresses, each before its port.
+fn reached(connection: &str) -> Option<(IpAddr, IpAddr)> {
+    let words: Vec<&str> = connection.split_whitespace().collect();
+    let [asking, _, own, _] = words[..] else { return None };
+    Some((asking.parse().ok()?, own.parse().ok()?))
+}
+
+fn minors(config: Option<&Config>) -> BTreeSet<u32> {
+    let hosts = config.into_iter().flat_map(Config::resources).flat_map(|resource| &resource.body.hosts);
+    let configured = hosts.flat_map(|host| host.volumes.iter()).filter_map(|volume| volume.minor);
+    let names = std::fs::read_dir("/dev").into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let present = names.filter_map(|name| name.to_str()?.strip_prefix("drbd")?.parse().ok());
+    configured.chain(present).collect()
+}
+
+fn ports(config: Option<&Config>) -> BTreeSet<u16> {
+    let hosts = config.into_iter().flat_map(Config::resources).flat_map(|resource| &resource.body.hosts);
+    let configured = hosts.filter_map(|host| Some(host.address.as_ref()?.port));
+    let tables =
+        ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| std::fs::read_to_string(table).unwrap_or_default());
+    configured.chain(tables.iter().flat_map(|table| listening(table))).collect()
+}
+
+/// The ports of a table of `/proc/net` at which somebody listens.
+fn listening(table: &str) -> impl Iterator<Item = u16> {
+    const LISTEN: &str = "0A";
+    table.lines().filter_map(|line| {
+        let mut words = line.split_whitespace().skip(1);
+        let port = words.next()?.rsplit(':').next()?;
+        (words.nth(1)? == LISTEN).then(|| u16::from_str_radix(port, 16).ok())?
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_and_variables_are_understood() {
+        let table = "  sl  local_address rem_address   st tx_queue\n   0: 0100007F:1E6D 00000000:0000 0A 00000000\n   \
+                     1: 0100007F:1E6E 0100007F:D431 01 00000000\n";
+        assert_eq!(listening(table).collect::<Vec<_>>(), [7789]);
+        let found = reached("10.0.0.1 51234 10.0.0.2 22").unwrap();
+        assert_eq!(found, ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap()));
+        assert_eq!(reached("nonsense"), None);
+    }
+}

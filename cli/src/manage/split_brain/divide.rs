@@ -1,0 +1,215 @@
+//! Which nodes of a resource are divided, and what each of them wrote alone.
+
+use std::collections::BTreeSet;
+
+use palisade_conf::{Config, FileSource, HostKind, hostnames_equal};
+use palisade_control::{ConnectionStatus, Term};
+use serde::Serialize;
+
+use super::side::{Run, Side};
+use crate::manage::remote::message::Task;
+use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::volume::Outcome;
+
+/// Sessions with the nodes of a resource, and what they told.
+pub struct Sides {
+    pub nodes: Nodes,
+    pub told: Vec<(String, Side)>,
+    /// Why others tell nothing.
+    pub silent: Vec<String>,
+}
+
+/// What one node of two wrote without the other.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Alone {
+    pub node: String,
+    /// Since when it is alone, in seconds since 1970; absent if the node does not know.
+    pub since: Option<u64>,
+    /// When it was Primary meanwhile.
+    pub primary: Vec<Term>,
+    /// Empty if the node does not answer.
+    pub volumes: Vec<Changed>,
+}
+
+/// What changed on a volume of one side.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Changed {
+    pub volume: u16,
+    /// Start and length of each run, in sectors.
+    #[serde(skip)]
+    pub runs: Vec<Run>,
+    pub bytes: u64,
+    /// Of these the other side changed as well.
+    pub both: u64,
+    /// Files that lie there; absent if nobody can tell.
+    pub files: Option<Vec<String>>,
+    /// Why there are no files, or not all.
+    pub remark: Option<String>,
+}
+
+/// Two nodes that went on without each other.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Division {
+    pub sides: [Alone; 2],
+}
+
+impl Sides {
+    /// Asks all nodes that the configuration of this one names.
+    pub fn ask(name: &str, what: &str) -> Outcome<Self> {
+        let hosts = hosts(name)?;
+        let who = format!("'palisade split-brain {what} {name}'");
+        let (nodes, mut silent) = Nodes::reach(&hosts, &who);
+        let mut told = Vec::new();
+        for node in &nodes.0 {
+            match node.ask::<Side>(&Task::Side { name: name.to_owned() }) {
+                Ok(side) => told.push((node.name.clone(), side)),
+                Err(why) => silent.push(why),
+            }
+        }
+        if told.is_empty() { Err(silent) } else { Ok(Self { nodes, told, silent }) }
+    }
+
+    /// The pairs of nodes that are divided, as either of them says.
+    pub fn divisions(&self) -> Vec<Division> {
+        let mut found = Vec::new();
+        for (at, (first, one)) in self.told.iter().enumerate() {
+            for (second, other) in &self.told[at + 1..] {
+                let (there, back) = (one.towards(second), other.towards(first));
+                if [there, back].into_iter().flatten().any(|connection| connection.split_brain) {
+                    found.push(Division::of([(first, one, there), (second, other, back)]));
+                }
+            }
+            // Of a node that tells nothing itself, this one may know that it is divided from it.
+            let is_silent = |name: &str| !self.told.iter().any(|(told, _)| hostnames_equal(told, name));
+            let lost = one.state.connections.iter().filter(|peer| peer.split_brain && is_silent(&peer.name));
+            found.extend(lost.map(|peer| {
+                let unknown = Alone { node: peer.name.clone(), ..Alone::default() };
+                Division { sides: [Alone::of(first, one, Some(peer)), unknown] }
+            }));
+        }
+        found
+    }
+
+    pub fn node(&self, name: &str) -> Outcome<&Node> {
+        self.nodes.get(name)
+    }
+}
+
+impl Division {
+    fn of(sides: [(&String, &Side, Option<&ConnectionStatus>); 2]) -> Self {
+        let mut sides = sides.map(|(name, side, peer)| Alone::of(name, side, peer));
+        let [one, other] = &mut sides;
+        for volume in &mut one.volumes {
+            let Some(same) = other.volumes.iter_mut().find(|same| same.volume == volume.volume) else {
+                continue;
+            };
+            volume.both = common(&volume.runs, &same.runs) * 512;
+            same.both = volume.both;
+        }
+        Self { sides }
+    }
+}
+
+impl Alone {
+    fn of(name: &str, side: &Side, peer: Option<&ConnectionStatus>) -> Self {
+        let id = peer.map(|peer| peer.peer_node_id);
+        let history = side.state.history.as_ref();
+        let since = id.and_then(|id| Some(history?.peers.get(&id)?.since));
+        let terms = history.iter().flat_map(|history| &history.primary);
+        let meanwhile =
+            |term: &&Term| term.until.is_none_or(|until| since.is_none_or(|since| until >= since));
+        // The engine has counted all changes, also those beyond the runs that a node tells.
+        let out_of_sync = |volume| {
+            let devices = peer.into_iter().flat_map(|peer| &peer.peer_devices);
+            devices.filter(|device| device.volume == volume).map(|device| device.out_of_sync).sum::<u64>()
+        };
+        let changed = side.changed.iter().filter(|changed| Some(changed.peer) == id);
+        Self {
+            node: name.to_owned(),
+            since,
+            primary: terms.filter(meanwhile).cloned().collect(),
+            volumes: changed
+                .map(|changed| Changed {
+                    volume: changed.volume,
+                    bytes: out_of_sync(changed.volume) * 1024,
+                    runs: changed.runs.clone(),
+                    remark: changed.is_cut.then(|| "there are more changes than can be listed".to_owned()),
+                    ..Changed::default()
+                })
+                .collect(),
+        }
+    }
+}
+
+/// All nodes of a resource, as the configuration of this one names them.
+fn hosts(name: &str) -> Outcome<BTreeSet<String>> {
+    let none = || vec![format!("there is no resource '{name}' in the configuration of this node")];
+    let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(none)?;
+    let config = Config::load(&file, &FileSource).map_err(|e| vec![e.to_string()])?;
+    let resource = config.resource(name).ok_or_else(none)?;
+    let names = resource.body.hosts.iter().filter_map(|host| match &host.kind {
+        HostKind::On(names) => names.first().map(ToString::to_string),
+        _ => None,
+    });
+    let names: BTreeSet<String> = names.collect();
+    let unnamed =
+        || vec![format!("'{name}' does not name its nodes by 'on': resolve it by hand (operate.md)")];
+    if names.len() > 1 { Ok(names) } else { Err(unnamed()) }
+}
+
+/// Sectors that are in both.
+fn common(one: &[Run], other: &[Run]) -> u64 {
+    let (mut one, mut other) = (one.iter().peekable(), other.iter().peekable());
+    let mut sum = 0;
+    while let (Some(&&(a, a_len)), Some(&&(b, b_len))) = (one.peek(), other.peek()) {
+        let (a_end, b_end) = (a + a_len, b + b_len);
+        sum += a_end.min(b_end).saturating_sub(a.max(b));
+        if a_end < b_end {
+            one.next()
+        } else {
+            other.next()
+        };
+    }
+    sum
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_both_changed_is_counted_once() {
+        assert_eq!(common(&[(0, 8), (16, 8), (100, 50)], &[(4, 16), (99, 2), (140, 100)]), 4 + 4 + 1 + 10);
+        assert_eq!(common(&[(0, 8)], &[]), 0);
+    }
+
+    #[test]
+    fn a_division_needs_the_word_of_one_side_only() {
+        let side = |peer: &str, id: i32, split: bool| {
+            let text = format!(
+                r#"{{"state": {{"name": "r0", "role": "Primary", "history": {{"peers": {{"{id}": {{"since": 100}}}},
+                    "primary": [{{"from": 1, "until": 99}}, {{"from": 50, "until": 150}}, {{"from": 200}}]}}, "connections": [
+                    {{"peer-node-id": {id}, "name": "{peer}", "connection-state": "StandAlone", "peer-role": "Unknown",
+                    "split-brain": {split}, "peer_devices": [{{"volume": 0, "replication-state": "Off",
+                    "peer-disk-state": "DUnknown", "out-of-sync": 8}}]}}]}}, "changed": [{{"peer": {id}, "volume": 0, "runs": [[0, 16]],
+                    "is_cut": false}}], "used": [], "copies": []}}"#
+            );
+            serde_json::from_str::<Side>(&text).unwrap()
+        };
+        let sides = |split| Sides {
+            nodes: Nodes(Vec::new()),
+            told: vec![("alice".into(), side("bob", 1, split)), ("bob".into(), side("alice", 0, false))],
+            silent: Vec::new(),
+        };
+        assert_eq!(sides(false).divisions(), []);
+        let [division] = &sides(true).divisions()[..] else { panic!() };
+        let alice = &division.sides[0];
+        assert_eq!((alice.since, alice.primary.len()), (Some(100), 2));
+        assert_eq!((alice.volumes[0].bytes, alice.volumes[0].both), (8192, 8192));
+
+        let mut alone = sides(true);
+        alone.told.pop();
+        let [division] = &alone.divisions()[..] else { panic!() };
+        assert_eq!((division.sides[1].node.as_str(), division.sides[1].volumes.len()), ("bob", 0));
+    }
+}

@@ -1,0 +1,42 @@
+//! `palisade split-brain`: what two nodes wrote without each other, and how one of them gives way.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | [`show`] | tells what differs, for people and for programs |
+//! | [`resolve`] | has one side give its changes up, and keeps a copy of them |
+//! | [`divide`] | which nodes are divided, and what each wrote alone |
+//! | [`side`] | the part that runs on each node |
+//! | [`files`] | which files lie in blocks |
+
+mod divide;
+mod files;
+mod resolve;
+mod show;
+pub mod side;
+
+use clap::{Args as ClapArgs, Subcommand};
+
+/// Shows what two nodes wrote without each other, and has one of them give way
+///
+/// The other nodes are reached by ssh, as root.
+#[derive(Debug, ClapArgs)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Show(show::Args),
+    Resolve(resolve::Args),
+}
+
+/// Runs a command; prints, and gives the exit status.
+#[must_use]
+pub fn run(args: &Args) -> i32 {
+    let result = match &args.command {
+        Command::Show(args) => show::run(args),
+        Command::Resolve(args) => resolve::run(args),
+    };
+    crate::manage::ended("split-brain", result)
+}

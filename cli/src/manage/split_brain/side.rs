@@ -1,0 +1,160 @@
+//! What each node does for the commands.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use palisade_control::{
+    Client, Command, ConnectionState, ConnectionStatus, Differences, Payload, Reply, ResourceStatus, Role,
+};
+use serde::{Deserialize, Serialize};
+
+use super::files;
+use crate::manage::remote::node::filesystem::Mount;
+use crate::manage::remote::node::{filesystem, tool};
+use crate::manage::storage::Disk;
+
+/// Longest time for an answer of the engine.
+const ANSWER_MAX: Duration = Duration::from_secs(30);
+
+/// Runs that are told at most. A volume whose blocks were written at random has one for each.
+const RUNS_MAX: usize = 200_000;
+
+/// Start and length in sectors.
+pub type Run = (u64, u64);
+
+/// What a node tells of its side.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Side {
+    /// Its state.
+    pub state: ResourceStatus,
+    /// What it wrote without peers that are not connected.
+    pub changed: Vec<ChangedRuns>,
+    /// Where its devices are mounted, or that they are in use.
+    pub used: Vec<String>,
+    /// For each volume: where a copy of its disk would be made, or why there can be none.
+    pub copies: Vec<Result<String, String>>,
+}
+
+/// What a node wrote on a volume without a peer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ChangedRuns {
+    /// Node id of the peer.
+    pub peer: i32,
+    /// Number of the volume.
+    pub volume: u16,
+    /// In the order of the device.
+    pub runs: Vec<Run>,
+    /// There are more.
+    pub is_cut: bool,
+}
+
+impl Side {
+    /// Its connection to the node with a name.
+    pub fn towards(&self, node: &str) -> Option<&ConnectionStatus> {
+        self.state.connections.iter().find(|peer| palisade_conf::hostnames_equal(&peer.name, node))
+    }
+}
+
+fn state(name: &str) -> Result<ResourceStatus, String> {
+    tool::state(name)?.ok_or_else(|| format!("'{name}' does not run: drbdadm up {name}"))
+}
+
+/// Everything about this side of a resource.
+pub fn tell(name: &str) -> Result<Side, String> {
+    let state = state(name)?;
+    let mut changed = Vec::new();
+    for peer in state.connections.iter().filter(|c| c.connection_state != ConnectionState::Connected) {
+        for device in state.devices.iter().filter(|device| device.backing_dev.is_some()) {
+            let (runs, is_cut) = runs(name, peer.peer_node_id, device.volume)?;
+            changed.push(ChangedRuns { peer: peer.peer_node_id, volume: device.volume, runs, is_cut });
+        }
+    }
+    let (used, copies) = (used(&state)?, disks(&state).map(|disk| Ok(disk?.pool.to_string())).collect());
+    Ok(Side { state, changed, used, copies })
+}
+
+fn runs(name: &str, peer: i32, volume: u16) -> Result<(Vec<Run>, bool), String> {
+    let peer_node_id = u8::try_from(peer).map_err(|_| format!("{peer} is no node id"))?;
+    let mut client = Client::connect(name, ANSWER_MAX).map_err(|e| e.to_string())?;
+    let mut runs: Vec<Run> = Vec::new();
+    let mut next = Some(0);
+    while let Some(start_sector) = next {
+        if runs.len() >= RUNS_MAX {
+            return Ok((runs, true));
+        }
+        let ask = Command::Differences { peer_node_id, volume, start_sector };
+        let answer = client.call(ask, ANSWER_MAX).map_err(|e| e.to_string())?;
+        let Reply::Ok { payload: Payload::Differences(Differences { runs: more, next: further }), .. } =
+            answer
+        else {
+            return Err(format!(
+                "the engine of '{name}' is older than this command: palisade upgrade-engine"
+            ));
+        };
+        runs.extend(more);
+        next = further;
+    }
+    Ok((runs, false))
+}
+
+/// Where the devices of a resource are mounted, or that somebody has them open.
+fn used(state: &ResourceStatus) -> Result<Vec<String>, String> {
+    let mut used = Vec::new();
+    for device in state.devices.iter().filter(|device| device.open == Some(true)) {
+        let path = PathBuf::from(format!("/dev/drbd{}", device.minor));
+        used.push(match filesystem::mounts(&path)?.first() {
+            Some(Mount { at, .. }) => format!("{} is mounted at {at}: umount {at}", path.display()),
+            None => format!("{} is in use: end what uses it (fuser -v {0})", path.display()),
+        });
+    }
+    Ok(used)
+}
+
+/// The disks of a resource here.
+fn disks(state: &ResourceStatus) -> impl Iterator<Item = Result<Disk, String>> {
+    state
+        .devices
+        .iter()
+        .filter_map(|device| device.backing_dev.as_ref())
+        .map(|disk| Disk::at(Path::new(disk)))
+}
+
+/// The files at places of a volume.
+pub fn files(name: &str, volume: u16, sectors: &[u64]) -> Result<Vec<String>, String> {
+    let state = state(name)?;
+    let disk = state.device(volume).and_then(|device| device.backing_dev.as_ref());
+    super::files::at(Path::new(disk.ok_or("there is no disk")?), sectors)
+}
+
+/// Nobody writes to this side any more.
+pub fn demote(name: &str) -> Result<(), String> {
+    let state = state(name)?;
+    if let Some(used) = used(&state)?.first() {
+        return Err(used.clone());
+    }
+    if state.role == Role::Primary { tool::drbdadm(&["secondary", name]).map(drop) } else { Ok(()) }
+}
+
+/// Keeps a copy of each disk; gives the commands that show what is in them.
+pub fn copy(name: &str, label: &str, changes: u64) -> Result<Vec<String>, String> {
+    let copy = |disk: Disk| disk.copy(label, changes, &files::mount_options(&disk.path()));
+    disks(&state(name)?).map(|disk| copy(disk?)).collect()
+}
+
+/// Connects to a peer and takes its data.
+pub fn give_up(name: &str, peer: &str) -> Result<(), String> {
+    let connection = format!("{name}:{peer}");
+    tool::drbdadm(&["disconnect", &connection])?;
+    tool::drbdadm(&["connect", "--discard-my-data", &connection]).map(drop)
+}
+
+/// Connects to a peer again, if the connection was given up.
+pub fn rejoin(name: &str, peer: &str) -> Result<(), String> {
+    let state = state(name)?;
+    let connection = state.connections.iter().find(|c| palisade_conf::hostnames_equal(&c.name, peer));
+    match connection.map(|connection| connection.connection_state) {
+        None => Err(format!("'{name}' has no connection to {peer}")),
+        Some(ConnectionState::StandAlone) => tool::drbdadm(&["connect", &format!("{name}:{peer}")]).map(drop),
+        Some(_) => Ok(()),
+    }
+}

@@ -1,0 +1,261 @@
+//! `palisade tls init` and `palisade tls renew`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use clap::Args as ClapArgs;
+use palisade_conf::{Config, FileSource, Host, HostKind};
+use palisade_tls::authority::{Authority, new_key, public_key, read};
+use palisade_tls::date;
+
+use super::{authority, side};
+use crate::manage::durable::{self, PRIVATE, PUBLIC};
+use crate::manage::remote::message::{Replace, Task};
+use crate::manage::remote::nodes::{Nodes, is_own};
+use crate::manage::volume::Outcome;
+
+/// Certificates are made for a node on which nobody renews them for years. `palisade doctor` warns before their end.
+const DAYS: &str = "1095";
+
+/// Make an authority for this cluster, and a certificate for each node
+///
+/// Without --ssh this node gets its files, and those for the others are left in a folder, with a line for each that says
+/// where they go.
+#[derive(Debug, ClapArgs)]
+pub struct Init {
+    #[command(flatten)]
+    nodes: Wanted,
+    /// Replace an existing authority, and existing certificates, trust stores and private keys
+    #[arg(long)]
+    force: bool,
+}
+
+/// Replace the certificates by others that hold longer, and make those of new nodes
+///
+/// Connections that run go on. The private keys stay.
+#[derive(Debug, ClapArgs)]
+pub struct Renew {
+    #[command(flatten)]
+    nodes: Wanted,
+    /// Also replace certificates, trust stores and private keys that are not of this authority
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Debug, ClapArgs)]
+struct Wanted {
+    /// The nodes, as drbd.conf calls them; all that it names, if not given
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    on: Vec<String>,
+    /// Install the files on all nodes, by ssh as root
+    #[arg(long)]
+    ssh: bool,
+    /// How long the certificates hold
+    #[arg(long, default_value = DAYS, value_parser = clap::value_parser!(u32).range(1..=10_950))]
+    days: u32,
+}
+
+/// The names of a host, the usual one first.
+pub type Names = Vec<String>;
+
+impl Wanted {
+    /// All names of each node.
+    fn names(&self) -> Result<BTreeMap<String, Names>, String> {
+        let mut names = configured()?;
+        let given: Vec<&String> = self.on.iter().filter(|node| !node.is_empty()).collect();
+        let is_valid = |node: &String| names.contains_key(node) || is_host_name(node);
+        if let Some(node) = given
+            .iter()
+            .copied()
+            .find(|node| !is_valid(node))
+            .or(self.on.first().filter(|_| given.is_empty()))
+        {
+            return Err(format!(
+                "--on: invalid node name '{}'; use the name that 'uname -n' prints",
+                node.escape_debug()
+            ));
+        }
+        if !given.is_empty() {
+            let mut names_of = |node: &String| names.remove(node).unwrap_or_else(|| vec![node.clone()]);
+            names = given.into_iter().map(|node| (node.clone(), names_of(node))).collect();
+        }
+        if names.is_empty() {
+            return Err("drbd.conf names no host; name the nodes with --on".to_owned());
+        }
+        Ok(names)
+    }
+}
+
+/// The name also becomes that of a directory beside the authority's files.
+fn is_host_name(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+}
+
+/// The hosts of drbd.conf, by their first names.
+pub fn configured() -> Result<BTreeMap<String, Names>, String> {
+    let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(BTreeMap::new()) };
+    let config = Config::load(&file, &FileSource).map_err(|e| e.to_string())?;
+    Ok(hosts_of(&config))
+}
+
+fn hosts_of(config: &Config) -> BTreeMap<String, Names> {
+    let mut hosts = BTreeMap::<String, Names>::new();
+    let sections = || config.resources().iter().flat_map(|resource| &resource.body.hosts);
+    // A peer calls a section by all its names, joined.
+    let joined = |host: &Host| host.names().join("_");
+    for host in sections().filter(|host| matches!(host.kind, HostKind::On(_) | HostKind::Floating(_))) {
+        let names = host.names();
+        let Some(first) = names.first() else { continue };
+        let all = hosts.entry(first.to_string()).or_default();
+        all.extend(names.iter().map(ToString::to_string).chain([joined(host)]));
+    }
+    // Any host of the lower resource may run the stacked one.
+    for stacked in sections().filter(|host| matches!(host.kind, HostKind::Stacked { .. })) {
+        let is_below =
+            |names: &Names| stacked.names().iter().any(|lower| names.iter().any(|name| name == lower));
+        hosts.values_mut().filter(|names| is_below(names)).for_each(|names| names.push(joined(stacked)));
+    }
+    for names in hosts.values_mut() {
+        let mut seen = BTreeSet::new();
+        names.retain(|name| seen.insert(name.clone()));
+    }
+    hosts
+}
+
+pub fn init(args: &Init) -> Outcome {
+    let names = args.nodes.names().map_err(|why| vec![why])?;
+    if authority::is_here() && !args.force {
+        return Err(vec![
+            "there is an authority on this node already. 'palisade tls renew' makes new certificates with it; --force \
+             replaces it, and the nodes connect again when all have their new files"
+                .to_owned(),
+        ]);
+    }
+    if let Some(path) = authority::leftover(names.keys()).filter(|_| !args.force) {
+        return Err(vec![format!(
+            "{} exists already. Move it away, or replace it with --force",
+            path.display()
+        )]);
+    }
+    // The keys first: a node that cannot be reached, or has certificates of its own, is found before anything changes.
+    let replace = if args.force { Replace::All } else { Replace::Nothing };
+    let keys = Reached::keys(&args.nodes, &names, &replace)?;
+    let cluster = names.keys().cloned().collect::<Vec<_>>().join(", ");
+    let (authority, certificate) = authority::make(&cluster).map_err(|why| vec![why])?;
+    keys.issue(&authority, &certificate, &names, args.nodes.days)?;
+    println!(
+        "Next, on each node: add 'tls yes;' to a 'net' section, run 'drbdadm adjust all', and reconnect"
+    );
+    Ok(())
+}
+
+pub fn renew(args: &Renew) -> Outcome {
+    let names = args.nodes.names().map_err(|why| vec![why])?;
+    let (authority, certificate) = authority::open().map_err(|why| vec![why])?;
+    let replace = if args.force { Replace::All } else { Replace::Of(certificate.clone()) };
+    Reached::keys(&args.nodes, &names, &replace)?.issue(&authority, &certificate, &names, args.nodes.days)
+}
+
+/// The nodes that get their files at once, with their public keys.
+struct Reached {
+    nodes: Nodes,
+    keys: BTreeMap<String, Vec<u8>>,
+}
+
+impl Reached {
+    fn keys(
+        wanted: &Wanted,
+        names: &BTreeMap<String, Names>,
+        replace: &Replace,
+    ) -> Result<Self, Vec<String>> {
+        let there: BTreeSet<String> =
+            names.keys().filter(|name| wanted.ssh || is_own(name)).cloned().collect();
+        let nodes = Nodes::connect(&there, "'palisade tls'")?;
+        let keys = nodes.each(|_| Some(Task::TlsKey { replace: replace.clone() }))?;
+        Ok(Self { nodes, keys: keys.into_iter().collect() })
+    }
+
+    fn issue(
+        &self,
+        authority: &Authority,
+        store: &str,
+        names: &BTreeMap<String, Names>,
+        days: u32,
+    ) -> Outcome {
+        let now = palisade_tls::now();
+        let mut signed = BTreeMap::new();
+        for (node, names) in names {
+            let key = match self.keys.get(node) {
+                Some(key) => key.clone(),
+                None => key_for(node).map_err(|why| vec![why])?,
+            };
+            signed.insert(node, authority.sign(names, &key, days, now).map_err(|e| vec![e.to_string()])?);
+        }
+        let take = |name: &String| {
+            Some(Task::TlsCertificate { authority: store.to_owned(), certificate: signed.get(name)?.clone() })
+        };
+        self.nodes.each::<()>(|node| take(&node.name))?;
+        for (node, certificate) in &signed {
+            let until = read(certificate).map_or_else(String::new, |told| date(told.ends));
+            if self.keys.contains_key(*node) {
+                println!("{node}: has its certificate, which holds until {until}");
+                continue;
+            }
+            let folder = authority::folder_for(node);
+            let files = [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &side::configuration())];
+            for (file, text) in files {
+                durable::write(&folder.join(file), text, PUBLIC).map_err(|why| vec![why])?;
+            }
+            let (from, to) = (folder.display(), side::FOLDER);
+            if folder.join("tls.key").exists() {
+                println!(
+                    "{node}: copy ca.crt, tls.crt and tls.key from {from} to {to} there, and add the lines of tlshd.conf \
+                     to /etc/tlshd.conf; then remove {from}/tls.key here. The certificate holds until {until}"
+                );
+            } else {
+                println!("{node}: copy ca.crt and tls.crt from {from} to {to} there (until {until})");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The public key of a node that gets its files by hand. Its certificate stays here, and the key goes.
+fn key_for(node: &str) -> Result<Vec<u8>, String> {
+    let folder = authority::folder_for(node);
+    let before = fs::read_to_string(folder.join("tls.crt")).ok().and_then(|text| read(&text));
+    if let Some(told) = before {
+        return Ok(told.key);
+    }
+    if let Ok(key) = fs::read_to_string(folder.join("tls.key")) {
+        return public_key(&key).map_err(|e| format!("{}/tls.key: {e}", folder.display()));
+    }
+    let key = new_key().map_err(|e| e.to_string())?;
+    durable::write(&folder.join("tls.key"), &key, PRIVATE)?;
+    public_key(&key).map_err(|e| e.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use palisade_conf::MemorySource;
+
+    #[test]
+    fn a_certificate_has_every_name_that_peers_use() {
+        let text = "resource d { device minor 1; disk /dev/vdb; meta-disk internal;
+                on alice alice.example { address 10.0.0.1:7789; } on bob { address 10.0.0.2:7789; } }
+            resource e { device minor 2; disk /dev/vdc; meta-disk internal;
+                on alice { address 10.0.0.1:7791; } on charlie { address 10.0.0.3:7791; } }
+            resource far { device minor 10; meta-disk internal;
+                stacked-on-top-of d { address 10.0.1.1:7790; }
+                on charlie { disk /dev/vdb; address 10.0.1.3:7790; } }";
+        let hosts = hosts_of(&Config::load("/c", &MemorySource::new().with("/c", text)).unwrap());
+        assert_eq!(
+            hosts["alice"],
+            ["alice", "alice.example", "alice_alice.example", "alice_alice.example_bob"]
+        );
+        assert_eq!(hosts["bob"], ["bob", "alice_alice.example_bob"]);
+        assert_eq!(hosts["charlie"], ["charlie"]);
+    }
+}

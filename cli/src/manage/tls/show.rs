@@ -1,0 +1,76 @@
+//! `palisade tls show`.
+
+use std::collections::BTreeSet;
+
+use clap::Args as ClapArgs;
+use palisade_tls::check::Report;
+use palisade_tls::date;
+
+use super::issue::configured;
+use super::side;
+use crate::manage::remote::message::Task;
+use crate::manage::remote::nodes::{Nodes, is_own};
+use crate::manage::volume::Outcome;
+
+/// Tell until when the certificates of this node hold, and what is wrong with them
+///
+/// It ends with 1 if no encrypted connection can be made.
+#[derive(Debug, ClapArgs)]
+pub struct Args {
+    /// Ask all nodes of drbd.conf, by ssh as root
+    #[arg(long)]
+    ssh: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub fn run(args: &Args) -> Outcome {
+    let known = configured().map_err(|why| vec![why])?;
+    let own = crate::manage::remote::nodes::own_name();
+    let own = known.keys().find(|name| is_own(name)).cloned().unwrap_or(own);
+    let (reports, mut reasons) = if args.ssh {
+        let all: BTreeSet<String> = known.into_keys().chain([own]).collect();
+        let (nodes, reasons) = Nodes::reach(&all, "'palisade tls'");
+        (nodes.each(|node| Some(Task::TlsShow { name: node.name.clone() }))?, reasons)
+    } else {
+        (vec![(own.clone(), side::tell(&own))], Vec::new())
+    };
+    if args.json {
+        let text = serde_json::to_string_pretty(
+            &reports.iter().cloned().collect::<std::collections::BTreeMap<_, _>>(),
+        );
+        println!("{}", text.map_err(|e| vec![e.to_string()])?);
+    } else {
+        reports.iter().for_each(|(node, report)| print!("{}", text(node, report)));
+    }
+    let errors = reports.iter().flat_map(|(node, report)| {
+        report
+            .troubles
+            .iter()
+            .filter(|trouble| trouble.is_error)
+            .map(move |trouble| format!("{node}: {}", trouble.text))
+    });
+    reasons.extend(errors);
+    if reasons.is_empty() { Ok(()) } else { Err(reasons) }
+}
+
+/// Errors are told at the end, by whoever runs the command.
+fn text(node: &str, report: &Report) -> String {
+    let mut text = String::new();
+    for used in &report.used {
+        let told = &used.told;
+        let what = if told.is_authority { "authority" } else { "certificate" };
+        let (names, until) = (told.names.join(", "), date(told.ends));
+        text += &format!("{node}: {what} of {names} holds until {until} ({})\n", used.at);
+    }
+    for trouble in &report.troubles {
+        if !trouble.is_error {
+            text += &format!("{node}: {}\n", trouble.text);
+        }
+        if !trouble.mend.is_empty() {
+            text += &format!("    {}\n", trouble.mend);
+        }
+    }
+    text
+}

@@ -1,0 +1,221 @@
+//! What a new volume, or a new replica, gets on its nodes. Everything that speaks against it is found before anything is
+//! changed.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::Range;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::Outcome;
+use super::size::shown;
+use crate::manage::remote::message::{Facts, Place};
+use crate::manage::volume::layout::{Layout, disk_bytes};
+
+/// Clocks further apart make logs that cannot be read side by side.
+const CLOCK_MS_MAX: u64 = 2000;
+
+const MINORS_FROM: u32 = 100;
+const PORTS_FROM: u16 = 7790;
+
+/// A network, such as `10.0.1.0/24`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Network {
+    address: IpAddr,
+    bits: u32,
+}
+
+impl std::str::FromStr for Network {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let why = || format!("'{text}' is no network: write it as 10.0.1.0/24");
+        let (address, bits) = text.split_once('/').ok_or_else(why)?;
+        let address: IpAddr = address.parse().map_err(|_| why())?;
+        let bits = bits.parse().map_err(|_| why())?;
+        if bits > if address.is_ipv4() { 32 } else { 128 } { Err(why()) } else { Ok(Self { address, bits }) }
+    }
+}
+
+impl Network {
+    fn has(self, address: IpAddr) -> bool {
+        let number = |address: IpAddr| match address {
+            IpAddr::V4(v4) => u128::from(v4.to_bits()) << 96,
+            IpAddr::V6(v6) => v6.to_bits(),
+        };
+        let mask = u128::MAX.checked_shl(128 - self.bits).unwrap_or(0);
+        address.is_ipv4() == self.address.is_ipv4() && (number(address) ^ number(self.address)) & mask == 0
+    }
+}
+
+/// Milliseconds since 1970.
+pub fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// What speaks against using a node at all. `name` is what it was called, `asked_ms` from when to when it was asked.
+pub fn objections(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64>) -> Vec<String> {
+    let mut reasons = Vec::new();
+    if facts.host != name {
+        reasons.push(format!("{name}: it calls itself '{}' (uname -n); use that name", facts.host));
+    }
+    if facts.version != version {
+        let theirs = &facts.version;
+        reasons.push(format!(
+            "{name}: it has version {theirs} of palisade, this node {version}; install the same"
+        ));
+    }
+    let off = facts.time_ms.saturating_sub(asked_ms.end).max(asked_ms.start.saturating_sub(facts.time_ms));
+    if off > CLOCK_MS_MAX {
+        reasons.push(format!("{name}: its clock is {} s off; let chrony set both", off / 1000));
+    }
+    reasons.extend(facts.mistake.iter().chain(&facts.obstacle).map(|why| format!("{name}: {why}")));
+    reasons
+}
+
+/// The disk for a volume of that size, or why there is none.
+pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f Place, String> {
+    let named = |why: &str| format!("{name}: {why}");
+    let place = facts.disk.as_ref().ok_or_else(|| named("it was not asked for a disk"))?;
+    let place = place.as_ref().map_err(|why| named(why))?;
+    let need = disk_bytes(bytes);
+    if place.is_taken {
+        return Err(taken(name, place));
+    }
+    if place.free < need {
+        let (free, need) = (shown(place.free), shown(need));
+        return Err(named(&format!("its pool {} has {free} free, and {need} are needed", place.disk.pool)));
+    }
+    Ok(place)
+}
+
+fn taken(name: &str, place: &Place) -> String {
+    let path = place.disk.path();
+    format!("{name}: {} is there already, and stays as it is; choose another name", path.display())
+}
+
+/// Disks that somebody else made where an interrupted command had not come to yet.
+pub fn taken_since(nodes: &[(String, Facts)]) -> Vec<String> {
+    let untouched = nodes.iter().filter(|(_, facts)| facts.unfinished.is_none() && facts.volume.is_none());
+    let places = untouched.filter_map(|(name, facts)| Some((name, facts.disk.as_ref()?.as_ref().ok()?)));
+    places.filter(|(_, place)| place.is_taken).map(|(name, place)| taken(name, place)).collect()
+}
+
+/// The nodes whose resource of this name is another volume.
+pub fn other_volumes(layout: &Layout, nodes: &[(String, Facts)]) -> Vec<String> {
+    let is_other = |found: &Result<Layout, String>| !found.as_ref().is_ok_and(|found| layout.is_same(found));
+    let others = nodes.iter().filter(|(_, facts)| facts.volume.as_ref().is_some_and(is_other));
+    others
+        .map(|(node, _)| format!("{node}: its '{}' is another volume, and stays as it is", layout.name))
+        .collect()
+}
+
+/// A minor and a port that are free on all nodes.
+pub fn free_numbers<'f>(nodes: impl Iterator<Item = &'f Facts> + Clone) -> Outcome<(u32, u16)> {
+    let minors: BTreeSet<u32> = nodes.clone().flat_map(|facts| &facts.minors).copied().collect();
+    let ports: BTreeSet<u16> = nodes.flat_map(|facts| &facts.ports).copied().collect();
+    let minor = (MINORS_FROM..1 << 20).find(|minor| !minors.contains(minor));
+    let port = (PORTS_FROM..u16::MAX).find(|port| !ports.contains(port));
+    minor.zip(port).ok_or_else(|| vec!["no minor or port is free on all nodes".to_owned()])
+}
+
+/// Where each node replicates: in that network, or where the others reach it.
+pub fn addresses(nodes: &[(String, Facts)], network: Option<Network>) -> Outcome<Vec<IpAddr>> {
+    // The node of the command is reached by nobody. The others know its address.
+    let asking = nodes.iter().find_map(|(_, facts)| facts.reached).map(|(asking, _)| asking);
+    let of = |(name, facts): &(String, Facts)| match network {
+        Some(network) => facts
+            .addresses
+            .iter()
+            .copied()
+            .find(|address| network.has(*address))
+            .ok_or_else(|| format!("{name}: it has no address in {}/{}", network.address, network.bits)),
+        None => facts
+            .reached
+            .map(|(_, own)| own)
+            .or(asking)
+            .filter(|address| !address.is_loopback())
+            .ok_or_else(|| {
+                format!("{name}: no address of it is known; name the network for replication with --network")
+            }),
+    };
+    let (found, reasons): (Vec<_>, Vec<_>) = nodes.iter().map(of).partition(Result::is_ok);
+    if reasons.is_empty() {
+        Ok(found.into_iter().flatten().collect())
+    } else {
+        Err(reasons.into_iter().filter_map(Result::err).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manage::storage::{Disk, Pool};
+
+    fn facts(host: &str) -> Facts {
+        let disk = Disk { pool: Pool::Lvm { group: "vg0".to_owned(), thin: None }, name: "web".to_owned() };
+        Facts {
+            host: host.to_owned(),
+            version: "1".to_owned(),
+            time_ms: 1_000_000,
+            addresses: ["127.0.0.1", "192.168.0.1", "10.0.1.1"].map(|a| a.parse().unwrap()).into(),
+            reached: None,
+            minors: [100, 102].into(),
+            ports: [7790].into(),
+            volume: None,
+            mistake: None,
+            obstacle: None,
+            disk: Some(Ok(Place { disk, free: 20 << 30, is_zeroed: true, is_taken: false })),
+            is_held: false,
+            unfinished: None,
+        }
+    }
+
+    #[test]
+    fn all_that_speaks_against_a_node_is_told() {
+        assert_eq!(objections("alice", &facts("alice"), "1", 990_000..1_000_500), Vec::<String>::new());
+        let other = Facts { mistake: Some("a mistake".to_owned()), ..facts("alice.example") };
+        let reasons = objections("alice", &other, "2", 9_000_000..9_000_100).join("\n");
+        for why in ["calls itself 'alice.example'", "version 1", "8000 s off", "a mistake"] {
+            assert!(reasons.contains(why), "{reasons}");
+        }
+    }
+
+    #[test]
+    fn a_disk_needs_room_and_a_free_name() {
+        assert_eq!(disk("bob", &facts("bob"), 10 << 30).unwrap().disk.path().to_str(), Some("/dev/vg0/web"));
+        let full = disk("bob", &facts("bob"), 20 << 30).unwrap_err();
+        assert!(full.contains("vg0 has 20 GiB free"), "{full}");
+        let mut taken = facts("bob");
+        taken.disk.as_mut().unwrap().as_mut().unwrap().is_taken = true;
+        assert!(disk("bob", &taken, 1 << 30).unwrap_err().contains("stays as it is"));
+        // An interrupted command goes on only where it made the disk itself.
+        let known = Facts { volume: Some(Err("it has it".to_owned())), ..taken.clone() };
+        let nodes = [("alice", known), ("bob", taken), ("dave", facts("dave"))];
+        let found = taken_since(&nodes.map(|(name, facts)| (name.to_owned(), facts)));
+        assert!(matches!(&found[..], [why] if why.starts_with("bob: /dev/vg0/web is there")), "{found:?}");
+    }
+
+    #[test]
+    fn numbers_and_addresses_suit_all_nodes() {
+        let bob = Facts { minors: [101].into(), ports: [7791].into(), ..facts("bob") };
+        let both = [facts("alice"), bob];
+        assert_eq!(free_numbers(both.iter()), Ok((103, 7792)));
+
+        let reached = |own: &str| Some(("10.0.1.1".parse().unwrap(), own.parse().unwrap()));
+        let nodes = [
+            ("alice".to_owned(), facts("alice")),
+            ("bob".to_owned(), Facts { reached: reached("10.0.1.2"), ..facts("bob") }),
+        ];
+        let shown = |network: Option<&str>| {
+            let found = addresses(&nodes, network.map(|text| text.parse().unwrap()));
+            found.map(|all| all.iter().map(ToString::to_string).collect::<Vec<_>>())
+        };
+        assert_eq!(shown(None).unwrap(), ["10.0.1.1", "10.0.1.2"]);
+        assert_eq!(shown(Some("192.168.0.0/24")).unwrap(), ["192.168.0.1"; 2]);
+        assert_eq!(shown(Some("172.16.0.0/12")).unwrap_err().len(), 2);
+        for text in ["10.0.1.0", "10.0.1.0/33", "x/8"] {
+            text.parse::<Network>().unwrap_err();
+        }
+    }
+}

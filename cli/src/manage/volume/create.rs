@@ -1,0 +1,356 @@
+//! `palisade volume create`.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::net::SocketAddr;
+
+use palisade_control::{ResourceStatus, Role};
+
+use super::choose::{self, Network};
+use super::size::{parse, shown};
+use super::{CONNECT_MAX, Outcome, all_clear, edit, is_whole, says, state, wait, wait_connected, who};
+use crate::manage::remote::message::{Change, Facts, Note, Task, Wanted};
+use crate::manage::remote::nodes::{Node, Nodes, is_own};
+use crate::manage::volume::layout::{Layout, Member, check_name};
+
+/// File systems that it can make.
+pub const KINDS: [&str; 2] = ["ext4", "xfs"];
+
+const UNFINISHED: &str =
+    "Repeat the command to continue, or run 'palisade volume delete' to remove the rest.";
+
+/// Makes a volume on several nodes
+///
+/// After a power cut the same command finishes what it began. If it fails otherwise, nothing of the volume stays.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the volume, and of its resource
+    name: String,
+    /// Its size, such as 10G
+    #[arg(long, value_parser = parse)]
+    size: u64,
+    /// The nodes that keep the data, as 'uname -n' calls them
+    #[arg(long, value_delimiter = ',', required = true, value_name = "NODE,NODE")]
+    on: Vec<String>,
+    /// A node without a disk, which decides who goes on when the others lose each other
+    #[arg(long, value_name = "NODE")]
+    tiebreaker: Option<String>,
+    /// Where the disks are made: a pool of /etc/palisade/pools.toml, a volume group, VG/THINPOOL or a dataset of ZFS
+    #[arg(long)]
+    pool: Option<String>,
+    /// The network for replication, such as 10.0.1.0/24
+    #[arg(long)]
+    network: Option<Network>,
+    /// Two nodes may use it at once: for virtual machines that move while they run, and for nothing else
+    #[arg(long, conflicts_with = "mkfs")]
+    live_migration: bool,
+    /// Make a file system on it
+    #[arg(long, value_name = "KIND", value_parser = KINDS)]
+    mkfs: Option<String>,
+    /// Mount it on this empty or new directory: here, or on the first node if this one has nothing of the volume
+    #[arg(long, value_name = "FOLDER", requires = "mkfs")]
+    mount: Option<String>,
+    #[arg(skip)]
+    for_containers: bool,
+}
+
+impl Args {
+    /// A volume with a file system, for a container engine.
+    pub fn new(
+        name: &str,
+        size: u64,
+        on: Vec<String>,
+        tiebreaker: Option<String>,
+        pool: Option<String>,
+        kind: Option<String>,
+    ) -> Self {
+        let mkfs = kind.or_else(|| Some("ext4".to_owned()));
+        Self {
+            name: name.to_owned(),
+            size,
+            on,
+            tiebreaker,
+            pool,
+            network: None,
+            live_migration: false,
+            mkfs,
+            mount: None,
+            for_containers: true,
+        }
+    }
+}
+
+pub fn run(args: &Args) -> Outcome {
+    let name = &args.name;
+    let wanted: BTreeSet<String> = args.on.iter().chain(&args.tiebreaker).cloned().collect();
+    let mut reasons: Vec<String> = check_name(name).err().into_iter().collect();
+    if name.starts_with("minor-") {
+        reasons.push(format!("drbdadm reads '{name}' as the number of a device: choose another name"));
+    }
+    if wanted.len() != args.on.len() + args.tiebreaker.iter().count() {
+        reasons.push("each node can be named once".to_owned());
+    }
+    if args.on.len() < 2 {
+        reasons.push("a volume needs two nodes with a disk: --on alice,bob".to_owned());
+    }
+    if args.mount.as_ref().is_some_and(|at| !at.starts_with('/')) {
+        reasons.push("the mount point has to begin with '/'".to_owned());
+    }
+    if !reasons.is_empty() {
+        return Err(reasons);
+    }
+    let (nodes, mut reasons) = Nodes::reach(&wanted, &who(&format!("create {name}")));
+    // The others are asked all the same: everything that is in the way is told at once.
+    let facts = look(&nodes, args, &mut reasons)?;
+    let begun = facts.iter().find_map(|(_, facts)| facts.unfinished.clone());
+    let is_new = begun.is_none();
+    let user = wanted.iter().find(|host| is_own(host)).or(args.on.first()).map_or("", String::as_str);
+    if let (Some(kind), Ok(user)) = (&args.mkfs, nodes.get(user)) {
+        let check = Task::CheckFilesystem { name: name.clone(), kind: kind.clone(), at: args.mount.clone() };
+        reasons.extend(user.ask::<()>(&check).err());
+    }
+    let layout = match begun {
+        Some(begun) => resumed(args, begun).and_then(|layout| {
+            all_clear([choose::taken_since(&facts), choose::other_volumes(&layout, &facts)].concat())?;
+            Ok(layout)
+        }),
+        None => new_layout(args, &facts),
+    };
+    let layout = match (layout, reasons.is_empty()) {
+        (Ok(layout), true) => layout,
+        (layout, _) => return Err([reasons, layout.err().unwrap_or_default()].concat()),
+    };
+    if is_new {
+        check_ports(&nodes, &layout)?;
+    }
+    let equal = make(&nodes, &layout, &facts).inspect_err(|_| take_back(&nodes, name, false))?;
+    format_and_mount(nodes.get(user)?, args, is_new).inspect_err(|_| {
+        // A volume that an earlier command began may have been used since. With a node gone, the command can be repeated.
+        let is_idle = |node: &Node| {
+            let is_used = |state: ResourceStatus| node.name != user && state.role == Role::Primary;
+            state(node, name).is_ok_and(|state| !state.is_some_and(is_used))
+        };
+        take_back(&nodes, name, is_new && nodes.0.iter().all(is_idle));
+    })?;
+    nodes.each::<()>(|_| Some(Task::End { name: name.clone() })).inspect_err(|_| says(UNFINISHED))?;
+    report(args, &layout, equal, user);
+    Ok(())
+}
+
+/// Fails if two nodes cannot reach each other's port in either direction. One direction is enough for a connection.
+fn check_ports(nodes: &Nodes, layout: &Layout) -> Outcome {
+    let others = |node: &Node| {
+        layout.members.iter().filter(|member| member.host != node.name).map(Member::endpoint).collect()
+    };
+    nodes.each::<()>(|node| Some(Task::Listen(Some(layout.member(&node.name)?.endpoint()))))?;
+    let failed: Vec<(String, Vec<(SocketAddr, String)>)> =
+        nodes.each(|node| Some(Task::Probe(others(node))))?;
+    nodes.each::<()>(|_| Some(Task::Listen(None)))?;
+    let error = |from: &Member, to: &Member| {
+        let (_, errors) = failed.iter().find(|(node, _)| *node == from.host)?;
+        errors.iter().find(|(at, _)| *at == to.endpoint()).map(|(_, error)| error)
+    };
+    let mut reasons = Vec::new();
+    for from in &layout.members {
+        for to in layout.members.iter().filter(|to| to.id > from.id) {
+            if let (Some(error), Some(_)) = (error(from, to), error(to, from)) {
+                reasons.push(format!(
+                    "{}: cannot connect to {} at {} ({error}); does a firewall block TCP port {}?",
+                    from.host, to.host, to.address, to.port
+                ));
+            }
+        }
+    }
+    all_clear(reasons)
+}
+
+/// Asks all nodes; they answer in the order in which they were named.
+fn look(nodes: &Nodes, args: &Args, reasons: &mut Vec<String>) -> Outcome<Vec<(String, Facts)>> {
+    let asked = choose::now_ms();
+    let answers = nodes.each(|node| {
+        let disk = args.on.contains(&node.name).then(|| Wanted { pool: args.pool.clone() });
+        Some(Task::Look { name: args.name.clone(), disk })
+    })?;
+    let place = |name: &String| args.on.iter().position(|other| other == name).unwrap_or(usize::MAX);
+    let mut answers: Vec<(String, Facts)> = answers;
+    answers.sort_by_key(|(name, _)| place(name));
+    let asked = asked..choose::now_ms();
+    let version = env!("CARGO_PKG_VERSION");
+    reasons.extend(
+        answers.iter().flat_map(|(name, facts)| choose::objections(name, facts, version, asked.clone())),
+    );
+    Ok(answers)
+}
+
+/// What an interrupted command has begun, if this one wants the same.
+fn resumed(args: &Args, begun: Note) -> Outcome<Layout> {
+    let layout = begun.layout;
+    let same = |(member, name): (&Member, &String)| member.host == *name;
+    let names = args.on.iter().chain(&args.tiebreaker);
+    let is_same = begun.change == Change::Create
+        && layout.bytes == args.size
+        && layout.members.len() == args.on.len() + args.tiebreaker.iter().count()
+        && layout.members.iter().zip(names).all(same);
+    if is_same {
+        says(&format!("{}: going on with what was begun", layout.name));
+        return Ok(layout);
+    }
+    let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
+    Err(vec![format!(
+        "another change of '{}' was interrupted ({:?}, {} on {}): repeat that command, or run 'palisade volume delete {}'",
+        layout.name,
+        begun.change,
+        shown(layout.bytes),
+        hosts.join(", "),
+        layout.name
+    )])
+}
+
+fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
+    let mut reasons = Vec::new();
+    let mut disks = Vec::new();
+    for (name, facts) in facts {
+        if facts.volume.is_some() {
+            reasons.push(format!("{name}: there is a resource '{}' already", args.name));
+        }
+        disks.push(if args.on.contains(name) {
+            match choose::disk(name, facts, args.size) {
+                Ok(place) => Some(place.disk.path()),
+                Err(why) => {
+                    reasons.push(why);
+                    None
+                }
+            }
+        } else {
+            None
+        });
+    }
+    // A node learns its address from the others. The caller reports those that are unreachable.
+    if facts.len() < 2 {
+        return Err(reasons);
+    }
+    let addresses = choose::addresses(facts, args.network).unwrap_or_else(|why| {
+        reasons.extend(why);
+        Vec::new()
+    });
+    let numbers = choose::free_numbers(facts.iter().map(|(_, facts)| facts)).unwrap_or_else(|why| {
+        reasons.extend(why);
+        (0, 0)
+    });
+    if !reasons.is_empty() {
+        return Err(reasons);
+    }
+    let nodes = facts.iter().zip(disks).zip(addresses).zip(0..);
+    let members = nodes.map(|((((name, _), disk), address), id)| Member {
+        host: name.clone(),
+        id,
+        address,
+        port: numbers.1,
+        disk,
+    });
+    let secret = random_hex()?;
+    let (name, bytes, minor) = (args.name.clone(), args.size, numbers.0);
+    let layout = Layout {
+        name,
+        bytes,
+        migrates: args.live_migration,
+        for_containers: args.for_containers,
+        minor,
+        secret,
+        members: members.collect(),
+    };
+    // A file with a mistake would stop every command on these nodes.
+    edit::read(&layout.name, &layout.text())
+        .map_err(|why| vec![format!("the name of a pool or node cannot be written into drbd.conf: {why}")])?;
+    Ok(layout)
+}
+
+/// 128 random bits as text.
+pub fn random_hex() -> Outcome<String> {
+    let mut bytes = [0; 16];
+    let read = std::fs::File::open("/dev/urandom").and_then(|mut random| random.read_exact(&mut bytes));
+    read.map_err(|e| vec![format!("/dev/urandom: {e}")])?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// Brings the volume up on all nodes. Returns whether the disks are equal without a resync.
+fn make(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outcome<bool> {
+    let name = &layout.name;
+    let one = |task: fn(String) -> Task| move |_: &_| Some(task(name.clone()));
+    let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
+    says(&format!("{}: disks, configuration and metadata", hosts.join(", ")));
+    let claim = random_hex()?;
+    nodes.each::<()>(|node| {
+        let (_, facts) = facts.iter().find(|(name, _)| *name == node.name)?;
+        // Its own note says how far it came.
+        if facts.unfinished.is_some() {
+            return None;
+        }
+        let disk = facts.disk.as_ref().and_then(|place| Some(place.as_ref().ok()?.disk.clone()));
+        let (layout, text) = (layout.clone(), layout.text());
+        // An interrupted command had ended on a node that has the volume without a note.
+        let ended = facts.volume.is_some();
+        Some(Task::Begin(Box::new(Note {
+            claim: (!ended).then(|| claim.clone()),
+            is_made: ended,
+            is_kept: ended,
+            ..Note::new(Change::Create, layout, text, disk)
+        })))
+    })?;
+    nodes.each::<()>(one(|name| Task::Make { name }))?;
+
+    says("connecting the nodes");
+    let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
+    let first = nodes.get(replicas.first().copied().unwrap_or_default())?;
+    wait_connected(first, layout)?;
+
+    // From here on it may hold data.
+    nodes.each::<()>(one(|name| Task::Keep { name }))?;
+    let equal =
+        facts.iter().filter_map(|(_, facts)| facts.disk.as_ref()?.as_ref().ok()).all(|place| place.is_zeroed);
+    let reason = |why: String| vec![why];
+    first.ask::<()>(&Task::First { name: name.clone(), equal }).map_err(reason)?;
+    if equal {
+        wait(first, name, "good data on all disks", Some(CONNECT_MAX), is_whole).map_err(reason)?;
+    }
+    Ok(equal)
+}
+
+fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Outcome {
+    let (name, reason) = (&args.name, |why: String| vec![why]);
+    if let Some(kind) = &args.mkfs {
+        says(&format!("{}: a file system ({kind})", user.name));
+        user.ask::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new }).map_err(reason)?;
+    }
+    if let Some(at) = &args.mount {
+        user.ask::<()>(&Task::Mount { name: name.clone(), at: at.clone() }).map_err(reason)?;
+    }
+    Ok(())
+}
+
+fn report(args: &Args, layout: &Layout, equal: bool, user: &str) {
+    let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
+    let Layout { name, minor, bytes, .. } = layout;
+    println!("{name}: {} on {}, /dev/drbd{minor} on each node", shown(*bytes), replicas.join(" and "));
+    if let Some(at) = &args.mount {
+        println!("{name}: mounted on {user} at {at}");
+    }
+    if !equal {
+        says("The initial sync is running. The volume can be used meanwhile.");
+    }
+    if layout.members.len() == 2 {
+        says("Two nodes that lose each other may both go on. A third one as --tiebreaker decides who does.");
+    }
+}
+
+/// Takes back what was made. Where a node does not answer, its note stays, and the same command goes on from it.
+fn take_back(nodes: &Nodes, name: &str, data: bool) {
+    let removed = nodes.each::<()>(|_| Some(Task::Remove { name: name.to_owned(), data }));
+    match removed {
+        Ok(_) => says("Nothing of the volume is left."),
+        Err(reasons) => {
+            reasons.iter().for_each(|why| says(&format!("not taken back: {why}")));
+            says(UNFINISHED);
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! `palisade volume delete`.
+
+use std::collections::BTreeSet;
+use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
+use std::time::Instant;
+
+use palisade_control::{ResourceStatus, Role};
+
+use super::{CLOSE_MAX, LOOK_INTERVAL, Outcome, all_clear, choose, known, says, who};
+use crate::manage::remote::message::{Facts, Task};
+use crate::manage::remote::node::{begun, holders};
+use crate::manage::remote::nodes::{Nodes, is_own, own_name};
+use crate::manage::volume::layout::Layout;
+
+/// Whether somebody uses a volume.
+fn uses(state: &ResourceStatus) -> bool {
+    state.role == Role::Primary || state.devices.iter().any(|device| device.open == Some(true))
+}
+
+/// Removes a volume with its data from all its nodes
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the volume
+    name: String,
+    /// Do not ask for the name once more
+    #[arg(long)]
+    yes: bool,
+    /// The nodes of a volume that is not configured here: of an interrupted 'create'
+    #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
+    on: Vec<String>,
+    /// Keep the volume if a container engine of another node has it.
+    #[arg(skip)]
+    unless_held: bool,
+}
+
+impl Args {
+    /// The removal of a volume by a container engine of this node.
+    pub fn of(name: &str) -> Self {
+        Self { name: name.to_owned(), yes: true, on: Vec::new(), unless_held: true }
+    }
+}
+
+pub fn run(args: &Args) -> Outcome {
+    let name = &args.name;
+    // An interrupted command has noted the nodes.
+    let noted = begun(name);
+    let layout = known(name).or_else(|why| noted.clone().ok_or(why));
+    let mut names: BTreeSet<String> = match &layout {
+        Ok(layout) => layout.members.iter().map(|member| member.host.clone()).collect(),
+        Err(why) if args.on.is_empty() => {
+            return Err(
+                [why.clone(), vec!["name the nodes with --on if it is on others".to_owned()]].concat()
+            );
+        }
+        Err(_) => args.on.iter().cloned().collect(),
+    };
+    // The note of a move does not name the node that it was going to.
+    if noted.is_some() && !names.iter().any(|node| is_own(node)) {
+        names.insert(own_name());
+    }
+    if !args.yes && !confirmed(name) {
+        return Err(vec!["nothing was removed".to_owned()]);
+    }
+    let nodes = Nodes::connect(&names, &who(&format!("delete {name}")))?;
+    let mut facts: Vec<(String, Facts)> =
+        nodes.each(|_| Some(Task::Look { name: name.clone(), disk: None }))?;
+    if noted.is_some() {
+        facts.retain(|(node, facts)| {
+            let stays = !is_own(node) && excludes_this_node(facts);
+            if stays {
+                says(&format!("{node}: its '{name}' does not include this node, and stays as it is"));
+            }
+            !stays
+        });
+        names.retain(|name| facts.iter().any(|(node, _)| node == name));
+    }
+    if let Some((other, _)) =
+        facts.iter().find(|(node, facts)| args.unless_held && facts.is_held && !is_own(node))
+    {
+        says(&format!("{name}: kept, a container engine on {other} has it"));
+        // Under the locks, so that of two nodes that remove it at once the second deletes it.
+        return holders::release(name).map_err(|why| vec![why]);
+    }
+    let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
+    if let Some(layout) = layout.ok().or_else(theirs) {
+        all_clear(choose::other_volumes(&layout, &facts))?;
+    }
+    check(&nodes, name, |node| names.contains(node))?;
+    let began = Instant::now();
+    let mut states: Vec<(String, Option<ResourceStatus>)>;
+    loop {
+        states = nodes.each(|node| names.contains(&node.name).then(|| Task::State { name: name.clone() }))?;
+        let is_free = states.iter().all(|(_, state)| !state.as_ref().is_some_and(uses));
+        if is_free || began.elapsed() >= CLOSE_MAX {
+            break;
+        }
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+    let used = states.iter().filter(|(_, state)| state.as_ref().is_some_and(uses));
+    let reasons: Vec<String> = used.map(|(node, _)| format!("{node}: '{name}' is in use there")).collect();
+    if !reasons.is_empty() {
+        return Err(reasons);
+    }
+    says(&format!("removing {name}"));
+    // This node goes last. Until then it knows the others, and the same command can be given again.
+    for last in [false, true] {
+        nodes.each::<()>(|node| {
+            (names.contains(&node.name) && is_own(&node.name) == last)
+                .then(|| Task::Remove { name: name.clone(), data: true })
+        })?;
+    }
+    let names = names.into_iter().collect::<Vec<_>>().join(", ");
+    if facts.iter().all(|(_, facts)| facts.volume.is_none() && facts.unfinished.is_none()) {
+        println!("{name}: there is no such volume on {names}; nothing was removed");
+    } else {
+        println!("{name}: removed from {names}");
+    }
+    Ok(())
+}
+
+/// Fails if a chosen node cannot remove the volume. Warns of each disk that a removal would leave.
+pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync) -> Outcome {
+    let left: Vec<(String, Option<PathBuf>)> =
+        nodes.each(|node| is_chosen(&node.name).then(|| Task::CheckRemove { name: name.to_owned() }))?;
+    for (node, path) in left.into_iter().filter_map(|(node, path)| Some((node, path?))) {
+        says(&format!(
+            "{node}: {} is missing or is not a disk of '{name}', and is not removed",
+            path.display()
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a node has a finished volume that this node is no part of. Then this node has only the remains of a move or of an
+/// earlier volume of that name.
+fn excludes_this_node(facts: &Facts) -> bool {
+    let excludes = |layout: &Layout| !layout.members.iter().any(|member| is_own(&member.host));
+    facts.unfinished.is_none()
+        && facts.volume.as_ref().is_some_and(|volume| volume.as_ref().is_ok_and(excludes))
+}
+
+/// Asks for the name once more, which nobody types by mistake.
+fn confirmed(name: &str) -> bool {
+    if !std::io::stdin().is_terminal() {
+        says("Without a terminal, --yes confirms the removal.");
+        return false;
+    }
+    eprint!("All data of '{name}' will be lost on all nodes. Type its name to go on: ");
+    let _ = std::io::stderr().flush();
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line).is_ok() && line.trim() == name
+}

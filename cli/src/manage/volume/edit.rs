@@ -1,0 +1,250 @@
+//! Changes the nodes or the size in the file of a volume. Everything else in it stays as the administrator wrote it.
+
+use std::ops::Range;
+
+use palisade_conf::{Config, MemorySource};
+
+use crate::manage::volume::layout::{HEADER, Layout, Member, quoted, size_value};
+
+/// The volume of a text.
+pub fn read(name: &str, text: &str) -> Result<Layout, String> {
+    let source = MemorySource::new().with("/volume", text);
+    let config = Config::load("/volume", &source).map_err(|e| e.to_string())?;
+    Layout::of(config.resource(name).ok_or_else(|| format!("there is no '{name}' in it"))?)
+}
+
+/// The text with one more node.
+pub fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<String, String> {
+    let parts = Parts::of(name, text)?;
+    let mut new = text.to_owned();
+    // From the end on, so that the places before stay right.
+    new.insert_str(parts.mesh.end, &format!(" {}", quoted(&member.host)));
+    new.insert_str(parts.hosts_end, &format!("\n{}", member.section(minor).trim_end()));
+    checked(name, new, |found| found.member(&member.host).is_some())
+}
+
+/// The text without a node.
+pub fn without(name: &str, text: &str, host: &str) -> Result<String, String> {
+    let parts = Parts::of(name, text)?;
+    let section = parts.sections.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
+    let section = section.ok_or_else(|| format!("'{name}' has no section for {host} alone"))?;
+    let in_mesh = parts.named.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
+    let in_mesh = in_mesh.ok_or_else(|| format!("{host} is not in the connection-mesh of '{name}'"))?;
+    let mut new = text.to_owned();
+    for range in [in_mesh, section] {
+        // With the blanks before it, and so with its line.
+        let begin = new.get(..range.start).map_or(range.start, |before| before.trim_end().len());
+        new.replace_range(begin..range.end, "");
+    }
+    checked(name, new, |found| found.member(host).is_none())
+}
+
+/// The text with another `size`. A hand-written resource that has none stays as it is: it takes what its disks have.
+pub fn with_size(name: &str, text: &str, bytes: u64) -> Result<String, String> {
+    let mut new = with_disk_option(name, text, "size", &size_value(bytes))?;
+    for value in values(name, &new, "size")?.into_iter().rev() {
+        new.replace_range(value, &size_value(bytes));
+    }
+    checked(name, new, |_| true)
+}
+
+/// Whether the resource has the option `size`.
+pub fn has_size(name: &str, text: &str) -> bool {
+    values(name, text, "size").is_ok_and(|found| !found.is_empty())
+}
+
+/// The text with an option of the `disk` section, if it lacks the option and was written by `create`.
+pub fn with_disk_option(name: &str, text: &str, option: &str, value: &str) -> Result<String, String> {
+    let mut new = text.to_owned();
+    if !text.starts_with(HEADER) || !values(name, text, option)?.is_empty() {
+        return Ok(new);
+    }
+    let tokens = tokens(text);
+    let section = resource(name, &tokens)?;
+    let mut at = section.start + 3;
+    while at < section.end && !(tokens[at].0 == "disk" && tokens[at + 1].0 == "{") {
+        at = 1 + if tokens[at].0 == "{" { closing(&tokens, at).unwrap_or(section.end) } else { at };
+    }
+    if at < section.end {
+        new.insert_str(tokens[at + 1].1.end, &format!(" {option} {value};"));
+    } else {
+        new.insert_str(tokens[section.start + 2].1.end, &format!("\n    disk {{ {option} {value}; }}"));
+    }
+    checked(name, new, |_| true)
+}
+
+/// Where the values of an option are in the text of a resource.
+fn values(name: &str, text: &str, option: &str) -> Result<Vec<Range<usize>>, String> {
+    let tokens = tokens(text);
+    let statements = tokens[resource(name, &tokens)?].windows(4).filter_map(|four| match four {
+        [(before, _), (word, _), (_, value), (end, _)]
+            if matches!(&**before, "{" | ";") && word == option && end == ";" =>
+        {
+            Some(value.clone())
+        }
+        _ => None,
+    });
+    Ok(statements.collect())
+}
+
+/// The text without a resource; `None` if only comments would be left.
+pub fn without_resource(name: &str, text: &str) -> Result<Option<String>, String> {
+    let tokens = tokens(text);
+    let section = resource(name, &tokens)?;
+    let mut rest = text.to_owned();
+    rest.replace_range(tokens[section.start].1.start..tokens[section.end].1.end, "");
+    Ok((section.len() + 1 < tokens.len()).then_some(rest))
+}
+
+type Token = (String, Range<usize>);
+
+/// The index of the brace that closes the one at `open`.
+fn closing(tokens: &[Token], open: usize) -> Option<usize> {
+    let mut depth = 0;
+    tokens.iter().enumerate().skip(open).find_map(|(at, (word, _))| {
+        depth += i32::from(word == "{") - i32::from(word == "}");
+        (depth == 0).then_some(at)
+    })
+}
+
+/// From the token `resource` to its closing brace.
+fn resource(name: &str, tokens: &[Token]) -> Result<Range<usize>, String> {
+    let opens = |three: &[Token]| three.iter().map(|(word, _)| word).eq(["resource", name, "{"]);
+    let begin =
+        tokens.windows(3).position(opens).ok_or_else(|| format!("'{name}' is not found in its file"))?;
+    Ok(begin..closing(tokens, begin + 2).ok_or("a brace is missing")?)
+}
+
+fn checked(name: &str, text: String, is_right: impl Fn(&Layout) -> bool) -> Result<String, String> {
+    let found = read(name, &text).map_err(|why| format!("the changed file would be wrong: {why}"))?;
+    if is_right(&found) { Ok(text) } else { Err(format!("the file of '{name}' has to be changed by hand")) }
+}
+
+/// Places in the text of a resource.
+struct Parts {
+    /// Host sections by name.
+    sections: Vec<(String, Range<usize>)>,
+    /// Where the last of them ends.
+    hosts_end: usize,
+    /// What the mesh names.
+    named: Vec<(String, Range<usize>)>,
+    /// From the first to the last of them.
+    mesh: Range<usize>,
+}
+
+impl Parts {
+    fn of(name: &str, text: &str) -> Result<Self, String> {
+        let tokens = tokens(text);
+        let (mut sections, mut named): (Vec<_>, Vec<_>) = (Vec::new(), Vec::new());
+        let is = |at: usize, wanted: &str| tokens.get(at).is_some_and(|(word, _)| word == wanted);
+        let Range { start: begin, end } = resource(name, &tokens)?;
+        let mut at = begin + 3;
+        while at < end {
+            let open = (at..end).find(|at| is(*at, "{") || is(*at, ";")).unwrap_or(end);
+            let close = if is(open, "{") { closing(&tokens, open).unwrap_or(end) } else { open };
+            if is(at, "on") && open == at + 2 {
+                sections.push((tokens[at + 1].0.clone(), tokens[at].1.start..tokens[close].1.end));
+            }
+            if is(at, "connection-mesh") && is(open + 1, "hosts") {
+                named.extend(tokens[open + 2..close].iter().take_while(|(word, _)| word != ";").cloned());
+            }
+            at = close + 1;
+        }
+        match (sections.last(), named.first(), named.last()) {
+            (Some((_, last)), Some((_, from)), Some((_, to))) => {
+                Ok(Self { hosts_end: last.end, mesh: from.start..to.end, sections, named })
+            }
+            _ => Err(format!("'{name}' has no connection-mesh of its hosts: change its file by hand")),
+        }
+    }
+}
+
+/// Words, braces and semicolons with their places; without comments and quotes.
+fn tokens(text: &str) -> Vec<Token> {
+    let mut found = Vec::new();
+    let mut rest = text.char_indices().peekable();
+    while let Some((begin, first)) = rest.next() {
+        match first {
+            '#' => while rest.next_if(|(_, c)| *c != '\n').is_some() {},
+            '"' => {
+                let mut word = String::new();
+                while let Some((_, c)) = rest.next_if(|(_, c)| *c != '"') {
+                    word.extend(if c == '\\' { rest.next().map(|(_, escaped)| escaped) } else { Some(c) });
+                }
+                let end = rest.next().map_or(text.len(), |(at, _)| at + 1);
+                found.push((word, begin..end));
+            }
+            '{' | '}' | ';' => found.push((first.to_string(), begin..begin + 1)),
+            c if c.is_whitespace() => {}
+            _ => {
+                while rest.next_if(|(_, c)| !c.is_whitespace() && !"{};\"#".contains(*c)).is_some() {}
+                let end = rest.peek().map_or(text.len(), |(at, _)| *at);
+                found.push((text.get(begin..end).unwrap_or_default().to_owned(), begin..end));
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "# resource web { is no section\nresource web {\n    net { protocol C; } # mine\n    \
+        on alice { node-id 0; address 10.0.0.1:7790; volume 0 { device /dev/drbd100 minor 100; disk \"/dev/vg0/web\"; meta-disk internal; } }\n    \
+        on \"bob\" {\n        node-id 1; address 10.0.0.2:7790;\n        volume 0 { device /dev/drbd100 minor 100; disk /dev/vg0/web; meta-disk internal; }\n    }\n    \
+        connection-mesh { hosts alice bob; }\n}\n";
+
+    #[test]
+    fn a_node_comes_and_goes_and_the_rest_stays() {
+        let dave = Member {
+            host: "dave".to_owned(),
+            id: 2,
+            address: "10.0.0.4".parse().unwrap(),
+            port: 7790,
+            disk: Some("/dev/vg1/web".into()),
+        };
+        let three = with("web", TEXT, 100, &dave).unwrap();
+        assert!(three.contains("# mine") && three.contains("hosts alice bob \"dave\";"), "{three}");
+        assert_eq!(read("web", &three).unwrap().members.last(), Some(&dave));
+        let two = without("web", &three, "bob").unwrap();
+        assert!(!two.contains("bob") && two.contains("hosts alice \"dave\";"), "{two}");
+        assert_eq!(without("web", &three, "dave").unwrap(), TEXT);
+    }
+
+    #[test]
+    fn a_file_of_another_kind_is_left_alone() {
+        let connections = TEXT.replace(
+            "connection-mesh { hosts alice bob; }",
+            "connection { host alice address 10.0.0.1:7790; host bob address 10.0.0.2:7790; }",
+        );
+        for (text, why) in [
+            (connections.as_str(), "by hand"),
+            ("resource other { }", "not found"),
+            ("resource web {", "brace"),
+        ] {
+            let error = without("web", text, "bob").unwrap_err();
+            assert!(error.contains(why), "{error}");
+        }
+        assert!(without("web", TEXT, "dave").unwrap_err().contains("no section"));
+    }
+
+    #[test]
+    fn only_the_resource_leaves_its_file() {
+        assert_eq!(without_resource("web", TEXT), Ok(None));
+        let others = "global { usage-count no; }\nresource db { net { shared-secret \"\\\" }\"; } }\n";
+        let rest = without_resource("web", &format!("{others}{TEXT}")).unwrap().unwrap();
+        assert!(rest.starts_with(others) && !rest.contains("alice"), "{rest}");
+    }
+
+    #[test]
+    fn the_size_is_changed_and_only_added_to_a_generated_file() {
+        assert_eq!(with_size("web", TEXT, 8 << 20).unwrap(), TEXT);
+        let own = TEXT.replace("net { protocol C; }", "disk { al-extents 67; size 1M; }");
+        assert_eq!(with_size("web", &own, 8 << 20).unwrap(), own.replace("size 1M", "size 8192K"));
+        let generated = with_size("web", &format!("{HEADER}'.\n{TEXT}"), 8 << 20).unwrap();
+        assert!(generated.contains("resource web {\n    disk { size 8192K; }\n"), "{generated}");
+        let thin = with_disk_option("web", &generated, "rs-discard-granularity", "4096").unwrap();
+        assert!(thin.contains("disk { rs-discard-granularity 4096; size 8192K; }"), "{thin}");
+    }
+}

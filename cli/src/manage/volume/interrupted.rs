@@ -1,0 +1,70 @@
+//! Commands that were interrupted on this node, for `palisade explain` and `palisade doctor`. It changes no note.
+
+use crate::manage::remote::message::{Change, Note};
+use crate::manage::remote::node;
+use crate::manage::remote::nodes::is_own;
+use crate::manage::volume::edit;
+
+/// A command that left its note on this node.
+#[derive(Debug)]
+pub struct Interrupted {
+    /// The volume.
+    pub name: String,
+    /// The command or its step, as the subject of a sentence.
+    pub what: &'static str,
+    /// Command lines that finish it. One that ends in `# only …` is an alternative.
+    pub remedy: Vec<String>,
+}
+
+/// All of them. Empty while a command runs, and for users other than root, who cannot read the notes.
+#[must_use]
+pub fn interrupted() -> Vec<Interrupted> {
+    node::abandoned_notes().iter().map(Interrupted::of).collect()
+}
+
+impl Interrupted {
+    fn of(note: &Note) -> Self {
+        let (layout, name) = (&note.layout, &note.layout.name);
+        let delete = format!("palisade volume delete {name}");
+        let (what, remedy) = match note.change {
+            Change::Create => {
+                let on: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
+                let diskless = layout.members.iter().find(|member| member.disk.is_none());
+                let tiebreaker =
+                    diskless.map_or_else(String::new, |member| format!(" --tiebreaker {}", member.host));
+                // Exact, because a repeated command has to ask for the same size.
+                let mib = layout.bytes as f64 / f64::from(1 << 20);
+                let create = format!(
+                    "palisade volume create {name} --size {mib}M --on {}{tiebreaker}   # add --pool, --mkfs and --mount as before",
+                    on.join(",")
+                );
+                (
+                    "'palisade volume create'",
+                    vec![create, format!("{delete}   # only to remove the volume instead")],
+                )
+            }
+            Change::Join => {
+                let from = note.replaces.as_deref().unwrap_or("FROM");
+                // Only the file in the note has the new node in it.
+                let joined = edit::read(name, &note.text).map(|joined| joined.members).unwrap_or_default();
+                let to =
+                    joined.iter().find(|member| is_own(&member.host)).map_or("TO", |member| &member.host);
+                ("'palisade volume move'", vec![format!("palisade volume move {name} {from} {to}")])
+            }
+            // The last step of a move leaves the same note on the old node, and a delete would remove every replica.
+            Change::Delete => {
+                let on_move = format!(
+                    "palisade volume move {name} FROM TO   # only if it was being moved off this node"
+                );
+                (
+                    "Its removal from this node",
+                    vec![
+                        format!("{delete}   # only if it was being deleted: removes it from all nodes"),
+                        on_move,
+                    ],
+                )
+            }
+        };
+        Self { name: name.clone(), what, remedy }
+    }
+}

@@ -1,0 +1,130 @@
+//! `palisade volume list`.
+
+use palisade_conf::{Config, FileSource};
+use palisade_control::{ResourceStatus, all_status, tiebreaker};
+use serde::Serialize;
+
+use super::Outcome;
+use super::size::shown;
+use crate::manage::remote::nodes::is_own;
+use crate::manage::volume::layout::Layout;
+
+/// Shows the volumes of this node
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// One row.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct Row {
+    name: String,
+    device: String,
+    /// Bytes; none while it is down.
+    size: Option<u64>,
+    /// Nodes with a disk.
+    replicas: Vec<String>,
+    /// Nodes without one.
+    diskless: Vec<String>,
+    /// Which node uses it.
+    primary: Option<String>,
+    /// Of the disk here, or `Down`.
+    state: String,
+}
+
+pub fn run(args: &Args) -> Outcome {
+    let Some(file) = palisade_conf::default_file("/etc", &FileSource) else {
+        if args.json {
+            println!("[]");
+        }
+        return Ok(());
+    };
+    let config = Config::load(&file, &FileSource).map_err(|e| vec![e.to_string()])?;
+    let mut states = all_status(std::time::Duration::from_secs(10)).map_err(|e| vec![e.to_string()])?;
+    states.extend(tiebreaker::resources());
+    let mut rows = Vec::new();
+    for resource in config.resources() {
+        // Others have their place in 'drbdadm status'.
+        let Ok(layout) = Layout::of(resource) else { continue };
+        rows.push(row(layout, states.iter().find(|state| state.name == resource.name)));
+    }
+    if args.json {
+        println!("{}", serde_json::to_string_pretty(&rows).map_err(|e| vec![e.to_string()])?);
+    } else {
+        print!("{}", table(&rows));
+    }
+    Ok(())
+}
+
+/// The names of all volumes of this node.
+pub fn names() -> Outcome<Vec<String>> {
+    let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(Vec::new()) };
+    let config = Config::load(&file, &FileSource).map_err(|e| vec![e.to_string()])?;
+    Ok(config.resources().iter().filter_map(|resource| Some(Layout::of(resource).ok()?.name)).collect())
+}
+
+fn row(layout: Layout, state: Option<&ResourceStatus>) -> Row {
+    let device = state.and_then(|state| state.devices.first());
+    let is_primary = |role: palisade_control::Role| role == palisade_control::Role::Primary;
+    let own = layout.members.iter().find(|member| is_own(&member.host)).map(|member| member.host.clone());
+    let peer = |state: &ResourceStatus| {
+        let peer = state.connections.iter().find(|connection| is_primary(connection.peer_role))?;
+        Some(peer.name.clone())
+    };
+    let primary = state.and_then(|state| if is_primary(state.role) { own } else { peer(state) });
+    let hosts = |with_disk: bool| {
+        let members = layout.members.iter().filter(move |member| member.disk.is_some() == with_disk);
+        members.map(|member| member.host.clone()).collect()
+    };
+    Row {
+        device: format!("/dev/drbd{}", layout.minor),
+        size: device.and_then(|device| Some(device.statistics?.size * 1024)).filter(|size| *size > 0),
+        replicas: hosts(true),
+        diskless: hosts(false),
+        primary,
+        state: device.map_or_else(|| "Down".to_owned(), |device| device.disk_state.to_string()),
+        name: layout.name,
+    }
+}
+
+fn table(rows: &[Row]) -> String {
+    let head = ["NAME", "SIZE", "DEVICE", "REPLICAS", "IN USE ON", "STATE"].map(str::to_owned);
+    let cells = rows.iter().map(|row| {
+        let size = row.size.map_or_else(|| "-".to_owned(), shown);
+        let primary = row.primary.clone().unwrap_or_else(|| "-".to_owned());
+        [row.name.clone(), size, row.device.clone(), row.replicas.join(","), primary, row.state.clone()]
+    });
+    let lines: Vec<[String; 6]> = std::iter::once(head).chain(cells).collect();
+    let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
+    let widths: [usize; 6] = std::array::from_fn(width);
+    let line = |cells: &[String; 6]| {
+        let padded: String =
+            cells.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  ")).collect();
+        format!("{}\n", padded.trim_end())
+    };
+    lines.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_as_wide_as_their_cells() {
+        let row = Row {
+            name: "web".to_owned(),
+            device: "/dev/drbd100".to_owned(),
+            size: Some(10 << 30),
+            replicas: vec!["alice".to_owned(), "bob".to_owned()],
+            diskless: Vec::new(),
+            primary: None,
+            state: "UpToDate".to_owned(),
+        };
+        let shown = "NAME  SIZE    DEVICE        REPLICAS   IN USE ON  STATE\n\
+                     web   10 GiB  /dev/drbd100  alice,bob  -          UpToDate\n";
+        assert_eq!(table(&[row]), shown);
+    }
+}

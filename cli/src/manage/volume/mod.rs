@@ -1,0 +1,214 @@
+//! `palisade volume`: creates, changes and deletes a replicated volume on all its nodes with one command.
+//!
+//! **All or nothing.** Every node records a change before it begins. A failure is rolled back as long as the volume holds
+//! no data. After a power cut the same command resumes from those records.
+
+pub mod choose;
+pub mod create;
+pub mod delete;
+pub mod edit;
+pub mod grow;
+pub mod interrupted;
+pub mod layout;
+pub mod list;
+mod plugin;
+pub mod pools;
+pub mod relocate;
+pub mod size;
+pub mod snapshot;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use palisade_conf::{Config, FileSource, hostnames_equal};
+use palisade_control::{ConnectionState, DiskState, ResourceStatus, Role};
+
+use crate::manage::remote::message::{Facts, Task};
+use crate::manage::remote::nodes::{Node, Nodes, own_name};
+use crate::manage::volume::layout::{Layout, Member};
+
+/// What a command ends with: all reasons at once.
+pub type Outcome<T = ()> = Result<T, Vec<String>>;
+
+/// Time between two looks at the state of a volume.
+pub const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A node stays Primary for about a second after the last program has closed the device.
+pub const CLOSE_MAX: Duration = Duration::from_secs(4);
+
+/// How long the nodes of a volume may take to find each other.
+const CONNECT_MAX: Duration = Duration::from_secs(60);
+
+/// Makes, changes and removes replicated volumes on all their nodes
+///
+/// The other nodes are reached by ssh, as root. What it writes are ordinary files of drbd.conf.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    Create(create::Args),
+    List(list::Args),
+    Pools(pools::Args),
+    Grow(grow::Args),
+    Move(relocate::Args),
+    Snapshot(snapshot::Args),
+    Delete(delete::Args),
+    Plugin(plugin::Args),
+    /// Carries out what another node asks for on standard input
+    #[command(hide = true)]
+    Serve,
+}
+
+/// Runs a command; prints, and gives the exit status.
+#[must_use]
+pub fn run(args: &Args) -> i32 {
+    let result = match &args.command {
+        Command::Create(args) => create::run(args),
+        Command::List(args) => list::run(args),
+        Command::Pools(args) => pools::run(args),
+        Command::Grow(args) => grow::run(args),
+        Command::Move(args) => relocate::run(args),
+        Command::Snapshot(args) => snapshot::run(args),
+        Command::Delete(args) => delete::run(args),
+        Command::Plugin(args) => plugin::run(args),
+        Command::Serve => {
+            super::remote::node::serve(std::io::stdin(), std::io::stdout()).map_err(|why| vec![why])
+        }
+    };
+    super::ended("volume", result)
+}
+
+/// Says what begins. Results go to standard output.
+fn says(text: &str) {
+    eprintln!("{text}");
+}
+
+/// Who runs a command, for others who have to wait for it.
+fn who(what: &str) -> String {
+    format!("'palisade volume {what}' of {}", own_name())
+}
+
+/// A volume, as the configuration of this node has it.
+pub fn known(name: &str) -> Outcome<Layout> {
+    let reasons = |why: String| vec![why];
+    let none =
+        || vec![format!("there is no volume '{name}' on this node ('palisade volume list' shows all)")];
+    let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(none)?;
+    let config = Config::load(&file, &FileSource).map_err(|e| reasons(e.to_string()))?;
+    Layout::of(config.resource(name).ok_or_else(none)?).map_err(reasons)
+}
+
+/// Sessions with the nodes of a volume. A diskless node that cannot be reached is reported and left out: it may be down,
+/// or have only `palisade-tiebreaker`.
+fn sessions(layout: &Layout, what: &str) -> Outcome<Nodes> {
+    let names: BTreeSet<String> = layout.members.iter().map(|member| member.host.clone()).collect();
+    let (nodes, reasons) = Nodes::reach(&names, &who(what));
+    if layout.replicas().any(|member| nodes.get(&member.host).is_err()) {
+        return Err(reasons);
+    }
+    check_same(&nodes, layout, |_| true)?;
+    let first = layout.replicas().next().map_or("", |member| &member.host);
+    let peers =
+        state(nodes.get(first)?, &layout.name).map_err(|why| vec![why])?.map(|state| state.connections);
+    if peers.iter().flatten().any(|peer| peer.peer_role == Role::Primary && nodes.get(&peer.name).is_err()) {
+        return Err(reasons);
+    }
+    reasons.iter().for_each(|why| says(&format!("left out, it has no disk: {why}")));
+    Ok(nodes)
+}
+
+/// Refuses if one of the chosen nodes has a resource of this name that is another volume.
+fn check_same(nodes: &Nodes, layout: &Layout, is_chosen: impl Fn(&str) -> bool + Sync) -> Outcome {
+    let look = || Task::Look { name: layout.name.clone(), disk: None };
+    let facts: Vec<(String, Facts)> = nodes.each(|node| is_chosen(&node.name).then(look))?;
+    all_clear(choose::other_volumes(layout, &facts))
+}
+
+/// The state of each replica that runs.
+fn replica_states(nodes: &Nodes, layout: &Layout) -> Outcome<Vec<(String, ResourceStatus)>> {
+    let is_replica = |host: &str| layout.replicas().any(|member| member.host == host);
+    let states: Vec<(String, Option<ResourceStatus>)> =
+        nodes.each(|node| is_replica(&node.name).then(|| Task::State { name: layout.name.clone() }))?;
+    Ok(states.into_iter().filter_map(|(node, state)| Some((node, state?))).collect())
+}
+
+/// Fails if one of these nodes is not connected to another.
+fn all_connected(name: &str, states: &[(String, ResourceStatus)]) -> Outcome {
+    let apart = states.iter().find_map(|(node, state)| {
+        let mut lost =
+            state.connections.iter().filter(|peer| peer.connection_state != ConnectionState::Connected);
+        Some((node, lost.find(|peer| states.iter().any(|(other, _)| hostnames_equal(other, &peer.name)))?))
+    });
+    apart.map_or(Ok(()), |(node, peer)| {
+        Err(vec![format!(
+            "{node}: '{name}' is not connected to {}; see 'palisade explain {name}'",
+            peer.name
+        )])
+    })
+}
+
+/// Fails with the reasons, if there are any.
+fn all_clear(reasons: Vec<String>) -> Outcome {
+    if reasons.is_empty() { Ok(()) } else { Err(reasons) }
+}
+
+/// The state of a volume on a node.
+fn state(node: &Node, name: &str) -> Result<Option<ResourceStatus>, String> {
+    node.ask(&Task::State { name: name.to_owned() })
+}
+
+/// Waits until the state of a volume on a node is as wanted.
+fn wait(
+    node: &Node,
+    name: &str,
+    what: &str,
+    limit: Option<Duration>,
+    mut wanted: impl FnMut(&ResourceStatus) -> bool,
+) -> Result<(), String> {
+    let began = Instant::now();
+    loop {
+        if state(node, name)?.as_ref().is_some_and(&mut wanted) {
+            return Ok(());
+        }
+        if limit.is_some_and(|limit| began.elapsed() >= limit) {
+            return Err(format!("{}: not within {} s: {what}", node.name, began.elapsed().as_secs()));
+        }
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+}
+
+/// Waits until a node is connected to all its peers.
+fn wait_connected(node: &Node, layout: &Layout) -> Outcome {
+    let peers = layout.members.iter().filter(|member| member.host != node.name);
+    let peers: Vec<&Member> = peers.collect();
+    let mut missing = peers.clone();
+    let waited = wait(node, &layout.name, "connections to its peers", Some(CONNECT_MAX), |state| {
+        let connected =
+            state.connections.iter().filter(|peer| peer.connection_state == ConnectionState::Connected);
+        missing.clone_from(&peers);
+        missing.retain(|member| !connected.clone().any(|peer| hostnames_equal(&peer.name, &member.host)));
+        missing.is_empty()
+    });
+    waited.map_err(|why| {
+        let hint = |member: &Member| {
+            let Member { host, address, port, .. } = member;
+            format!(
+                "{}: not connected to {host} at {address}; does a firewall block TCP port {port}?",
+                node.name
+            )
+        };
+        std::iter::once(why).chain(missing.into_iter().map(hint)).collect()
+    })
+}
+
+/// Whether a node sees good data on all disks of a volume.
+fn is_whole(state: &ResourceStatus) -> bool {
+    let good = |disk: DiskState, client: bool| client || disk == DiskState::UpToDate;
+    let peers = state.connections.iter().flat_map(|connection| &connection.peer_devices);
+    state.devices.iter().all(|device| good(device.disk_state, device.client))
+        && peers.into_iter().all(|peer| good(peer.peer_disk_state, peer.peer_client))
+}

@@ -1,0 +1,296 @@
+//! `palisade volume plugin`: the volume protocol of Docker, which Podman speaks as well. JSON over HTTP on a unix socket.
+//!
+//! A volume can be used on each of its nodes, on one at a time: mounting makes the node Primary. Which containers use it
+//! is noted in files, so that the program may end and start again.
+//!
+//! An engine knows the containers of its own node only, and prunes what those do not use. So `Remove` deletes data only if
+//! an engine created the volume, and this node is the last one that [holds](holders) it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Read;
+use std::os::unix::fs::FileTypeExt;
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tiny_http::{Header, Request, Response, Server};
+
+use crate::manage::remote::node::{begun, filesystem, holders, tool, work};
+use crate::manage::volume::layout::{CONTAINER_MARK, check_name};
+use crate::manage::volume::{CLOSE_MAX, LOOK_INTERVAL, Outcome, create, delete, known, list, size::parse};
+
+/// Requests that are answered at a time: making a volume takes seconds.
+const THREADS: usize = 4;
+
+const BODY_BYTES_MAX: u64 = 1 << 20;
+
+/// Serves container engines: they make volumes, and containers find their data on each node
+///
+/// Options are for volumes that an engine asks for without them.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Args {
+    /// The socket, unless systemd hands one over
+    #[arg(long, default_value = "/run/docker/plugins/palisade.sock")]
+    socket: PathBuf,
+    /// Size, such as 10G
+    #[arg(long)]
+    size: Option<String>,
+    /// The nodes that keep the data
+    #[arg(long, value_name = "NODE,NODE")]
+    on: Option<String>,
+    /// A node without a disk
+    #[arg(long, value_name = "NODE")]
+    tiebreaker: Option<String>,
+    /// Where the disks are made, as for 'create'
+    #[arg(long)]
+    pool: Option<String>,
+}
+
+/// What engines send.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Question {
+    name: String,
+    /// Who mounts it.
+    #[serde(rename = "ID")]
+    id: String,
+    opts: Option<BTreeMap<String, String>>,
+}
+
+pub fn run(args: &Args) -> Outcome {
+    let server = listen(&args.socket).map_err(|why| vec![why])?;
+    let plugin = Plugin { args: args.clone(), changes: Mutex::new(()) };
+    std::thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(|| {
+                while let Ok(request) = server.recv() {
+                    plugin.answer(request);
+                }
+            });
+        }
+    });
+    Ok(())
+}
+
+fn listen(path: &Path) -> Result<Server, String> {
+    let about = |e: std::io::Error| format!("{}: {e}", path.display());
+    let given = listenfd::ListenFd::from_env().take_unix_listener(0).map_err(about)?;
+    let listener = match given {
+        Some(listener) => listener,
+        None => {
+            fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).map_err(about)?;
+            // What a dead one left. Somebody who listens there answers.
+            if std::os::unix::net::UnixStream::connect(path).is_ok() {
+                return Err(format!("somebody listens at {} already", path.display()));
+            }
+            if fs::symlink_metadata(path).is_ok_and(|found| !found.file_type().is_socket()) {
+                return Err(format!("{} exists and is not a socket", path.display()));
+            }
+            let _ = fs::remove_file(path);
+            let listener = UnixListener::bind(path).map_err(about)?;
+            // Who may write there is root on all nodes.
+            fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).map_err(about)?;
+            listener
+        }
+    };
+    Server::from_listener(listener, None).map_err(|e| e.to_string())
+}
+
+struct Plugin {
+    args: Args,
+    /// One mount or unmount at a time.
+    changes: Mutex<()>,
+}
+
+impl Plugin {
+    fn answer(&self, mut request: Request) {
+        let mut body = Vec::new();
+        let read = request.as_reader().take(BODY_BYTES_MAX).read_to_end(&mut body);
+        let question = match (read, body.trim_ascii().is_empty()) {
+            (Ok(_), true) => Ok(Question::default()),
+            (Ok(_), false) => serde_json::from_slice(&body).map_err(|e| format!("not understood: {e}")),
+            (Err(e), _) => Err(format!("not received: {e}")),
+        };
+        let answer = question.and_then(|question| self.carry_out(request.url(), &question));
+        // Podman looks at the status alone, and for the reason only if that is an error.
+        let (status, answer) = answer.map_or_else(
+            |why| {
+                eprintln!("palisade volume plugin: {} {why}", request.url());
+                (500, json!({ "Err": why }))
+            },
+            |answer| (200, answer),
+        );
+        let json = "application/vnd.docker.plugins.v1.2+json";
+        let mut response = Response::from_string(answer.to_string()).with_status_code(status);
+        if let Ok(header) = Header::from_bytes("Content-Type", json) {
+            response.add_header(header);
+        }
+        // An engine that has gone needs no answer.
+        let _ = request.respond(response);
+    }
+
+    fn carry_out(&self, call: &str, question: &Question) -> Result<Value, String> {
+        let name = question.name.as_str();
+        match call {
+            "/Plugin.Activate" => return Ok(json!({ "Implements": ["VolumeDriver"] })),
+            // All nodes see the same volumes.
+            "/VolumeDriver.Capabilities" => return Ok(json!({ "Capabilities": { "Scope": "global" } })),
+            "/VolumeDriver.List" => {
+                let names = list::names().map_err(text)?;
+                let volumes: Vec<Value> = names.iter().map(|name| described(name)).collect();
+                return Ok(json!({ "Volumes": volumes, "Err": "" }));
+            }
+            _ => check_name(name)?,
+        }
+        match call {
+            "/VolumeDriver.Create" => self.create(question).and_then(|()| holders::hold(name))?,
+            "/VolumeDriver.Remove" => remove(name)?,
+            "/VolumeDriver.Get" => {
+                known(name).map_err(text)?;
+                // Podman sends no `Create` for a volume that it finds this way.
+                holders::hold(name)?;
+                return Ok(json!({ "Volume": described(name), "Err": "" }));
+            }
+            "/VolumeDriver.Path" => return Ok(json!({ "Mountpoint": mount_point(name), "Err": "" })),
+            "/VolumeDriver.Mount" => {
+                self.mount(question)?;
+                return Ok(json!({ "Mountpoint": mount_point(name), "Err": "" }));
+            }
+            "/VolumeDriver.Unmount" => self.unmount(question)?,
+            _ => return Err(format!("there is no {call}")),
+        }
+        Ok(json!({ "Err": "" }))
+    }
+
+    /// Makes a volume. One that is there is the same one: each node is told of it.
+    fn create(&self, question: &Question) -> Result<(), String> {
+        if known(&question.name).is_ok() && begun(&question.name).is_none_or(|begun| !begun.for_containers) {
+            return Ok(());
+        }
+        let mut given = question.opts.clone().unwrap_or_default();
+        let Args { size, on, tiebreaker, pool, .. } = &self.args;
+        let mut option =
+            |name: &str, default: &Option<String>| given.remove(name).or_else(|| default.clone());
+        let (size, on) = (option("size", size), option("on", on));
+        let (tiebreaker, pool, kind) =
+            (option("tiebreaker", tiebreaker), option("pool", pool), option("mkfs", &None));
+        if let Some(other) = given.keys().next() {
+            return Err(format!("there is no option '{other}', only size, on, tiebreaker, pool and mkfs"));
+        }
+        if let Some(other) = kind.as_ref().filter(|kind| !create::KINDS.contains(&kind.as_str())) {
+            return Err(format!(
+                "'{}' is no file system for a volume, only {}",
+                other.escape_debug(),
+                create::KINDS.join(" and ")
+            ));
+        }
+        let (Some(size), Some(on)) = (size, on) else {
+            let name = &question.name;
+            return Err(format!(
+                "there is no volume '{name}' yet: say '-o size=10G -o on=alice,bob' to make it"
+            ));
+        };
+        let on = on.split(',').map(str::to_owned).collect();
+        let args = create::Args::new(&question.name, parse(&size)?, on, tiebreaker, pool, kind);
+        create::run(&args).map_err(text)
+    }
+
+    fn mount(&self, question: &Question) -> Result<(), String> {
+        let (name, user) = (&question.name, user(question)?);
+        let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let began = Instant::now();
+        loop {
+            let state = tool::state(name)?.ok_or_else(|| format!("'{name}' does not run here"))?;
+            let mut peers = state.connections.iter();
+            match peers.find(|peer| peer.peer_role == palisade_control::Role::Primary) {
+                None => break,
+                Some(_) if began.elapsed() < CLOSE_MAX => std::thread::sleep(LOOK_INTERVAL),
+                Some(other) => return Err(format!("'{name}' is in use on {}", other.name)),
+            }
+        }
+        holders::hold(name)?;
+        filesystem::mount(name, &mount_point(name).to_string_lossy())?;
+        let noted = fs::create_dir_all(&user).map_err(|e| format!("{}: {e}", user.display()));
+        if noted.is_err() && users(name) == 0 {
+            filesystem::unmount(&mount_point(name))?;
+        }
+        noted
+    }
+
+    fn unmount(&self, question: &Question) -> Result<(), String> {
+        let user = user(question)?;
+        let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let _ = fs::remove_dir(user);
+        // Other containers of this node may use it.
+        if users(&question.name) == 0 { filesystem::unmount(&mount_point(&question.name)) } else { Ok(()) }
+    }
+}
+
+fn remove(name: &str) -> Result<(), String> {
+    // An interrupted removal may have left only its note.
+    let is_ours = match work::file(name) {
+        Ok((_, text)) => text.lines().any(|line| line == CONTAINER_MARK),
+        Err(_) => begun(name).is_some(),
+    };
+    if is_ours && holders::is_held(name) {
+        return delete::run(&delete::Args::of(name)).map_err(text);
+    }
+    eprintln!(
+        "palisade volume plugin: the data of '{name}' is kept; 'palisade volume delete {name}' deletes it"
+    );
+    holders::release(name)
+}
+
+fn text(reasons: impl AsRef<[String]>) -> String {
+    reasons.as_ref().join("; ")
+}
+
+fn described(name: &str) -> Value {
+    let point = mount_point(name);
+    let at =
+        if filesystem::is_mount_point(&point) { point.to_string_lossy().into_owned() } else { String::new() };
+    json!({ "Name": name, "Mountpoint": at, "Status": {} })
+}
+
+fn folder() -> PathBuf {
+    palisade_control::runtime_dir().join("volume")
+}
+
+fn mount_point(name: &str) -> PathBuf {
+    folder().join("mounts").join(name)
+}
+
+/// The note about a container that uses a volume.
+fn user(question: &Question) -> Result<PathBuf, String> {
+    let id = &question.id;
+    let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    if id.is_empty() || id.len() > 128 || !id.chars().all(plain) {
+        return Err("missing or invalid mount ID".to_owned());
+    }
+    Ok(folder().join("users").join(&question.name).join(id))
+}
+
+/// How many containers of this node use a volume.
+fn users(name: &str) -> usize {
+    fs::read_dir(folder().join("users").join(name)).into_iter().flatten().count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_dead_socket_is_replaced() {
+        let home = tempfile::tempdir().unwrap();
+        let (file, socket) = (home.path().join("file"), home.path().join("socket"));
+        fs::write(&file, "precious").unwrap();
+        assert!(listen(&file).is_err_and(|why| why.contains("is not a socket")));
+        assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
+        drop(UnixListener::bind(&socket).unwrap());
+        assert!(listen(&socket).is_ok());
+    }
+}

@@ -1,0 +1,112 @@
+//! `palisade volume snapshot`.
+
+use palisade_conf::hostnames_equal;
+use palisade_control::{DiskState, ResourceStatus, Role};
+
+use super::{CONNECT_MAX, Outcome, all_connected, known, says, sessions, wait};
+use crate::manage::remote::message::Task;
+use crate::manage::remote::nodes::Nodes;
+use crate::manage::volume::layout::{Layout, check_name};
+
+/// Keeps the data of a volume as they are at this moment, on each node with a disk
+///
+/// A mounted file system is frozen, and writes wait meanwhile. The snapshots are ordinary ones of LVM or ZFS, or files.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the volume
+    name: String,
+    /// What the names of the snapshots end with; the time, if not given
+    label: Option<String>,
+}
+
+pub fn run(args: &Args) -> Outcome {
+    let name = &args.name;
+    let label = args
+        .label
+        .clone()
+        .unwrap_or_else(|| jiff::ZonedDateTime::now().strftime("%Y%m%d-%H%M%S").to_string());
+    check_name(&label).map_err(|why| vec![why])?;
+    let layout = known(name)?;
+    let nodes = sessions(&layout, &format!("snapshot {name}"))?;
+    let has_disk = |host: &str| layout.replicas().any(|member| member.host == host);
+    nodes.each::<()>(|node| {
+        has_disk(&node.name).then(|| Task::CheckSnapshot { name: name.clone(), label: label.clone() })
+    })?;
+    // A session that ends lets the writes go on.
+    let created = create(&nodes, &layout, &label);
+    let resumed = nodes.each::<()>(|_| Some(Task::Resume { name: name.clone() }));
+    let created = created.map_err(|reasons| {
+        [reasons, nodes.each::<()>(|_| Some(Task::DropSnapshots)).err().unwrap_or_default()].concat()
+    })?;
+    for (node, snapshot) in created {
+        println!("{node}: {snapshot}");
+    }
+    resumed.map(drop)
+}
+
+/// Stops all writes and creates the snapshots; returns their names by node.
+fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, String)>> {
+    let name = &layout.name;
+    // A freeze on a volume whose I/O is stuck would wait, and could not be undone.
+    let active = states(nodes, name)?;
+    if let Some((node, _)) = active.iter().find(|(_, state)| is_stuck(state)) {
+        return Err(vec![format!("{node}: the I/O of '{name}' is suspended; see 'palisade explain {name}'")]);
+    }
+    let is_active = |host: &str| active.iter().any(|(node, _)| node == host);
+    nodes.each::<()>(|node| is_active(&node.name).then(|| Task::Freeze { name: name.clone() }))?;
+    nodes.each::<()>(|_| Some(Task::Suspend { name: name.clone() }))?;
+    for (node, _) in states(nodes, name)?.iter().filter(|(_, state)| state.role == Role::Primary) {
+        // With protocols A and B a write completes before the peers have it.
+        let has_arrived =
+            |state: &ResourceStatus| state.connections.iter().all(|peer| peer.ap_in_flight.unwrap_or(0) == 0);
+        wait(nodes.get(node)?, name, "the last writes on all replicas", Some(CONNECT_MAX), has_arrived)
+            .map_err(|why| vec![why])?;
+    }
+    let states = states(nodes, name)?;
+    let (good, stale): (Vec<&str>, Vec<&str>) =
+        layout.replicas().map(|member| member.host.as_str()).partition(|host| has_all_writes(host, &states));
+    if good.is_empty() {
+        return Err(vec![format!(
+            "no replica of '{name}' is known to have all writes; see 'palisade explain {name}'"
+        )]);
+    }
+    // Replicas that are apart and both UpToDate may be in a split brain.
+    let chosen: Vec<_> = states.iter().filter(|(node, _)| good.contains(&node.as_str())).cloned().collect();
+    all_connected(name, &chosen)?;
+    for host in stale {
+        says(&format!("{host}: no snapshot, its replica is down, disconnected or not UpToDate"));
+    }
+    nodes.each(|node| {
+        good.contains(&node.name.as_str())
+            .then(|| Task::Snapshot { name: name.clone(), label: label.to_owned() })
+    })
+}
+
+/// The state on each node where the volume runs. A Primary that the others have replaced is left out: it cannot write.
+fn states(nodes: &Nodes, name: &str) -> Outcome<Vec<(String, ResourceStatus)>> {
+    let all: Vec<(String, Option<ResourceStatus>)> =
+        nodes.each(|_| Some(Task::State { name: name.to_owned() }))?;
+    let is_deposed = |state: &ResourceStatus| {
+        state.connections.iter().any(|peer| peer.waits_for.as_deref() == Some("own-demotion"))
+    };
+    Ok(all
+        .into_iter()
+        .filter_map(|(node, state)| Some((node, state.filter(|state| !is_deposed(state))?)))
+        .collect())
+}
+
+fn is_stuck(state: &ResourceStatus) -> bool {
+    state.role == Role::Primary && state.suspended()
+}
+
+/// Whether a node's disk is UpToDate, in its own view and in that of every other Primary.
+fn has_all_writes(host: &str, states: &[(String, ResourceStatus)]) -> bool {
+    let is_good = |disk: DiskState| disk == DiskState::UpToDate;
+    let vouches = |primary: &ResourceStatus| {
+        let peers = primary.connections.iter().filter(|peer| hostnames_equal(&peer.name, host));
+        peers.flat_map(|peer| &peer.peer_devices).all(|device| is_good(device.peer_disk_state))
+    };
+    let own = states.iter().find(|(node, _)| node == host);
+    own.is_some_and(|(_, state)| state.devices.iter().all(|device| is_good(device.disk_state)))
+        && states.iter().all(|(_, state)| state.role != Role::Primary || vouches(state))
+}

@@ -1,0 +1,74 @@
+//! Engines from before an upgrade. An upgrade stops none of them: each serves its resource until that is started anew.
+
+use std::fs::read_link;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::socket::{getsockopt, sockopt};
+use palisade_control::{Client, running_resources, socket_path};
+
+use crate::drbd_tools::client::proc_dir;
+use crate::engines::daemon_program;
+
+/// The state was read already, so an engine that does not answer now is not worth a long wait.
+const ASK_LIMIT: Duration = Duration::from_secs(1);
+
+/// Names the old engines of these resources, or of all without names.
+///
+/// On standard error: programs parse what `status` prints on standard output, which stays as the reference has it.
+pub fn tell(resources: &[String]) {
+    let Some(installed) = daemon_program().and_then(|program| program.metadata().ok()) else { return };
+    let mut running = running_resources().unwrap_or_default();
+    running.retain(|name| resources.is_empty() || resources.contains(name));
+    for name in running {
+        // An engine makes its socket when it starts. One that is younger than the program need not be woken to ask.
+        let is_younger = socket_path(&name).metadata().is_ok_and(|socket| {
+            (socket.mtime(), socket.mtime_nsec()) > (installed.ctime(), installed.ctime_nsec())
+        });
+        if let Some(version) = (!is_younger).then(|| version_if_old(&name)).flatten() {
+            eprintln!(
+                "{name}: the engine is an old one (version {version}): another one was installed since it started. \
+                 It goes on until the resource is next started, or until 'palisade upgrade-engine {name}'."
+            );
+        }
+    }
+}
+
+/// The version of an engine whose program was replaced. Two builds may have the same number, so the process decides.
+pub fn version_if_old(resource: &str) -> Option<String> {
+    let client = Client::connect(resource, ASK_LIMIT).ok()?;
+    let engine = getsockopt(&client, sockopt::PeerCredentials).ok()?;
+    is_replaced(&proc_dir(), engine.pid()).then(|| client.engine_version().to_owned())
+}
+
+/// Whether the program of a process was removed, and another one is in its place.
+fn is_replaced(proc: &Path, pid: i32) -> bool {
+    let program = read_link(proc.join(pid.to_string()).join("exe")).unwrap_or_default();
+    let removed = program.to_str().and_then(|path| path.strip_suffix(" (deleted)"));
+    removed.is_some_and(|path| Path::new(path).exists())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_is_old_when_its_program_was_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let (program, new) = (dir.path().join("engine"), dir.path().join("new"));
+        std::fs::copy("/bin/sleep", &program).unwrap();
+        std::fs::copy("/bin/sleep", &new).unwrap();
+        let mut process = std::process::Command::new(&program).arg("60").spawn().unwrap();
+        let pid = i32::try_from(process.id()).unwrap();
+        let proc = Path::new("/proc");
+        let before = is_replaced(proc, pid);
+        std::fs::rename(new, &program).unwrap();
+        let after = is_replaced(proc, pid);
+        std::fs::remove_file(&program).unwrap();
+        let removed = is_replaced(proc, pid);
+        process.kill().unwrap();
+        process.wait().unwrap();
+        assert_eq!((before, after, removed), (false, true, false));
+    }
+}

@@ -1,0 +1,54 @@
+//! Output of all commands: failures with their exit status, printing to a closed pipe, spelling suggestions.
+
+use std::io::Write;
+
+use palisade_conf::options;
+
+/// Why a command ends early: a text for stderr (may be empty) and the exit status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    pub code: i32,
+    pub text: String,
+}
+
+impl Failure {
+    pub fn new(code: i32, text: impl Into<String>) -> Self {
+        Self { code, text: text.into() }
+    }
+
+    /// Prints the text and gives the exit status.
+    pub fn report(&self) -> i32 {
+        if !self.text.is_empty() {
+            eprintln!("{}", self.text.trim_end_matches('\n'));
+        }
+        self.code
+    }
+}
+
+/// Writes to stdout. A reader that went away must not keep a command from being done.
+pub fn print(text: &str) {
+    let _ = try_print(text);
+}
+
+/// Writes to stdout; false if nobody reads any more.
+pub fn try_print(text: &str) -> bool {
+    let mut out = std::io::stdout().lock();
+    out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok()
+}
+
+/// ` Did you mean 'X'?` for the closest of some words, if one is close.
+pub fn suggestion<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> String {
+    options::closest(word, words).map(|known| format!(" Did you mean '{known}'?")).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misspelled_words_get_a_suggestion() {
+        let words = ["primary", "secondary"];
+        assert_eq!(suggestion("priamry", words.into_iter()), " Did you mean 'primary'?");
+        assert_eq!(suggestion("frobnicate", words.into_iter()), "");
+    }
+}

@@ -1,0 +1,184 @@
+//! `palisade snapshot ...`: what an administrator does with the snapshots that are there.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::{Parser, Subcommand, ValueEnum};
+use palisade_control::DiskState;
+use palisade_pacemaker::log::HandlerLog;
+use palisade_pacemaker::syslog::LOCAL5;
+
+use crate::decide::AfterVerdict;
+use crate::report::{Line, describe, metrics, table};
+use crate::resource::Resource;
+use crate::store::Stores;
+use crate::{Deadline, Error, Result, handler, revert};
+
+const EXIT_USAGE: u8 = 2;
+/// The command's name in the log.
+const TAG: &str = "snapshot";
+/// Time for one look at the state, or for one removal.
+const STEP: Duration = Duration::from_secs(120);
+/// Pause between two looks at volumes that have not settled.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// Snapshots made before resyncs.
+#[derive(Debug, Parser)]
+#[command(name = "palisade snapshot", disable_version_flag = true, no_binary_name = true)]
+struct Args {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Show the snapshots that are there, with age and fill
+    #[command(visible_alias = "list")]
+    Status {
+        /// Only of this resource
+        resource: Option<String>,
+        /// Output format
+        #[arg(long, value_enum, default_value = "text")]
+        format: Format,
+    },
+    /// Take the resource down and bring back the data from before the resync
+    Revert {
+        /// Resource name
+        resource: String,
+        /// Do it even if newer data is lost, or the snapshots are doubtful or not of one moment
+        #[arg(long)]
+        force: bool,
+        /// Seconds until the command stops waiting for the merge
+        #[arg(long, default_value_t = 3600, value_parser = clap::value_parser!(u64).range(1..=604_800))]
+        timeout: u64,
+    },
+    /// Remove the snapshots of resources whose volumes have all finished
+    Clean {
+        /// Only of this resource
+        resource: Option<String>,
+        /// Seconds to wait for volumes that have not decided whether they need a resync
+        #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=3600))]
+        wait: u64,
+    },
+    /// Remove the snapshots of a resource
+    Remove {
+        /// Resource name
+        resource: String,
+        /// Do it even if they are the only consistent copy on this node
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Format {
+    Text,
+    Json,
+    Prometheus,
+}
+
+/// Runs one verb. Gives 0, 1 if it failed, 2 if the arguments are wrong.
+pub fn main(args: &[OsString]) -> u8 {
+    let args = match Args::try_parse_from(args) {
+        Ok(args) => args,
+        Err(error) => {
+            let code = if error.use_stderr() { EXIT_USAGE } else { 0 };
+            // The output may be closed.
+            let _ = error.print();
+            return code;
+        }
+    };
+    HandlerLog::new(TAG, LOCAL5).install();
+    let done = match args.verb {
+        Verb::Status { resource, format } => status(resource.as_deref(), format),
+        Verb::Revert { resource, force, timeout } => {
+            run_revert(&resource, force, Duration::from_secs(timeout))
+        }
+        Verb::Clean { resource, wait } => clean(resource.as_deref(), Duration::from_secs(wait)),
+        Verb::Remove { resource, force } => remove(&resource, force),
+    };
+    match done {
+        Ok(()) => 0,
+        Err(error) => {
+            tracing::error!("{error}");
+            1
+        }
+    }
+}
+
+fn status(resource: Option<&str>, format: Format) -> Result<()> {
+    let stores = Stores::open(Deadline::after(STEP))?;
+    let now = handler::now();
+    let wanted = |name: &String| resource.is_none_or(|r| r == name);
+    let lines: Vec<Line> = stores
+        .resources()
+        .iter()
+        .filter(|name| wanted(name))
+        .flat_map(|name| stores.group(name))
+        .map(|s| Line::of(&s, now))
+        .collect();
+    match format {
+        Format::Text => print!("{}", table(&lines)),
+        Format::Prometheus => print!("{}", metrics(&lines)),
+        Format::Json => {
+            let text = serde_json::to_string_pretty(&lines)
+                .map_err(|e| Error::refused(format!("The snapshots cannot be shown as JSON: {e}")))?;
+            println!("{text}");
+        }
+    }
+    Ok(())
+}
+
+fn run_revert(resource: &str, force: bool, limit: Duration) -> Result<()> {
+    let deadline = Deadline::after(limit);
+    let _lock = crate::lock(resource, deadline)?;
+    let mut stores = Stores::open(deadline)?;
+    println!("{}", revert::revert(resource, &mut stores, force, deadline)?);
+    Ok(())
+}
+
+fn clean(resource: Option<&str>, wait: Duration) -> Result<()> {
+    let names = match resource {
+        Some(name) => vec![name.to_owned()],
+        None => Stores::open(Deadline::after(STEP))?.resources(),
+    };
+    let until = Deadline::after(wait);
+    names.iter().try_for_each(|name| clean_one(name, until))
+}
+
+fn clean_one(name: &str, until: Deadline) -> Result<()> {
+    loop {
+        let deadline = Deadline::after(STEP);
+        let lock = crate::lock(name, deadline)?;
+        let resource = Resource::look(name, deadline)?;
+        let verdict = handler::finish(&Stores::open(deadline)?, name, &resource, &[])?;
+        drop(lock);
+        let again = matches!(verdict, AfterVerdict::Keep { may_settle: true, .. });
+        if !again || until.left().is_zero() {
+            return Ok(());
+        }
+        std::thread::sleep(until.step(LOOK_AGAIN));
+    }
+}
+
+fn remove(name: &str, force: bool) -> Result<()> {
+    let deadline = Deadline::after(STEP);
+    let _lock = crate::lock(name, deadline)?;
+    let stores = Stores::open(deadline)?;
+    let group = stores.group(name);
+    let resource = Resource::look(name, deadline)?;
+    let inconsistent = resource.volumes.values().any(|v| v.now.disk <= DiskState::Inconsistent);
+    let unknown = resource.volumes.is_empty() && !group.is_empty();
+    if (inconsistent || unknown) && !force {
+        let why = if unknown { "not known (it is down)" } else { "Inconsistent" };
+        return Err(Error::refused(format!(
+            "The data of resource {name} is {why}: these snapshots may be the only consistent copy on this node. \
+             'revert' goes back to them, --force removes them"
+        )));
+    }
+    stores.remove(&group)?;
+    for snapshot in &group {
+        println!("Removed {}", describe(snapshot, handler::now()));
+    }
+    Ok(())
+}
