@@ -10,14 +10,15 @@ use crate::manage::{example, handlers, split_brain, tls, upgrade_engine, volume}
 use crate::output::{print, suggestion};
 use crate::{EXIT_USAGE, TOOLS, generate};
 
-/// Replicated block devices: the tools drbdadm, drbdsetup and drbdmeta, and checks of their configuration
+/// Manage, monitor and troubleshoot DRBD-compatible replicated block devices
 #[derive(Debug, Parser)]
 #[command(
     name = "palisade",
     version,
     subcommand_required = true,
     arg_required_else_help = true,
-    after_help = "palisade drbdadm|drbdsetup|drbdmeta ARGUMENTS... runs that tool, as do links of these names."
+    after_help = "Run a DRBD tool with 'palisade drbdadm|drbdsetup|drbdmeta ARGUMENTS...' \
+                  or through a symlink of that name."
 )]
 pub struct Own {
     #[command(subcommand)]

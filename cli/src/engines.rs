@@ -21,12 +21,12 @@ pub const QUERY_LIMIT: Duration = Duration::from_secs(10);
 /// shorter limits (`twopc-timeout`, at most 60 s).
 pub const CHANGE_LIMIT: Duration = Duration::from_secs(300);
 /// From starting an engine until it listens.
-const START_LIMIT: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// From the answer to `down` to the end of the process.
-const END_LIMIT: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 const START_POLL: Duration = Duration::from_millis(10);
 /// Between two attempts to start an engine while another one ends.
-const START_AGAIN: Duration = Duration::from_millis(200);
+const START_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Set by the units (`packaging/systemd/palisade-boot`).
 const KEEPS_START_LIMIT: &str = "PALISADE_KEEPS_START_LIMIT";
@@ -91,7 +91,7 @@ pub fn refuse_nesting() -> Result<(), Failure> {
     if std::env::var_os(NESTED_ENV).is_some() {
         return Err(Failure::new(
             EXIT_COMMUNICATION,
-            "palisade was called as a tool of the kernel's DRBD; put drbd-utils before palisade in PATH.",
+            "palisade was called recursively in place of a drbd-utils tool; put drbd-utils before palisade in PATH.",
         ));
     }
     Ok(())
@@ -122,13 +122,13 @@ pub fn end(resource: &str, command: Command) -> Result<Reply, ClientError> {
     let pid = getsockopt(&client, sockopt::PeerCredentials).map(|c| c.pid()).ok();
     let reply = client.call(command, CHANGE_LIMIT)?;
     if matches!(reply, Reply::Ok { .. }) {
-        let give_up = Instant::now() + END_LIMIT;
+        let give_up = Instant::now() + EXIT_TIMEOUT;
         while pid.is_some_and(is_alive) {
             if Instant::now() >= give_up {
                 return Err(ClientError::Timeout {
                     resource: resource.to_owned(),
-                    what: "end of the process".to_owned(),
-                    limit: END_LIMIT,
+                    what: "process exit".to_owned(),
+                    limit: EXIT_TIMEOUT,
                 });
             }
             std::thread::sleep(START_POLL);
@@ -159,12 +159,13 @@ pub fn owner_of_minor(minor: u32) -> Result<Option<(String, u16)>, Failure> {
 /// Makes sure that an engine listens for the resource. One that is about to end answers nobody, and keeps the next one from
 /// starting until it is gone.
 pub fn start(resource: &str) -> Result<(), Failure> {
-    let deadline = Instant::now() + START_LIMIT;
+    let deadline = Instant::now() + START_TIMEOUT;
     while !answers(resource)? {
         if Instant::now() >= deadline {
-            let limit = START_LIMIT.as_secs();
+            let limit = START_TIMEOUT.as_secs();
             let text = format!(
-                "The engine of resource '{resource}' did not listen within {limit} s; see the system log."
+                "Timed out after {limit} s waiting for the engine of resource '{resource}' to start; \
+                 see the system log."
             );
             return Err(Failure::new(EXIT_COMMUNICATION, text));
         }
@@ -178,7 +179,7 @@ pub fn start(resource: &str) -> Result<(), Failure> {
             None => start_process(resource, deadline)?,
         }
         if !answers(resource)? {
-            std::thread::sleep(START_AGAIN);
+            std::thread::sleep(START_RETRY_DELAY);
         }
     }
     Ok(())
@@ -225,7 +226,7 @@ fn start_unit(resource: &str, unit_file: &Path) -> Result<(), Failure> {
         )),
         Err(e) => Err(Failure::new(
             EXIT_COMMUNICATION,
-            format!("Cannot run systemctl to start {unit} of {}: {e}.", unit_file.display()),
+            format!("Cannot run systemctl to start {unit} (unit file {}): {e}.", unit_file.display()),
         )),
     }
 }
@@ -274,7 +275,7 @@ fn start_process(resource: &str, deadline: Instant) -> Result<(), Failure> {
     let failure = |text| Err(Failure::new(EXIT_COMMUNICATION, text));
     let Some(program) = daemon_program() else {
         let text =
-            "The engine 'palisaded' is neither beside this program nor in PATH; install it or set PALISADED.";
+            "Cannot find 'palisaded' next to this executable or in PATH; install it or set PALISADED.";
         return failure(text.to_owned());
     };
     let shown = program.display();
@@ -293,7 +294,7 @@ fn start_process(resource: &str, deadline: Instant) -> Result<(), Failure> {
             Some(status) if status.code() == Some(ENGINE_TAKEN.into()) => return Ok(()),
             Some(status) => {
                 return failure(format!(
-                    "The engine {shown} of resource '{resource}' ended at once ({status}); see the system log."
+                    "The engine {shown} of resource '{resource}' exited during startup ({status}); see the system log."
                 ));
             }
             None if Instant::now() >= deadline => {

@@ -40,7 +40,7 @@ pub fn forget(minor: u32) {
 /// Its engine is asked: there is a note for each minor of the node, and all resources may go down together. Only if it does
 /// not answer are all notes read.
 pub fn of(resource: &str) -> Vec<u32> {
-    if let Ok(found) = Client::statuses(&runtime_dir(), &[resource.to_owned()], SHORT_LIMIT)
+    if let Ok(found) = Client::statuses(&runtime_dir(), &[resource.to_owned()], PROBE_TIMEOUT)
         && let [status] = found.as_slice()
     {
         return status.devices.iter().map(|device| device.minor).collect();
@@ -90,13 +90,13 @@ pub fn holder(minor: u32) -> Result<Option<ResourceStatus>, Failure> {
 /// The resource among these that has the minor, if its engine answers.
 fn among(names: &[String], minor: u32) -> Option<ResourceStatus> {
     let asked = |name: &String| -> Result<Option<ResourceStatus>, ClientError> {
-        Client::connect(name, SHORT_LIMIT)?.status(SHORT_LIMIT)
+        Client::connect(name, PROBE_TIMEOUT)?.status(PROBE_TIMEOUT)
     };
     names.iter().filter_map(|name| asked(name).ok().flatten()).find(|status| has(status, minor))
 }
 
 /// For an engine that is asked because another one did not answer.
-const SHORT_LIMIT: std::time::Duration = std::time::Duration::from_millis(500);
+const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// The resource other than `resource` that has a minor. A minor without note and device node is free: both are there
 /// from `new-minor` on.

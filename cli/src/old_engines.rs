@@ -12,7 +12,7 @@ use crate::drbd_tools::client::proc_dir;
 use crate::engines::daemon_program;
 
 /// The state was read already, so an engine that does not answer now is not worth a long wait.
-const ASK_LIMIT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Names the old engines of these resources, or of all without names.
 ///
@@ -28,8 +28,8 @@ pub fn tell(resources: &[String]) {
         });
         if let Some(version) = (!is_younger).then(|| version_if_old(&name)).flatten() {
             eprintln!(
-                "{name}: the engine is an old one (version {version}): another one was installed since it started. \
-                 It goes on until the resource is next started, or until 'palisade upgrade-engine {name}'."
+                "{name}: an old engine (version {version}) is still running; palisaded was replaced after it started. \
+                 To switch to the new one, restart the resource or run 'palisade upgrade-engine {name}'."
             );
         }
     }
@@ -37,7 +37,7 @@ pub fn tell(resources: &[String]) {
 
 /// The version of an engine whose program was replaced. Two builds may have the same number, so the process decides.
 pub fn version_if_old(resource: &str) -> Option<String> {
-    let client = Client::connect(resource, ASK_LIMIT).ok()?;
+    let client = Client::connect(resource, CONNECT_TIMEOUT).ok()?;
     let engine = getsockopt(&client, sockopt::PeerCredentials).ok()?;
     is_replaced(&proc_dir(), engine.pid()).then(|| client.engine_version().to_owned())
 }

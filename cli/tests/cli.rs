@@ -23,7 +23,7 @@ fn fake_engine_entry() {
 }
 
 /// A directory with configuration, disk and a fake `palisaded`.
-struct Site {
+struct Fixture {
     dir: TempDir,
 }
 
@@ -38,7 +38,7 @@ resource r0 {
 }
 "#;
 
-impl Site {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let daemon = dir.path().join("palisaded");
@@ -107,7 +107,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for Fixture {
     fn drop(&mut self) {
         let _ = self.command("drbdsetup down all").output();
     }
@@ -115,7 +115,7 @@ impl Drop for Site {
 
 #[test]
 fn a_resource_goes_up_and_down() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     let status = "r0 role:Secondary\n  disk:Inconsistent open:no\n  beta connection:Connecting\n\n";
     assert_eq!(site.ok("drbdadm status r0"), status);
@@ -140,7 +140,7 @@ fn a_resource_goes_up_and_down() {
 /// It holds the resource, and answers nobody.
 #[test]
 fn a_resource_goes_up_as_soon_as_its_last_engine_has_ended() {
-    let site = Site::new();
+    let site = Fixture::new();
     let script = std::fs::read_to_string(site.path("palisaded")).unwrap();
     let busy = format!("#!/bin/sh\nmkdir {} 2>/dev/null && exit 2\n", site.path("ended").display());
     std::fs::write(site.path("palisaded"), script.replace("#!/bin/sh\n", &busy)).unwrap();
@@ -150,7 +150,7 @@ fn a_resource_goes_up_as_soon_as_its_last_engine_has_ended() {
 
 #[test]
 fn a_broken_configuration_does_not_hide_what_runs() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     site.configure("no-such-option 1;");
     assert_eq!(site.run("drbdadm role r0").0, 10);
@@ -160,7 +160,7 @@ fn a_broken_configuration_does_not_hide_what_runs() {
 /// Somebody is writing the file of another resource.
 #[test]
 fn a_half_written_file_of_another_resource_stops_nothing() {
-    let site = Site::new();
+    let site = Fixture::new();
     let conf = std::fs::read_to_string(site.path("drbd.conf")).unwrap();
     std::fs::write(site.path("drbd.conf"), conf + "include \"*.res\";\n").unwrap();
     site.ok("drbdadm create-md r0");
@@ -196,7 +196,7 @@ fn a_half_written_file_of_another_resource_stops_nothing() {
 
 #[test]
 fn what_runs_is_stopped_by_name_while_its_configuration_is_broken() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     site.ok("drbdadm primary --force r0");
     site.configure("no-such-option 1;");
@@ -220,7 +220,7 @@ fn what_runs_is_stopped_by_name_while_its_configuration_is_broken() {
 
 #[test]
 fn refusals_are_those_of_the_reference() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     let (code, _, err) = site.run("drbdadm primary r0");
     assert_eq!(code, 17);
@@ -244,7 +244,7 @@ fn refusals_are_those_of_the_reference() {
 }
 
 /// A configuration with a second resource: `bad` instead of `r0`, minor 1078 and port 7799.
-fn with_second(site: &Site, change: impl Fn(String) -> String) {
+fn with_second(site: &Fixture, change: impl Fn(String) -> String) {
     let conf = std::fs::read_to_string(site.path("drbd.conf")).unwrap();
     let (_, resource) = conf.split_once("resource r0").unwrap();
     let second = resource.replace("1077", "1078").replace(":7788", ":7799").replace("/disk;", "/second;");
@@ -253,7 +253,7 @@ fn with_second(site: &Site, change: impl Fn(String) -> String) {
 
 #[test]
 fn one_bad_disk_keeps_no_other_resource_from_its_peers() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.ok("drbdadm create-md r0");
     with_second(&site, |second| second);
     std::fs::File::create(site.path("second")).unwrap().set_len(8 << 20).unwrap();
@@ -261,7 +261,7 @@ fn one_bad_disk_keeps_no_other_resource_from_its_peers() {
         let (code, _, err) = site.run(&format!("drbdadm {line}"));
         assert_eq!(code, 1, "{line}: {err}");
         let disk = site.path("second").display().to_string();
-        assert!(err.contains(&format!("bad: volume 0 is without its disk {disk}.")), "{line}: {err}");
+        assert!(err.contains(&format!("bad: cannot attach {disk}; volume 0 remains diskless.")), "{line}: {err}");
         assert_eq!(site.ok("drbdadm cstate r0"), "Connecting\n", "{line}");
         assert_eq!(site.ok("drbdadm dstate r0"), "Inconsistent/DUnknown\n", "{line}");
         assert_eq!(site.ok("drbdadm dstate bad"), "Diskless/DUnknown\n", "{line}");
@@ -275,7 +275,7 @@ fn one_bad_disk_keeps_no_other_resource_from_its_peers() {
 
 #[test]
 fn what_cannot_be_brought_up_is_down_as_before() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.ok("drbdadm create-md r0");
     let conf = std::fs::read_to_string(site.path("drbd.conf")).unwrap();
     let taken = conf.replace("127.0.0.2:7788", &format!("127.0.0.2:{}", fake::TAKEN_PORT));
@@ -283,7 +283,7 @@ fn what_cannot_be_brought_up_is_down_as_before() {
     let (code, _, err) = site.run("drbdadm up r0");
     assert_eq!(code, 1);
     assert!(
-        err.contains("r0: Failure: (173)") && err.ends_with("r0: not brought up; it is down as before.\n"),
+        err.contains("r0: Failure: (173)") && err.ends_with("r0: failed to bring the resource up; it remains down.\n"),
         "{err}"
     );
     assert!(!site.path("run/r0.sock").exists());
@@ -295,7 +295,7 @@ fn what_cannot_be_brought_up_is_down_as_before() {
 /// As systemd starts it again after a crash: without its resource.
 #[test]
 fn adjust_brings_back_the_resource_of_an_engine_that_was_started_again() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.ok("drbdadm create-md r0");
     let mut engine = Command::new(site.path("palisaded"))
         .arg("r0")
@@ -316,7 +316,7 @@ fn adjust_brings_back_the_resource_of_an_engine_that_was_started_again() {
 /// A command on a minor asks the engine that has it, not every engine of the node.
 #[test]
 fn an_engine_that_hangs_holds_up_no_other() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     // It takes connections and never answers.
     let _silent = std::os::unix::net::UnixListener::bind(site.path("run/other.sock")).unwrap();
@@ -331,7 +331,7 @@ fn an_engine_that_hangs_holds_up_no_other() {
 
 #[test]
 fn adjust_does_the_least_and_nothing_twice() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.ok("drbdadm create-md r0");
     let first = site.ok("drbdadm -v adjust r0");
     assert!(first.starts_with("drbdsetup new-resource r0 0 --quorum=majority\n"), "{first}");
@@ -355,7 +355,7 @@ fn adjust_does_the_least_and_nothing_twice() {
 /// Guides start the service first, and make the metadata after that.
 #[test]
 fn up_gives_a_resource_that_runs_what_it_lacks() {
-    let site = Site::new();
+    let site = Fixture::new();
     assert_ne!(site.run("drbdadm up r0").0, 0, "there is no metadata yet");
     assert_eq!(site.ok("drbdadm dstate r0"), "Diskless/DUnknown\n");
     site.up();
@@ -366,7 +366,7 @@ fn up_gives_a_resource_that_runs_what_it_lacks() {
 /// The survivor's step after a split brain: one peer is lost, the others are there.
 #[test]
 fn connect_passes_over_the_peers_that_are_there() {
-    let site = Site::new();
+    let site = Fixture::new();
     let gamma = "on gamma { node-id 2; device /dev/drbd1077 minor 1077; disk /dev/null/x; meta-disk internal; \
                  address 127.0.0.3:7788; }\n connection-mesh { hosts alpha beta gamma; }\n}";
     let conf = std::fs::read_to_string(site.path("drbd.conf")).unwrap();
@@ -382,7 +382,7 @@ fn connect_passes_over_the_peers_that_are_there() {
 
 #[test]
 fn a_peer_that_keeps_its_disk_for_now_holds_up_nothing_else() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     let conf = std::fs::read_to_string(site.path("drbd.conf")).unwrap();
     std::fs::write(
@@ -399,7 +399,7 @@ fn a_peer_that_keeps_its_disk_for_now_holds_up_nothing_else() {
 
 #[test]
 fn adjust_tells_its_progress_and_names_what_it_would_touch() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.ok("drbdadm create-md r0");
     assert_eq!(site.ok("drbdadm sh-list-adjustable"), "r0\n");
     let told = site.ok("drbdadm adjust-with-progress r0");
@@ -420,7 +420,7 @@ fn adjust_tells_its_progress_and_names_what_it_would_touch() {
 
 #[test]
 fn a_stage_that_fails_is_told_and_the_next_ones_go_on() {
-    let site = Site::new();
+    let site = Fixture::new();
     let (code, told, err) = site.run("drbdadm adjust-with-progress r0");
     assert_eq!((code, err.as_str()), (1, ""));
     assert!(told.contains("    adjust disk: r0:failed(attach:1)\n"), "{told}");
@@ -429,7 +429,7 @@ fn a_stage_that_fails_is_told_and_the_next_ones_go_on() {
 
 #[test]
 fn waiting_with_a_way_out_ends_when_its_waiters_do() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     std::fs::write(
         site.path("drbd.conf"),
@@ -445,7 +445,7 @@ fn waiting_with_a_way_out_ends_when_its_waiters_do() {
 
 #[test]
 fn metadata_of_an_attached_disk_is_not_touched() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     let (code, _, err) = site.run("drbdadm create-md --force r0");
     assert_eq!(code, 20);
@@ -459,7 +459,7 @@ fn metadata_of_an_attached_disk_is_not_touched() {
 
 #[test]
 fn a_file_system_is_not_overwritten() {
-    let site = Site::new();
+    let site = Fixture::new();
     let mut head = vec![0_u8; 8192];
     head[..4].copy_from_slice(b"XFSB");
     head[4..8].copy_from_slice(&4096_u32.to_be_bytes());
@@ -494,7 +494,7 @@ fn kill_later(pid: u32) {
 
 #[test]
 fn events_are_followed_from_start_to_end() {
-    let site = Site::new();
+    let site = Fixture::new();
     let mut child = site.command("drbdsetup events2 --timestamps").stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
     kill_later(child.id());
@@ -540,7 +540,7 @@ fn events_are_followed_from_start_to_end() {
 fn an_event_right_behind_the_initial_state_is_printed() {
     use palisade_control::{Event, EventBatch, PROTOCOL_VERSION, Reply, ServerMessage, encode};
     use std::io::{Read, Write};
-    let site = Site::new();
+    let site = Fixture::new();
     std::fs::create_dir(site.path("run")).unwrap();
     let listener = std::os::unix::net::UnixListener::bind(site.path("run/r0.sock")).unwrap();
     std::thread::spawn(move || {
@@ -580,7 +580,7 @@ fn an_event_right_behind_the_initial_state_is_printed() {
 
 #[test]
 fn global_options_count() {
-    let site = Site::new();
+    let site = Fixture::new();
     let text = std::fs::read_to_string(site.path("drbd.conf")).unwrap();
     let configure = |global: &str, address: &str| {
         let text = text.replace("usage-count no; disable-ip-verification;", global);
@@ -599,7 +599,7 @@ fn global_options_count() {
 
 #[test]
 fn waits_end_in_time() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     let (code, _, err) = site.run("drbdadm wait-connect --wfc-timeout=1 r0");
     assert_eq!(code, 5, "{err}");
@@ -609,7 +609,7 @@ fn waits_end_in_time() {
 
 #[test]
 fn mistakes_get_a_clear_sentence() {
-    let site = Site::new();
+    let site = Fixture::new();
     let (code, _, err) = site.run("drbdadm priamry r0");
     assert_eq!((code, err.as_str()), (1, "drbdadm: Unknown command 'priamry' Did you mean 'primary'?\n"));
     let (code, _, err) = site.run("drbdadm primary ro");
@@ -624,7 +624,7 @@ fn mistakes_get_a_clear_sentence() {
         ("drbdadm attach r0/x", 20, "x is not a valid number\n"),
         ("drbdadm primary r0 r0", 1, "USAGE_BUG: r0 would enable an already enabled connection\n"),
         ("drbdadm disconnect r0:beta r0", 1, "USAGE_BUG: r0 would enable an already enabled connection\n"),
-        ("drbdadm 1:2 primary r0", 1, "drbdadm: the primary command takes no word '1:2' for the back end\n"),
+        ("drbdadm 1:2 primary r0", 1, "drbdadm: unexpected argument '1:2' before the primary command\n"),
         (
             "drbdadm up r0:gamma",
             1,
@@ -642,11 +642,11 @@ fn mistakes_get_a_clear_sentence() {
 
 #[test]
 fn secrets_are_not_printed_by_failures() {
-    let site = Site::new();
+    let site = Fixture::new();
     std::fs::write(site.path("palisaded"), "#!/bin/sh\nexit 3\n").unwrap();
     let (code, out, err) = site.run("drbdadm up r0");
     assert_eq!(code, 1);
-    assert!(err.contains("ended at once (exit status: 3)"), "{err}");
+    assert!(err.contains("exited during startup (exit status: 3)"), "{err}");
     assert!(!out.contains("geheim") && !err.contains("geheim"), "{out}{err}");
     let (code, out, err) = site.run("drbdadm new-peer r0");
     assert_eq!(code, 10);
@@ -656,14 +656,14 @@ fn secrets_are_not_printed_by_failures() {
 
 #[test]
 fn handlers_run_by_name() {
-    let site = Site::new();
+    let site = Fixture::new();
     assert_eq!(site.ok("drbdadm fence-peer r0"), "fencing\n");
     assert_eq!(site.ok("drbdadm split-brain r0"), "");
 }
 
 #[test]
 fn a_kernel_tool_never_calls_us() {
-    let site = Site::new();
+    let site = Fixture::new();
     let output = site.command("drbdsetup status").env("PALISADE_KERNEL_TOOL", "1").output().unwrap();
     assert_eq!(output.status.code(), Some(20));
 }
@@ -671,7 +671,7 @@ fn a_kernel_tool_never_calls_us() {
 /// Two working connections change their addresses: one after the other, with a wait between.
 #[test]
 fn adjust_never_drops_all_connections_at_once() {
-    let site = Site::new();
+    let site = Fixture::new();
     let hosts: String = ["alpha", "beta", "gamma"]
         .iter()
         .enumerate()
@@ -725,7 +725,7 @@ fn adjust_never_drops_all_connections_at_once() {
 #[test]
 fn events_are_polled_and_udev_is_answered() {
     use std::io::Write;
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     let mut child = site
         .command("drbdsetup events2 --now --poll")

@@ -12,7 +12,7 @@ const PALISADE: &str = env!("CARGO_BIN_EXE_palisade");
 const MIB: u64 = 1 << 20;
 
 /// One node with one volume, Primary, in a mount namespace of its own: nobody else holds what is mounted.
-struct Site {
+struct Fixture {
     dir: TempDir,
     mounts: Child,
     resource: String,
@@ -32,7 +32,7 @@ fn engine() -> PathBuf {
     Path::new(PALISADE).with_file_name("palisaded")
 }
 
-impl Site {
+impl Fixture {
     /// `number` tells the tests of this file apart.
     fn new(number: u32) -> Self {
         let mut unshare = Command::new("unshare");
@@ -126,7 +126,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for Fixture {
     fn drop(&mut self) {
         // Of a test that failed; what is down is no error.
         let resume = format!("{PALISADE} drbdsetup resume-io {}", self.minor);
@@ -141,7 +141,7 @@ impl Drop for Site {
 
 #[test]
 fn a_resize_has_ended_when_its_command_ends() {
-    let site = Site::new(0);
+    let site = Fixture::new(0);
     let small = site.bytes();
     site.grow(96 * MIB);
     site.adm("resize", &site.resource);
@@ -155,7 +155,7 @@ fn a_resize_has_ended_when_its_command_ends() {
 
 #[test]
 fn a_volume_that_has_nothing_to_grow_does_not_keep_the_others_from_it() {
-    let site = Site::new(3);
+    let site = Fixture::new(3);
     // Below the minors of all sites.
     let second = site.minor - 400_000;
     let volume = |number: u32, disk: &str, minor: u32| {
@@ -178,7 +178,7 @@ fn a_volume_that_has_nothing_to_grow_does_not_keep_the_others_from_it() {
 
 #[test]
 fn a_file_system_is_frozen_as_long_as_the_io_below_it() {
-    let site = Site::new(1);
+    let site = Fixture::new(1);
     site.mount();
     let suspend = format!("suspend-io {} --bdev-freeze", site.minor);
     site.setup(&suspend);
@@ -194,14 +194,14 @@ fn a_file_system_is_frozen_as_long_as_the_io_below_it() {
     site.setup(&format!("suspend-io {}", site.minor));
     let refused = site.run(&format!("{PALISADE} drbdsetup {suspend}"));
     let told = String::from_utf8(refused.stderr).unwrap();
-    assert!(told.contains("is suspended already; resume it first"), "{told}");
+    assert!(told.contains("is already suspended; run resume-io first"), "{told}");
     site.setup(&format!("resume-io {}", site.minor));
     assert!(!site.is_frozen());
 }
 
 #[test]
 fn a_renamed_resource_goes_down_and_up_by_its_new_name() {
-    let site = Site::new(2);
+    let site = Fixture::new(2);
     site.mount();
     let new = format!("{}-new", site.resource);
     site.setup(&format!("rename-resource {} {new}", site.resource));

@@ -12,10 +12,10 @@ use tempfile::TempDir;
 
 const PALISADE: &str = env!("CARGO_BIN_EXE_palisade");
 const NODES: [&str; 2] = ["alpha", "beta"];
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Two nodes with a disk each. Every node has a directory of its own for what runs.
-struct Site {
+struct Fixture {
     dir: TempDir,
     engine: PathBuf,
     /// The first three bytes of the addresses.
@@ -40,7 +40,7 @@ fn engine() -> PathBuf {
     Path::new(PALISADE).with_file_name("palisaded")
 }
 
-impl Site {
+impl Fixture {
     /// `number` tells the tests of this file apart.
     fn new(number: u8) -> Self {
         let pid = std::process::id();
@@ -186,7 +186,7 @@ impl Site {
 
     /// Waits until a command prints something.
     fn becomes(&self, node: &str, line: &str, wanted: &str) {
-        let end = Instant::now() + LIMIT;
+        let end = Instant::now() + TIMEOUT;
         loop {
             let out = self.run(node, line).1;
             if out == wanted {
@@ -204,7 +204,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for Fixture {
     fn drop(&mut self) {
         for node in NODES {
             let _ = self.run(node, "drbdsetup down all");
@@ -218,7 +218,7 @@ impl Drop for Site {
 
 #[test]
 fn what_the_engine_does_without_keeps_nothing_else_from_being_done() {
-    let site = Site::up(0);
+    let site = Fixture::up(0);
     site.configure(
         "disk { on-io-error pass_on; }\n\
          net { load-balance-paths yes; transport tcp; protocol A; sndbuf-size 1M; timeout 50; }\n\
@@ -250,7 +250,7 @@ fn what_the_engine_does_without_keeps_nothing_else_from_being_done() {
 
 #[test]
 fn an_option_of_a_new_device_waits_for_it() {
-    let site = Site::up(1);
+    let site = Fixture::up(1);
     site.configure("disk { block-size 4096; on-io-error pass_on; }");
     let (code, _, told) = site.run("alpha", "drbdadm adjust r0");
     assert_eq!(code, 0, "{told}");
@@ -265,7 +265,7 @@ fn an_option_of_a_new_device_waits_for_it() {
 /// A connection that runs goes on as it is, and says so.
 #[test]
 fn encryption_begins_with_the_next_connection() {
-    let site = Site::up(2);
+    let site = Fixture::up(2);
     site.configure("net { tls yes; }");
     let (code, _, told) = site.run("alpha", "drbdadm adjust r0");
     assert!(
@@ -281,7 +281,7 @@ fn encryption_begins_with_the_next_connection() {
 
 #[test]
 fn a_connection_is_not_made_in_another_way_than_configured() {
-    let site = Site::up(2);
+    let site = Fixture::up(2);
     for option in [
         "transport rdma;",
         "tls yes; load-balance-paths yes;",
@@ -294,7 +294,7 @@ fn a_connection_is_not_made_in_another_way_than_configured() {
         for _ in 0..2 {
             let (code, _, told) = site.run("alpha", "drbdadm adjust r0");
             let line =
-                told.lines().find(|line| line.starts_with("r0: the connection to beta stays as it runs: "));
+                told.lines().find(|line| line.starts_with("r0: the connection to beta is left unchanged: "));
             assert!(code == 1 && line.is_some_and(|line| line.contains(name)), "{code} {told}");
             site.is_adjusted("alpha");
         }
@@ -307,7 +307,7 @@ fn a_connection_is_not_made_in_another_way_than_configured() {
         assert_eq!(site.ok("alpha", "drbdadm cstate r0"), "StandAlone\n", "{option}");
         assert_eq!(site.ok("alpha", "drbdadm dstate r0"), "UpToDate/DUnknown\n", "{option}");
         let (code, _, told) = site.run("alpha", "drbdadm adjust r0");
-        assert!(code == 1 && told.contains("r0: the connection to beta is not made: "), "{code} {told}");
+        assert!(code == 1 && told.contains("r0: the connection to beta cannot be established: "), "{code} {told}");
         site.is_adjusted("alpha");
 
         site.configure("");
@@ -319,7 +319,7 @@ fn a_connection_is_not_made_in_another_way_than_configured() {
 
 #[test]
 fn the_metadata_of_an_attached_volume_is_not_written_by_name() {
-    let site = Site::up(3);
+    let site = Fixture::up(3);
     let before = site.ok("alpha", "drbdadm get-gi r0:beta/0");
     for name in ["r0/0", "r0", "/dev/drbd/by-res/r0/0"] {
         let (code, _, told) =
@@ -333,7 +333,7 @@ fn the_metadata_of_an_attached_volume_is_not_written_by_name() {
 
 #[test]
 fn a_resource_without_its_file_is_taken_down_by_name() {
-    let site = Site::up(4);
+    let site = Fixture::up(4);
     let file = site.path("alpha").join("drbd.conf");
     let configured = std::fs::read(&file).unwrap();
     std::fs::write(&file, "global { usage-count no; disable-ip-verification; }\n").unwrap();
@@ -356,7 +356,7 @@ fn a_resource_without_its_file_is_taken_down_by_name() {
 
 #[test]
 fn two_that_adjust_a_resource_at_once_do_it_one_after_the_other() {
-    let site = Site::new(5);
+    let site = Fixture::new(5);
     site.configure("");
     site.ok("alpha", "drbdadm create-md --force r0");
     let at_once = || {
@@ -380,17 +380,17 @@ fn two_that_adjust_a_resource_at_once_do_it_one_after_the_other() {
 }
 
 /// The writes of an application, a MiB each, and whether each was done.
-fn fill(site: &Site, mib: std::ops::Range<u32>) -> Vec<(u32, bool)> {
+fn fill(site: &Fixture, mib: std::ops::Range<u32>) -> Vec<(u32, bool)> {
     mib.map(|n| (n, site.io("alpha", &[&format!("write -P {} {n}M 1M", n + 1), "flush"]).0)).collect()
 }
 
-fn is_there(site: &Site, node: &str, mib: u32) -> bool {
+fn is_there(site: &Fixture, node: &str, mib: u32) -> bool {
     site.io(node, &[&format!("read -P {} {mib}M 1M", mib + 1)]).0
 }
 
 #[test]
 fn a_full_pool_takes_the_disk_and_no_data() {
-    let site = Site::in_pool(6, 8).connected();
+    let site = Fixture::in_pool(6, 8).connected();
     site.ok("alpha", "drbdadm primary r0");
     let written = fill(&site, 0..14);
     assert!(written.iter().all(|(_, done)| *done), "the peer has room: {written:?}");
@@ -406,7 +406,7 @@ fn a_full_pool_takes_the_disk_and_no_data() {
 
 #[test]
 fn a_full_pool_without_a_peer_fails_writes_and_keeps_those_that_were_done() {
-    let site = Site::in_pool(7, 8).connected();
+    let site = Fixture::in_pool(7, 8).connected();
     site.ok("alpha", "drbdadm primary r0");
     site.ok("beta", "drbdadm down r0");
     let written = fill(&site, 0..14);
@@ -426,7 +426,7 @@ fn a_full_pool_without_a_peer_fails_writes_and_keeps_those_that_were_done() {
 #[test]
 fn a_create_md_that_was_killed_goes_on() {
     const TRIES: usize = 20;
-    let site = Site::new(8);
+    let site = Fixture::new(8);
     site.configure("");
     let disk = site.path("alpha").join("disk");
     let blocks = || std::os::unix::fs::MetadataExt::blocks(&std::fs::metadata(&disk).unwrap());

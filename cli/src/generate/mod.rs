@@ -17,19 +17,19 @@ use crate::output::Failure;
 
 const EXIT_FAILED: i32 = 1;
 
-/// Write manual pages or completions of all tools into a folder
+/// Generate manual pages or shell completions for all tools
 #[derive(Debug, Parser)]
 pub struct Args {
-    /// What to write
-    what: What,
-    /// The folder; made if missing
-    #[arg(value_hint = clap::ValueHint::DirPath)]
+    /// Kind of files to generate
+    what: Artifact,
+    /// Output directory; created if missing
+    #[arg(value_name = "DIRECTORY", value_hint = clap::ValueHint::DirPath)]
     folder: PathBuf,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum What {
-    /// Manual pages, in man5 and man8 below the folder
+enum Artifact {
+    /// Manual pages, in the man5 and man8 subdirectories
     Man,
     /// Completions for bash
     Bash,
@@ -66,15 +66,15 @@ fn own() -> Command {
 /// Writes the files; gives the exit status.
 pub fn run(args: &Args) -> i32 {
     let result = match args.what {
-        What::Man => man(&args.folder),
-        What::Bash => completions(&args.folder, Shell::Bash, str::to_owned),
-        What::Zsh => completions(&args.folder, Shell::Zsh, |name| format!("_{name}")),
-        What::Fish => completions(&args.folder, Shell::Fish, |name| format!("{name}.fish")),
+        Artifact::Man => man(&args.folder),
+        Artifact::Bash => completions(&args.folder, Shell::Bash, str::to_owned),
+        Artifact::Zsh => completions(&args.folder, Shell::Zsh, |name| format!("_{name}")),
+        Artifact::Fish => completions(&args.folder, Shell::Fish, |name| format!("{name}.fish")),
     };
     result.map_or_else(
         |error| {
             let folder = args.folder.display();
-            Failure::new(EXIT_FAILED, format!("palisade generate: cannot write into {folder}: {error}."))
+            Failure::new(EXIT_FAILED, format!("palisade generate: cannot write to {folder}: {error}."))
                 .report()
         },
         |()| 0,

@@ -4,9 +4,9 @@ use clap_complete::Shell;
 
 /// The reference's tools.
 pub const TOOLS: &[(&str, &str)] = &[
-    ("drbdadm", "Administer replicated block devices by their configuration"),
-    ("drbdsetup", "Give low-level commands to a replication engine"),
-    ("drbdmeta", "Work on the metadata of disks that are not attached"),
+    ("drbdadm", "Administer the replicated block devices defined in drbd.conf"),
+    ("drbdsetup", "Send low-level commands to a replication engine"),
+    ("drbdmeta", "Create, inspect and modify the metadata of detached disks"),
 ];
 
 /// What a tool is for.
@@ -63,103 +63,106 @@ palisaded \- the replication engine of one resource
 .SH SYNOPSIS
 \fBpalisaded\fR [\fB\-\-resume\fR] \fIRESOURCE\fR
 .SH DESCRIPTION
-One process serves one resource: it replicates the volumes to the peers and offers them as /dev/drbdN. It starts
-without a resource; \fBdrbdadm up\fR(8) starts it, tells it what is configured, and \fBdrbdadm down\fR ends it.
+One process serves one resource: it replicates the volumes to the peers and exposes them as /dev/drbdN. It starts
+unconfigured: \fBdrbdadm up\fR(8) starts and configures it, and \fBdrbdadm down\fR stops it.
 .PP
-Where systemd runs, it is the service \fBpalisaded@\fR\fIRESOURCE\fR\fB.service\fR. An engine that ended by a
-failure is started again, without its resource; \fBdrbdadm adjust\fR or \fBdrbdadm up\fR brings that back.
+Under systemd it runs as \fBpalisaded@\fR\fIRESOURCE\fR\fB.service\fR, which restarts the engine after a failure.
+The service then restores the resource with \fBdrbdadm adjust\fR, unless Pacemaker is running. To restore it manually,
+run \fBdrbdadm adjust\fR or \fBdrbdadm up\fR.
 .SH OPTIONS
 .TP
 \fB\-\-resume\fR
-Go on with what an engine that was killed in this boot left of the resource: its configuration, and its devices if they
-wait.
+Take over from an engine that was killed since the last boot: restore its configuration, and reattach any of its block
+devices that are waiting for recovery.
 .SH SIGNALS
 .TP
 \fBSIGTERM\fR, \fBSIGINT\fR
-Take the resource down and end. A device that is in use is served on.
+Take the resource down and exit. If a device is in use, the engine keeps serving it.
 .SH EXIT STATUS
 .TP
 0
 The resource was taken down.
 .TP
 1
-The engine could not go on; the system log says why.
+Fatal error; see the system log.
 .TP
 2
-Another engine serves the resource.
+Another engine is already serving the resource.
 .TP
 64
-The arguments make no sense.
+Invalid command-line arguments.
 .SH FILES
 .TP
 /run/palisade/\fIRESOURCE\fR.sock
-Where the engine is spoken to; \fBdrbdsetup\fR(8) does. Everybody may read the state, only root changes it.
+Control socket, used by \fBdrbdsetup\fR(8). Any user can query the state; only root can change it.
 .TP
 /run/palisade/\fIRESOURCE\fR.record
-How the engine is configured, for \fB\-\-resume\fR. Only root can read it: shared secrets are in it.
+Saved engine configuration, used by \fB\-\-resume\fR. Readable only by root, because it contains shared secrets.
 .TP
 /etc/palisade/palisade.toml
-Says which resources the kernel's DRBD serves.
+Selects the resources that are served by the DRBD kernel module.
 .SH SEE ALSO
 \fBdrbdadm\fR(8), \fBdrbdsetup\fR(8), \fBdrbd.conf\fR(5)
 "#;
 
 /// Beginning of drbd.conf(5).
 pub const CONF_INTRODUCTION: &str = ".SH NAME\ndrbd.conf \\- configuration of replicated block devices\n\
-.SH DESCRIPTION\nThe file /etc/drbd.conf, and what it includes, describes resources: their volumes, the hosts that \
-keep them, and how these are connected.\n.PP\n\\fBdrbdadm dump\\fR prints the configuration as it is understood, \
-\\fBpalisade lint\\fR says what is wrong or dangerous in it.\n.PP\nOptions stand in sections. A section in \
-\\fBcommon\\fR is for all resources; a narrower one wins. A number may end in K, M, G or s (sectors of 512 bytes). \
-A switch is set by its name, by \\fIyes\\fR or \\fIno\\fR, or by \\fBno\\-\\fR in front of its name.\n\
+.SH DESCRIPTION\n/etc/drbd.conf and the files it includes define resources: their volumes, the hosts that \
+store them, and the connections between them.\n.PP\n\\fBdrbdadm dump\\fR prints the parsed configuration; \
+\\fBpalisade lint\\fR reports errors and risky settings.\n.PP\nOptions are grouped in sections. A section in \
+\\fBcommon\\fR applies to all resources; a more specific section overrides it. Numbers accept the suffixes K, M, G \
+and s (512\\-byte sectors). \
+A boolean option is set by its name alone, with the value \\fIyes\\fR or \\fIno\\fR, \
+or with the prefix \\fBno\\-\\fR.\n\
 .SH EXAMPLE\n.nf\nresource r0 {\n    device minor 0;\n    disk /dev/vg/r0;\n    on alice { node\\-id 0; address \
 192.0.2.1:7788; }\n    on bob { node\\-id 1; address 192.0.2.2:7788; }\n}\n.fi\n";
 
 const VERBS: &[(&str, &str)] = &[
-    ("adjust", "Bring what runs in line with the configuration"),
-    ("adjust-with-progress", "As adjust, and show progress"),
+    ("adjust", "Apply the configuration to the running resources"),
+    ("adjust-with-progress", "Apply the configuration like adjust, showing progress"),
     ("after-resync-target", "Run the handler of this name"),
     ("apply-al", "Apply the activity log to the bitmap"),
     ("attach", "Attach the backing disk"),
     ("before-resync-source", "Run the handler of this name"),
     ("before-resync-target", "Run the handler of this name"),
-    ("check-resize", "Adapt metadata to a disk that was resized while detached"),
+    ("check-resize", "Move the metadata of a disk that was resized while detached"),
     ("connect", "Connect to peers"),
     ("create-md", "Create metadata on backing disks"),
     ("cstate", "Print connection states"),
     ("del-minor", "Remove a volume"),
     ("del-path", "Remove a path to a peer"),
-    ("del-peer", "Forget a peer"),
+    ("del-peer", "Remove a peer connection"),
     ("del-resource", "Remove a resource"),
     ("detach", "Detach the backing disk"),
     ("disconnect", "Disconnect from peers"),
     ("disconnected", "Run the handler of this name"),
-    ("disk-options", "Set options of attached disks"),
+    ("disk-options", "Change the options of attached disks"),
     ("down", "Take resources down"),
     ("dstate", "Print disk states"),
     ("dump", "Print the configuration"),
     ("dump-md", "Print metadata"),
-    ("dump-superblock", "Print the superblock of metadata"),
+    ("dump-superblock", "Print the metadata superblock"),
     ("dump-xml", "Print the configuration as XML"),
     ("events2", "Print events as they happen"),
     ("fence-peer", "Run the handler of this name"),
-    ("forget-peer", "Remove what is kept about a peer"),
-    ("get-gi", "Print the generation of the data"),
+    ("forget-peer", "Remove a peer from the metadata"),
+    ("get-gi", "Print the data generation identifiers"),
     ("hexdump-superblock", "Print the superblock in hexadecimal"),
-    ("hidden-commands", "List further commands"),
+    ("hidden-commands", "List additional commands"),
     ("initial-split-brain", "Run the handler of this name"),
-    ("invalidate", "Declare the local data bad and get it from a peer"),
-    ("invalidate-remote", "Declare a peer's data bad and send it"),
+    ("invalidate", "Discard the local data and resync it from a peer"),
+    ("invalidate-remote", "Discard a peer's data and resync it from this node"),
     ("local-io-error", "Run the handler of this name"),
-    ("net-options", "Set options of connections"),
-    ("new-current-uuid", "Begin a new generation of the data"),
-    ("new-minor", "Make a volume known"),
+    ("net-options", "Change connection options"),
+    ("new-current-uuid", "Generate a new current UUID"),
+    ("new-minor", "Add a volume to a resource"),
     ("new-path", "Add a path to a peer"),
-    ("new-peer", "Make a peer known"),
-    ("new-resource", "Make a resource known"),
+    ("new-peer", "Add a peer to a resource"),
+    ("new-resource", "Create a resource"),
     ("out-of-sync", "Run the handler of this name"),
     ("outdate", "Mark the local data as outdated"),
     ("pause-sync", "Pause a resync"),
-    ("peer-device-options", "Set options of the volumes of peers"),
+    ("peer-device-options", "Change peer device options"),
     ("peer-role", "Print the role of a peer"),
     ("pri-lost", "Run the handler of this name"),
     ("pri-lost-after-sb", "Run the handler of this name"),
@@ -168,110 +171,110 @@ const VERBS: &[(&str, &str)] = &[
     ("proxy-down", "Take proxies down"),
     ("proxy-up", "Bring proxies up"),
     ("quorum-lost", "Run the handler of this name"),
-    ("read-dev-uuid", "Print the identifier of the disk"),
-    ("rename-resource", "Give a running resource another name"),
+    ("read-dev-uuid", "Print the device UUID"),
+    ("rename-resource", "Rename a running resource"),
     ("repair-md", "Repair metadata"),
-    ("resize", "Use the size the backing disks have now"),
-    ("resource-options", "Set options of resources"),
-    ("restore-md", "Write metadata from a dump"),
-    ("resume-io", "Let the I/O of a volume go on"),
-    ("resume-sync", "Go on with a resync"),
+    ("resize", "Resize volumes to match their backing disks"),
+    ("resource-options", "Change resource options"),
+    ("restore-md", "Restore metadata from a dump"),
+    ("resume-io", "Resume I/O on a volume"),
+    ("resume-sync", "Resume a paused resync"),
     ("role", "Print roles"),
     ("secondary", "Demote resources"),
-    ("set-gi", "Set the generation of the data"),
+    ("set-gi", "Set the data generation identifiers"),
     ("sh-dev", "Print devices"),
-    ("sh-ip", "Print own addresses"),
-    ("sh-list-adjustable", "Print resources that adjust can handle"),
-    ("sh-list-config-file", "Print where resources are defined"),
+    ("sh-ip", "Print local IP addresses"),
+    ("sh-list-adjustable", "List the resources that adjust would change"),
+    ("sh-list-config-file", "Print the file and line that define each resource"),
     ("sh-ll-dev", "Print backing devices"),
     ("sh-lr-of", "Print the lower resource"),
     ("sh-md-dev", "Print metadata devices"),
-    ("sh-md-idx", "Print indices of metadata"),
-    ("sh-minor", "Print minors"),
-    ("sh-mod-parms", "Print parameters of the module"),
+    ("sh-md-idx", "Print metadata indexes"),
+    ("sh-minor", "Print minor numbers"),
+    ("sh-mod-parms", "Print kernel module parameters"),
     ("sh-nop", "Check the configuration"),
     ("sh-resource", "Print the name of the resource"),
-    ("sh-resources", "Print names of resources"),
-    ("sh-udev", "Print links for udev"),
-    ("show", "Print what is configured in the engine"),
-    ("show-gi", "Print and explain the generation of the data"),
+    ("sh-resources", "List resource names"),
+    ("sh-udev", "Print symlink names for udev"),
+    ("show", "Print the running configuration"),
+    ("show-gi", "Print and explain the data generation identifiers"),
     ("split-brain", "Run the handler of this name"),
     ("status", "Print the status"),
-    ("suspend-io", "Suspend the I/O of a volume"),
+    ("suspend-io", "Suspend I/O on a volume"),
     ("unfence-peer", "Run the handler of this name"),
     ("up", "Bring resources up"),
-    ("verify", "Compare the data of this node and its peers"),
-    ("verify-dump", "Check a dump"),
-    ("wait-con-int", "Wait for connections at start-up"),
+    ("verify", "Start an online verify against the peers"),
+    ("verify-dump", "Check the syntax of a metadata dump"),
+    ("wait-con-int", "Wait interactively for peers at boot"),
     ("wait-connect", "Wait until peers are connected"),
     ("wait-connect-connection", "Wait until a peer is connected"),
     ("wait-connect-resource", "Wait until all peers are connected"),
-    ("wait-connect-volume", "Wait until a volume of a peer is connected"),
-    ("wait-sync", "Wait until resyncs are over"),
-    ("wait-sync-connection", "Wait until the resyncs with a peer are over"),
-    ("wait-sync-resource", "Wait until all resyncs are over"),
-    ("wait-sync-volume", "Wait until the resync of a volume is over"),
+    ("wait-connect-volume", "Wait until a volume is connected to a peer"),
+    ("wait-sync", "Wait for resyncs to finish"),
+    ("wait-sync-connection", "Wait for the resyncs with a peer to finish"),
+    ("wait-sync-resource", "Wait for all resyncs to finish"),
+    ("wait-sync-volume", "Wait for the resync of a volume to finish"),
     ("wipe-md", "Remove metadata"),
-    ("write-dev-uuid", "Set the identifier of the disk"),
+    ("write-dev-uuid", "Set the device UUID"),
 ];
 
 const FLAGS: &[(&str, &str)] = &[
-    ("al-stripe-size-kB", "Size of a stripe of the activity log"),
-    ("al-stripes", "Stripes of the activity log"),
+    ("al-stripe-size-kB", "Activity log stripe size"),
+    ("al-stripes", "Number of activity log stripes"),
     ("assume-clean", "Do not resync the new space"),
-    ("assume-peer-has-space", "Believe that the peers have space"),
-    ("bdev-freeze", "Freeze the file system above"),
-    ("bitmap-block-size", "Bytes a bit stands for"),
+    ("assume-peer-has-space", "Assume that the peers have enough space"),
+    ("bdev-freeze", "Freeze the mounted file systems first"),
+    ("bitmap-block-size", "Bytes covered by each bitmap bit"),
     ("clear-bitmap", "Clear the bitmap"),
-    ("color", "Use colours: auto, always or never"),
-    ("config-file", "Configuration to use"),
-    ("config-to-exclude", "File to leave out"),
-    ("config-to-test", "Further file to check"),
-    ("consistent", "Note the data as consistent"),
-    ("diff", "Print what changed"),
-    ("discard-my-data", "Give up local changes after a split brain"),
-    ("diskful-peers", "Node ids of peers with disks"),
-    ("diskless", "Stay without a disk on purpose"),
+    ("color", "When to use color: auto, always or never"),
+    ("config-file", "Configuration file to use"),
+    ("config-to-exclude", "Configuration file to exclude"),
+    ("config-to-test", "Additional configuration file to check"),
+    ("consistent", "Mark the data as Consistent"),
+    ("diff", "Show old and new values"),
+    ("discard-my-data", "Discard local changes after a split brain"),
+    ("diskful-peers", "Node IDs of diskful peers"),
+    ("diskless", "Mark the volume as intentionally diskless"),
     ("drbd-proxy-ctl", "Program to run for drbd-proxy-ctl"),
     ("drbdmeta", "Program to run for drbdmeta"),
     ("drbdsetup", "Program to run for drbdsetup"),
-    ("dry-run", "Print the commands, run nothing"),
-    ("effective-size", "Size to note"),
-    ("force", "Do it even where data may be lost"),
-    ("force-resync", "Resync everything"),
-    ("full", "Print everything of each object"),
+    ("dry-run", "Print the commands without running them"),
+    ("effective-size", "Effective device size to record in the metadata"),
+    ("force", "Force the operation, even if data may be lost"),
+    ("force-resync", "Force a full resync"),
+    ("full", "Print all fields of each object"),
     ("help", "Print help"),
-    ("ignore-sanity-checks", "Go on where checks fail"),
-    ("initial-current-uuid", "Generation to begin with"),
-    ("initialize-bitmap", "How to fill the bitmap"),
+    ("ignore-sanity-checks", "Continue even if sanity checks fail"),
+    ("initial-current-uuid", "Initial current UUID"),
+    ("initialize-bitmap", "Bitmap initialization method"),
     ("json", "Print JSON"),
-    ("max-peers", "Peers to make room for"),
-    ("node-id", "Node id"),
-    ("now", "Print what is there and end"),
-    ("output-format", "binary, hex or json"),
-    ("peer-max-bio-size", "Largest request of peers"),
-    ("peers-outdated", "Note the peers as outdated"),
-    ("poll", "Print everything again on input"),
-    ("quiet", "Say less"),
+    ("max-peers", "Number of peers to reserve bitmap space for"),
+    ("node-id", "Node ID"),
+    ("now", "Print the current state and exit"),
+    ("output-format", "Output format: binary, hex or json"),
+    ("peer-max-bio-size", "Maximum I/O request size of the peers"),
+    ("peers-outdated", "Mark the peers as Outdated"),
+    ("poll", "Print an update when 'n' is read from standard input"),
+    ("quiet", "Print less output"),
     ("rcvbuf", "Size of the receive buffer"),
-    ("reset-bitmap", "Resync everything (no: only what is marked)"),
-    ("rotate-uuids", "Begin a new generation"),
-    ("set-defaults", "Reset what is not given"),
-    ("setup-option", "Option to pass on"),
+    ("reset-bitmap", "Resync all blocks (with =no, only those marked out of sync)"),
+    ("rotate-uuids", "Start a new data generation"),
+    ("set-defaults", "Reset unspecified options to their defaults"),
+    ("setup-option", "Option to pass to the back-end tool"),
     ("sh-varname", "Name of the shell variable to print"),
-    ("show-defaults", "Print defaults too"),
-    ("size", "Size to use"),
-    ("skip-disk", "Leave disks alone"),
-    ("skip-net", "Leave connections alone"),
-    ("stacked", "Work on stacked resources"),
-    ("start", "First sector"),
+    ("show-defaults", "Include options that have their default value"),
+    ("size", "New device size"),
+    ("skip-disk", "Do not adjust disks"),
+    ("skip-net", "Do not adjust connections"),
+    ("stacked", "Operate on stacked resources"),
+    ("start", "Sector at which to start"),
     ("statistics", "Print statistics"),
-    ("stop", "Last sector"),
-    ("sync-from-peer-node-id", "Node to get the data from"),
-    ("tentative", "Only try"),
+    ("stop", "Sector at which to stop"),
+    ("sync-from-peer-node-id", "Node ID of the peer to resync from"),
+    ("tentative", "Report what would happen without doing it"),
     ("timestamps", "Print the time of each event"),
-    ("uptodate", "Note the data as UpToDate"),
-    ("var-lib-drbd", "Folder of notes about disks"),
-    ("verbose", "Print more"),
+    ("uptodate", "Mark the data as UpToDate"),
+    ("var-lib-drbd", "Directory that records the last known size of each backing disk"),
+    ("verbose", "Print more detail"),
     ("version", "Print the version"),
 ];

@@ -30,11 +30,11 @@ pub use picture::amount;
 use picture::{Picture, Size};
 
 /// What ends sooner shows nothing.
-const PATIENCE: Duration = Duration::from_secs(1);
+const DISPLAY_DELAY: Duration = Duration::from_secs(1);
 /// Between two looks at the work.
-const LOOK_MS: u16 = 500;
+const REFRESH_MS: u16 = 500;
 /// Between two lines in a log.
-const TELL_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// What ends this process, and must not leave half a picture on the terminal.
 const ENDS: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
 
@@ -138,7 +138,7 @@ fn follow(mut look: impl FnMut() -> Vec<Work>, screen: &Mutex<Screen>, signals: 
     loop {
         let mut fds =
             [PollFd::new(signals.as_fd(), PollFlags::POLLIN), PollFd::new(over.as_fd(), PollFlags::POLLIN)];
-        let _ = poll(&mut fds, PollTimeout::from(LOOK_MS));
+        let _ = poll(&mut fds, PollTimeout::from(REFRESH_MS));
         let [_, is_over] = fds.map(|fd| fd.any().unwrap_or(false));
         while let Ok(Some(signal)) = signals.read_signal() {
             // Who prints beside the lines has cleared them, and may wait for a reader for ever.
@@ -151,7 +151,7 @@ fn follow(mut look: impl FnMut() -> Vec<Work>, screen: &Mutex<Screen>, signals: 
             return;
         }
         picture.learn(look(), Instant::now());
-        if began.elapsed() < PATIENCE {
+        if began.elapsed() < DISPLAY_DELAY {
             continue;
         }
         let mut screen = locked(screen);
@@ -161,7 +161,7 @@ fn follow(mut look: impl FnMut() -> Vec<Work>, screen: &Mutex<Screen>, signals: 
         let lines = picture.lines();
         if screen.is_terminal {
             screen.draw(&picture);
-        } else if !lines.is_empty() && told.is_none_or(|told| told.elapsed() >= TELL_INTERVAL) {
+        } else if !lines.is_empty() && told.is_none_or(|told| told.elapsed() >= LOG_INTERVAL) {
             told = Some(Instant::now());
             let _ = writeln!(std::io::stderr(), "{}", lines.join("\n"));
         }

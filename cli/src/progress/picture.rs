@@ -124,7 +124,7 @@ impl Picture {
         let sums = self.works.iter().filter_map(|work| work.done);
         let sum = sums.reduce(|a, b| (a.0.saturating_add(b.0), a.1.saturating_add(b.1)));
         let rate = self.works.iter().filter_map(|work| self.rate(&work.about)).reduce(|a, b| a + b);
-        (format!("{} together", self.works.len()), far(sum, None, rate), sum.map(part))
+        (format!("{} tasks", self.works.len()), far(sum, None, rate), sum.map(part))
     }
 }
 
@@ -230,7 +230,7 @@ mod tests {
         let two = [("r0/0 bob", 0, 200, 400), ("r0/1 charlie", 0, 20, 400)];
         let lines = "r0/0 bob     50 % 100 M/s 2 s left\nr0/1 charlie 5 % 10 M/s 38 s left";
         assert_eq!(shown(&two, 45, 3), lines);
-        assert_eq!(shown(&two, 45, 2), "2 together 27 % 110 M/s 5 s left");
+        assert_eq!(shown(&two, 45, 2), "2 tasks 27 % 110 M/s 5 s left");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::{Progress, Work};
 const SECTOR: u64 = 512;
 const KIB: u64 = 1024;
 /// An engine that does not answer is asked again later.
-const LOOK_LIMIT: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What somebody waits for: all peers and volumes, where none is named.
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,9 +35,9 @@ pub fn awaited(resource: &str, wanted: Wanted) -> Progress {
     let mut backend = None;
     Progress::on_terminal(move || {
         if backend.is_none() {
-            backend = Backend::of(&resource, LOOK_LIMIT).ok();
+            backend = Backend::of(&resource, STATUS_TIMEOUT).ok();
         }
-        let status = backend.as_ref().and_then(|backend| backend.status(&resource, LOOK_LIMIT).ok());
+        let status = backend.as_ref().and_then(|backend| backend.status(&resource, STATUS_TIMEOUT).ok());
         status.flatten().map_or_else(Vec::new, |status| of(&status, wanted))
     })
 }

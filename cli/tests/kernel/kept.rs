@@ -10,9 +10,9 @@ enum Why {
 use Why::{Chance, Choice};
 
 /// A scenario and a part of the difference.
-type Place = (&'static str, &'static str);
+type Occurrence = (&'static str, &'static str);
 
-const KEPT: &[(Why, &[Place])] = &[
+const KNOWN_DIFFERENCES: &[(Why, &[Occurrence])] = &[
     (
         Choice("drbdadm 9.22 passes a word too many and fails; ours outdates (docs/deviations.md)"),
         &[("11-roles", "drbdadm outdate r0"), ("17-graceful", "drbdadm outdate r0")],
@@ -466,7 +466,7 @@ const KEPT: &[(Why, &[Place])] = &[
 
 /// The places of a scenario. Those of a recording apply to its variants as well.
 fn places(scenario: &str) -> impl Iterator<Item = (&'static Why, &'static str)> {
-    let all = KEPT.iter().flat_map(|(why, places)| places.iter().map(move |(at, part)| (why, *at, *part)));
+    let all = KNOWN_DIFFERENCES.iter().flat_map(|(why, places)| places.iter().map(move |(at, part)| (why, *at, *part)));
     all.filter(move |(_, at, _)| scenario.starts_with(at)).map(|(why, _, part)| (why, part))
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 
-use super::common::{Place, difference, plain, recorded};
+use super::common::{Workdir, difference, plain, recorded};
 
 type Files = BTreeMap<String, Vec<u8>>;
 
@@ -36,7 +36,7 @@ fn every_case_gives_the_recorded_output_and_image() {
 
 /// Runs the commands of one case; gives how many things were compared.
 fn replay(files: &Files, case: &str, wrong: &mut Vec<String>) -> usize {
-    let place = Place::new();
+    let place = Workdir::new();
     inputs(files, &place);
     let dir = format!("cases/{case}");
     let mut done: Vec<String> = Vec::new();
@@ -83,7 +83,7 @@ fn text<'a>(files: &'a Files, path: &str) -> &'a str {
     std::str::from_utf8(files.get(path).unwrap_or_else(|| panic!("{path}"))).unwrap()
 }
 
-fn inputs(files: &Files, place: &Place) {
+fn inputs(files: &Files, place: &Workdir) {
     for (path, bytes) in files {
         if let Some(name) = path.strip_prefix("inputs/") {
             std::fs::write(place.path(name), bytes).unwrap();
@@ -103,7 +103,7 @@ fn inputs(files: &Files, place: &Place) {
     std::fs::write(place.path("last.dump"), last).unwrap();
 }
 
-fn resize(place: &Place, size: &str) {
+fn resize(place: &Workdir, size: &str) {
     let (digits, factor) = match size.chars().last() {
         Some('M') => (&size[..size.len() - 1], 1 << 20),
         Some('G') => (&size[..size.len() - 1], 1 << 30),
@@ -115,7 +115,7 @@ fn resize(place: &Place, size: &str) {
 }
 
 /// The transactions were put in by hand: they, and a changed magic, are taken from the recorded image.
-fn craft(files: &Files, place: &Place, dir: &str) {
+fn craft(files: &Files, place: &Workdir, dir: &str) {
     let layout = layout(files, &format!("{dir}/image"));
     let area = zstd::decode_all(&files[&format!("{dir}/image.zst")][..]).unwrap();
     let part = |from: u64, to: u64| {
@@ -181,7 +181,7 @@ fn wanted(files: &Files, dir: &str, step: &str) -> String {
 /// The packaged tool reads the image and says what it says about the reference's.
 fn packaged(
     files: &Files,
-    place: &Place,
+    place: &Workdir,
     dir: &str,
     step: &str,
     words: &[&str],
@@ -230,7 +230,7 @@ fn images(dir: &str, done: &[String]) -> Vec<String> {
 }
 
 /// How the metadata area differs from a recorded one.
-fn differs(files: &Files, place: &Place, image: &str) -> Option<String> {
+fn differs(files: &Files, place: &Workdir, image: &str) -> Option<String> {
     let older = image.replace("/image", "/out-9.22/image");
     let last = image.contains("/40-") && files.contains_key(&format!("{older}.zst"));
     let image = if last { &older } else { image };

@@ -12,11 +12,11 @@ pub const MIB: u64 = 1 << 20;
 /// Exit status, stdout, stderr.
 pub type Said = (i32, String, String);
 
-pub struct Place {
+pub struct Workdir {
     pub dir: tempfile::TempDir,
 }
 
-impl Place {
+impl Workdir {
     pub fn new() -> Self {
         Self { dir: tempfile::tempdir().unwrap() }
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use super::common::{MIB, Place};
+use super::common::{MIB, Workdir};
 
 const O_EXCL: i32 = 0o200;
 
@@ -34,7 +34,7 @@ impl Drop for Loop {
 
 #[test]
 fn a_device_in_use_is_not_touched_unasked() {
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     let Some(device) = Loop::over(&place.path("md.img")) else { return };
     let run = |words: &str| {
         let all = ["-", "v09", &device.0, "internal"].into_iter().chain(words.split(' '));
@@ -56,7 +56,7 @@ fn a_device_in_use_is_not_touched_unasked() {
 /// The kernel lets go of the disk of a killed engine after that engine is gone.
 #[test]
 fn unattended_commands_wait_for_a_disk_that_is_being_let_go() {
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     let Some(device) = Loop::over(&place.path("md.img")) else { return };
     assert_eq!(place.run(&["-", "v09", &device.0, "internal", "create-md", "1"]).0, 0);
     for command in ["repair-md", "apply-al"] {
@@ -76,7 +76,7 @@ fn unattended_commands_wait_for_a_disk_that_is_being_let_go() {
 /// The kernel writes metadata past the page cache of the device.
 #[test]
 fn what_is_read_is_what_is_on_the_device() {
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     let Some(device) = Loop::over(&place.path("md.img")) else { return };
     let run = |words: &str| {
         let all = ["--force", "-", "v09", &device.0, "internal"].into_iter().chain(words.split(' '));

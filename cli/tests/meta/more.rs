@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use super::common::{MIB, Place, difference, plain, recorded};
+use super::common::{MIB, Workdir, difference, plain, recorded};
 
 const V09: [&str; 5] = ["--force", "-", "v09", "md.img", "internal"];
 
@@ -18,7 +18,7 @@ fn field<'a>(dump: &'a str, name: &str) -> &'a str {
 
 #[test]
 fn options_that_do_not_fit_are_refused_before_anything_is_written() {
-    let place = Place::with_image(300 * MIB);
+    let place = Workdir::with_image(300 * MIB);
     for (words, part) in [
         ("--force - v08 md.img internal create-md --uptodate", "only allowed with v09"),
         ("--force - v08 md.img internal create-md --rotate-uuids", "only allowed with v09"),
@@ -32,7 +32,7 @@ fn options_that_do_not_fit_are_refused_before_anything_is_written() {
             "--effective-size: 614400 sectors",
         ),
         ("--force - v09 md.img internal create-md --initial-current-uuid 1 1", "not a usable UUID"),
-        ("--force - v09 md.img internal create-md --diskful-peers 1,32 1", "no list of node ids"),
+        ("--force - v09 md.img internal create-md --diskful-peers 1,32 1", "not a list of node IDs"),
         // The engines refuse to attach what the reference would make here, or it fails an assertion.
         ("--force - v09 md.img 1 create-md --al-stripes 2 1", "ndexed"),
         ("--force - v09 md.img 1 create-md --bitmap-block-size 64k 1", "ndexed"),
@@ -53,7 +53,7 @@ fn options_that_do_not_fit_are_refused_before_anything_is_written() {
 /// Programs that have no minor at hand give the volume a name.
 #[test]
 fn a_name_stands_in_place_of_the_minor() {
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     let named = |words: &str| {
         let all: Vec<&str> =
             ["--force", "pvc/0", "v09", "md.img", "internal"].into_iter().chain(words.split(' ')).collect();
@@ -80,7 +80,7 @@ fn metadata_that_was_made_by_half_is_made_anew() {
         ("flex-external", "zeroout", 4),
         ("0", "zeroout", 128),
     ] {
-        let place = Place::with_image(mib * MIB);
+        let place = Workdir::with_image(mib * MIB);
         let run = |words: &str| {
             let words = words.replace("KIND", kind);
             place.run(&words.split(' ').collect::<Vec<_>>())
@@ -112,7 +112,7 @@ fn metadata_that_was_made_by_half_is_made_anew() {
 
 #[test]
 fn metadata_can_be_made_with_a_history() {
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     place.ok("create-md --rotate-uuids --initial-current-uuid 0xABCDEF 3");
     let dump = place.ok("dump-md");
     assert_ne!(field(&dump, "current-uuid"), "0x0000000000ABCDEE");
@@ -130,8 +130,8 @@ fn metadata_can_be_made_with_a_history() {
 
 #[test]
 fn a_new_bitmap_is_filled_as_wanted() {
-    let bits = |place: &Place| field(&place.ok("dump-md"), "# bits-set").to_owned();
-    let place = Place::with_image(64 * MIB);
+    let bits = |place: &Workdir| field(&place.ok("dump-md"), "# bits-set").to_owned();
+    let place = Workdir::with_image(64 * MIB);
     place.ok("create-md --initialize-bitmap set-all --effective-size 60M 1");
     // 4 KiB of bitmap, padding included.
     assert_eq!(bits(&place), "32768");
@@ -145,7 +145,7 @@ fn a_new_bitmap_is_filled_as_wanted() {
 fn a_forgotten_node_leaves_a_slot_that_counts_since_day_0() {
     let files = recorded();
     let dump = std::str::from_utf8(&files["cases/11-v09-flexext-p3-bitmap/expected/dump-md.stdout"]).unwrap();
-    let place = Place::with_image(300 * MIB);
+    let place = Workdir::with_image(300 * MIB);
     std::fs::write(place.path("x.dump"), dump).unwrap();
     let external = |words: &str| -> (i32, String, String) {
         let all = ["--force", "-", "v09", "md.img", "flex-external"].into_iter().chain(words.split(' '));
@@ -171,7 +171,7 @@ fn a_forgotten_node_leaves_a_slot_that_counts_since_day_0() {
     assert!(!slot(&after, 0).contains("0x00000000000000FF"), "{after}");
     assert_eq!((slot(&after, 1), slot(&after, 2)), (slot(dump, 1), slot(dump, 2)));
 
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     place.ok("create-md 1");
     let (code, _, err) = place.run(&["--force", "-", "v08", "md.img", "internal", "forget-peer"]);
     assert!(code != 0, "{err}");
@@ -207,7 +207,7 @@ fn damaged_logs_are_told_as_the_packaged_tool_does() {
 }
 
 /// The recorded image of a case with parts of its log overwritten.
-fn damaged(files: &std::collections::BTreeMap<String, Vec<u8>>, case: &str, damage: &str) -> Place {
+fn damaged(files: &std::collections::BTreeMap<String, Vec<u8>>, case: &str, damage: &str) -> Workdir {
     let place = image(files, case);
     let layout = std::str::from_utf8(&files[&format!("cases/{case}/image.layout")]).unwrap();
     let al: u64 = layout.lines().find_map(|l| l.strip_prefix("al_offset=")).unwrap().parse().unwrap();
@@ -228,11 +228,11 @@ fn damaged(files: &std::collections::BTreeMap<String, Vec<u8>>, case: &str, dama
     place
 }
 
-fn image(files: &std::collections::BTreeMap<String, Vec<u8>>, case: &str) -> Place {
+fn image(files: &std::collections::BTreeMap<String, Vec<u8>>, case: &str) -> Workdir {
     let layout = std::str::from_utf8(&files[&format!("cases/{case}/image.layout")]).unwrap();
     let number =
         |name: &str| -> u64 { layout.lines().find_map(|l| l.strip_prefix(name)).unwrap().parse().unwrap() };
-    let place = Place::with_image(number("device_size="));
+    let place = Workdir::with_image(number("device_size="));
     let area = zstd::decode_all(&files[&format!("cases/{case}/image.zst")][..]).unwrap();
     place.put(number("area_offset="), &area);
     place
@@ -284,7 +284,7 @@ fn a_dry_run_writes_nothing() {
 #[test]
 fn restoring_asks_before_data_is_lost_and_takes_what_the_reference_cannot() {
     let files = recorded();
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     std::fs::write(place.path("x.dump"), &files["inputs/v09-bb256k.dump"]).unwrap();
     place.put(4086, b"SWAPSPACE2");
     let (code, out, _) = place.run(&v09("restore-md x.dump"));
@@ -318,7 +318,7 @@ fn restoring_asks_before_data_is_lost_and_takes_what_the_reference_cannot() {
 /// The older tool fails an assertion here.
 #[test]
 fn external_metadata_can_have_a_coarse_bitmap() {
-    let place = Place::with_image(2 * MIB);
+    let place = Workdir::with_image(2 * MIB);
     let run = |words: &str| {
         let all = ["--force", "-", "v09", "md.img", "flex-external"].into_iter().chain(words.split(' '));
         place.run(&all.collect::<Vec<_>>())
@@ -336,7 +336,7 @@ fn external_metadata_can_have_a_coarse_bitmap() {
 
 #[test]
 fn a_dump_is_verified_without_a_device() {
-    let place = Place::new();
+    let place = Workdir::new();
     std::fs::write(place.path("x.dump"), &recorded()["inputs/v09-p31.dump"]).unwrap();
     let (code, out, err) = place.run(&["7", "v09", "/nowhere", "internal", "verify-dump", "x.dump"]);
     assert_eq!((code, out.as_str(), err.as_str()), (0, "input file parsed ok\n", ""));
@@ -344,12 +344,12 @@ fn a_dump_is_verified_without_a_device() {
 
 #[test]
 fn conversions_say_what_cannot_be_kept() {
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     place.ok("create-md 3");
     let v08 = ["--force", "-", "v08", "md.img", "internal"];
     let run = |words: &[&str]| place.run(&[&v08[..], words].concat());
     let (code, _, err) = run(&["create-md"]);
-    assert!(code == 0 && err.contains("The bitmaps of 3 peers cannot be kept"), "{err}");
+    assert!(code == 0 && err.contains("Cannot preserve the bitmaps of 3 peers"), "{err}");
     // FullSync is bit 3.
     assert!(run(&["dump-md"]).1.contains("    flags 0x00000088;"));
     assert_eq!(run(&["get-gi"]).1, place.packaged(&[&v08[..], &["get-gi"]].concat()).1);
@@ -370,7 +370,7 @@ fn conversions_say_what_cannot_be_kept() {
 }
 
 /// Runs `drbdmeta` with a terminal on stdin that says this; what was seen there, and the exit status.
-fn terminal(place: &Place, answers: &str, words: &str) -> (i32, String) {
+fn terminal(place: &Workdir, answers: &str, words: &str) -> (i32, String) {
     let line = format!(
         "printf '{answers}' | script -qefc '{} drbdmeta {words}' /dev/null",
         env!("CARGO_BIN_EXE_palisade")
@@ -387,7 +387,7 @@ fn terminal(place: &Place, answers: &str, words: &str) -> (i32, String) {
 
 #[test]
 fn only_the_whole_word_yes_is_a_yes() {
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     place.ok("create-md 1");
     let wipe = |answer: &str| terminal(&place, &format!("{answer}\\n"), "- v09 md.img internal wipe-md");
     for answer in ["no", "y", "yes please", "YES"] {
@@ -404,7 +404,7 @@ fn only_the_whole_word_yes_is_a_yes() {
 #[test]
 fn metadata_of_a_grown_device_is_offered_to_be_moved() {
     let grown = || {
-        let place = Place::with_image(64 * MIB);
+        let place = Workdir::with_image(64 * MIB);
         place.ok("create-md 1");
         place.ok("write-dev-uuid 0123456789ABCDEF");
         place.image().set_len(96 * MIB).unwrap();
@@ -442,7 +442,7 @@ fn metadata_of_a_grown_device_is_offered_to_be_moved() {
 
 #[test]
 fn suppressed_questions_are_counted() {
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     place.ok("create-md 1");
     let (code, _, err) = place.run(&["-fq", "-", "v09", "md.img", "internal", "wipe-md"]);
     assert_eq!(code, 0);
@@ -451,7 +451,7 @@ fn suppressed_questions_are_counted() {
 
 #[test]
 fn blkid_knows_what_is_written_here() {
-    let place = Place::with_image(64 * MIB);
+    let place = Workdir::with_image(64 * MIB);
     for (format, words) in [("v08", "create-md"), ("v09", "create-md 1")] {
         place.fresh(64 * MIB);
         let all: Vec<&str> =

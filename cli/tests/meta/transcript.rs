@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use super::common::{MIB, Place, Said, plain, recorded};
+use super::common::{MIB, Workdir, Said, plain, recorded};
 
 /// One recorded command.
 #[derive(Default)]
@@ -32,7 +32,7 @@ fn departs(r: &Recorded<'_>) -> bool {
 
 #[test]
 fn the_transcript_is_repeated() {
-    let place = Place::new();
+    let place = Workdir::new();
     for (path, bytes) in &recorded() {
         if let Some(name) = path.strip_prefix("inputs/") {
             std::fs::write(place.path(name), bytes).unwrap();
@@ -105,7 +105,7 @@ fn parse(text: &str) -> Vec<Recorded<'_>> {
 }
 
 /// What happened to the image before a command.
-fn prepare(place: &Place, r: &Recorded<'_>) {
+fn prepare(place: &Workdir, r: &Recorded<'_>) {
     if let Some(text) = r.input {
         std::fs::write(place.path("in.dump"), text).unwrap();
     }
@@ -134,7 +134,7 @@ fn prepare(place: &Place, r: &Recorded<'_>) {
 }
 
 /// The fields of an ext3 superblock that are looked at: this many blocks of 4 KiB.
-fn ext(place: &Place, blocks: u32) {
+fn ext(place: &Workdir, blocks: u32) {
     place.fresh(64 * MIB);
     place.put(0x404, &blocks.to_le_bytes());
     place.put(0x418, &2_u32.to_le_bytes());

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::Site;
 
 /// Long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A shell on a terminal of its own.
 struct Terminal {
@@ -58,7 +58,7 @@ impl Terminal {
             if is_wanted(&screen) {
                 return screen;
             }
-            assert!(begun.elapsed() < PATIENCE, "the screen stays:\n{screen}");
+            assert!(begun.elapsed() < OUTPUT_TIMEOUT, "the screen stays:\n{screen}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }

@@ -10,13 +10,13 @@ use palisade_control::{
 };
 
 use super::bring_up::{Outcome, Parts, Queue, Stage, Work, add_peer, attach, connect, everything};
-use super::exec::{Exec, Line};
+use super::exec::{Exec, Invocation};
 use super::objects::{Resolved, Scope, resolve};
 use super::request::Request;
 use super::running::{canonical, endpoint, is_recorded, running, value};
-use super::site::Site;
-use super::stays::{self, Stays};
-use super::turn::Turn;
+use super::loaded_config::LoadedConfig;
+use super::unapplied::{self, UnappliedChange};
+use super::resource_lock::ResourceLock;
 use super::{lines, proxy, verbs};
 use crate::output::{Failure, print};
 
@@ -28,42 +28,42 @@ struct Plan {
     /// Exit status of what could not be planned.
     code: i32,
     /// What no command changes.
-    stays: Vec<Stays>,
+    stays: Vec<UnappliedChange>,
 }
 
-pub fn adjust(site: &Site, found: &Resolved, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
-    let _turn = Turn::wait(&Scope::of(&found.targets), exec);
-    adjust_in_turn(site, found, exec, request)
+pub fn adjust(loaded: &LoadedConfig, found: &Resolved, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+    let _lock = ResourceLock::acquire(&Scope::of(&found.targets), exec);
+    adjust_locked(loaded, found, exec, request)
 }
 
-/// As [`adjust`], for one that has its turn already.
-pub fn adjust_in_turn(
-    site: &Site,
+/// As [`adjust`], for a caller that already holds the [`ResourceLock`].
+pub fn adjust_locked(
+    loaded: &LoadedConfig,
     found: &Resolved,
     exec: &Exec<'_>,
     request: &Request,
 ) -> Result<i32, Failure> {
-    Ok(plan(site, found, exec, request)?.run(exec, Queue::run))
+    Ok(plan(loaded, found, exec, request)?.run(exec, Queue::run))
 }
 
 /// As [`adjust`], with stages and resources told instead of errors.
 pub fn adjust_with_progress(
-    site: &Site,
+    loaded: &LoadedConfig,
     found: &Resolved,
     exec: &Exec<'_>,
     request: &Request,
 ) -> Result<i32, Failure> {
-    let _turn = Turn::wait(&Scope::of(&found.targets), exec);
+    let _lock = ResourceLock::acquire(&Scope::of(&found.targets), exec);
     let tells = request.verbose == 0 && !request.dry_run;
     let run = if tells { Queue::run_with_progress } else { Queue::run };
-    Ok(plan(site, found, exec, request)?.run(exec, run))
+    Ok(plan(loaded, found, exec, request)?.run(exec, run))
 }
 
 /// `sh-list-adjustable`: the resources that `adjust` would do something about.
-pub fn list(site: &Site, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+pub fn list(loaded: &LoadedConfig, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
     let Some(verb) = verbs::find("adjust") else { return Ok(super::EXIT_USAGE) };
-    let found = resolve(verb, site, request)?;
-    let plan = plan(site, &found, exec, request)?;
+    let found = resolve(verb, loaded, request)?;
+    let plan = plan(loaded, &found, exec, request)?;
     let mut names = plan.queue.resources();
     for late in plan.late {
         if !names.contains(&late.resource) {
@@ -74,12 +74,12 @@ pub fn list(site: &Site, exec: &Exec<'_>, request: &Request) -> Result<i32, Fail
     Ok(found.code.max(plan.code))
 }
 
-fn plan(site: &Site, found: &Resolved, exec: &Exec<'_>, request: &Request) -> Result<Plan, Failure> {
+fn plan(loaded: &LoadedConfig, found: &Resolved, exec: &Exec<'_>, request: &Request) -> Result<Plan, Failure> {
     let parts =
         Parts { disk: !request.scanned.is_set("skip-disk"), net: !request.scanned.is_set("skip-net") };
-    let proxies = |name: &str| match site.config.resource(name) {
+    let proxies = |name: &str| match loaded.config.resource(name) {
         Some(resource) if parts.net => {
-            resource.proxies(&site.host).map_err(|e| Failure::new(i32::from(e.exit_code()), e.to_string()))
+            resource.proxies(&loaded.host).map_err(|e| Failure::new(i32::from(e.exit_code()), e.to_string()))
         }
         _ => Ok(Vec::new()),
     };
@@ -142,7 +142,7 @@ impl Plan {
             failed.extend(outcome.failed);
             connecting.insert(resource);
         }
-        for Stays { why, is_failure } in self.stays {
+        for UnappliedChange { why, is_failure } in self.stays {
             eprintln!("{why}");
             worst = worst.max(if is_failure { super::EXIT_USAGE } else { 0 });
         }
@@ -157,7 +157,7 @@ const EXIT_WAIT_TIMEOUT: i32 = 5;
 struct Late {
     resource: String,
     /// The wait before it, if there are other connections to wait for.
-    wait: Option<Line>,
+    wait: Option<Invocation>,
     queue: Queue,
 }
 
@@ -175,7 +175,7 @@ impl Adjuster<'_> {
         let queue = &mut plan.queue;
         let name = self.name();
         if differ(Class::Resource, &self.scope.view.options, &self.running.options, &[]) {
-            let line = Line::setup(["resource-options", name, "--set-defaults"]);
+            let line = Invocation::setup(["resource-options", name, "--set-defaults"]);
             queue.line(Stage::ResourceOptions, name, line.with(lines::options(&self.scope.view.options)));
         }
         let file = self.request.config_file.as_deref().unwrap_or_default();
@@ -196,7 +196,7 @@ impl Adjuster<'_> {
         for volume in self.scope.volumes() {
             self.volume(queue, volume);
             if let Some(runs) = self.kept(volume.vnr).filter(|_| self.bundled) {
-                plan.stays.extend(stays::device(name, volume, runs));
+                plan.stays.extend(unapplied::device(name, volume, runs));
             }
         }
         if self.parts.net {
@@ -213,11 +213,11 @@ impl Adjuster<'_> {
         if gone.backing.is_some() {
             self.detach(queue, gone.minor);
         }
-        queue.line(Stage::PrepareDisk, name, Line::setup(["del-minor", &gone.minor.to_string()]));
+        queue.line(Stage::PrepareDisk, name, Invocation::setup(["del-minor", &gone.minor.to_string()]));
     }
 
     fn detach(&self, queue: &mut Queue, minor: u32) {
-        let line = Line::setup(["detach", "--diskless", &minor.to_string()]);
+        let line = Invocation::setup(["detach", "--diskless", &minor.to_string()]);
         queue.line(Stage::PrepareDisk, self.name(), line);
     }
 
@@ -272,7 +272,7 @@ impl Adjuster<'_> {
         if differ(Class::Attach, options, &backing.options, &["size"]) {
             let mut rest = options.clone();
             rest.remove("size");
-            let line = Line::setup(["disk-options", &minor, "--set-defaults"]).with(lines::options(&rest));
+            let line = Invocation::setup(["disk-options", &minor, "--set-defaults"]).with(lines::options(&rest));
             // The disk must have its bitmap before the peers that use it are made.
             let gets_bitmap = differ_in(Class::Attach, "bitmap", options, &backing.options)
                 && options.value("bitmap") != Some("no");
@@ -286,7 +286,7 @@ impl Adjuster<'_> {
         for gone in &self.running.connections {
             let id = u32::from(gone.peer_node_id);
             if self.scope.has_peer(id) && !self.scope.view.peers.iter().any(|p| p.node_id == id) {
-                let line = Line::setup(["del-peer", name, &gone.peer_node_id.to_string()]);
+                let line = Invocation::setup(["del-peer", name, &gone.peer_node_id.to_string()]);
                 queue.line(Stage::DelPeer, name, line);
             }
         }
@@ -294,7 +294,7 @@ impl Adjuster<'_> {
             match self.running.connections.iter().find(|c| u32::from(c.peer_node_id) == peer.node_id) {
                 None => add_peer(queue, self.scope, peer, self.request),
                 Some(runs) => {
-                    let stay = if self.bundled { stays::connection(name, peer, runs) } else { Vec::new() };
+                    let stay = if self.bundled { unapplied::connection(name, peer, runs) } else { Vec::new() };
                     let is_left_alone = stay.iter().any(|stays| stays.is_failure);
                     stays.extend(stay);
                     if is_left_alone {
@@ -314,7 +314,7 @@ impl Adjuster<'_> {
     }
 
     /// Waits for twice the time a peer may take to answer, at least a second (`spec/cli.md` §5).
-    fn wait(&self, peer: &PeerView) -> Option<Line> {
+    fn wait(&self, peer: &PeerView) -> Option<Invocation> {
         const TENTHS: u64 = 10;
         if self.scope.view.peers.len() < 2 {
             return None;
@@ -327,7 +327,7 @@ impl Adjuster<'_> {
         let seconds = (2 * limit / TENTHS).max(1);
         let timeouts = ["wfc-timeout", "degr-wfc-timeout", "outdated-wfc-timeout"];
         let words = timeouts.iter().map(|name| format!("--{name}={seconds}"));
-        Some(Line::setup(["wait-connect-resource", self.name()]).with(words))
+        Some(Invocation::setup(["wait-connect-resource", self.name()]).with(words))
     }
 
     fn connection(&self, queue: &mut Queue, peer: &PeerView, runs: &RunningConnection) {

@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use palisade_conf::view::{HostView, PeerView, VolumeView};
 use palisade_control::Command;
 
-use super::adjust::adjust_in_turn;
-use super::exec::{Exec, Line};
+use super::adjust::adjust_locked;
+use super::exec::{Exec, Invocation};
 use super::objects::{Resolved, Scope};
 use super::request::Request;
 use super::running::running;
-use super::side_by_side::side_by_side;
-use super::site::Site;
-use super::turn::Turn;
+use super::parallel::parallel_map;
+use super::loaded_config::LoadedConfig;
+use super::resource_lock::ResourceLock;
 use super::{EXIT_USAGE, lines};
 use crate::output::{Failure, print};
 
@@ -60,14 +60,14 @@ impl Stage {
 
 /// Something to do for a resource.
 pub enum Work {
-    Line(Line),
+    Invocation(Invocation),
     /// Several lines of which each needs the one before.
-    Chain(Vec<Line>),
+    Chain(Vec<Invocation>),
     /// The same, to attach the disk of a volume.
     Attach {
         vnr: u32,
         disk: String,
-        lines: Vec<Line>,
+        lines: Vec<Invocation>,
     },
     /// The engine is told its handlers.
     Handlers(Command),
@@ -84,8 +84,8 @@ impl Queue {
         self.work.push((stage, resource.to_owned(), work));
     }
 
-    pub fn line(&mut self, stage: Stage, resource: &str, line: Line) {
-        self.push(stage, resource, Work::Line(line));
+    pub fn line(&mut self, stage: Stage, resource: &str, line: Invocation) {
+        self.push(stage, resource, Work::Invocation(line));
     }
 
     /// Takes over the work of another queue.
@@ -129,7 +129,7 @@ impl Queue {
             let run = |share| Share::run(share, *stage, exec);
             // What is shown has an order.
             let ended: Vec<_> =
-                if exec.shows() { shares.into_iter().map(run).collect() } else { side_by_side(shares, run) };
+                if exec.shows() { shares.into_iter().map(run).collect() } else { parallel_map(shares, run) };
             states.extend(ended);
         }
         let mut outcome = Outcome::default();
@@ -140,9 +140,9 @@ impl Queue {
             // A resource that was made here and is incomplete would be in the way of the next attempt.
             if state.made
                 && state.stopped.is_some()
-                && exec.run(resource, &Line::setup(["down", resource])) == 0
+                && exec.run(resource, &Invocation::setup(["down", resource])) == 0
             {
-                eprintln!("{resource}: not brought up; it is down as before.");
+                eprintln!("{resource}: failed to bring the resource up; it remains down.");
             }
         }
         outcome
@@ -247,7 +247,7 @@ impl Outcome {
 impl Work {
     fn verb(&self) -> &str {
         let line = match self {
-            Self::Line(line) => Some(line),
+            Self::Invocation(line) => Some(line),
             Self::Chain(lines) | Self::Attach { lines, .. } => lines.last(),
             Self::Handlers(_) => None,
         };
@@ -256,12 +256,12 @@ impl Work {
 
     fn run(&self, resource: &str, exec: &Exec<'_>) -> i32 {
         match self {
-            Self::Line(line) => exec.run(resource, line),
+            Self::Invocation(line) => exec.run(resource, line),
             Self::Chain(lines) => chain(resource, lines, exec),
             Self::Attach { vnr, disk, lines } => {
                 let code = chain(resource, lines, exec);
                 if code != 0 {
-                    eprintln!("{resource}: volume {vnr} is without its disk {disk}.");
+                    eprintln!("{resource}: cannot attach {disk}; volume {vnr} remains diskless.");
                 }
                 code
             }
@@ -271,7 +271,7 @@ impl Work {
 
     fn run_silently(&self, resource: &str, exec: &Exec<'_>) -> i32 {
         let lines = match self {
-            Self::Line(line) => std::slice::from_ref(line),
+            Self::Invocation(line) => std::slice::from_ref(line),
             Self::Chain(lines) | Self::Attach { lines, .. } => lines.as_slice(),
             Self::Handlers(command) => return exec.tell_handlers(resource, command.clone()),
         };
@@ -280,17 +280,17 @@ impl Work {
 }
 
 /// Runs lines of which each needs the one before; the first failure ends them.
-pub fn chain(resource: &str, lines: &[Line], exec: &Exec<'_>) -> i32 {
+pub fn chain(resource: &str, lines: &[Invocation], exec: &Exec<'_>) -> i32 {
     lines.iter().map(|line| exec.run(resource, line)).find(|code| *code != 0).unwrap_or(0)
 }
 
-pub fn up(site: &Site, found: &Resolved, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+pub fn up(loaded: &LoadedConfig, found: &Resolved, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
     let scopes = Scope::of(&found.targets);
-    let _turn = Turn::wait(&scopes, exec);
+    let _lock = ResourceLock::acquire(&scopes, exec);
     // Guides start the service, make the metadata, and bring up what runs without its disk.
     let runs = |scope: &Scope| matches!(running(&scope.view.resource), Ok(Some(_)));
     if !exec.dry_run() && !exec.has_own_drbdsetup() && scopes.iter().any(runs) {
-        return adjust_in_turn(site, found, exec, request);
+        return adjust_locked(loaded, found, exec, request);
     }
     let mut queue = Queue::default();
     for scope in &scopes {

@@ -13,7 +13,7 @@ use palisade_control::{Backend, ResourceStatus};
 use super::objects::{self, Target};
 use super::request::Request;
 use super::verbs::{Group, Verb};
-use super::{EXIT_FATAL, site};
+use super::{EXIT_FATAL, loaded_config};
 use crate::drbd_tools::setup;
 use crate::engines::QUERY_LIMIT;
 use crate::output::Failure;
@@ -33,7 +33,7 @@ pub fn targets(verb: &Verb, request: &Request, why: Failure) -> Result<Vec<Targe
         return Err(why);
     }
     eprintln!("{}", why.text.trim_end_matches('\n'));
-    eprintln!("The configuration cannot be used; {} goes by what runs.", verb.name);
+    eprintln!("Cannot load the configuration; {} uses the running state instead.", verb.name);
     Ok(targets)
 }
 
@@ -42,7 +42,7 @@ pub fn targets(verb: &Verb, request: &Request, why: Failure) -> Result<Vec<Targe
 pub fn without_file(verb: &Verb, request: &Request, text: &str) -> Result<Vec<Target>, Failure> {
     let running = running(verb, request, text)?;
     if !running.is_empty() {
-        eprintln!("'{text}' is not in the configuration; {} goes by what runs.", verb.name);
+        eprintln!("'{text}' is not in the configuration; {} uses the running state instead.", verb.name);
     }
     Ok(running)
 }
@@ -112,7 +112,7 @@ fn of_status(status: &ResourceStatus) -> HostView {
     HostView {
         resource: status.name.clone(),
         at: Loc::new(&Arc::new(FileName::new("", "")), 0),
-        host_names: vec![site::host().name],
+        host_names: vec![loaded_config::host().name],
         node_id: u32::try_from(status.node_id).unwrap_or_default(),
         volumes: status.devices.iter().map(volume).collect(),
         peers: status.connections.iter().filter_map(peer).collect(),

@@ -31,14 +31,14 @@ impl Tool {
     }
 }
 
-/// A back-end command.
+/// One invocation of a back-end tool.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Line {
+pub struct Invocation {
     pub tool: Tool,
     pub args: Vec<String>,
 }
 
-impl Line {
+impl Invocation {
     pub fn setup<S: Into<String>>(args: impl IntoIterator<Item = S>) -> Self {
         Self { tool: Tool::Drbdsetup, args: args.into_iter().map(Into::into).collect() }
     }
@@ -83,34 +83,34 @@ impl<'a> Exec<'a> {
     }
 
     /// Runs a line for a resource; complains about failures and gives the exit status.
-    pub fn run(&self, resource: &str, line: &Line) -> i32 {
+    pub fn run(&self, resource: &str, line: &Invocation) -> i32 {
         let code = self.run_quietly(resource, line);
         self.complain(line, code);
         code
     }
 
     /// Names a line that failed, and its exit status.
-    pub fn complain(&self, line: &Line, code: i32) {
+    pub fn complain(&self, line: &Invocation, code: i32) {
         if code >= 10 {
             eprintln!("Command '{}' terminated with exit code {code}", self.text(&without_secrets(line)));
         }
     }
 
     /// As [`Exec::run`] without complaint, where a fall-back follows.
-    pub fn run_quietly(&self, resource: &str, line: &Line) -> i32 {
+    pub fn run_quietly(&self, resource: &str, line: &Invocation) -> i32 {
         self.show_if_asked(resource, line);
         if self.request.dry_run { 0 } else { self.run_unshown(line) }
     }
 
     /// Prints the line in a dry run and with `-v`.
-    pub fn show_if_asked(&self, resource: &str, line: &Line) {
+    pub fn show_if_asked(&self, resource: &str, line: &Invocation) {
         if self.shows() {
             self.show(resource, &self.text(line));
         }
     }
 
     /// Runs a line and prints nothing of its own.
-    pub fn run_unshown(&self, line: &Line) -> i32 {
+    pub fn run_unshown(&self, line: &Invocation) -> i32 {
         match (self.program(line.tool), line.tool) {
             (Some(program), _) => run_process(program, Process::new(program).args(&line.args)),
             (None, Tool::Drbdsetup) => setup::main(&line.args),
@@ -120,7 +120,7 @@ impl<'a> Exec<'a> {
     }
 
     /// Runs a line without its messages.
-    pub fn run_silently(&self, line: &Line) -> i32 {
+    pub fn run_silently(&self, line: &Invocation) -> i32 {
         let process = match self.program(line.tool) {
             Some(program) => {
                 let mut process = Process::new(program);
@@ -135,7 +135,7 @@ impl<'a> Exec<'a> {
     }
 
     /// What a program prints; `None` if it cannot be run or fails.
-    pub fn output(&self, line: &Line) -> Option<String> {
+    pub fn output(&self, line: &Invocation) -> Option<String> {
         let mut process = match self.program(line.tool) {
             Some(program) => {
                 let mut process = Process::new(program);
@@ -185,7 +185,7 @@ impl<'a> Exec<'a> {
         }
     }
 
-    fn text(&self, line: &Line) -> String {
+    fn text(&self, line: &Invocation) -> String {
         let mut words = vec![self.program(line.tool).unwrap_or(line.tool.name()).to_owned()];
         words.extend(line.args.iter().cloned());
         command_line(&words)
@@ -193,12 +193,12 @@ impl<'a> Exec<'a> {
 }
 
 /// The line for messages, which end up in logs.
-fn without_secrets(line: &Line) -> Line {
+fn without_secrets(line: &Invocation) -> Invocation {
     let hide = |word: &String| match word.split_once('=') {
         Some((name, _)) if Options::is_secret(name.trim_start_matches("--")) => format!("{name}=(hidden)"),
         _ => word.clone(),
     };
-    Line { tool: line.tool, args: line.args.iter().map(hide).collect() }
+    Invocation { tool: line.tool, args: line.args.iter().map(hide).collect() }
 }
 
 /// `drbd-proxy-ctl` from PATH. Only a package may install that name, so without one `palisade-proxy` plays it.

@@ -8,7 +8,7 @@ use palisade_conf::options::engine::NET_FIXED;
 use palisade_conf::view::{HostView, PathView, PeerView, VolumeView};
 use palisade_control::{Command, PLAIN_LINK};
 
-use super::exec::Line;
+use super::exec::Invocation;
 
 /// `--name=value` of configured options.
 pub fn options(list: &OptionList) -> Vec<String> {
@@ -31,43 +31,43 @@ pub fn meta_device(volume: &VolumeView) -> (String, String) {
 }
 
 /// A `drbdmeta` command on a volume.
-pub fn drbdmeta(volume: &VolumeView, command: &str) -> Line {
+pub fn drbdmeta(volume: &VolumeView, command: &str) -> Invocation {
     let (device, index) = meta_words(volume, "flex-external");
-    Line::meta([volume.minor.to_string(), "v09".to_owned(), device, index, command.to_owned()])
+    Invocation::meta([volume.minor.to_string(), "v09".to_owned(), device, index, command.to_owned()])
 }
 
 /// A `drbdmeta` command about a node.
-pub fn drbdmeta_node(volume: &VolumeView, node_id: u32, command: &str) -> Line {
+pub fn drbdmeta_node(volume: &VolumeView, node_id: u32, command: &str) -> Invocation {
     let mut line = drbdmeta(volume, command);
     let at = line.args.len().saturating_sub(1);
     line.args.insert(at, format!("--node-id={node_id}"));
     line
 }
 
-pub fn new_resource(view: &HostView) -> Line {
-    Line::setup(["new-resource", &view.resource, &view.node_id.to_string()]).with(options(&view.options))
+pub fn new_resource(view: &HostView) -> Invocation {
+    Invocation::setup(["new-resource", &view.resource, &view.node_id.to_string()]).with(options(&view.options))
 }
 
-pub fn new_minor(view: &HostView, volume: &VolumeView) -> Line {
-    let line = Line::setup(["new-minor", &view.resource, &volume.minor.to_string(), &volume.vnr.to_string()]);
+pub fn new_minor(view: &HostView, volume: &VolumeView) -> Invocation {
+    let line = Invocation::setup(["new-minor", &view.resource, &volume.minor.to_string(), &volume.vnr.to_string()]);
     let diskless = volume.disk.is_none().then_some("--diskless");
     line.with(diskless).with(options(&volume.device_options))
 }
 
 /// The lines that attach a disk; each needs the one before.
-pub fn attach(volume: &VolumeView) -> Vec<Line> {
+pub fn attach(volume: &VolumeView) -> Vec<Invocation> {
     let (meta, index) = meta_device(volume);
     let disk = volume.disk.clone().unwrap_or_default();
-    let attach = Line::setup(["attach".to_owned(), volume.minor.to_string(), disk, meta, index])
+    let attach = Invocation::setup(["attach".to_owned(), volume.minor.to_string(), disk, meta, index])
         .with(options(&volume.attach_options));
     vec![drbdmeta(volume, "repair-md"), drbdmeta(volume, "apply-al"), attach]
 }
 
 /// The lines that resize a device to `size`, or to what its disks have room for.
-pub fn resize(volume: &VolumeView, size: Option<&str>) -> [Line; 2] {
+pub fn resize(volume: &VolumeView, size: Option<&str>) -> [Invocation; 2] {
     let minor = volume.minor.to_string();
-    let resize = Line::setup(["resize", &minor]).with(size.map(|size| format!("--size={size}")));
-    [resize, Line::setup(["check-resize", &minor])]
+    let resize = Invocation::setup(["resize", &minor]).with(size.map(|size| format!("--size={size}")));
+    [resize, Invocation::setup(["check-resize", &minor])]
 }
 
 /// How long to wait for peers. A stacked resource waits for two attempts to connect only, unless it asks
@@ -81,13 +81,13 @@ pub fn startup(view: &HostView) -> Vec<String> {
     vec!["--wfc-timeout".to_owned(), seconds.saturating_mul(2).to_string()]
 }
 
-pub fn new_peer(view: &HostView, peer: &PeerView) -> Line {
+pub fn new_peer(view: &HostView, peer: &PeerView) -> Invocation {
     connection("new-peer", view, peer)
         .with([format!("--_name={}", peer.connection_name)])
         .with(options(&peer.net))
 }
 
-pub fn net_options(view: &HostView, peer: &PeerView, defaults: bool) -> Line {
+pub fn net_options(view: &HostView, peer: &PeerView, defaults: bool) -> Invocation {
     let mut net = peer.net.clone();
     for name in NET_FIXED {
         net.remove(name);
@@ -98,17 +98,17 @@ pub fn net_options(view: &HostView, peer: &PeerView, defaults: bool) -> Line {
         .with(options(&net))
 }
 
-pub fn path(verb: &str, view: &HostView, peer: &PeerView, path: &PathView) -> Line {
+pub fn path(verb: &str, view: &HostView, peer: &PeerView, path: &PathView) -> Invocation {
     connection(verb, view, peer).with([path.own.to_string(), path.peer.to_string()])
 }
 
 /// `VERB RES NODE`
-pub fn connection(verb: &str, view: &HostView, peer: &PeerView) -> Line {
-    Line::setup([verb, &view.resource, &peer.node_id.to_string()])
+pub fn connection(verb: &str, view: &HostView, peer: &PeerView) -> Invocation {
+    Invocation::setup([verb, &view.resource, &peer.node_id.to_string()])
 }
 
 /// `VERB RES NODE VOLUME`
-pub fn peer_device(verb: &str, view: &HostView, peer: &PeerView, vnr: u32) -> Line {
+pub fn peer_device(verb: &str, view: &HostView, peer: &PeerView, vnr: u32) -> Invocation {
     connection(verb, view, peer).with([vnr.to_string()])
 }
 

@@ -2,7 +2,7 @@
 
 use std::io::Read as _;
 
-use super::exec::{Exec, Line};
+use super::exec::{Exec, Invocation};
 use super::objects::Target;
 use super::request::Request;
 use super::{EXIT_FATAL, lines};
@@ -61,7 +61,7 @@ fn identify(
 }
 
 /// Runs `first`; if that fails, `second`. A dry run shows both.
-fn or_else(exec: &Exec<'_>, resource: &str, first: &Line, second: Option<&Line>, final_codes: &[i32]) -> i32 {
+fn or_else(exec: &Exec<'_>, resource: &str, first: &Invocation, second: Option<&Invocation>, final_codes: &[i32]) -> i32 {
     let code = exec.run_quietly(resource, first);
     let Some(second) = second else { return code };
     if exec.dry_run() || (code != 0 && !final_codes.contains(&code)) {
@@ -76,7 +76,7 @@ pub fn invalidate(target: &Target, exec: &Exec<'_>, request: &Request) -> Result
     let from = target.peer.as_ref().map(|p| format!("--sync-from-peer-node-id={}", p.node_id));
     let forced: Vec<String> = request.extra.iter().filter(|o| o.as_str() == "--force").cloned().collect();
     let others = request.extra.iter().filter(|o| o.as_str() != "--force").cloned();
-    let first = Line::setup(["invalidate", &volume.minor.to_string()]).with(from).with(others);
+    let first = Invocation::setup(["invalidate", &volume.minor.to_string()]).with(from).with(others);
     let second = lines::drbdmeta(volume, "invalidate").with(forced);
     let codes = [EXIT_REFUSED, EXIT_NEEDED];
     Ok(or_else(exec, &target.view.resource, &first, Some(&second), &codes))
@@ -84,7 +84,7 @@ pub fn invalidate(target: &Target, exec: &Exec<'_>, request: &Request) -> Result
 
 pub fn outdate(target: &Target, exec: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
     let Some(volume) = &target.volume else { return Ok(0) };
-    let first = Line::setup(["outdate", &volume.minor.to_string()]);
+    let first = Invocation::setup(["outdate", &volume.minor.to_string()]);
     // Only the configuration says where the metadata are.
     let second = volume.meta_disk.as_ref().map(|_| lines::drbdmeta(volume, "outdate"));
     Ok(or_else(exec, &target.view.resource, &first, second.as_ref(), &[EXIT_NEEDED]))
@@ -92,7 +92,7 @@ pub fn outdate(target: &Target, exec: &Exec<'_>, _: &Request) -> Result<i32, Fai
 
 pub fn dstate(target: &Target, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
     let Some(volume) = &target.volume else { return Ok(0) };
-    let first = Line::setup(["dstate", &volume.minor.to_string()]);
+    let first = Invocation::setup(["dstate", &volume.minor.to_string()]);
     let second = volume.disk.as_ref().map(|_| lines::drbdmeta(volume, "dstate").with(request.extra.clone()));
     Ok(or_else(exec, &target.view.resource, &first, second.as_ref(), &[]))
 }

@@ -14,10 +14,10 @@ pub mod request;
 mod resize;
 mod running;
 pub mod sh;
-mod side_by_side;
-pub mod site;
-mod stays;
-mod turn;
+mod parallel;
+pub mod loaded_config;
+mod unapplied;
+mod resource_lock;
 pub mod usage;
 mod verbs;
 mod waiting;
@@ -36,9 +36,9 @@ use exec::Exec;
 use objects::Target;
 pub use request::GENERAL_OPTIONS;
 use request::{Request, unknown_command};
-use side_by_side::side_by_side;
-use site::Site;
-pub use site::host as this_host;
+use parallel::parallel_map;
+use loaded_config::LoadedConfig;
+pub use loaded_config::host as this_host;
 use verbs::{EachFn, Runs, Verb};
 pub use verbs::{Group, VERBS};
 
@@ -54,7 +54,7 @@ pub fn commands() -> Vec<&'static str> {
 
 /// Runs `drbdadm` with these arguments; prints and gives the exit status.
 pub fn main(args: &[String]) -> i32 {
-    site::announce_pretence();
+    loaded_config::announce_pretence();
     run(args).unwrap_or_else(|f| f.report())
 }
 
@@ -67,16 +67,16 @@ fn run(args: &[String]) -> Result<i32, Failure> {
         let code = run(&Exec::new(&request), &request)?;
         return Ok(told(verb, code, request.objects.is_empty()));
     }
-    let site = match Site::load(&request) {
+    let loaded = match LoadedConfig::load(&request) {
         // It is needed to the end, and freeing a large one takes time.
-        Ok(site) => &*Box::leak(Box::new(site)),
+        Ok(loaded) => &*Box::leak(Box::new(loaded)),
         Err(why) => {
             let targets = by_name::targets(verb, &request, why)?;
             let Runs::Each(run) = verb.runs else { return Ok(EXIT_USAGE) };
             return each(&targets, &Exec::new(&request), &request, run);
         }
     };
-    request.config_file = Some(bring_up::absolute(&site.file));
+    request.config_file = Some(bring_up::absolute(&loaded.file));
     let exec = Exec::new(&request);
     match verb.runs {
         Runs::Once(run) | Runs::Query(run) => {
@@ -84,7 +84,7 @@ fn run(args: &[String]) -> Result<i32, Failure> {
             if names_nothing && !request.objects.is_empty() {
                 eprintln!("This command will ignore resource names!");
             }
-            let code = run(site, &exec, &request)?;
+            let code = run(loaded, &exec, &request)?;
             Ok(told(verb, code, names_nothing || request.objects.is_empty()))
         }
         _ if request.objects.is_empty() => {
@@ -92,8 +92,8 @@ fn run(args: &[String]) -> Result<i32, Failure> {
             print("\nNo resource names specified\n");
             Ok(EXIT_USAGE)
         }
-        Runs::Proxy(lines) => proxy::run(lines, site, &exec, &request),
-        Runs::Engines(_) | Runs::Each(_) | Runs::Together(_) => run_on_objects(verb, site, &exec, &request),
+        Runs::Proxy(lines) => proxy::run(lines, loaded, &exec, &request),
+        Runs::Engines(_) | Runs::Each(_) | Runs::Together(_) => run_on_objects(verb, loaded, &exec, &request),
     }
 }
 
@@ -105,13 +105,13 @@ fn told(verb: &Verb, code: i32, about_everything: bool) -> i32 {
     code
 }
 
-fn run_on_objects(verb: &Verb, site: &Site, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
-    let mut found = objects::resolve(verb, site, request)?;
-    if must_find_address(verb, site, request) {
+fn run_on_objects(verb: &Verb, loaded: &LoadedConfig, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+    let mut found = objects::resolve(verb, loaded, request)?;
+    if must_find_address(verb, loaded, request) {
         let mut wrong: BTreeMap<String, i32> = BTreeMap::new();
         for target in &found.targets {
             let name = &target.view.resource;
-            let found = site.config.resource(name).map(|resource| resource.check_address(&site.host));
+            let found = loaded.config.resource(name).map(|resource| resource.check_address(&loaded.host));
             if let (Some(Err(e)), false) = (found, wrong.contains_key(name)) {
                 wrong.insert(name.clone(), Failure::new(i32::from(e.exit_code()), e.to_string()).report());
             }
@@ -119,12 +119,12 @@ fn run_on_objects(verb: &Verb, site: &Site, exec: &Exec<'_>, request: &Request) 
         found.targets.retain(|target| !wrong.contains_key(&target.view.resource));
         found.code = wrong.into_values().fold(found.code, i32::max);
     }
-    let mut code = found.code.max(site.code);
+    let mut code = found.code.max(loaded.code);
     if verb.needs_engine && !request.dry_run {
         code = code.max(hand_over_kernel_resources(verb, request, &mut found.targets)?);
     }
     let result = match verb.runs {
-        Runs::Together(run) => run(site, &found, exec, request)?,
+        Runs::Together(run) => run(loaded, &found, exec, request)?,
         Runs::Each(run) => each(&found.targets, exec, request, run)?,
         Runs::Engines(_) | Runs::Once(_) | Runs::Query(_) | Runs::Proxy(_) => 0,
     };
@@ -132,10 +132,10 @@ fn run_on_objects(verb: &Verb, site: &Site, exec: &Exec<'_>, request: &Request) 
 }
 
 /// A dry run of a script may be for another host (`spec/drbd-conf.md` §8.2).
-fn must_find_address(verb: &Verb, site: &Site, request: &Request) -> bool {
+fn must_find_address(verb: &Verb, loaded: &LoadedConfig, request: &Request) -> bool {
     let for_here = !request.dry_run || std::io::stdin().is_terminal();
     let uses_net = verb.checks_address && !request.scanned.is_set("skip-net");
-    uses_net && for_here && !site.config.ip_verification_disabled()
+    uses_net && for_here && !loaded.config.ip_verification_disabled()
 }
 
 /// Runs a command on each target; inside one resource the first failure ends it, and other resources go on.
@@ -164,7 +164,7 @@ fn each(targets: &[Target], exec: &Exec<'_>, request: &Request, run: EachFn) -> 
     for target in targets {
         of_resource.entry(&target.view.resource).or_default().push(target);
     }
-    Ok(side_by_side(of_resource.into_values().collect(), one_by_one).into_iter().max().unwrap_or(0))
+    Ok(parallel_map(of_resource.into_values().collect(), one_by_one).into_iter().max().unwrap_or(0))
 }
 
 /// Resources of the kernel are served by the reference's own `drbdadm`.

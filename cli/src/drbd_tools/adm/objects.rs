@@ -10,7 +10,7 @@ use palisade_conf::{Problem, Resource, hostnames_equal};
 
 use super::by_name;
 use super::request::Request;
-use super::site::Site;
+use super::loaded_config::LoadedConfig;
 use super::verbs::{Iterates, Verb};
 use super::{EXIT_FATAL, EXIT_INVALID, EXIT_USAGE};
 use crate::output::{Failure, suggestion};
@@ -65,19 +65,19 @@ fn number(text: &str) -> Result<u32, Failure> {
 }
 
 /// What the objects of a command stand for; without any, everything.
-pub fn resolve(verb: &Verb, site: &Site, request: &Request) -> Result<Resolved, Failure> {
+pub fn resolve(verb: &Verb, loaded: &LoadedConfig, request: &Request) -> Result<Resolved, Failure> {
     let mut found = Resolved::default();
     let all = [String::from("all")];
     let objects = if request.objects.is_empty() { &all[..] } else { &request.objects };
     for text in objects {
         let known = found.targets.len();
         let result = if text == "all" {
-            add_all(verb, site, request.stacked, &mut found)
+            add_all(verb, loaded, request.stacked, &mut found)
         } else {
             let stray =
-                if is_known(site, text) { Vec::new() } else { by_name::without_file(verb, request, text)? };
+                if is_known(loaded, text) { Vec::new() } else { by_name::without_file(verb, request, text)? };
             if stray.is_empty() {
-                add_named(verb, site, text, &mut found)
+                add_named(verb, loaded, text, &mut found)
             } else {
                 found.targets.extend(stray);
                 Ok(())
@@ -96,14 +96,14 @@ pub fn resolve(verb: &Verb, site: &Site, request: &Request) -> Result<Resolved, 
             return Err(Failure::new(EXIT_USAGE, text));
         }
     }
-    complain_about_resync_after(site, &found)?;
+    complain_about_resync_after(loaded, &found)?;
     Ok(found)
 }
 
 /// Whether the configuration has the resource of an object.
-fn is_known(site: &Site, text: &str) -> bool {
+fn is_known(loaded: &LoadedConfig, text: &str) -> bool {
     let name = text.split([':', '/']).next().unwrap_or(text);
-    site.config.resource(name).is_some()
+    loaded.config.resource(name).is_some()
 }
 
 /// The same connection may not be named twice, directly or through its resource.
@@ -124,13 +124,13 @@ fn is_repeated(verb: &Verb, before: &[Target], new: &[Target]) -> bool {
 }
 
 /// Says which `resync-after` cannot be followed. At a terminal that ends the command: somebody can correct it first.
-fn complain_about_resync_after(site: &Site, found: &Resolved) -> Result<(), Failure> {
+fn complain_about_resync_after(loaded: &LoadedConfig, found: &Resolved) -> Result<(), Failure> {
     let mut seen = BTreeSet::new();
     let mut problems = Vec::new();
     for target in &found.targets {
         let name = &target.view.resource;
-        if let (true, Some(resource)) = (seen.insert(name), site.config.resource(name)) {
-            problems.extend(resource.resync_after_problems(&site.host));
+        if let (true, Some(resource)) = (seen.insert(name), loaded.config.resource(name)) {
+            problems.extend(resource.resync_after_problems(&loaded.host));
         }
     }
     for problem in &problems {
@@ -143,11 +143,11 @@ fn complain_about_resync_after(site: &Site, found: &Resolved) -> Result<(), Fail
 }
 
 /// The resources `all` stands for.
-pub fn views(site: &Site, stacked: bool) -> Result<Vec<Arc<HostView>>, Failure> {
+pub fn views(loaded: &LoadedConfig, stacked: bool) -> Result<Vec<Arc<HostView>>, Failure> {
     let mut views = Vec::new();
-    let here = site.config.resources().iter().filter(|r| !r.is_ignored(&site.host));
-    for resource in here.filter(|r| site.left_out.iter().all(|name| *name != r.name)) {
-        match resource.view_as(&site.host) {
+    let here = loaded.config.resources().iter().filter(|r| !r.is_ignored(&loaded.host));
+    for resource in here.filter(|r| loaded.left_out.iter().all(|name| *name != r.name)) {
+        match resource.view_as(&loaded.host) {
             Ok(view) if view.stacked_on.is_some() == stacked => views.push(Arc::new(view)),
             Ok(_) => {}
             Err(e) if is_proxy_node(&e) => {}
@@ -161,16 +161,16 @@ fn is_proxy_node(error: &palisade_conf::Error) -> bool {
     matches!(error.problems(), [Problem::ProxyNode { .. }])
 }
 
-fn add_all(verb: &Verb, site: &Site, stacked: bool, found: &mut Resolved) -> Result<(), Failure> {
-    if site.config.resources().is_empty() {
+fn add_all(verb: &Verb, loaded: &LoadedConfig, stacked: bool, found: &mut Resolved) -> Result<(), Failure> {
+    if loaded.config.resources().is_empty() {
         return Err(Failure::new(EXIT_USAGE, "no resources defined!"));
     }
-    let views = views(site, stacked)?;
-    let resources = site.config.resources().iter();
+    let views = views(loaded, stacked)?;
+    let resources = loaded.config.resources().iter();
     let proxied: Vec<String> =
-        resources.filter(|r| r.is_proxy_node(&site.host)).map(|r| r.name.to_string()).collect();
+        resources.filter(|r| r.is_proxy_node(&loaded.host)).map(|r| r.name.to_string()).collect();
     if views.is_empty() && proxied.is_empty() {
-        return Err(no_resources(site, stacked));
+        return Err(no_resources(loaded, stacked));
     }
     for view in views {
         if verb.one_volume {
@@ -185,8 +185,8 @@ fn add_all(verb: &Verb, site: &Site, stacked: bool, found: &mut Resolved) -> Res
 }
 
 /// `all` stands for nothing on this host.
-pub fn no_resources(site: &Site, stacked: bool) -> Failure {
-    let host = &site.host.name;
+pub fn no_resources(loaded: &LoadedConfig, stacked: bool) -> Failure {
+    let host = &loaded.host.name;
     Failure::new(
         EXIT_USAGE,
         if stacked {
@@ -201,9 +201,9 @@ pub fn no_resources(site: &Site, stacked: bool) -> Failure {
 }
 
 /// An object that stands for nothing.
-pub fn unknown(site: &Site, text: &str) -> Failure {
+pub fn unknown(loaded: &LoadedConfig, text: &str) -> Failure {
     let name = text.split([':', '/']).next().unwrap_or(text);
-    let names = site.config.resources().iter().map(|r| r.name.as_str()).filter(|other| *other != name);
+    let names = loaded.config.resources().iter().map(|r| r.name.as_str()).filter(|other| *other != name);
     let hint = suggestion(name, names);
     Failure::new(EXIT_USAGE, format!("'{text}' not defined in your config (for this host).{hint}"))
 }
@@ -213,20 +213,20 @@ fn mismatch(text: &str, why: &str) -> Failure {
     Failure::new(EXIT_USAGE, format!("{why}\n'{text}' unexpected ctx_by_* result r=-2"))
 }
 
-pub fn add_named(verb: &Verb, site: &Site, text: &str, found: &mut Resolved) -> Result<(), Failure> {
+pub fn add_named(verb: &Verb, loaded: &LoadedConfig, text: &str, found: &mut Resolved) -> Result<(), Failure> {
     let (resource, object) = match text.strip_prefix("minor-") {
         Some(minor) => {
-            let (resource, vnr) = owner_of(site, number(minor)?).ok_or_else(|| unknown(site, text))?;
+            let (resource, vnr) = owner_of(loaded, number(minor)?).ok_or_else(|| unknown(loaded, text))?;
             (resource, Object { resource: &resource.name, peer: None, volume: Some(vnr) })
         }
         None => {
             let object = take_apart(text)?;
-            let resource = site.config.resource(object.resource);
-            let here = resource.filter(|resource| !resource.is_ignored(&site.host));
-            (here.ok_or_else(|| unknown(site, text))?, object)
+            let resource = loaded.config.resource(object.resource);
+            let here = resource.filter(|resource| !resource.is_ignored(&loaded.host));
+            (here.ok_or_else(|| unknown(loaded, text))?, object)
         }
     };
-    let view = match resource.view_as(&site.host) {
+    let view = match resource.view_as(&loaded.host) {
         Ok(view) => Arc::new(view),
         Err(e) if is_proxy_node(&e) && verb.on_proxy_nodes => {
             found.proxy_nodes.push(resource.name.to_string());
@@ -241,7 +241,7 @@ pub fn add_named(verb: &Verb, site: &Site, text: &str, found: &mut Resolved) -> 
         return Err(mismatch(text, &why));
     }
     if let Some(name) = object.peer {
-        check_peer(site, &view, text, name)?;
+        check_peer(loaded, &view, text, name)?;
     }
     check_volume_use(verb, &view, text, object.volume)?;
     let targets = &mut found.targets;
@@ -257,23 +257,23 @@ pub fn add_named(verb: &Verb, site: &Site, text: &str, found: &mut Resolved) -> 
 }
 
 /// The resource and volume that have a minor on this host.
-fn owner_of(site: &Site, minor: u32) -> Option<(&Resource, u32)> {
-    let mut resources = site.config.resources().iter().filter(|r| !r.is_ignored(&site.host));
+fn owner_of(loaded: &LoadedConfig, minor: u32) -> Option<(&Resource, u32)> {
+    let mut resources = loaded.config.resources().iter().filter(|r| !r.is_ignored(&loaded.host));
     resources.find_map(|resource| {
-        let view = resource.view_as(&site.host).ok()?;
+        let view = resource.view_as(&loaded.host).ok()?;
         let volume = view.volumes.iter().find(|v| v.minor == minor)?;
         Some((resource, volume.vnr))
     })
 }
 
-fn check_peer(site: &Site, view: &HostView, text: &str, name: &str) -> Result<(), Failure> {
+fn check_peer(loaded: &LoadedConfig, view: &HostView, text: &str, name: &str) -> Result<(), Failure> {
     /// The reference tries three readings of the word and says so each time.
     const SAID: usize = 3;
     if view.peers.iter().any(|p| is_peer(p, name)) {
         return Ok(());
     }
     let own =
-        hostnames_equal(name, &site.host.name) || view.host_names.iter().any(|n| hostnames_equal(n, name));
+        hostnames_equal(name, &loaded.host.name) || view.host_names.iter().any(|n| hostnames_equal(n, name));
     if own {
         let sentence = format!("Host name '{name}' (from '{text}') is not a peer, but the local node");
         return Err(mismatch(text, &[sentence.as_str(); SAID].join("\n")));

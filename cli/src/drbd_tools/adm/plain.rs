@@ -7,28 +7,28 @@ use std::collections::btree_map::Entry;
 use palisade_conf::view::PeerView;
 use palisade_control::ConnectionState;
 
-use super::exec::{Exec, Line};
+use super::exec::{Exec, Invocation};
 use super::objects::{Resolved, Target};
 use super::request::Request;
 use super::running::running;
-use super::site::Site;
+use super::loaded_config::LoadedConfig;
 use super::{bring_up, lines};
 use crate::old_engines;
 use crate::output::Failure;
 
-pub fn with_extra(line: Line, request: &Request) -> Line {
+pub fn with_extra(line: Invocation, request: &Request) -> Invocation {
     line.with(request.extra.clone())
 }
 
 /// `VERB RES {options}`
 pub fn on_resource(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
-    Ok(x.run(&t.view.resource, &with_extra(Line::setup([&r.verb, &t.view.resource]), r)))
+    Ok(x.run(&t.view.resource, &with_extra(Invocation::setup([&r.verb, &t.view.resource]), r)))
 }
 
 /// `VERB MINOR {options}`
 pub fn on_minor(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
     let Some(v) = &t.volume else { return Ok(0) };
-    Ok(x.run(&t.view.resource, &with_extra(Line::setup([r.verb.clone(), v.minor.to_string()]), r)))
+    Ok(x.run(&t.view.resource, &with_extra(Invocation::setup([r.verb.clone(), v.minor.to_string()]), r)))
 }
 
 /// `VERB RES NODE {options}`
@@ -40,7 +40,7 @@ pub fn on_connection(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failu
 /// `connect RES NODE {options}` for each peer. One that cannot be connected does not keep the others away. Those that are
 /// connected already are passed over if others of the resource are not: after a split brain one peer is lost, and the
 /// resource is named.
-pub fn connect(_: &Site, found: &Resolved, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
+pub fn connect(_: &LoadedConfig, found: &Resolved, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
     let mut apart: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
     for target in found.targets.iter().filter(|_| !x.dry_run() && !x.has_own_drbdsetup()) {
         let name = target.view.resource.as_str();
@@ -82,7 +82,7 @@ pub fn attach(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
 
 pub fn disk_options(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
     let Some(v) = &t.volume else { return Ok(0) };
-    let line = Line::setup(["disk-options", &v.minor.to_string()]).with(lines::options(&v.attach_options));
+    let line = Invocation::setup(["disk-options", &v.minor.to_string()]).with(lines::options(&v.attach_options));
     Ok(x.run(&t.view.resource, &with_extra(line, r)))
 }
 
@@ -121,7 +121,7 @@ pub fn peer_device_options(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32,
 pub fn role(t: &Target, x: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
     let line = match &t.peer {
         Some(p) => lines::connection("peer-role", &t.view, p),
-        None => Line::setup(["role", &t.view.resource]),
+        None => Invocation::setup(["role", &t.view.resource]),
     };
     Ok(x.run(&t.view.resource, &line))
 }
@@ -132,7 +132,7 @@ pub fn wait(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
     let line = match (&t.peer, t.named_volume) {
         (Some(p), Some(vnr)) => lines::peer_device(&format!("{}-volume", r.verb), &t.view, p, vnr),
         (Some(p), None) => lines::connection(&format!("{}-connection", r.verb), &t.view, p),
-        (None, _) => Line::setup([format!("{}-resource", r.verb), name.clone()]),
+        (None, _) => Invocation::setup([format!("{}-resource", r.verb), name.clone()]),
     };
     let mut startup = lines::startup(&t.view);
     for (option, _) in r.scanned.options.iter() {
@@ -150,7 +150,7 @@ pub fn status(exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
     };
     let mut worst = 0;
     for name in names {
-        let line = Line::setup(["status"]).with(name).with(verbose.clone()).with(request.extra.clone());
+        let line = Invocation::setup(["status"]).with(name).with(verbose.clone()).with(request.extra.clone());
         // `-v` asks for more about the resources here, not for the line.
         let code = if exec.dry_run() { exec.run("all", &line) } else { exec.run_unshown(&line) };
         exec.complain(&line, code);
@@ -164,6 +164,6 @@ pub fn status(exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
 }
 
 pub fn events(exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
-    let line = Line::setup(["events2"]).with(request.objects.clone()).with(request.extra.clone());
+    let line = Invocation::setup(["events2"]).with(request.objects.clone()).with(request.extra.clone());
     Ok(exec.run("all", &line))
 }

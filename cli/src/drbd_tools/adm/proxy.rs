@@ -6,19 +6,19 @@ use palisade_conf::{Address, Config, MemorySource, ProxyView, hostnames_equal};
 
 use super::EXIT_INVALID;
 use super::bring_up::chain;
-use super::exec::{Exec, Line};
+use super::exec::{Exec, Invocation};
 use super::objects::{Object, no_resources, take_apart, unknown};
 use super::request::Request;
-use super::site::Site;
+use super::loaded_config::LoadedConfig;
 use crate::output::Failure;
 
-pub type ProxyFn = fn(&ProxyView) -> Vec<Line>;
+pub type ProxyFn = fn(&ProxyView) -> Vec<Invocation>;
 
 /// Runs lines about every proxied connection the objects name.
-pub fn run(lines: ProxyFn, site: &Site, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+pub fn run(lines: ProxyFn, loaded: &LoadedConfig, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
     let mut code = 0;
     for object in &request.objects {
-        let proxies = if object == "all" { all(site) } else { named(site, object) };
+        let proxies = if object == "all" { all(loaded) } else { named(loaded, object) };
         match proxies {
             Err(failure) => code = code.max(failure.report()),
             Ok(proxies) => {
@@ -31,26 +31,26 @@ pub fn run(lines: ProxyFn, site: &Site, exec: &Exec<'_>, request: &Request) -> R
     Ok(code)
 }
 
-fn proxies_of(site: &Site, resource: &palisade_conf::Resource) -> Result<Vec<ProxyView>, Failure> {
-    resource.proxies(&site.host).map_err(|e| Failure::new(i32::from(e.exit_code()), e.to_string()))
+fn proxies_of(loaded: &LoadedConfig, resource: &palisade_conf::Resource) -> Result<Vec<ProxyView>, Failure> {
+    resource.proxies(&loaded.host).map_err(|e| Failure::new(i32::from(e.exit_code()), e.to_string()))
 }
 
-fn all(site: &Site) -> Result<Vec<ProxyView>, Failure> {
+fn all(loaded: &LoadedConfig) -> Result<Vec<ProxyView>, Failure> {
     let mut found = Vec::new();
-    for resource in site.config.resources() {
-        found.extend(proxies_of(site, resource)?);
+    for resource in loaded.config.resources() {
+        found.extend(proxies_of(loaded, resource)?);
     }
-    if found.is_empty() { Err(no_resources(site, false)) } else { Ok(found) }
+    if found.is_empty() { Err(no_resources(loaded, false)) } else { Ok(found) }
 }
 
-fn named(site: &Site, text: &str) -> Result<Vec<ProxyView>, Failure> {
+fn named(loaded: &LoadedConfig, text: &str) -> Result<Vec<ProxyView>, Failure> {
     let Object { resource: name, peer, .. } = take_apart(text)?;
-    let Some(resource) = site.config.resource(name) else {
-        return Err(unknown(site, text));
+    let Some(resource) = loaded.config.resource(name) else {
+        return Err(unknown(loaded, text));
     };
-    let host = &site.host.name;
+    let host = &loaded.host.name;
     let invalid = |text: String| Failure::new(EXIT_INVALID, text);
-    let mut found = proxies_of(site, resource)?;
+    let mut found = proxies_of(loaded, resource)?;
     if found.is_empty() {
         return Err(invalid(if resource.has_proxies() {
             format!("The proxy config in resource {name} is not for {host}.")
@@ -69,11 +69,11 @@ fn named(site: &Site, text: &str) -> Result<Vec<ProxyView>, Failure> {
     Ok(found)
 }
 
-fn ctl<S: Into<String>>(commands: impl IntoIterator<Item = S>) -> Line {
-    Line::proxy_ctl(commands.into_iter().flat_map(|command| ["-c".to_owned(), command.into()]))
+fn ctl<S: Into<String>>(commands: impl IntoIterator<Item = S>) -> Invocation {
+    Invocation::proxy_ctl(commands.into_iter().flat_map(|command| ["-c".to_owned(), command.into()]))
 }
 
-pub fn up(proxy: &ProxyView) -> Vec<Line> {
+pub fn up(proxy: &ProxyView) -> Vec<Invocation> {
     let short = |address: &Address| {
         let text = address.to_string();
         text.split_once(':').map_or_else(|| text.clone(), |(_, rest)| rest.to_owned())
@@ -98,13 +98,13 @@ pub fn up(proxy: &ProxyView) -> Vec<Line> {
     lines
 }
 
-pub fn down(proxy: &ProxyView) -> Vec<Line> {
+pub fn down(proxy: &ProxyView) -> Vec<Invocation> {
     vec![ctl([format!("del connection {}", proxy.name)])]
 }
 
 /// The lines that bring a proxy to what is configured: everything if it does not know the connection, and otherwise what
 /// differs (`spec/cli.md` §5).
-pub fn adjust(proxy: &ProxyView, exec: &Exec<'_>) -> Result<Vec<Line>, Failure> {
+pub fn adjust(proxy: &ProxyView, exec: &Exec<'_>) -> Result<Vec<Invocation>, Failure> {
     let settings = match std::env::var_os("FAKE_DRBD_PROXY_CTL") {
         Some(file) => std::fs::read_to_string(&file).map_err(|e| {
             Failure::new(EXIT_INVALID, format!("Cannot read {}: {e}.", std::path::Path::new(&file).display()))
@@ -115,7 +115,7 @@ pub fn adjust(proxy: &ProxyView, exec: &Exec<'_>) -> Result<Vec<Line>, Failure> 
         return Ok(up(proxy));
     }
     let running = read(&settings).map_err(|e| {
-        let text = format!("The proxy tells settings of {} that cannot be read: {e}", proxy.name);
+        let text = format!("Cannot parse the settings that the proxy reports for {}: {e}", proxy.name);
         Failure::new(EXIT_INVALID, text)
     })?;
     Ok(differences(proxy, &running))
@@ -129,7 +129,7 @@ fn read(settings: &str) -> Result<ProxyOptions, palisade_conf::Error> {
     Ok(config.common.map(|common| common.body.proxy.clone()).unwrap_or_default())
 }
 
-fn differences(proxy: &ProxyView, running: &ProxyOptions) -> Vec<Line> {
+fn differences(proxy: &ProxyView, running: &ProxyOptions) -> Vec<Invocation> {
     let (wanted, name) = (&proxy.options, &proxy.name);
     let is_gone = |option: &SetOption| wanted.options.get(option.name()).is_none();
     let of = |options: &ProxyOptions| options.options.get("memlimit").and_then(number);

@@ -189,7 +189,7 @@ impl Request {
         if let (false, Some(word)) = (verb.takes_words, self.words.first()) {
             return Err(Failure::new(
                 EXIT_USAGE,
-                format!("drbdadm: the {} command takes no word '{word}' for the back end", verb.name),
+                format!("drbdadm: unexpected argument '{word}' before the {} command", verb.name),
             ));
         }
         Ok(())
@@ -241,6 +241,6 @@ fn var_name(name: String) -> Result<String, Failure> {
     if name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
         Ok(name)
     } else {
-        Err(Failure::new(EXIT_USAGE, "shell variable names (-n) are made of letters, digits and '_'"))
+        Err(Failure::new(EXIT_USAGE, "invalid shell variable name (-n): use only letters, digits and '_'"))
     }
 }

@@ -14,7 +14,7 @@ use super::{bring_up, lines, plain};
 use crate::output::Failure;
 use crate::progress::Progress;
 
-const LIMIT: Duration = Duration::from_secs(10);
+const RESIZE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 const EXIT_UNCHANGED: i32 = 1;
 
@@ -27,12 +27,12 @@ pub fn resize(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
     if code != 0 || x.dry_run() {
         return Ok(code);
     }
-    let _shown = Progress::lasting(format!("{}: waits for the new size", t.view.resource));
-    let end = Instant::now() + LIMIT;
+    let _shown = Progress::lasting(format!("{}: waiting for the new size", t.view.resource));
+    let end = Instant::now() + RESIZE_TIMEOUT;
     while !is_done(&t.view.resource, v.minor) {
         if Instant::now() >= end {
-            let (minor, limit) = (v.minor, LIMIT.as_secs());
-            let why = format!("/dev/drbd{minor} does not have its new size after {limit} seconds.");
+            let (minor, limit) = (v.minor, RESIZE_TIMEOUT.as_secs());
+            let why = format!("Timed out after {limit} s waiting for /dev/drbd{minor} to report its new size.");
             return Err(Failure::new(EXIT_UNCHANGED, why));
         }
         std::thread::sleep(POLL);
@@ -43,7 +43,7 @@ pub fn resize(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
 /// Whether the device is as large as the engine says. A volume that had nothing to grow is at once.
 fn is_done(resource: &str, minor: u32) -> bool {
     let Some(bytes) = bytes_of(minor) else { return true };
-    let Ok(Some(status)) = bundled_status(resource, LIMIT) else { return true };
+    let Ok(Some(status)) = bundled_status(resource, RESIZE_TIMEOUT) else { return true };
     let device = status.devices.iter().find(|d| d.minor == minor);
     device.and_then(|d| d.statistics.as_ref()).is_none_or(|s| s.size == bytes / 1024)
 }

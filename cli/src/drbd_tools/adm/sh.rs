@@ -10,45 +10,45 @@ use palisade_conf::{Config, HostIdentity};
 use super::exec::Exec;
 use super::objects::{self, Resolved, Target};
 use super::request::Request;
-use super::site::Site;
+use super::loaded_config::LoadedConfig;
 use super::{EXIT_FATAL, EXIT_USAGE, lines, usage, verbs};
 use crate::drbd_tools::args::command_line;
 use crate::output::{Failure, print};
 
-pub fn nop(_: &Site, _: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
+pub fn nop(_: &LoadedConfig, _: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
     Ok(0)
 }
 
-pub fn hidden_commands(_: &Site, _: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
+pub fn hidden_commands(_: &LoadedConfig, _: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
     print(&usage::hidden_commands());
     Ok(0)
 }
 
-pub fn dump(site: &Site, _: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
-    dump_as(Config::dump, Config::dump_resource, site, request)
+pub fn dump(loaded: &LoadedConfig, _: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+    dump_as(Config::dump, Config::dump_resource, loaded, request)
 }
 
-pub fn dump_xml(site: &Site, _: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
-    dump_as(Config::dump_xml, Config::dump_xml_resource, site, request)
+pub fn dump_xml(loaded: &LoadedConfig, _: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+    dump_as(Config::dump_xml, Config::dump_xml_resource, loaded, request)
 }
 
 type DumpAll = fn(&Config, &HostIdentity, DumpOptions) -> Result<String, palisade_conf::Error>;
 type DumpOne = fn(&Config, &str, &HostIdentity, DumpOptions) -> Result<String, palisade_conf::Error>;
 
-fn dump_as(all: DumpAll, one: DumpOne, site: &Site, request: &Request) -> Result<i32, Failure> {
+fn dump_as(all: DumpAll, one: DumpOne, loaded: &LoadedConfig, request: &Request) -> Result<i32, Failure> {
     let options = DumpOptions { expanded: request.verbose > 0 };
     let invalid = |e: palisade_conf::Error| Failure::new(i32::from(e.exit_code()), e.to_string());
     if request.objects.is_empty() || request.objects.iter().any(|o| o == "all") {
-        print(&all(&site.config, &site.host, options).map_err(invalid)?);
+        print(&all(&loaded.config, &loaded.host, options).map_err(invalid)?);
         return Ok(0);
     }
     let mut code = 0;
     for text in &request.objects {
-        match resource_of(site, request, text) {
+        match resource_of(loaded, request, text) {
             Ok(name) => {
-                print(&one(&site.config, &name, &site.host, options).map_err(invalid)?);
-                let checked = site.config.resource(&name).filter(|_| !site.config.ip_verification_disabled());
-                if let Some(Err(remark)) = checked.map(|resource| resource.check_address(&site.host)) {
+                print(&one(&loaded.config, &name, &loaded.host, options).map_err(invalid)?);
+                let checked = loaded.config.resource(&name).filter(|_| !loaded.config.ip_verification_disabled());
+                if let Some(Err(remark)) = checked.map(|resource| resource.check_address(&loaded.host)) {
                     eprintln!("{remark}");
                 }
             }
@@ -59,21 +59,21 @@ fn dump_as(all: DumpAll, one: DumpOne, site: &Site, request: &Request) -> Result
 }
 
 /// The resource that an object of a dump names. Its plain name is enough, even if the resource cannot be expanded.
-fn resource_of(site: &Site, request: &Request, text: &str) -> Result<String, Failure> {
-    if site.config.resource(text).is_some() {
+fn resource_of(loaded: &LoadedConfig, request: &Request, text: &str) -> Result<String, Failure> {
+    if loaded.config.resource(text).is_some() {
         return Ok(text.to_owned());
     }
-    let Some(verb) = verbs::find(&request.verb) else { return Err(objects::unknown(site, text)) };
+    let Some(verb) = verbs::find(&request.verb) else { return Err(objects::unknown(loaded, text)) };
     let mut found = Resolved::default();
-    objects::add_named(verb, site, text, &mut found)?;
-    let target = found.targets.first().ok_or_else(|| objects::unknown(site, text))?;
+    objects::add_named(verb, loaded, text, &mut found)?;
+    let target = found.targets.first().ok_or_else(|| objects::unknown(loaded, text))?;
     Ok(target.view.resource.clone())
 }
 
-pub fn resources(site: &Site, _: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+pub fn resources(loaded: &LoadedConfig, _: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
     let mut names = Vec::new();
-    for resource in site.config.resources() {
-        if !resource.is_ignored(&site.host) && resource.is_stacked() == request.stacked {
+    for resource in loaded.config.resources() {
+        if !resource.is_ignored(&loaded.host) && resource.is_stacked() == request.stacked {
             names.push(resource.name.clone());
         }
     }
@@ -82,12 +82,12 @@ pub fn resources(site: &Site, _: &Exec<'_>, request: &Request) -> Result<i32, Fa
 }
 
 /// `minor_count=N`: configured, else the number of minors and three more, 32 to 255.
-pub fn mod_parms(site: &Site, _: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
+pub fn mod_parms(loaded: &LoadedConfig, _: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
     const SPARE: usize = 3;
-    let configured = site.config.global.as_ref().and_then(|g| g.options.value("minor-count"));
+    let configured = loaded.config.global.as_ref().and_then(|g| g.options.value("minor-count"));
     let count = configured.map_or_else(
         || {
-            let mine = site.config.resources().iter().filter_map(|r| r.view_as(&site.host).ok());
+            let mine = loaded.config.resources().iter().filter_map(|r| r.view_as(&loaded.host).ok());
             let minors: usize = mine.map(|v| v.volumes.len()).sum();
             (minors + SPARE).clamp(32, 255).to_string()
         },

@@ -6,7 +6,7 @@ use palisade_conf::options::Class;
 use super::exec::Exec;
 use super::objects::{Resolved, Target};
 use super::request::Request;
-use super::site::Site;
+use super::loaded_config::LoadedConfig;
 use super::{adjust, bring_up, metadata, plain, proxy, resize, sh, waiting};
 use crate::drbd_tools::args::{Accepts, Flag, Takes};
 use crate::output::Failure;
@@ -37,9 +37,9 @@ pub enum Group {
     Unit,
 }
 
-pub type OnceFn = fn(&Site, &Exec<'_>, &Request) -> Result<i32, Failure>;
+pub type OnceFn = fn(&LoadedConfig, &Exec<'_>, &Request) -> Result<i32, Failure>;
 pub type EachFn = fn(&Target, &Exec<'_>, &Request) -> Result<i32, Failure>;
-pub type TogetherFn = fn(&Site, &Resolved, &Exec<'_>, &Request) -> Result<i32, Failure>;
+pub type TogetherFn = fn(&LoadedConfig, &Resolved, &Exec<'_>, &Request) -> Result<i32, Failure>;
 
 pub type EnginesFn = fn(&Exec<'_>, &Request) -> Result<i32, Failure>;
 

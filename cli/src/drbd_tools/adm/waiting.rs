@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 use palisade_conf::Config;
 
-use super::exec::{Exec, Line, Tool, own_tool};
+use super::exec::{Exec, Invocation, Tool, own_tool};
 use super::lines;
 use super::objects::views;
 use super::request::Request;
-use super::site::Site;
+use super::loaded_config::LoadedConfig;
 use crate::output::{Failure, print};
 
 /// Nobody is asked before this.
 const QUIET_SECONDS: u64 = 10;
 
-pub fn wait_con_int(site: &Site, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
-    let views = views(site, request.stacked)?;
+pub fn wait_con_int(loaded: &LoadedConfig, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+    let views = views(loaded, request.stacked)?;
     let mut waiters = Vec::new();
     for view in &views {
-        let line = Line::setup(["wait-connect-resource", &view.resource]).with(lines::startup(view));
+        let line = Invocation::setup(["wait-connect-resource", &view.resource]).with(lines::startup(view));
         exec.show_if_asked(&view.resource, &line);
         if !exec.dry_run() {
             waiters.push(spawn(&line)?);
@@ -33,7 +33,7 @@ pub fn wait_con_int(site: &Site, exec: &Exec<'_>, request: &Request) -> Result<i
         let view = views.first();
         view.and_then(|view| view.startup.value(name)).unwrap_or("0").to_owned()
     };
-    ask_while(&mut waiters, refresh(&site.config), &seconds("degr-wfc-timeout"), &seconds("wfc-timeout"));
+    ask_while(&mut waiters, refresh(&loaded.config), &seconds("degr-wfc-timeout"), &seconds("wfc-timeout"));
     for waiter in &mut waiters {
         let _ = waiter.kill();
         let _ = waiter.wait();
@@ -52,11 +52,11 @@ fn is_drawn(second: u64, refresh: u64) -> bool {
     second == QUIET_SECONDS + 1 || (second > QUIET_SECONDS && refresh > 0 && second.is_multiple_of(refresh))
 }
 
-fn spawn(line: &Line) -> Result<Child, Failure> {
+fn spawn(line: &Invocation) -> Result<Child, Failure> {
     // The terminal belongs to the question. On a simple one the waiters do not show for whom they wait.
     own_tool(Tool::Drbdsetup, &line.args)
         .and_then(|mut process| process.env("TERM", "dumb").stdin(std::process::Stdio::null()).spawn())
-        .map_err(|e| Failure::new(super::EXIT_FATAL, format!("Cannot start a waiter: {e}.")))
+        .map_err(|e| Failure::new(super::EXIT_FATAL, format!("Cannot run drbdsetup to wait for peers: {e}.")))
 }
 
 /// Returns when all waiters have ended or somebody typed `yes`.

@@ -35,19 +35,20 @@ const EXIT_NO_COMMAND: i32 = 127;
 /// What failed, and how.
 type Failed = (&'static str, io::Error);
 
-/// Runs a program that takes DRBD for absent without /proc/drbd where it finds that file
+/// Run a program with an emulated /proc/drbd
 ///
-/// It is meant for the agent ocf:linbit:drbd and its like. Without root the program runs as it is: it could not do
-/// anything to DRBD, but Pacemaker asks agents for their meta-data without root.
+/// Use this for programs that detect DRBD by checking for /proc/drbd, such as the ocf:linbit:drbd agent. Without root
+/// the program runs without the emulation: it cannot control DRBD anyway, but Pacemaker queries agent meta-data as an
+/// unprivileged user.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Also show `/sys/block/drbdN`, for programs that read the size of a device there
+    /// Also emulate `/sys/block/drbdN`, for programs that read the device size from sysfs
     #[arg(long)]
     sysfs: bool,
-    /// Serve that: the program starts itself with this
+    /// Internal: run the FUSE server for this sysfs directory
     #[arg(long, hide = true, exclusive = true)]
     serve_sysfs: Option<PathBuf>,
-    /// The same for `/proc/drbd`
+    /// Internal: run the FUSE server for `/proc/drbd`
     #[arg(long, hide = true, exclusive = true)]
     serve_volumes: bool,
     /// The program and its arguments
@@ -77,7 +78,7 @@ fn start(mut words: Vec<OsString>, sysfs: bool) -> Failure {
         && let Err((what, e)) = prepare(sysfs)
     {
         let text =
-            format!("palisade client: {what} failed: {e}. It needs the right to mount. Nothing was run.");
+            format!("palisade client: {what} failed: {e}. Mount privileges are required. The command was not run.");
         return Failure::new(crate::EXIT_USAGE, text);
     }
     let program = words.remove(0);
@@ -98,9 +99,9 @@ fn prepare(sysfs: bool) -> Result<(), Failed> {
     let served = sysfs.then(sysfs::begin).transpose().map_err(|e| ("serving /sys/block", e))?;
     let os = |what| move |e: nix::Error| (what, io::Error::from(e));
     let none: Option<&str> = None;
-    unshare(CloneFlags::CLONE_NEWNS).map_err(os("making a mount namespace"))?;
+    unshare(CloneFlags::CLONE_NEWNS).map_err(os("creating a mount namespace"))?;
     // What is mounted outside later is seen here; what is mounted here is seen by nobody else.
-    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none).map_err(os("separating mounts"))?;
+    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none).map_err(os("setting mount propagation"))?;
     served.map_or(Ok(()), sysfs::mount).map_err(|e| ("mounting /sys/block", e))?;
     if version { show_version() } else { Ok(()) }
 }
@@ -109,19 +110,19 @@ fn prepare(sysfs: bool) -> Result<(), Failed> {
 fn show_version() -> Result<(), Failed> {
     let os = |what| move |e: nix::Error| (what, io::Error::from(e));
     let none: Option<&str> = None;
-    fs::create_dir_all(REAL_PROC).map_err(|e| ("making /run/palisade-client", e))?;
+    fs::create_dir_all(REAL_PROC).map_err(|e| ("creating /run/palisade-client", e))?;
     mount(Some("/proc"), REAL_PROC, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)
-        .map_err(os("binding /proc"))?;
+        .map_err(os("bind-mounting /proc"))?;
     let safe = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some("palisade-client"), "/proc", Some("tmpfs"), safe, Some("mode=0555,size=1m"))
-        .map_err(os("mounting a directory on /proc"))?;
+        .map_err(os("mounting tmpfs on /proc"))?;
     let volumes = volumes::are_wanted();
-    fill(volumes).map_err(|e| ("filling /proc", e))?;
+    fill(volumes).map_err(|e| ("populating /proc", e))?;
     if volumes && let Err(e) = volumes::show() {
-        eprintln!("palisade client: /proc/drbd stays as it is when the program begins: {e}.");
+        eprintln!("palisade client: cannot serve a live /proc/drbd, using a static copy: {e}.");
     }
     let read_only = safe | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
-    mount(none, "/proc", none, read_only, none).map_err(os("making /proc read-only"))
+    mount(none, "/proc", none, read_only, none).map_err(os("remounting /proc read-only"))
 }
 
 fn fill(volumes: bool) -> io::Result<()> {

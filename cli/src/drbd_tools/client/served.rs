@@ -32,7 +32,7 @@ impl Served {
         // It leaves a process behind that is no child of this one: a program may wait for all its children.
         let status = server.wait()?;
         if !status.success() {
-            return Err(io::Error::other(format!("who is to serve it ended ({status})")));
+            return Err(io::Error::other(format!("the FUSE server exited ({status})")));
         }
         Ok(Self { fuse, mounted })
     }

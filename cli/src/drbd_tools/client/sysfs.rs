@@ -20,7 +20,7 @@ use super::served::{self, Served};
 use super::sysfs_tree::{self as tree, BY_NAME, BY_NUMBER, Entry};
 
 /// Nothing is kept by the kernel: the next look finds what is there.
-const NOTHING: Duration = Duration::ZERO;
+const CACHE_TTL: Duration = Duration::ZERO;
 
 /// The size that sysfs reports for every attribute.
 const ATTRIBUTE_BYTES: u64 = 4096;
@@ -90,14 +90,14 @@ impl Sysfs {
 impl Filesystem for Sysfs {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         match self.path(parent).and_then(|parent| self.attributes(&parent.join(name))) {
-            Some(attributes) => reply.entry(&NOTHING, &attributes, Generation(0)),
+            Some(attributes) => reply.entry(&CACHE_TTL, &attributes, Generation(0)),
             None => reply.error(Errno::ENOENT),
         }
     }
 
     fn getattr(&self, _: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match self.path(inode).and_then(|path| self.attributes(&path)).filter(|found| found.ino == inode) {
-            Some(attributes) => reply.attr(&NOTHING, &attributes),
+            Some(attributes) => reply.attr(&CACHE_TTL, &attributes),
             None => reply.error(Errno::ENOENT),
         }
     }

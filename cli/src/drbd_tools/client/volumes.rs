@@ -21,7 +21,7 @@ use super::served::{self, Served};
 pub const SERVE: &str = "--serve-volumes";
 
 /// An engine that takes longer is left out.
-const LIMIT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the configuration has a resource for programs of DRBD 8.
 pub fn are_wanted() -> bool {
@@ -47,7 +47,7 @@ pub fn text() -> String {
     let running = running_resources().unwrap_or_default();
     // One that does not answer hides no other.
     let found = running.iter().flat_map(|name| {
-        Client::statuses(&runtime_dir(), std::slice::from_ref(name), LIMIT).unwrap_or_default()
+        Client::statuses(&runtime_dir(), std::slice::from_ref(name), STATUS_TIMEOUT).unwrap_or_default()
     });
     format!(
         "{}{}",

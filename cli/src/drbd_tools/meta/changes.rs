@@ -82,7 +82,7 @@ impl Changes {
             effective_size_sectors: size_option(job, "effective-size", SECTOR)?.map(|b| b / SECTOR),
             diskful_peers: job.scanned.flag("diskful-peers").map_or(Ok(Vec::new()), |text| {
                 node_ids(text).ok_or_else(|| {
-                    wrong(format!("Option --diskful-peers: '{text}' is no list of node ids and no mask"))
+                    wrong(format!("Option --diskful-peers: '{text}' is not a list of node IDs or a bit mask"))
                 })
             })?,
             current_uuid,
@@ -104,8 +104,8 @@ impl Changes {
                 return Err(Failure::new(
                     EXIT_ARGUMENT,
                     format!(
-                        "Option --effective-size: {sectors} sectors are more than the {usable} that this \
-                         device has beside its metadata, or that its bitmap covers"
+                        "Option --effective-size: {sectors} sectors exceed the usable size of {usable} \
+                         sectors (the device minus its metadata, limited to what the bitmap covers)"
                     ),
                 ));
             }

@@ -172,9 +172,9 @@ fn offer_to_move(job: &Job, last: u64) -> Result<Replacement, Failure> {
     let (path, bytes, name) = (&job.device.path, job.device.bytes, job.version.name());
     let place = palisade_metadata::md_offset(Kind::Internal, last).unwrap_or(0);
     let context: &[&str] = &[
-        &format!("{path} has {bytes} bytes now and had {last} before."),
+        &format!("{path} has grown from {last} to {bytes} bytes."),
         &format!("There appears to be a {name} flexible-size internal meta data block"),
-        &format!("where it ended then, at byte offset {place}"),
+        &format!("at the previous end of the device, at byte offset {place}"),
     ];
     if job.question.ask(context, "Move internal meta data from last-known position?") {
         move_from(job, last)?;
@@ -198,8 +198,8 @@ fn convert(job: &Job, wanted: Geometry, old: &Superblock) -> Result<Replacement,
         return Err(Failure::new(
             EXIT_FAILED,
             format!(
-                "{}: A v08 bitmap has one bit per {BYTES_PER_BIT_MIN} bytes, this one has one per {}; wipe-md \
-                 and create-md make new metadata.",
+                "{}: A v08 bitmap has one bit per {BYTES_PER_BIT_MIN} bytes, but this one has one per {}; use \
+                 wipe-md and create-md to create new metadata.",
                 job.device.path, old.bm_bytes_per_bit
             ),
         ));
@@ -215,7 +215,7 @@ fn convert(job: &Job, wanted: Geometry, old: &Superblock) -> Result<Replacement,
         .map(|mut sb| {
             if old.max_peers > 1 {
                 eprintln!(
-                    "The bitmaps of {} peers cannot be kept: everything will be resynced.",
+                    "Cannot preserve the bitmaps of {} peers; a full resync will follow.",
                     old.max_peers
                 );
                 sb.flags.insert(DeviceFlags::FULL_SYNC);

@@ -22,21 +22,21 @@ use crate::output::{Failure, print};
 /// Nothing smaller holds metadata (`spec/metadata.md` §13.2).
 const DEVICE_BYTES_MIN: u64 = 68 << 10;
 /// The kernel lets go of what a killed engine had open some time after that engine is gone.
-const CLAIM_PATIENCE: Duration = Duration::from_secs(5);
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 const CLAIM_POLL: Duration = Duration::from_millis(50);
-const LOCK_WAIT: Duration = Duration::from_secs(1);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_POLL: Duration = Duration::from_millis(20);
 
-/// Asking before something is lost (`spec/metadata.md` §13.3).
+/// Asks for confirmation before a destructive operation (`spec/metadata.md` §13.3).
 #[derive(Debug, Default)]
-pub struct Question {
+pub struct Prompter {
     pub force: bool,
     pub quiet: bool,
     /// Questions that nobody saw.
     pub suppressed: Cell<u32>,
 }
 
-impl Question {
+impl Prompter {
     /// Whether the answer is yes. `context` is printed before the question.
     pub fn ask(&self, context: &[&str], question: &str) -> bool {
         if self.force && self.quiet {
@@ -142,7 +142,7 @@ pub struct Device {
 impl Device {
     /// Opens the device. Internal and flexible external metadata are opened exclusively when something
     /// will be written; a device in use is then refused, or the user asked.
-    pub fn open(path: &str, kind: Kind, how: Opening, question: &Question) -> Result<Self, Failure> {
+    pub fn open(path: &str, kind: Kind, how: Opening, question: &Prompter) -> Result<Self, Failure> {
         let read_only = how.read_only || how.dry_run;
         let failed = |e: &std::io::Error| {
             let text = e
@@ -165,7 +165,7 @@ impl Device {
             |file: &std::io::Result<File>| matches!(file, Err(e) if e.kind() == ErrorKind::ResourceBusy);
         let mut file = claim();
         if how.never_ask {
-            let give_up = Instant::now() + CLAIM_PATIENCE;
+            let give_up = Instant::now() + CLAIM_TIMEOUT;
             while is_busy(&file) && Instant::now() < give_up {
                 std::thread::sleep(CLAIM_POLL);
                 file = claim();
@@ -231,16 +231,16 @@ pub fn lock(name: &str) -> Result<File, Failure> {
     let directory = runtime_dir();
     let path = directory.join(format!("drbd-147-{name}.lock"));
     let failed = |e: &dyn std::fmt::Display| {
-        Failure::new(EXIT_USAGE, format!("Cannot lock {name} with {}: {e}.", path.display()))
+        Failure::new(EXIT_USAGE, format!("Cannot lock {name} (lock file {}): {e}.", path.display()))
     };
     make_runtime_dir(&directory).map_err(|e| failed(&e))?;
     let file = palisade_control::open_lock_file(&path).map_err(|e| failed(&e))?;
-    let give_up = Instant::now() + LOCK_WAIT;
+    let give_up = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) if Instant::now() < give_up => std::thread::sleep(LOCK_POLL),
-            Err(TryLockError::WouldBlock) => return Err(failed(&"another drbdmeta is at work")),
+            Err(TryLockError::WouldBlock) => return Err(failed(&"another drbdmeta process holds the lock")),
             Err(TryLockError::Error(e)) => return Err(failed(&e)),
         }
     }

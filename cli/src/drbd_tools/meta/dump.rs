@@ -67,7 +67,7 @@ fn read_dump(name: Option<&str>, version: Version) -> Result<ParsedDump, Failure
         None => std::io::stdin().lock().take(DUMP_BYTES_MAX).read_to_end(&mut bytes),
     };
     let text = read.and_then(|_| palisade_conf::text::utf8(bytes));
-    let text = text.map_err(|e| wrong(format!("The dump cannot be read: {e}.")))?;
+    let text = text.map_err(|e| wrong(format!("Cannot read the dump: {e}.")))?;
     parse_dump(&text, version).map_err(|e| wrong(e.to_string()))
 }
 

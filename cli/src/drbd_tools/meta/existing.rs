@@ -5,9 +5,9 @@ use palisade_metadata::al::initialized_block;
 /// Bytes at the head of the device that are looked at.
 pub const HEAD_BYTES: usize = 68 << 10;
 
-/// What was recognised.
+/// The kind of data found at the start of a device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum What {
+pub enum Signature {
     /// Swap space.
     Swap,
     /// LVM physical volume; its size is known to `pvs` only.
@@ -23,7 +23,7 @@ pub enum What {
     Data,
 }
 
-impl What {
+impl Signature {
     /// As printed behind `Found`.
     pub fn name(self) -> &'static str {
         match self {
@@ -54,12 +54,12 @@ pub fn forget_half_made(head: &mut [u8]) {
 }
 
 /// Recognises what the head of a device belongs to; `None` if it is all zero.
-pub fn recognise(head: &[u8]) -> Option<What> {
+pub fn recognise(head: &[u8]) -> Option<Signature> {
     if head.iter().all(|b| *b == 0) {
         return None;
     }
     Some(
-        swap(head).or_else(|| lvm(head)).or_else(|| ext(head)).or_else(|| others(head)).unwrap_or(What::Data),
+        swap(head).or_else(|| lvm(head)).or_else(|| ext(head)).or_else(|| others(head)).unwrap_or(Signature::Data),
     )
 }
 
@@ -75,7 +75,7 @@ pub struct Occupant {
 /// The largest claim on a device. It covers more formats than [`recognise`], whose results have to match drbdmeta's.
 pub fn occupant(head: &[u8]) -> Option<Occupant> {
     let filesystem = match ext(head).or_else(|| others(head)) {
-        Some(What::Filesystem { bytes, .. }) => Some(bytes),
+        Some(Signature::Filesystem { bytes, .. }) => Some(bytes),
         _ => at(head, 0x10040, b"_BHRfS_M").then(|| le64(head, 0x100d1)),
     };
     let physical_volume = lvm(head).and_then(|_| physical_extents_end(head));
@@ -158,20 +158,20 @@ fn le64(head: &[u8], offset: usize) -> u64 {
     u64::from_le_bytes(bytes(head, offset))
 }
 
-fn swap(head: &[u8]) -> Option<What> {
+fn swap(head: &[u8]) -> Option<Signature> {
     const PAGES: [usize; 2] = [4096, 8192];
     const SIGNATURE_BYTES: usize = 10;
     let signed = PAGES.iter().any(|page| {
         at(head, page - SIGNATURE_BYTES, b"SWAP-SPACE") || at(head, page - SIGNATURE_BYTES, b"SWAPSPACE2")
     });
-    signed.then_some(What::Swap)
+    signed.then_some(Signature::Swap)
 }
 
-fn lvm(head: &[u8]) -> Option<What> {
-    at(head, 0x218, b"LVM2").then_some(What::Lvm)
+fn lvm(head: &[u8]) -> Option<Signature> {
+    at(head, 0x218, b"LVM2").then_some(Signature::Lvm)
 }
 
-fn ext(head: &[u8]) -> Option<What> {
+fn ext(head: &[u8]) -> Option<Signature> {
     const MAGIC: u64 = 0xEF53;
     const HAS_JOURNAL: u64 = 4;
     const LOG_BLOCK_SIZE_MAX: u64 = 16;
@@ -181,7 +181,7 @@ fn ext(head: &[u8]) -> Option<What> {
     let name = if le32(head, 0x45c) & HAS_JOURNAL == 0 { "ext2 filesystem" } else { "ext3 filesystem" };
     let log = le32(head, 0x418).min(LOG_BLOCK_SIZE_MAX);
     let blocks = le32(head, 0x404) | ext4_blocks_high(head);
-    Some(What::Filesystem { name, bytes: blocks.saturating_mul(1024 << log) })
+    Some(Signature::Filesystem { name, bytes: blocks.saturating_mul(1024 << log) })
 }
 
 /// Upper half of the block count of large ext4; without it a file system of 16 TiB and more would look
@@ -191,20 +191,20 @@ fn ext4_blocks_high(head: &[u8]) -> u64 {
     if le32(head, 0x460) & INCOMPAT_64BIT == 0 { 0 } else { le32(head, 0x550) << 32 }
 }
 
-fn others(head: &[u8]) -> Option<What> {
+fn others(head: &[u8]) -> Option<Signature> {
     if at(head, 0, b"XFSB") {
         let blocks = u64::from_be_bytes(bytes(head, 8));
         let size = u64::from(u32::from_be_bytes(bytes(head, 4)));
-        return Some(What::Filesystem { name: "xfs filesystem", bytes: blocks.saturating_mul(size) });
+        return Some(Signature::Filesystem { name: "xfs filesystem", bytes: blocks.saturating_mul(size) });
     }
     if at(head, 0x8000, b"JFS1") {
         let blocks = u64::from_le_bytes(bytes(head, 0x8008));
         let size = le32(head, 0x8018);
-        return Some(What::Filesystem { name: "JFS filesystem", bytes: blocks.saturating_mul(size) });
+        return Some(Signature::Filesystem { name: "JFS filesystem", bytes: blocks.saturating_mul(size) });
     }
     if at(head, 0x10034, b"ReIsErFs") || at(head, 0x10034, b"ReIsEr2Fs") {
         let bytes = le32(head, 0x10000).saturating_mul(le16(head, 0x1002c));
-        return Some(What::Filesystem { name: "reiser filesystem", bytes });
+        return Some(Signature::Filesystem { name: "reiser filesystem", bytes });
     }
     None
 }
@@ -224,11 +224,11 @@ mod tests {
     #[test]
     fn signatures() {
         assert_eq!(recognise(&head_with(&[])), None);
-        assert_eq!(recognise(&head_with(&[(4086, b"SWAPSPACE2")])), Some(What::Swap));
-        assert_eq!(recognise(&head_with(&[(0x218, b"LVM2 001")])), Some(What::Lvm));
-        assert_eq!(recognise(&head_with(&[(100, b"x")])), Some(What::Data));
+        assert_eq!(recognise(&head_with(&[(4086, b"SWAPSPACE2")])), Some(Signature::Swap));
+        assert_eq!(recognise(&head_with(&[(0x218, b"LVM2 001")])), Some(Signature::Lvm));
+        assert_eq!(recognise(&head_with(&[(100, b"x")])), Some(Signature::Data));
         let xfs = head_with(&[(0, b"XFSB\0\0\x10\0\0\0\0\0\0\0\x10\0")]);
-        assert_eq!(recognise(&xfs), Some(What::Filesystem { name: "xfs filesystem", bytes: 4096 * 4096 }));
+        assert_eq!(recognise(&xfs), Some(Signature::Filesystem { name: "xfs filesystem", bytes: 4096 * 4096 }));
     }
 
     #[test]
@@ -275,9 +275,9 @@ mod tests {
         };
         let ones = [u8::MAX; 8192];
         assert_eq!(seen(&[(4096, &log[..]), (8192, &log[..512]), (36864, &ones)]), None);
-        assert_eq!(seen(&[(4096, &log[..]), (36864, &ones), (50000, b"x")]), Some(What::Data));
-        assert_eq!(seen(&[(4086, b"SWAPSPACE2"), (4096, &log[..])]), Some(What::Swap));
-        assert_eq!(seen(&[(36864, &ones)]), Some(What::Data));
+        assert_eq!(seen(&[(4096, &log[..]), (36864, &ones), (50000, b"x")]), Some(Signature::Data));
+        assert_eq!(seen(&[(4086, b"SWAPSPACE2"), (4096, &log[..])]), Some(Signature::Swap));
+        assert_eq!(seen(&[(36864, &ones)]), Some(Signature::Data));
     }
 
     #[test]
@@ -291,7 +291,7 @@ mod tests {
             (0x550, b"\x01\0\0\0"),
         ];
         let blocks = 0x1_1000_0000_u64;
-        let expected = What::Filesystem { name: "ext3 filesystem", bytes: blocks * 4096 };
+        let expected = Signature::Filesystem { name: "ext3 filesystem", bytes: blocks * 4096 };
         assert_eq!(recognise(&head_with(parts)), Some(expected));
     }
 }

@@ -75,7 +75,7 @@ fn set_element(sb: &mut Superblock, node_id: usize, index: usize, element: &str)
     {
         peer.flags.set(*flag, on);
     } else {
-        return Err(format!("'{element}' is one element too many."));
+        return Err(format!("Too many fields: unexpected '{element}'."));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use palisade_metadata::image::{self, BlockIo, Extent, ImageError};
 use palisade_metadata::{BLOCK_SIZE, Kind, Layout, Superblock, Version, bitmap_bytes, md_offset};
 
-use super::device::{Device, Question};
+use super::device::{Device, Prompter};
 use super::{EXIT_ARGUMENT, EXIT_FAILED};
 use crate::drbd_tools::args::Scanned;
 use crate::output::{Failure, print};
@@ -21,7 +21,7 @@ pub struct Job {
     pub version: Version,
     pub scanned: Scanned,
     pub command_line: String,
-    pub question: Question,
+    pub question: Prompter,
 }
 
 /// A superblock that is valid where it is.
@@ -56,7 +56,7 @@ impl Job {
             Ok((superblock, layout, clamped_from)) if superblock.version == self.version => {
                 return Ok(Some(Valid { superblock, layout, clamped_from }));
             }
-            Ok((other, ..)) => format!("The metadata is of format {}.", other.version.name()),
+            Ok((other, ..)) => format!("The metadata is in {} format.", other.version.name()),
             Err(e @ ImageError::NoMetadata(_)) => e.to_string(),
             Err(e @ (ImageError::Invalid(_) | ImageError::Layout(_))) => {
                 eprintln!("{}: {e}", self.device.path);
@@ -87,7 +87,7 @@ impl Job {
         let before = meter.read.load(Ordering::Relaxed);
         Progress::on_terminal(move || {
             let done = meter.read.load(Ordering::Relaxed) - before;
-            let flushes = meter.flushes.load(Ordering::Relaxed).then(|| "on its way to the disk".to_owned());
+            let flushes = meter.flushes.load(Ordering::Relaxed).then(|| "flushing to disk".to_owned());
             vec![Work { says: flushes, ..Work::moves(path.clone(), done, bytes) }]
         })
     }
@@ -125,7 +125,7 @@ impl Job {
         let uuid = Some(device_uuid).filter(|u| *u != 0);
         if let Err(e) = self.note.write(&self.device.path, self.device.bytes, uuid) {
             let note = self.note.path().display();
-            eprintln!("cannot remember the place of the metadata in {note}: {e}");
+            eprintln!("cannot record the metadata location in {note}: {e}");
         }
     }
 

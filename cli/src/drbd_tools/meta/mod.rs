@@ -21,7 +21,7 @@ use palisade_metadata::{Kind, Version};
 
 use crate::drbd_tools::args::{Accepts, Scanned, Takes, scan};
 use crate::output::{Failure, print, suggestion};
-use device::{Device, Opening, Question};
+use device::{Device, Opening, Prompter};
 use job::Job;
 use named::Named;
 pub use palisade_metadata::note::remember_location;
@@ -191,8 +191,8 @@ fn run(args: &[String]) -> Result<i32, Failure> {
         "v09" => Version::V09,
         known @ ("v06" | "v07") => {
             return Err(usage_error(format!(
-                "The format {known} is that of DRBD before 8.0 and is not supported: convert it to v08 with \
-                 the tools it came with."
+                "Format {known} (DRBD before 8.0) is not supported: convert the metadata to v08 with \
+                 the original DRBD tools."
             )));
         }
         other => return Err(usage_error(format!("Unknown format '{other}'."))),
@@ -224,7 +224,7 @@ fn run(args: &[String]) -> Result<i32, Failure> {
         return Err(usage_error(format!("Device '{device}' is configured!")));
     }
     let question =
-        Question { force: scanned.is_set("force"), quiet: scanned.is_set("quiet"), ..Question::default() };
+        Prompter { force: scanned.is_set("force"), quiet: scanned.is_set("quiet"), ..Prompter::default() };
     let how = Opening {
         read_only,
         // These run unattended, before an attach.
@@ -338,7 +338,7 @@ pub fn device_uuid(args: &[String]) -> Result<Option<u64>, Failure> {
     let (Some(path), Some(kind)) = (args.get(2), args.get(3).and_then(|i| kind_of(i))) else {
         return Ok(None);
     };
-    let question = Question { quiet: true, ..Question::default() };
+    let question = Prompter { quiet: true, ..Prompter::default() };
     let how = Opening { read_only: true, never_ask: true, dry_run: false, verbose: false };
     let device = Device::open(path, kind, how, &question)?;
     Ok(image::read_superblock(&device.file, kind, None).ok().map(|(sb, ..)| sb.device_uuid))

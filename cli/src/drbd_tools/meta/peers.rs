@@ -17,7 +17,7 @@ pub fn forget_peer(job: &mut Job) -> Result<i32, Failure> {
     let node_id = job.node_id();
     let own = usize::try_from(superblock.node_id).ok();
     if own == Some(node_id) {
-        return Err(Failure::new(EXIT_ARGUMENT, format!("Node id {node_id} is this node's own.")));
+        return Err(Failure::new(EXIT_ARGUMENT, format!("Node ID {node_id} is the local node.")));
     }
     let day0 = superblock.peers.iter().enumerate().rev();
     let day0 = day0.filter(|(id, p)| Some(*id) != own && *id != node_id && p.is_day0());
@@ -26,7 +26,7 @@ pub fn forget_peer(job: &mut Job) -> Result<i32, Failure> {
         image::release_slot(&job.device.file, &superblock, &layout, slot).map_err(|e| job.io_failure(&e))?;
     }
     let Some(entry) = superblock.peers.get_mut(node_id) else {
-        return Err(Failure::new(EXIT_ARGUMENT, format!("There is no entry for node id {node_id}.")));
+        return Err(Failure::new(EXIT_ARGUMENT, format!("There is no entry for node ID {node_id}.")));
     };
     *entry = PeerSlot { bitmap_uuid: day0.bitmap_uuid, bitmap_dagtag: day0.bitmap_dagtag, ..PeerSlot::EMPTY };
     job.store(&layout, &superblock)?;
@@ -38,7 +38,7 @@ pub fn repair_md(job: &mut Job) -> Result<i32, Failure> {
         && let Some(last) = job.last_known_bytes()
     {
         if job.device.file.dry_run {
-            eprintln!("The metadata is where the device ended before it grew (see check-resize).");
+            eprintln!("The device has grown and the metadata is still at its old offset (see check-resize).");
             return Ok(EXIT_FAILED);
         }
         move_from(job, last)?;

@@ -52,7 +52,7 @@ pub fn fill(job: &Job) -> Result<Fill, Failure> {
         other => Err(Failure::new(
             EXIT_ARGUMENT,
             format!(
-                "Option --initialize-bitmap: '{other}' is none of automatic, zeroout, pwrite, set-all, skip"
+                "Option --initialize-bitmap: '{other}' is not one of automatic, zeroout, pwrite, set-all, skip"
             ),
         )),
     }

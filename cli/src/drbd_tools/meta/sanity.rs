@@ -6,7 +6,7 @@ use std::process::{Command as Process, Stdio};
 use palisade_metadata::image::BlockIo;
 use palisade_metadata::{Kind, Layout};
 
-use super::existing::{HEAD_BYTES, What, forget_half_made, recognise};
+use super::existing::{HEAD_BYTES, Signature, forget_half_made, recognise};
 use super::{EXIT_ARGUMENT, EXIT_FAILED, Job};
 use crate::output::{Failure, print};
 
@@ -26,7 +26,7 @@ pub fn check_existing_data(job: &Job, layout: &Layout) -> Result<Option<i32>, Fa
     job.device
         .file
         .read_at(0, &mut head)
-        .map_err(|e| Failure::new(EXIT_ARGUMENT, format!("{} cannot be read: {e}.", job.device.path)))?;
+        .map_err(|e| Failure::new(EXIT_ARGUMENT, format!("Cannot read {}: {e}.", job.device.path)))?;
     forget_half_made(&mut head);
     let Some(what) = recognise(&head) else { return Ok(None) };
     print(&format!(
@@ -37,8 +37,8 @@ pub fn check_existing_data(job: &Job, layout: &Layout) -> Result<Option<i32>, Fa
         what.name()
     ));
     // A file system that does not say how large it is may be as large as the device.
-    let unsized_there = job.kind == Kind::Internal && matches!(what, What::Filesystem { bytes: 0, .. });
-    if what == What::Data || unsized_there {
+    let unsized_there = job.kind == Kind::Internal && matches!(what, Signature::Filesystem { bytes: 0, .. });
+    if what == Signature::Data || unsized_there {
         print("\n ==> This might destroy existing data! <==\n");
         return Ok(proceed(job));
     }
@@ -48,9 +48,9 @@ pub fn check_existing_data(job: &Job, layout: &Layout) -> Result<Option<i32>, Fa
     }
     let usable = layout.usable_sectors * 512;
     let used = match what {
-        What::Filesystem { bytes, .. } => Some(bytes),
-        What::Lvm => pv_bytes(&job.device.path),
-        What::Swap | What::Data => None,
+        Signature::Filesystem { bytes, .. } => Some(bytes),
+        Signature::Lvm => pv_bytes(&job.device.path),
+        Signature::Swap | Signature::Data => None,
     };
     if let Some(used) = used {
         print(&format!("{:>12} kB data area apparently used\n", used / KIB));

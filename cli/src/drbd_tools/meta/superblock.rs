@@ -58,7 +58,7 @@ pub fn dump_superblock(job: &mut Job) -> Result<i32, Failure> {
         }),
         other => Err(Failure::new(
             EXIT_ARGUMENT,
-            format!("output format '{other}' is none of auto, hex, bin, json"),
+            format!("output format '{other}' is not one of auto, hex, bin, json"),
         )),
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// The first version that reads `_cstate`.
 const CSTATE_SINCE: u32 = 0x09_20_00;
-const LIMIT: Duration = Duration::from_secs(3);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(2);
 const VERSION_BYTES_MAX: u64 = 4096;
 
@@ -39,7 +39,7 @@ fn version(drbdadm: &Path) -> Option<u32> {
         .stdout(Stdio::piped())
         .stderr(Stdio::null());
     let mut child = process.spawn().ok()?;
-    let give_up = Instant::now() + LIMIT;
+    let give_up = Instant::now() + VERSION_TIMEOUT;
     // What it prints fits into the pipe: it need not be read before it ends.
     while child.try_wait().ok()?.is_none() {
         if Instant::now() >= give_up {

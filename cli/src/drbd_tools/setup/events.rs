@@ -25,14 +25,14 @@ use crate::engines::{self, QUERY_LIMIT, Server};
 use crate::output::{Failure, try_print};
 
 /// A socket appears in the directory a moment before its engine listens.
-const APPEAR_LIMIT: Duration = Duration::from_secs(2);
-const APPEAR_POLL: Duration = Duration::from_millis(10);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
+const LISTEN_POLL: Duration = Duration::from_millis(10);
 /// How often engines are looked for of which nothing told, or that did not answer when they appeared.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const RESCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// The same where the kernel does not tell of new engines.
 const UNWATCHED_INTERVAL: Duration = Duration::from_secs(1);
 /// How long such an engine may take. The others are not followed meanwhile.
-const LATE_LIMIT: Duration = Duration::from_millis(500);
+const RESCAN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Where the module's tools end their present state.
 const EXISTS_END: &str = "exists -";
 
@@ -52,8 +52,8 @@ pub fn events2(c: &Call<'_>) -> Result<i32, Failure> {
         None => {
             kernel = engines::loaded_kernel()?.map(|k| KernelEvents::start(&k, c.args)).transpose()?;
             if kernel.is_some() && polled {
-                let why = "events2 --poll of all resources does not go together with resources of the kernel; \
-                           name one resource.";
+                let why = "events2 --poll cannot follow all resources while the DRBD kernel module is loaded; \
+                           specify one resource.";
                 return Err(Failure::new(EXIT_USAGE, why));
             }
         }
@@ -177,7 +177,7 @@ impl Follower {
 
     fn follow(&mut self, watch: Option<&Inotify>, mut kernel: Option<KernelEvents>) -> Result<i32, Failure> {
         let (stdout, stdin) = (std::io::stdout(), std::io::stdin());
-        let interval = if watch.is_some() { LOOK_INTERVAL } else { UNWATCHED_INTERVAL };
+        let interval = if watch.is_some() { RESCAN_INTERVAL } else { UNWATCHED_INTERVAL };
         let pause = PollTimeout::try_from(interval).unwrap_or(PollTimeout::MAX);
         let mut looked = Instant::now();
         loop {
@@ -269,7 +269,7 @@ impl Follower {
         for name in running_resources().unwrap_or_default() {
             if self.wants(&name)
                 && !self.streams.contains_key(&name)
-                && let Ok((stream, first)) = subscribe(&name, LATE_LIMIT)
+                && let Ok((stream, first)) = subscribe(&name, RESCAN_TIMEOUT)
             {
                 self.batch(&first, Some(Action::Create), &mut out);
                 self.add_stream(name, stream);
@@ -365,12 +365,12 @@ fn subscribe(name: &str, limit: Duration) -> Result<(EventStream, EventBatch), C
 }
 
 fn subscribe_when_listening(name: &str) -> Option<(EventStream, EventBatch)> {
-    let give_up = Instant::now() + APPEAR_LIMIT;
+    let give_up = Instant::now() + LISTEN_TIMEOUT;
     loop {
         match subscribe(name, QUERY_LIMIT) {
             Ok(both) => return Some(both),
             Err(ClientError::NotRunning { .. }) if Instant::now() < give_up => {
-                std::thread::sleep(APPEAR_POLL);
+                std::thread::sleep(LISTEN_POLL);
             }
             Err(_) => return None,
         }
@@ -401,7 +401,7 @@ impl KernelEvents {
             .stdout(Stdio::piped())
             .spawn()
             .map_err(|e| failed(&e))?;
-        let stdout = child.stdout.take().ok_or_else(|| failed(&"it has no output"))?;
+        let stdout = child.stdout.take().ok_or_else(|| failed(&"cannot capture its standard output"))?;
         Ok(Self { child, lines: BufReader::new(stdout) })
     }
 

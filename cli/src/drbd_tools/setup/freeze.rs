@@ -40,10 +40,10 @@ fn freeze_volume(minor: u32, suspended: bool) -> Result<(), Failure> {
         return Ok(());
     };
     let frozen =
-        |why: &str| Failure::new(EXIT_USAGE, format!("{place}: the file system cannot be frozen: {why}."));
+        |why: &str| Failure::new(EXIT_USAGE, format!("{place}: cannot freeze the file system: {why}."));
     match (suspended, note(minor).exists()) {
         (true, true) => return Ok(()),
-        (true, false) => return Err(frozen("the I/O below it is suspended already; resume it first")),
+        (true, false) => return Err(frozen("I/O on its device is already suspended; run resume-io first")),
         (false, _) => {}
     }
     std::fs::write(note(minor), &place)
@@ -64,10 +64,10 @@ pub fn thaw(minor: u32) -> Result<(), Failure> {
     for minor in volumes {
         let Ok(place) = std::fs::read_to_string(note(minor)) else { continue };
         let stays =
-            |why: &str| Failure::new(EXIT_USAGE, format!("{place}: the file system stays frozen: {why}."));
+            |why: &str| Failure::new(EXIT_USAGE, format!("{place}: the file system is still frozen: {why}."));
         if let Some(reasons) = &suspended {
             return Err(stays(&format!(
-                "I/O is still suspended ({reasons}); resume it again when that is over"
+                "I/O is still suspended ({reasons}); run resume-io again once that is resolved"
             )));
         }
         fsfreeze("--unfreeze", Path::new(&place)).map_err(|why| stays(&why))?;
@@ -95,7 +95,7 @@ fn fsfreeze(how: &str, place: &Path) -> Result<(), String> {
     match output {
         Ok(o) if o.status.success() => Ok(()),
         Ok(o) => Err(String::from_utf8_lossy(&o.stderr).trim().to_owned()),
-        Err(e) => Err(format!("fsfreeze of util-linux does not run: {e}")),
+        Err(e) => Err(format!("cannot run fsfreeze (from util-linux): {e}")),
     }
 }
 

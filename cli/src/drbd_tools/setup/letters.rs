@@ -76,7 +76,7 @@ fn cluster(verb: &str, accepts: &Accepts, mut letters: &str, out: &mut Vec<Strin
         let known = self::letters(verb).iter().find(|(known, _)| *known == letter);
         let (_, option) = known.ok_or_else(|| {
             format!(
-                "unrecognized option '-{letter}'; 'drbdsetup help {verb}' lists the options of the command"
+                "unrecognized option '-{letter}'; see 'drbdsetup help {verb}' for the valid options"
             )
         })?;
         letters = &letters[letter.len_utf8()..];

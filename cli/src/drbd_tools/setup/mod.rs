@@ -47,7 +47,7 @@ impl Call<'_> {
 
     pub fn number<T: std::str::FromStr>(&self, index: usize, what: &str) -> Result<T, Failure> {
         let word = self.word(index);
-        word.parse().map_err(|_| Failure::new(EXIT_USAGE, format!("'{word}' is not a {what}")))
+        word.parse().map_err(|_| Failure::new(EXIT_USAGE, format!("'{word}' is not a valid {what}")))
     }
 
     /// A minor: a number, `/dev/drbdN` or a device node of DRBD.

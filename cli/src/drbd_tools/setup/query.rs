@@ -93,7 +93,7 @@ fn generation_info(c: &Call<'_>, show: fn(&GenerationInfo) -> String) -> Result<
     }
     match ask(name, name, &Command::GetGi { peer_node_id, volume })? {
         Payload::GenerationInfo(gi) => print(&show(&gi)),
-        other => return Err(Failure::new(EXIT_USAGE, format!("{name}: unexpected answer {other:?}"))),
+        other => return Err(Failure::new(EXIT_USAGE, format!("{name}: unexpected reply {other:?}"))),
     }
     Ok(0)
 }
@@ -115,7 +115,7 @@ pub fn running(name: &str) -> Result<Option<RunningResource>, Failure> {
         }
         Ok(Reply::Refused(refusal)) if refusal.code == code::RES_NOT_KNOWN => Ok(None),
         Ok(Reply::Refused(refusal)) => Err(Failure::new(refusal.exit_code(), refusal.render(name))),
-        Ok(other) => Err(Failure::new(EXIT_USAGE, format!("{name}: unexpected answer {other:?}"))),
+        Ok(other) => Err(Failure::new(EXIT_USAGE, format!("{name}: unexpected reply {other:?}"))),
         Err(ClientError::NotRunning { .. }) => Ok(None),
         Err(e) => Err(Failure::new(EXIT_USAGE, format!("{e}."))),
     }
@@ -239,7 +239,7 @@ pub fn check_resize(c: &Call<'_>) -> Result<i32, Failure> {
     let mut device = std::fs::File::open(&backing.disk).map_err(unreadable)?;
     let bytes = device.seek(SeekFrom::End(0)).map_err(unreadable)?;
     crate::drbd_tools::meta::remember_location(minor, &backing.disk, bytes).map_err(|e| {
-        Failure::new(1, format!("{minor}: cannot remember the size of {}: {e}", backing.disk))
+        Failure::new(1, format!("{minor}: cannot record the size of {}: {e}", backing.disk))
     })?;
     Ok(0)
 }

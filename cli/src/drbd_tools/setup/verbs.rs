@@ -375,7 +375,7 @@ fn new_resource(c: &Call<'_>) -> Result<i32, Failure> {
         return hand_over(&kernel, c.args);
     }
     if name.is_empty() || name.contains('/') || name.starts_with('.') || name.chars().any(char::is_control) {
-        return Err(Failure::new(EXIT_USAGE, format!("'{name}' cannot be the name of a resource")));
+        return Err(Failure::new(EXIT_USAGE, format!("invalid resource name '{name}'")));
     }
     let node_id = node_id(c.word(1))?;
     engines::start(&name)?;
@@ -481,7 +481,7 @@ fn sectors(c: &Call<'_>, name: &str) -> Result<Option<u64>, Failure> {
 pub fn node_id(text: &str) -> Result<u8, Failure> {
     const NODE_ID_MAX: u8 = 31;
     text.parse::<u8>().ok().filter(|n| *n <= NODE_ID_MAX).ok_or_else(|| {
-        Failure::new(EXIT_USAGE, format!("'{text}' is not a node id; expected 0 to {NODE_ID_MAX}"))
+        Failure::new(EXIT_USAGE, format!("invalid node ID '{text}'; expected 0 to {NODE_ID_MAX}"))
     })
 }
 

@@ -39,14 +39,14 @@ fn in_sync(peer: &Awaited, own_disk: DiskState) -> bool {
 }
 
 /// What is waited for and how long, in seconds; 0 is for ever.
-struct Limits {
+struct Timeouts {
     wfc: u64,
     degraded: u64,
     outdated: u64,
     after_sb: bool,
 }
 
-impl Limits {
+impl Timeouts {
     fn of(options: &Options) -> Self {
         let seconds = |name: &str| options.get(name).and_then(|v| v.parse::<u64>().ok()).unwrap_or(0);
         let wfc = seconds("wfc-timeout");
@@ -123,7 +123,7 @@ fn is_majority(quorum: Option<&str>, nodes: usize) -> bool {
 type Done = fn(&Awaited, DiskState) -> bool;
 
 struct Waiter {
-    limits: Limits,
+    limits: Timeouts,
     start: Instant,
     wanted: Wanted,
     done: Done,
@@ -147,7 +147,7 @@ fn wait(c: &Call<'_>, in_sync: bool, done: Done) -> Result<i32, Failure> {
         return hand_over(&kernel, c.args);
     }
     let mut waiter = Waiter {
-        limits: Limits::of(&c.scanned.options),
+        limits: Timeouts::of(&c.scanned.options),
         start: Instant::now(),
         wanted,
         done,
@@ -175,7 +175,7 @@ impl Waiter {
             if let Some(code) = self.verdict(Instant::now()) {
                 return Ok(code);
             }
-            let limit = self.next_deadline().map(|d| d.saturating_duration_since(Instant::now()).max(MOMENT));
+            let limit = self.next_deadline().map(|d| d.saturating_duration_since(Instant::now()).max(MIN_TIMEOUT));
             match stream.next_batch(limit) {
                 Ok(batch) => self.learn(name, &batch)?,
                 Err(ClientError::Timeout { .. }) => {}
@@ -252,7 +252,7 @@ impl Waiter {
 }
 
 /// The shortest time-out: with 0 the socket would never be read.
-const MOMENT: Duration = Duration::from_millis(1);
+const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 fn timeout_type(name: &str, (peer, volume): (i32, u16)) -> Result<TimeoutType, ClientError> {
     let peer_node_id = u8::try_from(peer).unwrap_or(u8::MAX);
@@ -271,7 +271,7 @@ mod tests {
     #[test]
     fn what_the_cluster_was_like_decides_how_long_to_wait() {
         let given = [("wfc-timeout", "90"), ("degr-wfc-timeout", "60"), ("outdated-wfc-timeout", "30")];
-        let (limits, start) = (Limits::of(&given.into_iter().collect()), Instant::now());
+        let (limits, start) = (Timeouts::of(&given.into_iter().collect()), Instant::now());
         for (kind, seconds) in
             [(TimeoutType::Default, 90), (TimeoutType::Degraded, 60), (TimeoutType::Outdated, 30)]
         {
@@ -283,7 +283,7 @@ mod tests {
     fn a_split_brain_ends_the_wait_unless_told_otherwise() {
         for (given, verdict) in [("no", Some(0)), ("yes", None)] {
             let waiter = Waiter {
-                limits: Limits::of(&[("wait-after-sb", given)].into_iter().collect()),
+                limits: Timeouts::of(&[("wait-after-sb", given)].into_iter().collect()),
                 start: Instant::now(),
                 wanted: Wanted { peer: None, volume: None, in_sync: false },
                 done: |_, _| false,
@@ -317,7 +317,7 @@ mod tests {
                 deadline: None,
             };
             let waiter = Waiter {
-                limits: Limits::of(&Options::new()),
+                limits: Timeouts::of(&Options::new()),
                 start: Instant::now(),
                 wanted: Wanted { peer: None, volume: None, in_sync: false },
                 done: |peer, _| peer.replication == Established,

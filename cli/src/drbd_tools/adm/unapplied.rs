@@ -1,5 +1,5 @@
-//! What is configured in another way than it runs, and stays so after `adjust`: options that only a new object gets or that
-//! the engine does without, and connections that it does not make as they are configured.
+//! Configuration that `adjust` cannot apply: options that take effect only on a new object or that the engine ignores,
+//! and connections that the engine cannot establish as configured.
 
 use palisade_conf::options::engine::{NET_FIXED, done_without, keeps_apart};
 use palisade_conf::options::{self, Class, OptionList, OptionSpec};
@@ -8,15 +8,15 @@ use palisade_control::{ConnectionState, Options, RunningConnection, RunningVolum
 
 use super::running::{canonical, value};
 
-/// A difference that stays, in words.
-pub struct Stays {
+/// A configuration change that `adjust` cannot apply, and the reason.
+pub struct UnappliedChange {
     pub why: String,
     /// Whether that is a failure.
     pub is_failure: bool,
 }
 
 /// Options of the device that were changed since it was made.
-pub fn device(resource: &str, wanted: &VolumeView, runs: &RunningVolume) -> Vec<Stays> {
+pub fn device(resource: &str, wanted: &VolumeView, runs: &RunningVolume) -> Vec<UnappliedChange> {
     let place = format!("{resource}: volume {}", wanted.vnr);
     let specs = options::of(Class::Device).filter(|spec| spec.name != "diskless");
     let anew = format!("takes effect after 'drbdadm down {resource}' and 'drbdadm up {resource}'");
@@ -25,7 +25,7 @@ pub fn device(resource: &str, wanted: &VolumeView, runs: &RunningVolume) -> Vec<
 
 /// Why a connection is not given the options that are configured. It is left alone if there is a failure among them: another
 /// connection than is configured must not be made, and a working one is not given up for that.
-pub fn connection(resource: &str, wanted: &PeerView, runs: &RunningConnection) -> Vec<Stays> {
+pub fn connection(resource: &str, wanted: &PeerView, runs: &RunningConnection) -> Vec<UnappliedChange> {
     let place = format!("{resource}: the connection to {}", wanted.host_name());
     let refused = keeps_apart(&wanted.net);
     if refused.is_empty() {
@@ -34,9 +34,9 @@ pub fn connection(resource: &str, wanted: &PeerView, runs: &RunningConnection) -
         return remarks(&place, specs, &wanted.net, &runs.options, "");
     }
     let is_apart = runs.connection_state == ConnectionState::StandAlone;
-    let state = if is_apart { "is not made" } else { "stays as it runs" };
+    let state = if is_apart { "cannot be established" } else { "is left unchanged" };
     let whys = refused.into_iter().map(|set| format!("{place} {state}: {}", set.why));
-    whys.map(|why| Stays { why, is_failure: true }).collect()
+    whys.map(|why| UnappliedChange { why, is_failure: true }).collect()
 }
 
 /// A remark for each option that differs. One that matters to the engine has `anew` behind its name, if there is such a text.
@@ -46,7 +46,7 @@ fn remarks<'a>(
     wanted: &OptionList,
     runs: &Options,
     anew: &str,
-) -> Vec<Stays> {
+) -> Vec<UnappliedChange> {
     let wanted = canonical(wanted);
     let remark = |spec: &OptionSpec| {
         let (then, now) = (value(spec, &wanted), value(spec, runs));
@@ -59,5 +59,5 @@ fn remarks<'a>(
         without.map(|set| set.why).or_else(|| matters.then(|| format!("Option '{}' {anew}.", spec.name)))
     };
     let whys = specs.filter_map(remark).map(|why| format!("{place}: {why}"));
-    whys.map(|why| Stays { why, is_failure: false }).collect()
+    whys.map(|why| UnappliedChange { why, is_failure: false }).collect()
 }

@@ -11,8 +11,8 @@ use super::{EXIT_INVALID, verbs};
 use crate::output::Failure;
 use crate::system;
 
-/// What commands are planned from.
-pub struct Site {
+/// The loaded configuration and the identity of this host, from which commands are planned.
+pub struct LoadedConfig {
     pub config: Config,
     pub host: HostIdentity,
     /// The file loaded, as given.
@@ -23,7 +23,7 @@ pub struct Site {
     pub code: i32,
 }
 
-impl Site {
+impl LoadedConfig {
     pub fn load(request: &Request) -> Result<Self, Failure> {
         let file = match &request.config_file {
             Some(file) => file.clone(),

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 const THREADS_MAX: usize = 16;
 
 /// Does the same with each item, with some of them at a time. The results have the order of the items.
-pub fn side_by_side<T: Send, R: Send>(items: Vec<T>, run: impl Fn(T) -> R + Sync) -> Vec<R> {
+pub fn parallel_map<T: Send, R: Send>(items: Vec<T>, run: impl Fn(T) -> R + Sync) -> Vec<R> {
     let threads = items.len().min(THREADS_MAX);
     if threads < 2 {
         return items.into_iter().map(run).collect();
@@ -31,11 +31,11 @@ mod tests {
     #[test]
     fn items_are_dealt_with_at_the_same_time_and_keep_their_order() {
         let together = Barrier::new(THREADS_MAX);
-        let doubled = side_by_side((0..2 * THREADS_MAX).collect(), |n| {
+        let doubled = parallel_map((0..2 * THREADS_MAX).collect(), |n| {
             together.wait();
             n * 2
         });
         assert_eq!(doubled, (0..2 * THREADS_MAX).map(|n| n * 2).collect::<Vec<_>>());
-        assert_eq!(side_by_side(vec![3], |n| n + 1), [4]);
+        assert_eq!(parallel_map(vec![3], |n| n + 1), [4]);
     }
 }

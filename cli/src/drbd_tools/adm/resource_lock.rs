@@ -17,15 +17,15 @@ use super::objects::Scope;
 /// A file with a byte for each resource, so that nothing is left of those that are gone.
 const FILE: &str = "drbdadm.lock";
 /// One that hangs must not hold up resources that it has planned to come to. After this time both are at work.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
 
-/// The turn of this process. It ends when this is dropped.
-pub struct Turn(#[expect(dead_code, reason = "holds the locks")] Option<File>);
+/// Locks that keep other `drbdadm` processes from setting up the same resources. Released on drop.
+pub struct ResourceLock(#[expect(dead_code, reason = "holds the locks")] Option<File>);
 
-impl Turn {
+impl ResourceLock {
     /// Waits until nobody else sets up any of these resources.
-    pub fn wait(scopes: &[Scope], exec: &Exec<'_>) -> Self {
+    pub fn acquire(scopes: &[Scope], exec: &Exec<'_>) -> Self {
         if exec.dry_run() || exec.has_own_drbdsetup() {
             return Self(None);
         }
@@ -33,7 +33,7 @@ impl Turn {
         let open = || open_lock_file(&directory.join(FILE));
         // Who may not write there cannot change a resource either, and is told so by its engine.
         let Ok(file) = make_runtime_dir(&directory).and_then(|()| open()) else { return Self(None) };
-        let give_up = Instant::now() + PATIENCE;
+        let give_up = Instant::now() + LOCK_TIMEOUT;
         // Always in the same order: two that want several never wait for each other.
         let places: BTreeSet<i64> = scopes.iter().map(|scope| place(&scope.view.resource)).collect();
         for at in places {
