@@ -20,7 +20,7 @@ use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 pub(crate) type Answer = Result<(), AdminError>;
 
 /// Why a command that says which data counts dissolves the roster.
-pub(crate) const OVERRIDDEN: &str = "an administrator has overridden it";
+pub(crate) const OVERRIDDEN: &str = "overridden by an administrator";
 
 impl Core {
     pub(crate) fn admin(&mut self, id: AdminId, command: Command) {
@@ -248,8 +248,9 @@ impl Core {
                 && !l.assign_slot(n)
             {
                 return Err(AdminError::from(ConfigError::InvalidRequest).because(format!(
-                    "The metadata of volume {v} has no bitmap slot left for another peer with a disk; run \
-                     'drbdadm forget-peer' for one that is gone, or create the metadata with more --max-peers."
+                    "The metadata of volume {v} has no free bitmap slot for another diskful peer; run \
+                     'drbdadm forget-peer' for a removed peer, or recreate the metadata with a higher \
+                     --max-peers."
                 )));
             }
         }
@@ -281,7 +282,7 @@ impl Core {
             let why = match self.st.connected(n) {
                 true => "The peer still has a disk; detach it there first.",
                 false => {
-                    "The metadata remember a disk of this peer. If the peer has none any more, let them forget it: run \
+                    "The metadata records this peer as having a disk. If the peer is now diskless, run \
                      'drbdsetup del-peer' and 'drbdsetup forget-peer' for it, then 'drbdadm adjust'."
                 }
             };

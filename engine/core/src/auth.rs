@@ -54,7 +54,7 @@ pub enum AuthError {
     },
     /// The peer sent back our own challenge.
     #[error(
-        "The peer answered the authentication with our own challenge; this looks like a reflection attack."
+        "The peer sent back this node's authentication challenge; possible reflection attack."
     )]
     Reflected,
     /// The challenge has a length that the protocol does not allow.
@@ -67,8 +67,8 @@ pub enum AuthError {
     },
     /// The response has another length than our digest: the algorithms differ.
     #[error(
-        "The peer's authentication response is {len} bytes long, ours would be {expected}; \
-         configure the same cram-hmac-alg on both nodes."
+        "The peer's authentication response is {len} bytes long, expected {expected}; configure the same \
+         cram-hmac-alg on both nodes."
     )]
     ResponseLength {
         /// Bytes received.
@@ -80,7 +80,7 @@ pub enum AuthError {
     #[error("The peer's authentication response is wrong; configure the same shared-secret on both nodes.")]
     Mismatch,
     /// The secret cannot be used as a key.
-    #[error("The shared-secret cannot be used as a key; configure another one.")]
+    #[error("Cannot use the shared-secret as an HMAC key; configure a different one.")]
     Key,
 }
 

@@ -241,7 +241,7 @@ impl Core {
 
     /// The peer is UpToDate, and the own disk is not.
     pub(crate) fn compare_again(&mut self, n: NodeId, v: VolumeNr) {
-        self.info((n, v), format!("{} beside an UpToDate peer: comparing again", self.st.disk(v)));
+        self.info((n, v), format!("local disk is {} but the peer is UpToDate; comparing UUIDs again", self.st.disk(v)));
         self.stable_peer = Some((n, v));
         self.recalc("compare-again");
         self.stable_peer = None;
@@ -260,25 +260,25 @@ impl Core {
     fn move_on(&mut self, n: NodeId, v: VolumeNr, p: Passing, again: bool) {
         match p {
             Passing::Exchange(_) | Passing::Asked => {
-                self.connect_anew(n, "the start of a resync does not go on");
+                self.connect_anew(n, "resync stalled while starting");
             }
             Passing::Begins | Passing::Resync(..) => {
-                self.connect_anew(n, "the resync does not go on");
+                self.connect_anew(n, "resync stalled");
             }
-            Passing::Negotiating => self.connect_anew(n, "the attach negotiation does not go on"),
+            Passing::Negotiating => self.connect_anew(n, "attach negotiation stalled"),
             // A kernel may report only in a handshake that it no longer depends on a Primary.
             Passing::Behind(_) if !self.is_engine(n) && self.source_unstable(n, v) => {
-                self.connect_anew(n, "the peer still names a Primary that is now Secondary");
+                self.connect_anew(n, "the peer still reports a Secondary node as Primary");
             }
-            Passing::Postponed => self.connect_anew(n, "a volume is not replicated yet"),
+            Passing::Postponed => self.connect_anew(n, "replication of a volume has not started"),
             Passing::Behind(_) => self.compare_again(n, v),
             Passing::Bits(mine, theirs) => {
-                let text = format!("{mine} bits set here and {theirs} there, and nothing is resynced");
+                let text = format!("{mine} bits set locally and {theirs} on the peer, but no resync is running");
                 self.info((n, v), text);
                 match self.equal_generation(n, v) {
                     // A kernel reports some of its bits only in a handshake.
                     true if again && mine + theirs == 0 && !self.is_engine(n) => {
-                        self.connect_anew(n, "the peer stays Outdated although no blocks are marked");
+                        self.connect_anew(n, "the peer is still Outdated although no blocks are out of sync");
                     }
                     true => {
                         // Nobody has sent anything to a peer that restarted: it lacks nothing.
@@ -291,7 +291,7 @@ impl Core {
                         self.settle_bits(n, v);
                         self.ask_for_data(n, v);
                     }
-                    false if again => self.connect_anew(n, "the peer does not compare its older data"),
+                    false if again => self.connect_anew(n, "the peer has older data but did not repeat the UUID comparison"),
                     // They met while one of them depended on a Primary, and were left alone. A stable peer answers with
                     // its identifiers: both compare what is true now.
                     false => self.send_uuids(n, v, UuidFlags::GOT_STABLE, 0),

@@ -4,7 +4,7 @@ use crate::auth::DigestAlg;
 use crate::config::{NetConfig, PeerDeviceConfig};
 use crate::fencing::PeerCalls;
 use crate::handshake::HandshakeResult;
-use crate::inference::told::Told;
+use crate::inference::told::ReportedUuids;
 use crate::io::{CodecCtx, PeerSpec};
 use crate::replica::received::Received;
 use crate::resize::Grown;
@@ -196,7 +196,7 @@ pub(crate) struct VolumeLink {
 pub(crate) struct PeerDevice {
     pub cfg: PeerDeviceConfig,
     pub link: VolumeLink,
-    pub told: Told,
+    pub told: ReportedUuids,
     /// How the last connection ended.
     pub left: Option<Left>,
     /// The peer, a Primary that crashed, connects as soon as this survivor is current.

@@ -24,7 +24,7 @@ use palisade_wire::UuidFlags;
 use palisade_wire::enums::{DiskState, ReplState};
 
 /// Begins the log line that says how much of a disk has to be compared.
-pub const UNVERIFIED: &str = "the metadata is damaged, or was being written at a crash";
+pub const UNVERIFIED: &str = "the metadata is damaged, or a crash interrupted a metadata write";
 
 impl Core {
     pub(crate) fn attach(
@@ -338,7 +338,7 @@ impl Core {
             return;
         }
         if !metadata && policy == OnIoError::PassOn {
-            self.error(v, "IO error on the backing device, passed on");
+            self.error(v, "IO error on the backing device, not detaching (on-io-error pass_on)");
             self.update_disk(v, |l| l.passed_on_error = true);
             return self.force("io-error", |s| s.disk_event(v, DiskEvent::LosesBlocks));
         }

@@ -69,7 +69,7 @@ impl Core {
         for v in self.vnrs() {
             if self.disk_times_out(v).is_some_and(|end| end <= self.now) {
                 if self.st.disk(v) == DiskState::Failed {
-                    self.error(v, "Local backing device does not answer; aborting its pending requests");
+                    self.error(v, "Local backing device is not responding; aborting its pending requests");
                 } else {
                     self.error(v, "Local backing device failed to meet the disk-timeout");
                     self.disk_fails(v, "disk-timeout");

@@ -55,7 +55,7 @@ impl Core {
             Packet::AuthResponse => self.got_response(n, &tail.digest),
             Packet::Protocol(p) => self.got_protocol(n, &p),
             _ if c.link.phase < Phase::Protocol => {
-                let why = "unexpected packet before the handshake was finished";
+                let why = "unexpected packet before the handshake completed";
                 self.drop_link(n, ConnState::ProtocolError, why);
             }
             Packet::ProtocolUpdate(p) => self.got_protocol_update(n, &p),
@@ -120,7 +120,7 @@ impl Core {
     /// Packets of the data path that name a volume.
     fn data_packet(&mut self, n: NodeId, v: VolumeNr, packet: Packet, tail: Tail) {
         if !self.st.connected(n) && !matches!(packet, Packet::OutOfSync(_)) {
-            return self.drop_link(n, ConnState::ProtocolError, "data before the connection is established");
+            return self.drop_link(n, ConnState::ProtocolError, "data packet received before the connection was established");
         }
         self.note_sequence(n, v, &packet);
         let Tail { digest, data } = tail;
@@ -183,7 +183,7 @@ impl Core {
             Packet::RsCancel(a) | Packet::RsCancelAhead(a) => self.resync_refused(n, v, a.block_id, false),
             Packet::RsIsInSync(a) => self.got_in_sync(n, v, a.block_id),
             _ => {
-                let why = "packet for a feature that was not agreed or configured";
+                let why = "packet for a feature that was not negotiated or configured";
                 self.drop_link(n, ConnState::ProtocolError, why);
             }
         }

@@ -136,12 +136,12 @@ impl Core {
                 // Refused to a Primary: there is no better data it can reach.
                 let outdated = self.change("outdate-async", Options::default(), State::left_behind);
                 if let Err(why) = outdated {
-                    self.warn(n, format!("own disks are not outdated: {why}"));
+                    self.warn(n, format!("cannot outdate the local disks: {why}"));
                 }
             }
         }
         if self.st.susp_fen && result.stays_frozen {
-            self.error(n, "I/O stays frozen until the peer is back or resume-io is given");
+            self.error(n, "I/O remains suspended until the peer reconnects or you run resume-io");
         }
         result.fenced
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 const REFUSALS_MAX: u32 = 3;
 /// The peer sends a challenge, and none is configured here.
 const NO_SECRET: &str =
-    "the peer demands authentication; configure cram-hmac-alg and shared-secret on both nodes";
+    "the peer requires authentication; configure cram-hmac-alg and shared-secret on both nodes";
 
 impl Core {
     /// The peer is an engine of this version, which adds the same rules to DRBD's.
@@ -29,7 +29,7 @@ impl Core {
     pub(crate) fn got_features(&mut self, n: NodeId, f: &ConnectionFeatures) {
         let Some(c) = self.conns.get_mut(&n) else { return };
         if c.link.phase != Phase::Features {
-            return self.drop_link(n, ConnState::ProtocolError, "second P_CONNECTION_FEATURES");
+            return self.drop_link(n, ConnState::ProtocolError, "duplicate P_CONNECTION_FEATURES");
         }
         let peer_max = f.effective_max();
         let apv = APV_MAX.min(peer_max);
@@ -202,7 +202,7 @@ impl Core {
         let Some(c) = self.conns.get_mut(&n) else { return };
         if c.link.phase != Phase::Protocol {
             if c.net.auth.is_some() {
-                let why = "the peer does not authenticate itself; configure cram-hmac-alg and shared-secret on both nodes";
+                let why = "the peer did not authenticate; configure cram-hmac-alg and shared-secret on both nodes";
                 self.give_up(n, why);
             } else {
                 self.drop_link(n, ConnState::ProtocolError, "unexpected P_PROTOCOL");
@@ -220,7 +220,7 @@ impl Core {
             (mine.integrity_alg != p.integrity_alg, "data-integrity-alg"),
         ];
         if let Some((_, what)) = mismatch.iter().find(|x| x.0) {
-            return self.give_up(n, &format!("incompatible {what} settings; make them equal on both nodes"));
+            return self.give_up(n, &format!("incompatible {what} settings; they must match on both nodes"));
         }
         c.tentative |= p.conn_flags.contains(ConnFlags::DRY_RUN);
         c.link.phase = Phase::Ready;

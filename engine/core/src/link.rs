@@ -452,7 +452,7 @@ impl Core {
             return self.drop_link(
                 n,
                 ConnState::NetworkFailure,
-                "the peer did not finish the handshake in time",
+                "timed out waiting for the peer to complete the handshake",
             );
         }
         if c.link.handshake.params_held && c.link.handshake.held_until.is_some_and(|t| self.now >= t) {

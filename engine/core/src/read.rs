@@ -214,10 +214,10 @@ impl Core {
             (true, Some(false)) => {
                 // Asked elsewhere when the link is gone.
                 c.reads.insert(d.block_id);
-                self.drop_link(n, ConnState::ProtocolError, "read reply with the wrong position or size");
+                self.drop_link(n, ConnState::ProtocolError, "read reply with the wrong offset or size");
             }
             (false, None) => {
-                self.drop_link(n, ConnState::ProtocolError, "read reply that was not asked for");
+                self.drop_link(n, ConnState::ProtocolError, "unsolicited read reply");
             }
             // Failed over to another source meanwhile.
             (false, Some(_)) | (true, None) => {}
@@ -257,7 +257,7 @@ impl Core {
 
     pub(crate) fn got_read_request(&mut self, n: NodeId, v: VolumeNr, r: &BlockReq) {
         if !self.inside(v, r.sector, r.blksize) || r.blksize > BIO_SIZE_MAX {
-            return self.drop_link(n, ConnState::ProtocolError, "read request outside of the device");
+            return self.drop_link(n, ConnState::ProtocolError, "read request out of range");
         }
         if self.st.disk(v) != DiskState::UpToDate {
             return self.send_ack(n, v, r.sector, r.blksize, r.block_id, Packet::NegDreply);

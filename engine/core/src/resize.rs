@@ -151,7 +151,7 @@ impl Core {
             Some(Err(LayoutError::DeviceTooSmall { .. }) | Ok(_)) if other_log => ConfigError::AlDoesNotFit,
             _ => ConfigError::DiskTooSmall,
         };
-        self.error(v, format!("No room for the data on the backing devices as they are now: {refused}"));
+        self.error(v, format!("Not enough space for the data at the current size of the backing devices: {refused}"));
         self.looked(v, Err(refused));
     }
 
@@ -397,7 +397,7 @@ impl Core {
         if d.ldev.as_ref().is_some_and(|l| size > l.layout.usable_sectors) {
             self.error(
                 v,
-                format!("The others agreed on {} KB, and the own disk has no room for that", size / 2),
+                format!("The peers agreed on a size of {} KB, but the local disk is too small", size / 2),
             );
             return self.disk_error(v, true);
         }
@@ -408,7 +408,7 @@ impl Core {
             if old != size {
                 if l.bitmap.resize(size, fill).is_err() {
                     d.size = before;
-                    self.error(v, "the bitmap cannot cover the device");
+                    self.error(v, "cannot resize the bitmap to cover the device");
                     return self.disk_error(v, true);
                 }
                 // What the disk has behind the old end is anybody's.
@@ -493,7 +493,7 @@ impl Core {
         // While the handler ran the cluster may have gone on from this disk, without the peer that was to be the
         // source.
         if self.st.pdsk(n, v) < self.st.disk(v) || self.older_generation(n, v) {
-            let why = "the source of what a resize added is behind by now; connecting anew";
+            let why = "the sync source for the area added by the resize now has older data; connecting anew";
             return self.drop_link(n, ConnState::NetworkFailure, why);
         }
         self.resync_target_starts(n, v);

@@ -23,14 +23,14 @@ pub struct Applied {
 pub enum ApplyError {
     /// No valid block (error 1).
     #[error(
-        "No usable activity log was found, so it is unknown which data the crash left out of sync; \
-         invalidate this device or create its metadata anew (create-md)."
+        "No usable activity log was found, so the blocks that the crash left out of sync are unknown; \
+         invalidate this device or recreate its metadata (create-md)."
     )]
     NoUsableLog,
     /// No update among damaged blocks (error 2).
     #[error(
-        "No valid activity-log update was found among damaged blocks, so it is unknown which data the \
-         crash left out of sync; invalidate this device or create its metadata anew (create-md)."
+        "The activity log has damaged blocks and no valid update, so the blocks that the crash left out of \
+         sync are unknown; invalidate this device or recreate its metadata (create-md)."
     )]
     NoUpdate,
 }

@@ -41,7 +41,7 @@ pub enum DumpError {
     #[error("Found meta data is \"unclean\", please apply-al first")]
     Unclean,
     /// The output failed.
-    #[error("The dump could not be written: {0}.")]
+    #[error("Cannot write the dump: {0}.")]
     Write(#[from] io::Error),
 }
 

@@ -63,11 +63,11 @@ impl BlockIo for File {
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
     /// I/O failed.
-    #[error("The {what} could not be {action} at byte {pos}: {source}; check the metadata device.")]
+    #[error("Cannot {action} the {what} at byte {pos}: {source}; check the metadata device.")]
     Io {
         /// Part of the metadata.
         what: &'static str,
-        /// `read`, `written` or `flushed`.
+        /// `read`, `write` or `flush`.
         action: &'static str,
         /// Byte position.
         pos: u64,
@@ -75,7 +75,7 @@ pub enum ImageError {
         source: io::Error,
     },
     /// The superblock's place is outside of the device.
-    #[error("The metadata device has only {0} bytes, which is too small for metadata at that place.")]
+    #[error("The metadata device is only {0} bytes, too small to hold metadata at that location.")]
     NoRoom(u64),
     /// No superblock there.
     #[error(transparent)]
@@ -135,12 +135,12 @@ fn read(io: &dyn BlockIo, what: &'static str, pos: u64, buf: &mut [u8]) -> Resul
 }
 
 fn write(io: &dyn BlockIo, what: &'static str, pos: u64, buf: &[u8]) -> Result<(), ImageError> {
-    let action = "written";
+    let action = "write";
     io.write_at(pos, buf).map_err(|source| ImageError::Io { what, action, pos, source })
 }
 
 fn flush(io: &dyn BlockIo, what: &'static str) -> Result<(), ImageError> {
-    io.flush().map_err(|source| ImageError::Io { what, action: "flushed", pos: 0, source })
+    io.flush().map_err(|source| ImageError::Io { what, action: "flush", pos: 0, source })
 }
 
 fn size(io: &dyn BlockIo) -> Result<u64, ImageError> {

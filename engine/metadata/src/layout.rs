@@ -131,13 +131,13 @@ pub enum LayoutError {
     /// More than 1 PiB, or the offsets do not fit their 32-bit fields.
     #[error(
         "A device of {0} bytes is too large for this metadata; the limit is 1 PiB, and with internal \
-         metadata bitmaps below 1 TiB: use a larger bitmap block size."
+         metadata the bitmaps must be smaller than 1 TiB: use a larger bitmap block size."
     )]
     DeviceTooLarge(u64),
     /// The superblock's own offsets point outside of the device.
     #[error(
-        "The superblock places its {what} outside of the metadata device; the metadata is damaged or \
-         belongs to another device size."
+        "The superblock places its {what} outside the metadata device; the metadata is damaged or was \
+         created for a different device size."
     )]
     OutsideDevice {
         /// Which area.

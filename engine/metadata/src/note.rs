@@ -17,11 +17,11 @@ pub struct Seen {
     pub uuid: Option<u64>,
 }
 
-/// The note about one minor.
+/// The file that records where the metadata of one minor was last seen (`drbd-minor-N.lkbd`).
 #[derive(Debug)]
-pub struct Note(PathBuf);
+pub struct LocationHint(PathBuf);
 
-impl Note {
+impl LocationHint {
     /// `minor` is `None` for a device without one, which all such devices share.
     pub fn of(directory: Option<&str>, minor: Option<u32>) -> Self {
         let minor = minor.map_or(-1, i64::from);
@@ -112,7 +112,7 @@ fn sync_entry(path: &Path) -> std::io::Result<()> {
 /// # Errors
 /// Of the file system.
 pub fn remember_location(minor: u32, device: &str, bytes: u64) -> std::io::Result<()> {
-    Note::of(None, Some(minor)).resized(device, bytes)
+    LocationHint::of(None, Some(minor)).resized(device, bytes)
 }
 
 #[cfg(test)]
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn a_note_is_read_as_it_was_written() {
         let dir = tempfile::tempdir().unwrap();
-        let note = Note::of(dir.path().to_str(), None);
+        let note = LocationHint::of(dir.path().to_str(), None);
         assert!(note.path().ends_with("drbd-minor--1.lkbd"));
         assert_eq!(note.read(), None);
         note.write("/dev/x", 4096, Some(0x1_0000_00AB)).unwrap();

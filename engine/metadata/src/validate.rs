@@ -15,7 +15,7 @@ const DRIVER_SECTORS_MIN: u64 = 2048;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ToolError {
     /// A count or an id out of its range.
-    #[error("The superblock's {what} is {found}, which is not in {low} to {high}; the metadata is damaged.")]
+    #[error("The superblock's {what} is {found}, outside the range {low} to {high}; the metadata is damaged.")]
     OutOfRange {
         /// Field.
         what: &'static str,
@@ -28,8 +28,8 @@ pub enum ToolError {
     },
     /// An offset or size that does not follow from the device.
     #[error(
-        "The superblock's {what} is {found}, but {expected} was expected on this device; the metadata \
-         belongs to another placement or the device was resized (check-resize)."
+        "The superblock's {what} is {found}, but {expected} was expected on this device; the metadata was \
+         created for a different location or the device was resized (check-resize)."
     )]
     Mismatch {
         /// Field.
@@ -60,14 +60,13 @@ pub enum DriverError {
     Unclean,
     /// Bytes per bit.
     #[error(
-        "The superblock says {0} bytes per bitmap bit, which is not supported; create the metadata \
-         anew (create-md)."
+        "The superblock specifies {0} bytes per bitmap bit, which is not supported; recreate the metadata (create-md)."
     )]
     BytesPerBit(u32),
     /// Activity-log geometry.
     #[error(
-        "The superblock says {stripes} activity-log stripes of {stripe_size_4k} blocks, which is not \
-         supported; create the metadata anew (create-md)."
+        "The superblock specifies {stripes} activity-log stripes of {stripe_size_4k} blocks, which is not \
+         supported; recreate the metadata (create-md)."
     )]
     AlGeometry {
         /// Stripes.
@@ -76,12 +75,12 @@ pub enum DriverError {
         stripe_size_4k: u32,
     },
     /// Offsets that contradict each other or the device.
-    #[error("The superblock is inconsistent: {0}; create the metadata anew (create-md).")]
+    #[error("The superblock is inconsistent: {0}; recreate the metadata (create-md).")]
     Offsets(&'static str),
     /// Another node's metadata.
     #[error(
         "The metadata belongs to node id {found}, but node id {configured} is configured; correct the \
-         configuration or create the metadata anew (create-md)."
+         configuration or recreate the metadata (create-md)."
     )]
     NodeId {
         /// Stored.
@@ -91,8 +90,8 @@ pub enum DriverError {
     },
     /// An impossible bitmap index.
     #[error(
-        "The superblock assigns bitmap slot {index} to node id {node_id}, which is impossible with \
-         {max_peers} slots; create the metadata anew (create-md)."
+        "The superblock assigns bitmap slot {index} to node id {node_id}, which is invalid with \
+         {max_peers} slots; recreate the metadata (create-md)."
     )]
     BitmapIndex {
         /// Node id.
@@ -190,16 +189,16 @@ impl Superblock {
 
     fn check_offsets(&self, check: &DriverCheck, al_expected: i64) -> Result<(), DriverError> {
         let ensure = |ok, why| if ok { Ok(()) } else { Err(DriverError::Offsets(why)) };
-        ensure((1..=PEERS_MAX as u32).contains(&self.max_peers), "it has an impossible slot count")?;
+        ensure((1..=PEERS_MAX as u32).contains(&self.max_peers), "the number of bitmap slots is invalid")?;
         let (al, bm) = (i64::from(self.al_offset), i64::from(self.bm_offset));
         let md_size = i64::from(self.md_size_sectors);
         let (al_area, bm_area) = if al < 0 {
-            ensure(check.kind.is_internal(), "it says internal, the configuration external")?;
+            ensure(check.kind.is_internal(), "it describes internal metadata, but external metadata is configured")?;
             ensure(bm <= al, "the bitmap overlaps the activity log")?;
             (-al, al - bm)
         } else {
-            ensure(!check.kind.is_internal(), "it says external, the configuration internal")?;
-            ensure(al == 8, "the activity log is not behind the superblock")?;
+            ensure(!check.kind.is_internal(), "it describes external metadata, but internal metadata is configured")?;
+            ensure(al == 8, "the activity log does not follow the superblock")?;
             ensure(bm >= 8 + al_expected, "the bitmap overlaps the activity log")?;
             (bm - 8, md_size - bm)
         };
@@ -220,7 +219,7 @@ impl Superblock {
         }
         let position = md_offset(check.kind, check.device_bytes).unwrap_or(0) / SECTOR_SIZE;
         let first = position as i64 + if al < 0 { bm } else { 0 };
-        ensure(sectors as i64 - md_size >= first && first >= 0, "it is larger than the device")?;
+        ensure(sectors as i64 - md_size >= first && first >= 0, "the metadata is larger than the device")?;
         ensure(al_area % 8 == 0 && al_area >= 64, "the activity log is too small or unaligned")?;
         ensure(al_area == al_expected, "the activity log's area does not match its geometry")?;
         ensure(bm % 8 == 0, "the bitmap is not aligned to 4 KiB")?;

@@ -23,7 +23,8 @@ const FIRST_RUN_SET: u8 = 0x80;
 pub enum BitmapError {
     /// A plain packet of another length than the position dictates.
     #[error(
-        "The peer sent {found} bytes of plain bitmap where {expected} belong; both nodes must have the same device size."
+        "The peer sent {found} bytes of uncompressed bitmap, expected {expected}; both nodes must have the \
+         same device size."
     )]
     PlainLength {
         /// Bytes that belong here.
@@ -33,7 +34,8 @@ pub enum BitmapError {
     },
     /// A run of set bits beyond the end.
     #[error(
-        "The peer's compressed bitmap sets {count} bits from bit {first} on, but the device has only {bits}; both nodes must have the same device size."
+        "The peer's compressed bitmap sets {count} bits starting at bit {first}, but the device has only \
+         {bits}; both nodes must have the same device size."
     )]
     Overrun {
         /// First bit of the run.
@@ -44,7 +46,7 @@ pub enum BitmapError {
         bits: u64,
     },
     /// An unknown code.
-    #[error("The peer sent a compressed bitmap with the unknown encoding {encoding:#04x}.")]
+    #[error("The peer sent a compressed bitmap with unknown encoding {encoding:#04x}.")]
     Encoding {
         /// The encoding byte.
         encoding: u8,

@@ -28,7 +28,7 @@ const fn header(number: u32, len: u32) -> [u8; CHUNK_HEADER_LEN] {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ChunkError {
     /// The peer has begun another connection, and this node has not noticed the end of the old one.
-    #[error("The peer sent chunk {number} again, after chunk {last}; it has begun another connection.")]
+    #[error("The peer sent chunk {number} again, after chunk {last}; it has started a new connection.")]
     Repeated {
         /// What came.
         number: u32,
@@ -61,16 +61,16 @@ impl Outgoing {
     }
 }
 
-/// How far one path is in its bytes.
+/// The read position in the byte stream of one path.
 #[derive(Debug, Default)]
-pub struct Place {
+pub struct PathCursor {
     /// What has come of the next header.
     header: Vec<u8>,
     /// The chunk that has begun, and how much of it was not taken.
     chunk: Option<(u32, usize)>,
 }
 
-impl Place {
+impl PathCursor {
     /// Whether a path that has delivered all but `waiting` bytes, and ends there, has lost the rest of a chunk.
     #[must_use]
     pub fn is_cut_off(&self, waiting: usize) -> bool {
@@ -111,7 +111,7 @@ impl Incoming {
     /// The connection has to end.
     pub fn take<'a>(
         &mut self,
-        place: &mut Place,
+        place: &mut PathCursor,
         waiting: &'a [u8],
         room: usize,
     ) -> Result<(usize, &'a [u8]), ChunkError> {
@@ -153,13 +153,13 @@ mod tests {
     /// What a receiver makes of the bytes of several paths, whichever of them it looks at.
     struct Receiver {
         order: Incoming,
-        paths: Vec<(Place, Vec<u8>)>,
+        paths: Vec<(PathCursor, Vec<u8>)>,
         stream: Vec<u8>,
     }
 
     impl Receiver {
         fn new(paths: usize) -> Self {
-            let paths = (0..paths).map(|_| (Place::default(), Vec::new())).collect();
+            let paths = (0..paths).map(|_| (PathCursor::default(), Vec::new())).collect();
             Self { order: Incoming::default(), paths, stream: Vec::new() }
         }
 
@@ -227,7 +227,7 @@ mod tests {
             assert_eq!(r.paths[0].0.is_cut_off(0), is_cut_off, "{len}");
         }
         // The whole chunk is here and waits for another one.
-        let (mut order, mut place) = (Incoming::default(), Place::default());
+        let (mut order, mut place) = (Incoming::default(), PathCursor::default());
         let early = [header(2, 4).to_vec(), b"abcd".to_vec()].concat();
         assert_eq!(order.take(&mut place, &early, 99), Ok((8, &[][..])));
         assert!(!place.is_cut_off(4) && place.is_cut_off(3));

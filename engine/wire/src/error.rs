@@ -23,7 +23,7 @@ pub enum WireError {
         found: u32,
     },
     /// A command number without meaning.
-    #[error("The peer sent the unknown command {number:#06x}.")]
+    #[error("The peer sent unknown command {number:#06x}.")]
     UnknownCommand {
         /// The number.
         number: u16,
@@ -47,7 +47,7 @@ pub enum WireError {
         apv: u32,
     },
     /// The command was not agreed on.
-    #[error("{cmd} is not part of what was agreed on: protocol version {apv}, feature flags {features:#x}.")]
+    #[error("{cmd} is not allowed with the negotiated protocol version {apv} and feature flags {features:#x}.")]
     NotAgreed {
         /// The command.
         cmd: Cmd,
@@ -57,7 +57,7 @@ pub enum WireError {
         features: u32,
     },
     /// The payload length is impossible for the command.
-    #[error("{cmd} has a payload of {length} bytes; {min} to {max} bytes are possible here.")]
+    #[error("{cmd} has a payload of {length} bytes; expected {min} to {max} bytes.")]
     Length {
         /// The command.
         cmd: Cmd,
@@ -69,7 +69,7 @@ pub enum WireError {
         max: u64,
     },
     /// Fewer or more bytes were given than the header announced.
-    #[error("{cmd} announces {announced} payload bytes, but {given} were handed to the decoder.")]
+    #[error("{cmd} declares {announced} payload bytes, but the decoder received {given}.")]
     Incomplete {
         /// The command.
         cmd: Cmd,
@@ -79,7 +79,7 @@ pub enum WireError {
         given: u64,
     },
     /// A field holds a value without meaning.
-    #[error("{cmd} carries the invalid value {value:#x} in its field {field}.")]
+    #[error("{cmd} has invalid value {value:#x} in field {field}.")]
     Field {
         /// The command.
         cmd: Cmd,
@@ -90,7 +90,7 @@ pub enum WireError {
     },
     /// An algorithm name is not terminated, too long, or not printable ASCII.
     #[error(
-        "{cmd} carries a {field} that is not a name of at most 63 printable characters with a final NUL."
+        "{cmd} has an invalid {field}; expected a NUL-terminated name of at most 63 printable characters."
     )]
     Name {
         /// The command.

@@ -12,7 +12,8 @@ const APV_V9_MIN: u32 = 118;
 pub enum NegotiationError {
     /// The ranges do not overlap.
     #[error(
-        "The peer speaks protocol versions {peer_min} to {peer_max}, this node {own_min} to {own_max}; upgrade the older one."
+        "The peer supports protocol versions {peer_min} to {peer_max}, but this node supports {own_min} to \
+         {own_max}; upgrade the older node."
     )]
     NoCommonVersion {
         /// Lowest version here.
@@ -26,7 +27,7 @@ pub enum NegotiationError {
     },
     /// Versions 102 to 117 are spoken by early DRBD 9 only.
     #[error(
-        "The peer's newest protocol version is {apv}; of DRBD 9 only 118 and later are supported, so upgrade the peer."
+        "The peer's highest protocol version is {apv}, but DRBD 9 peers need 118 or later; upgrade the peer."
     )]
     EarlyV9 {
         /// The version both could speak.
@@ -34,7 +35,8 @@ pub enum NegotiationError {
     },
     /// 9.2.0 to 9.2.2 acknowledge merged discards wrongly.
     #[error(
-        "The peer runs DRBD 9.2.0, 9.2.1 or 9.2.2, which can lose data in a resync of discards; upgrade the peer."
+        "The peer runs DRBD 9.2.0, 9.2.1 or 9.2.2, which can lose data when resyncing discarded blocks; \
+         upgrade the peer."
     )]
     MergedDiscards,
 }

@@ -122,7 +122,7 @@ impl Encoder {
 
 /// The code ends within a code word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("The compressed bitmap ends within a code word.")]
+#[error("The compressed bitmap is truncated in the middle of a code word.")]
 pub struct Truncated;
 
 /// Reads run lengths.

@@ -72,7 +72,7 @@ impl Core {
     /// The peer's answer to the oldest request.
     pub(super) fn answered_by_84(&mut self, n: NodeId, reply: StateReply) -> Option<Packet> {
         let Some(tid) = self.conns.get_mut(&n)?.link.old.asked.pop_front() else {
-            self.drop_link(n, ConnState::ProtocolError, "the answer to a state request that was not made");
+            self.drop_link(n, ConnState::ProtocolError, "unsolicited reply to a state change request");
             return None;
         };
         if let Some(tid) = tid {
@@ -102,7 +102,7 @@ impl Core {
             | StateReply::INTERRUPTED
             | StateReply::TIMEOUT => Answer::Retry,
             _ => {
-                self.warn(n, format!("DRBD 8.4 does not agree: {}", reason(reply)));
+                self.warn(n, format!("DRBD 8.4 peer refused the state change: {}", reason(reply)));
                 Answer::No
             }
         };
@@ -206,7 +206,7 @@ impl Core {
     /// 8.4 tells its administrator only that the peer has refused.
     fn log_refusal(&mut self, n: NodeId, reply: StateReply) {
         if !reply.is_success() {
-            self.info(n, format!("A state change that the peer asked for is refused: {}", reason(reply)));
+            self.info(n, format!("Refusing the state change requested by the peer: {}", reason(reply)));
         }
     }
 

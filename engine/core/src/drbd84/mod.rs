@@ -91,34 +91,37 @@ impl Core {
         let slots = self.devs.keys().fold(0, |m, v| m | self.slot_mask(*v));
         let slot_of_third = NodeMask(slots).without(n).without(self.me).iter().next();
         let why = if self.conns.get(&n).is_some_and(|c| c.spoke_9) {
-            "it has spoken those of DRBD 9 before; if it went back to 8.4, disconnect and connect it here"
+            "it previously used the DRBD 9 protocol; if it was downgraded to 8.4, disconnect and reconnect \
+             it on this node"
                 .to_owned()
         } else if newest < APV_84 || !f.features.contains(FEATURES_MIN) {
             "it is older than 8.4.7; upgrade it".to_owned()
         } else if newest > APV_84 {
-            "it is an early DRBD 9; upgrade it".to_owned()
+            "it runs an early DRBD 9 release; upgrade it".to_owned()
         } else if self.conns.len() > 1 {
             let peers = self.conns.len();
             format!(
-                "DRBD 8.4 knows two nodes only, and {peers} peers are configured here; upgrade it, or remove the others"
+                "DRBD 8.4 supports only two nodes, but {peers} peers are configured here; upgrade it, or \
+                 remove the other peers"
             )
         } else if let Some(m) = slot_of_third {
             format!(
-                "DRBD 8.4 knows two nodes only, and the metadata here has a bitmap for node {m}; upgrade it, or forget-peer that node"
+                "DRBD 8.4 supports only two nodes, but the local metadata has a bitmap for node {m}; \
+                 upgrade the peer, or run forget-peer for that node"
             )
         } else if self.conns.get(&n).is_some_and(|c| c.net.two_primaries) {
-            "allow-two-primaries is not possible with DRBD 8.4; upgrade it, or switch the option off on both nodes"
+            "allow-two-primaries is not supported with DRBD 8.4; upgrade the peer, or disable the option on both nodes"
                 .to_owned()
         } else {
             return None;
         };
-        Some(format!("The peer speaks protocol versions {} to {newest}: {why}", f.protocol_min))
+        Some(format!("The peer supports protocol versions {} to {newest}: {why}", f.protocol_min))
     }
 
     /// Refuses what is not possible with a connected peer of 8.4. `what` names it in the message.
     pub(crate) fn possible_with_84(&self, what: &str) -> Result<(), AdminError> {
         let Some(c) = self.conns.values().find(|c| self.speaks_84(c.peer)) else { return Ok(()) };
-        let why = format!("{} runs DRBD 8.4, and {what} is not possible with it", c.name);
+        let why = format!("{} runs DRBD 8.4; {what} is not supported while it is connected", c.name);
         Err(AdminError::from(ConfigError::ProtocolTooOld).because(why))
     }
 

@@ -84,7 +84,8 @@ impl Core {
         let (mine, its) = (self.st.repl(n, v), ReplState::from_u8(w.conn()));
         if its == Some(mine) && matches!(mine, ReplState::WFBitMapS | ReplState::WFBitMapT) {
             let text = format!(
-                "Both nodes are {mine}: they disagree about whose data counts. Connect one of them with --discard-my-data"
+                "Both nodes are {mine}: they disagree on the resync direction. Connect one of them with \
+                 --discard-my-data"
             );
             self.error((n, v), text);
             self.disconnect_now(n);

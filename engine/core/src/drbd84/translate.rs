@@ -153,7 +153,7 @@ impl Core {
                 return None;
             }
             Packet::ProtocolUpdate(p) if p.two_primaries => {
-                let why = "allow-two-primaries is not possible with DRBD 8.4";
+                let why = "allow-two-primaries is not supported with DRBD 8.4";
                 self.drop_link(n, ConnState::ProtocolError, why);
                 return None;
             }

@@ -179,13 +179,14 @@ impl Core {
 
         match (options.on_no_quorum, options.on_suspended_primary_outdated) {
             (OnNoQuorum::IoError, _) if self.st.disk(v) > DiskState::Outdated => {
-                let text = "The cluster went on without this Primary: its disk is Outdated and will be resynced after a demotion";
+                let text = "The cluster continued without this Primary: its disk is Outdated and will be \
+                    resynced after it is demoted";
                 self.warn(v, text);
                 self.force("superseded", |s| s.disk_event(v, DiskEvent::LeftBehind));
             }
             (OnNoQuorum::SuspendIo, OnSuspendedPrimaryOutdated::ForceSecondary) => self.demote_if_frozen(v),
             (OnNoQuorum::SuspendIo, OnSuspendedPrimaryOutdated::Disconnect) => {
-                self.error(v, "The cluster went on without this Primary; demote it and connect it again");
+                self.error(v, "The cluster continued without this Primary; demote it, then reconnect it");
                 return Veto::Disconnect;
             }
             _ => {}
@@ -202,7 +203,7 @@ impl Core {
         {
             self.warn(
                 v,
-                "The cluster went on without this Primary; it becomes Secondary and its frozen I/O fails",
+                "The cluster continued without this Primary; demoting it and failing its suspended I/O",
             );
             self.queue_operation(Change::Demote { force: true }, None, true);
         }

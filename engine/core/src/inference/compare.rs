@@ -97,7 +97,7 @@ impl Core {
         let (own, pdsk, theirs) = (negotiation.compare.me.disk, negotiation.compare.peer.disk, &shown.theirs);
         let target = repl == ReplState::WFBitMapT;
         if target && self.has_served_newer(n, v) && self.follows(Rule::AttachedDiskTakesNoOlderData) {
-            let text = "This Primary works on newer data than the peer has; it is taken as outdated";
+            let text = "This Primary has served newer data than the peer has; treating the peer as Outdated";
             self.warn((n, v), text);
             let pdsk = Some(pdsk.min(DiskState::Outdated));
             return Ok(HandshakeResult { repl: ReplState::Established, pdsk, own_disk: None });
@@ -109,7 +109,7 @@ impl Core {
         if serves_older && self.follows(Rule::KernelPrimaryGetsNoOlderData) {
             self.warn(
                 (n, v),
-                "This disk lacks data that the Primary works on, and does not fill its new disk",
+                "Not resyncing the Primary's new disk: the local disk lacks data that the Primary is using",
             );
             return Ok(HandshakeResult { repl: ReplState::Established, pdsk: Some(pdsk), own_disk: None });
         }
@@ -130,7 +130,7 @@ impl Core {
             (alike || out.verdict.copy_from.is_none()) && self.follows(Rule::BitmapsOfPastGenerations);
         let least = by_bitmaps(&negotiation.compare, &out.verdict).filter(|_| both_tell);
         if let Some(less) = least {
-            self.info((n, v), format!("strategy = {less}: both bitmaps tell what changed"));
+            self.info((n, v), format!("strategy = {less}: the two bitmaps cover all changes"));
         }
         // The handshake may still fail, and leaves the bitmap alone then.
         let preparation = Preparation::Compared {

@@ -24,7 +24,7 @@ impl Core {
             behind(self.st.disk(*v)) && !self.roster_was_just_dissolved(*v) && self.is_newest_of_all(*v)
         };
         let Some(v) = self.vnrs_without_roster().into_iter().find(newest) else { return false };
-        self.info(v, "all replicas are there, and none has newer data than this one");
+        self.info(v, "all replicas are connected and none has newer data; marking the local disk UpToDate");
         self.force("newest", |s| s.disk_event(v, DiskEvent::IsCurrent));
         true
     }

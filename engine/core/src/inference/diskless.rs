@@ -28,7 +28,7 @@ impl Core {
         }
         let mut result = HandshakeResult::established();
         if !primary && self.superseded_by(n, v) {
-            self.warn((n, v), "The peer has no disk, but has seen newer data than this disk has");
+            self.warn((n, v), "The peer is diskless, but has seen newer data than the local disk holds");
             result.own_disk = Some(self.st.disk(v).min(DiskState::Outdated));
         }
         Ok(result)
@@ -59,8 +59,8 @@ impl Core {
         // A peer that got the data back from another replica does not call itself crashed.
         let lacks = self.peer_was_spared(n, v) == Some(false) && self.lost_its_cache(n, v);
         if self.is_primary() && same_data && lacks {
-            let text = "The peer restarted, and another replica may have writes that it lost; connect that one. \
-                        To go on without it, demote this node and give primary --force on the peer";
+            let text = "The peer restarted and may have lost writes that another replica has; connect that \
+                replica. To continue without it, demote this node and run primary --force on the peer";
             if self.follows(Rule::GenerationWithoutLostCache) {
                 self.todo(Todo::NewGeneration(v));
             }
@@ -71,7 +71,7 @@ impl Core {
         if self.is_primary() && !self.st.connected(n) && same_data && without_it {
             self.need_generation(v);
             self.todo(Todo::NewGeneration(v));
-            let text = "The peer lacks writes that are on their way; a generation begins without it";
+            let text = "The peer is missing in-flight writes; starting a new data generation without it";
             return Err(self.not_yet(n, v, LogLevel::Info, text));
         }
         let unproven = self.unproven_match(n, v).is_some();
@@ -100,7 +100,7 @@ impl Core {
                 d.exposed_uuid = theirs;
             });
         } else if !unproven {
-            let text = "Current UUID of peer does not match my exposed UUID; it is taken as outdated";
+            let text = "Current UUID of peer does not match my exposed UUID; treating the peer as Outdated";
             self.error((n, v), text);
             result.pdsk = Some(DiskState::Outdated);
         }

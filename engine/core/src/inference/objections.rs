@@ -39,36 +39,40 @@ impl Core {
         use LogLevel::{Error, Info, Warn};
         let (level, text) = match objection {
             Objection::BehindWhatIsServed => {
-                (Info, "The peer is behind this Primary, and is connected when the own disk is current")
+                (Info, "The peer has older data than this Primary; delaying the connection until the local \
+                    disk is UpToDate")
             }
             Objection::ServedDataAway => (
                 Error,
-                "This Primary has worked on newer data than the peer has, and waits for a replica that has it",
+                "This Primary has served newer data than the peer has; waiting for a replica with that data",
             ),
             Objection::ResyncPending => (
                 Info,
-                "This disk lacks blocks of the Primary; the peer is connected once their resync has started",
+                "The local disk is missing blocks from the Primary; delaying the connection until their resync starts",
             ),
             Objection::NewerElsewhere(newer) => {
                 let name = self.conns.get(&newer).map_or("Another replica", |c| c.name.as_str());
                 let text = format!(
-                    "{name} has newer data than the peer; the peer is connected when that one is back or removed"
+                    "{name} has newer data than the peer; delaying the connection until that node \
+                     reconnects or is removed"
                 );
                 return (Info, text);
             }
             Objection::ReplacedMeanwhile => (
                 Warn,
-                "The peer was current, and another node began to replace its data; that one has to be back first",
+                "The peer was UpToDate, but another node started overwriting its data; waiting for that \
+                 node to reconnect",
             ),
             Objection::PeerCrashed => (
                 Info,
-                "The peer crashed, and calls data current of which this disk has every completed write",
+                "Delaying the connection: the peer crashed and reports its data as current, but the local \
+                 disk has every completed write",
             ),
             Objection::ServesPrimary => {
-                (Warn, "A Primary works on the data of this disk: it cannot be replaced now")
+                (Warn, "Cannot overwrite the local disk while a Primary is using its data")
             }
             Objection::BetterSource => {
-                (Info, "This disk gets its data from another survivor of the crashed peer first")
+                (Info, "The peer crashed; resyncing the local disk from another surviving node first")
             }
         };
         (level, text.to_owned())
@@ -193,7 +197,7 @@ impl Core {
         for n in self.st.connected_mask().without(lost).iter() {
             let could = |v: VolumeNr| self.st.pdsk(n, v) >= DiskState::Consistent;
             if volumes.iter().any(|v| could(*v) && self.gets_newer_data(n, *v) == Some(lost)) {
-                self.connect_anew(n, "a replica that is away has newer data");
+                self.connect_anew(n, "a disconnected replica has newer data");
             }
         }
     }

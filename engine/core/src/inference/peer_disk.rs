@@ -71,7 +71,7 @@ impl Core {
         let Some((n, v, behind)) = self.pds.iter().find_map(judged) else { return false };
         self.update_peer_device(n, v, |p| p.link.distrusted = behind);
         if behind {
-            self.warn((n, v), "There is newer data than the peer has; it is taken as outdated");
+            self.warn((n, v), "The cluster has newer data than the peer; treating the peer as Outdated");
         }
         let event = if behind { DiskEvent::LeftBehind } else { DiskEvent::IsCurrent };
         self.force("judged", |s| s.peer_disk_event(n, v, event));

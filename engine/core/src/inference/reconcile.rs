@@ -236,7 +236,7 @@ impl Core {
             }
             let to = if mine > theirs { ReplState::WFBitMapS } else { ReplState::WFBitMapT };
             let text = format!(
-                "reconciliation resync after the loss of node {lost}: own position {mine}, peer's {theirs}"
+                "reconciliation resync after the loss of node {lost}: local position {mine}, peer position {theirs}"
             );
             self.info((n, v), text);
             self.force("reconciliation", |s| s.set_repl(n, v, to));

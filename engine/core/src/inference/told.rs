@@ -24,14 +24,14 @@ impl PeerUuids {
     }
 }
 
-/// See the head of this file.
+/// The UUIDs that a peer last reported for a volume.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct ReportedUuids {
     of_disk: Option<PeerUuids>,
     exposed: Option<u64>,
 }
 
-impl Told {
+impl ReportedUuids {
     /// What it told of its disk.
     pub fn of_disk(&self) -> Option<&PeerUuids> {
         self.of_disk.as_ref()

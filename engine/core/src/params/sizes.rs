@@ -31,7 +31,7 @@ impl Core {
         let Some(size) = self.devs.get(&v).map(|d| d.size) else { return };
         let handshaking = !self.st.connected(n);
         if s.c_size > nonzero_or_max(s.d_size).min(nonzero_or_max(s.u_size)) {
-            let why = "the peer announces impossible sizes";
+            let why = "the peer sent invalid sizes";
             if handshaking {
                 return self.veto(n, v, Veto::Disconnect, why);
             }
@@ -64,7 +64,7 @@ impl Core {
         let theirs = self.pds.get(&(n, v))?.c_size;
         let data_in_both = self.st.disk(v) >= DiskState::Consistent && has_data(pdsk);
         (data_in_both && theirs > usable)
-            .then(|| format!("The own disk is too small for the peer's data ({usable} < {theirs} sectors)"))
+            .then(|| format!("The local disk is too small for the peer's data ({usable} < {theirs} sectors)"))
     }
 
     /// The size of the device (`spec/state-machine.md` §7.9): what the nodes that have data agreed on; before that, the

@@ -281,7 +281,7 @@ impl Core {
                 self.level_peer(n, v);
             }
             Err(_) if negotiating => {
-                self.error((n, v), "attach negotiation ended without a result; the disk is dropped");
+                self.error((n, v), "attach negotiation failed; detaching the disk");
                 self.force("attach", |s| s.disk_event(v, DiskEvent::Leaves));
             }
             Err(Veto::Disconnect) => self.disconnect_now(n),

@@ -22,7 +22,7 @@ impl Core {
                     if volumes.iter().any(|v| self.st.disk(*v) < DiskState::Inconsistent) {
                         // Writes of this epoch went to a disk that can not be flushed any more: the writer must not
                         // take them for stable.
-                        let why = "the disk of a replicated epoch is gone before it was flushed";
+                        let why = "the disk failed or was detached before a replicated epoch was flushed";
                         return self.drop_link(n, ConnState::BrokenPipe, why);
                     }
                     self.flush_epoch(n, &volumes);

@@ -76,7 +76,7 @@ impl Core {
     fn peer_write(&mut self, n: NodeId, v: VolumeNr, w: Incoming, payload: PeerPayload) {
         let Incoming { sector, len, block_id, seq_num, flags } = w;
         if !self.inside(v, sector, len) {
-            return self.drop_link(n, ConnState::ProtocolError, "write outside of the device");
+            return self.drop_link(n, ConnState::ProtocolError, "write out of range");
         }
         let after = self.pds.get_mut(&(n, v)).map_or(0, |p| p.link.sequence.write(seq_num));
         let sectors = u64::from(len) / SECTOR;

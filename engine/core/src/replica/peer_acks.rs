@@ -3,7 +3,7 @@
 //!
 //! A node that may lack a write must have its bit set.
 
-use super::received::{Note, Unacked};
+use super::received::{OutOfSyncRange, Unacked};
 use crate::connection::Follows;
 use crate::core::{Core, Todo};
 use crate::inference::reconcile::LostPosition;
@@ -18,7 +18,7 @@ impl Core {
     pub(crate) fn got_peer_ack(&mut self, n: NodeId, mask: NodeMask, dagtag: u64) {
         let Some(c) = self.conns.get_mut(&n) else { return };
         let Some(acked) = c.received.acked(dagtag) else {
-            return self.drop_link(n, ConnState::ProtocolError, "P_PEER_ACK for no pending write");
+            return self.drop_link(n, ConnState::ProtocolError, "P_PEER_ACK does not match any pending write");
         };
         for u in acked {
             self.peer_acked(n, mask, &u);
@@ -140,12 +140,12 @@ impl Core {
     /// P_OUT_OF_SYNC: after all writes received before it.
     pub(crate) fn got_out_of_sync(&mut self, n: NodeId, v: VolumeNr, sector: u64, len: u32) {
         if !self.inside(v, sector, len) {
-            return self.drop_link(n, ConnState::ProtocolError, "P_OUT_OF_SYNC outside of the device");
+            return self.drop_link(n, ConnState::ProtocolError, "P_OUT_OF_SYNC out of range");
         }
         let newest = self.peer_writes.from(n).rfind(|(_, r)| r.vnr == v).map(|(id, _)| id);
         match newest {
             Some(after) => {
-                self.update_connection(n, |c| c.received.note(Note { vnr: v, sector, len, after }));
+                self.update_connection(n, |c| c.received.note(OutOfSyncRange { vnr: v, sector, len, after }));
             }
             None => self.mark_out_of_sync(n, v, sector, len),
         }
@@ -154,7 +154,7 @@ impl Core {
     pub(crate) fn apply_out_of_sync(&mut self, n: NodeId) {
         while let Some(note) = self.conns.get_mut(&n).and_then(|c| {
             let earlier =
-                |note: &Note| self.peer_writes.from(n).any(|(id, r)| id <= note.after && r.vnr == note.vnr);
+                |note: &OutOfSyncRange| self.peer_writes.from(n).any(|(id, r)| id <= note.after && r.vnr == note.vnr);
             c.received.next_note(|note| !earlier(note))
         }) {
             self.mark_out_of_sync(n, note.vnr, note.sector, note.len);

@@ -23,7 +23,7 @@ pub(crate) struct Unacked {
 
 /// A P_OUT_OF_SYNC: the writer has changed these sectors, and does not send them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Note {
+pub(crate) struct OutOfSyncRange {
     pub vnr: VolumeNr,
     pub sector: u64,
     pub len: u32,
@@ -38,7 +38,7 @@ pub(crate) struct Received {
     pub dagtag: u64,
     pub epochs: ReceivedEpochs,
     unacked: VecDeque<Unacked>,
-    notes: VecDeque<Note>,
+    notes: VecDeque<OutOfSyncRange>,
 }
 
 impl Received {
@@ -98,17 +98,17 @@ impl Received {
     }
 
     /// It counts when the writes before it are done.
-    pub fn note(&mut self, note: Note) {
+    pub fn note(&mut self, note: OutOfSyncRange) {
         self.notes.push_back(note);
     }
 
     /// The next note, if it counts already.
-    pub fn next_note(&mut self, are_written: impl FnOnce(&Note) -> bool) -> Option<Note> {
+    pub fn next_note(&mut self, are_written: impl FnOnce(&OutOfSyncRange) -> bool) -> Option<OutOfSyncRange> {
         self.notes.pop_front_if(|n| are_written(n))
     }
 
     /// The writer is gone. Its position stays.
-    pub fn end(&mut self) -> (VecDeque<Unacked>, VecDeque<Note>) {
+    pub fn end(&mut self) -> (VecDeque<Unacked>, VecDeque<OutOfSyncRange>) {
         let ended = std::mem::take(self);
         self.dagtag = ended.dagtag;
         (ended.unacked, ended.notes)
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn notes_count_in_order() {
         let mut received = received();
-        let notes = [3, 1].map(|after| Note { vnr: V, sector: after * 8, len: 4096, after });
+        let notes = [3, 1].map(|after| OutOfSyncRange { vnr: V, sector: after * 8, len: 4096, after });
         notes.into_iter().for_each(|n| received.note(n));
         assert_eq!(received.queued(), 2);
         assert_eq!(received.next_note(|n| n.after < 3), None, "the first one waits");

@@ -20,7 +20,7 @@ use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{HeaderKind, UuidFlags};
 
 /// Begins the log line that says why a disk is resynced as a whole.
-pub const WHOLE_DISK: &str = "The whole disk is resynced";
+pub const WHOLE_DISK: &str = "Full resync required";
 
 impl Core {
     /// What the strategy does to the bitmap before it is exchanged (`spec/state-machine.md` §9.5, step 13).
@@ -110,7 +110,7 @@ impl Core {
 
     fn log_whole_disk(&mut self, n: NodeId, v: VolumeNr, since: u64) {
         if !is_just_created(since) && self.devs.get(&v).is_some_and(|d| !d.is_blank()) {
-            let text = format!("{WHOLE_DISK}: no bitmap tells what changed since generation {since:016X}");
+            let text = format!("{WHOLE_DISK}: no bitmap tracks the changes since generation {since:016X}");
             self.warn((n, v), text);
         }
     }
@@ -289,7 +289,7 @@ impl Core {
         }
         let better_source = !source && self.has_a_better_source(peer, vnr);
         if better_source && self.follows(Rule::BetterSourceMayComeLater) {
-            return self.connect_anew(peer, "another survivor of its crash has better data");
+            return self.connect_anew(peer, "another node that survived the peer's crash has better data");
         }
         let noted = matches!(self.st.repl(peer, vnr), ReplState::Ahead | ReplState::Behind);
         let overtaken = !source && !noted && self.overtaken(peer, vnr);

@@ -166,7 +166,8 @@ impl Core {
             && !self.is_engine(n)
             && self.follows(Rule::ReconnectIfSourceLostPrimary)
         {
-            let why = "the source lost a Primary during the resync, and may have marked blocks";
+            let why = "the sync source lost its connection to a Primary during the resync and may have \
+                out-of-sync blocks";
             return self.connect_anew(n, why);
         }
         let next_source = self.st.is_sync_target(v);

@@ -35,7 +35,7 @@ impl Core {
     ) {
         use ReplState as R;
         if !self.inside(v, r.sector, r.blksize) || r.blksize > BIO_SIZE_MAX {
-            return self.drop_link(n, ConnState::ProtocolError, "resync request outside of the device");
+            return self.drop_link(n, ConnState::ProtocolError, "resync request out of range");
         }
         let repl = self.st.repl(n, v);
         // 8.4 does not ask again for what was cancelled. So its requests wait for the end of the pause.
@@ -214,7 +214,7 @@ impl Core {
         let Some(r) = id.and_then(|id| self.source_request_ends(n, v, id)) else {
             // Of a resync that was stopped here.
             if self.st.repl(n, v) == ReplState::SyncSource {
-                self.drop_link(n, ConnState::ProtocolError, "resync acknowledgement without request");
+                self.drop_link(n, ConnState::ProtocolError, "unsolicited resync acknowledgement");
             }
             return;
         };

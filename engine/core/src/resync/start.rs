@@ -154,7 +154,7 @@ impl Core {
             (n, v),
             match began {
                 true => format!("Resync done or stopped (total {seconds} sec; {kib} KB; {rate} K/sec)"),
-                false => "The resync ended before it began".to_owned(),
+                false => "Resync stopped before data transfer started".to_owned(),
             },
         );
         if began && equal > 0 {

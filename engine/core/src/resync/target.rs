@@ -205,7 +205,7 @@ impl Core {
             (r.sector, r.len) == (a.sector, a.blksize) && r.phase == TargetPhase::Asked
         };
         let Some(r) = t.pending.get_mut(&a.block_id).filter(is_it) else {
-            return self.drop_link(n, ConnState::ProtocolError, "resync data that matches no request");
+            return self.drop_link(n, ConnState::ProtocolError, "resync data does not match any request");
         };
         let sectors = u64::from(a.blksize) / SECTOR;
         let transferred = if answer == Answer::Zeroes { 0 } else { sectors };

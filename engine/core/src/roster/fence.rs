@@ -66,7 +66,7 @@ impl Core {
 
     fn expel(&mut self, n: NodeId, v: VolumeNr) {
         self.update_agreement(v, |a| a.shuns_peer = true);
-        self.drop_link(n, ConnState::Timeout, "the peer cannot vote, and has to be fenced");
+        self.drop_link(n, ConnState::Timeout, "the peer cannot vote and must be fenced");
     }
 
     /// This Primary could serve with the fence's vote, and cannot without it.

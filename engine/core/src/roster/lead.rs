@@ -16,7 +16,7 @@ use std::time::Duration;
 const STEWARD_DELAY: Duration = Duration::from_millis(100);
 /// The same after the loss of a Primary, which may still run and return.
 const PRIMARY_RETURN: Duration = Duration::from_secs(30);
-const REPLACED: &str = "another node has led the volume meanwhile";
+const REPLACED: &str = "another node has taken over the volume in the meantime";
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Office {
@@ -95,7 +95,7 @@ impl Core {
         if self.leadership(v).is_some_and(replaced) {
             self.step_down(v, REPLACED);
         } else if used && newest.holders.iter().all(|n| self.has_lost_writes(n, v)) {
-            self.step_down(v, "completed writes may have been lost with the cache of the last replica");
+            self.step_down(v, "completed writes may have been lost from the last replica's write cache");
         }
         if self.is_deposed(v) {
             return;
@@ -170,10 +170,10 @@ impl Core {
             a.deposed
         });
         if deposed == Some(true) {
-            self.error(v, format!("{why}: this Primary fails its I/O until it is demoted"));
+            self.error(v, format!("{why}: I/O on this Primary will fail until it is demoted"));
             self.recalc("roster");
             self.demote_if_frozen(v);
-            self.st.connected_mask().iter().for_each(|n| self.connect_anew(n, "this Primary is deposed"));
+            self.st.connected_mask().iter().for_each(|n| self.connect_anew(n, "this Primary has been deposed"));
         }
     }
 

@@ -21,14 +21,14 @@ use palisade_wire::{ReportFlags, RosterReport};
 use std::time::Duration;
 
 /// Begins the log line that says why a roster was dissolved.
-pub const DISSOLVED: &str = "the roster is not in force until all replicas are equal again";
+pub const DISSOLVED: &str = "the roster is not in force until all replicas are back in sync";
 /// Between a dissolution and the next founding, so that the nodes do not chase each other's reports.
 const FOUNDING_PAUSE: Duration = Duration::from_secs(1);
 /// Requests wait while a roster is founded.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a state file could not take the first roster.
 const FOUNDING_RETRY: Duration = Duration::from_secs(300);
-pub(super) const OTHER_VOLUME: &str = "a node has the roster of another volume";
+pub(super) const OTHER_VOLUME: &str = "a node has a roster that belongs to a different volume";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Mode {
@@ -130,7 +130,7 @@ impl Core {
         if has_record && self.mode(v) == Mode::Unknown {
             self.set_mode(v, Mode::InForce);
         } else if !has_record && has_data {
-            self.dissolve_roster(v, "the disk has been used without it");
+            self.dissolve_roster(v, "the disk was used without a roster");
         }
         self.check_lineage(v);
     }
@@ -155,7 +155,7 @@ impl Core {
             mode if has(ReportFlags::OFF)
                 && (connects || mode == Mode::Unknown || has(ReportFlags::DISSOLVES)) =>
             {
-                self.dissolve_roster(v, "a peer is without it");
+                self.dissolve_roster(v, "a peer is running without a roster");
             }
             Mode::Unknown | Mode::Founding { .. } | Mode::InForce => {}
         }
@@ -174,15 +174,15 @@ impl Core {
     pub(super) fn choose_mode(&mut self, v: VolumeNr) {
         let has_data = self.devs.get(&v).is_some_and(|d| d.ldev.is_some() && !d.is_blank());
         match self.mode(v) {
-            Mode::Unknown if has_data => self.dissolve_roster(v, "the disk has been used without it"),
+            Mode::Unknown if has_data => self.dissolve_roster(v, "the disk was used without a roster"),
             Mode::Unknown => {}
             Mode::Off | Mode::Draining => self.found_if_due(v),
-            _ if !self.metadata_allows_roster(v) => self.dissolve_roster(v, "the metadata is v08"),
+            _ if !self.metadata_allows_roster(v) => self.dissolve_roster(v, "the metadata format is v08"),
             // The resource is still being configured, or is being taken down.
             Mode::InForce if self.conns.is_empty() && !self.is_primary() || self.down.is_some() => {}
-            _ if !self.options_allow_roster() => self.dissolve_roster(v, "the options rule it out"),
+            _ if !self.options_allow_roster() => self.dissolve_roster(v, "the configured options do not allow it"),
             Mode::Founding { .. } if !self.is_whole_for_roster(v) => {
-                self.dissolve_roster(v, "its founding was interrupted");
+                self.dissolve_roster(v, "roster creation was interrupted");
             }
             Mode::Founding { since, .. } => {
                 let stored = self.stored_voter(v).0.is_some();
@@ -194,7 +194,7 @@ impl Core {
                     let retry = self.now + FOUNDING_RETRY;
                     self.update_agreement(v, |a| a.unready_until = retry);
                 } else if self.has_come(v, since + FOUNDING_TIMEOUT) {
-                    self.dissolve_roster(v, "its founding has timed out");
+                    self.dissolve_roster(v, "roster creation timed out");
                 }
             }
             Mode::InForce => {}

@@ -129,7 +129,7 @@ impl Core {
         if !blank && on_disk == Some(Ledger::default()) {
             self.warn(
                 v,
-                "the roster's record on this disk is damaged: this node does not vote until it is readmitted",
+                "the roster record on this disk is damaged: this node will not vote until it is readmitted",
             );
         }
         let in_file = self.vote(v).map(|vote| (vote.ledger, vote.stored));
@@ -283,7 +283,7 @@ impl Core {
             file.changes.stored = change;
             self.write_state_file(v);
         } else if !failed_before {
-            self.error(v, "cannot write the state file: this node does not vote until that succeeds");
+            self.error(v, "cannot write the state file: this node will not vote until the write succeeds");
         }
         self.roster_due(v);
     }

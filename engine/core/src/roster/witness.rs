@@ -13,7 +13,7 @@ const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a state file is rewritten only for the serials of others.
 const FILE_INTERVAL: Duration = Duration::from_secs(60);
 /// Begins the log line of a node that finds itself restored.
-pub const RESTORED: &str = "this node's disk or state file is older than its peers remember";
+pub const RESTORED: &str = "this node's disk or state file is older than the version its peers last saw";
 
 /// What a node knows of serials.
 #[derive(Clone, Debug, Default)]
@@ -83,7 +83,7 @@ impl Core {
         vote.disk_serial = serial;
         vote.stored = Ledger { serial: vote.stored.serial, ..ledger };
         if ledger.restored {
-            self.warn(v, format!("{RESTORED}: it does not vote or serve until they have readmitted it"));
+            self.warn(v, format!("{RESTORED}: this node will not vote or serve data until they readmit it"));
         }
         self.reincarnate(v);
         if on_disk && !self.devs.get(&v).is_some_and(Device::is_blank) {

@@ -284,7 +284,7 @@ impl Work<'_, '_> {
             && (came_back(me, peer) || awaited);
         if early {
             self.out.awaited = awaited;
-            self.log("The survivor of a crashed Primary is not UpToDate yet; comparing later");
+            self.log("The node that survived the Primary's crash is not UpToDate yet; deferring the UUID comparison");
             return Err(Action::Retry);
         }
         Ok(())
@@ -331,7 +331,7 @@ impl Work<'_, '_> {
         let resynced = (self.c.me.flags | self.c.peer.flags).contains(UuidFlags::SYNC_TARGET);
         let waits = self.rules.follows(Rule::NoSplitBrainDuringResync);
         if waits && resynced {
-            self.log("One side is being resynced from a third node; comparing later");
+            self.log("One side is being resynced from a third node; deferring the UUID comparison");
             return Err(Action::Retry);
         }
         self.out.handlers.push("initial-split-brain");

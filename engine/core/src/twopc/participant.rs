@@ -37,7 +37,7 @@ impl Core {
         if through_third && self.transaction.as_ref().is_some_and(leaves) {
             self.ping(initiator);
         } else if through_third && self.st.connected(initiator) && !self.speaks_84(initiator) {
-            let why = "the peer has ended the connection; a third node says so";
+            let why = "the peer closed the connection, according to a third node";
             self.drop_link(initiator, ConnState::NetworkFailure, why);
         }
         if !self.has_room_for(from, volume, initiator, r.tid) {

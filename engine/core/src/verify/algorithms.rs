@@ -64,10 +64,10 @@ impl Core {
             }
             self.use_digests(n);
         } else if csums.ok() != Some(c.net.csums_alg) {
-            let why = "incompatible csums-alg settings; make them equal on both nodes";
+            let why = "incompatible csums-alg settings; they must match on both nodes";
             self.veto_all(n, Veto::Disconnect, why);
         } else if changed && verify.ok() != Some(c.net.verify_alg) {
-            self.warn(n, "Different verify-alg settings: online verify needs the same on both nodes");
+            self.warn(n, "Different verify-alg settings: online verify requires the same algorithm on both nodes");
         }
     }
 

@@ -109,7 +109,7 @@ impl Core {
     /// VerifyT: a question.
     pub(crate) fn got_verify_request(&mut self, n: NodeId, v: VolumeNr, r: &DagtagReq) {
         if !self.inside(v, r.sector, r.blksize) || r.blksize > BIO_SIZE_MAX {
-            return self.drop_link(n, ConnState::ProtocolError, "verify request outside of the device");
+            return self.drop_link(n, ConnState::ProtocolError, "verify request out of range");
         }
         let answers = self.st.repl(n, v) == ReplState::VerifyT && self.st.disk(v) >= DiskState::Inconsistent;
         let Some(run) = self.run(n, v).filter(|_| answers) else {
@@ -138,7 +138,7 @@ impl Core {
     /// VerifyS: an answer.
     pub(crate) fn got_verify_reply(&mut self, n: NodeId, v: VolumeNr, r: &DagtagReq, digest: &Bytes) {
         if !self.inside(v, r.sector, r.blksize) {
-            return self.drop_link(n, ConnState::ProtocolError, "verify reply outside of the device");
+            return self.drop_link(n, ConnState::ProtocolError, "verify reply out of range");
         }
         let is_it = |b: &&mut Block| b.id == r.block_id && b.bytes() == r.blksize && b.phase == Phase::Asked;
         let Some(b) = self.block(n, v, r.sector).filter(is_it) else {
@@ -284,7 +284,7 @@ impl Core {
     /// VerifyT: a result, as either packet says it. It counts also when the verify has ended here.
     pub(crate) fn got_verify_result(&mut self, n: NodeId, v: VolumeNr, sector: u64, len: u32, number: u64) {
         if !self.inside(v, sector, len) {
-            return self.drop_link(n, ConnState::ProtocolError, "verify result outside of the device");
+            return self.drop_link(n, ConnState::ProtocolError, "verify result out of range");
         }
         let all = [Verdict::Equal, Verdict::Different];
         let is = |verdict: &Verdict| {

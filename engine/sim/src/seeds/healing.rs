@@ -15,8 +15,8 @@ use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 /// Longest time until a healed cluster is whole again.
 const HEAL_NS: u64 = 400 * SECOND;
 
-/// How long a healed cluster may stay apart before somebody looks after it.
-const PATIENCE_NS: u64 = 60 * SECOND;
+/// How long a healed cluster may stay apart before the simulated administrator intervenes.
+const INTERVENTION_TIMEOUT_NS: u64 = 60 * SECOND;
 
 impl Run<'_> {
     pub(super) fn heal_links(&mut self) {
@@ -50,7 +50,7 @@ impl Run<'_> {
         }
         self.resume_resyncs();
         let end = self.w.now + HEAL_NS;
-        let mut patience = self.w.now + PATIENCE_NS;
+        let mut intervene_at = self.w.now + INTERVENTION_TIMEOUT_NS;
         if self.w.nodes.iter().any(|n| n.config.kernel) {
             // Bits that a kernel leaves alone are resynced after a while.
             self.w.run_for(20 * SECOND);
@@ -103,8 +103,8 @@ impl Run<'_> {
                     self.give_up(*n);
                 }
             }
-            if self.w.now >= patience {
-                patience = self.w.now + PATIENCE_NS;
+            if self.w.now >= intervene_at {
+                intervene_at = self.w.now + INTERVENTION_TIMEOUT_NS;
                 self.choose_a_side();
                 self.demote_kernels_without_data();
                 self.demote_whom_others_wait_for();

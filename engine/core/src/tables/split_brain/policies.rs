@@ -34,7 +34,7 @@ impl Work<'_, '_> {
             (AfterSb::DiscardOlderPrimary, (false, true)) => Some(Direction::Source),
             (AfterSb::DiscardOlderPrimary, (true, false)) => Some(Direction::Target),
             (AfterSb::DiscardYoungerPrimary | AfterSb::DiscardOlderPrimary, _) => {
-                self.log(format!("{policy} found no decision, going on with discard-zero-changes"));
+                self.log(format!("{policy} did not reach a decision, falling back to discard-zero-changes"));
                 self.zero_changes().or_else(|| Some(self.least_changes()))
             }
             (AfterSb::DiscardZeroChanges, _) => self.zero_changes(),
