@@ -77,7 +77,8 @@ impl Engine {
                     self.ring.push(Token::Digests, Op::Poll { fd: Rc::clone(&worker.fd) });
                     self.digests.worker = Some(worker);
                 }
-                Err(e) => tracing::warn!("{}: no thread for digests, the loop does them: {e}", self.name),
+                Err(e) => tracing::warn!(
+                    "{}: cannot start the digest thread; computing digests in the event loop: {e}", self.name),
             }
         }
         let batch = std::mem::take(&mut self.digests.queued);

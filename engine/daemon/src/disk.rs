@@ -35,7 +35,7 @@ use std::time::Duration;
 const MEMORY_ALIGN: usize = 512;
 
 /// How long the loop waits for the first blocks of a disk at most.
-const LOOK_MAX: Duration = Duration::from_millis(50);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A volume's backing device and where its metadata is.
 #[derive(Debug)]
@@ -138,14 +138,14 @@ pub fn open(
         let same = std::fs::metadata(path)
             .is_ok_and(|f| data.number == if data.is_block { (f.rdev(), 0) } else { (f.dev(), f.ino()) });
         if same {
-            let why = format!("{meta_disk} is the backing device itself; use 'internal' for that.");
+            let why = format!("{meta_disk} is the backing device itself; use 'internal' instead.");
             return Err(refuse(code::MD_IDX_INVALID, why));
         }
         Some(Device::open(path, claim, &META, pool)?)
     };
     let device = meta.as_ref().unwrap_or(&data);
     if md_offset(kind, device.bytes.get()).is_none() {
-        let why = format!("{meta_disk} has only {} bytes.", device.bytes.get());
+        let why = format!("{meta_disk} is too small: only {} bytes.", device.bytes.get());
         return Err(refuse(code::MD_DISK_TOO_SMALL, why));
     }
     let data_sectors = (!kind.is_internal()).then_some(data.bytes.get() / SECTOR_SIZE);
@@ -171,7 +171,7 @@ pub fn open(
         newer: None,
     };
     if !data.direct {
-        tracing::warn!("{disk} has no direct I/O here; the page cache is used, and flushed when it must be");
+        tracing::warn!("{disk} does not support direct I/O; using the page cache and flushing it as needed");
     }
     Ok(Opened { data, meta, unmap, core: Box::new(core) })
 }
@@ -267,12 +267,12 @@ impl Backing {
     }
 
     /// The block size that the content of the disk was made for. `None` if the content does not tell, or if the disk
-    /// takes longer than [`LOOK_MAX`], for which the loop waits.
+    /// takes longer than [`PROBE_TIMEOUT`], for which the loop waits.
     pub fn made_for(&self) -> Option<u32> {
         let (blocks, (found, wanted)) = (Arc::clone(&self.blocks), std::sync::mpsc::channel());
         let look = move || drop(found.send(blocks.read(0, content::START)));
         std::thread::Builder::new().name("content".into()).spawn(look).ok()?;
-        content::block_of(&wanted.recv_timeout(LOOK_MAX).ok()?.ok()?)
+        content::block_of(&wanted.recv_timeout(PROBE_TIMEOUT).ok()?.ok()?)
     }
 
     /// How large the devices are now.
@@ -394,20 +394,20 @@ impl Job {
         match (kind, op) {
             (kind @ JobKind::Read { .. }, op @ Op::Read { .. }) => read_more(id, backing, kind, op, count),
             (JobKind::Write { fua }, Op::Write { fd, pos, data, dsync }) => match rest(&data, count) {
-                Rest::None => {
+                Remainder::None => {
                     backing.touched();
                     Outcome::Done(id, Ok(Bytes::new()))
                 }
-                Rest::Stuck => Outcome::Done(id, Err(IoError)),
-                Rest::Some(left) => {
+                Remainder::Stuck => Outcome::Done(id, Err(IoError)),
+                Remainder::Some(left) => {
                     let op = Op::Write { fd, pos: pos + count as u64, data: left, dsync };
                     Outcome::More(Self { id, backing, kind: JobKind::Write { fua } }, op)
                 }
             },
             (JobKind::MetaWrite, Op::Write { fd, pos, data, dsync }) => match rest(&data, count) {
-                Rest::None => Outcome::Done(id, Ok(Bytes::new())),
-                Rest::Stuck => Outcome::Done(id, Err(IoError)),
-                Rest::Some(left) => {
+                Remainder::None => Outcome::Done(id, Ok(Bytes::new())),
+                Remainder::Stuck => Outcome::Done(id, Err(IoError)),
+                Remainder::Some(left) => {
                     let op = Op::Write { fd, pos: pos + count as u64, data: left, dsync };
                     Outcome::More(Self { id, backing, kind: JobKind::MetaWrite }, op)
                 }
@@ -439,7 +439,7 @@ fn failed(id: IoId, backing: &Rc<Backing>, kind: JobKind, op: &Op, error: &io::E
         (_, Op::Write { pos, data, .. }) => format!("write of {} bytes at byte {pos}", data.len()),
         _ => "flush".to_owned(),
     };
-    tracing::error!("a {what} of the backing device failed: {error}");
+    tracing::error!("{what} failed on the backing device: {error}");
     Outcome::Done(id, Err(IoError))
 }
 
@@ -453,18 +453,18 @@ fn filled(id: IoId, backing: &Rc<Backing>, sector: u64, pages: &Pages, result: i
     Outcome::More(job, op)
 }
 
-enum Rest {
+enum Remainder {
     None,
     Some(Bytes),
     Stuck,
 }
 
 /// What of `data` remains after `count` bytes. Direct I/O continues on block borders only.
-fn rest(data: &Bytes, count: usize) -> Rest {
+fn rest(data: &Bytes, count: usize) -> Remainder {
     match count {
-        n if n >= data.len() => Rest::None,
-        n if n == 0 || !n.is_multiple_of(512) => Rest::Stuck,
-        n => Rest::Some(data.slice(n..)),
+        n if n >= data.len() => Remainder::None,
+        n if n == 0 || !n.is_multiple_of(512) => Remainder::Stuck,
+        n => Remainder::Some(data.slice(n..)),
     }
 }
 
@@ -477,7 +477,7 @@ fn read_more(id: IoId, backing: Rc<Backing>, kind: JobKind, op: Op, count: usize
         return Outcome::Done(id, Ok(buf.freeze().slice(*skip..skip + len)));
     }
     if count == 0 || !count.is_multiple_of(512) {
-        tracing::error!("a read at byte {pos} of the backing device ended early; was it shortened?");
+        tracing::error!("short read at byte {pos} of the backing device; has the device shrunk?");
         return Outcome::Done(id, Err(IoError));
     }
     let op = Op::Read { fd, pos: pos + count as u64, buf, start: reached };

@@ -15,9 +15,9 @@ use crate::disk::{Backing, Job, Outcome};
 use crate::flow::Flow;
 use crate::front::Front;
 use crate::front::nbd::Socket;
-use crate::front::takeover::Sought;
+use crate::front::takeover::OrphanSlot;
 use crate::handlers::Handlers;
-use crate::history::Past;
+use crate::history::HistoryState;
 use crate::net::peers::Net;
 use crate::net::{Agreed, LinkId};
 use crate::obstacles::Failures;
@@ -97,7 +97,7 @@ pub enum Token {
     /// What is to carry devices is known.
     Carrier(Arc<OnceLock<BackendKind>>),
     /// It is known whether a dead engine left a device for a volume that waits.
-    OrphanSought(VolumeNr, Sought),
+    OrphanSought(VolumeNr, OrphanSlot),
     /// Whether somebody uses the device that a dead engine left for a volume.
     OrphanUsed(VolumeNr),
     /// What a file has allocated is known.
@@ -164,7 +164,7 @@ pub struct Engine {
     /// The program that takes this engine's place.
     pub(crate) successor: Option<String>,
     pub(crate) record: Record,
-    pub(crate) past: Past,
+    pub(crate) past: HistoryState,
     /// `None` if the roster is not enabled.
     pub(crate) votes: Option<VoteFile<IoId>>,
     pub(crate) failures: Failures,
@@ -215,7 +215,7 @@ impl Engine {
             exit: false,
             successor: None,
             record: Record::default(),
-            past: Past::of(name),
+            past: HistoryState::of(name),
             votes: None,
             failures: Failures::default(),
             resync_order: ResyncOrder::default(),
@@ -401,7 +401,7 @@ impl Engine {
     fn signalled(&mut self) {
         self.ring.push(Token::Signal, Op::Poll { fd: Rc::clone(&self.signal) });
         while let Some(signal) = sys::take_signal(self.signal.as_fd()) {
-            tracing::info!("signal {signal}: taking the resource down, once nobody uses it");
+            tracing::info!("signal {signal}: taking the resource down once it is no longer in use");
             self.end_again = Some(self.now() + END_INTERVAL);
             self.terminate();
         }

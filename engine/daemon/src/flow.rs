@@ -45,16 +45,16 @@ enum Stage {
 }
 
 /// How long the end of the resource waits for handlers, which may talk to this engine.
-const HANDLERS_MAX: Duration = Duration::from_secs(60);
+const HANDLERS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a demotion waits for the devices of a Secondary.
-const RETURN_MAX: Duration = Duration::from_secs(1);
+const SECONDARY_DEVICE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time between two looks for users of devices whose I/O is frozen.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Why a device that waits for this engine does not go on.
-const TOLD_SECONDARY: &str = "this node was told to be Secondary";
+const TOLD_SECONDARY: &str = "this node was explicitly demoted to Secondary";
 
 /// A core's refusal as clients see it.
 pub(crate) fn refusal(e: AdminError) -> Refusal {
@@ -144,7 +144,7 @@ impl Engine {
         if flow.look_at.is_some_and(|at| at > now) {
             return;
         }
-        flow.look_at = Some(now + LOOK_INTERVAL);
+        flow.look_at = Some(now + POLL_INTERVAL);
         let unused = |node: &Node| {
             node.state == NodeState::Detaching { force: false }
                 && node.export.in_use().is_ok_and(|users| users.is_empty())
@@ -209,7 +209,7 @@ impl Engine {
             .iter()
             .filter_map(|v| match self.nbd_openers(*v) {
                 0 => None,
-                n => Some(format!("Volume {v} is used by {n} NBD client(s).")),
+                n => Some(format!("Volume {v} is in use by {n} NBD client(s).")),
             })
             .collect();
         if !force && !used.is_empty() {
@@ -325,11 +325,11 @@ impl Engine {
         }
         self.admin(command, move |engine, result| match result {
             Ok(()) if down => {
-                let until = engine.now() + HANDLERS_MAX;
+                let until = engine.now() + HANDLERS_TIMEOUT;
                 engine.stage(Stage::Handlers { until });
             }
             Ok(()) => {
-                let until = engine.now() + RETURN_MAX;
+                let until = engine.now() + SECONDARY_DEVICE_TIMEOUT;
                 engine.stage(Stage::Return { until });
             }
             Err(e) => {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// A handler that runs longer is killed, which decides nothing: I/O that is frozen for fence-peer stays frozen.
 /// Fencing through a cluster can take minutes.
-const RUN_TIME_MAX: Duration = Duration::from_secs(600);
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(600);
 /// Handlers at a time.
 const RUNNING_MAX: usize = 64;
 
@@ -56,7 +56,8 @@ impl Engine {
         let Some(text) = self.local.handlers.get(call.name).cloned() else {
             if call.name == "fence-peer" {
                 tracing::error!(
-                    "{}: fencing is configured, but no handler fence-peer: set one in the section 'handlers'",
+                    "{}: fencing is configured, but there is no fence-peer handler; set one in the \
+                     'handlers' section",
                     self.name
                 );
             }
@@ -68,7 +69,7 @@ impl Engine {
             return;
         };
         if self.handlers.running.len() >= RUNNING_MAX {
-            tracing::error!("{}: too many handlers run; {} is not started", self.name, call.name);
+            tracing::error!("{}: too many handlers are running; not starting {}", self.name, call.name);
             self.inbox.push_back(Input::HandlerDone { id, exit: None });
             return;
         }
@@ -89,13 +90,13 @@ impl Engine {
             Ok((child, fd)) => {
                 let fd: Fd = fd;
                 let key = self.id();
-                let until = self.now() + RUN_TIME_MAX;
+                let until = self.now() + HANDLER_TIMEOUT;
                 self.ring.push(Token::Handler(key), Op::Poll { fd });
                 let run = Run { id, name: call.name, call: call.clone(), child, until };
                 self.handlers.running.insert(key, run);
             }
             Err(e) => {
-                tracing::error!("{}: handler {} cannot be started: {e}", self.name, call.name);
+                tracing::error!("{}: cannot start handler {}: {e}", self.name, call.name);
                 self.inbox.push_back(Input::HandlerDone { id, exit: None });
             }
         }
@@ -113,7 +114,7 @@ impl Engine {
             (Some(code), _) => tracing::info!("{}: helper command: {} exit code {code}", self.name, run.name),
             (None, Some(status)) => tracing::warn!("{}: helper command: {}: {status}", self.name, run.name),
             (None, None) => {
-                tracing::warn!("{}: helper command: {}: its end is not known", self.name, run.name);
+                tracing::warn!("{}: helper command: {}: exit status unknown", self.name, run.name);
             }
         }
         self.publish_event(&self.helper_event(&run.call, HelperPhase::Response { status: raw }));
@@ -123,7 +124,7 @@ impl Engine {
     /// Kills what runs too long; its end is reported like any other.
     pub(crate) fn handler_timers(&mut self, now: Time) {
         for run in self.handlers.running.values_mut().filter(|r| r.until <= now) {
-            tracing::error!("handler {} ran for {} s and is killed", run.name, RUN_TIME_MAX.as_secs());
+            tracing::error!("handler {} timed out after {} s; killing it", run.name, HANDLER_TIMEOUT.as_secs());
             sys::kill_group(run.child.id());
             run.until = now + Duration::from_secs(60);
         }

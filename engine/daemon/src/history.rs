@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// At boot hundreds of engines find their peers, and have other things to do.
-const LATER: Duration = Duration::from_secs(10);
+const WRITE_DELAY: Duration = Duration::from_secs(10);
 
-/// What this engine remembers.
+/// This engine's event history.
 #[derive(Debug, Default)]
-pub(crate) struct Past {
+pub(crate) struct HistoryState {
     pub(crate) history: History,
     /// The ends of verifies that are remembered already, by peer and volume.
     verifies: BTreeMap<(i32, u16), Time>,
@@ -26,7 +26,7 @@ fn seconds_now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-impl Past {
+impl HistoryState {
     /// What the last engine of a resource left. Without a file, or with one that cannot be read, nothing is remembered.
     pub(crate) fn of(resource: &str) -> Self {
         let history = History::read(&history_of(resource)).unwrap_or_default().after_a_restart(seconds_now());
@@ -45,7 +45,7 @@ impl Past {
 
     fn lacks(&mut self, urgency: Urgency, now: Time) {
         if urgency > self.due.map_or(Urgency::None, |(urgency, _)| urgency) {
-            self.due = Some((urgency, if urgency == Urgency::Now { now } else { now + LATER }));
+            self.due = Some((urgency, if urgency == Urgency::Now { now } else { now + WRITE_DELAY }));
         }
     }
 }
@@ -66,7 +66,7 @@ impl Engine {
                 (self.name.clone(), history_of(&self.name), self.past.history.clone());
             let written = Op::call(move || {
                 if let Err(e) = history.write(&path, urgency == Urgency::Now) {
-                    tracing::warn!("{name}: what happened is not remembered: {}: {e}", path.display());
+                    tracing::warn!("{name}: cannot write history file {}: {e}", path.display());
                 }
                 Ok(0)
             });

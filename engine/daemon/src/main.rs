@@ -62,8 +62,8 @@ fn parse(arguments: &[String]) -> Call {
     };
     match words.as_slice() {
         ["--help" | "-h"] => Call::Print(format!(
-            "{USAGE}\n\nRuns the replication engine of RESOURCE; drbdadm starts it.\n\n  --resume  go on with what an \
-             engine that was killed or replaced left of it"
+            "{USAGE}\n\nRun the replication engine for RESOURCE. Normally started by drbdadm.\n\n  \
+             --resume  take over the resource from an engine that was killed or replaced"
         )),
         ["--version"] => Call::Print(format!("palisaded {}", env!("CARGO_PKG_VERSION"))),
         [replace::READS_RECORD, path] => Call::Read(path.into()),
@@ -114,7 +114,7 @@ fn serve(name: &str, resumes: bool) -> ExitCode {
             return ExitCode::from(ENGINE_TAKEN);
         }
         Err(e) => {
-            tracing::error!("{} cannot be used: {e}", runtime.display());
+            tracing::error!("cannot use runtime directory {}: {e}", runtime.display());
             return ExitCode::FAILURE;
         }
     };
@@ -134,7 +134,7 @@ fn serve(name: &str, resumes: bool) -> ExitCode {
             replace::go_on_as(&program, &resource)
         }
         Err(e) => {
-            tracing::error!("the engine of resource {name} cannot go on: {e}");
+            tracing::error!("the engine for resource {name} failed: {e}");
             ExitCode::FAILURE
         }
     }

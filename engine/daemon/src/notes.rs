@@ -15,7 +15,7 @@ impl Engine {
             return;
         };
         if let Err(e) = remember_location(volume.minor, &local.disk, end) {
-            tracing::warn!("{}/{vnr}: it cannot be noted where the metadata is: {e}", self.name);
+            tracing::warn!("{}/{vnr}: cannot record the metadata location: {e}", self.name);
         }
     }
 
@@ -24,8 +24,8 @@ impl Engine {
         let Some(volume) = self.local.volumes.get(&vnr.0) else { return };
         if let Err(e) = Newer::write(volume.minor, newer) {
             tracing::warn!(
-                "{}/{vnr}: it cannot be noted that another node has newer data; do not restart this one before it has \
-                 them: {e}",
+                "{}/{vnr}: cannot record that another node has newer data: {e}; do not restart this node \
+                 until it has resynced",
                 self.name
             );
         }

@@ -27,13 +27,13 @@ pub(crate) fn is_resource_name(name: &str) -> bool {
 /// Keeps the process alive and able to write under memory pressure, as far as it is allowed to.
 pub(crate) fn harden() {
     if let Err(e) = palisade_export::set_io_flusher() {
-        tracing::debug!("PR_SET_IO_FLUSHER is not possible: {e}");
+        tracing::debug!("cannot set PR_SET_IO_FLUSHER: {e}");
     }
     if let Err(e) = sys::lock_memory() {
-        tracing::debug!("memory cannot be locked: {e}");
+        tracing::debug!("cannot lock memory: {e}");
     }
     if let Err(e) = std::fs::write("/proc/self/oom_score_adj", "-900") {
-        tracing::debug!("the OOM score cannot be lowered: {e}");
+        tracing::debug!("cannot lower the OOM score: {e}");
     }
 }
 

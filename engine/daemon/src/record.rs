@@ -36,16 +36,16 @@ impl Engine {
             Ok((Some(record), resumes)) => {
                 self.front.takeover.follows(&record);
                 if resumes {
-                    tracing::info!("{}: goes on where another engine ended", self.name);
+                    tracing::info!("{}: resuming from the previous engine's state", self.name);
                     self.record.left = record.commands.into();
                     self.record.resumes = true;
                 }
             }
             Ok((None, _)) => {}
-            Err(e) => tracing::error!("{}: what another engine left is lost: {e}", self.name),
+            Err(e) => tracing::error!("{}: cannot read the previous engine's state file: {e}", self.name),
         }
         if let Err(e) = EngineRecord::remove(&aside) {
-            tracing::warn!("{}: {} stays: {e}", self.name, aside.display());
+            tracing::warn!("{}: cannot remove {}: {e}", self.name, aside.display());
         }
     }
 
@@ -72,7 +72,7 @@ impl Engine {
     /// The metadata of a disk of the record is as an attach wants it, or not.
     pub(crate) fn log_applied(&mut self, attach: Command, result: &io::Result<u32>) {
         if let Err(e) = result {
-            tracing::error!("{}: the activity log of a disk cannot be applied: {e}", self.name);
+            tracing::error!("{}: cannot apply the activity log: {e}", self.name);
         }
         self.command(ReplyTo::RECORD, attach);
     }
@@ -81,7 +81,8 @@ impl Engine {
     pub(crate) fn resumed(&mut self, reply: &Reply) {
         self.record.busy = false;
         if let Reply::Refused(refused) = reply {
-            tracing::error!("{}: not as it was: {} {}", self.name, refused.text, refused.info.join(" "));
+            tracing::error!(
+                "{}: cannot restore part of the configuration: {} {}", self.name, refused.text, refused.info.join(" "));
         }
     }
 
@@ -91,7 +92,8 @@ impl Engine {
             return;
         }
         if let Err(e) = self.write_record(false) {
-            tracing::warn!("{}: another engine could not go on with this resource: {e}", self.name);
+            tracing::warn!(
+                "{}: cannot write the state file that a new engine needs to resume this resource: {e}", self.name);
         }
     }
 
@@ -110,7 +112,7 @@ impl Engine {
     pub(crate) fn drop_record(&mut self) {
         self.record.written = None;
         if let Err(e) = EngineRecord::remove(&EngineRecord::path(self.control.path())) {
-            tracing::warn!("{}: the record of this engine stays: {e}", self.name);
+            tracing::warn!("{}: cannot remove the engine's state file: {e}", self.name);
         }
     }
 

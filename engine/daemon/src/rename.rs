@@ -30,20 +30,20 @@ impl Engine {
     pub(crate) fn rename(&mut self, to: ReplyTo, new: &str) -> Result<(), Refusal> {
         let refuse = |code, why: String| Refusal::new(code).with_info(why);
         if !process::is_resource_name(new) {
-            return Err(refuse(code::INVALID_REQUEST, format!("'{new}' cannot be the name of a resource.")));
+            return Err(refuse(code::INVALID_REQUEST, format!("Invalid resource name '{new}'.")));
         }
         if new == self.name {
             self.reply(to, Reply::done());
             return Ok(());
         }
         let claimed = process::claim(&self.runtime, new)
-            .map_err(|e| refuse(code::INVALID_REQUEST, format!("The name {new} cannot be taken: {e}.")))?;
+            .map_err(|e| refuse(code::INVALID_REQUEST, format!("Cannot lock resource name {new}: {e}.")))?;
         let Some(lock) = claimed else {
             return Err(refuse(code::ALREADY_EXISTS, format!("Another engine serves resource {new}.")));
         };
         self.drop_record();
         self.control_renamed(new)
-            .map_err(|e| refuse(code::INVALID_REQUEST, format!("The control socket cannot follow: {e}.")))?;
+            .map_err(|e| refuse(code::INVALID_REQUEST, format!("Cannot rename the control socket: {e}.")))?;
         let old = std::mem::replace(&mut self.name, new.to_owned());
         // The old name is free from here on.
         self.lock = lock;
@@ -68,7 +68,7 @@ fn move_link(old: &Path, new: &Path) {
     let Ok(node) = std::fs::read_link(old) else { return };
     let made = new.parent().map_or(Ok(()), std::fs::create_dir_all);
     if let Err(e) = made.and_then(|()| std::os::unix::fs::symlink(&node, new)) {
-        tracing::warn!("no link {}: {e}", new.display());
+        tracing::warn!("cannot create symlink {}: {e}", new.display());
     }
     let _ = std::fs::remove_file(old);
     // Fails, as it should, while another volume has a link in this folder.

@@ -30,7 +30,7 @@ impl Engine {
         }
         self.write_record(false).map_err(|e| {
             Refusal::new(code::NOT_SUPPORTED)
-                .with_info(format!("The configuration cannot be handed on: {e}."))
+                .with_info(format!("Cannot save the configuration for the new engine: {e}."))
         })?;
         let (path, record) = (program.clone(), EngineRecord::path(self.control.path()));
         let ask = Op::call(move || {
@@ -48,18 +48,18 @@ impl Engine {
         let why = match result {
             Ok(_) => self.irreplaceable(),
             Err(e) if e.kind() == io::ErrorKind::Unsupported => {
-                Some(format!("{program} cannot go on with the configuration of this engine."))
+                Some(format!("{program} cannot read the saved configuration of the running engine."))
             }
-            Err(e) => Some(format!("{program} cannot be started: {e}.")),
+            Err(e) => Some(format!("Cannot start {program}: {e}.")),
         };
         if let Some(why) = why {
             self.reply(to, Reply::Refused(Refusal::new(code::NOT_SUPPORTED).with_info(why)));
             return;
         }
         if let Err(e) = self.write_record(self.is_primary()) {
-            tracing::warn!("{}: what the next engine is told may be old: {e}", self.name);
+            tracing::warn!("{}: cannot update the state file, so the new engine may read stale state: {e}", self.name);
         }
-        tracing::info!("{}: {program} takes this engine's place", self.name);
+        tracing::info!("{}: replacing this engine with {program}", self.name);
         self.reply(to, Reply::done());
         self.successor = Some(program);
     }
@@ -67,10 +67,10 @@ impl Engine {
     /// Why this engine cannot be replaced now.
     fn irreplaceable(&self) -> Option<String> {
         if self.flow.is_some() || self.record.resumes || self.front.takeover.is_busy() {
-            return Some("A change of the role, or a takeover, is still running; try again after it.".into());
+            return Some("A role change or takeover is in progress; retry when it finishes.".into());
         }
         if !self.handlers.is_idle() {
-            return Some("A handler is still running; try again after it.".into());
+            return Some("A handler is still running; retry when it finishes.".into());
         }
         let volumes = || self.local.volumes.iter().map(|(nr, volume)| (VolumeNr(*nr), volume));
         for (vnr, volume) in volumes() {
@@ -78,7 +78,7 @@ impl Engine {
                 0 => {}
                 n => {
                     return Some(format!(
-                        "Volume {vnr} is used by {n} NBD client(s), which would be cut off."
+                        "Volume {vnr} is in use by {n} NBD client(s), which would be disconnected."
                     ));
                 }
             }
@@ -89,18 +89,19 @@ impl Engine {
             }
             let Some(node) = node else {
                 return Some(format!(
-                    "This node is Primary, and volume {vnr} has no device that could wait."
+                    "This node is Primary, and volume {vnr} has no device that can hold I/O during the \
+                     restart."
                 ));
             };
             if !node.export.kind().outlives() {
                 let kind = node.export.kind();
                 return Some(format!(
-                    "The device of volume {vnr} goes through {kind}, and ends with its engine. Stop what uses it, make \
-                     the node Secondary and restart the engine."
+                    "The device of volume {vnr} uses {kind} and cannot survive an engine restart. Stop \
+                     the applications using it, demote the node and restart the engine."
                 ));
             }
             if !self.is_primary() {
-                return Some(format!("The device of volume {vnr} is read on this Secondary."));
+                return Some(format!("The device of volume {vnr} is open for reading on this Secondary."));
             }
             if volume.backing.is_none() {
                 return Some(format!(
@@ -125,14 +126,15 @@ impl Engine {
             for vnr in self.local.volumes.keys().map(|nr| VolumeNr(*nr)) {
                 if !state.conns.keys().any(|id| has_data(*id, vnr)) {
                     return Some(format!(
-                        "Node {primary} is Primary and has the data of volume {vnr} from here."
+                        "Node {primary} is Primary and depends on this node for the data of volume {vnr}."
                     ));
                 }
             }
             let missing = state.conns.keys().find(|id| !state.connected(**id));
             if let Some(missing) = missing.filter(|_| core.resource_config().quorum != QuorumOption::Off) {
                 return Some(format!(
-                    "Node {primary} is Primary and needs this node for its quorum, since node {missing} is away."
+                    "Node {primary} is Primary and needs this node for quorum, because node {missing} is \
+                     disconnected."
                 ));
             }
         }
@@ -150,13 +152,13 @@ pub(crate) fn go_on_as(program: &str, resource: &str) -> ! {
             // The next engine has to know where it may run without the option.
             let _ = processors::run_on(&[]);
             let error = Command::new(program).args([RESUME, &resource]).exec();
-            tracing::error!("{resource}: {} cannot take the engine's place: {error}", program.display());
+            tracing::error!("{resource}: cannot execute {} to replace the engine: {error}", program.display());
         }
         // Whoever starts engines that crash starts the next one.
         std::process::abort();
     });
     if let Err(error) = thread {
-        tracing::error!("no thread could be started for another engine: {error}");
+        tracing::error!("cannot start a thread to execute the new engine: {error}");
         std::process::abort();
     }
     loop {

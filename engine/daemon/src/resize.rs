@@ -24,7 +24,7 @@ impl Engine {
             return Ok(());
         };
         if al_stripe_size_kib.is_some_and(|kib| !kib.is_multiple_of(4)) {
-            let why = "The activity log has blocks of 4 KiB; 'al-stripe-size-kB' must be a multiple of 4.";
+            let why = "The activity log uses 4 KiB blocks; 'al-stripe-size-kB' must be a multiple of 4.";
             return Err(Refusal::new(code::INVALID_REQUEST).with_info(why));
         }
         let resize = Resize {
@@ -84,7 +84,7 @@ impl Engine {
         let found = self.backings.get(&vnr).and_then(|backing| match backing.measure() {
             Ok(found) => Some(found),
             Err(e) => {
-                tracing::error!("{}/{vnr}: the size of the backing device is not known: {e}", self.name);
+                tracing::error!("{}/{vnr}: cannot get the size of the backing device: {e}", self.name);
                 None
             }
         });

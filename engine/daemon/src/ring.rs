@@ -9,8 +9,8 @@
 
 #![allow(unsafe_code)]
 
+mod buffer_slots;
 mod busy;
-mod places;
 mod plain;
 mod threads;
 mod uring;
@@ -294,13 +294,13 @@ impl<T> Ring<T> {
         let way = match Uring::new(threads.bell()) {
             Ok(uring) => Way::Uring(Box::new(uring)),
             Err(e) if e.kind() == io::ErrorKind::Unsupported => {
-                tracing::info!("io_uring is not used ({e}): threads do the I/O, which costs some speed");
+                tracing::info!("not using io_uring ({e}); falling back to I/O threads, which is slower");
                 Way::Plain(Plain::default())
             }
             Err(e) => {
                 tracing::info!(
-                    "io_uring is not available here ({e}; see the setting kernel.io_uring_disabled, or the \
-                     container's seccomp profile): threads do the I/O, which costs some speed"
+                    "io_uring is not available ({e}; check the sysctl kernel.io_uring_disabled or the \
+                     container's seccomp profile); falling back to I/O threads, which is slower"
                 );
                 Way::Plain(Plain::default())
             }

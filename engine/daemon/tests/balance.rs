@@ -95,7 +95,7 @@ fn a_node_that_uses_one_path_is_told_of() {
     cluster.up(1);
     for node in 0..2 {
         until("a word about the paths", || {
-            cluster.nodes[node].log().contains("set 'load-balance-paths' and 'transport' alike").then_some(())
+            cluster.nodes[node].log().contains("the same 'load-balance-paths' and 'transport'").then_some(())
         });
         assert_ne!(cluster.nodes[node].connection(1 - node).connection_state.as_str(), "Connected");
     }
@@ -154,7 +154,8 @@ fn a_kernel_that_can_corrupt_data_is_refused_by_name() {
     assert_eq!(said[8..14], [0x83, 0x74, 0x02, 0x67, 0xff, 0xfe], "{said:x?}");
     begins(123);
     until("a refusal", || {
-        cluster.nodes[0].log().contains("speaks protocol 123, and before 124").then_some(())
+        let log = cluster.nodes[0].log();
+        (log.contains("uses protocol version 123,") && log.contains("older than version 124")).then_some(())
     });
     until("nobody is called any more", || {
         (cluster.nodes[0].connection(1).connection_state.as_str() == "StandAlone").then_some(())

@@ -190,7 +190,7 @@ fn data_for_small_blocks_and_an_option_win_over_the_disk() {
         node.attach();
         node.ok(Command::Primary { force: true });
         assert_eq!(run("blockdev", &["--getss", &device]), "1024");
-        assert_eq!(node.log().contains("made for blocks of 1024 bytes"), given.is_none());
+        assert_eq!(node.log().contains("formatted for 1024-byte blocks"), given.is_none());
         run("mount", &[&device, mount.to_str().unwrap()]);
         std::fs::write(mount.join("file"), vec![7; 300_000]).unwrap();
         run("umount", &[mount.to_str().unwrap()]);

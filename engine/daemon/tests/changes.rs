@@ -65,7 +65,7 @@ fn addresses_of_one_link_name_their_interface() {
     }
     let (local, remote) = path("fe80::1%nowhere0");
     let refused = node.refused(Command::NewPath { peer_node_id: 1, local, remote });
-    assert!(refused.info[0].contains("no interface 'nowhere0'"), "{refused:?}");
+    assert!(refused.info[0].contains("no such interface 'nowhere0'"), "{refused:?}");
 }
 
 #[test]

@@ -313,7 +313,7 @@ fn a_device_fails_when_another_node_was_primary_meanwhile() {
     });
     cluster.nodes[0].spawn_resuming();
     user.write_all_at(&[3; BLOCK], 0).and_then(|()| user.sync_all()).unwrap_err();
-    assert_eq!(cluster.nodes[0].log().contains("has gone on without this one"), waits);
+    assert_eq!(cluster.nodes[0].log().contains("has newer data. Its I/O will fail"), waits);
     drop(user);
     cluster.connected();
     cluster.in_sync();

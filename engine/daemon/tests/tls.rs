@@ -128,7 +128,7 @@ fn one_side_without_tls_is_told_on_both_and_connects_when_it_follows() {
         Command::NetOptions { peer_node_id: 0, options, set_defaults: false }
     };
     let Reply::Ok { warnings, .. } = cluster.nodes[1].call(tls("no")) else { panic!("refused") };
-    assert!(warnings[0].contains("connected the next time"), "{warnings:?}");
+    assert!(warnings[0].contains("the next time the peer connects"), "{warnings:?}");
     assert_eq!(cluster.nodes[1].connection(0).tls, Some(true), "the present one goes on");
     cluster.nodes[1].ok(Command::Disconnect { peer_node_id: 0, force: false });
     // It was told to leave: the other one has to look for it again.
@@ -137,7 +137,7 @@ fn one_side_without_tls_is_told_on_both_and_connects_when_it_follows() {
         cluster.nodes[0].connect(1);
     }
     trouble(&mut cluster, 0, 1, "n1 does not encrypt the connection");
-    trouble(&mut cluster, 1, 0, "n0 encrypts the connection, and this node does not");
+    trouble(&mut cluster, 1, 0, "n0 uses TLS, but this node does not");
     // What somebody has to mend is not tried without a pause.
     let tried = || cluster.nodes[1].log().matches("conn( Unconnected -> Connecting )").count();
     let (before, begun) = (tried(), Instant::now());
@@ -167,7 +167,7 @@ fn a_silent_caller_is_left_in_time() {
     let mut data = TcpStream::from(data);
     data.set_nonblocking(false).unwrap();
     data.write_all(b"\x83\x74\x02\x67\xff\xf2\0\0").unwrap();
-    trouble(&mut cluster, 0, 1, "the TLS handshake with n1 did not come to its end within 1 s");
+    trouble(&mut cluster, 0, 1, "the TLS handshake with n1 timed out after 1 s");
     drop((listener, control, data));
     cluster.up(1);
     cluster.connected();

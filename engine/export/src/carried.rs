@@ -31,7 +31,7 @@ pub fn open_device(kind: BackendKind, pool: BufferPool) -> io::Result<Box<dyn De
 
 /// From a backend's threads to the engine's loop.
 #[derive(Debug)]
-pub(crate) enum Note<A> {
+pub(crate) enum Notification<A> {
     Request(BlockRequest),
     /// Perhaps the kernel let go of the device.
     Released,
@@ -64,12 +64,12 @@ pub(crate) trait Carrier: Send + Sized + 'static {
     fn start(
         params: &DeviceParams,
         pool: &BufferPool,
-        notes: &Sender<Note<Self::Attachment>>,
+        notes: &Sender<Notification<Self::Attachment>>,
     ) -> Result<Self, DeviceError>;
 
     /// Makes the kernel give the device of a dead engine to the next data path; may wait.
     fn reclaim(_orphan: &Orphan) -> Result<(), DeviceError> {
-        Err(DeviceError::Busy("it has ended with its engine"))
+        Err(DeviceError::Busy("it did not survive its engine"))
     }
 
     /// Takes from the kernel what a dead process left for this minor.
@@ -138,8 +138,8 @@ enum Job {
 /// The engine's side of one device.
 struct Carried<C: Carrier> {
     pool: BufferPool,
-    sender: Sender<Note<C::Attachment>>,
-    notes: Receiver<Note<C::Attachment>>,
+    sender: Sender<Notification<C::Attachment>>,
+    notes: Receiver<Notification<C::Attachment>>,
     params: Option<DeviceParams>,
     carrier: Option<C>,
     /// Brings the data path that is being started.
@@ -173,7 +173,7 @@ impl<C: Carrier> Carried<C> {
     }
 
     fn refuse(&self, event: DeviceEvent) {
-        self.sender.send(Note::Refused(event));
+        self.sender.send(Notification::Refused(event));
     }
 
     /// Runs something that may wait for the device on a thread of its own, which holds no descriptor
@@ -182,12 +182,12 @@ impl<C: Carrier> Carried<C> {
         &mut self,
         job: Job,
         work: Work<R>,
-        note: impl Fn(Result<R, DeviceError>) -> Note<C::Attachment> + Copy + Send + 'static,
+        note: impl Fn(Result<R, DeviceError>) -> Notification<C::Attachment> + Copy + Send + 'static,
     ) {
         let sender = self.sender.clone();
         let Work { mut keep, run } = work;
         keep.push(sender.event_fd().as_raw_fd());
-        let fail = system("preparing a thread for the device", "raise the limits of the process");
+        let fail = system("preparing a thread for the device", "raise the process's resource limits");
         let spawned = std::thread::Builder::new().name("device".into()).spawn(move || {
             let result = match sys::isolate_descriptors(&keep) {
                 Ok(()) => run(),
@@ -197,7 +197,7 @@ impl<C: Carrier> Carried<C> {
         });
         self.job = Some(job);
         if let Err(error) = spawned {
-            let fail = system("starting a thread for the device", "raise the limits of the process");
+            let fail = system("starting a thread for the device", "raise the process's resource limits");
             self.sender.send(note(Err(fail(error))));
         }
     }
@@ -211,7 +211,7 @@ impl<C: Carrier> Carried<C> {
         let (Some(carrier), Some(attachment), Some(params), None) =
             (&self.carrier, &self.attachment, &mut self.params, self.job)
         else {
-            let error = DeviceError::Busy("it is not attached, or another operation runs");
+            let error = DeviceError::Busy("it is not attached, or another operation is in progress");
             return self.refuse(DeviceEvent::Resized(Err(error)));
         };
         let mut wanted = params.clone();
@@ -221,7 +221,7 @@ impl<C: Carrier> Carried<C> {
         }
         let work = work(carrier, attachment, wanted.size);
         *params = wanted;
-        self.run(Job::Resize, work, Note::Resized);
+        self.run(Job::Resize, work, Notification::Resized);
     }
 
     /// Starts the data path, on a thread: the kernel's driver may take its time, or never answer. The descriptors are for
@@ -240,12 +240,12 @@ impl<C: Carrier> Carried<C> {
                     drop(carrier.stop());
                 }
             });
-            sender.send(Note::Started(result));
+            sender.send(Notification::Started(result));
         });
         (self.starting, self.job) = (Some(starting), Some(Job::Attach));
         if let Err(error) = spawned {
-            let fail = system("starting a thread for the device", "raise the limits of the process");
-            self.sender.send(Note::Started(Err(fail(error))));
+            let fail = system("starting a thread for the device", "raise the process's resource limits");
+            self.sender.send(Notification::Started(Err(fail(error))));
         }
     }
 
@@ -255,7 +255,7 @@ impl<C: Carrier> Carried<C> {
         let (Some(params), Some(carrier)) = (&self.params, carrier) else { return };
         let work = carrier.attach(params);
         self.carrier = Some(carrier);
-        self.run(Job::Attach, work, Note::Attached);
+        self.run(Job::Attach, work, Notification::Attached);
         if self.force {
             self.stop();
         }
@@ -272,7 +272,7 @@ impl<C: Carrier> Carried<C> {
     fn begin_forced(&mut self) {
         let attachment = self.attachment.clone();
         let run = Box::new(move || attachment.map_or(Ok(()), |attachment| attachment.abandon()));
-        self.run(Job::Detach, Work { keep: Vec::new(), run }, Note::Detached);
+        self.run(Job::Detach, Work { keep: Vec::new(), run }, Notification::Detached);
     }
 
     fn after_job(&mut self) {
@@ -282,24 +282,24 @@ impl<C: Carrier> Carried<C> {
         }
     }
 
-    fn on_note(&mut self, note: Note<C::Attachment>) -> Option<DeviceEvent> {
+    fn on_note(&mut self, note: Notification<C::Attachment>) -> Option<DeviceEvent> {
         match note {
-            Note::Request(request) => Some(DeviceEvent::Request(request)),
-            Note::Refused(event) => Some(event),
-            Note::Reclaimed(Ok(())) => {
+            Notification::Request(request) => Some(DeviceEvent::Request(request)),
+            Notification::Refused(event) => Some(event),
+            Notification::Reclaimed(Ok(())) => {
                 self.begin_start();
                 None
             }
-            Note::Started(Ok(())) => {
+            Notification::Started(Ok(())) => {
                 self.begin_attach();
                 None
             }
-            Note::Reclaimed(Err(error)) | Note::Started(Err(error)) => {
+            Notification::Reclaimed(Err(error)) | Notification::Started(Err(error)) => {
                 let told = !self.force;
                 self.after_job();
                 told.then_some(DeviceEvent::Attached(Err(error)))
             }
-            Note::Attached(result) => {
+            Notification::Attached(result) => {
                 // Who wants it gone hears of that alone.
                 let told = !self.force;
                 let result = result.map(|attachment| self.attachment = Some(attachment));
@@ -314,19 +314,19 @@ impl<C: Carrier> Carried<C> {
                 told.then_some(DeviceEvent::Attached(result))
             }
             // Of a device that is gone.
-            Note::Used(_) if self.watch.is_none() => None,
-            Note::Used(usage) => Some(DeviceEvent::Used(usage)),
-            Note::Resized(result) => {
+            Notification::Used(_) if self.watch.is_none() => None,
+            Notification::Used(usage) => Some(DeviceEvent::Used(usage)),
+            Notification::Resized(result) => {
                 self.after_job();
                 Some(DeviceEvent::Resized(result))
             }
-            Note::Detached(Err(error)) if self.force => {
+            Notification::Detached(Err(error)) if self.force => {
                 // The unforced attempt failed, as it should.
-                tracing::debug!(%error, "A detach was overtaken by a forced one.");
+                tracing::debug!(%error, "Detach superseded by a forced detach.");
                 self.after_job();
                 None
             }
-            Note::Detached(result) => {
+            Notification::Detached(result) => {
                 self.job = None;
                 self.force = false;
                 // Without a data path the device cannot be "as before".
@@ -337,9 +337,9 @@ impl<C: Carrier> Carried<C> {
                 Some(DeviceEvent::Detached(result))
             }
             // A descriptor of a failed attach looks the same.
-            Note::Released if self.attachment.as_ref().is_some_and(Attachment::is_bound) => None,
-            Note::Released => self.on_lost("the kernel released the device".into()),
-            Note::Gone(reason) => self.on_lost(reason),
+            Notification::Released if self.attachment.as_ref().is_some_and(Attachment::is_bound) => None,
+            Notification::Released => self.on_lost("the kernel released the device".into()),
+            Notification::Gone(reason) => self.on_lost(reason),
         }
     }
 
@@ -350,7 +350,7 @@ impl<C: Carrier> Carried<C> {
             Ok(watch) => self.watch = Some(watch),
             Err(error) => {
                 let node = attachment.node().path.display();
-                tracing::error!(%node, %error, "The users of a device cannot be followed: it counts as used.");
+                tracing::error!(%node, %error, "Cannot track the users of the device; assuming it is in use.");
             }
         }
     }
@@ -404,14 +404,14 @@ impl<C: Carrier> DeviceExport for Carried<C> {
         let carrier = self.carrier.as_mut().or(self.ending.as_mut())?;
         let request = carrier.command_ended(tag, result);
         if carrier.is_gone() {
-            self.sender.send(Note::Gone("the kernel released the device".into()));
+            self.sender.send(Notification::Gone("the kernel released the device".into()));
         }
         request
     }
 
     fn attach(&mut self, params: DeviceParams) {
         if self.carrier.is_some() || self.job.is_some() {
-            let error = DeviceError::Busy("it is attached, or another operation runs");
+            let error = DeviceError::Busy("it is already attached, or another operation is in progress");
             return self.refuse(DeviceEvent::Attached(Err(error)));
         }
         let orphan = params.orphan.clone();
@@ -419,7 +419,7 @@ impl<C: Carrier> DeviceExport for Carried<C> {
         match orphan {
             Some(orphan) => {
                 let run = Box::new(move || C::reclaim(&orphan));
-                self.run(Job::Attach, Work { keep: Vec::new(), run }, Note::Reclaimed);
+                self.run(Job::Attach, Work { keep: Vec::new(), run }, Notification::Reclaimed);
             }
             None => self.begin_start(),
         }
@@ -427,7 +427,7 @@ impl<C: Carrier> DeviceExport for Carried<C> {
 
     fn clean_up(&mut self, params: DeviceParams) {
         if self.carrier.is_some() || self.job.is_some() {
-            let error = DeviceError::Busy("it is attached, or another operation runs");
+            let error = DeviceError::Busy("it is already attached, or another operation is in progress");
             return self.refuse(DeviceEvent::Detached(Err(error)));
         }
         let run = Box::new(move || {
@@ -436,7 +436,7 @@ impl<C: Carrier> DeviceExport for Carried<C> {
             BackendKind::clean_up(&params);
             Ok(())
         });
-        self.run(Job::Detach, Work { keep: Vec::new(), run }, Note::Detached);
+        self.run(Job::Detach, Work { keep: Vec::new(), run }, Notification::Detached);
     }
 
     fn resize(&mut self, size: u64) {
@@ -470,14 +470,14 @@ impl<C: Carrier> DeviceExport for Carried<C> {
             return;
         }
         if self.job.is_some() {
-            let error = DeviceError::Busy("another operation runs");
+            let error = DeviceError::Busy("another operation is in progress");
             return self.refuse(DeviceEvent::Detached(Err(error)));
         }
         let (Some(_), Some(attachment)) = (&self.carrier, self.attachment.clone()) else {
             return self.refuse(DeviceEvent::Detached(Ok(())));
         };
         let run = Box::new(move || attachment.take_away());
-        self.run(Job::Detach, Work { keep: Vec::new(), run }, Note::Detached);
+        self.run(Job::Detach, Work { keep: Vec::new(), run }, Notification::Detached);
     }
 }
 
@@ -505,7 +505,7 @@ mod tests {
         fn start(
             _: &DeviceParams,
             _: &BufferPool,
-            _: &Sender<Note<NoAttachment>>,
+            _: &Sender<Notification<NoAttachment>>,
         ) -> Result<Self, DeviceError> {
             std::thread::sleep(TIME_TAKEN);
             Err(DeviceError::Busy("it takes its time"))

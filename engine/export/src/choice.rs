@@ -7,7 +7,7 @@ use crate::ublk::{self, Ublk};
 use crate::{BackendKind, DeviceParams};
 
 /// What the engine says instead of asking the driver.
-const NO_RINGS: &str = "ublk needs io_uring, which this process may not use";
+const NO_RINGS: &str = "ublk needs io_uring, which is not available to this process";
 
 impl BackendKind {
     /// What is to carry devices. `wanted` is the value of `PALISADE_DEVICE`; `rings` tells whether the engine carries out
@@ -19,8 +19,8 @@ impl BackendKind {
         let ublk = || if rings { ublk::probe() } else { Err(NO_RINGS.into()) };
         let (kind, why) = decide(wanted, ublk, kernel_nbd::is_available);
         match why {
-            Some(why) if wanted == Some("ublk") => tracing::warn!("Devices go through {kind}: {why}."),
-            Some(why) => tracing::info!("Devices go through {kind}: {why}."),
+            Some(why) if wanted == Some("ublk") => tracing::warn!("Using {kind} for block devices: {why}."),
+            Some(why) => tracing::info!("Using {kind} for block devices: {why}."),
             None => {}
         }
         kind
@@ -65,7 +65,7 @@ fn decide(
             Ok(features) if wanted == Some("ublk") || ublk::resizes(features) => {
                 return (BackendKind::Ublk, None);
             }
-            Ok(_) => "a device in use can grow through ublk only from Linux 6.16 on".into(),
+            Ok(_) => "growing a ublk device online requires Linux 6.16 or later".into(),
             Err(why) => why,
         },
     };

@@ -106,11 +106,11 @@ impl DeviceParams {
     /// Refuses what no block device can be.
     pub(crate) fn check(&self) -> Result<(), DeviceError> {
         let reason = if !matches!(self.logical_block, 512 | 1024 | 2048 | 4096) {
-            format!("a logical block size of {} bytes is not possible (512 to 4096 are)", self.logical_block)
+            format!("unsupported logical block size of {} bytes (must be 512, 1024, 2048 or 4096)", self.logical_block)
         } else if self.size == 0 || !self.size.is_multiple_of(u64::from(self.logical_block)) {
             format!("a size of {} bytes is not a multiple of {} bytes", self.size, self.logical_block)
         } else if self.minor >= 1 << 20 {
-            format!("{} is not a minor number (0 to 1048575)", self.minor)
+            format!("invalid minor number {} (must be 0 to 1048575)", self.minor)
         } else {
             return Ok(());
         };
@@ -271,7 +271,7 @@ impl fmt::Display for User {
             Self::Swap => f.write_str("used as swap space"),
             Self::Holder { device } => write!(f, "held by block device {device}"),
             Self::Open { pid, process, .. } => write!(f, "held open by {process} (PID {pid})"),
-            Self::Unknown => f.write_str("held open by the kernel, or by a process of another container"),
+            Self::Unknown => f.write_str("held open by the kernel, or by a process in another container"),
         }
     }
 }
@@ -280,7 +280,7 @@ impl fmt::Display for User {
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
     /// Somebody uses it.
-    #[error("{node} is in use: {}; stop that first, or detach by force", list(.users))]
+    #[error("{node} is in use: {}; release it first, or force the detach", list(.users))]
     InUse {
         /// The node.
         node: PathBuf,
@@ -288,7 +288,7 @@ pub enum DeviceError {
         users: Vec<User>,
     },
     /// The node or the kernel device belongs to somebody else.
-    #[error("{node} cannot be created: {owner}; choose another minor or remove that one")]
+    #[error("cannot create {node}: {owner}; remove it or choose another minor")]
     Foreign {
         /// The node.
         node: PathBuf,
@@ -296,7 +296,7 @@ pub enum DeviceError {
         owner: String,
     },
     /// Parameters make no sense.
-    #[error("{node} cannot be created: {reason}")]
+    #[error("cannot create {node}: {reason}")]
     Invalid {
         /// The node.
         node: PathBuf,
@@ -305,7 +305,8 @@ pub enum DeviceError {
     },
     /// It cannot change while it exists.
     #[error(
-        "{node} keeps its {what} until it is made anew, when nobody uses it: this kernel's ublk driver cannot change that"
+        "this kernel's ublk driver cannot change the {what} of {node} online; the device must be \
+         recreated once it is no longer in use"
     )]
     Fixed {
         /// The node.
@@ -314,7 +315,7 @@ pub enum DeviceError {
         what: &'static str,
     },
     /// Attach, resize or detach while another of them runs, or in the wrong state.
-    #[error("the device cannot be changed now: {0}; try again when that has ended")]
+    #[error("cannot change the device now: {0}; retry later")]
     Busy(&'static str),
     /// The operating system refused.
     #[error("{what} failed: {source}; {hint}")]

@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// How long a detach waits for udev to let go of a device it is looking at.
-const UDEV_PATIENCE: Duration = Duration::from_secs(2);
+const UDEV_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Directories below `/dev/drbd` that are searched for links.
 const LINK_DEPTH_MAX: u32 = 4;
 
 /// How long the kernel may take to let go of a device after the last user.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(2);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds an error about a failed system call.
 pub(crate) fn system(what: impl Into<String>, hint: &'static str) -> impl FnOnce(io::Error) -> DeviceError {
@@ -66,7 +66,7 @@ impl Node {
         match fs::symlink_metadata(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => {
-                Err(system(format!("looking at {}", self.path.display()), "check the directory")(error))
+                Err(system(format!("checking {}", self.path.display()), "check the directory")(error))
             }
             // A dead engine's node; the kernel gave us the number it had.
             Ok(found) if found.file_type().is_block_device() && sys::dev_number(&found) == self.dev => Ok(()),
@@ -74,9 +74,9 @@ impl Node {
                 may_replace(sys::dev_number(&found), minor).map_err(foreign)
             }
             Ok(found) if found.file_type().is_symlink() => {
-                Err(foreign("there is a symbolic link of that name".into()))
+                Err(foreign("a symbolic link with that name exists".into()))
             }
-            Ok(_) => Err(foreign("there is a file of that name, which is not a block device".into())),
+            Ok(_) => Err(foreign("a file with that name exists and is not a block device".into())),
         }
     }
 
@@ -182,7 +182,7 @@ impl Node {
     /// Refuses when somebody uses the device. udev looks at every new device for a moment, which is
     /// waited for.
     pub fn refuse_if_used(&self) -> Result<(), DeviceError> {
-        let deadline = Instant::now() + UDEV_PATIENCE;
+        let deadline = Instant::now() + UDEV_TIMEOUT;
         loop {
             let users =
                 self.some_users().map_err(system("reading /proc for users of the device", "mount /proc"))?;
@@ -243,7 +243,8 @@ impl Node {
         if let Err(error) = device.sync_all() {
             // Whoever wrote it and wanted to know has been told. Without quorum, for example, it can go nowhere, and
             // would keep the device for ever.
-            tracing::warn!(node = %self.path.display(), %error, "What was left in the cache of a device is lost.");
+            tracing::warn!(node = %self.path.display(), %error,
+                "Cannot flush the device's page cache; unwritten data is lost.");
         }
     }
 
@@ -286,10 +287,10 @@ impl Node {
             return Err(error);
         }
         release(device).map_err(system(format!("releasing device {}", self.dev), "see the kernel log"))?;
-        let deadline = Instant::now() + RELEASE_PATIENCE;
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
         while !released() {
             if Instant::now() >= deadline {
-                keep().map_err(system(format!("keeping device {}", self.dev), "detach by force"))?;
+                keep().map_err(system(format!("cancelling the release of device {}", self.dev), "force the detach"))?;
                 self.make()?;
                 return Err(self.in_use(self.users().unwrap_or_default()));
             }
@@ -338,7 +339,7 @@ pub(crate) fn remove_dead(params: &DeviceParams) {
     let mut node = Node::new(path, params.links.clone(), sys::dev_number(&found));
     find_links(&params.dev_dir.join("drbd"), &node.path, LINK_DEPTH_MAX, &mut node.links);
     node.remove();
-    tracing::info!(node = %node.path.display(), "The node of a dead engine was removed.");
+    tracing::info!(node = %node.path.display(), "Removed a stale device node of a previous engine.");
 }
 
 /// Symbolic links to `node` below a directory.
@@ -359,7 +360,9 @@ pub(crate) fn warn_of_users(minor: u32, dev: DevNumber) {
         users::users_of(dev).unwrap_or_default().iter().map(ToString::to_string).collect();
     if !users.is_empty() {
         let users = users.join(", ");
-        tracing::warn!(minor, %dev, users, "The device of an engine that died is still in use and gives I/O errors; unmount it or stop its users.");
+        tracing::warn!(minor, %dev, users,
+            "The device of a previous engine is still in use and returns I/O errors; unmount it or stop \
+             the processes using it.");
     }
 }
 
@@ -375,7 +378,7 @@ fn may_replace(dev: DevNumber, minor: u32) -> Result<(), String> {
         MAJOR_NBD => read("pid").map(|_| read("backend").unwrap_or_else(|| "a network".into())),
         // A name that an engine keeps (`reserved.rs`).
         sys::MAJOR_DRBD if dev.minor == minor && !is_kernel_drbd(dev) => return Ok(()),
-        sys::MAJOR_DRBD => return Err("it is a device of the kernel's DRBD".into()),
+        sys::MAJOR_DRBD => return Err("it belongs to the DRBD kernel module".into()),
         // Partitions have this number, too.
         MAJOR_SHARED => match ublk_number(&sys) {
             Some(device) => return ublk::may_replace(device, minor),

@@ -4,7 +4,7 @@
 //! its mounts; what neither can tell is looked at again from time to time. The device counts as unused only when all
 //! that its last user left behind is written.
 
-use crate::carried::Note;
+use crate::carried::Notification;
 use crate::channel::Sender;
 use crate::node::Node;
 use crate::sys::{self, EventFd};
@@ -22,7 +22,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Time between two looks at users whose end nothing announces.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The same while a file system is being unmounted; it doubles up to the other.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
 /// Between two looks lies this many times the processor time of one, so that looking costs little.
@@ -49,19 +49,19 @@ impl Watch {
     ///
     /// A device that is `new` counts as unused until somebody opens it, or a request comes: hundreds of them are made at a
     /// time, and each look goes through all processes.
-    pub fn start<A: Send + 'static>(node: Node, new: bool, notes: &Sender<Note<A>>) -> io::Result<Self> {
+    pub fn start<A: Send + 'static>(node: Node, new: bool, notes: &Sender<Notification<A>>) -> io::Result<Self> {
         let wake = EventFd::new()?;
         let shared = Arc::new(Shared { wake, asked: AtomicU64::new(0), ended: AtomicBool::new(false) });
         let (of_thread, sender) = (Arc::clone(&shared), notes.clone());
         let thread = std::thread::Builder::new().name("users".into()).spawn(move || {
             // A look can wait for the end of an unmount, and so for the engine.
             let keep = [sender.event_fd().as_raw_fd(), of_thread.wake.as_fd().as_raw_fd()];
-            let tell = |usage| sender.send(Note::Used(usage));
+            let tell = |usage| sender.send(Notification::Used(usage));
             let result = sys::isolate_descriptors(&keep)
                 .and_then(|()| Watcher::new(&of_thread, &node)?.run(new, &tell));
             if let Err(error) = result {
                 let node = node.path.display();
-                tracing::error!(%node, %error, "The users of a device cannot be followed: it counts as used.");
+                tracing::error!(%node, %error, "Cannot track the users of the device; assuming it is in use.");
                 tell(Usage { users: vec![User::Unknown], asked: u64::MAX });
             }
         })?;
@@ -88,7 +88,7 @@ impl Drop for Watch {
             drop((shared, told));
         });
         if let Err(error) = waits {
-            tracing::warn!(%error, "Two descriptors stay open: no thread could be started.");
+            tracing::warn!(%error, "Cannot start a thread; leaking two file descriptors.");
         }
     }
 }
@@ -120,7 +120,9 @@ impl<'a> Watcher<'a> {
         let opens = match Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK) {
             Err(Errno::EMFILE) => {
                 let node = node.path.display();
-                tracing::warn!(%node, "The kernel does not tell who opens and closes a device, which is looked for once a second: raise the setting fs.inotify.max_user_instances above the number of volumes.");
+                tracing::warn!(%node,
+                    "Cannot watch the device with inotify; polling for opens and closes once a second \
+                     instead. Raise the sysctl fs.inotify.max_user_instances above the number of volumes.");
                 None
             }
             opens => Some(opens?),
@@ -201,7 +203,7 @@ impl<'a> Watcher<'a> {
     /// Waits until something about the users may have changed.
     fn wait(&mut self, usage: &Usage) -> io::Result<()> {
         let unseen = usage.users == [User::Unknown];
-        self.patience = if unseen { LOOK_INTERVAL.min(self.patience * 2) } else { RELEASE_INTERVAL };
+        self.patience = if unseen { POLL_INTERVAL.min(self.patience * 2) } else { RELEASE_INTERVAL };
         let announced = |user: &User| match user {
             User::Mount { .. } => self.mounts.is_some(),
             User::Open { path, .. } => self.opens.is_some() && *path == self.node.path,
@@ -211,7 +213,7 @@ impl<'a> Watcher<'a> {
             [] => None,
             [User::Unknown] => Some(self.patience),
             users if users.iter().any(announced) => None,
-            _ => Some(LOOK_INTERVAL),
+            _ => Some(POLL_INTERVAL),
         };
         if self.shared.asked.load(Ordering::SeqCst) != usage.asked {
             return Ok(());

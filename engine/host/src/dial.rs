@@ -24,7 +24,7 @@ const WAIT_FIRST: Duration = Duration::from_millis(100);
 /// How often an own address that cannot be used is tried again: an IPv6 address comes a second or two after its link.
 pub const ADDRESS_RETRY: Duration = Duration::from_millis(200);
 /// An attempt older than this is given up when the peer calls.
-const DIAL_PATIENCE: Duration = Duration::from_millis(200);
+const DIAL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A socket that is closed with its last user.
 pub type Fd = Rc<OwnedFd>;
@@ -320,7 +320,7 @@ impl Dialer {
         let socket = Socket { fd, path, accepted: true };
         match &self.step {
             Step::Wait { .. } => self.take(now, socket, stream),
-            Step::Dial { fd, started, .. } if now >= *started + DIAL_PATIENCE => {
+            Step::Dial { fd, started, .. } if now >= *started + DIAL_TIMEOUT => {
                 sockets::shutdown(fd.as_fd());
                 self.take(now, socket, stream)
             }
@@ -430,8 +430,8 @@ pub fn greeting(bytes: &[u8], balanced: bool, has_begun: bool) -> Greeting {
 pub fn other_paths(peer: &str, balanced: bool) -> String {
     let (one, other) = if balanced { ("this node", peer) } else { (peer, "this node") };
     format!(
-        "closed a connection from {peer}: {one} uses all paths at once, and {other} does not; set 'load-balance-paths' and \
-         'transport' alike on both nodes, and 'drbdadm adjust' both"
+        "closed a connection from {peer}: {one} load-balances across paths, but {other} does not; use the \
+         same 'load-balance-paths' and 'transport' on both nodes, then run 'drbdadm adjust' on both"
     )
 }
 

@@ -12,7 +12,7 @@ use tracing_subscriber::EnvFilter;
 
 /// How long lines may wait, all together in one [`WINDOW`], for a log daemon whose queue is full. Queues are as
 /// short as 10 messages (`net.unix.max_dgram_qlen`), and the loss of a peer is told in more lines at once.
-const PATIENCE: Duration = Duration::from_millis(100);
+const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 const WINDOW: Duration = Duration::from_secs(10);
 /// The kernel's timeouts are not finer.
 const WAIT_MIN: Duration = Duration::from_millis(1);
@@ -55,8 +55,8 @@ impl Syslog {
         let socket = UnixDatagram::unbound()?;
         socket.connect(path)?;
         let mut sender =
-            Sender { program, socket, window_begun: Instant::now(), patience: PATIENCE, lost: 0 };
-        sender.may_wait(PATIENCE)?;
+            Sender { program, socket, window_begun: Instant::now(), patience: SEND_TIMEOUT, lost: 0 };
+        sender.may_wait(SEND_TIMEOUT)?;
         Ok(Self(Arc::new(Mutex::new(sender))))
     }
 
@@ -80,13 +80,13 @@ impl Sender {
     fn tell(&mut self, line: &[u8]) {
         if self.window_begun.elapsed() > WINDOW {
             self.window_begun = Instant::now();
-            if self.patience < PATIENCE {
-                let _ = self.may_wait(PATIENCE);
+            if self.patience < SEND_TIMEOUT {
+                let _ = self.may_wait(SEND_TIMEOUT);
             }
         }
         if self.lost > 0 {
             let text = format!(
-                "WARN {} lines before this one are lost: the log daemon did not take them",
+                "WARN dropped {} log lines: the syslog daemon did not accept them",
                 self.lost
             );
             if self.send(text.as_bytes()) {
@@ -186,7 +186,7 @@ mod tests {
         }
         syslog.write_all(b"INFO at last\n").unwrap();
         assert!(
-            received(&receiver).contains(&format!("WARN {} lines before this one are lost", 2000 - taken))
+            received(&receiver).contains(&format!("WARN dropped {} log lines", 2000 - taken))
         );
         assert!(received(&receiver).ends_with("INFO at last"));
     }

@@ -47,6 +47,6 @@ impl Notifier {
 
 fn send(state: &[NotifyState<'_>]) {
     if let Err(e) = sd_notify::notify(state) {
-        tracing::warn!("the service manager cannot be told: {e}");
+        tracing::warn!("cannot notify the service manager: {e}");
     }
 }

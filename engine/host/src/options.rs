@@ -42,7 +42,7 @@ impl<'a> Values<'a> {
         for (name, value) in options.iter() {
             let Some(spec) = find_in(class, name) else {
                 let hint = nearest(name).map(|n| format!(" Did you mean '{}'?", n.name)).unwrap_or_default();
-                return Err(refuse(format!("'{name}' is not an option here.{hint}")));
+                return Err(refuse(format!("Option '{name}' is not valid here.{hint}")));
             };
             spec.validate(value).map_err(|e| {
                 let shown = if spec.is_secret() { "(hidden)" } else { value };
@@ -138,7 +138,9 @@ pub fn processors(options: &Options) -> Result<Vec<usize>, Refusal> {
         let bits = u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'));
         let bits = bits.ok_or_else(|| {
             let why =
-                format!("'cpu-mask' is hexadecimal, with a comma after every 8 digits; it is '{text}'.");
+                format!(
+                    "Invalid value '{text}' for 'cpu-mask': expected hexadecimal, with a comma after \
+                     every 8 digits.");
             Refusal::new(code::INVALID_REQUEST).with_info(why)
         })?;
         processors.extend((0..32).filter(|bit| bits >> bit & 1 == 1).map(|bit| group * 32 + bit));
@@ -216,7 +218,7 @@ pub fn net(options: &Options, tiebreaker: bool) -> Result<(NetConfig, Transport)
             .map_err(|e| Refusal::new(code::AUTH_ALG).with_info(format!("Option 'cram-hmac-alg': {e}")))?;
         if secret.is_empty() {
             return Err(refuse(
-                "'cram-hmac-alg' is set without 'shared-secret'; set both or none.".to_owned(),
+                "'cram-hmac-alg' is set without 'shared-secret'; set both or neither.".to_owned(),
             ));
         }
         Some((alg, Secret::new(secret)))

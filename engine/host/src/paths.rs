@@ -18,14 +18,14 @@ pub fn resolve(local: &Endpoint, remote: &Endpoint) -> Result<Path, Refusal> {
         }
     }
     if local.address.is_ipv4() != remote.address.is_ipv4() {
-        let why = "Both ends of a path must be of one address family.".to_owned();
+        let why = "Both ends of a path must use the same address family.".to_owned();
         return Err(refuse(code::INVALID_REQUEST, why));
     }
     // Both ends of a link-local path get the interface of this node: that of the peer may have another name.
     let scope = match local.zone.as_ref().or(remote.zone.as_ref()) {
         None => 0,
         Some(zone) => zone.parse().ok().or_else(|| sockets::interface_number(zone)).ok_or_else(|| {
-            let why = format!("There is no interface '{zone}' for the address {local}.");
+            let why = format!("Invalid address {local}: no such interface '{zone}'.");
             refuse(code::INVALID_REQUEST, why)
         })?,
     };

@@ -1,7 +1,7 @@
 //! `tls yes`: both handshakes of a link at the same time (`spec/wire-protocol.md` §2.8). They begin when both sockets are
 //! there and were checked.
 
-use crate::sockets::{self, Unwaiting};
+use crate::sockets::{self, NonBlocking};
 use palisade_tls::{Failure, Handshake, Keys, Role, Session, Step};
 use std::io::{ErrorKind, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// How long a failed handshake waits for the peer to hear why. A socket that is closed with unread bytes takes the alert
 /// with it.
-const FAREWELL: Duration = Duration::from_millis(500);
+const ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time until another attempt after a failure that may pass, as after any lost connection.
 const PAUSE_SHORT: Duration = Duration::from_secs(1);
 
@@ -29,7 +29,8 @@ pub fn pause(failure: &Failure, connect_int: Duration) -> Duration {
 #[must_use]
 pub fn unexpected(peer: &str) -> Failure {
     Failure::lasting(format!(
-        "{peer} encrypts the connection, and this node does not; set 'tls yes' on both nodes, and 'drbdadm adjust' both"
+        "{peer} uses TLS, but this node does not; set 'tls yes' on both nodes, then run 'drbdadm adjust' \
+         on both"
     ))
 }
 
@@ -44,7 +45,7 @@ pub fn is_tls(bytes: &[u8]) -> bool {
 pub fn late(peer: &str, limit: Duration) -> Failure {
     let limit = limit.as_secs_f32();
     Failure::passing(format!(
-        "the TLS handshake with {peer} did not come to its end within {limit} s ('timeout')"
+        "the TLS handshake with {peer} timed out after {limit} s (option 'timeout')"
     ))
 }
 
@@ -65,7 +66,7 @@ impl Half {
 
     fn go_on(&mut self) -> Result<bool, Failure> {
         if self.step != Step::Done {
-            self.step = self.handshake.go_on(Unwaiting(self.fd.as_fd()))?;
+            self.step = self.handshake.go_on(NonBlocking(self.fd.as_fd()))?;
         }
         Ok(self.step == Step::Done)
     }
@@ -153,7 +154,7 @@ pub fn agree(peer: &str, keys: &Keys, data: End, control: End, limit: Duration) 
 
 /// Lets the peer hear why: reads what it still sends until it has closed.
 fn farewell(sockets: &[OwnedFd]) {
-    let until = Instant::now() + FAREWELL;
+    let until = Instant::now() + ALERT_TIMEOUT;
     let mut open: Vec<&OwnedFd> = sockets.iter().collect();
     open.iter().for_each(|socket| sockets::shutdown_write(socket.as_fd()));
     while !open.is_empty() && Instant::now() < until {
@@ -161,7 +162,7 @@ fn farewell(sockets: &[OwnedFd]) {
         if sockets::wait_for(&wanted, until.saturating_duration_since(Instant::now())).is_err() {
             return;
         }
-        open.retain(|socket| match Unwaiting(socket.as_fd()).read(&mut [0; 4096]) {
+        open.retain(|socket| match NonBlocking(socket.as_fd()).read(&mut [0; 4096]) {
             Ok(count) => count > 0,
             Err(e) => matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted),
         });
@@ -181,11 +182,11 @@ mod tests {
         let sender =
             std::thread::spawn(
                 move || {
-                    while begun.elapsed() < FAREWELL * 10 && far.write_all(&[0; 4096]).is_ok() {}
+                    while begun.elapsed() < ALERT_TIMEOUT * 10 && far.write_all(&[0; 4096]).is_ok() {}
                 },
             );
         farewell(&[near.into()]);
-        assert!(begun.elapsed() < FAREWELL * 5, "{:?}", begun.elapsed());
+        assert!(begun.elapsed() < ALERT_TIMEOUT * 5, "{:?}", begun.elapsed());
         sender.join().unwrap();
     }
 }

@@ -149,7 +149,7 @@ pub fn tune_link(fd: BorrowedFd<'_>, keepalive: bool) {
     }
     for (level, name, value) in options {
         if let Err(error) = set_option(fd, level, name, value) {
-            tracing::debug!("socket option {name} cannot be set: {error}");
+            tracing::debug!("cannot set socket option {name}: {error}");
         }
     }
 }
@@ -166,7 +166,7 @@ pub fn tune_path(fd: BorrowedFd<'_>, idle: Duration) {
         (libc::IPPROTO_TCP, libc::TCP_KEEPCNT, 2),
     ] {
         if let Err(error) = set_option(fd, level, name, value) {
-            tracing::debug!("socket option {name} cannot be set: {error}");
+            tracing::debug!("cannot set socket option {name}: {error}");
         }
     }
 }
@@ -236,9 +236,9 @@ pub fn send_now(fd: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<()> {
 
 /// A socket whose calls never wait, whatever mode it is in.
 #[derive(Debug)]
-pub struct Unwaiting<'a>(pub BorrowedFd<'a>);
+pub struct NonBlocking<'a>(pub BorrowedFd<'a>);
 
-impl io::Read for Unwaiting<'_> {
+impl io::Read for NonBlocking<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         // SAFETY: the buffer is valid for its length.
         let got = unsafe {
@@ -248,7 +248,7 @@ impl io::Read for Unwaiting<'_> {
     }
 }
 
-impl io::Write for Unwaiting<'_> {
+impl io::Write for NonBlocking<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let flags = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT;
         // SAFETY: the buffer is valid for its length.

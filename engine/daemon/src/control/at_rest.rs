@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// How long nothing has to happen before the file is written. Without this wait an engine at work would write and
 /// remove a file for every request.
-const QUIET: Duration = Duration::from_millis(100);
+const IDLE_DELAY: Duration = Duration::from_millis(100);
 
 /// A file is renewed after this part of the time for which it counts, if the engine is awake then: peers wake it every ten
 /// seconds.
@@ -21,9 +21,9 @@ const AWAKE: u32 = 5;
 /// The same if it has to wake for that.
 const ASLEEP: u32 = 2;
 
-/// The state that is shown, and when to show it next.
+/// The state published in the state file, and when to write it next.
 #[derive(Default)]
-pub(crate) struct Rest {
+pub(crate) struct StateFile {
     shown: Option<(StateAtRest, ResourceStatus)>,
     /// When the file was written or renewed.
     since: Time,
@@ -31,7 +31,7 @@ pub(crate) struct Rest {
     next: Option<Time>,
 }
 
-impl Rest {
+impl StateFile {
     /// When to call [`Engine::rests`], if nothing happens until then.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.next
@@ -71,7 +71,7 @@ impl Engine {
             });
         self.control.rest.shown = kept;
         if self.control.rest.shown.is_none() {
-            self.control.rest.next = Some(now + QUIET);
+            self.control.rest.next = Some(now + IDLE_DELAY);
         } else if now.since(self.control.rest.since) >= SHOWN_MAX / AWAKE {
             self.show_state(now);
         }
@@ -93,7 +93,8 @@ impl Engine {
             return;
         }
         if let Err(e) = self.write_state() {
-            tracing::debug!("{}: no state in a file, clients have to connect: {e}", self.name);
+            tracing::debug!(
+                "{}: cannot write the state file, so clients must connect to read the state: {e}", self.name);
         }
     }
 

@@ -30,7 +30,7 @@ use std::time::Duration;
 type Outcome = Result<(), Refusal>;
 
 /// How long an attach waits for a device that is in use.
-const CLAIM_PATIENCE: Duration = Duration::from_secs(2);
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between its attempts.
 const CLAIM_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -56,7 +56,7 @@ fn refuse(code: i32, why: impl Into<String>) -> Refusal {
 /// The peer with that number.
 fn node(id: u8) -> Result<NodeId, Refusal> {
     NodeId::new(id)
-        .ok_or_else(|| refuse(code::INVALID_PEER_NODE_ID, format!("{id} is no node id (0 to 31).")))
+        .ok_or_else(|| refuse(code::INVALID_PEER_NODE_ID, format!("Invalid node id {id} (must be 0 to 31).")))
 }
 
 impl Engine {
@@ -71,7 +71,7 @@ impl Engine {
                 | Command::Subscribe
         );
         let result = if self.core.is_none() && !before_resource {
-            Err(refuse(code::RES_NOT_KNOWN, "This engine was not told 'new-resource' yet."))
+            Err(refuse(code::RES_NOT_KNOWN, "The resource has not been created yet; run 'new-resource' first."))
         } else {
             self.dispatch(to, command)
         };
@@ -404,7 +404,7 @@ impl Engine {
 
     fn new_resource(&mut self, to: ReplyTo, name: &str, node_id: u8, options: Options) -> Outcome {
         if self.core.is_some() {
-            return Err(refuse(code::ALREADY_EXISTS, format!("Resource {name} exists already.")));
+            return Err(refuse(code::ALREADY_EXISTS, format!("Resource {name} already exists.")));
         }
         if name != self.name {
             let why = format!("This engine was started for resource {}, not {name}.", self.name);
@@ -413,7 +413,7 @@ impl Engine {
         let resource = options::resource(&options)?;
         use_processors(&options)?;
         let seed = crate::sys::random_bytes()
-            .map_err(|e| refuse(code::NO_MEMORY, format!("The system gives no random numbers: {e}.")))?;
+            .map_err(|e| refuse(code::NO_MEMORY, format!("Cannot get random numbers from the system: {e}.")))?;
         let config = CoreConfig { name: name.to_owned(), node_id: node(node_id)?, resource, seed };
         self.open_votes()?;
         let core = Core::new(config);
@@ -438,10 +438,10 @@ impl Engine {
         let client = options::device(options)?.diskless;
         let options: Options = options.iter().filter(|(name, _)| *name != "diskless").collect();
         if minor >= 1 << 20 {
-            return Err(refuse(code::INVALID_REQUEST, format!("{minor} is no minor number (0 to 1048575).")));
+            return Err(refuse(code::INVALID_REQUEST, format!("Invalid minor number {minor} (must be 0 to 1048575).")));
         }
         if volume == u16::MAX {
-            return Err(refuse(code::INVALID_REQUEST, format!("{volume} is no volume number (0 to 65534).")));
+            return Err(refuse(code::INVALID_REQUEST, format!("Invalid volume number {volume} (must be 0 to 65534).")));
         }
         if self.local.volume_of(minor).is_some() || self.local.volumes.contains_key(&volume) {
             return Err(Refusal::new(code::MINOR_OR_VOLUME_EXISTS));
@@ -508,8 +508,8 @@ impl Engine {
         };
         if missing(addresses.local) && self.is_from_other_network(to) {
             let why = format!(
-                "The engine lives in another network namespace than this command, and has no address {}; give the \
-                 command there, or start the engine here.",
+                "The engine runs in a different network namespace, which has no address {}; run the \
+                 command in that namespace, or start the engine in this one.",
                 local.address
             );
             return Err(refuse(code::INVALID_REQUEST, why));
@@ -563,11 +563,11 @@ impl Engine {
         let buffers = |transport: &Transport| (transport.sndbuf, transport.rcvbuf);
         let link = self.net.peers.get(&id).filter(|peer| peer.established.is_some());
         if link.is_some_and(|peer| peer.is_encrypted != transport.tls.is_some()) {
-            warnings.push("'tls' takes effect when the peer is connected the next time.".to_owned());
+            warnings.push("'tls' takes effect the next time the peer connects.".to_owned());
         }
         if link.is_some_and(|peer| buffers(&peer.transport) != buffers(&transport)) {
             let later =
-                "'sndbuf-size' and 'rcvbuf-size' take effect when the peer is connected the next time.";
+                "'sndbuf-size' and 'rcvbuf-size' take effect the next time the peer connects.";
             warnings.push(later.to_owned());
         }
         let command = CoreCommand::SetNet { peer: node(id)?, net: Box::new(net) };
@@ -633,7 +633,7 @@ impl Engine {
     }
 
     fn attach(&mut self, to: ReplyTo, minor: u32, local: LocalBacking) -> Outcome {
-        let until = self.now() + CLAIM_PATIENCE;
+        let until = self.now() + CLAIM_TIMEOUT;
         let vnr = self.volume(minor)?;
         options::disk(&local.options)?;
         if self.backings.contains_key(&vnr) || !self.attaching.insert(minor) {
@@ -664,11 +664,11 @@ impl Engine {
         due.into_iter().for_each(|claim| self.begin_open(claim));
     }
 
-    /// The devices of an attach are open, or cannot be opened. Devices in use are tried again for [`CLAIM_PATIENCE`]:
+    /// The devices of an attach are open, or cannot be opened. Devices in use are tried again for [`CLAIM_TIMEOUT`]:
     /// the kernel releases those of a killed engine some time after its process is gone.
     pub(crate) fn opened(&mut self, claim: Claim) {
         let opened = claim.opening.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let opened = opened.unwrap_or_else(|| Err(refuse(code::OPEN_DISK, "No thread could open the disk.")));
+        let opened = opened.unwrap_or_else(|| Err(refuse(code::OPEN_DISK, "Cannot start a thread to open the disk.")));
         let claimed = |e: &Refusal| matches!(e.code, code::DISK_CLAIMED | code::MD_DISK_CLAIMED);
         let now = self.now();
         if opened.as_ref().is_err_and(claimed) && now < claim.until {
@@ -692,7 +692,7 @@ impl Engine {
         let (config, md_flushes) = options::disk(&local.options)?;
         let served = opened.serve(self.pool.clone());
         let (backing, mut core) =
-            served.map_err(|e| refuse(code::OPEN_DISK, format!("{} cannot be used: {e}.", local.disk)))?;
+            served.map_err(|e| refuse(code::OPEN_DISK, format!("Cannot use {}: {e}.", local.disk)))?;
         // From here on a refusal comes with `DropBacking`, which takes it back.
         self.set_resync_after(minor, &local.options)?;
         backing.md_flushes.set(md_flushes);
@@ -746,7 +746,7 @@ impl Engine {
         // Only 'resize' changes the size.
         config.size_sectors = self.core.as_ref().map_or(0, |core| core.size_limit(vnr));
         let (old, _) = options::disk(&backing.options)?;
-        let later = "A disk that has a bitmap keeps it until it is attached the next time.";
+        let later = "The disk keeps its existing bitmap until the next attach.";
         let mut warnings = options::lacking(Class::Attach, &backing.options, &all);
         warnings.extend((old.bitmap && !config.bitmap).then(|| later.to_owned()));
         self.set_resync_after(minor, &all)?;
@@ -791,7 +791,7 @@ fn were_away(superblock: &Superblock) -> NodeMask {
 /// Follows `cpu-mask`.
 fn use_processors(options: &Options) -> Outcome {
     processors::run_on(&options::processors(options)?)
-        .map_err(|e| refuse(code::INVALID_REQUEST, format!("'cpu-mask' cannot be followed: {e}.")))
+        .map_err(|e| refuse(code::INVALID_REQUEST, format!("Cannot apply 'cpu-mask': {e}.")))
 }
 
 fn local_tiebreaker(engine: &Engine, id: u8) -> bool {

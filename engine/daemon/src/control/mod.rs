@@ -14,7 +14,7 @@ use crate::engine::{Engine, Token};
 use crate::front::nbd::bind_unix;
 use crate::ring::{Buf, Fd, Op};
 use crate::sys;
-use at_rest::Rest;
+use at_rest::StateFile;
 use bytes::Bytes;
 use palisade_control::{
     Action, ClientMessage, Event, EventBatch, FrameDecoder, PROTOCOL_VERSION, Refusal, Reply, ResourceStatus,
@@ -84,7 +84,7 @@ pub(crate) struct Control {
     progress: Option<Time>,
     /// States of this turn that nobody was told of yet.
     steps: Vec<ResourceStatus>,
-    pub(crate) rest: Rest,
+    pub(crate) rest: StateFile,
 }
 
 impl Control {
@@ -102,7 +102,7 @@ impl Control {
             sessions: HashMap::new(),
             progress: None,
             steps: Vec::new(),
-            rest: Rest::default(),
+            rest: StateFile::default(),
         })
     }
 
@@ -143,7 +143,7 @@ impl Session {
                 self.queue.push_back(Bytes::from(bytes));
             }
             Err(e) => {
-                tracing::error!("an answer to a control client cannot be sent: {e}");
+                tracing::error!("cannot send a reply to a control client: {e}");
                 self.ending = true;
             }
         }
@@ -161,7 +161,7 @@ impl Engine {
         let guest = !sys::is_trusted(fd.as_fd());
         let guests = self.control.sessions.values().filter(|session| session.guest).count();
         if self.control.sessions.len() >= SESSIONS_MAX || guest && guests >= GUESTS_MAX {
-            tracing::warn!("{}: too many control clients, one was turned away", self.name);
+            tracing::warn!("{}: rejected a control client: too many connections", self.name);
             return;
         }
         let session = Session {
@@ -233,7 +233,7 @@ impl Engine {
                 Ok(None) => return,
                 Ok(Some(message)) => self.control_message(id, message),
                 Err(e) => {
-                    tracing::warn!("{}: a control client was cut off: {e}", self.name);
+                    tracing::warn!("{}: disconnected a control client: {e}", self.name);
                     sys::shutdown(session.fd.as_fd());
                     session.ending = true;
                 }
@@ -262,7 +262,7 @@ impl Engine {
             ClientMessage::Request { id: request, command }
                 if session.greeted && session.guest && !command.only_reads() =>
             {
-                let why = format!("Only root may give the command '{}'.", command.verb());
+                let why = format!("Only root may run the command '{}'.", command.verb());
                 let reply = Reply::Refused(Refusal::new(code::PERM).with_info(why));
                 session.put(&ServerMessage::Reply { id: request, reply });
             }
@@ -419,7 +419,7 @@ impl Engine {
             self.control_messages(id);
             let Some(session) = self.control.sessions.get_mut(&id) else { continue };
             if session.queued > if session.guest { GUEST_OUTPUT_MAX } else { OUTPUT_MAX } {
-                tracing::warn!("{}: a control client that does not read was cut off", self.name);
+                tracing::warn!("{}: disconnected a control client that is not reading its output", self.name);
                 sys::shutdown(session.fd.as_fd());
                 session.queue.clear();
                 session.queued = 0;

@@ -83,7 +83,7 @@ impl Engine {
         c.tls = net.map(|p| if p.established.is_some() { p.is_encrypted } else { wanted(p) });
         c.tls_trouble = net.and_then(|p| {
             let is_old = p.established.is_some() && wanted(p) && !p.is_encrypted;
-            let old = "it was made before 'tls yes' was set; connect anew";
+            let old = "the connection was established before 'tls yes' was set; disconnect and reconnect";
             p.trouble.clone().or_else(|| is_old.then(|| old.to_owned()))
         });
         // Another node may have taken over the id since the core was told.

@@ -178,8 +178,8 @@ impl Blocks {
         for at in [body.start, body.end - self.block] {
             if !self.is_zero(at..at + self.block)? {
                 tracing::warn!(
-                    "the backing device does not read as zeroes after a discard; zeroes are written from here on, \
-                     so that replicas stay equal"
+                    "the backing device does not return zeroes after a discard; writing zeroes from now \
+                     on to keep the replicas identical"
                 );
                 self.discard_leaves_data.store(true, Ordering::Relaxed);
                 return Ok(false);

@@ -88,7 +88,7 @@ impl Device {
     pub fn open(path: &Path, claim: Claim, codes: &Codes, pool: &BufferPool) -> Result<Self, Refusal> {
         let what = codes.what;
         let shown = path.display();
-        let failed = |e: &io::Error| refuse(codes.open, format!("The {what} {shown} cannot be opened: {e}."));
+        let failed = |e: &io::Error| refuse(codes.open, format!("Cannot open {what} {shown}: {e}."));
         let facts = std::fs::metadata(path).map_err(|e| failed(&e))?;
         let kind = facts.file_type();
         let is_block = kind.is_block_device();
@@ -99,8 +99,8 @@ impl Device {
         let exclusive = if is_block && claim == Claim::Whole { libc::O_EXCL } else { 0 };
         let claimed = || {
             let why = format!(
-                "The {what} {shown} is in use: mounted, part of another device, or held by another engine; end \
-                 that first."
+                "The {what} {shown} is in use: mounted, part of another device, or held by another \
+                 engine; release it first."
             );
             refuse(codes.claimed, why)
         };

@@ -49,7 +49,7 @@ pub(crate) enum Carrier {
     #[default]
     Unknown,
     /// The kernel is being asked.
-    Asked,
+    Probing,
     Known(BackendKind),
 }
 
@@ -151,8 +151,8 @@ impl Engine {
             }
         }
         if let Err(e) = self.node_begin(vnr, size, NodeState::Attaching, orphan) {
-            tracing::error!("{}/{vnr}: no device node: {e}", self.name);
-            self.front.failure = Some(format!("No device node for volume {vnr}: {e}."));
+            tracing::error!("{}/{vnr}: cannot create the device node: {e}", self.name);
+            self.front.failure = Some(format!("Cannot create the device node for volume {vnr}: {e}."));
         }
     }
 
@@ -178,7 +178,7 @@ impl Engine {
             return;
         }
         if let Err(e) = self.node_begin(vnr, 0, NodeState::CleaningUp, None) {
-            tracing::warn!("{}/{vnr}: not looked for what a dead engine left: {e}", self.name);
+            tracing::warn!("{}/{vnr}: cannot check for stale devices of a previous engine: {e}", self.name);
             self.node_reserve(vnr);
         }
     }
@@ -188,7 +188,7 @@ impl Engine {
     fn node_reserve(&mut self, vnr: VolumeNr) {
         let Some(volume) = self.local.volumes.get(&vnr.0).filter(|_| !is_unwanted()) else { return };
         if let Err(e) = reserve_node(&DeviceParams::new(volume.minor, 0)) {
-            tracing::warn!("{}/{vnr}: no device node while Secondary: {e}", self.name);
+            tracing::warn!("{}/{vnr}: cannot create the placeholder device node while Secondary: {e}", self.name);
         }
     }
 
@@ -224,7 +224,7 @@ impl Engine {
             if self.front.nodes.get(&vnr).is_some_and(|node| node.state == NodeState::Attached) {
                 let (node, link) = (DeviceParams::new(volume.minor, 0).node(), self.link_by_res(vnr));
                 if let Err(e) = link_node(&node, &link) {
-                    tracing::warn!("{}/{vnr}: no link {}: {e}", self.name, link.display());
+                    tracing::warn!("{}/{vnr}: cannot create symlink {}: {e}", self.name, link.display());
                 }
             }
         }
@@ -252,7 +252,7 @@ impl Engine {
     /// Asks what is to carry devices; `failed` has been tried. Modules are loaded for that, and drivers asked, which may
     /// take their time.
     fn choose_carrier(&mut self, failed: Option<BackendKind>) {
-        self.front.carrier = Carrier::Asked;
+        self.front.carrier = Carrier::Probing;
         let rings = self.ring.commands();
         let chosen = Arc::new(OnceLock::new());
         let answer = Arc::clone(&chosen);
@@ -408,15 +408,15 @@ impl Engine {
             (Ok(()), Some(block)) => node.block = block,
             (Ok(()), None) => node.unmeasured = false,
             (Err(e), None) => {
-                tracing::error!("{}/{vnr}: the device node kept its old size: {e}", self.name);
+                tracing::error!("{}/{vnr}: cannot resize the device: {e}", self.name);
                 // Nothing can be done with a device of that size.
                 node.outgrown |= node.unmeasured;
             }
             (Err(e), Some(block)) => tracing::warn!(
-                "{}/{vnr}: a disk of this volume has blocks of {block} bytes, but the device goes on with {}: {e}. \
-                 That disk reads and merges what is smaller, which is slow. A new file system should be made after the \
-                 next promotion, with blocks of {block} bytes; 'block-size {}' in the section 'disk' of the resource \
-                 keeps the device as it is now.",
+                "{}/{vnr}: a disk of this volume has a block size of {block} bytes, but the device stays \
+                 at {}: {e}. Smaller writes to that disk need a read-modify-write, which is slow. After \
+                 the next promotion, create a new file system with {block}-byte blocks, or set \
+                 'block-size {}' in the resource's 'disk' section to keep the current block size.",
                 self.name,
                 node.block,
                 node.block
@@ -456,8 +456,9 @@ impl Engine {
         let node = self.front.nodes.get(&vnr).filter(|node| node.keeps_size)?;
         let bytes = node.size;
         Some(format!(
-            "/dev/drbd{} keeps its {bytes} bytes as long as it is in use: the kernel's ublk driver cannot change them \
-             before Linux 6.16. Once nobody has it open it is made anew, with the size of the volume.",
+            "/dev/drbd{} stays at {bytes} bytes while it is in use: the ublk driver cannot resize a \
+             device before Linux 6.16. It will be recreated with the size of the volume after the last \
+             close.",
             self.local.volumes.get(&vnr.0)?.minor
         ))
     }
@@ -554,7 +555,7 @@ impl Engine {
                 DeviceEvent::Resized(result) => self.node_resized(vnr, result),
                 DeviceEvent::Detached(Ok(())) => self.node_makes_room(vnr),
                 DeviceEvent::Detached(Err(e)) if node.state == NodeState::CleaningUp => {
-                    tracing::warn!("{}/{vnr}: not looked for what a dead engine left: {e}", self.name);
+                    tracing::warn!("{}/{vnr}: cannot check for stale devices of a previous engine: {e}", self.name);
                     self.node_gone(vnr);
                     if self.front.present {
                         self.volume_appears(vnr);
@@ -595,7 +596,7 @@ impl Engine {
     pub(crate) fn device_lost(&mut self, vnr: VolumeNr, serial: u64) {
         let lost = |node: &&Node| node.serial == serial && matches!(node.state, NodeState::Failed(_));
         if self.front.nodes.get(&vnr).filter(lost).is_some() {
-            tracing::info!("{}/{vnr}: the device is made anew", self.name);
+            tracing::info!("{}/{vnr}: recreating the device", self.name);
             self.node_makes_room(vnr);
         }
     }
@@ -631,7 +632,7 @@ impl Engine {
         let (Some(kind), true, true) = (kind.filter(|kind| !kind.is_last()), refused, wanted) else {
             return self.node_failed(vnr, &error.to_string());
         };
-        tracing::warn!("{}/{vnr}: no device through {kind}: {error}. The next way is tried.", self.name);
+        tracing::warn!("{}/{vnr}: cannot create the device with {kind}: {error}; trying the next backend", self.name);
         if self.front.carrier == Carrier::Known(kind) {
             self.choose_carrier(Some(kind));
         }

@@ -29,9 +29,9 @@ const BLOCK: u64 = 4096;
 /// Lengths in bytes from the start of a range on, and whether the run is so.
 type Runs = Vec<(u64, bool)>;
 
-/// A question on its way.
+/// A block status query in progress.
 #[derive(Debug)]
-pub(crate) struct Looking {
+pub(crate) struct ExtentQuery {
     origin: Origin,
     id: u64,
     vnr: VolumeNr,
@@ -42,7 +42,7 @@ pub(crate) struct Looking {
 impl Engine {
     /// Answers a block status request, now or later.
     pub(crate) fn block_status(&mut self, origin: Origin, id: u64, vnr: VolumeNr, range: Range<u64>) {
-        let looking = Looking { origin, id, vnr, range, holes: Arc::default() };
+        let looking = ExtentQuery { origin, id, vnr, range, holes: Arc::default() };
         // Only a complete disk says what reads will give.
         let complete = self.core.as_ref().is_some_and(|c| c.state().disk(vnr) == DiskState::UpToDate);
         let file = self.backings.get(&vnr).filter(|_| complete).and_then(|b| b.file()?.try_clone().ok());
@@ -69,7 +69,7 @@ impl Engine {
         self.tell_status(&looking, if complete { holes } else { Vec::new() });
     }
 
-    fn tell_status(&mut self, looking: &Looking, holes: Runs) {
+    fn tell_status(&mut self, looking: &ExtentQuery, holes: Runs) {
         let Range { start, end } = looking.range;
         let sectors = start / super::SECTOR..end / super::SECTOR;
         let lacking = self.core.as_ref().map(|c: &Core| c.out_of_sync(looking.vnr, None, sectors, RUNS_MAX));
@@ -80,7 +80,7 @@ impl Engine {
 }
 
 /// Starts a thread; the descriptor becomes readable when it ends, however it does.
-fn look(file: File, looking: &Looking) -> io::Result<Fd> {
+fn look(file: File, looking: &ExtentQuery) -> io::Result<Fd> {
     let (ended, end) = UnixStream::pair()?;
     let (holes, range) = (Arc::clone(&looking.holes), looking.range.clone());
     std::thread::Builder::new().name("extents".into()).spawn(move || {

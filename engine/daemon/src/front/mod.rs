@@ -26,7 +26,7 @@ use crate::core_api::{BlockId, BlockOp, BlockResult, Input, VolumeNr};
 use crate::engine::{Engine, NOTHING};
 use bytes::Bytes;
 use device::{Carrier, Node};
-use extents::Looking;
+use extents::ExtentQuery;
 use limits::{Depth, Kind, largest_piece, whole_granules};
 use nbd::{Client, Listeners};
 use opening::Openings;
@@ -109,7 +109,7 @@ pub(crate) struct Front {
     /// Block request to request and byte position.
     pieces: HashMap<u64, (u64, u64)>,
     next: u64,
-    looking: HashMap<u64, Looking>,
+    looking: HashMap<u64, ExtentQuery>,
     /// `max-io-depth`, once the resource is configured.
     pub(crate) depth_max: Option<u32>,
     depths: BTreeMap<VolumeNr, Depth>,

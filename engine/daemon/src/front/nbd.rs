@@ -88,7 +88,7 @@ impl Engine {
             let Some(listeners) = self.front.listeners.get_mut(&vnr) else { continue };
             match std::fs::rename(&listeners.path, &path) {
                 Ok(()) => listeners.path = path,
-                Err(e) => tracing::warn!("{} stays where it is: {e}", listeners.path.display()),
+                Err(e) => tracing::warn!("cannot rename {}: {e}", listeners.path.display()),
             }
         }
     }
@@ -123,7 +123,7 @@ impl Engine {
         let Some(fd) = socket else { return };
         let size = self.front.sizes.get(&vnr).copied().unwrap_or(0);
         if self.front.clients.len() >= CLIENTS_MAX || self.is_vanishing() || size == 0 {
-            tracing::warn!("an NBD client of volume {vnr} was turned away");
+            tracing::warn!("rejected an NBD client of volume {vnr}");
             return;
         }
         if kind == Socket::Tcp {

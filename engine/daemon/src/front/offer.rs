@@ -48,9 +48,9 @@ impl Engine {
         };
         if let Some(block) = made_for.filter(|block| *block < limits.logical_block) {
             tracing::warn!(
-                "{}/{vnr}: the data was made for blocks of {block} bytes, and a disk has blocks of {}: the device has \
-                 blocks of {block} bytes, and what is smaller than a block of the disk is read and merged, which is \
-                 slow. Copy the data to a new file system to end that.",
+                "{}/{vnr}: the volume was formatted for {block}-byte blocks, but a disk has {}-byte \
+                 blocks: the device uses {block}-byte blocks, and writes smaller than a disk block need a \
+                 read-modify-write, which is slow. To avoid this, copy the data to a new file system.",
                 self.name,
                 limits.logical_block
             );

@@ -20,7 +20,7 @@ use std::time::Duration;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time between two attempts to serve a read that no disk could serve.
-const READ_AGAIN: Duration = Duration::from_millis(10);
+const READ_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Who was refused is refused at once for this time: a cache that is written back makes many requests. Those do not prolong
 /// it, so that who tries again and again is heard.
@@ -46,7 +46,7 @@ pub(crate) struct Openings {
 #[derive(Default, PartialEq, Eq, Clone, Copy, Debug)]
 enum Role {
     #[default]
-    Stays,
+    Unchanged,
     /// Promotion: when to ask the core, again if need be, until it is given up.
     Rises { at: Time, until: Time },
     /// The core was asked for the promotion.
@@ -157,7 +157,7 @@ impl Engine {
         let (Some(Errno::Shutdown), Action::Read { .. }) = (r.error, &r.action) else { return false };
         let Ok(len) = u32::try_from(r.end - r.start) else { return false };
         let request = BlockRequest { id: r.id, op: Op::Read { offset: r.start, len } };
-        let from = Some(self.now() + READ_AGAIN);
+        let from = Some(self.now() + READ_RETRY_INTERVAL);
         self.front.openings.held.push(Held { vnr: r.vnr, request, from, until });
         true
     }
@@ -211,7 +211,7 @@ impl Engine {
     /// Begins to make this node Primary, unless that has begun.
     fn rise(&mut self) {
         let Some(core) = self.core.as_ref().filter(|_| self.auto_promotes()) else { return };
-        if matches!(self.front.openings.role, Role::Stays | Role::FallsLater { .. }) {
+        if matches!(self.front.openings.role, Role::Unchanged | Role::FallsLater { .. }) {
             let now = self.now();
             let until = now + core.resource_config().auto_promote_timeout;
             self.front.openings.role = Role::Rises { at: now, until };
@@ -240,7 +240,7 @@ impl Engine {
     pub(crate) fn openings_continue(&mut self) {
         let now = self.now();
         if self.is_primary() && matches!(self.front.openings.role, Role::Rises { .. }) {
-            self.front.openings.role = Role::Stays;
+            self.front.openings.role = Role::Unchanged;
         }
         match self.front.openings.role {
             Role::Rising { until } if self.gives_way(until).is_some_and(|at| at <= now) => {
@@ -253,13 +253,13 @@ impl Engine {
                     engine.risen(until, result);
                 });
             }
-            Role::Stays | Role::FallsLater { .. } if self.may_fall(now) => {
+            Role::Unchanged | Role::FallsLater { .. } if self.may_fall(now) => {
                 self.front.openings.role = Role::Falling;
                 self.admin(Command::Demote { force: false }, Self::fallen);
                 return;
             }
             // Somebody uses a device again.
-            Role::FallsLater { at } if at <= now => self.front.openings.role = Role::Stays,
+            Role::FallsLater { at } if at <= now => self.front.openings.role = Role::Unchanged,
             _ => {}
         }
         for held in std::mem::take(&mut self.front.openings.held) {
@@ -282,9 +282,9 @@ impl Engine {
 
     fn fallen(&mut self, result: Result<(), AdminError>) {
         self.front.openings.role = match result {
-            Ok(()) => Role::Stays,
+            Ok(()) => Role::Unchanged,
             Err(refused) => {
-                tracing::debug!("{}: stays Primary for a moment: {refused}", self.name);
+                tracing::debug!("{}: cannot demote yet, will retry: {refused}", self.name);
                 Role::FallsLater { at: self.now() + RETRY_INTERVAL }
             }
         };
@@ -297,14 +297,14 @@ impl Engine {
         self.front.openings.role = match result {
             Ok(()) => {
                 self.front.openings.automatic = true;
-                Role::Stays
+                Role::Unchanged
             }
             Err(refused) if passes(&refused) && now < until => {
                 Role::Rises { at: now + RETRY_INTERVAL, until }
             }
             Err(refused) => {
                 self.refuse_writes(&format!("this node cannot become Primary: {refused}"));
-                Role::Stays
+                Role::Unchanged
             }
         };
         self.openings_continue();
@@ -378,7 +378,7 @@ impl Engine {
         let reply = Reply::Error(Errno::Io);
         // It says nothing about who comes next, and may wait.
         if held.reads() && self.only_looked_at(vnr) {
-            tracing::debug!("{}/{vnr}: a look at the device found nothing: {why}", self.name);
+            tracing::debug!("{}/{vnr}: failed a read by a device probe: {why}", self.name);
             return self.front_reply(Origin::Device(vnr), held.request.id, reply);
         }
         if !self.refuses() {
@@ -386,7 +386,7 @@ impl Engine {
             let users = self.front.nodes.get(&vnr).and_then(|node| node.users.as_ref());
             let users = users.into_iter().flatten().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let users = if users.is_empty() { users } else { format!(" ({users})") };
-            tracing::warn!("{}/{vnr}: the device cannot be {what}{users}: {why}", self.name);
+            tracing::warn!("{}/{vnr}: cannot {what} the device{users}: {why}", self.name);
             self.front.openings.refused = Some(self.now());
         }
         self.front_reply(Origin::Device(vnr), held.request.id, reply);

@@ -8,7 +8,7 @@ use palisade_control::{Payload, Reply};
 use std::time::Duration;
 
 /// How long a command waits for a device that comes.
-const APPEAR_MAX: Duration = Duration::from_secs(1);
+const APPEAR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Who waits for the device of a volume.
 pub(crate) struct Settling {
@@ -28,7 +28,7 @@ impl Engine {
 
     /// Answers once the device of a volume is there. The command is done without it as well.
     pub(crate) fn reply_when_present(&mut self, to: ReplyTo, vnr: VolumeNr, warnings: Vec<String>) {
-        let until = Some(self.now() + APPEAR_MAX);
+        let until = Some(self.now() + APPEAR_TIMEOUT);
         self.front.settling.push(Settling { to, vnr, until, warnings });
     }
 

@@ -22,11 +22,11 @@ use std::time::Duration;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long it may take to see who uses a device. Then it counts as used.
-const LOOK_PATIENCE: Duration = Duration::from_millis(500);
+const USER_SCAN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the metadata said when the disk was attached.
 #[derive(Debug, Clone, Copy)]
-struct Left {
+struct AttachState {
     /// This node was Primary.
     primary: bool,
     /// It is the disk that was there then.
@@ -36,18 +36,18 @@ struct Left {
     rivals: NodeMask,
 }
 
-/// The place for a device that is being looked for.
-pub(crate) type Sought = Arc<OnceLock<Orphan>>;
+/// Receives the result of a search for an orphaned device.
+pub(crate) type OrphanSlot = Arc<OnceLock<Orphan>>;
 
 /// The device of a volume that waits.
 struct Waiting {
     /// Empty until the kernel has told of it.
-    orphan: Sought,
+    orphan: OrphanSlot,
     /// Whether somebody uses it. Who is closing it keeps that from being known.
     used: Option<bool>,
     found: Time,
     until: Time,
-    left: Option<Left>,
+    left: Option<AttachState>,
 }
 
 /// All that wait.
@@ -107,19 +107,19 @@ enum Verdict {
 }
 
 /// Decides. `vouched`: quorum or fencing keep an absent peer from being Primary, and the core sees to that.
-fn judge(left: Option<Left>, generation: u64, peers: &[Peer], vouched: bool) -> Verdict {
+fn judge(left: Option<AttachState>, generation: u64, peers: &[Peer], vouched: bool) -> Verdict {
     let Some(left) = left else { return Verdict::Unknown(None) };
     if !left.same_disk {
-        return Verdict::Fails("another disk is attached".into());
+        return Verdict::Fails("a different disk is attached".into());
     }
     if !left.primary {
         return Verdict::Fails("this node was not Primary".into());
     }
     if !same_generation(left.generation, generation) {
-        return Verdict::Fails("the data has changed since".into());
+        return Verdict::Fails("the data has changed in the meantime".into());
     }
     if let Some(peer) = peers.iter().find(|peer| peer.went_on) {
-        return Verdict::Fails(format!("node {} has gone on without this one", peer.id));
+        return Verdict::Fails(format!("node {} has newer data", peer.id));
     }
     if let Some(peer) = peers.iter().find(|peer| peer.takes_back) {
         return Verdict::Fails(format!(
@@ -160,7 +160,7 @@ impl Engine {
     }
 
     /// The kernel has told whether there is a device that waits.
-    pub(crate) fn orphan_sought(&mut self, vnr: VolumeNr, sought: &Sought) {
+    pub(crate) fn orphan_sought(&mut self, vnr: VolumeNr, sought: &OrphanSlot) {
         let Some(waiting) = self.front.takeover.waiting.get_mut(&vnr) else { return };
         if !Arc::ptr_eq(&waiting.orphan, sought) {
             return;
@@ -174,7 +174,7 @@ impl Engine {
         waiting.found = now;
         self.front.takeover.ask_at = Some(now);
         tracing::info!(
-            "{}/{vnr}: the device of the engine that ended here before waits for this one",
+            "{}/{vnr}: found a device of the previous engine waiting for takeover",
             self.name
         );
         self.ring.push(Token::OrphanUsed(vnr), Op::call(move || Ok(orphan.is_used().into())));
@@ -213,7 +213,7 @@ impl Engine {
             let flags = superblock.peers[n.idx()].flags;
             flags.contains(PeerFlags::CONNECTED) && !flags.contains(PeerFlags::OUTDATED)
         };
-        waiting.left = Some(Left {
+        waiting.left = Some(AttachState {
             same_disk,
             primary: superblock.flags.contains(DeviceFlags::CRASHED_PRIMARY),
             generation: superblock.current_uuid,
@@ -255,7 +255,7 @@ impl Engine {
             self.feed();
         }
         let takeover = &mut self.front.takeover;
-        let times = takeover.waiting.values().flat_map(|w| [w.until, w.found + LOOK_PATIENCE]);
+        let times = takeover.waiting.values().flat_map(|w| [w.until, w.found + USER_SCAN_TIMEOUT]);
         takeover.next = times.chain(takeover.ask_at).filter(|at| *at > now).min();
     }
 
@@ -273,7 +273,7 @@ impl Engine {
                     self.node_remove_dead(vnr);
                     continue;
                 }
-                None => known &= waiting.found + LOOK_PATIENCE <= now,
+                None => known &= waiting.found + USER_SCAN_TIMEOUT <= now,
             }
             match self.verdict(vnr) {
                 Verdict::GoesOn => {}
@@ -281,7 +281,7 @@ impl Engine {
                 Verdict::Unknown(peer) if late => {
                     let why = peer.map_or_else(
                         || "its disk was not attached in time".into(),
-                        |peer| format!("node {peer} does not answer, and may have become Primary"),
+                        |peer| format!("node {peer} is not responding and may have become Primary"),
                     );
                     self.orphan_fails(vnr, &why);
                 }
@@ -322,7 +322,7 @@ impl Engine {
             return Verdict::Unknown(None);
         };
         if let Some(primary) = self.front.takeover.seen_primary {
-            return Verdict::Fails(format!("node {primary} is Primary, or was meanwhile"));
+            return Verdict::Fails(format!("node {primary} is Primary, or was in the meantime"));
         }
         let status = core.status();
         if waiting.orphan.get().is_none() {
@@ -364,7 +364,7 @@ impl Engine {
             Verdict::GoesOn => return Some(orphan),
             Verdict::Fails(why) => why,
             Verdict::Unknown(_) => {
-                "this node became Primary before it was known whether another one was".into()
+                "this node was promoted before it could rule out another Primary".into()
             }
         };
         self.tell_orphan_fails(vnr, &why);
@@ -374,8 +374,8 @@ impl Engine {
     /// Says why the users of a device have to do without it.
     pub(crate) fn tell_orphan_fails(&self, vnr: VolumeNr, why: &str) {
         tracing::error!(
-            "{}/{vnr}: the device of the engine that died cannot go on, its I/O fails: {why}. Its users have to open it \
-             anew.",
+            "{}/{vnr}: cannot take over the device of the previous engine: {why}. Its I/O will fail; \
+             applications must reopen it.",
             self.name
         );
     }
@@ -415,15 +415,15 @@ mod tests {
     fn only_data_as_old_as_the_device_goes_on() {
         let id = |n| NodeId::new(n).unwrap();
         let left =
-            Left { primary: true, same_disk: true, generation: 0x10, rivals: NodeMask::EMPTY.with(id(1)) };
+            AttachState { primary: true, same_disk: true, generation: 0x10, rivals: NodeMask::EMPTY.with(id(1)) };
         let peer = Peer { id: id(1), established: true, went_on: false, takes_back: false };
         let fails = |verdict| matches!(verdict, Verdict::Fails(_));
         // The lowest bit of a generation only says that it began on a Primary.
         assert_eq!(judge(Some(left), 0x11, &[peer], false), Verdict::GoesOn);
         assert_eq!(judge(None, 0x10, &[peer], true), Verdict::Unknown(None));
         assert!(fails(judge(Some(left), 0x20, &[peer], true)));
-        assert!(fails(judge(Some(Left { primary: false, ..left }), 0x10, &[peer], true)));
-        assert!(fails(judge(Some(Left { same_disk: false, ..left }), 0x10, &[peer], true)));
+        assert!(fails(judge(Some(AttachState { primary: false, ..left }), 0x10, &[peer], true)));
+        assert!(fails(judge(Some(AttachState { same_disk: false, ..left }), 0x10, &[peer], true)));
         assert!(fails(judge(Some(left), 0x10, &[Peer { went_on: true, ..peer }], true)));
 
         assert!(fails(judge(Some(left), 0x10, &[Peer { takes_back: true, ..peer }], true)));
@@ -432,7 +432,7 @@ mod tests {
         let absent = Peer { established: false, ..peer };
         assert_eq!(judge(Some(left), 0x10, &[absent], false), Verdict::Unknown(Some(id(1))));
         assert_eq!(judge(Some(left), 0x10, &[absent], true), Verdict::GoesOn);
-        let alone = Left { rivals: NodeMask::EMPTY, ..left };
+        let alone = AttachState { rivals: NodeMask::EMPTY, ..left };
         assert_eq!(judge(Some(alone), 0x10, &[absent], false), Verdict::GoesOn);
     }
 }

@@ -88,7 +88,7 @@ impl Engine {
         };
         let Some(path) = link.listen(now, limit) else { return false };
         tracing::warn!(
-            "{}: the path {} - {} to node {} does not answer; connecting anew over the others",
+            "{}: the path {} - {} to node {} is not responding; connecting anew over the remaining paths",
             self.name,
             path.local,
             path.remote,
@@ -106,8 +106,9 @@ impl Engine {
             return false;
         }
         tracing::error!(
-            "{}: not connected to {}: its DRBD speaks protocol {newest}, and before {APV_SOUND} 'load-balance-paths' can \
-             corrupt data there; upgrade it to 9.2.17, 9.3.1 or later, or leave out 'load-balance-paths' on both nodes",
+            "{}: refusing to connect to {}: its DRBD uses protocol version {newest}, and \
+             'load-balance-paths' can corrupt data on peers older than version {APV_SOUND}; upgrade it to \
+             9.2.17, 9.3.1 or later, or remove 'load-balance-paths' on both nodes",
             self.name,
             self.peer_name(peer)
         );

@@ -73,7 +73,7 @@ pub enum Broken {
     #[error("{0}")]
     Chunk(#[from] ChunkError),
     /// There is TLS where a packet should be.
-    #[error("it encrypts the connection, and this node does not")]
+    #[error("the peer uses TLS, but this node does not")]
     Encrypted,
 }
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 /// Incoming sockets whose first packet has not come yet.
 const INCOMING_MAX: usize = 64;
 /// How long streams may still deliver what the peer sent, after the control stream ended or a send failed.
-const DRAIN: Duration = Duration::from_millis(200);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A peer as the network sees it.
 #[derive(Debug)]
@@ -221,7 +221,7 @@ impl Engine {
                 }
                 Err(e) => {
                     if self.net.unavailable.insert(address) {
-                        tracing::warn!("cannot listen on {address}: {e}; trying until it can");
+                        tracing::warn!("cannot listen on {address}: {e}; will keep retrying");
                     }
                     self.net.listen_retry = Some(self.now() + ADDRESS_RETRY);
                 }
@@ -275,7 +275,7 @@ impl Engine {
         let Some(p) = self.net.peers.get_mut(&peer) else { return };
         match greeting(&bytes, p.transport.balanced, incoming.has_begun) {
             Greeting::Chunk => self.greets(Incoming { has_begun: true, ..incoming }),
-            Greeting::Unknown => tracing::warn!("closed a connection that did not begin with a first packet"),
+            Greeting::Unknown => tracing::warn!("closed a connection that did not start with a valid initial packet"),
             Greeting::OtherPaths => {
                 if !std::mem::replace(&mut p.told_of_paths, true) {
                     tracing::warn!("{}: {}", self.name, other_paths(&name, p.transport.balanced));
@@ -434,7 +434,7 @@ impl Engine {
     ) {
         let Some((id, link)) = self.link_of(peer) else { return };
         if let Err(e) = link.send(stream, volume, packet, digest, data) {
-            tracing::error!("a packet for node {peer} cannot be sent: {e}");
+            tracing::error!("cannot send a packet to node {peer}: {e}");
             self.link_failed(id, LinkError::Protocol);
         }
     }
@@ -481,7 +481,7 @@ impl Engine {
         let Some((_, link)) = self.net.link_with(path) else { return };
         if !link.sent(path, stream, op, result) && link.closing.is_none() {
             // What arrived before can still be read. If the peer reset the connection, receiving fails as well.
-            link.control_gone.get_or_insert(Time(crate::sys::now_ns()) + DRAIN);
+            link.control_gone.get_or_insert(Time(crate::sys::now_ns()) + DRAIN_TIMEOUT);
         }
     }
 
@@ -495,7 +495,7 @@ impl Engine {
         } else if !good {
             let both = link.ended(Stream::Data) && link.ended(Stream::Control);
             if stream == Stream::Control && !both {
-                link.control_gone = Some(now + DRAIN);
+                link.control_gone = Some(now + DRAIN_TIMEOUT);
             } else {
                 // Packets that came before the end still count, if the core takes them at once.
                 self.deliver(id);

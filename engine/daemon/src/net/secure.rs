@@ -51,7 +51,7 @@ impl Engine {
         let told = Arc::clone(&agreed);
         let work = move || {
             let result = ends
-                .map_err(|e| Failure::passing(format!("the TLS handshake cannot begin: {e}")))
+                .map_err(|e| Failure::passing(format!("cannot start the TLS handshake: {e}")))
                 .and_then(|(data, control)| agree(&name, &keys, data, control, limit));
             *told.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
             Ok(0)
@@ -64,7 +64,7 @@ impl Engine {
         let Some(p) = self.net.peers.get_mut(&peer) else { return };
         let Some((_, sockets)) = p.securing.take_if(|(current, _)| *current == attempt) else { return };
         let agreed = agreed.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let unmade = || Err(Failure::passing(format!("the TLS handshake could not begin: {result:?}")));
+        let unmade = || Err(Failure::passing(format!("cannot start the TLS handshake: {result:?}")));
         match agreed.unwrap_or_else(unmade) {
             Ok(sessions) => self.link_up(peer, sockets, Some(sessions)),
             Err(failure) => {
@@ -81,7 +81,7 @@ impl Engine {
         let Some(p) = self.net.peers.get_mut(&peer) else { return };
         p.search_at = Some(now + pause(&failure, p.transport.connect_int));
         if p.trouble.as_ref() != Some(&failure.text) {
-            tracing::warn!("{}: no encrypted connection: {failure}; trying until there is one", self.name);
+            tracing::warn!("{}: cannot establish a TLS connection: {failure}; will keep retrying", self.name);
             p.trouble = Some(failure.text);
             self.status_changed = true;
         }
@@ -91,7 +91,7 @@ impl Engine {
     pub(super) fn tls_succeeded(&mut self, peer: u8) {
         let Some(p) = self.net.peers.get_mut(&peer) else { return };
         if p.trouble.take().is_some() {
-            tracing::info!("{}: there is an encrypted connection to node {peer}", self.name);
+            tracing::info!("{}: TLS connection to node {peer} established", self.name);
             self.status_changed = true;
         }
     }

@@ -13,9 +13,9 @@ use std::io;
 use std::time::Duration;
 
 /// Shortest time between two looks at the other volumes, for an engine at work.
-const LOOKS: Duration = Duration::from_millis(100);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Longest time, while there is a resync here.
-const LOOKS_MAX: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// What this engine told the others, and what it saw.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ fn minor_before(options: &Options) -> Result<Option<u32>, Refusal> {
     let minor: Option<i32> = given.parse().ok().filter(|minor| (-1..MINORS as i32).contains(minor));
     let minor = minor.ok_or_else(|| {
         let why =
-            format!("'resync-after' has to be the number of a device, or -1 for none; it is '{given}'.");
+            format!("Invalid value '{given}' for 'resync-after': expected a minor number, or -1 for none.");
         Refusal::new(code::RESYNC_AFTER).with_info(why)
     })?;
     Ok(u32::try_from(minor).ok())
@@ -82,12 +82,13 @@ impl Engine {
         match self.order_file().and_then(|file| file.set_before(minor, before)) {
             Ok(true) => Ok(()),
             Ok(false) => {
-                let why = "'resync-after' of the volumes of this host leads back to this one, so none of them would \
-                           ever be resynced.";
+                let why =
+                    "'resync-after' would create a dependency cycle among this host's volumes, so none of \
+                     them would ever resync.";
                 Err(Refusal::new(code::RESYNC_AFTER_CYCLE).with_info(why))
             }
             Err(e) => Err(Refusal::new(code::UNKNOWN_ERROR)
-                .with_info(format!("'resync-after' cannot be told to the other resources: {e}."))),
+                .with_info(format!("Cannot share 'resync-after' with the other resources: {e}."))),
         }
     }
 
@@ -105,7 +106,7 @@ impl Engine {
         };
         // A volume that waits may pause its peer, even if it has nothing to resync.
         let looks = !self.resync_order.waiting.is_empty() || self.local.volumes.values().any(waits);
-        looks.then(|| self.resync_order.looked + LOOKS_MAX)
+        looks.then(|| self.resync_order.looked + POLL_INTERVAL_MAX)
     }
 
     /// Tells the other engines which volumes are resynced here, and lets theirs go first.
@@ -115,7 +116,7 @@ impl Engine {
         }
         let now = self.now();
         let Some(file) = &self.resync_order.file else { return };
-        if now.since(self.resync_order.looked) < LOOKS {
+        if now.since(self.resync_order.looked) < POLL_INTERVAL_MIN {
             return;
         }
         let waits = |volume: &LocalVolume| {
@@ -148,7 +149,7 @@ impl Engine {
         for minor in former.symmetric_difference(&busy) {
             let is = busy.contains(minor);
             if let Err(e) = self.order_file().and_then(|file| file.set_busy(*minor, is)) {
-                tracing::warn!("{}: a resync cannot be told to the other resources: {e}", self.name);
+                tracing::warn!("{}: cannot share the resync state with the other resources: {e}", self.name);
             }
         }
     }

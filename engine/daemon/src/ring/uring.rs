@@ -1,7 +1,7 @@
 //! Operations through io_uring.
 
 use super::busy::Busy;
-use super::places::{self, Places};
+use super::buffer_slots::{self, BufferSlots};
 use super::{BELL, Ended, Fd, Op, len32};
 use io_uring::{IoUring, opcode, squeue, types};
 use palisade_export::Pages;
@@ -18,7 +18,7 @@ pub struct Uring {
     ring: IoUring,
     busy: Busy,
     /// The ring's table of buffers.
-    places: Places,
+    places: BufferSlots,
 }
 
 impl Uring {
@@ -31,7 +31,7 @@ impl Uring {
         best.setup_single_issuer().setup_coop_taskrun().setup_defer_taskrun().setup_taskrun_flag();
         let ring = best.build(ENTRIES).or_else(|_| IoUring::new(ENTRIES))?;
         check(ring.params().is_feature_ext_arg())?;
-        let mut uring = Self { ring, busy: Busy::new(), places: Places::default() };
+        let mut uring = Self { ring, busy: Busy::new(), places: BufferSlots::default() };
         uring.listen(bell, &mut VecDeque::new());
         Ok(uring)
     }
@@ -68,9 +68,9 @@ impl Uring {
         let entries = [
             command(pages.register(place))
                 .flags(linked | squeue::Flags::SKIP_SUCCESS)
-                .user_data(places::REGISTERED),
+                .user_data(buffer_slots::REGISTERED),
             read.offset(pos).build().flags(linked).user_data(key),
-            command(pages.unregister(place)).user_data(places::emptied(place)),
+            command(pages.unregister(place)).user_data(buffer_slots::emptied(place)),
         ];
         self.push(&entries, ended);
     }
@@ -134,7 +134,7 @@ impl Uring {
 
 /// Refuses the io_uring of Linux 5.6 to 5.10, which cannot wait with a limit: its first wait would end the engine.
 fn check(limits_waits: bool) -> io::Result<()> {
-    let too_old = "before Linux 5.11 it cannot wait with a time limit";
+    let too_old = "waiting with a timeout requires Linux 5.11 or later";
     if limits_waits { Ok(()) } else { Err(io::Error::new(io::ErrorKind::Unsupported, too_old)) }
 }
 

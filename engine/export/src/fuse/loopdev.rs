@@ -26,7 +26,7 @@ const FLAG_AUTOCLEAR: u32 = 4;
 const FLAG_DIRECT_IO: u32 = 16;
 
 /// How long to try when others take each free device first: at boot hundreds of engines want one.
-const BIND_PATIENCE: Duration = Duration::from_secs(10);
+const BIND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest pause between two of these attempts, as a power of two in microseconds.
 const PAUSE_LOG2_MAX: u32 = 16;
 
@@ -98,7 +98,7 @@ pub(super) struct Loop {
 impl Loop {
     fn find(number: u32, scratch: &Path) -> io::Result<Self> {
         let text = fs::read_to_string(format!("/sys/block/loop{number}/dev"))?;
-        let dev = DevNumber::parse(&text).ok_or_else(|| io::Error::other("the number is malformed"))?;
+        let dev = DevNumber::parse(&text).ok_or_else(|| io::Error::other("malformed device number"))?;
         Ok(Self { number, dev, scratch: scratch.into() })
     }
 
@@ -133,7 +133,7 @@ impl Loop {
             match unsafe { sys::ioctl_struct(device.as_fd(), LOOP_CONFIGURE, &mut config) } {
                 Ok(_) => return Ok(found),
                 Err(error)
-                    if error.raw_os_error() == Some(libc::EBUSY) && began.elapsed() < BIND_PATIENCE =>
+                    if error.raw_os_error() == Some(libc::EBUSY) && began.elapsed() < BIND_TIMEOUT =>
                 {
                     // All who lost wait for different times, so that they do not meet again.
                     let chance = RandomState::new().build_hasher().finish();
@@ -164,7 +164,7 @@ impl Loop {
     /// Lets go of a device that nobody can have used yet.
     pub fn release_or_warn(&self) {
         if let Err(error) = self.open(false).and_then(|device| self.release(&device)) {
-            tracing::warn!(number = self.number, %error, "A loop device could not be released.");
+            tracing::warn!(number = self.number, %error, "Cannot release the loop device.");
         }
     }
 
@@ -199,7 +199,7 @@ impl Loop {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        Err(io::Error::other("the kernel keeps the old size"))
+        Err(io::Error::other("the kernel still reports the old size"))
     }
 
     /// Gives the device, which nobody else uses, another logical block size.
@@ -252,11 +252,12 @@ pub(super) fn clean_up(minor: u32, scratch: &Path) {
             .and_then(|found| found.release(&found.open(false)?).map(|()| found.dev));
         match released {
             Ok(dev) => {
-                tracing::info!(number, minor, "A loop device of a dead engine was released.");
+                tracing::info!(number, minor, "Released a stale loop device of a previous engine.");
                 warn_of_users(minor, dev);
             }
             Err(error) => {
-                tracing::warn!(number, minor, pid = owner.pid(), %error, "A loop device of a dead engine stays.");
+                tracing::warn!(number, minor, pid = owner.pid(), %error,
+                    "Cannot release a stale loop device of a previous engine.");
             }
         }
     }

@@ -21,7 +21,7 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-type Note = carried::Note<Attachment>;
+type Notification = carried::Notification<Attachment>;
 
 /// The file system and the thread that serves it.
 #[derive(Debug)]
@@ -38,14 +38,14 @@ impl Carrier for Fuse {
     const KIND: BackendKind = BackendKind::FuseLoop;
     type Attachment = Attachment;
 
-    fn start(params: &DeviceParams, pool: &BufferPool, notes: &Sender<Note>) -> Result<Self, DeviceError> {
-        let hint = "give the engine access to /dev/fuse (module fuse) and the right to mount";
+    fn start(params: &DeviceParams, pool: &BufferPool, notes: &Sender<Notification>) -> Result<Self, DeviceError> {
+        let hint = "give the engine access to /dev/fuse (module fuse) and permission to mount";
         let fuse = OpenOptions::new()
             .read(true)
             .write(true)
             .open("/dev/fuse")
             .map_err(system("opening /dev/fuse", hint))?;
-        let owner = Owner::current().map_err(system("reading /proc about this process", "mount /proc"))?;
+        let owner = Owner::current().map_err(system("reading /proc/self", "mount /proc"))?;
         let file_name = tag(params.minor, owner);
         let file = CString::new(file_name.as_str())
             .map_err(|error| system("naming the file", "choose another minor")(error.into()))?;
@@ -60,7 +60,7 @@ impl Carrier for Fuse {
         let mount = connection.mount().map_err(system("mounting the FUSE file system", hint))?;
         let connection = Arc::new(connection);
         let thread = server::spawn(&connection, pool.clone(), notes.clone())
-            .map_err(system("starting the FUSE thread", "raise the limits of the process"))?;
+            .map_err(system("starting the FUSE thread", "raise the process's resource limits"))?;
         Ok(Self { connection, thread, mount, file_name, file })
     }
 
@@ -80,7 +80,7 @@ impl Carrier for Fuse {
         let (mount, file, device) = (self.mount.as_raw_fd(), self.file.clone(), attachment.device.clone());
         let run = move || {
             let result = device.update_size(size, || sys::refresh_attributes(mount, &file).map(drop));
-            result.map_err(system("changing the size of the device", "see the kernel log"))
+            result.map_err(system("resizing the device", "see the kernel log"))
         };
         Work { keep: vec![mount], run: Box::new(run) }
     }
@@ -103,7 +103,7 @@ impl Carrier for Fuse {
         let Self { connection, thread, mount, .. } = self;
         connection.kill();
         if thread.join().is_err() {
-            tracing::error!("The FUSE thread has panicked.");
+            tracing::error!("The FUSE thread panicked.");
         }
         // First the connection, so that nothing about the mount can wait for an answer.
         drop(connection);

@@ -3,7 +3,7 @@
 //! One thread reads; it copies payloads out of the kernel, which would hold up the engine's loop.
 //! Answers are written by whoever has them: writing to `/dev/fuse` never waits.
 
-use super::Note;
+use super::Notification;
 use super::proto::{self, Header, Reader};
 use crate::channel::Sender;
 use crate::sys::{self, EventFd};
@@ -143,7 +143,7 @@ impl Connection {
         if let Err(failure) = sys::write_all_of(self.fuse.as_fd(), &parts, false) {
             // ENOENT: the requester was interrupted. ENODEV: the file system is gone.
             if !matches!(failure.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)) {
-                tracing::warn!(unique, %failure, "The kernel did not take an answer of the block device.");
+                tracing::warn!(unique, %failure, "The kernel rejected a FUSE reply.");
             }
         }
     }
@@ -156,7 +156,7 @@ impl Connection {
     }
 
     /// Serves until [`Self::kill`] or the end of the file system; gives the reason of the latter.
-    pub fn serve(&self, pool: &BufferPool, requests: &Sender<Note>) -> Option<String> {
+    pub fn serve(&self, pool: &BufferPool, requests: &Sender<Notification>) -> Option<String> {
         let mut head = [0u8; proto::HEAD_LEN];
         loop {
             let stalled = {
@@ -195,7 +195,7 @@ impl Connection {
                     return Some("the kernel sent a request that is too short".into());
                 };
                 if header.len as usize != len {
-                    return Some("the kernel sent a request with a wrong length".into());
+                    return Some("the kernel sent a request with an invalid length".into());
                 }
                 if header.opcode == proto::DESTROY {
                     self.answer(header.unique, 0, &[]);
@@ -219,7 +219,7 @@ impl Connection {
         }
     }
 
-    fn write(&self, header: Header, head: &[u8; proto::HEAD_LEN], data: Bytes, requests: &Sender<Note>) {
+    fn write(&self, header: Header, head: &[u8; proto::HEAD_LEN], data: Bytes, requests: &Sender<Notification>) {
         let mut r = Reader(head.get(proto::HEADER_LEN..).unwrap_or_default());
         let (Some(_handle), Some(offset), Some(len)) = (r.u64(), r.u64(), r.u32()) else { return };
         let result = if data.len() != len as usize || !self.is_inside(offset, u64::from(len)) {
@@ -232,7 +232,7 @@ impl Connection {
         self.queue(header.unique, Kind::Write(len), result, requests);
     }
 
-    fn dispatch(&self, header: Header, arguments: &[u8], requests: &Sender<Note>) {
+    fn dispatch(&self, header: Header, arguments: &[u8], requests: &Sender<Notification>) {
         let unique = header.unique;
         match header.opcode {
             proto::INIT => self.answer_kind(unique, init(arguments)),
@@ -248,7 +248,7 @@ impl Connection {
             proto::FLUSH | proto::ACCESS => self.answer(unique, 0, &[]),
             proto::RELEASE => {
                 self.answer(unique, 0, &[]);
-                requests.send(Note::Released);
+                requests.send(Notification::Released);
             }
             proto::FSYNC => self.queue(unique, Kind::Plain, Ok(Op::Flush), requests),
             proto::READ => {
@@ -305,7 +305,7 @@ impl Connection {
             && offset.checked_add(len).is_some_and(|end| end <= self.size())
     }
 
-    fn queue(&self, unique: u64, kind: Kind, op: Result<Op, i32>, requests: &Sender<Note>) {
+    fn queue(&self, unique: u64, kind: Kind, op: Result<Op, i32>, requests: &Sender<Notification>) {
         let op = match op {
             Ok(op) => op,
             Err(error) => return self.answer(unique, error, &[]),
@@ -319,7 +319,7 @@ impl Connection {
             pending.bytes += kind.bytes();
             pending.kinds.insert(unique, kind);
         }
-        requests.send(Note::Request(BlockRequest { id: unique, op }));
+        requests.send(Notification::Request(BlockRequest { id: unique, op }));
     }
 }
 
@@ -339,15 +339,17 @@ fn init(arguments: &[u8]) -> Result<Vec<u8>, i32> {
 pub(super) fn spawn(
     connection: &Arc<Connection>,
     pool: BufferPool,
-    requests: Sender<Note>,
+    requests: Sender<Notification>,
 ) -> io::Result<std::thread::JoinHandle<()>> {
     let connection = Arc::clone(connection);
     std::thread::Builder::new().name("fuse".into()).spawn(move || {
         if let Err(error) = sys::set_io_flusher() {
-            tracing::warn!(%error, "The FUSE thread may wait for its own device when memory is short; run the engine with CAP_SYS_RESOURCE.");
+            tracing::warn!(%error,
+                "The FUSE thread may deadlock on its device under memory pressure; run the engine with \
+                 CAP_SYS_RESOURCE.");
         }
         if let Some(reason) = connection.serve(&pool, &requests) {
-            requests.send(Note::Gone(reason));
+            requests.send(Notification::Gone(reason));
         }
     })
 }

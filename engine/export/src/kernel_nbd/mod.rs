@@ -22,7 +22,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
-type Note = carried::Note<Attachment>;
+type Notification = carried::Notification<Attachment>;
 
 /// Whether this kernel has an NBD client that we may command.
 pub(crate) fn is_available() -> bool {
@@ -47,10 +47,10 @@ impl Carrier for Nbd {
     const KIND: BackendKind = BackendKind::KernelNbd;
     type Attachment = Attachment;
 
-    fn start(params: &DeviceParams, pool: &BufferPool, notes: &Sender<Note>) -> Result<Self, DeviceError> {
-        let owner = Owner::current().map_err(system("reading /proc about this process", "mount /proc"))?;
-        let hint = "raise the limits of the process";
-        let (ours, kernel_end) = sys::socket_pair().map_err(system("making a socket pair", hint))?;
+    fn start(params: &DeviceParams, pool: &BufferPool, notes: &Sender<Notification>) -> Result<Self, DeviceError> {
+        let owner = Owner::current().map_err(system("reading /proc/self", "mount /proc"))?;
+        let hint = "raise the process's resource limits";
+        let (ours, kernel_end) = sys::socket_pair().map_err(system("creating a socket pair", hint))?;
         let tag = tag(params.minor, owner);
         let export = Export {
             name: tag.clone(),
@@ -74,7 +74,7 @@ impl Carrier for Nbd {
         }
         match NbdControl::open() {
             Ok(mut control) => clean_up(&mut control, params.minor),
-            Err(error) => tracing::warn!(%error, "The kernel's NBD client cannot be asked for dead devices."),
+            Err(error) => tracing::warn!(%error, "Cannot query the kernel's NBD client for stale devices."),
         }
     }
 
@@ -95,7 +95,7 @@ impl Carrier for Nbd {
         let (number, tag) = (attachment.number, self.tag.clone());
         let run = move || {
             let result = NbdControl::open().and_then(|mut control| control.resize(number, &tag, size, None));
-            result.map_err(system("changing the size of the device", "see the kernel log"))
+            result.map_err(system("resizing the device", "see the kernel log"))
         };
         Work { keep: Vec::new(), run: Box::new(run) }
     }
@@ -140,7 +140,7 @@ impl Attachment {
         params: &DeviceParams,
     ) -> Result<Self, DeviceError> {
         let hint = "load the kernel module nbd";
-        let mut control = NbdControl::open().map_err(system("opening the NBD client's netlink", hint))?;
+        let mut control = NbdControl::open().map_err(system("opening the NBD netlink socket", hint))?;
         if !params.cleaned {
             clean_up(&mut control, params.minor);
         }
@@ -156,7 +156,7 @@ impl Attachment {
             .map_err(system("connecting an NBD device", "free one, or load nbd with a larger nbds_max"))?;
         let undo = |error, control: &mut NbdControl| {
             if let Err(failure) = control.disconnect(number) {
-                tracing::warn!(number, error = %failure, "An NBD device could not be disconnected.");
+                tracing::warn!(number, error = %failure, "Cannot disconnect the NBD device.");
             }
             Err(error)
         };
@@ -220,7 +220,7 @@ impl carried::Attachment for Attachment {
 
 fn device_number(number: u32) -> io::Result<DevNumber> {
     let text = fs::read_to_string(format!("/sys/block/nbd{number}/dev"))?;
-    DevNumber::parse(&text).ok_or_else(|| io::Error::other("the number is malformed"))
+    DevNumber::parse(&text).ok_or_else(|| io::Error::other("malformed device number"))
 }
 
 fn is_connected(number: u32) -> bool {
@@ -241,12 +241,13 @@ fn clean_up(control: &mut NbdControl, minor: u32) {
         if owner.is_some_and(Owner::is_dead) && is_connected(number) {
             match control.disconnect(number) {
                 Ok(()) => {
-                    tracing::info!(number, minor, "An NBD device of a dead engine was disconnected.");
+                    tracing::info!(number, minor, "Disconnected a stale NBD device of a previous engine.");
                     if let Ok(dev) = device_number(number) {
                         warn_of_users(minor, dev);
                     }
                 }
-                Err(error) => tracing::warn!(number, minor, %error, "An NBD device of a dead engine stays."),
+                Err(error) => tracing::warn!(number, minor, %error,
+                    "Cannot disconnect a stale NBD device of a previous engine."),
             }
         }
     }

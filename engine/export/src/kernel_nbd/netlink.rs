@@ -67,7 +67,7 @@ impl NbdControl {
         find(&reply, ATTR_INDEX)
             .and_then(|value| value.first_chunk().copied())
             .map(u32::from_ne_bytes)
-            .ok_or_else(|| io::Error::other("the kernel did not tell the number of the device"))
+            .ok_or_else(|| io::Error::other("the kernel did not return a device index"))
     }
 
     pub fn disconnect(&mut self, number: u32) -> io::Result<()> {

@@ -1,6 +1,6 @@
 //! A thread between the socket of the kernel's NBD client and the engine's loop.
 
-use crate::carried::Note;
+use crate::carried::Notification;
 use crate::channel::{Receiver, Sender, channel};
 use crate::nbd::{InputBuf, Session};
 use crate::{Errno, Reply, sys};
@@ -39,17 +39,19 @@ impl Pump {
     pub fn start<A: Send + 'static>(
         socket: OwnedFd,
         session: Session,
-        notes: Sender<Note<A>>,
+        notes: Sender<Notification<A>>,
     ) -> io::Result<Self> {
         sys::set_nonblocking(socket.as_fd())?;
         let (orders, inbox) = channel()?;
         let flow = Flow { socket: socket.into(), session, inbox, output: VecDeque::new(), input: None };
         let thread = std::thread::Builder::new().name("nbd".into()).spawn(move || {
             if let Err(error) = sys::set_io_flusher() {
-                tracing::warn!(%error, "The NBD thread may wait for its own device when memory is short; run the engine with CAP_SYS_RESOURCE.");
+                tracing::warn!(%error,
+                    "The NBD thread may deadlock on its device under memory pressure; run the engine with \
+                     CAP_SYS_RESOURCE.");
             }
             if let Some(reason) = flow.run(&notes) {
-                notes.send(Note::Gone(reason));
+                notes.send(Notification::Gone(reason));
             }
         })?;
         Ok(Self { orders, thread })
@@ -67,7 +69,7 @@ impl Pump {
     pub fn stop(self) {
         self.orders.send(Order::Stop);
         if self.thread.join().is_err() {
-            tracing::error!("The NBD thread has panicked.");
+            tracing::error!("The NBD thread panicked.");
         }
     }
 }
@@ -82,7 +84,7 @@ struct Flow {
 
 impl Flow {
     /// Runs until told to stop, or until the other end goes; gives the reason of the latter.
-    fn run<A>(mut self, notes: &Sender<Note<A>>) -> Option<String> {
+    fn run<A>(mut self, notes: &Sender<Notification<A>>) -> Option<String> {
         loop {
             while let Some(order) = self.inbox.next() {
                 match order {
@@ -97,10 +99,10 @@ impl Flow {
                 }
             }
             if let Err(error) = self.receive().and_then(|()| self.send()) {
-                return Some(format!("the socket of the NBD client failed: {error}"));
+                return Some(format!("I/O on the NBD client socket failed: {error}"));
             }
             while let Some(request) = self.session.next_request() {
-                notes.send(Note::Request(request));
+                notes.send(Notification::Request(request));
             }
             if let Some(why) = self.session.closed() {
                 return Some(why.to_string());
@@ -172,7 +174,7 @@ mod tests {
     use crate::{BufferPool, Op};
     use std::io::Write;
 
-    fn next(notes: &Receiver<Note<()>>) -> Note<()> {
+    fn next(notes: &Receiver<Notification<()>>) -> Notification<()> {
         loop {
             if let Some(note) = notes.next() {
                 return note;
@@ -195,7 +197,7 @@ mod tests {
             rotational: false,
         };
         let pool = BufferPool::new(0);
-        let (sender, notes) = channel::<Note<()>>().unwrap();
+        let (sender, notes) = channel::<Notification<()>>().unwrap();
         let session = Session::transmission(export, Limits::default(), pool.clone());
         let pump = Pump::start(ours, session, sender).unwrap();
         let mut client = UnixStream::from(theirs);
@@ -212,7 +214,7 @@ mod tests {
         };
         client.write_all(&header(1, 7)).unwrap();
         client.write_all(&vec![9; len as usize]).unwrap();
-        let Note::Request(write) = next(&notes) else { unreachable!() };
+        let Notification::Request(write) = next(&notes) else { unreachable!() };
         assert!(matches!(&write.op, Op::Write { data, .. } if data.len() == len as usize && data[5] == 9));
         pump.complete(write.id, Reply::Done);
         let mut reply = [0; 16];
@@ -220,7 +222,7 @@ mod tests {
         assert_eq!(reply, [0x67, 0x44, 0x66, 0x98, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7]);
 
         client.write_all(&header(0, 8)).unwrap();
-        let Note::Request(read) = next(&notes) else { unreachable!() };
+        let Notification::Request(read) = next(&notes) else { unreachable!() };
         let Op::Write { data, .. } = write.op else { unreachable!() };
         pump.complete(read.id, Reply::Data(data));
         let mut reply = vec![0; 16 + len as usize];
@@ -229,7 +231,7 @@ mod tests {
 
         // What waits when it stops fails, and then the stream ends.
         client.write_all(&header(0, 9)).unwrap();
-        let Note::Request(_) = next(&notes) else { unreachable!() };
+        let Notification::Request(_) = next(&notes) else { unreachable!() };
         pump.stop();
         let mut rest = Vec::new();
         client.read_to_end(&mut rest).unwrap();
@@ -249,11 +251,11 @@ mod tests {
             discard: false,
             rotational: false,
         };
-        let (sender, notes) = channel::<Note<()>>().unwrap();
+        let (sender, notes) = channel::<Notification<()>>().unwrap();
         let session = Session::transmission(export, Limits::default(), BufferPool::new(0));
         let pump = Pump::start(ours, session, sender).unwrap();
         drop(theirs);
-        assert!(matches!(next(&notes), Note::Gone(reason) if reason.contains("cut")));
+        assert!(matches!(next(&notes), Notification::Gone(reason) if reason.contains("closed unexpectedly")));
         pump.stop();
     }
 }

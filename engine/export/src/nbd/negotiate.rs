@@ -51,7 +51,7 @@ impl Session {
         };
         let len = len as usize;
         if magic != proto::OPT_MAGIC {
-            self.close(Close::Protocol("wrong option magic"));
+            self.close(Close::Protocol("invalid option magic"));
             return false;
         }
         if len > DATA_MAX {
@@ -104,7 +104,7 @@ impl Session {
             proto::OPT_LIST_META_CONTEXT | proto::OPT_SET_META_CONTEXT => {
                 self.option_context(option, data);
             }
-            _ => self.put_option_error(option, proto::REP_ERR_UNSUP, "The option is not known."),
+            _ => self.put_option_error(option, proto::REP_ERR_UNSUP, "Unsupported option."),
         }
     }
 
@@ -142,7 +142,7 @@ impl Session {
             return;
         };
         let Some(index) = self.find(name) else {
-            self.put_option_error(option, proto::REP_ERR_UNKNOWN, "There is no such export here.");
+            self.put_option_error(option, proto::REP_ERR_UNKNOWN, "No such export.");
             return;
         };
         let Some(export) = self.exports.get(index).cloned() else { return };
@@ -187,7 +187,7 @@ impl Session {
             return;
         }
         let Some(index) = self.find(name) else {
-            self.put_option_error(option, proto::REP_ERR_UNKNOWN, "There is no such export here.");
+            self.put_option_error(option, proto::REP_ERR_UNKNOWN, "No such export.");
             return;
         };
         for (id, known) in KNOWN {

@@ -69,16 +69,16 @@ impl Default for Limits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Close {
     /// The client said good-bye.
-    #[error("The NBD client ended the connection.")]
+    #[error("The NBD client disconnected.")]
     Requested,
     /// The stream ended without a good-bye.
-    #[error("The NBD client's connection was cut.")]
+    #[error("The NBD client's connection closed unexpectedly.")]
     Cut,
     /// The client does not speak NBD.
-    #[error("The NBD client broke the protocol ({0}); the connection is closed.")]
+    #[error("NBD protocol error from the client ({0}); closing the connection.")]
     Protocol(&'static str),
     /// The engine ended it.
-    #[error("The NBD export was withdrawn.")]
+    #[error("The NBD export was removed.")]
     Withdrawn,
 }
 

@@ -82,7 +82,7 @@ impl Session {
         };
         self.skip(proto::REQUEST_LEN);
         if magic != proto::REQUEST_MAGIC {
-            self.close(Close::Protocol("wrong request magic"));
+            self.close(Close::Protocol("invalid request magic"));
             return false;
         }
         if header.command == proto::CMD_DISC {

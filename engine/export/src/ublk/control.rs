@@ -17,17 +17,17 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 /// How long the driver may take for what does not wait for others.
-const PATIENCE: Duration = Duration::from_secs(5);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An open line to the driver. It has a ring of its own: control commands are too large for the engine's.
-pub(super) struct Line {
+/// An open `/dev/ublk-control`. It has a separate ring: control commands are too large for the engine's.
+pub(super) struct ControlHandle {
     file: File,
     ring: Ring,
 }
 
 type Ring = IoUring<squeue::Entry128, cqueue::Entry>;
 
-impl Line {
+impl ControlHandle {
     /// # Errors
     /// `NotFound` when the driver is not there, `PermissionDenied` when this process may not use it.
     pub fn open() -> io::Result<Self> {
@@ -53,7 +53,7 @@ impl Line {
 
     fn plain(&mut self, command: u32, device: u32, data: u64) -> io::Result<()> {
         let argument = Control { device, queue: NO_QUEUE, len: 0, address: 0, data, reserved: 0 };
-        self.send(command, argument, Some(PATIENCE))
+        self.send(command, argument, Some(COMMAND_TIMEOUT))
     }
 
     /// A command that reads or fills `about`.
@@ -61,7 +61,7 @@ impl Line {
         let memory = Box::into_raw(Box::new(*about));
         let len = size_of::<T>() as u16;
         let argument = Control { device, queue: NO_QUEUE, len, address: memory as u64, data: 0, reserved: 0 };
-        let result = self.send(command, argument, Some(PATIENCE));
+        let result = self.send(command, argument, Some(COMMAND_TIMEOUT));
         if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
             // The driver may still write there: the memory is never used again.
             return result;
@@ -157,7 +157,7 @@ unsafe fn carry_out(ring: &mut Ring, entry: &squeue::Entry128, limit: Option<Dur
         }
         match waited {
             Err(error) if error.raw_os_error() == Some(libc::ETIME) => {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "the driver does not answer"));
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the ublk driver"));
             }
             Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
             _ => {}

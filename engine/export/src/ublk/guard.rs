@@ -2,7 +2,7 @@
 //!
 //! Its standard input is a pipe from the engine, which ends with the engine or when it gives the device up.
 
-use super::control::Line;
+use super::control::ControlHandle;
 use super::{remove, server};
 use crate::orphan_patience;
 use crate::sys;
@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 pub const GUARD_DEVICE: &str = "--guard-device";
 
 /// Time between two looks at a device whose engine is dead.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// For so long the driver may still show the engine that is gone.
-const SETTLING: Duration = Duration::from_secs(1);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts a guard that lives as long as the other end of `engine`, and then as long as the device waits.
 pub(super) fn start(device: u32, engine: OwnedFd) -> io::Result<()> {
@@ -28,7 +28,7 @@ pub(super) fn start(device: u32, engine: OwnedFd) -> io::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status()?;
-    if status.success() { Ok(()) } else { Err(io::Error::other(format!("the guard ended ({status})"))) }
+    if status.success() { Ok(()) } else { Err(io::Error::other(format!("the guard process failed ({status})"))) }
 }
 
 /// Does the work of a guard for a device. Only for a process with one thread: it goes on as a child of init.
@@ -48,17 +48,17 @@ fn watch(device: u32) {
     let _ = io::stdin().read(&mut [0]);
     let (died, patience) = (Instant::now(), orphan_patience());
     loop {
-        std::thread::sleep(LOOK_INTERVAL);
-        match Line::open().and_then(|mut line| line.info(device)) {
+        std::thread::sleep(POLL_INTERVAL);
+        match ControlHandle::open().and_then(|mut line| line.info(device)) {
             Err(error) if error.raw_os_error() == Some(libc::ENODEV) => return,
-            Ok(info) if died.elapsed() > SETTLING && server(&info).is_some() => return,
+            Ok(info) if died.elapsed() > SETTLE_TIMEOUT && server(&info).is_some() => return,
             _ if died.elapsed() > patience => break,
             _ => {}
         }
     }
     tracing::error!(
         device,
-        "No engine came for a ublk device whose engine has died: its I/O fails from now on."
+        "No new engine took over the ublk device after its engine died; its I/O will now fail."
     );
     remove(device);
 }

@@ -17,12 +17,13 @@ pub(super) fn refusal() -> Option<String> {
 fn judge(release: &str, contained: bool) -> Option<String> {
     if crashes(release) {
         return Some(format!(
-            "with the first ublk device Linux {release} can crash, and the machine with it (Linux 6.18.6 is mended)"
+            "creating the first ublk device can crash Linux {release} and take the machine down (fixed in \
+             Linux 6.18.6)"
         ));
     }
     // The driver compares the number that a server gives for itself with the one that it has on the host.
     (contained && version(release) >= [6, 17, 0])
-        .then(|| "from Linux 6.17 on ublk refuses servers in a PID namespace of their own".into())
+        .then(|| "since Linux 6.17, ublk rejects servers in a separate PID namespace".into())
 }
 
 /// Whether the driver is one of those that read the map of processors before they make it.

@@ -17,7 +17,7 @@ use crate::node::{Node, system, warn_of_users};
 use crate::owner;
 use crate::sys::{self, DevNumber};
 use crate::{BackendKind, BlockRequest, BufferPool, DeviceError, DeviceParams, Orphan, Reply, RingCommand};
-use control::Line;
+use control::ControlHandle;
 pub(crate) use proto::F_UPDATE_SIZE;
 use proto::{
     ATTR_FUA, ATTR_READ_ONLY, ATTR_VOLATILE_CACHE, F_CMD_IOCTL_ENCODE, F_USER_COPY, F_USER_RECOVERY,
@@ -35,7 +35,7 @@ use std::time::{Duration, Instant};
 pub use guard::{GUARD_DEVICE, guard_device};
 pub use pages::Pages;
 
-type Note = carried::Note<Attachment>;
+type Notification = carried::Notification<Attachment>;
 
 /// Requests at a time.
 const DEPTH: u16 = 128;
@@ -44,9 +44,9 @@ const IO_BYTES_MAX: u32 = 1 << 20;
 /// Sectors of the largest discard, as with the other backends.
 const RANGE_SECTORS_MAX: u32 = u32::MAX >> 9;
 /// How long the end of a device is waited for. One that is still open goes with its last user.
-const END_PATIENCE: Duration = Duration::from_secs(2);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the kernel may take to put the requests of a dead engine aside.
-const SETTLING: Duration = Duration::from_secs(2);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// What can be done where the driver refuses.
 const HINT: &str = "see the kernel log, or set PALISADE_DEVICE=nbd";
 
@@ -62,19 +62,19 @@ pub(crate) fn probe() -> Result<u64, String> {
         return Err(why);
     }
     if !Path::new("/sys/module/ublk_drv").exists() && !sys::load_module("ublk_drv") {
-        return Err("the kernel's module ublk_drv is not there, or may not be loaded".into());
+        return Err("the kernel module ublk_drv is missing or cannot be loaded".into());
     }
     let may_not = |error: io::Error| {
-        format!("the kernel has ublk, but this process may not use /dev/ublk-control ({error})")
+        format!("the kernel has ublk, but this process cannot access /dev/ublk-control ({error})")
     };
-    match Line::open().map_err(may_not)?.features() {
+    match ControlHandle::open().map_err(may_not)?.features() {
         Ok(features) if features & NEEDED == NEEDED => Ok(features),
         Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-            Err("the kernel's ublk driver does not answer; see the kernel log".into())
+            Err("the kernel's ublk driver is not responding; see the kernel log".into())
         }
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(may_not(error)),
         // The oldest ones do not know the question.
-        _ => Err("the kernel's ublk driver is too old (Linux 6.6 has what is needed)".into()),
+        _ => Err("the kernel's ublk driver is too old (Linux 6.6 has the required features)".into()),
     }
 }
 
@@ -94,7 +94,7 @@ pub(crate) struct Ublk {
 }
 
 impl Ublk {
-    fn open(device: u32, line: &mut Line, params: &DeviceParams, pool: &BufferPool) -> io::Result<Self> {
+    fn open(device: u32, line: &mut ControlHandle, params: &DeviceParams, pool: &BufferPool) -> io::Result<Self> {
         let numbers = line.params(device)?;
         let number = DevNumber { major: numbers.char_major, minor: numbers.char_minor };
         let usual = PathBuf::from(format!("/dev/ublkc{device}"));
@@ -111,9 +111,9 @@ impl Carrier for Ublk {
     const KIND: BackendKind = BackendKind::Ublk;
     type Attachment = Attachment;
 
-    fn start(params: &DeviceParams, pool: &BufferPool, _: &Sender<Note>) -> Result<Self, DeviceError> {
-        let fail = |error| system("making a ublk device", HINT)(error);
-        let mut line = Line::open().map_err(fail)?;
+    fn start(params: &DeviceParams, pool: &BufferPool, _: &Sender<Notification>) -> Result<Self, DeviceError> {
+        let fail = |error| system("creating a ublk device", HINT)(error);
+        let mut line = ControlHandle::open().map_err(fail)?;
         if let Some(orphan) = &params.orphan {
             return Self::open(orphan.number, &mut line, params, pool).map_err(fail);
         }
@@ -138,9 +138,9 @@ impl Carrier for Ublk {
     }
 
     fn reclaim(orphan: &Orphan) -> Result<(), DeviceError> {
-        let deadline = Instant::now() + SETTLING;
-        let fail = |error| system("taking over the ublk device of a dead engine", HINT)(error);
-        let mut line = Line::open().map_err(fail)?;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        let fail = |error| system("taking over the ublk device of a previous engine", HINT)(error);
+        let mut line = ControlHandle::open().map_err(fail)?;
         loop {
             match line.begin_recovery(orphan.number) {
                 // The kernel still puts the requests of the dead engine aside.
@@ -170,13 +170,15 @@ impl Carrier for Ublk {
                 // Its users wait. The guard of the dead engine is there until it has seen this one.
                 let attachment = Attachment::create(device, &params)?;
                 if let Err(error) = guard() {
-                    tracing::error!(device, %error, "No guard: if this engine dies, too, its device may wait for ever.");
+                    tracing::error!(device, %error,
+                        "Cannot start the guard process; if this engine also dies, I/O on its device may \
+                         hang indefinitely.");
                 }
                 return Ok(attachment);
             }
             guard().map_err(|error| {
                 remove(device);
-                system("starting the guard of a ublk device", HINT)(error)
+                system("starting the guard process for a ublk device", HINT)(error)
             })?;
             Attachment::create(device, &params)
         };
@@ -190,8 +192,8 @@ impl Carrier for Ublk {
     fn resize(&self, attachment: &Attachment, size: u64) -> Work<()> {
         let attachment = attachment.clone();
         let run = move || {
-            let fail = |error| system("changing the size of the device", HINT)(error);
-            let mut line = Line::open().map_err(fail)?;
+            let fail = |error| system("resizing the device", HINT)(error);
+            let mut line = ControlHandle::open().map_err(fail)?;
             if !resizes(line.features().map_err(fail)?) {
                 return Err(DeviceError::Fixed { node: attachment.node.path, what: "size" });
             }
@@ -271,7 +273,7 @@ impl Attachment {
         if !params.cleaned {
             clean_up(params.minor, Some(device));
         }
-        let started = Line::open().and_then(|mut line| {
+        let started = ControlHandle::open().and_then(|mut line| {
             match params.orphan {
                 Some(_) => line.end_recovery(device),
                 None => line.start(device),
@@ -306,7 +308,7 @@ impl carried::Attachment for Attachment {
     }
 
     fn is_bound(&self) -> bool {
-        let info = Line::open().and_then(|mut line| line.info(self.device));
+        let info = ControlHandle::open().and_then(|mut line| line.info(self.device));
         info.is_ok_and(|info| info.state == STATE_LIVE && info.server_pid == std::process::id() as i32)
     }
 
@@ -316,7 +318,7 @@ impl carried::Attachment for Attachment {
             || self.open(),
             |device| {
                 drop(device);
-                Line::open()?.stop(self.device)
+                ControlHandle::open()?.stop(self.device)
             },
             || !self.is_bound(),
             || Err(io::Error::from_raw_os_error(libc::EBUSY)),
@@ -338,14 +340,14 @@ fn announce(node: &Node, minor: u32) {
     const ANY_UUID: &str = "00000000-0000-4000-8000-000000000000";
     let event = format!("change {ANY_UUID} PALISADE=drbd{minor}");
     if let Err(error) = fs::write(format!("/sys/dev/block/{}/uevent", node.dev), event) {
-        tracing::debug!(%error, "udev is not told of a device.");
+        tracing::debug!(%error, "Cannot send a uevent for the device.");
     }
 }
 
 /// Has the kernel hand requests over as they come. The disk below has a scheduler of its own, and one more takes time.
 fn unschedule(node: &Node) {
     if let Err(error) = fs::write(format!("/sys/dev/block/{}/queue/scheduler", node.dev), "none") {
-        tracing::debug!(%error, "A device keeps its scheduler.");
+        tracing::debug!(%error, "Cannot disable the device's I/O scheduler.");
     }
 }
 
@@ -353,7 +355,7 @@ fn unschedule(node: &Node) {
 fn remove(device: u32) {
     let (ended, end) = mpsc::channel();
     let removal = std::thread::Builder::new().name("ublk-end".into()).spawn(move || {
-        let removed = Line::open().and_then(|mut line| {
+        let removed = ControlHandle::open().and_then(|mut line| {
             // Its state may be that of a device without a disk already.
             let _ = line.stop(device);
             line.delete(device)
@@ -361,19 +363,19 @@ fn remove(device: u32) {
         if let Err(error) = removed
             && error.raw_os_error() != Some(libc::ENODEV)
         {
-            tracing::warn!(device, %error, "A ublk device stays.");
+            tracing::warn!(device, %error, "Cannot remove the ublk device.");
         }
         // Nobody may wait any more.
         let _ = ended.send(());
     });
     match removal {
-        Ok(_) => drop(end.recv_timeout(END_PATIENCE)),
-        Err(error) => tracing::warn!(device, %error, "A ublk device stays: no thread could be started."),
+        Ok(_) => drop(end.recv_timeout(REMOVE_TIMEOUT)),
+        Err(error) => tracing::warn!(device, %error, "Cannot start a thread to remove the ublk device."),
     }
 }
 
 /// What the kernel knows of the devices that engines in our sight have made for a minor.
-fn of_minor(line: &mut Line, minor: u32) -> Vec<Info> {
+fn of_minor(line: &mut ControlHandle, minor: u32) -> Vec<Info> {
     let Ok(mark) = owner::device_mark(minor) else { return Vec::new() };
     let entries = fs::read_dir("/sys/class/ublk-char").into_iter().flatten().flatten();
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix("ublkc")?.parse().ok());
@@ -388,7 +390,7 @@ fn server(info: &Info) -> Option<u32> {
 
 /// The device that a dead engine left for a minor, if it waits for another one.
 pub(crate) fn orphan(minor: u32) -> Option<Orphan> {
-    let mut line = Line::open().ok()?;
+    let mut line = ControlHandle::open().ok()?;
     let waits = |info: &Info| {
         let ours = server(info).is_none_or(|pid| pid == std::process::id());
         info.flags & F_USER_RECOVERY_REISSUE != 0 && info.state != STATE_DEAD && ours
@@ -401,12 +403,12 @@ pub(crate) fn orphan(minor: u32) -> Option<Orphan> {
 
 /// Removes what a dead engine left for a minor, but for one device. Who still has it open gets I/O errors.
 fn clean_up(minor: u32, kept: Option<u32>) {
-    let Ok(mut line) = Line::open() else { return };
+    let Ok(mut line) = ControlHandle::open() else { return };
     let dead = |info: &Info| server(info).is_none() && Some(info.device) != kept;
     for info in of_minor(&mut line, minor).into_iter().filter(dead) {
         let disk = line.params(info.device).map(|p| DevNumber { major: p.disk_major, minor: p.disk_minor });
         remove(info.device);
-        tracing::info!(device = info.device, minor, "A ublk device of a dead engine was removed.");
+        tracing::info!(device = info.device, minor, "Removed a stale ublk device of a previous engine.");
         if let Ok(disk) = disk
             && disk.major != 0
         {
@@ -417,7 +419,7 @@ fn clean_up(minor: u32, kept: Option<u32>) {
 
 /// Whether the disk `ublkbN` may lose its name to an engine for this minor; if not, why.
 pub(crate) fn may_replace(device: u32, minor: u32) -> Result<(), String> {
-    let info = Line::open().and_then(|mut line| line.info(device));
+    let info = ControlHandle::open().and_then(|mut line| line.info(device));
     let Ok(info) = info else { return Ok(()) };
     match (owner::minor_of(info.server_data), server(&info)) {
         (Some(served), Some(pid)) if served == minor => {

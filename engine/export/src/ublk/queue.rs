@@ -21,9 +21,9 @@ const SECTOR: u64 = 512;
 /// Bytes from which on a read is given its pages. To copy less than that costs less than the commands for them.
 const LENT_MIN: u32 = 128 << 10;
 
-/// Where a tag is.
+/// The current owner of a tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum TagState {
     /// Its command waits for a request.
     Kernel,
     /// The engine has a request, of this many bytes to read or write.
@@ -44,7 +44,7 @@ pub(super) struct Queue {
     /// Until the kernel has given every command back.
     open: Option<Open>,
     pool: BufferPool,
-    places: Vec<Place>,
+    tag_states: Vec<TagState>,
     commands: VecDeque<RingCommand>,
     /// The driver lets this device's pages be registered.
     lends: bool,
@@ -61,11 +61,11 @@ impl Queue {
     pub fn new(file: File, depth: u16, lends: bool, pool: BufferPool) -> io::Result<Self> {
         let descriptions = Descriptions::map(&file, depth)?;
         let open = Some(Open { file: Arc::new(file), descriptions });
-        let places = vec![Place::Kernel; usize::from(depth)];
+        let tag_states = vec![TagState::Kernel; usize::from(depth)];
         let mut queue = Self {
             open,
             pool,
-            places,
+            tag_states,
             commands: VecDeque::new(),
             lends,
             lent: BTreeMap::new(),
@@ -87,7 +87,7 @@ impl Queue {
     /// The pages of a read that the engine has, for a disk to fill.
     pub fn pages(&mut self, id: u64) -> Option<Arc<Pages>> {
         let tag = u16::try_from(id).ok()?;
-        let Place::Engine { payload } = *self.places.get(usize::from(tag))? else { return None };
+        let TagState::Engine { payload } = *self.tag_states.get(usize::from(tag))? else { return None };
         if !self.lends || payload < LENT_MIN || self.is_lent(tag) {
             return None;
         }
@@ -109,7 +109,7 @@ impl Queue {
     /// From now on every request fails, those that the engine has, too.
     pub fn fail(&mut self) {
         self.failing = true;
-        for tag in 0..self.places.len() as u16 {
+        for tag in 0..self.tag_states.len() as u16 {
             self.complete(tag.into(), Reply::Error(Errno::Io));
         }
     }
@@ -123,10 +123,10 @@ impl Queue {
 
     /// A command has ended: the kernel has a request, or lets go of the device.
     pub fn ended(&mut self, tag: u16, result: i32) -> Option<BlockRequest> {
-        let place = self.places.get_mut(usize::from(tag))?;
+        let tag_state = self.tag_states.get_mut(usize::from(tag))?;
         if result != 0 {
-            *place = Place::Gone;
-            if self.places.iter().all(|place| *place == Place::Gone) {
+            *tag_state = TagState::Gone;
+            if self.tag_states.iter().all(|tag_state| *tag_state == TagState::Gone) {
                 self.open = None;
             }
             return None;
@@ -134,7 +134,7 @@ impl Queue {
         let open = self.open.as_ref()?;
         let described = open.descriptions.get(tag)?;
         let op = if self.failing { Err(Errno::Io) } else { take(open, &self.pool, tag, described) };
-        *place = Place::Engine { payload: op.as_ref().map_or(0, |op| op.payload_len() as u32) };
+        *tag_state = TagState::Engine { payload: op.as_ref().map_or(0, |op| op.payload_len() as u32) };
         match op {
             Ok(op) => Some(BlockRequest { id: tag.into(), op }),
             Err(errno) => {
@@ -147,7 +147,7 @@ impl Queue {
     /// Answers a request, and fetches the next one of its tag.
     pub fn complete(&mut self, id: u64, reply: Reply) {
         let Ok(tag) = u16::try_from(id) else { return };
-        let Some(Place::Engine { payload }) = self.places.get(usize::from(tag)).copied() else { return };
+        let Some(TagState::Engine { payload }) = self.tag_states.get(usize::from(tag)).copied() else { return };
         if self.is_lent(tag) {
             // What the disk brings late must not replace the answer.
             self.early.insert(tag, reply);
@@ -160,7 +160,7 @@ impl Queue {
                 Some(open) => match open.file.write_all_at(&data, payload_position(tag)) {
                     Ok(()) => payload as i32,
                     Err(error) => {
-                        tracing::error!(%error, "What was read could not be given to the kernel.");
+                        tracing::error!(%error, "Cannot copy read data to the kernel.");
                         -libc::EIO
                     }
                 },
@@ -170,7 +170,7 @@ impl Queue {
             Reply::Error(errno) => -errno.linux(),
             Reply::Data(_) | Reply::Status(_) => -libc::EIO,
         };
-        self.places[usize::from(tag)] = Place::Kernel;
+        self.tag_states[usize::from(tag)] = TagState::Kernel;
         self.push(COMMIT_AND_FETCH, tag, result);
     }
 }
@@ -185,7 +185,7 @@ fn take(open: &Open, pool: &BufferPool, tag: u16, described: IoDescription) -> R
         OP_WRITE => {
             let mut data = pool.alloc(usize::try_from(len).map_err(|_| Errno::Invalid)?);
             open.file.read_exact_at(&mut data, payload_position(tag)).map_err(|error| {
-                tracing::error!(%error, "What is to be written could not be taken from the kernel.");
+                tracing::error!(%error, "Cannot copy write data from the kernel.");
                 Errno::Io
             })?;
             Op::Write { offset, data: data.freeze(), fua }

@@ -361,7 +361,7 @@ fn what_is_not_ours_stays() {
     fs::remove_file(params.node()).unwrap();
     run("mknod", &[text(&params.node()), "b", "147", "5"]);
     let error = engine.attach(&params).unwrap_err().to_string();
-    assert!(error.contains("kernel's DRBD"), "{error}");
+    assert!(error.contains("DRBD kernel module"), "{error}");
     eventually("the release of the device", || carriers(params.minor).is_empty());
     fs::remove_file(params.node()).unwrap();
 

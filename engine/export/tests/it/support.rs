@@ -20,7 +20,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 /// Only a failure waits so long. A busy machine may need some of it.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub const BLOCK: usize = 4096;
 
@@ -297,7 +297,7 @@ impl Engine {
     }
 
     fn outcome(&self) -> Outcome {
-        self.outcomes.recv_timeout(PATIENCE).expect("the device answers in time")
+        self.outcomes.recv_timeout(WAIT_TIMEOUT).expect("the device answers in time")
     }
 
     pub fn begin_attach(&self, params: &DeviceParams) {
@@ -384,7 +384,7 @@ pub fn try_run(program: &str, arguments: &[&str]) -> (bool, String) {
 
 /// Waits for something that happens by itself.
 pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !is_so() {
         assert!(Instant::now() < deadline, "{what} did not happen");
         std::thread::sleep(Duration::from_millis(5));

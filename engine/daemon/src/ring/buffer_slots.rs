@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::Arc;
 
-/// Places, 8 bytes each. When they are taken, reads go another way.
+/// Number of slots, 8 bytes each. When all are taken, reads fall back to copying.
 const COUNT: u16 = 1024;
 
 /// In the lower half of a key: no slot of the ring has such numbers.
@@ -18,22 +18,22 @@ pub fn emptied(place: u16) -> u64 {
     u64::from(place) << 32 | EMPTIED
 }
 
-/// Which places are free.
+/// Tracks the free slots of the ring's registered buffer table.
 #[derive(Debug, Default)]
-pub struct Places {
+pub struct BufferSlots {
     /// None: nobody has needed the table yet.
     free: Option<Vec<u16>>,
     /// The files of the commands that empty the others. The kernel looks for them when it begins with the command.
     taken: BTreeMap<u16, Arc<File>>,
 }
 
-impl Places {
+impl BufferSlots {
     /// A free place; none if all are taken, or the kernel has no such table. `file` is kept open until it is empty again.
     pub fn take(&mut self, ring: &IoUring, file: &Arc<File>) -> Option<u16> {
         let make = || match ring.submitter().register_buffers_sparse(COUNT.into()) {
             Ok(()) => (0..COUNT).rev().collect(),
             Err(error) => {
-                tracing::info!("what is read from a disk goes through the engine's memory: {error}");
+                tracing::info!("zero-copy reads are disabled: cannot register io_uring buffers: {error}");
                 Vec::new()
             }
         };
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn a_place_is_taken_once_until_it_is_empty() {
-        let (ring, mut places) = (IoUring::new(2).unwrap(), Places::default());
+        let (ring, mut places) = (IoUring::new(2).unwrap(), BufferSlots::default());
         let file = Arc::new(tempfile::tempfile().unwrap());
         let mut taken: Vec<u16> = std::iter::from_fn(|| places.take(&ring, &file)).collect();
         assert!(places.see(REGISTERED) && places.take(&ring, &file).is_none());
