@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use palisade_pacemaker::called;
 
+mod args;
 mod call;
 mod crm;
 mod host;
@@ -24,7 +25,6 @@ mod stonith_admin;
 mod testing;
 mod tnf;
 mod volumes;
-mod words;
 
 use call::Call;
 use outcome::Outcome;

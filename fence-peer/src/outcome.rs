@@ -47,8 +47,8 @@ impl Outcome {
             Self::PeerFenced => "peer fenced",
             Self::PeerUnreachable => "peer unreachable",
             Self::PeerPrimary => "peer is Primary",
-            Self::PeerShot => "peer was shot",
-            Self::Usage => "called wrongly",
+            Self::PeerShot => "peer was stonithed",
+            Self::Usage => "usage error",
         }
     }
 }

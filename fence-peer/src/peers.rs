@@ -14,12 +14,12 @@ use crate::host::Host;
 pub enum PeersError {
     /// Nothing in the environment names a peer.
     #[error(
-        "DRBD named no peer: none of DRBD_PEERS, DRBD_PEER, DRBD_PEER_NODE_ID and UP_TO_DATE_NODES is set. \
-         Configure this program as fence-peer handler; it is of no use elsewhere."
+        "Cannot determine the lost peer from DRBD_PEERS, DRBD_PEER, DRBD_PEER_NODE_ID or UP_TO_DATE_NODES. This \
+         program works only as a DRBD fence-peer handler."
     )]
     Unnamed,
     /// A variable holds no node id or mask.
-    #[error("{variable}={text} is not understood; a peer is not guessed.")]
+    #[error("Invalid {variable}={text}; cannot determine the lost peer.")]
     Malformed {
         /// The variable.
         variable: &'static str,
@@ -27,19 +27,18 @@ pub enum PeersError {
         text: String,
     },
     /// A node id without host name.
-    #[error("Node id {0} has no host name: DRBD_NODE_ID_{0} is not set. Run the handler through drbdadm.")]
+    #[error("No host name for node ID {0}: DRBD_NODE_ID_{0} is not set. Run the handler through drbdadm.")]
     NoName(u8),
     /// The peer's bit is set.
     #[error(
-        "UP_TO_DATE_NODES says that node {0}, the peer of this call, has current data; a node that counts is \
-         not fenced."
+        "Refusing to fence node {0}: UP_TO_DATE_NODES lists it as UpToDate."
     )]
     PeerCounts(u8),
     /// The environment names this node.
-    #[error("The peer of this call, {0}, is this node; it does not fence itself.")]
+    #[error("Refusing to fence {0}: it is the local node.")]
     Myself(String),
     /// A text that cannot be a host name.
-    #[error("'{0}' is no host name.")]
+    #[error("Invalid host name '{0}'.")]
     NoHostName(String),
 }
 

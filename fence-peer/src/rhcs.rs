@@ -10,21 +10,21 @@ use palisade_pacemaker::Deadline;
 use palisade_pacemaker::syslog::DAEMON;
 use tracing::{error, info, warn};
 
+use crate::args::Args;
 use crate::call::Call;
 use crate::host::Host;
 use crate::outcome::Outcome;
 use crate::peers::lost_peers;
 use crate::volumes::all_up_to_date;
-use crate::words::Words;
 
 const HELP: &str = "Usage: rhcs_fence [--timeout SECONDS]\n\
-    Fence-peer handler for clusters with cman: has the peer named in the environment fenced, if all volumes\n\
-    are UpToDate here. Exit code 7: every peer was fenced; 1: not. DEBUG=1 logs the steps, DEBUG=2 every\n\
-    command.";
+    Fence-peer handler for cman clusters: fence the peer named in the environment, if all local volumes\n\
+    are UpToDate. Exit codes: 7: every peer was fenced; 1: fencing failed or was not attempted.\n\
+    Set DEBUG=1 to log each step, or DEBUG=2 to also log every command.";
 
 /// How long things may take.
 #[derive(Debug, Clone, Copy)]
-struct Limits {
+struct Timeouts {
     /// The whole run.
     all: Duration,
     /// One question to a cluster tool.
@@ -37,7 +37,7 @@ struct Limits {
     pause: Duration,
 }
 
-const LIMITS: Limits = Limits {
+const TIMEOUTS: Timeouts = Timeouts {
     all: Duration::from_secs(600),
     tool: Duration::from_secs(10),
     victim: Duration::from_secs(30),
@@ -51,11 +51,11 @@ pub fn handler(call: &Call) -> Outcome {
         return Outcome::Done;
     }
     let debug = std::env::var("DEBUG").ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
-    call.ends(fence(call, &Host::this(), LIMITS, debug))
+    call.ends(fence(call, &Host::this(), TIMEOUTS, debug))
 }
 
-fn fence(call: &Call, host: &Host, limits: Limits, debug: u8) -> Outcome {
-    let mut words = Words::new(&call.args, &["timeout"]);
+fn fence(call: &Call, host: &Host, limits: Timeouts, debug: u8) -> Outcome {
+    let mut words = Args::new(&call.args, &["timeout"]);
     let deadline = Deadline::after(words.seconds("timeout", limits.all));
     words.report();
     let cluster = Cluster { host, limits, deadline, debug };
@@ -97,7 +97,7 @@ struct Domain {
 
 struct Cluster<'a> {
     host: &'a Host,
-    limits: Limits,
+    limits: Timeouts,
     deadline: Deadline,
     debug: u8,
 }
@@ -123,14 +123,14 @@ impl Cluster<'_> {
                 return false;
             }
             let taken_on = |domain: &Domain| domain.victim == node.id;
-            if !self.wait("being fenced by the daemon", self.limits.victim, taken_on) {
+            if !self.wait("the fence daemon to start fencing", self.limits.victim, taken_on) {
                 return false;
             }
         } else if self.domain().is_none_or(|domain| domain.victim != node.id) {
             return false;
         }
         let gone = |domain: &Domain| domain.victim != node.id && !domain.members.contains(&node.id);
-        self.wait("having been fenced by the daemon", self.limits.fenced, gone)
+        self.wait("the fence daemon to finish fencing", self.limits.fenced, gone)
     }
 
     fn wait(&self, what: &str, limit: Duration, is_there: impl Fn(&Domain) -> bool) -> bool {
@@ -141,7 +141,7 @@ impl Cluster<'_> {
                 return true;
             }
             if until.is_over() {
-                warn!("{what} did not come within {} s", limit.as_secs());
+                warn!("timed out after {} s waiting for {what}", limit.as_secs());
                 return false;
             }
             until.sleep(self.limits.pause);
@@ -159,7 +159,7 @@ impl Cluster<'_> {
                 return Ok(Node { name: name.to_owned(), id, is_member });
             }
         }
-        Err(format!("{peer} is no node of this cluster; it was not fenced."))
+        Err(format!("Cannot fence {peer}: node not found in this cluster."))
     }
 
     fn domain(&self) -> Option<Domain> {
@@ -176,7 +176,7 @@ impl Cluster<'_> {
     fn tool(&self, program: &str, args: &[&str], limit: Duration) -> Result<String, String> {
         let output = self.host.run(program, args, self.deadline.step(limit)).map_err(|e| e.to_string())?;
         if self.debug > 1 {
-            info!("{program} {}: code {}, {}", args.join(" "), output.code, output.reason());
+            info!("{program} {}: exit code {}, {}", args.join(" "), output.code, output.reason());
         }
         if output.success() {
             return Ok(output.stdout);
@@ -256,7 +256,7 @@ mod tests {
 
     fn shoot(machine: &Machine, vars: &[(&str, &str)]) -> Outcome {
         let short = Duration::from_millis(300);
-        let limits = Limits { victim: short, fenced: short * 5, pause: Duration::from_millis(10), ..LIMITS };
+        let limits = Timeouts { victim: short, fenced: short * 5, pause: Duration::from_millis(10), ..TIMEOUTS };
         let environment = Environment::from_vars(vars.iter().copied());
         fence(&call("rhcs_fence", &[], environment), &machine.host, limits, 0)
     }

@@ -8,24 +8,24 @@ use palisade_pacemaker::Deadline;
 use palisade_pacemaker::syslog::LOCAL5;
 use tracing::{error, info};
 
+use crate::args::Args;
 use crate::call::Call;
 use crate::host::Host;
 use crate::outcome::Outcome;
 use crate::peers::lost_peers;
 use crate::volumes::all_up_to_date;
-use crate::words::Words;
 
 const TOOL: &str = "stonith_admin";
 
 /// Bound of the whole run. The tool itself gives up after 120 s per peer.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Bound of the question for the own state.
-const STATUS: Duration = Duration::from_secs(10);
+/// Timeout of the local status query.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 const HELP: &str = "Usage: stonith_admin-fence-peer.sh [--timeout SECONDS]\n\
-    Fence-peer handler: has the cluster fence the peer named in the environment, if all volumes are UpToDate\n\
-    here. Exit code 7: every peer was fenced; 1: not.";
+    Fence-peer handler: ask Pacemaker to fence the peer named in the environment, if all local volumes\n\
+    are UpToDate. Exit codes: 7: every peer was fenced; 1: fencing failed or was not attempted.";
 
 /// The handler.
 pub fn handler(call: &Call) -> Outcome {
@@ -36,11 +36,11 @@ pub fn handler(call: &Call) -> Outcome {
 }
 
 fn fence(call: &Call, host: &Host) -> Outcome {
-    let mut words = Words::new(&call.args, &["timeout"]);
+    let mut words = Args::new(&call.args, &["timeout"]);
     let deadline = Deadline::after(words.seconds("timeout", TIMEOUT));
     words.report();
     info!("{}", call.environment.to_log());
-    let status = match all_up_to_date(&call.environment, host, deadline.step(STATUS)) {
+    let status = match all_up_to_date(&call.environment, host, deadline.step(STATUS_TIMEOUT)) {
         Ok(status) => status,
         Err(error) => {
             error!("{error}");

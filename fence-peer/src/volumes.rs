@@ -15,13 +15,13 @@ use crate::host::Host;
 #[derive(Debug, thiserror::Error)]
 pub enum VolumesError {
     /// 8.4 named no volume.
-    #[error("DRBD_MINOR names no volume; run this program as a handler of DRBD.")]
+    #[error("DRBD_MINOR is missing or invalid; run this program as a DRBD handler.")]
     NoMinors,
     /// No resource.
-    #[error("DRBD_RESOURCE is not set; run this program as a handler of DRBD.")]
+    #[error("DRBD_RESOURCE is not set; run this program as a DRBD handler.")]
     NoResource,
     /// The engine does not answer.
-    #[error("The state of resource {resource} is not known: {source}.")]
+    #[error("Cannot get the status of resource {resource}: {source}.")]
     Status {
         /// The resource.
         resource: String,
@@ -32,10 +32,10 @@ pub enum VolumesError {
     #[error("Resource {0} has no volumes on this node, or is not up.")]
     Down(String),
     /// A volume that DRBD named is not there.
-    #[error("Minor {0}, which DRBD named, is not configured.")]
+    #[error("Minor {0} from the handler environment is not configured.")]
     Missing(u32),
     /// A volume is not UpToDate.
-    #[error("Minor {minor} is {state}, not UpToDate: this node's data is not good enough to fence a peer.")]
+    #[error("Minor {minor} is {state}, not UpToDate; refusing to fence the peer.")]
     NotUpToDate {
         /// The volume.
         minor: u32,

@@ -191,7 +191,7 @@ fn a_peer_that_is_back_meanwhile_is_not_left_fenced() {
         &format!("mkdir {dir}/once 2>/dev/null && exec cat {dir}/before; cat {dir}/status.alice"),
     );
     let handler = lab.handler("crm-fence-peer.9.sh", "alice", &[]).assert();
-    handler.code(1).stderr(contains("all peer disks are UpToDate meanwhile"));
+    handler.code(1).stderr(contains("all peer disks are now UpToDate"));
     assert!(!lab.cib().contains("rsc_location"), "{}", lab.cib());
     assert!(lab.cib().contains("epoch=\"3\""), "placed and removed: {}", lab.cib());
 }
@@ -217,7 +217,7 @@ fn weakness_1_13_waiting_for_the_lock_does_not_eat_the_node_timeout() {
     let begun = Instant::now();
     let handler = lab.handler("crm-fence-peer.9.sh", "alice", &args).assert();
     drop(held);
-    handler.code(5).stderr(contains("Going on without it"));
+    handler.code(5).stderr(contains("Continuing without the lock"));
     // Two seconds for the lock do not shorten the two for the peer.
     assert!(begun.elapsed() >= Duration::from_millis(3900), "{:?}", begun.elapsed());
 }
@@ -313,7 +313,7 @@ fn one_line_tells_result_reason_and_time() {
     let line = log.lines().find(|line| line.contains("exit 4")).unwrap_or_else(|| panic!("{log}"));
     assert!(line.starts_with("crm-fence-peer.9.sh["), "{line}");
     for part in
-        ["r0", "placed constraint drbd-fence-by-handler-r0-ms", "bob is reachable", "ms for the lock, worked"]
+        ["r0", "placed constraint drbd-fence-by-handler-r0-ms", "bob is reachable", "ms for the lock, ran for"]
     {
         assert!(line.contains(part), "{part}: {line}");
     }
@@ -336,10 +336,10 @@ fn a_dry_run_tells_and_does_not_touch() {
     for part in [
         "peer bob: reachable",
         "quorum: yes",
-        "own data: UpToDate",
+        "local data: UpToDate",
         "would be placed",
         "exit 4",
-        "budget: lock 120 s",
+        "timeouts: lock 120 s",
         "--timeout 3 is less than stonith-timeout 60",
     ] {
         told = told.stdout(contains(part));

@@ -5,7 +5,7 @@
 #[allow(dead_code)]
 mod frame;
 
-use frame::{Answer, Found, Greeting, Nonce, Question, cut, length};
+use frame::{Response, OutdateResult, Greeting, Nonce, Request, cut, length};
 
 const SECRET: &[u8] = b"0123456789abcdef";
 
@@ -26,14 +26,14 @@ pub fn outdater_frame(input: &[u8]) {
     let mut nonce = Nonce::default();
     nonce.iter_mut().zip(input).for_each(|(to, from)| *to = *from);
     let question =
-        Question { nonce, left_ms: input.len() as u32, node: text.clone(), resource: text.clone() };
-    assert!(Question::decode(body, SECRET, &greeting).is_err(), "accepted without the secret");
-    assert!(Answer::decode(body, SECRET, &greeting, &question).is_err(), "accepted without the secret");
+        Request { nonce, left_ms: input.len() as u32, node: text.clone(), resource: text.clone() };
+    assert!(Request::decode(body, SECRET, &greeting).is_err(), "accepted without the secret");
+    assert!(Response::decode(body, SECRET, &greeting, &question).is_err(), "accepted without the secret");
 
     let sent = question.encode(SECRET, &greeting).expect("a cut text fits");
-    assert_eq!(Question::decode(&sent[2..], SECRET, &greeting).as_ref(), Ok(&question));
-    assert!(Question::decode(&sent[2..], b"another secret..", &greeting).is_err());
-    let answer = Answer { found: Found::Outdated, text };
+    assert_eq!(Request::decode(&sent[2..], SECRET, &greeting).as_ref(), Ok(&question));
+    assert!(Request::decode(&sent[2..], b"another secret..", &greeting).is_err());
+    let answer = Response { found: OutdateResult::Outdated, text };
     let sent = answer.encode(SECRET, &greeting, &question).expect("a cut text fits");
-    assert_eq!(Answer::decode(&sent[2..], SECRET, &greeting, &question), Ok(answer));
+    assert_eq!(Response::decode(&sent[2..], SECRET, &greeting, &question), Ok(answer));
 }

@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_millis(20);
 
 const USAGE: &str = "\
 Usage: drbd-attr start|stop|monitor|validate-all|meta-data|usage
-An OCF resource agent: parameters come in OCF_RESKEY_* variables, see meta-data.";
+OCF resource agent. Parameters are passed in OCF_RESKEY_* environment variables; see meta-data.";
 
 /// The exit code of a failed action, and its reason.
 type Failure = (Ocf, String);
@@ -77,7 +77,7 @@ fn run(action: &str, env: &Environment) -> Result<Ocf, Failure> {
         FOLLOW => follower::run(env, &parameters()?, &files)?,
         _ => {
             eprintln!("{USAGE}");
-            return Err((Ocf::Unimplemented, format!("The action {action} is not known to this agent.")));
+            return Err((Ocf::Unimplemented, format!("Unsupported action: {action}.")));
         }
     }
     Ok(Ocf::Success)

@@ -11,7 +11,7 @@ const DELAY: Definition = optional(
     "5",
     "Seconds before a change reaches the CIB",
     "How many seconds Pacemaker's attribute daemon waits for further changes before it writes a changed score to the \
-     CIB. The scores found by the start action are written at once.",
+     CIB. The initial scores are written immediately by the start action.",
 );
 const PREFIX: Definition = optional(
     "attr_name_prefix",
@@ -67,12 +67,12 @@ impl Parameters {
         let number = delay.trim_end_matches(|c: char| c.is_ascii_alphabetic());
         let unit = delay.strip_prefix(number).unwrap_or_default();
         if number.parse::<u32>().is_err() || !["", "s", "sec", "ms", "msec", "m", "min"].contains(&unit) {
-            return Err(format!("dampening_delay must be a number of seconds, but is \"{delay}\"."));
+            return Err(format!("dampening_delay must be a number of seconds, got \"{delay}\"."));
         }
         let plain = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
         if prefix.starts_with('-') || !prefix.chars().all(plain) {
             return Err(format!(
-                "attr_name_prefix must consist of letters, digits and -_.: and not start with '-', but is \"{prefix}\"."
+                "attr_name_prefix must consist of letters, digits and -_.: and not start with '-', got \"{prefix}\"."
             ));
         }
         Ok(Self { delay: delay.to_owned(), prefix: prefix.to_owned(), details: is_true(value(&DETAILS)) })

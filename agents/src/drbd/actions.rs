@@ -232,7 +232,7 @@ impl<'a> Agent<'a> {
                 Err(error) => return self.failed(&error),
             };
             let Some(status) = &state else {
-                self.reason(&format!("{} vanished while it was being started.", self.params.resource));
+                self.reason(&format!("{} disappeared during start.", self.params.resource));
                 return ExitCode::Generic;
             };
             if self.replicator.lacks_devices(status) {
@@ -288,7 +288,7 @@ impl<'a> Agent<'a> {
                             self.remove_score();
                             return ExitCode::Generic;
                         }
-                        tracing::info!("A peer of {} is Primary unexpectedly.", self.params.resource);
+                        tracing::info!("A peer of {} is unexpectedly Primary.", self.params.resource);
                     }
                     first = false;
                     self.change(Change::Primary)
@@ -328,7 +328,7 @@ impl<'a> Agent<'a> {
             let step = match self.status() {
                 Err(error) => Err(error),
                 Ok(None) => {
-                    tracing::error!("{} does not run and cannot be demoted.", self.params.resource);
+                    tracing::error!("Cannot demote {}: it is not running.", self.params.resource);
                     return ExitCode::NotRunning;
                 }
                 Ok(Some(status)) if status.role != Role::Primary => return ExitCode::Success,
@@ -386,7 +386,7 @@ impl<'a> Agent<'a> {
                 if let Err(error) = self.change(Change::Adjust) {
                     let resource = &self.params.resource;
                     tracing::error!(
-                        "{resource} keeps running, but its configuration was not fully applied: {error}"
+                        "{resource} is still running, but its configuration was not fully applied: {error}"
                     );
                 }
                 if let Ok(state) = self.status() {
@@ -445,7 +445,7 @@ impl<'a> Agent<'a> {
             );
             return;
         }
-        tracing::info!("Outdating {}, because {promoted} is promoted.", self.params.resource);
+        tracing::info!("Outdating {} because {promoted} is promoted.", self.params.resource);
         self.log_failure(self.change(Change::Outdate));
         self.remove_score();
     }
@@ -472,9 +472,9 @@ impl<'a> Agent<'a> {
     fn score(&self, write: impl FnOnce(Duration) -> Result<(), PacemakerError>) {
         let left = self.clock.left();
         if left.is_zero() {
-            tracing::warn!("No time is left to write the promotion score of {}.", self.params.resource);
+            tracing::warn!("No time left to update the promotion score of {}.", self.params.resource);
         } else if let Err(error) = write(left) {
-            tracing::warn!("The promotion score of {} was not written: {error}", self.params.resource);
+            tracing::warn!("Cannot update the promotion score of {}: {error}", self.params.resource);
         }
     }
 
@@ -486,7 +486,7 @@ impl<'a> Agent<'a> {
             PeerPrimaryRule::RemoveIfUnexpected => {
                 let unexpected = self.unexpected_primary(facts);
                 if unexpected {
-                    tracing::info!("A peer of {} is Primary unexpectedly: no score.", self.params.resource);
+                    tracing::info!("A peer of {} is unexpectedly Primary; removing the score.", self.params.resource);
                 }
                 unexpected
             }
@@ -562,8 +562,8 @@ impl<'a> Agent<'a> {
 
     fn out_of_time(&self, what: &str, progress: &Progress) -> ExitCode {
         let seconds = self.clock.elapsed().as_secs();
-        let last = progress.complaint.as_deref().unwrap_or("the state did not become the wanted one");
-        self.reason(&format!("{what} of {} gave up after {seconds} s: {last}", self.params.resource));
+        let last = progress.complaint.as_deref().unwrap_or("the target state was not reached");
+        self.reason(&format!("{what} of {} timed out after {seconds} s: {last}", self.params.resource));
         ExitCode::Generic
     }
 

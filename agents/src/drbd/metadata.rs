@@ -7,9 +7,9 @@ use crate::description::{Description, Operation, once};
 
 const LONG: &str = "\
 Manages a DRBD resource, served by the Palisade engine or by the kernel's DRBD, as a promotable clone. \
-The agent starts and stops the resource, promotes and demotes it, and keeps the promotion score of its node: \
-the better the data that the node has access to, the higher the score; a node without usable data, or without \
-quorum, has none and is not promoted. The clone needs notify=true.";
+The agent starts and stops the resource, promotes and demotes it, and maintains the node's promotion score. The \
+score reflects the state of the data the node can access. A node without usable data or without quorum has no \
+score and is not promoted. The clone requires notify=true.";
 
 const SHORT: &str = "Manages a DRBD resource as a promotable clone";
 

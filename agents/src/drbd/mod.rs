@@ -92,7 +92,7 @@ impl Action {
 
 const USAGE: &str = "\
 Usage: drbd start|stop|promote|demote|monitor|notify|reload|validate-all|status|meta-data|usage
-An OCF resource agent: parameters come in OCF_RESKEY_* variables, see meta-data.";
+OCF resource agent. Parameters are passed in OCF_RESKEY_* environment variables; see meta-data.";
 
 /// Entry point: one argument, the action.
 pub fn main(args: &[OsString]) -> ExitCode {
@@ -117,7 +117,7 @@ pub fn main(args: &[OsString]) -> ExitCode {
     OcfLog::new(&env, "drbd").install();
     let Some(action) = Action::parse(&word) else {
         eprintln!("{USAGE}");
-        ocf::exit_reason(&env, &format!("The action {word} is not known to this agent."));
+        ocf::exit_reason(&env, &format!("Unsupported action: {word}."));
         return Ocf::Unimplemented.into();
     };
     let params = Parameters::read(&env);

@@ -23,24 +23,24 @@ const CONFIG: Definition = optional(
     "drbdconf",
     Kind::String,
     "/etc/drbd.conf",
-    "Path of drbd.conf",
-    "Full path of the DRBD configuration file.",
+    "Path to drbd.conf",
+    "Full path to the DRBD configuration file.",
 );
 const SCORES: Definition = optional(
     "adjust_master_score",
     Kind::String,
     "0 10 1000 10000",
     "Promotion scores",
-    "Four non-decreasing numbers: the promotion score of a node whose data are (1) only Consistent, \
-     (2) not UpToDate here but on a reachable peer, (3) UpToDate here while the state of a peer's disk is not \
-     known, (4) UpToDate here and known or promoted. A score of 0 means that the node is not promoted. \
-     The distances leave room for location rules in between.",
+    "Four non-decreasing numbers: the promotion score of a node whose data is (1) only Consistent, (2) UpToDate \
+     only on a reachable peer, (3) UpToDate locally while a peer's disk state is unknown, (4) UpToDate locally, \
+     with all peer disk states known or the node already Primary. A score of 0 prevents promotion. The gaps \
+     between the values leave room for location constraint scores.",
 );
 const STOP_OUTDATES: Definition = optional(
     "stop_outdates_secondary",
     Kind::Boolean,
     "false",
-    "Outdate a Secondary that is stopped",
+    "Outdate a Secondary on stop",
     "When an instance is stopped, or loses a peer, while another node stays promoted, mark the local data as \
      Outdated. Useful where the peers of a stopped node cannot tell a clean stop from a failure.",
 );
@@ -48,17 +48,17 @@ const IGNORE_NOTIFY: Definition = optional(
     "ignore_missing_notifications",
     Kind::Boolean,
     "false",
-    "Do not insist on notify=true",
-    "Without clone notifications promotion scores are adjusted only by the recurring monitor. This makes the \
-     agent accept such a configuration, which may make sense for a single instance.",
+    "Do not require notify=true",
+    "Accept a configuration without clone notifications. Promotion scores are then updated only by the recurring \
+     monitor, which may be enough for a single instance.",
 );
 const WFC_TIMEOUT: Definition = optional(
     "wfc_timeout",
     Kind::Integer,
     "5",
-    "Seconds to wait for peers in start",
-    "How many seconds the start action waits for the connections to the peers. An empty or non-numeric value \
-     means not to wait. A connection that does not come up in time does not fail the start.",
+    "Seconds to wait for peers during start",
+    "How many seconds the start action waits for the peers to connect. An empty or non-numeric value disables the \
+     wait. A connection that does not come up in time does not fail the start.",
 );
 const PEER_PRIMARY: Definition = optional(
     "remove_master_score_if_peer_primary",
@@ -66,52 +66,52 @@ const PEER_PRIMARY: Definition = optional(
     "false",
     "Remove the score while a peer is Primary",
     "Whether to remove the promotion score while a peer with UpToDate data is Primary: true, false, or \
-     'unexpected', that is only if the cluster does not know of a promoted instance there.",
+     'unexpected' (only if Pacemaker reports no promoted instance on another node).",
 );
 const FAIL_EARLY: Definition = optional(
     "fail_promote_early_if_peer_primary",
     Kind::Boolean,
     "false",
     "Fail promotion while a peer is unexpectedly Primary",
-    "Let a promotion fail after its first attempt if a peer is Primary although the cluster does not know of a \
-     promoted instance there. Otherwise it is retried until the operation's timeout.",
+    "Fail a promotion after the first attempt if a peer is Primary although Pacemaker reports no promoted instance \
+     on another node. Otherwise the promotion is retried until the operation times out.",
 );
 const UNFENCE: Definition = optional(
     "unfence_if_all_uptodate",
     Kind::Boolean,
     "false",
     "Unfence when all peers are UpToDate",
-    "Run the unfence-peer handler when the promoted instance finds the data of all nodes UpToDate.",
+    "Run the unfence-peer handler when the promoted instance sees that all nodes are UpToDate.",
 );
 const UNFENCE_ARGS: Definition = optional(
     "unfence_extra_args",
     Kind::String,
     "--quiet --flock-required --flock-timeout 0 --unfence-only-if-owner-match",
-    "Additional arguments of the unfence handler",
-    "Arguments that the unfence handler finds in OCF_RESKEY_unfence_extra_args when it is run because of \
-     unfence_if_all_uptodate.",
+    "Extra arguments for the unfence handler",
+    "Arguments passed to the unfence handler in OCF_RESKEY_unfence_extra_args when unfence_if_all_uptodate \
+     triggers it.",
 );
 const VERSION_GE: Definition = optional(
     "require_drbd_module_version_ge",
     Kind::String,
     "8.0.0",
-    "Oldest accepted DRBD version",
-    "The agent refuses to run with a DRBD older than this version (x.y.z). Empty: no limit.",
+    "Minimum DRBD version",
+    "The agent refuses to run with a DRBD version older than this (x.y.z). Leave empty for no limit.",
 );
 const VERSION_LT: Definition = optional(
     "require_drbd_module_version_lt",
     Kind::String,
     "10.0.0",
-    "First DRBD version that is not accepted",
-    "The agent refuses to run with this version of DRBD (x.y.z) or a newer one. Empty: no limit.",
+    "Maximum DRBD version (exclusive)",
+    "The agent refuses to run with this DRBD version (x.y.z) or newer. Leave empty for no limit.",
 );
 const CONNECT_LATE: Definition = optional(
     "connect_only_after_promote",
     Kind::Boolean,
     "false",
     "Connect only after promotion",
-    "Attach the disks in start, but configure the network only after promotion. Meant for the upper layer of \
-     stacked resources only: every promotion then begins a new data generation.",
+    "Attach the disks on start, but configure the network only after promotion. Intended only for the upper layer \
+     of a stacked resource, because every promotion then starts a new data generation.",
 );
 
 /// All parameters, in the order of the meta-data.
@@ -234,7 +234,7 @@ impl Parameters {
         let scores = text(&SCORES);
         let scores = Scores::parse(&scores).unwrap_or_else(|| {
             tracing::error!(
-                "adjust_master_score must be four non-decreasing numbers, but is \"{scores}\"; using the default."
+                "adjust_master_score must be four non-decreasing numbers, got \"{scores}\"; using the default."
             );
             SCORES_DEFAULT
         });

@@ -42,8 +42,8 @@ pub enum Change<'a> {
 pub enum ReplicatorError {
     /// Neither engine's tools are installed.
     #[error(
-        "Neither palisade nor drbdadm was found beside the agent, in $PATH or in the system's sbin directories; \
-         install palisade or drbd-utils."
+        "Cannot find palisade or drbdadm next to the agent, in $PATH or in the system sbin directories; install \
+         palisade or drbd-utils."
     )]
     NoTools,
     /// A tool could not be run or took too long.
@@ -58,7 +58,7 @@ pub enum ReplicatorError {
         message: String,
     },
     /// A tool refused.
-    #[error("{command} ended with exit code {code}: {message}")]
+    #[error("{command} failed with exit code {code}: {message}")]
     Refused {
         /// Program and arguments.
         command: String,
@@ -68,7 +68,7 @@ pub enum ReplicatorError {
         message: String,
     },
     /// The state could not be found out.
-    #[error("The state of the resource could not be read: {0}")]
+    #[error("Cannot get the resource status: {0}")]
     State(#[from] BackendError),
 }
 
@@ -273,7 +273,7 @@ impl Replicator for Tools {
         let by_name = matches!(change, Change::Primary | Change::Secondary | Change::Down);
         match done {
             Err(error) if by_name && !self.bundled() && error.is_about_the_configuration() => {
-                tracing::warn!("{error}. Going on without the configuration.");
+                tracing::warn!("{error}. Continuing without the configuration.");
                 self.run("drbdsetup", &[words, &[self.resource.as_str()]].concat(), &[], limit).map(drop)
             }
             done => done,
@@ -464,7 +464,7 @@ mod tests {
         assert!(matches!(refused, Err(ReplicatorError::NoUpToDateData { .. })));
         let refused = tools(root.path(), true, "echo 'no\nway' >&2; exit 11").change(Change::Primary, LIMIT);
         let text = refused.unwrap_err().to_string();
-        assert!(text.ends_with("primary r0 ended with exit code 11: no way"), "{text}");
+        assert!(text.ends_with("primary r0 failed with exit code 11: no way"), "{text}");
     }
 
     #[test]
@@ -503,7 +503,7 @@ mod tests {
         assert!(calls(root.path()).ends_with(" sh-resource minor-7\n"));
         assert_eq!(tools.owner_of_device("/dev/sda", LIMIT), None);
         let refused = self::tools(root.path(), true, "exit 20").configuration(LIMIT).unwrap_err().to_string();
-        assert!(refused.starts_with("drbdadm -c /etc/drbd.conf -v dump r0 ended"), "{refused}");
+        assert!(refused.starts_with("drbdadm -c /etc/drbd.conf -v dump r0 failed"), "{refused}");
     }
 
     #[test]

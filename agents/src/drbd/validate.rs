@@ -50,7 +50,7 @@ pub fn environment(action: Action, env: &Environment, params: &Parameters) -> Re
     clone_shape(env)?;
     if !name_is_plain(&params.config) {
         return Err(Problem::configured(format!(
-            "drbdconf must be a path without blanks or special characters, but is \"{}\".",
+            "drbdconf must be a path without spaces or special characters, got \"{}\".",
             params.config
         )));
     }
@@ -81,7 +81,7 @@ pub fn host(
         peers_fit(env, version, two_promoted)?;
         if let Err(error) = std::fs::File::open(&params.config) {
             return Err(Problem::installed(format!(
-                "The configuration file {} cannot be read: {error}.",
+                "Cannot read configuration file {}: {error}.",
                 params.config
             )));
         }
@@ -94,7 +94,7 @@ pub fn host(
         let owner = replicator.owner_of_device(&params.resource, limit);
         let owner = owner.map(|name| format!("; {} belongs to {name}", params.resource)).unwrap_or_default();
         return Err(Problem::configured(format!(
-            "drbd_resource wants the name of a resource, not a device{owner}."
+            "drbd_resource must be a resource name, not a device{owner}."
         )));
     }
     let configuration = match replicator.configuration(limit) {
@@ -125,7 +125,7 @@ fn configuration_problem(params: &Parameters, error: &ReplicatorError) -> Proble
         let reason = format!("DRBD resource {resource} not found in configuration file {config}.");
         return Problem { drop_score: true, ..Problem::installed(reason) };
     }
-    Problem::installed(format!("The configuration file {} cannot be used: {error}", params.config))
+    Problem::installed(format!("Cannot load configuration file {}: {error}", params.config))
 }
 
 /// The engine's version, asked for only if something depends on it.
@@ -143,7 +143,7 @@ fn engine_version(
     match version {
         None if !replicator.bundled() => Err(Problem::installed("DRBD kernel (module) not available?")),
         None if !params.any_version() => {
-            Err(Problem::installed("The version of the engine is not known, but a certain one is required."))
+            Err(Problem::installed("Cannot determine the engine version to check it against the required range."))
         }
         version => Ok(version),
     }
@@ -153,7 +153,7 @@ fn version_limit(name: &str, text: &str) -> Result<(), Problem> {
     if text.is_empty() || Version::parse(text).is_some() {
         return Ok(());
     }
-    Err(Problem::configured(format!("{name} must be a version such as 9.2.0, but is \"{text}\".")))
+    Err(Problem::configured(format!("{name} must be a version such as 9.2.0, got \"{text}\".")))
 }
 
 fn version_in_range(params: &Parameters, version: Option<Version>) -> Result<(), Problem> {
@@ -162,7 +162,7 @@ fn version_in_range(params: &Parameters, version: Option<Version>) -> Result<(),
     let too_new = Version::parse(&params.version_lt).is_some_and(|limit| version >= limit);
     if too_old || too_new {
         return Err(Problem::installed(format!(
-            "DRBD {version} is not in the required range: at least {}, below {}.",
+            "DRBD {version} is outside the required version range (>= {}, < {}).",
             params.version_ge, params.version_lt
         )));
     }
@@ -212,12 +212,12 @@ fn meta_number(env: &Environment, name: &str) -> Option<u32> {
 
 fn resource_name(name: &str) -> Result<(), Problem> {
     if name.is_empty() {
-        return Err(Problem::configured("The parameter drbd_resource is missing."));
+        return Err(Problem::configured("Missing required parameter drbd_resource."));
     }
     // A name that looks like an option would be taken for one by the tools.
     if !name_is_plain(name) || name.starts_with('-') {
         return Err(Problem::configured(format!(
-            "drbd_resource must be a name without blanks or special characters, but is \"{name}\"."
+            "drbd_resource must be a name without spaces or special characters, got \"{name}\"."
         )));
     }
     Ok(())

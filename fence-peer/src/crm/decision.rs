@@ -36,10 +36,10 @@ impl PeerState {
         match self {
             Self::Fenced => "down",
             Self::Reachable => "reachable",
-            Self::Banned => "banned already",
+            Self::Banned => "already banned",
             Self::Unreachable => "unreachable",
             Self::Unknown => "unknown",
-            Self::DcUnreachable => "unknown, the cluster has no controller",
+            Self::DcUnreachable => "unknown (the cluster has no DC)",
         }
     }
 }
@@ -57,7 +57,7 @@ pub struct Fencing {
 
 /// What to do about a peer now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Look {
+pub enum PeerCheck {
     /// It is known.
     Is(PeerState),
     /// Ask its controller; if it answers it is reachable, else wait.
@@ -86,33 +86,33 @@ pub fn will_fence(state: Option<&NodeState>, fencing: Fencing) -> bool {
 /// Table §3.4 for a peer of which this is known. A peer that is `banned` from joining is not reachable,
 /// whatever its controller says. For a remote node the controller that holds its connection is asked.
 #[must_use]
-pub fn look(state: Option<&NodeState>, fencing: Fencing) -> Look {
+pub fn look(state: Option<&NodeState>, fencing: Fencing) -> PeerCheck {
     let Some(known) = state else {
         return match (fencing.cts_mode, will_fence(None, fencing)) {
-            (true, _) => Look::Is(PeerState::Reachable),
-            (false, true) => Look::Wait,
-            (false, false) => Look::Is(PeerState::Unreachable),
+            (true, _) => PeerCheck::Is(PeerState::Reachable),
+            (false, true) => PeerCheck::Wait,
+            (false, false) => PeerCheck::Is(PeerState::Unreachable),
         };
     };
     let dead = !fencing.stonith_enabled && known.ha_dead;
     let online = known.controller_online == Some(true) && !dead;
     if known.remote {
         return match known.in_ccm {
-            Some(false) if known.fenced => Look::Is(PeerState::Fenced),
-            Some(false) => Look::Is(PeerState::Unreachable),
-            Some(true) => Look::Ask,
-            None => Look::Wait,
+            Some(false) if known.fenced => PeerCheck::Is(PeerState::Fenced),
+            Some(false) => PeerCheck::Is(PeerState::Unreachable),
+            Some(true) => PeerCheck::Ask,
+            None => PeerCheck::Wait,
         };
     }
     if online {
-        return if known.join.as_deref() == Some("banned") { Look::Wait } else { Look::Ask };
+        return if known.join.as_deref() == Some("banned") { PeerCheck::Wait } else { PeerCheck::Ask };
     }
     if will_fence(state, fencing) {
-        Look::Wait
+        PeerCheck::Wait
     } else if known.expected.as_deref() == Some("down") && known.in_ccm == Some(false) {
-        Look::Is(PeerState::Fenced)
+        PeerCheck::Is(PeerState::Fenced)
     } else {
-        Look::Is(PeerState::Unreachable)
+        PeerCheck::Is(PeerState::Unreachable)
     }
 }
 
@@ -192,7 +192,7 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
                 true,
                 Outcome::Undecided,
                 true,
-                "a peer is neither known to be down nor reachable (--require-confirmed-peer)",
+                "a peer is neither confirmed down nor reachable (--require-confirmed-peer)",
             ),
             (_, true) => {
                 decision(5, true, Outcome::PeerUnreachable, false, "some peers are down, others reachable")
@@ -202,7 +202,7 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
                 true,
                 Outcome::PeerUnreachable,
                 true,
-                "some peer is still UNCLEAN, but the local data are UpToDate",
+                "some peer is still UNCLEAN, but the local data is UpToDate",
             ),
         };
     }
@@ -212,7 +212,8 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
             true,
             Outcome::PeerUnreachable,
             true,
-            "the administrator takes the unreachable peers for outdated; if one has newer data, they are lost",
+            "assuming unreachable peers are Outdated (--unreachable-peer-is-outdated); any newer data on them will \
+             be lost",
         );
     }
     decision(
@@ -220,6 +221,6 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
         false,
         Outcome::PeerUnreachable,
         true,
-        "the local data are not known to be UpToDate and not all peers are reachable; promotion will be refused",
+        "the local data is not known to be UpToDate and not all peers are reachable; promotion will be refused",
     )
 }

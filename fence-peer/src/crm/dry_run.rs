@@ -7,10 +7,10 @@ use palisade_pacemaker::Environment;
 use palisade_pacemaker::cib::Location;
 use palisade_pacemaker::handler::{NODE_ID_MAX, UpToDateNodes};
 
-use super::decision::{Facts, Look, PeerState, decide, when_time_is_over};
+use super::decision::{Facts, PeerCheck, PeerState, decide, when_time_is_over};
 use super::disks::{Disks, Peer};
 use super::fence::{Existing, Fence, OUTSIDER_LOST};
-use super::{Broken, Context, Verdict};
+use super::{HandlerError, Context, Verdict};
 use crate::outcome::Outcome;
 
 /// Prints the report. The outcome is `Done` if fencing would let I/O go on.
@@ -47,7 +47,7 @@ pub(super) fn environment_of_loss(environment: &Environment, disks: Option<&Disk
     environment.clone().with("UP_TO_DATE_NODES", &format!("0x{mask:08x}"))
 }
 
-fn report(context: &Context<'_>) -> Result<(String, Outcome), Broken> {
+fn report(context: &Context<'_>) -> Result<(String, Outcome), HandlerError> {
     let mut disks = context.disks();
     let lost = context.environment.peer_node_id().ok().flatten();
     if let Ok(Some(disks)) = &mut disks {
@@ -61,7 +61,7 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), Broken> {
     if plan.only_outsider_lost && !matches!(plan.existing, Existing::Rejects | Existing::Foreign) {
         let outcome = Outcome::PeerFenced;
         return Ok((
-            format!("  answer: exit {} ({}), {OUTSIDER_LOST}\n", outcome.code(), outcome.meaning()),
+            format!("  result: exit {} ({}), {OUTSIDER_LOST}\n", outcome.code(), outcome.meaning()),
             outcome,
         ));
     }
@@ -73,20 +73,20 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), Broken> {
     for (name, look) in &looks {
         let late = when_time_is_over(plan.cib.node_state(name).as_ref());
         let (state, wait) = match look {
-            Look::Is(state) => (*state, false),
-            Look::Ask if answers.contains(name) => (PeerState::Reachable, false),
-            Look::Ask | Look::Wait => (late, true),
+            PeerCheck::Is(state) => (*state, false),
+            PeerCheck::Ask if answers.contains(name) => (PeerState::Reachable, false),
+            PeerCheck::Ask | PeerCheck::Wait => (late, true),
         };
         waits |= wait;
         peers.push(state);
-        let wait = if wait { ", known for certain only after waiting" } else { "" };
+        let wait = if wait { ", confirmed only after waiting" } else { "" };
         // Writing to a string cannot fail.
         let _ = writeln!(text, "  peer {name}: {}{wait}", state.as_str());
     }
     if plan.members.peer_unknown {
         peers.push(PeerState::Unknown);
         waits = true;
-        text.push_str("  peer: which one was lost cannot be told\n");
+        text.push_str("  peer: cannot determine which peer was lost\n");
     }
     let _ = writeln!(text, "  quorum: {}", if quorum { "yes" } else { "no" });
     let data = match &disks {
@@ -98,7 +98,7 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), Broken> {
         }
     };
     let _ =
-        writeln!(text, "  own data: {}", data.map_or("not configured".to_owned(), |(l, _)| format!("{l:?}")));
+        writeln!(text, "  local data: {}", data.map_or("not configured".to_owned(), |(l, _)| format!("{l:?}")));
     let options = context.options;
     let decision = decide(&Facts {
         data,
@@ -109,11 +109,11 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), Broken> {
     let id = &plan.wanted.id;
     let outcome = match &plan.existing {
         Existing::Suitable => {
-            let _ = writeln!(text, "  constraint: {id} is in place already");
+            let _ = writeln!(text, "  constraint: {id} is already in place");
             Outcome::PeerFenced
         }
         Existing::Rejects | Existing::Foreign => {
-            let _ = writeln!(text, "  constraint: {id} exists and is against this node, or not a handler's");
+            let _ = writeln!(text, "  constraint: {id} exists, but bans this node or is not a fencing constraint");
             Outcome::Undecided
         }
         _ if !quorum => {
@@ -133,7 +133,7 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), Broken> {
             decision.outcome
         }
     };
-    let _ = writeln!(text, "  answer: exit {} ({}), {}", outcome.code(), outcome.meaning(), decision.why);
+    let _ = writeln!(text, "  result: exit {} ({}), {}", outcome.code(), outcome.meaning(), decision.why);
     budget(&mut text, context, &plan.cib, waits);
     Ok((text, outcome))
 }
@@ -148,17 +148,17 @@ fn budget(text: &mut String, context: &Context<'_>, cib: &palisade_pacemaker::ci
     let write = options.dc_timeout.max(std::time::Duration::from_secs(5));
     let _ = writeln!(
         text,
-        "  budget: lock {} s, cluster {} s, peer {} s{}, write {} s",
+        "  timeouts: lock {} s, cluster {} s, peer {} s{}, write {} s",
         options.flock_timeout.as_secs(),
         options.dc_timeout.as_secs(),
         options.timeout.as_secs(),
-        if waits { " (would be used)" } else { "" },
+        if waits { " (would wait)" } else { "" },
         write.as_secs()
     );
     if !cib.switch("fencing-enabled") {
         text.push_str(
-            "  warning: stonith-enabled (fencing-enabled) is off: a peer that is cut off stays Primary while this node \
-             goes on\n",
+            "  warning: stonith-enabled (fencing-enabled) is off: an isolated peer stays Primary while this node \
+             resumes I/O\n",
         );
         return;
     }
@@ -166,8 +166,8 @@ fn budget(text: &mut String, context: &Context<'_>, cib: &palisade_pacemaker::ci
     if stonith.is_some_and(|stonith| stonith > options.timeout.as_secs()) {
         let _ = writeln!(
             text,
-            "  warning: --timeout {} is less than stonith-timeout {} (fencing-timeout): I/O would resume before the \
-             peer is shot",
+            "  warning: --timeout {} is less than stonith-timeout {} (fencing-timeout): I/O could resume before \
+             the peer is fenced",
             options.timeout.as_secs(),
             stonith.unwrap_or_default()
         );

@@ -5,33 +5,33 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use palisade_pacemaker::Deadline;
-use palisade_pacemaker::cib::tool::{Question, QuorumQuestion, Writer};
+use palisade_pacemaker::cib::tool::{ControllerQuery, QuorumQuery, Writer};
 use palisade_pacemaker::cib::{Cib, CibError, Location};
 
-use super::decision::{self, Decision, Facts, Fencing, Look, PeerState, decide, look, when_time_is_over};
+use super::decision::{self, Decision, Facts, Fencing, PeerCheck, PeerState, decide, look, when_time_is_over};
 use super::disks::Disks;
 use super::members::{Members, desired};
-use super::{Broken, Context, Read, Reader, Verdict, has_quorum};
+use super::{HandlerError, Context, Read, Reader, Verdict, has_quorum};
 use crate::outcome::Outcome;
 
-/// Pause between two looks at a peer.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Interval between checks of a peer.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Longest wait for one answer of a peer's controller.
-const ASK_LIMIT: Duration = Duration::from_millis(3600);
+/// Timeout of one query to a peer's controller.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(3600);
 
-/// The answer to a question that is older does not count as current.
-const EARLY_MAX: Duration = Duration::from_secs(1);
+/// The result of an older early query is stale.
+const EARLY_QUERY_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// Longest wait for one write.
-const WRITE_LIMIT: Duration = Duration::from_secs(10);
+/// Timeout of one CIB write.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pause before the next attempt, if the CIB changed during a write.
-const RETRY: Duration = Duration::from_millis(40);
+const RETRY_DELAY: Duration = Duration::from_millis(40);
 
 /// Why no constraint is needed.
 pub(super) const OUTSIDER_LOST: &str =
-    "the lost peer has no disk and is not a cluster node: nothing to fence";
+    "the lost peer is diskless and not a cluster node: nothing to fence";
 
 /// Fences and says how it ended.
 pub(super) fn run(context: &Context<'_>) -> Verdict {
@@ -90,22 +90,22 @@ pub(super) struct Plan {
 }
 
 /// All that is known at the end of the wait.
-struct Known {
+struct Observation {
     peers: Vec<PeerState>,
     quorum: bool,
     disks: Option<Disks>,
 }
 
-/// Questions that are asked while the CIB is read.
-struct Early {
+/// Queries started while the CIB is being read.
+struct EarlyQueries {
     asked: Instant,
-    controller: Option<Question>,
-    quorum: QuorumQuestion,
+    controller: Option<ControllerQuery>,
+    quorum: QuorumQuery,
 }
 
 pub(super) struct Fence<'a> {
     context: &'a Context<'a>,
-    early: Option<Early>,
+    early: Option<EarlyQueries>,
     /// Started while the CIB is read.
     writer: Option<Writer>,
     pub(super) reader: Reader,
@@ -127,15 +127,15 @@ impl<'a> Fence<'a> {
         }
     }
 
-    fn run(&mut self) -> Result<Verdict, Broken> {
+    fn run(&mut self) -> Result<Verdict, HandlerError> {
         // Most of a tool's time is its start, so these start while the CIB is read.
         let tool = self.context.tool;
-        self.early = Some(Early {
+        self.early = Some(EarlyQueries {
             asked: Instant::now(),
-            controller: self.lost_name().map(|name| tool.ask_controller(&name, ASK_LIMIT)),
+            controller: self.lost_name().map(|name| tool.ask_controller(&name, CONTROLLER_TIMEOUT)),
             quorum: tool.ask_quorum(),
         });
-        self.writer = tool.writer(WRITE_LIMIT).ok();
+        self.writer = tool.writer(WRITE_TIMEOUT).ok();
         let read = self.reader.read()?;
         // The time for the peers begins when the cluster has answered.
         self.node_deadline = Deadline::after(self.context.options.timeout);
@@ -148,7 +148,7 @@ impl<'a> Fence<'a> {
             if let Some(known) = self.look(&plan)? {
                 break known;
             }
-            self.node_deadline.sleep(PAUSE);
+            self.node_deadline.sleep(POLL_INTERVAL);
             plan = self.again(plan)?;
         };
         let Some(disks) = &known.disks else { return Ok(self.conclude(plan, &known, None)) };
@@ -157,7 +157,7 @@ impl<'a> Fence<'a> {
         Ok(self.conclude(plan, &known, data))
     }
 
-    pub(super) fn plan(&mut self, read: Read) -> Result<Plan, Broken> {
+    pub(super) fn plan(&mut self, read: Read) -> Result<Plan, HandlerError> {
         let (cib, dc_lost) = match read {
             Read::Cluster(cib) => (cib, false),
             Read::Local(cib) => (cib, true),
@@ -173,7 +173,7 @@ impl<'a> Fence<'a> {
         let (wanted, complaint) = desired(&cib, context.options, &context.ids(&target), &members);
         let existing = judge(&cib, &members, &wanted);
         let unknown = members.excluded.iter().filter(|member| !member.known);
-        let foreign = unknown.map(|m| format!("The cluster has no node called {}.", m.name));
+        let foreign = unknown.map(|m| format!("The cluster has no node named {}.", m.name));
         let says: Vec<String> = complaint.into_iter().chain(foreign).collect();
         for says in says.into_iter().chain(self.name_mismatch()) {
             if self.complaints.insert(says.clone()) {
@@ -197,11 +197,11 @@ impl<'a> Fence<'a> {
         let names = nodes.get(&own)?;
         let host = &self.context.host;
         (!names.split_whitespace().any(|name| name == host))
-            .then(|| format!("This host is called {host}, but DRBD_NODE_ID_{own} is {names}."))
+            .then(|| format!("The host name is {host}, but DRBD_NODE_ID_{own} is {names}."))
     }
 
     /// Reads the CIB again. If the cluster does not answer, the last one is kept.
-    fn again(&mut self, last: Plan) -> Result<Plan, Broken> {
+    fn again(&mut self, last: Plan) -> Result<Plan, HandlerError> {
         match self.reader.read() {
             Ok(read) => self.plan(read),
             Err(error) if error.may_pass() => Ok(Plan { dc_lost: true, ..last }),
@@ -223,14 +223,14 @@ impl<'a> Fence<'a> {
             Existing::Foreign => Some(Verdict::bad(
                 Outcome::Undecided,
                 format!(
-                    "the constraint {} does not have the form of a fence handler's; it is left alone",
+                    "constraint {} does not look like a fencing constraint; leaving it unchanged",
                     plan.wanted.id
                 ),
             )),
         }
     }
 
-    pub(super) fn looks(&self, plan: &Plan) -> Vec<(String, Look)> {
+    pub(super) fn looks(&self, plan: &Plan) -> Vec<(String, PeerCheck)> {
         let options = self.context.options;
         let fencing = Fencing {
             stonith_enabled: plan.cib.switch("fencing-enabled"),
@@ -241,19 +241,19 @@ impl<'a> Fence<'a> {
         let of = |name: &str| {
             let node = plan.cib.nodes().find(|node| node.name == name);
             if node.zip(have.as_ref()).is_some_and(|(node, have)| have.bans(&node)) {
-                return Look::Is(PeerState::Banned);
+                return PeerCheck::Is(PeerState::Banned);
             }
             if plan.dc_lost {
-                return Look::Is(PeerState::DcUnreachable);
+                return PeerCheck::Is(PeerState::DcUnreachable);
             }
             let state = plan.cib.node_state(name);
             match look(state.as_ref(), fencing) {
                 // Without a known connection host there is no controller to ask; the scheduler enforces the constraint.
-                Look::Ask
+                PeerCheck::Ask
                     if state.is_some_and(|state| state.remote)
                         && plan.cib.connection_host(name).is_none() =>
                 {
-                    Look::Is(PeerState::Reachable)
+                    PeerCheck::Is(PeerState::Reachable)
                 }
                 look => look,
             }
@@ -262,10 +262,10 @@ impl<'a> Fence<'a> {
     }
 
     /// One look at all peers. `None`: not known yet, and there is time left.
-    fn look(&mut self, plan: &Plan) -> Result<Option<Known>, Broken> {
+    fn look(&mut self, plan: &Plan) -> Result<Option<Observation>, HandlerError> {
         let looks = self.looks(plan);
         let over = self.node_deadline.is_over() || plan.dc_lost;
-        let waiting = plan.members.peer_unknown || looks.iter().any(|(_, look)| *look == Look::Wait);
+        let waiting = plan.members.peer_unknown || looks.iter().any(|(_, look)| *look == PeerCheck::Wait);
         if waiting && !over {
             return Ok(None);
         }
@@ -277,14 +277,14 @@ impl<'a> Fence<'a> {
                 None
             }
         };
-        let state = |(name, look): &(String, Look)| match look {
-            Look::Is(state) => Some(*state),
-            Look::Ask if answers.contains(name) => Some(PeerState::Reachable),
-            Look::Ask | Look::Wait if over => Some(when_time_is_over(plan.cib.node_state(name).as_ref())),
-            Look::Ask | Look::Wait => None,
+        let state = |(name, look): &(String, PeerCheck)| match look {
+            PeerCheck::Is(state) => Some(*state),
+            PeerCheck::Ask if answers.contains(name) => Some(PeerState::Reachable),
+            PeerCheck::Ask | PeerCheck::Wait if over => Some(when_time_is_over(plan.cib.node_state(name).as_ref())),
+            PeerCheck::Ask | PeerCheck::Wait => None,
         };
         let peers: Option<Vec<PeerState>> = looks.iter().map(state).collect();
-        let mut known = Known { peers: peers.unwrap_or_default(), quorum, disks };
+        let mut known = Observation { peers: peers.unwrap_or_default(), quorum, disks };
         if plan.members.peer_unknown {
             known.peers = vec![PeerState::Unknown];
         }
@@ -300,30 +300,30 @@ impl<'a> Fence<'a> {
     pub(super) fn ask_everybody(
         &mut self,
         plan: &Plan,
-        looks: &[(String, Look)],
+        looks: &[(String, PeerCheck)],
     ) -> (BTreeSet<String>, bool, Result<Option<Disks>, palisade_control::BackendError>) {
         let tool = self.context.tool;
-        let nodes = looks.iter().filter(|(_, look)| *look == Look::Ask).map(|(name, _)| name);
+        let nodes = looks.iter().filter(|(_, look)| *look == PeerCheck::Ask).map(|(name, _)| name);
         // An answer from before a long wait does not count.
-        let early = self.early.take().filter(|early| early.asked.elapsed() < EARLY_MAX);
+        let early = self.early.take().filter(|early| early.asked.elapsed() < EARLY_QUERY_MAX_AGE);
         let (mut asked, quorum) =
             early.map_or_else(|| (None, tool.ask_quorum()), |early| (early.controller, early.quorum));
         let question = |name: &String| {
             let controller = plan.cib.connection_host(name).unwrap_or(name);
             let early = asked.take_if(|asked| asked.node() == controller);
-            (name.clone(), early.unwrap_or_else(|| tool.ask_controller(controller, ASK_LIMIT)))
+            (name.clone(), early.unwrap_or_else(|| tool.ask_controller(controller, CONTROLLER_TIMEOUT)))
         };
-        let questions: Vec<(String, Question)> = nodes.map(question).collect();
+        let questions: Vec<(String, ControllerQuery)> = nodes.map(question).collect();
         let disks = self.context.disks();
         let quorum = has_quorum(&plan.cib, &quorum);
-        let deadline = Deadline::after(self.node_deadline.left().clamp(Duration::from_secs(1), ASK_LIMIT));
+        let deadline = Deadline::after(self.node_deadline.left().clamp(Duration::from_secs(1), CONTROLLER_TIMEOUT));
         let answered =
-            |(name, question): (String, Question)| question.is_answered(deadline.left()).then_some(name);
+            |(name, question): (String, ControllerQuery)| question.is_answered(deadline.left()).then_some(name);
         (questions.into_iter().filter_map(answered).collect(), quorum, disks)
     }
 
     /// Quorum, table §3.3, and the constraint.
-    fn conclude(&mut self, plan: Plan, known: &Known, data: Option<(decision::LocalData, bool)>) -> Verdict {
+    fn conclude(&mut self, plan: Plan, known: &Observation, data: Option<(decision::LocalData, bool)>) -> Verdict {
         let options = self.context.options;
         let decision = decide(&Facts {
             data,
@@ -360,7 +360,7 @@ impl<'a> Fence<'a> {
         let budget = self.context.options.dc_timeout.max(Duration::from_secs(5));
         let deadline = Deadline::after(if plan.dc_lost { Duration::from_secs(5) } else { budget });
         let failed = |error: &CibError| {
-            Verdict::bad(Outcome::Undecided, format!("the constraint could not be placed: {error}"))
+            Verdict::bad(Outcome::Undecided, format!("cannot place the constraint: {error}"))
         };
         loop {
             let patch = match &plan.existing {
@@ -372,7 +372,7 @@ impl<'a> Fence<'a> {
                 }
             };
             let Some(patch) = patch else { return Ok(plan) };
-            let limit = deadline.left().clamp(Duration::from_secs(1), WRITE_LIMIT);
+            let limit = deadline.left().clamp(Duration::from_secs(1), WRITE_TIMEOUT);
             let writer = self.writer.take().map_or_else(|| self.context.tool.writer(limit), Ok);
             let error = match writer.and_then(|writer| writer.patch(&patch, limit)) {
                 Ok(()) => return Ok(plan),
@@ -382,7 +382,7 @@ impl<'a> Fence<'a> {
                 return Err(failed(&error));
             }
             let moved_on = matches!(error, CibError::MovedOn);
-            deadline.sleep(RETRY + jitter());
+            deadline.sleep(RETRY_DELAY + jitter());
             let (version, before) = (plan.cib.version(), plan.existing.clone());
             plan = self.again(plan).map_err(|broken| Verdict::bad(Outcome::Undecided, broken.to_string()))?;
             let unchanged = plan.cib.version() == version && plan.existing == before;
@@ -390,7 +390,7 @@ impl<'a> Fence<'a> {
                 return Err(failed(&error));
             }
             if !plan.cib.have_quorum() {
-                return Err(Verdict::bad(Outcome::Undecided, "this partition lost its quorum meanwhile"));
+                return Err(Verdict::bad(Outcome::Undecided, "this partition has lost quorum"));
             }
         }
     }
@@ -410,12 +410,12 @@ impl<'a> Fence<'a> {
         }
         let removed = self.retract(&plan.wanted.id);
         let end = match removed {
-            Ok(()) => "the constraint is removed again".to_owned(),
-            Err(why) => format!("the constraint could not be removed again: {why}"),
+            Ok(()) => "removed the constraint".to_owned(),
+            Err(why) => format!("cannot remove the constraint: {why}"),
         };
         Verdict {
             outcome: Outcome::Undecided,
-            why: format!("all peer disks are UpToDate meanwhile; {end}"),
+            why: format!("all peer disks are now UpToDate; {end}"),
             warn: true,
             hopeless: false,
         }
@@ -433,7 +433,7 @@ impl<'a> Fence<'a> {
                 return Err("this partition has no quorum".to_owned());
             }
             match self.context.tool.patch(&patch, deadline.step(Duration::from_secs(10))) {
-                Err(error) if error.may_pass() && !deadline.is_over() => deadline.sleep(RETRY + jitter()),
+                Err(error) if error.may_pass() && !deadline.is_over() => deadline.sleep(RETRY_DELAY + jitter()),
                 done => return done.map_err(|error| error.to_string()),
             }
         }
@@ -447,7 +447,7 @@ fn rejected(id: &str) -> Verdict {
 
 fn described(members: &Members, peers: &[PeerState]) -> String {
     if members.peer_unknown {
-        return "which peer was lost is not known".to_owned();
+        return "cannot determine which peer was lost".to_owned();
     }
     let each = members.excluded.iter().zip(peers);
     each.map(|(member, state)| format!("{} is {}", member.name, state.as_str()))

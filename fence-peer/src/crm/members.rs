@@ -35,16 +35,16 @@ pub struct Members {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
     /// The mask makes no sense.
-    #[error("UP_TO_DATE_NODES='{0}' is not understood.")]
+    #[error("Invalid node mask UP_TO_DATE_NODES='{0}'.")]
     Mask(String),
     /// A node id makes no sense.
-    #[error("The node id '{0}' in the environment is not understood.")]
+    #[error("Invalid node ID '{0}' in the environment.")]
     NodeId(String),
     /// No own node id, or no name for it.
-    #[error("UP_TO_DATE_NODES is set, but DRBD_MY_NODE_ID and DRBD_NODE_ID_<n> do not name this node.")]
+    #[error("UP_TO_DATE_NODES is set, but DRBD_MY_NODE_ID and DRBD_NODE_ID_<n> do not identify this node.")]
     NoOwn,
     /// This node has no current data.
-    #[error("This node is not among the UP_TO_DATE_NODES; it has no data to protect.")]
+    #[error("This node is not in UP_TO_DATE_NODES; it has no data to protect.")]
     NotUpToDate,
 }
 
@@ -285,7 +285,7 @@ pub fn desired(cib: &Cib, options: &Options, ids: &Ids, members: &Members) -> (L
             .find(|lost| value(lost).is_some() && members.included.iter().any(|m| value(m) == value(lost)));
         if let Some(lost) = shared {
             complaint = Some(format!(
-                "{} has the same {attribute} as a node with current data: node names are used instead.",
+                "{} has the same {attribute} as an UpToDate node; using node names instead.",
                 lost.name
             ));
         }

@@ -16,7 +16,7 @@ use std::cell::OnceCell;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use palisade_pacemaker::cib::tool::{Copy, QuorumQuestion};
+use palisade_pacemaker::cib::tool::{Copy, QuorumQuery};
 use palisade_pacemaker::cib::{Cib, CibError, CibTool};
 use palisade_pacemaker::handler::Generation;
 use palisade_pacemaker::lock::Lock;
@@ -41,11 +41,11 @@ use disks::Disks;
 use members::{Ids, MembersError};
 use options::{Options, Parsed};
 
-/// How long the replication engine may take to tell its state.
-const ENGINE_LIMIT: Duration = Duration::from_secs(10);
+/// Timeout of a status query to the replication engine.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long one question about quorum may take.
-const QUORUM_LIMIT: Duration = Duration::from_secs(5);
+/// Timeout of one quorum query.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,18 +70,22 @@ impl Verdict {
 
 /// Why a run cannot begin.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
+enum HandlerError {
     #[error(transparent)]
     Cib(#[from] CibError),
     #[error(transparent)]
     Members(#[from] MembersError),
     #[error(
-        "No clone, master or bundle in the cluster has a primitive with drbd_resource={0}; give its id with --master-id."
+        "No clone, master or bundle in the cluster has a primitive with drbd_resource={0}; specify the resource ID \
+         with --master-id."
     )]
     NoTarget(String),
-    #[error("The cluster has no resource with the id {0}.")]
+    #[error("The cluster has no resource with ID {0}.")]
     NoSuchId(String),
-    #[error("Several resources of the cluster have drbd_resource={resource}: {}; give the id of the right one with --master-id.", ids.join(", "))]
+    #[error(
+        "Multiple cluster resources have drbd_resource={resource}: {}; select one with --master-id.",
+        ids.join(", ")
+    )]
     Ambiguous { resource: String, ids: Vec<String> },
 }
 
@@ -116,7 +120,7 @@ pub fn test(call: &Call) -> Outcome {
         println!("  No resource given: set DRBD_RESOURCE or use --resource.");
         return Outcome::Undecided;
     };
-    let disks = Disks::read(resource, &call.environment, ENGINE_LIMIT).ok().flatten();
+    let disks = Disks::read(resource, &call.environment, ENGINE_TIMEOUT).ok().flatten();
     let environment = dry_run::environment_of_loss(&call.environment, disks.as_ref());
     dry_run::run(&context(&options, &environment, resource)).outcome
 }
@@ -144,7 +148,7 @@ fn run(call: &Call, work: impl FnOnce(&Context<'_>) -> Verdict) -> Outcome {
         tracing::warn!("{complaint}");
     }
     for name in call.environment.too_long() {
-        tracing::warn!("The environment variable {name} is too long and ignored.");
+        tracing::warn!("Ignoring environment variable {name}: value too long.");
     }
     let Some(resource) = options.resource.as_deref() else {
         tracing::error!("No resource given: set DRBD_RESOURCE or use --resource.");
@@ -154,10 +158,10 @@ fn run(call: &Call, work: impl FnOnce(&Context<'_>) -> Verdict) -> Outcome {
     let waited = call.begun.elapsed();
     if let Some(Err(error)) = &lock {
         if options.flock_required {
-            tracing::error!("{error} Giving up, as --flock-required says.");
+            tracing::error!("{error} Aborting because of --flock-required.");
             return Outcome::Undecided;
         }
-        tracing::warn!("{error} Going on without it.");
+        tracing::warn!("{error} Continuing without the lock.");
     }
     let context = context(&options, &call.environment, resource);
     let begun = Instant::now();
@@ -170,7 +174,7 @@ fn run(call: &Call, work: impl FnOnce(&Context<'_>) -> Verdict) -> Outcome {
 /// Logs the line with result, reason and time. Then it ends this node, if that was asked for and is due.
 fn conclude(context: &Context<'_>, verdict: &Verdict, waited: Duration, spent: Duration) {
     let line = format!(
-        "{}: exit {} ({}): {} [waited {} ms for the lock, worked {} ms]",
+        "{}: exit {} ({}): {} [waited {} ms for the lock, ran for {} ms]",
         context.resource,
         verdict.outcome.code(),
         verdict.outcome.meaning(),
@@ -190,7 +194,7 @@ fn conclude(context: &Context<'_>, verdict: &Verdict, waited: Duration, spent: D
 
 impl Context<'_> {
     fn disks(&self) -> Result<Option<Disks>, palisade_control::BackendError> {
-        Disks::read(self.resource, self.environment, ENGINE_LIMIT)
+        Disks::read(self.resource, self.environment, ENGINE_TIMEOUT)
     }
 
     /// Mask of the diskless nodes outside the cluster, such as a tiebreaker. The cluster can neither fence nor promote
@@ -219,15 +223,15 @@ impl Context<'_> {
 
     /// Name of this node in the cluster; asked only where the host name does not tell.
     fn own_name(&self) -> Option<String> {
-        self.tool.own_name(QUORUM_LIMIT).ok()
+        self.tool.own_name(QUORUM_TIMEOUT).ok()
     }
 
     /// Id of the resource that is constrained.
-    fn target(&self, cib: &Cib) -> Result<String, Broken> {
+    fn target(&self, cib: &Cib) -> Result<String, HandlerError> {
         if let Some(id) = &self.options.master_id {
             return match cib.resource(id) {
                 Some(_) => Ok(id.clone()),
-                None => Err(Broken::NoSuchId(id.clone())),
+                None => Err(HandlerError::NoSuchId(id.clone())),
             };
         }
         let mut found = cib.promotables_of_drbd(self.resource);
@@ -242,9 +246,9 @@ impl Context<'_> {
             }
         }
         match found.as_slice() {
-            [] => Err(Broken::NoTarget(self.resource.to_owned())),
+            [] => Err(HandlerError::NoTarget(self.resource.to_owned())),
             [one] => Ok(one.id.to_owned()),
-            several => Err(Broken::Ambiguous {
+            several => Err(HandlerError::Ambiguous {
                 resource: self.resource.to_owned(),
                 ids: several.iter().map(|one| one.id.to_owned()).collect(),
             }),
@@ -257,9 +261,9 @@ impl Context<'_> {
 }
 
 /// Whether this partition may change the cluster's CIB. Without an answer it may not.
-fn has_quorum(cib: &Cib, asked: &QuorumQuestion) -> bool {
+fn has_quorum(cib: &Cib, asked: &QuorumQuery) -> bool {
     cib.have_quorum()
-        && asked.answer(QUORUM_LIMIT).unwrap_or_else(|error| {
+        && asked.answer(QUORUM_TIMEOUT).unwrap_or_else(|error| {
             tracing::warn!("{error}");
             false
         })
@@ -305,7 +309,7 @@ impl Reader {
             };
             self.attempt += 1;
             if deadline.is_over() {
-                tracing::warn!("{error} No answer within {} s (--dc-timeout).", self.dc_timeout.as_secs());
+                tracing::warn!("{error} Timed out after {} s (--dc-timeout).", self.dc_timeout.as_secs());
                 return self.tool.query(Copy::Local, Duration::from_secs(5)).map(Read::Local);
             }
             // A tool that fails at once is not asked more than twice a second.

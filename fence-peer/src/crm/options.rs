@@ -94,14 +94,14 @@ impl Parsed {
         let mut words: std::collections::VecDeque<String> =
             args.iter().cloned().chain(extra.split_whitespace().map(str::to_owned)).collect();
         let mut parsed = Self { options: defaults(), complaints: Vec::new() };
-        let mut lock = LockPlace::default();
+        let mut lock = LockLocation::default();
         while let Some(word) = words.pop_front() {
             let (name, attached) = match word.split_once('=') {
                 Some((name, value)) if name.starts_with('-') => (name.to_owned(), Some(value.to_owned())),
                 _ => (word, None),
             };
             let Some((long, takes_value)) = known(&name) else {
-                parsed.complaints.push(format!("The option '{name}' is not known and ignored."));
+                parsed.complaints.push(format!("Ignoring unknown option '{name}'."));
                 continue;
             };
             let value = match (takes_value, attached) {
@@ -112,10 +112,10 @@ impl Parsed {
                 (false, None) => parsed.switch(long, terminal),
                 (true, Some(value)) => parsed.set(long, &value, &mut lock),
                 (false, Some(_)) => {
-                    parsed.complaints.push(format!("The option '{long}' takes no value; it is ignored."));
+                    parsed.complaints.push(format!("Ignoring option '{long}': it does not accept a value."));
                 }
                 (true, None) => {
-                    parsed.complaints.push(format!("The option '{long}' needs a value; it is ignored."));
+                    parsed.complaints.push(format!("Ignoring option '{long}': it requires a value."));
                 }
             }
         }
@@ -139,11 +139,11 @@ impl Parsed {
             _ if terminal => self.options.unreachable_is_outdated = true,
             _ => self
                 .complaints
-                .push(format!("The option '{long}' is for use on a terminal only; it is ignored.")),
+                .push(format!("Ignoring option '{long}': standard input is not a terminal.")),
         }
     }
 
-    fn set(&mut self, long: &str, value: &str, lock: &mut LockPlace) {
+    fn set(&mut self, long: &str, value: &str, lock: &mut LockLocation) {
         let text = Some(value.to_owned()).filter(|value| !value.is_empty());
         match long {
             "--resource" => self.options.resource = text,
@@ -153,19 +153,19 @@ impl Parsed {
                 match text.filter(|role| ["Master", "Promoted", "Started"].contains(&role.as_str())) {
                     Some(role) => self.options.role = role,
                     None => self.complaints.push(format!(
-                        "The role '{value}' is none of Master, Promoted, Started; {} is used.",
+                        "Invalid role '{value}' (expected Master, Promoted or Started); using {}.",
                         self.options.role
                     )),
                 }
             }
             "--id-prefix" => match text {
                 Some(prefix) => self.options.id_prefix = prefix,
-                None => self.complaints.push("An empty id prefix is ignored.".to_owned()),
+                None => self.complaints.push("Ignoring empty --id-prefix.".to_owned()),
             },
             "--logfacility" => match syslog::facility(value) {
                 Some(facility) => self.options.facility = facility,
                 None => {
-                    self.complaints.push(format!("The syslog facility '{value}' is not known and ignored."));
+                    self.complaints.push(format!("Ignoring unknown syslog facility '{value}'."));
                 }
             },
             "--lock-dir" => lock.directory = Some(value.to_owned()),
@@ -176,7 +176,7 @@ impl Parsed {
 
     fn set_seconds(&mut self, long: &str, value: &str) {
         let Ok(seconds) = value.trim().parse::<u32>() else {
-            self.complaints.push(format!("'{value}' of {long} is no number of seconds and ignored."));
+            self.complaints.push(format!("Ignoring invalid {long} '{value}': expected a number of seconds."));
             return;
         };
         let bound = Duration::from_secs(seconds.into()).min(palisade_pacemaker::deadline::DURATION_MAX);
@@ -223,12 +223,12 @@ fn known(name: &str) -> Option<(&'static str, bool)> {
 
 /// `--lock-dir` and `--lock-file` as given.
 #[derive(Default)]
-struct LockPlace {
+struct LockLocation {
     directory: Option<String>,
     file: Option<String>,
 }
 
-impl LockPlace {
+impl LockLocation {
     /// `NONE` for either means no lock. A relative file lies in the directory; an absolute one does not need it. A
     /// directory that is not absolute is not used.
     fn path(self, resource: &str, complaints: &mut Vec<String>) -> Option<PathBuf> {
@@ -240,7 +240,7 @@ impl LockPlace {
         let directory = if directory.starts_with('/') {
             directory
         } else {
-            complaints.push(format!("The lock directory '{directory}' is not absolute; {LOCK_DIR} is used."));
+            complaints.push(format!("Lock directory '{directory}' is not an absolute path; using {LOCK_DIR}."));
             LOCK_DIR.to_owned()
         };
         let file = self.file.filter(|value| !value.is_empty());

@@ -22,11 +22,11 @@ const TICK: Duration = Duration::from_secs(2);
 /// After so many ticks the handler looks whether the reason still holds.
 const TICKS_PER_LOOK: u32 = 5;
 
-/// Bound of each step.
-const STEP: Duration = Duration::from_secs(5);
+/// Timeout of each step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bound of the wait for a reboot that was ordered.
-const LAST: Duration = Duration::from_secs(600);
+/// How long to wait for a requested reboot.
+const REBOOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// For tests: a file that gets a line for each step in place of the step, and no countdown.
 const DISARMED: &str = "PALISADE_SUICIDE_DISARMED";
@@ -37,30 +37,30 @@ pub(super) fn if_primary(context: &Context<'_>) {
         Ok(disks) => disks.is_some_and(|disks| disks.primary),
         Err(error) => {
             // This node may be a healthy Secondary.
-            tracing::error!("{error} Suicide is not considered.");
+            tracing::error!("{error} Skipping self-fencing.");
             false
         }
     };
     if !primary() {
-        tracing::info!("This node is not Primary: no suicide.");
+        tracing::info!("This node is not Primary; not self-fencing.");
         return;
     }
     let disarmed = std::env::var_os(DISARMED).filter(|path| !path.is_empty()).map(PathBuf::from);
     let actions = Actions { disarmed };
     let stonith = context
         .tool
-        .query(palisade_pacemaker::cib::tool::Copy::Local, STEP)
+        .query(palisade_pacemaker::cib::tool::Copy::Local, STEP_TIMEOUT)
         .map_or(true, |cib| cib.switch("fencing-enabled"));
     if stonith {
         actions.terminate(context);
     }
     let text =
-        format!("DRBD resource {}: fencing failed on this Primary, it is about to reboot.", context.resource);
+        format!("DRBD resource {}: fencing failed; this Primary is about to reboot.", context.resource);
     actions.run("wall", &[&text]);
     if actions.disarmed.is_none()
         && !counted_down(if stonith { COUNTDOWN_STONITH } else { COUNTDOWN }, primary)
     {
-        tracing::warn!("This node is no longer Primary: suicide called off.");
+        tracing::warn!("This node is no longer Primary; self-fencing cancelled.");
         return;
     }
     actions.run("sync", &[]);
@@ -79,7 +79,7 @@ fn counted_down(countdown: Duration, still: impl Fn() -> bool) -> bool {
         if left.is_zero() {
             break;
         }
-        tracing::warn!("Going to reboot this node in {} s; to cancel: kill {pid}", left.as_secs());
+        tracing::warn!("Rebooting this node in {} s; to cancel: kill {pid}", left.as_secs());
         deadline.sleep(TICK);
         if tick % TICKS_PER_LOOK == 0 && !still() {
             return false;
@@ -96,7 +96,7 @@ impl Actions {
     /// Whether the step is only noted.
     fn noted(&self, step: &str) -> bool {
         let Some(path) = &self.disarmed else { return false };
-        tracing::warn!("Disarmed, not done: {step}");
+        tracing::warn!("Self-fencing is disarmed; skipping: {step}");
         let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
         // A test that names an impossible file sees that nothing was noted.
         let _ = file.and_then(|mut file| writeln!(file, "{step}"));
@@ -110,8 +110,8 @@ impl Actions {
         if self.noted(&format!("terminate {name}")) {
             return;
         }
-        let name = context.tool.own_name(STEP).unwrap_or_else(|_| name.to_owned());
-        if let Err(error) = context.tool.terminate(&name, STEP) {
+        let name = context.tool.own_name(STEP_TIMEOUT).unwrap_or_else(|_| name.to_owned());
+        if let Err(error) = context.tool.terminate(&name, STEP_TIMEOUT) {
             tracing::error!("{error}");
         }
     }
@@ -121,7 +121,7 @@ impl Actions {
         if self.noted(step.trim_end()) {
             return;
         }
-        if let Err(error) = child::find_program(program).and_then(|path| child::run(&path, args, &[], STEP)) {
+        if let Err(error) = child::find_program(program).and_then(|path| child::run(&path, args, &[], STEP_TIMEOUT)) {
             tracing::error!("{error}");
         }
     }
@@ -131,17 +131,17 @@ impl Actions {
         if self.noted("sysrq b") {
             return;
         }
-        let deadline = Deadline::after(LAST);
+        let deadline = Deadline::after(REBOOT_TIMEOUT);
         // A reboot that was accepted needs a moment.
-        deadline.sleep(STEP);
+        deadline.sleep(STEP_TIMEOUT);
         while !deadline.is_over() {
-            tracing::error!("The node still runs: resetting it through /proc/sysrq-trigger.");
+            tracing::error!("The node is still running; resetting it via /proc/sysrq-trigger.");
             // Enabling may be refused. Then the trigger fails too, which is logged.
             let _ = std::fs::write("/proc/sys/kernel/sysrq", "1");
             if let Err(error) = std::fs::write("/proc/sysrq-trigger", "b") {
-                tracing::error!("/proc/sysrq-trigger: {error}");
+                tracing::error!("Cannot write to /proc/sysrq-trigger: {error}");
             }
-            deadline.sleep(STEP);
+            deadline.sleep(STEP_TIMEOUT);
         }
     }
 }

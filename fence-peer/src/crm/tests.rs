@@ -6,7 +6,7 @@ use palisade_pacemaker::cib::{Cib, Expression, Location, NodeState};
 use proptest::prelude::*;
 
 use super::decision::{
-    Facts, Fencing, LocalData, Look, PeerState, decide, look, when_time_is_over, will_fence,
+    Facts, Fencing, LocalData, PeerCheck, PeerState, decide, look, when_time_is_over, will_fence,
 };
 use super::disks::{Disks, Peer, PeerData, Volume};
 use super::fence::{Existing, judge};
@@ -31,8 +31,8 @@ fn state(in_ccm: bool, online: bool, join: &str, expected: Option<&str>) -> Node
 /// Table §3.4; the third column is with stonith, the fourth without.
 #[test]
 fn table_3_4_row_by_row() {
-    use Look::{Ask, Wait};
-    let is = Look::Is;
+    use PeerCheck::{Ask, Wait};
+    let is = PeerCheck::Is;
     let online = state(true, true, "member", Some("member"));
     let missing = NodeState { in_ccm: None, ..state(true, false, "down", Some("down")) };
     let remote =
@@ -79,10 +79,10 @@ fn table_3_4_row_by_row() {
 fn table_3_4_without_any_state() {
     let late = Fencing { startup_fencing: false, ..STONITH };
     let cts = Fencing { cts_mode: true, ..STONITH };
-    assert_eq!(look(None, STONITH), Look::Wait);
-    assert_eq!(look(None, late), Look::Is(PeerState::Unreachable));
-    assert_eq!(look(None, NO_STONITH), Look::Is(PeerState::Unreachable));
-    assert_eq!(look(None, cts), Look::Is(PeerState::Reachable));
+    assert_eq!(look(None, STONITH), PeerCheck::Wait);
+    assert_eq!(look(None, late), PeerCheck::Is(PeerState::Unreachable));
+    assert_eq!(look(None, NO_STONITH), PeerCheck::Is(PeerState::Unreachable));
+    assert_eq!(look(None, cts), PeerCheck::Is(PeerState::Reachable));
     assert_eq!(when_time_is_over(None), PeerState::Unknown);
     assert_eq!(when_time_is_over(Some(&state(false, false, "down", None))), PeerState::Unreachable);
     assert_eq!(when_time_is_over(Some(&state(true, true, "member", None))), PeerState::Unknown);
@@ -93,7 +93,7 @@ fn table_3_4_without_any_state() {
 fn weakness_1_10_banned_from_joining_is_not_reachable() {
     let banned = state(true, true, "banned", Some("member"));
     assert!(will_fence(Some(&banned), STONITH));
-    assert_eq!(look(Some(&banned), STONITH), Look::Wait);
+    assert_eq!(look(Some(&banned), STONITH), PeerCheck::Wait);
 }
 
 /// Row, whether the constraint is placed, and the outcome.

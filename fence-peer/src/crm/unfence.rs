@@ -12,7 +12,7 @@ use super::decision::LocalData;
 use super::disks::{Disks, Peer, PeerData};
 use super::fence::jitter;
 use super::members::{Member, Members, expressions};
-use super::{Broken, Context, ENGINE_LIMIT, QUORUM_LIMIT, Read, Reader, Verdict};
+use super::{HandlerError, Context, ENGINE_TIMEOUT, QUORUM_TIMEOUT, Read, Reader, Verdict};
 use crate::outcome::Outcome;
 
 /// Limit of all writes together. No I/O waits for them, and a constraint that stays only keeps nodes from being
@@ -20,7 +20,7 @@ use crate::outcome::Outcome;
 const WRITE_BUDGET: Duration = Duration::from_secs(30);
 
 /// Least and most time of one write: a busy cluster needs seconds for it.
-const WRITE_LIMITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(10));
+const WRITE_TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(10));
 
 /// What is done to a constraint.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,7 +100,7 @@ pub(super) fn run(context: &Context<'_>) -> Verdict {
     })
 }
 
-fn attempt(context: &Context<'_>) -> Result<Verdict, Broken> {
+fn attempt(context: &Context<'_>) -> Result<Verdict, HandlerError> {
     let mut reader = Reader::new(context);
     let mut deadline = None;
     loop {
@@ -112,8 +112,8 @@ fn attempt(context: &Context<'_>) -> Result<Verdict, Broken> {
         let id = ids.location();
         let Some(element) = cib.constraint(&id) else { return Ok(nothing(context)) };
         // Who has just been fenced may not have noticed that its connections are gone.
-        if let Err(error) = palisade_control::ask_peers(context.resource, ENGINE_LIMIT) {
-            tracing::debug!("the peers were not asked whether they are there: {error}");
+        if let Err(error) = palisade_control::ask_peers(context.resource, ENGINE_TIMEOUT) {
+            tracing::debug!("cannot ping the peers: {error}");
         }
         let disks = match context.disks() {
             Ok(Some(disks)) => disks,
@@ -146,11 +146,11 @@ fn attempt(context: &Context<'_>) -> Result<Verdict, Broken> {
         });
         let (patch, done) = match &plan {
             Plan::NotOwner => {
-                return Ok(warning(Outcome::Done, format!("the owner of {id} does not match; it is kept")));
+                return Ok(warning(Outcome::Done, format!("the owner of {id} does not match; keeping it")));
             }
-            Plan::Foreign => return Ok(kept(context, "it does not have the form of a fence handler's")),
+            Plan::Foreign => return Ok(kept(context, "it does not look like a fencing constraint")),
             Plan::HolderAway => {
-                return Ok(kept(context, "a node that it admits is not connected, and may go on as Primary"));
+                return Ok(kept(context, "a node that it allows is disconnected and may still be Primary"));
             }
             Plan::StillInPlace => return Ok(still(context, &disks, &id)),
             // With 8.4 all nodes are admitted or none.
@@ -161,10 +161,10 @@ fn attempt(context: &Context<'_>) -> Result<Verdict, Broken> {
         let Some(patch) = patch else { return Ok(still(context, &disks, &id)) };
         // Without the library's answer the CIB's word is enough, although it may be late: a child process is too much
         // here.
-        if !cib.have_quorum() || quorum.answer_of_library(QUORUM_LIMIT) == Some(false) {
+        if !cib.have_quorum() || quorum.answer_of_library(QUORUM_TIMEOUT) == Some(false) {
             return Ok(kept(context, "this partition has no quorum"));
         }
-        match context.tool.patch(&patch, deadline.left().clamp(WRITE_LIMITS.0, WRITE_LIMITS.1)) {
+        match context.tool.patch(&patch, deadline.left().clamp(WRITE_TIMEOUT_RANGE.0, WRITE_TIMEOUT_RANGE.1)) {
             Ok(()) => return Ok(Verdict::good(Outcome::Done, done)),
             Err(error) if error.may_pass() && !deadline.is_over() => {
                 deadline.sleep(Duration::from_millis(40) + jitter());
@@ -181,7 +181,7 @@ fn warning(outcome: Outcome, why: String) -> Verdict {
 /// Exit code where the constraint stays although it was to be changed: 1 from 8.4's handler, 0 from 9's.
 fn kept(context: &Context<'_>, why: &str) -> Verdict {
     let outcome = if context.is_eight() { Outcome::Undecided } else { Outcome::Done };
-    warning(outcome, format!("the constraint stays: {why}"))
+    warning(outcome, format!("keeping the constraint: {why}"))
 }
 
 fn nothing(context: &Context<'_>) -> Verdict {
@@ -198,7 +198,7 @@ fn nothing(context: &Context<'_>) -> Verdict {
     if excluded.is_empty() {
         return Verdict::good(Outcome::Done, "no constraint in place, nothing to do");
     }
-    let why = format!("no constraint in place, although not UpToDate: {}", excluded.join(", "));
+    let why = format!("no constraint in place, but these nodes are not UpToDate: {}", excluded.join(", "));
     warning(Outcome::Done, why)
 }
 
@@ -214,7 +214,7 @@ fn still(context: &Context<'_>, disks: &Disks, id: &str) -> Verdict {
 
 fn admitted(wider: &Location) -> String {
     let names: Vec<&str> = wider.admitted.iter().map(|e| e.value.as_str()).collect();
-    format!("{} now admits {}", wider.id, names.join(", "))
+    format!("{} now allows {}", wider.id, names.join(", "))
 }
 
 /// The nodes with current data: as the mask says, else as the engine says.
@@ -234,7 +234,7 @@ fn members(context: &Context<'_>, cib: &Cib, disks: &Disks) -> Option<Members> {
         UpToDateNodes::Mask(mask) => mask,
         UpToDateNodes::Absent => by_state(),
         UpToDateNodes::Malformed(text) => {
-            tracing::warn!("UP_TO_DATE_NODES='{text}' is not understood; the engine's state counts.");
+            tracing::warn!("Invalid node mask UP_TO_DATE_NODES='{text}'; using the engine's status instead.");
             by_state()
         }
     };

@@ -15,13 +15,13 @@ pub mod sections;
 pub mod ssh;
 pub mod verdict;
 
+use crate::args::Args;
 use crate::call::Call;
 use crate::host::Host;
 use crate::outcome::Outcome;
 use crate::outdater::client;
 use crate::outdater::config::{Config, PATH, PORT_DEFAULT, Secret};
 use crate::peers::{PeersError, lost_peers};
-use crate::words::Words;
 use palisade_pacemaker::Deadline;
 use sections::Section;
 use verdict::Answer;
@@ -33,13 +33,13 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 const PATHS_MAX: usize = 32;
 
 const HELP: &str = "Usage: outdate-peer.sh [OPTION]... [on HOST ADDRESS... on HOST ADDRESS...]\n\
-    Fence-peer handler: has the peer outdate the resource named in the environment.\n\n  \
-    --via ssh|outdater  how the peer is asked; outdater if /etc/palisade/outdater.toml is there\n  \
-    --timeout SECONDS   for all paths together (6)\n  \
-    --config FILE       instead of /etc/palisade/outdater.toml\n\n\
-    Without sections the outdater's configuration tells the addresses. Exit code 3: the peer is\n\
-    Inconsistent; 4: outdated; 5: nobody answered on any path; 6: it is Primary; 1: undecided;\n\
-    10: called wrongly.";
+    Fence-peer handler: ask the peer to outdate the resource named in the environment.\n\n  \
+    --via ssh|outdater  transport (default: outdater if the configuration file exists, else ssh)\n  \
+    --timeout SECONDS   total timeout for all addresses (default: 6)\n  \
+    --config FILE       configuration file (default: /etc/palisade/outdater.toml)\n\n\
+    Without 'on' sections, the addresses come from the configuration file. Exit codes: 3: peer is\n\
+    Inconsistent; 4: peer is Outdated; 5: peer is unreachable at every address; 6: peer is Primary;\n\
+    1: undecided; 10: usage error.";
 
 /// The handler.
 pub fn handler(call: &Call) -> Outcome {
@@ -63,7 +63,7 @@ struct Plan {
 }
 
 fn outdate(call: &Call, host: &Host) -> Outcome {
-    let mut words = Words::new(&call.args, &["via", "timeout", "config"]);
+    let mut words = Args::new(&call.args, &["via", "timeout", "config"]);
     let timeout = words.seconds("timeout", TIMEOUT);
     words.report();
     info!("{}", call.environment.to_log());
@@ -79,14 +79,14 @@ fn outdate(call: &Call, host: &Host) -> Outcome {
     verdict::of_all(outcomes)
 }
 
-fn plan(call: &Call, host: &Host, words: &Words) -> Result<Plan, (Outcome, String)> {
+fn plan(call: &Call, host: &Host, words: &Args) -> Result<Plan, (Outcome, String)> {
     let usage = |text: String| (Outcome::Usage, text);
     let undecided = |text: String| (Outcome::Undecided, text);
     let resource = call.environment.resource().ok_or_else(|| {
-        usage("DRBD_RESOURCE is not set; run this program as fence-peer handler of DRBD.".to_owned())
+        usage("DRBD_RESOURCE is not set; run this program as a DRBD fence-peer handler.".to_owned())
     })?;
     if resource.starts_with('-') || resource.chars().any(char::is_control) {
-        return Err(usage(format!("'{}' is no name of a resource.", resource.escape_default())));
+        return Err(usage(format!("Invalid resource name '{}'.", resource.escape_default())));
     }
     let path = words.get("config").map_or_else(|| PathBuf::from(PATH), PathBuf::from);
     let config = Config::load(&path).map_err(|error| undecided(error.to_string()));
@@ -94,14 +94,14 @@ fn plan(call: &Call, host: &Host, words: &Words) -> Result<Plan, (Outcome, Strin
         (Some("ssh"), _) => (Channel::Ssh, None),
         (None, Ok(None)) => (Channel::Ssh, None),
         (Some("outdater"), Ok(None)) => {
-            return Err(undecided(format!("{} does not exist; it says who may be asked.", path.display())));
+            return Err(undecided(format!("{} does not exist; --via outdater requires it.", path.display())));
         }
         (None | Some("outdater"), Ok(Some(config))) => {
             let secret = config.secret().map_err(|error| undecided(error.to_string()))?;
             (Channel::Outdater(secret), Some(config))
         }
         (None | Some("outdater"), Err(error)) => return Err(error),
-        (Some(other), _) => return Err(usage(format!("--via {other} is not known; ssh and outdater are."))),
+        (Some(other), _) => return Err(usage(format!("Invalid --via '{other}': expected ssh or outdater."))),
     };
     let lost = match lost_peers(&call.environment, None, host) {
         Ok(lost) => lost,
@@ -113,7 +113,7 @@ fn plan(call: &Call, host: &Host, words: &Words) -> Result<Plan, (Outcome, Strin
         Some(config) if words.plain.is_empty() => configured(&config, &lost).map_err(undecided)?,
         _ => sections::parse(&words.plain)
             .and_then(|all| sections::of_peers(all, &lost, host))
-            .map_err(|error| usage(format!("{error} --help shows the usage.")))?,
+            .map_err(|error| usage(format!("{error} See --help for usage.")))?,
     };
     Ok(Plan { resource: resource.to_owned(), channel, peers })
 }
@@ -145,7 +145,7 @@ fn ask_all(plan: &Plan, host: &Host, deadline: Deadline) -> Vec<Outcome> {
         .flat_map(|section| section.addresses.iter().map(move |address| (section, address)))
         .collect();
     if paths.len() > PATHS_MAX {
-        warn!("There are {} paths; only the first {PATHS_MAX} are asked.", paths.len());
+        warn!("Too many addresses ({}); trying only the first {PATHS_MAX}.", paths.len());
     }
     let answers: Vec<(&Section, Answer)> = std::thread::scope(|scope| {
         let asked: Vec<_> = paths
@@ -158,7 +158,7 @@ fn ask_all(plan: &Plan, host: &Host, deadline: Deadline) -> Vec<Outcome> {
         asked
             .into_iter()
             .map(|(section, address, thread)| {
-                let failed = |_| Answer::Undecided("the question failed inside this program".to_owned());
+                let failed = |_| Answer::Undecided("internal error: the request thread panicked".to_owned());
                 let answer = thread.join().unwrap_or_else(failed);
                 report(section, address, &answer);
                 (section, answer)
@@ -181,7 +181,7 @@ fn ask(plan: &Plan, host: &Host, section: &Section, address: &str, deadline: Dea
                 .or_else(|_| address.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT_DEFAULT)));
             match parsed {
                 Ok(to) => client::ask(to, &section.host, &plan.resource, secret, deadline),
-                Err(_) => Answer::Undecided("the outdater is asked by IP address, this is none".to_owned()),
+                Err(_) => Answer::Undecided("not an IP address; the outdater transport requires one".to_owned()),
             }
         }
     }
@@ -190,9 +190,9 @@ fn ask(plan: &Plan, host: &Host, section: &Section, address: &str, deadline: Dea
 fn report(section: &Section, address: &str, answer: &Answer) {
     let host = &section.host;
     match answer {
-        Answer::Definite(word) => info!("{host} ({address}) says: {word:?}."),
+        Answer::Definite(word) => info!("{host} ({address}) reports {word:?}."),
         Answer::Undecided(text) => warn!("{host} ({address}) did not outdate the resource: {text}"),
-        Answer::Unreachable(text) => warn!("{host} ({address}) does not answer: {text}"),
+        Answer::Unreachable(text) => warn!("{host} ({address}) is unreachable: {text}"),
     }
 }
 

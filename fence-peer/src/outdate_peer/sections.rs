@@ -17,19 +17,19 @@ pub struct Section {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SectionsError {
     /// Not the grammar.
-    #[error("The arguments are not 'on HOST ADDRESS... on HOST ADDRESS...'.")]
+    #[error("Invalid arguments: expected 'on HOST ADDRESS... on HOST ADDRESS...'.")]
     Grammar,
     /// A word that cannot be an address.
-    #[error("'{0}' is neither an address nor a host name.")]
+    #[error("Invalid address or host name '{0}'.")]
     Address(String),
     /// This node is not among them.
-    #[error("No section is for this node, {0}.")]
+    #[error("No 'on' section for this node ({0}).")]
     NotMe(String),
     /// Only this node is among them.
-    #[error("No section is for a peer.")]
+    #[error("No 'on' section for a peer.")]
     NoPeer,
     /// Several others, and none of them is the peer.
-    #[error("None of the sections is for {0}, the peer of this call, and there are several others.")]
+    #[error("No 'on' section matches the lost peer '{0}', and more than one peer is listed.")]
     Which(String),
 }
 

@@ -31,7 +31,7 @@ pub fn ask(host: &Host, address: &str, resource: &str, deadline: Deadline) -> An
     match host.run("ssh", &args, left) {
         Ok(output) => judge(&output),
         Err(ChildError::TimedOut { .. }) => Answer::Undecided(format!(
-            "ssh was connected and 'drbdadm outdate' did not end within {} ms",
+            "ssh connected, but 'drbdadm outdate' timed out after {} ms",
             left.as_millis()
         )),
         Err(error) => Answer::Undecided(error.to_string()),

@@ -35,7 +35,7 @@ const SECRET_BYTES_MAX: u64 = 4096;
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// A file cannot be read.
-    #[error("{} cannot be read: {source}.", path.display())]
+    #[error("Cannot read {}: {source}.", path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -43,7 +43,7 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// The configuration is not understood.
-    #[error("{} is not understood: {text}", path.display())]
+    #[error("Cannot parse {}: {text}", path.display())]
     Parse {
         /// The file.
         path: PathBuf,
@@ -52,13 +52,13 @@ pub enum ConfigError {
     },
     /// The secret is not secret.
     #[error(
-        "{} must be a regular file of the user this runs as (root), with mode 0600 or 0400; it was not read.",
+        "Refusing to read {}: it must be a regular file owned by the current user (root), with mode 0600 or 0400.",
         .0.display()
     )]
     NotSecret(PathBuf),
     /// The secret is too short or too long.
     #[error(
-        "The secret in {} must have {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes; make one with \
+        "The secret in {} must be {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes long; generate one with \
          'head -c 32 /dev/urandom | base64 > FILE' and copy it to every node.",
         .0.display()
     )]
@@ -96,17 +96,17 @@ impl TryFrom<String> for Address {
         let number = match interface {
             Some(name) if name.parse::<u32>().is_err() => {
                 let number = nix::net::if_::if_nametoindex(name)
-                    .map_err(|_| format!("there is no interface '{name}' for the address '{text}'"))?;
+                    .map_err(|_| format!("unknown interface '{name}' in address '{text}'"))?;
                 text.replacen(name, &number.to_string(), 1)
             }
             _ => text.clone(),
         };
         let address: SocketAddr = number
             .parse()
-            .map_err(|_| format!("'{text}' is no address with a port, such as 10.9.0.1:7794"))?;
+            .map_err(|_| format!("invalid address '{text}': expected an IP address and port, such as 10.9.0.1:7794"))?;
         match address {
             SocketAddr::V6(v6) if v6.ip().is_unicast_link_local() && v6.scope_id() == 0 => Err(format!(
-                "the address '{text}' needs its interface, such as [{}%eth1]:{}",
+                "link-local address '{text}' requires an interface, such as [{}%eth1]:{}",
                 v6.ip(),
                 v6.port()
             )),

@@ -4,8 +4,8 @@
 //!
 //! ```text
 //! server -> client   Greeting   nonce of the server
-//! client -> server   Question   nonce of the client, who is meant, resource, time left, tag
-//! server -> client   Answer     result, text, tag
+//! client -> server   Request    nonce of the client, who is meant, resource, time left, tag
+//! server -> client   Response   result, text, tag
 //! ```
 //!
 //! A tag is HMAC-SHA-256 over a label for the direction and everything said so far, both nonces included. So a recorded
@@ -42,26 +42,26 @@ pub type Nonce = [u8; NONCE_BYTES];
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Longer than any frame.
-    #[error("a frame of {0} bytes is announced, the most is {FRAME_BYTES_MAX}")]
+    #[error("frame length {0} exceeds the maximum of {FRAME_BYTES_MAX} bytes")]
     TooLong(usize),
     /// Not the frame that belongs here.
-    #[error("the frame is malformed")]
+    #[error("malformed frame")]
     Malformed,
     /// Another version.
-    #[error("the other side speaks version {0} of the outdater's protocol, this program {VERSION}")]
+    #[error("unsupported outdater protocol version {0} (expected {VERSION})")]
     Version(u8),
     /// The tag does not fit.
-    #[error("the authentication failed: the secrets differ, or the connection is tampered with")]
+    #[error("authentication failed: the shared secrets differ, or the message was tampered with")]
     Unauthentic,
     /// A text does not fit.
-    #[error("a text is longer than {TEXT_BYTES_MAX} bytes")]
+    #[error("string field is longer than {TEXT_BYTES_MAX} bytes")]
     TextTooLong,
 }
 
-/// What the server found.
+/// The result of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Found {
+pub enum OutdateResult {
     /// The resource is outdated now.
     Outdated = 0,
     /// Its disk is Inconsistent or worse.
@@ -72,7 +72,7 @@ pub enum Found {
     Failed = 3,
 }
 
-impl Found {
+impl OutdateResult {
     const ALL: [Self; 4] = [Self::Outdated, Self::Inconsistent, Self::Primary, Self::Failed];
 }
 
@@ -83,9 +83,9 @@ pub struct Greeting {
     pub nonce: Nonce,
 }
 
-/// The client's question.
+/// The client's request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Question {
+pub struct Request {
     /// Of this connection alone.
     pub nonce: Nonce,
     /// How long the client waits, in milliseconds. The server does nothing later than that after its greeting.
@@ -96,11 +96,11 @@ pub struct Question {
     pub resource: String,
 }
 
-/// The server's answer.
+/// The server's response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     /// The result.
-    pub found: Found,
+    pub found: OutdateResult,
     /// For the log.
     pub text: String,
 }
@@ -121,7 +121,7 @@ impl Greeting {
     }
 }
 
-impl Question {
+impl Request {
     /// As a frame with its length, tagged.
     pub fn encode(&self, secret: &[u8], greeting: &Greeting) -> Result<Vec<u8>, FrameError> {
         let (node, resource) = (text(&self.node)?, text(&self.resource)?);
@@ -166,13 +166,13 @@ impl Question {
     }
 }
 
-impl Answer {
+impl Response {
     /// As a frame with its length, tagged.
     pub fn encode(
         &self,
         secret: &[u8],
         greeting: &Greeting,
-        question: &Question,
+        question: &Request,
     ) -> Result<Vec<u8>, FrameError> {
         let said = text(&self.text)?;
         let tag = self.tag(secret, greeting, question).finalize().into_bytes();
@@ -188,20 +188,20 @@ impl Answer {
         body: &[u8],
         secret: &[u8],
         greeting: &Greeting,
-        question: &Question,
+        question: &Request,
     ) -> Result<Self, FrameError> {
         let mut reader = Reader::new(body, b'A')?;
         let [number] = reader.array()?;
         let said = reader.text()?;
         let tag: [u8; TAG_BYTES] = reader.array()?;
         reader.end()?;
-        let found = Found::ALL.get(usize::from(number)).copied().ok_or(FrameError::Malformed)?;
+        let found = OutdateResult::ALL.get(usize::from(number)).copied().ok_or(FrameError::Malformed)?;
         let answer = Self { found, text: said };
         answer.tag(secret, greeting, question).verify_slice(&tag).map_err(|_| FrameError::Unauthentic)?;
         Ok(answer)
     }
 
-    fn tag(&self, secret: &[u8], greeting: &Greeting, question: &Question) -> Hmac<Sha256> {
+    fn tag(&self, secret: &[u8], greeting: &Greeting, question: &Request) -> Hmac<Sha256> {
         let mut mac = keyed(secret, LABEL_ANSWER);
         question.said(&mut mac, greeting);
         mac.update(&[self.found as u8]);

@@ -26,23 +26,24 @@ pub mod server;
 pub mod wire;
 pub mod work;
 
+use crate::args::Args;
 use crate::call::Call;
 use crate::host::Host;
 use crate::outcome::Outcome;
-use crate::words::Words;
 use config::{Config, PATH};
 use server::Server;
 
 const HELP: &str = "Usage: palisade-fence-peer outdater [--config FILE]\n\
-    Serves outdate-peer.sh of other nodes: outdates a resource on this node for who knows the secret.\n\
-    Configuration: /etc/palisade/outdater.toml. Runs until it is stopped.";
+    Serve outdate-peer.sh requests from other nodes: outdate a local resource for clients that\n\
+    authenticate with the shared secret.\n\
+    Configuration: /etc/palisade/outdater.toml. Runs until stopped.";
 
 /// The service. Returns only if it cannot begin.
 pub fn handler(call: &Call) -> Outcome {
     if !call.begins(HELP, "palisade-outdater", DAEMON) {
         return Outcome::Done;
     }
-    let words = Words::new(&call.args, &["config"]);
+    let words = Args::new(&call.args, &["config"]);
     words.report();
     match start(&words) {
         Ok((server, listeners)) => server.serve(listeners),
@@ -51,26 +52,26 @@ pub fn handler(call: &Call) -> Outcome {
     Outcome::Undecided
 }
 
-fn start(words: &Words) -> Result<(Server, Vec<TcpListener>), String> {
+fn start(words: &Args) -> Result<(Server, Vec<TcpListener>), String> {
     let path = words.get("config").map_or_else(|| PathBuf::from(PATH), PathBuf::from);
     let config = Config::load(&path)
         .map_err(|error| error.to_string())?
-        .ok_or_else(|| format!("{} does not exist; docs/fencing.md shows one.", path.display()))?;
+        .ok_or_else(|| format!("{} does not exist; see docs/fencing.md for an example.", path.display()))?;
     let secret = config.secret().map_err(|error| error.to_string())?;
     if config.listen.is_empty() {
-        return Err(format!("{} names no address in 'listen'.", path.display()));
+        return Err(format!("No 'listen' address in {}.", path.display()));
     }
     let mut listeners = Vec::new();
     for address in &config.listen {
         let listener = TcpListener::bind(address).map_err(|error| {
-            format!("Listening on {address} is not possible: {error}. Is it this node's address?")
+            format!("Cannot listen on {address}: {error}. Is the address configured on this node?")
         })?;
         let bound = listener.local_addr().map_or_else(|_| address.to_string(), |a| a.to_string());
         info!("listening on {bound}");
         listeners.push(listener);
     }
     let node = config.node.unwrap_or_else(|| Host::this().name);
-    info!("answering for node {node}");
+    info!("serving requests for node {node}");
     Ok((Server { node, secret, work: work::outdate }, listeners))
 }
 

@@ -12,16 +12,16 @@ use palisade_pacemaker::Deadline;
 use tracing::{info, warn};
 
 use super::config::Secret;
-use super::frame::{Answer, Found, Greeting, Question, cut};
+use super::frame::{Response, OutdateResult, Greeting, Request, cut};
 use super::wire::{Wire, WireError, nonce};
 
 /// How long a client may take for its question, from the greeting on. A question can be held back on its way for that
 /// long at most.
-const QUESTION_LIMIT: Duration = Duration::from_secs(5);
-/// Longest work for one question, whatever it asks for.
-const WORK_MAX: Duration = Duration::from_secs(60);
-/// How long sending the answer may take.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Caps the timeout that a request asks for.
+const WORK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for sending the response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connections at a time.
 const CONNECTIONS_MAX: usize = 64;
 /// Connections at a time from one address.
@@ -30,7 +30,7 @@ const CONNECTIONS_PER_ADDRESS_MAX: usize = 8;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Outdates the resource of that name within the deadline.
-pub type Work = fn(&str, Deadline) -> Answer;
+pub type Work = fn(&str, Deadline) -> Response;
 
 /// One node's outdater.
 #[derive(Debug)]
@@ -43,17 +43,17 @@ pub struct Server {
     pub work: Work,
 }
 
-/// Connections at present, by address.
-type Present = Arc<Mutex<HashMap<IpAddr, usize>>>;
+/// Open connections, by address.
+type ConnectionCounts = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
 /// One connection that is counted, until dropped.
-struct Counted {
-    present: Present,
+struct ConnectionPermit {
+    present: ConnectionCounts,
     from: IpAddr,
 }
 
-impl Counted {
-    fn new(present: &Present, from: IpAddr) -> Option<Self> {
+impl ConnectionPermit {
+    fn new(present: &ConnectionCounts, from: IpAddr) -> Option<Self> {
         let mut counts = present.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = counts.values().sum();
         let mine = counts.entry(from).or_default();
@@ -65,7 +65,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut counts = self.present.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = counts.get_mut(&self.from) {
@@ -81,7 +81,7 @@ impl Server {
     /// Serves these listeners for ever.
     pub fn serve(self, listeners: Vec<TcpListener>) {
         let server = Arc::new(self);
-        let present = Present::default();
+        let present = ConnectionCounts::default();
         std::thread::scope(|scope| {
             for listener in listeners {
                 let (server, present) = (&server, &present);
@@ -91,14 +91,14 @@ impl Server {
     }
 
     fn converse(&self, stream: TcpStream, from: SocketAddr) -> Result<(), WireError> {
-        let mut wire = Wire::new(stream, Deadline::after(QUESTION_LIMIT));
+        let mut wire = Wire::new(stream, Deadline::after(REQUEST_TIMEOUT));
         let greeting = Greeting { nonce: nonce()? };
         // Counted from the greeting, which the client has not seen yet: so this node does not work for longer than the
         // client waits.
         let begun = Instant::now();
         wire.send(&greeting.encode())?;
-        let question = Question::decode(&wire.receive()?, &self.secret.0, &greeting)?;
-        let asked = Duration::from_millis(u64::from(question.left_ms)).min(WORK_MAX);
+        let question = Request::decode(&wire.receive()?, &self.secret.0, &greeting)?;
+        let asked = Duration::from_millis(u64::from(question.left_ms)).min(WORK_TIMEOUT);
         let deadline = Deadline::after(asked.saturating_sub(begun.elapsed()));
         let answer = self.answer(&question, deadline);
         info!(
@@ -107,49 +107,49 @@ impl Server {
             answer.found,
             answer.text
         );
-        wire.until(Deadline::after(ANSWER_LIMIT));
+        wire.until(Deadline::after(RESPONSE_TIMEOUT));
         wire.send(&answer.encode(&self.secret.0, &greeting, &question)?)
     }
 
-    fn answer(&self, question: &Question, deadline: Deadline) -> Answer {
-        let failed = |text: String| Answer { found: Found::Failed, text: cut(&text) };
+    fn answer(&self, question: &Request, deadline: Deadline) -> Response {
+        let failed = |text: String| Response { found: OutdateResult::Failed, text: cut(&text) };
         if !question.node.eq_ignore_ascii_case(&self.node) {
             return failed(format!(
-                "this is node {}, the question was for {}; check the addresses",
+                "this is node {}, but the request was for {}; check the peer addresses",
                 self.node, question.node
             ));
         }
         if deadline.is_over() {
-            return failed("no time was left".to_owned());
+            return failed("the request timed out before it could be processed".to_owned());
         }
         let answer = (self.work)(&question.resource, deadline);
-        Answer { text: cut(&answer.text), ..answer }
+        Response { text: cut(&answer.text), ..answer }
     }
 }
 
-fn accept(server: &Arc<Server>, listener: &TcpListener, present: &Present) {
+fn accept(server: &Arc<Server>, listener: &TcpListener, present: &ConnectionCounts) {
     loop {
         let (stream, from) = match listener.accept() {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!("A connection could not be accepted: {error}.");
+                warn!("Cannot accept a connection: {error}.");
                 std::thread::sleep(ACCEPT_PAUSE);
                 continue;
             }
         };
-        let Some(counted) = Counted::new(present, from.ip()) else {
-            warn!("{from} was turned away: too many connections at a time.");
+        let Some(counted) = ConnectionPermit::new(present, from.ip()) else {
+            warn!("Rejected connection from {from}: too many concurrent connections.");
             continue;
         };
         let server = Arc::clone(server);
         let talk = move || {
             let _counted = counted;
             if let Err(error) = server.converse(stream, from) {
-                warn!("{from} was not answered: {error}.");
+                warn!("Request from {from} failed: {error}.");
             }
         };
         if let Err(error) = std::thread::Builder::new().name("outdater".to_owned()).spawn(talk) {
-            warn!("{from} was turned away: {error}.");
+            warn!("Rejected connection from {from}: cannot spawn a thread: {error}.");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use palisade_pacemaker::Deadline;
 
 use super::config::Secret;
-use super::frame::{self, Answer as Said, FRAME_BYTES_MAX, Found, Greeting, Question};
+use super::frame::{self, Response, FRAME_BYTES_MAX, OutdateResult, Greeting, Request};
 use super::*;
 use crate::outdate_peer::verdict::{Answer, Definite};
 
@@ -17,22 +17,22 @@ const SECRET: &[u8] = b"0123456789abcdef";
 /// How often resource `counted` was outdated; one test alone uses it.
 static COUNTED: AtomicUsize = AtomicUsize::new(0);
 
-fn work(resource: &str, deadline: Deadline) -> Said {
+fn work(resource: &str, deadline: Deadline) -> Response {
     let found = match resource {
-        "primary" => Found::Primary,
-        "inconsistent" => Found::Inconsistent,
-        "broken" => Found::Failed,
+        "primary" => OutdateResult::Primary,
+        "inconsistent" => OutdateResult::Inconsistent,
+        "broken" => OutdateResult::Failed,
         "slow" => {
             deadline.sleep(Duration::from_secs(30));
-            Found::Failed
+            OutdateResult::Failed
         }
         "counted" => {
             COUNTED.fetch_add(1, Ordering::SeqCst);
-            Found::Outdated
+            OutdateResult::Outdated
         }
-        _ => Found::Outdated,
+        _ => OutdateResult::Outdated,
     };
-    Said { found, text: "x".repeat(600) }
+    Response { found, text: "x".repeat(600) }
 }
 
 fn server() -> SocketAddr {
@@ -89,7 +89,7 @@ fn a_deadline_reaches_the_work() {
 #[test]
 fn nobody_there_is_unreachable_and_nobody_listening_is_not() {
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    assert!(undecided(ask(closed, "bob", "r0", SECRET, 500)).contains("no outdater runs there"));
+    assert!(undecided(ask(closed, "bob", "r0", SECRET, 500)).contains("no outdater is listening"));
 }
 
 /// A server that sends `bytes` to every client and reads nothing.
@@ -127,8 +127,8 @@ fn an_answer_without_the_secret_is_none() {
         // It can read the question, which is no secret, but not tag an answer.
         let mut nonce = [0; 32];
         nonce.copy_from_slice(&question[6..38]);
-        let question = Question { nonce, left_ms: 0, node: "bob".into(), resource: "r0".into() };
-        let answer = Said { found: Found::Outdated, text: String::new() };
+        let question = Request { nonce, left_ms: 0, node: "bob".into(), resource: "r0".into() };
+        let answer = Response { found: OutdateResult::Outdated, text: String::new() };
         stream.write_all(&answer.encode(b"guess", &greeting, &question).unwrap()).unwrap();
     });
     assert!(undecided(ask(to, "bob", "r0", SECRET, 2000)).contains("authentication failed"));
@@ -148,11 +148,11 @@ fn a_recorded_question_is_worth_nothing() {
     let to = server();
     let mut first = TcpStream::connect(to).unwrap();
     let greeting = Greeting::decode(&read_frame(&mut first).unwrap()).unwrap();
-    let question = Question { nonce: [1; 32], left_ms: 5000, node: "bob".into(), resource: "counted".into() };
+    let question = Request { nonce: [1; 32], left_ms: 5000, node: "bob".into(), resource: "counted".into() };
     let recorded = question.encode(SECRET, &greeting).unwrap();
     first.write_all(&recorded).unwrap();
     let answer = read_frame(&mut first).unwrap();
-    assert_eq!(Said::decode(&answer, SECRET, &greeting, &question).unwrap().found, Found::Outdated);
+    assert_eq!(Response::decode(&answer, SECRET, &greeting, &question).unwrap().found, OutdateResult::Outdated);
     // A second time on the same connection, and on another one.
     let _ = first.write_all(&recorded);
     assert_eq!(read_frame(&mut first), None);
@@ -163,8 +163,8 @@ fn a_recorded_question_is_worth_nothing() {
     assert_eq!(read_frame(&mut second), None);
     assert_eq!(COUNTED.load(Ordering::SeqCst), 1);
     // The client takes no answer to an earlier question either.
-    let again = Question { nonce: [2; 32], ..question };
-    assert!(Said::decode(&answer, SECRET, &greeting, &again).is_err());
+    let again = Request { nonce: [2; 32], ..question };
+    assert!(Response::decode(&answer, SECRET, &greeting, &again).is_err());
 }
 
 #[test]
@@ -191,25 +191,25 @@ fn frames_survive_and_everything_changed_is_refused() {
     let greeting = Greeting { nonce: [3; 32] };
     assert_eq!(Greeting::decode(&greeting.encode()[2..]).unwrap(), greeting);
     let longest = "n".repeat(255);
-    let question = Question { nonce: [4; 32], left_ms: 9, node: longest.clone(), resource: longest.clone() };
+    let question = Request { nonce: [4; 32], left_ms: 9, node: longest.clone(), resource: longest.clone() };
     let sent = question.encode(SECRET, &greeting).unwrap();
     assert!(sent.len() <= FRAME_BYTES_MAX);
-    assert_eq!(Question::decode(&sent[2..], SECRET, &greeting).unwrap(), question);
+    assert_eq!(Request::decode(&sent[2..], SECRET, &greeting).unwrap(), question);
     for at in 2..sent.len() {
         let mut changed = sent.clone();
         changed[at] ^= 1;
-        assert!(Question::decode(&changed[2..], SECRET, &greeting).is_err(), "byte {at}");
-        assert!(Question::decode(&sent[2..at], SECRET, &greeting).is_err(), "cut at {at}");
+        assert!(Request::decode(&changed[2..], SECRET, &greeting).is_err(), "byte {at}");
+        assert!(Request::decode(&sent[2..at], SECRET, &greeting).is_err(), "cut at {at}");
     }
-    let answer = Said { found: Found::Outdated, text: longest.clone() };
+    let answer = Response { found: OutdateResult::Outdated, text: longest.clone() };
     let sent = answer.encode(SECRET, &greeting, &question).unwrap();
-    assert_eq!(Said::decode(&sent[2..], SECRET, &greeting, &question).unwrap(), answer);
+    assert_eq!(Response::decode(&sent[2..], SECRET, &greeting, &question).unwrap(), answer);
     for at in 2..sent.len() {
         let mut changed = sent.clone();
         changed[at] ^= 1;
-        assert!(Said::decode(&changed[2..], SECRET, &greeting, &question).is_err(), "byte {at}");
+        assert!(Response::decode(&changed[2..], SECRET, &greeting, &question).is_err(), "byte {at}");
     }
-    let too_long = Question { node: "n".repeat(256), ..question };
+    let too_long = Request { node: "n".repeat(256), ..question };
     assert!(too_long.encode(SECRET, &greeting).is_err());
     assert_eq!(frame::cut(&"ä".repeat(200)).len(), 254);
 }

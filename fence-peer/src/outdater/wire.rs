@@ -12,16 +12,16 @@ use super::frame::{self, FrameError, Nonce};
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     /// Too slow.
-    #[error("it was silent for too long")]
+    #[error("timed out")]
     Silent,
     /// The connection failed or was closed.
-    #[error("the connection failed: {0}")]
+    #[error("connection error: {0}")]
     Io(std::io::Error),
     /// Not this conversation.
     #[error("{0}")]
     Frame(#[from] FrameError),
     /// The system gives no random numbers.
-    #[error("the system gives no random numbers: {0}")]
+    #[error("cannot generate a random nonce: {0}")]
     Random(String),
 }
 

@@ -6,30 +6,30 @@
 use palisade_control::{Backend, BackendError, DiskState, ResourceStatus, Role};
 use palisade_pacemaker::Deadline;
 
-use super::frame::{Answer, Found};
+use super::frame::{Response, OutdateResult};
 use crate::outdate_peer::verdict::Definite;
 
 /// Outdates `resource` on this node.
-pub fn outdate(resource: &str, deadline: Deadline) -> Answer {
+pub fn outdate(resource: &str, deadline: Deadline) -> Response {
     if !is_resource_name(resource) {
-        return failed("that is no name of a resource".to_owned());
+        return failed("invalid resource name".to_owned());
     }
     work(resource, deadline).unwrap_or_else(|error| failed(error.to_string()))
 }
 
-fn work(resource: &str, deadline: Deadline) -> Result<Answer, BackendError> {
+fn work(resource: &str, deadline: Deadline) -> Result<Response, BackendError> {
     let engine = Backend::of(resource, deadline.left())?;
     let output = engine.drbdadm(&["outdate", resource], deadline.left())?;
     let said = [output.stdout.trim(), output.stderr.trim()].join(" ");
     let text = said.split_whitespace().collect::<Vec<_>>().join(" ");
     Ok(match Definite::from_drbdadm(output.code) {
-        Some(Definite::Primary) => Answer { found: Found::Primary, text },
-        Some(Definite::Inconsistent) => Answer { found: Found::Inconsistent, text },
+        Some(Definite::Primary) => Response { found: OutdateResult::Primary, text },
+        Some(Definite::Inconsistent) => Response { found: OutdateResult::Inconsistent, text },
         Some(Definite::Outdated) => match doubt(engine.status(resource, deadline.left())?.as_ref()) {
-            None => Answer { found: Found::Outdated, text },
+            None => Response { found: OutdateResult::Outdated, text },
             Some(doubt) => failed(doubt),
         },
-        None => failed(format!("drbdadm outdate ended with exit code {}: {text}", output.code)),
+        None => failed(format!("drbdadm outdate failed with exit code {}: {text}", output.code)),
     })
 }
 
@@ -38,7 +38,7 @@ fn work(resource: &str, deadline: Deadline) -> Result<Answer, BackendError> {
 fn doubt(status: Option<&ResourceStatus>) -> Option<String> {
     let status = status?;
     if status.role == Role::Primary {
-        return Some("drbdadm outdate ended well and the resource is Primary".to_owned());
+        return Some("drbdadm outdate succeeded, but the resource is Primary".to_owned());
     }
     let bad = |state| {
         !matches!(
@@ -47,12 +47,12 @@ fn doubt(status: Option<&ResourceStatus>) -> Option<String> {
         )
     };
     status.devices.iter().find(|device| bad(device.disk_state)).map(|device| {
-        format!("drbdadm outdate ended well and volume {} is {}", device.volume, device.disk_state)
+        format!("drbdadm outdate succeeded, but volume {} is {}", device.volume, device.disk_state)
     })
 }
 
-fn failed(text: String) -> Answer {
-    Answer { found: Found::Failed, text }
+fn failed(text: String) -> Response {
+    Response { found: OutdateResult::Failed, text }
 }
 
 /// One word that is neither an option nor a list (`all`) for `drbdadm`, and no path.
@@ -72,7 +72,7 @@ mod tests {
         }
         for bad in ["", "all", "-d", "../x", "a/0", "a b", "a\nb", "r0,r1", ".x", "a:b"] {
             let answer = outdate(bad, Deadline::after(std::time::Duration::ZERO));
-            assert_eq!(answer.text, "that is no name of a resource", "{bad}");
+            assert_eq!(answer.text, "invalid resource name", "{bad}");
         }
     }
 

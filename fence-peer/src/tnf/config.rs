@@ -39,7 +39,7 @@ impl Config {
         match palisade_control::text::read_text(path, BYTES_MAX) {
             Ok(text) => Self::parse(&text),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => (Self::default(), Vec::new()),
-            Err(error) => (Self::default(), vec![format!("{} cannot be read: {error}.", path.display())]),
+            Err(error) => (Self::default(), vec![format!("Cannot read {}: {error}.", path.display())]),
         }
     }
 
@@ -48,7 +48,7 @@ impl Config {
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let complaints = lines
             .filter(|line| config.set(line).is_none())
-            .map(|line| format!("'{line}' in the defaults is not understood and was ignored."))
+            .map(|line| format!("Ignoring invalid line '{line}' in the defaults file."))
             .collect();
         (config, complaints)
     }

@@ -22,25 +22,25 @@ pub fn peer_node<'a>(cib: &'a Cib, names: &[String], me: &str) -> Result<Node<'a
             _ => Ok(node),
         };
     }
-    let own = cib.node(me).ok_or_else(|| format!("this node, {me}, is none of the cluster"))?;
+    let own = cib.node(me).ok_or_else(|| format!("this node ({me}) is not in the cluster"))?;
     let is_remote = |name: &str| cib.node_state(name).is_some_and(|state| state.remote);
     let mut others = cib.nodes().filter(|node| node.id != own.id && !node.is_ping() && !is_remote(node.name));
     match (others.next(), others.next()) {
         (Some(node), None) => Ok(node),
-        _ => Err(format!("which node of the cluster '{}' is cannot be told", names.join(" "))),
+        _ => Err(format!("cannot match peer '{}' to a cluster node", names.join(" "))),
     }
 }
 
 /// What the cluster intends with that node.
 pub fn of_node(cib: &Cib, node: &Node<'_>) -> Intent {
     let Some(state) = cib.node_state(node.name) else {
-        return Intent::None(format!("the cluster knows no state of {}", node.name));
+        return Intent::None(format!("the CIB has no node state for {}", node.name));
     };
     let (join, expected) = (state.join.as_deref(), state.expected.as_deref());
     match (join, expected, state.in_ccm) {
         // Its membership layer runs, so the machine does.
         (Some("down"), Some("down"), Some(true)) => {
-            Intent::None(format!("{} left the cluster and still runs", node.name))
+            Intent::None(format!("{} left the cluster but is still running", node.name))
         }
         (Some("down"), Some("down"), _) => Intent::IsDown,
         (Some("down"), Some("member"), _) => Intent::WillFence,

@@ -27,8 +27,8 @@ use intent::Intent;
 const DEFAULTS: &str = "tnf-drbd-fence";
 /// Name of the file that instances share.
 const LOCK_FILE: &str = "tnf-drbd-fence.lock";
-/// Bound of one question.
-const ASK: Duration = Duration::from_secs(10);
+/// Timeout of one query.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Events the kernel has; others are worth a line in the log.
 const EVENTS: [&str; 14] = [
@@ -49,8 +49,8 @@ const EVENTS: [&str; 14] = [
 ];
 
 const HELP: &str = "Usage: tnf-drbd-fence.py EVENT RESOURCE\n       tnf-drbd-fence.py show-events\n\
-    The kernel's helper of two-node OpenShift clusters. For the event fence-peer it waits for what the\n\
-    cluster does with the peer. Exit code 7: it is down; 0: it is connected again; 1: it will not be fenced.";
+    DRBD usermode helper for two-node OpenShift clusters. On a fence-peer event, wait for the cluster\n\
+    to fence the peer. Exit codes: 7: peer is down; 0: peer has reconnected; 1: peer was not fenced.";
 
 /// How it ended, and why.
 type Verdict = (Outcome, String);
@@ -77,7 +77,7 @@ fn run(call: &Call, host: &Host) -> Outcome {
         }
         [event, _resource] => {
             if !EVENTS.contains(event) {
-                info!("Event {} is not known; nothing is done.", event.escape_default());
+                info!("Ignoring unknown event {}.", event.escape_default());
             }
             Outcome::Done
         }
@@ -105,7 +105,7 @@ fn fence_peer(call: &Call, resource: &str, host: &Host) -> Verdict {
     let peer = match call.environment.peer_node_id() {
         Ok(Some(peer)) => peer,
         Ok(None) => return (Outcome::Undecided, "DRBD_PEER_NODE_ID is not set".to_owned()),
-        Err(text) => return (Outcome::Undecided, format!("DRBD_PEER_NODE_ID={text} is no node id")),
+        Err(text) => return (Outcome::Undecided, format!("invalid node ID in DRBD_PEER_NODE_ID={text}")),
     };
     let (config, complaints) = Config::load(&host.defaults.join(DEFAULTS));
     complaints.iter().for_each(|complaint| warn!("{complaint}"));
@@ -146,7 +146,7 @@ impl Search<'_> {
         if lock.is_some() {
             let text = format!("{}§{}§{}\n", verdict.0.code(), self.peer, verdict.1);
             if let Err(error) = std::fs::write(&path, text) {
-                warn!("The verdict cannot be shared in {}: {error}.", path.display());
+                warn!("Cannot write the shared result to {}: {error}.", path.display());
             }
         }
         verdict
@@ -165,7 +165,7 @@ impl Search<'_> {
         let outcome = [Outcome::Undecided, Outcome::PeerShot]
             .into_iter()
             .find(|outcome| code == outcome.code().to_string())?;
-        (peer == self.peer.to_string()).then(|| (outcome, format!("{why} (found by another instance)")))
+        (peer == self.peer.to_string()).then(|| (outcome, format!("{why} (result from another instance)")))
     }
 
     /// Looks until there is a verdict or the time is over.
@@ -180,7 +180,7 @@ impl Search<'_> {
             }
             if self.deadline.is_over() {
                 let seconds = self.config.timeout.as_secs();
-                return (Outcome::Undecided, format!("{why}, and it did not happen within {seconds} s"));
+                return (Outcome::Undecided, format!("timed out after {seconds} s {why}"));
             }
             self.deadline.sleep(self.config.poll);
         }
@@ -188,7 +188,7 @@ impl Search<'_> {
 
     /// One look; an error says what is waited for.
     fn look(&self) -> Result<Verdict, String> {
-        let limit = || self.deadline.step(ASK).max(Duration::from_millis(100));
+        let limit = || self.deadline.step(QUERY_TIMEOUT).max(Duration::from_millis(100));
         let status = (self.host.status)(self.resource, &self.minors, limit()).unwrap_or_else(|error| {
             warn!("{error}");
             None
@@ -197,7 +197,7 @@ impl Search<'_> {
             return Ok((Outcome::Done, "the peer is connected".to_owned()));
         }
         let cib = (self.host.cib)(self.host, limit())
-            .map_err(|error| format!("waiting for the cluster to answer ({error})"))?;
+            .map_err(|error| format!("waiting for the cluster to respond ({error})"))?;
         let names = self.names_of_peer(status.as_ref());
         let node = match intent::peer_node(&cib, &names, &self.host.name) {
             Ok(node) => node,
@@ -208,7 +208,7 @@ impl Search<'_> {
             Intent::WillFence => Err(format!("waiting for {} to be fenced", node.name)),
             Intent::IsDown => {
                 let lately = history::fenced_lately(self.host, node.name, self.config.window, limit());
-                let how = if lately { "was fenced" } else { "is down as the cluster expects" };
+                let how = if lately { "was fenced" } else { "is down, as expected by the cluster" };
                 Ok((Outcome::PeerShot, format!("{} {how}", node.name)))
             }
         }

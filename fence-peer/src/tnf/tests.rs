@@ -29,7 +29,7 @@ fn fence(machine: &Machine, resource: &str) -> Verdict {
 #[test]
 fn the_clusters_intent_is_the_verdict() {
     let (outcome, why) = fence(&machine(&bob("false", "down", "down")), "down");
-    assert_eq!((outcome, why.as_str()), (Outcome::PeerShot, "bob is down as the cluster expects"));
+    assert_eq!((outcome, why.as_str()), (Outcome::PeerShot, "bob is down, as expected by the cluster"));
     let (outcome, why) = fence(&machine(&bob("true", "member", "member")), "down");
     assert_eq!(outcome, Outcome::Undecided);
     assert!(why.starts_with("the cluster does not intend to fence bob"), "{why}");
@@ -63,7 +63,7 @@ fn weakness_1_19_waiting_has_an_end() {
     assert!(begun.elapsed() >= Duration::from_millis(400) && begun.elapsed() < Duration::from_secs(3));
     let (outcome, why) = fence(&machine("<broken"), "down");
     assert_eq!(outcome, Outcome::Undecided);
-    assert!(why.contains("waiting for the cluster to answer"), "{why}");
+    assert!(why.contains("waiting for the cluster to respond"), "{why}");
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub enum PacemakerError {
     #[error(transparent)]
     Child(#[from] ChildError),
     /// The tool ran and refused.
-    #[error("{tool} failed with exit code {code}: {message}. Check that Pacemaker runs on this node.")]
+    #[error("{tool} failed with exit code {code}: {message}. Check that Pacemaker is running on this node.")]
     Refused {
         /// The tool.
         tool: &'static str,
@@ -38,7 +38,7 @@ pub enum PacemakerError {
         message: String,
     },
     /// The tool's answer is not what is documented.
-    #[error("The answer of {tool} was not understood: {detail}.")]
+    #[error("Cannot parse the output of {tool}: {detail}.")]
     Unreadable {
         /// The tool.
         tool: &'static str,
@@ -144,7 +144,7 @@ fn promoted_in_text(stdout: &str, stderr: &str) -> Result<Vec<String>, String> {
             promoted.push(node.to_owned());
         }
     }
-    if understood { Ok(promoted) } else { Err("it does not say where the resource runs".to_owned()) }
+    if understood { Ok(promoted) } else { Err("no resource location found".to_owned()) }
 }
 
 fn call_program(
@@ -189,7 +189,7 @@ fn promoted_in(xml: &str) -> Result<Vec<String>, String> {
             }
             Event::End(element) if element.name().as_ref() == b"pacemaker-result" => complete = true,
             Event::Eof if complete => return Ok(promoted),
-            Event::Eof => return Err("the answer ends too early".to_owned()),
+            Event::Eof => return Err("unexpected end of output".to_owned()),
             _ => {}
         }
     }

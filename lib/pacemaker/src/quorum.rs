@@ -30,11 +30,11 @@ struct Api {
     finalize: Finalize,
 }
 
-/// A question that is being asked. Dropping it drops the answer.
+/// A pending quorum query. Dropping it discards the result.
 #[derive(Debug)]
-pub struct Question(mpsc::Receiver<Option<bool>>);
+pub struct Query(mpsc::Receiver<Option<bool>>);
 
-impl Question {
+impl Query {
     /// Asks.
     #[must_use]
     pub fn new() -> Self {
@@ -146,6 +146,6 @@ mod tests {
 
     #[test]
     fn without_the_library_there_is_no_answer() {
-        assert_eq!(Question::of("libquorum-of-nobody.so").answer(Duration::from_secs(5)), None);
+        assert_eq!(Query::of("libquorum-of-nobody.so").answer(Duration::from_secs(5)), None);
     }
 }

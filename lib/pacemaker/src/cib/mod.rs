@@ -53,12 +53,12 @@ impl Cib {
     pub fn parse(text: &str) -> Result<Self, String> {
         let root = Element::parse(text)?;
         if root.name != "cib" {
-            return Err(format!("its root element is <{}>, not <cib>", root.name));
+            return Err(format!("root element is <{}>, expected <cib>", root.name));
         }
         let number = |name: &str| {
             root.get(name)
                 .and_then(|text| text.parse().ok())
-                .ok_or_else(|| format!("its version is incomplete: no number '{name}'"))
+                .ok_or_else(|| format!("missing or invalid version attribute '{name}'"))
         };
         let version = Version {
             admin_epoch: number("admin_epoch")?,
@@ -66,7 +66,7 @@ impl Cib {
             num_updates: number("num_updates")?,
         };
         if root.child("configuration").is_none() {
-            return Err("it has no <configuration>".to_owned());
+            return Err("missing <configuration> element".to_owned());
         }
         Ok(Self { root, version })
     }

@@ -28,7 +28,7 @@ pub enum CibError {
     #[error(transparent)]
     Child(#[from] ChildError),
     /// The cluster does not answer: not running here, or without a designated controller.
-    #[error("The cluster does not answer ({tool} ended with {code}: {message}).")]
+    #[error("Cannot reach the cluster ({tool} failed with exit code {code}: {message}).")]
     Unreachable {
         /// The tool.
         tool: &'static str,
@@ -38,7 +38,7 @@ pub enum CibError {
         message: String,
     },
     /// The CIB is not the one the change was computed from.
-    #[error("The cluster's configuration has changed since it was read.")]
+    #[error("The CIB has changed since it was read.")]
     MovedOn,
     /// The tool refused.
     #[error("{tool} failed with exit code {code}: {message}.")]
@@ -51,7 +51,7 @@ pub enum CibError {
         message: String,
     },
     /// What was read is no CIB.
-    #[error("The answer of cibadmin cannot be used: {0}.")]
+    #[error("Cannot parse the output of cibadmin: {0}.")]
     Unreadable(String),
 }
 
@@ -114,19 +114,19 @@ impl CibTool {
 
     /// Asks the controller of that node whether it is well.
     #[must_use]
-    pub fn ask_controller(self, node: &str, limit: Duration) -> Question {
+    pub fn ask_controller(self, node: &str, limit: Duration) -> ControllerQuery {
         // Some releases do not take the unit (`spec/fence-peer.md` §3.1 7); `is_answered` asks them again without it.
         let timeout = limit.as_millis().to_string() + "ms";
         let asked = start("crmadmin", &["--timeout", &timeout, "--status", node], Stdio::null());
-        Question { node: node.to_owned(), asked: asked.ok() }
+        ControllerQuery { node: node.to_owned(), asked: asked.ok() }
     }
 
     /// Asks the membership layer whether this partition has quorum. Its library answers without a child process. If the
     /// CIB is a file, `crm_node` is asked.
     #[must_use]
-    pub fn ask_quorum(self) -> QuorumQuestion {
+    pub fn ask_quorum(self) -> QuorumQuery {
         let by_library = std::env::var_os("CIB_file").is_none();
-        QuorumQuestion(by_library.then(quorum::Question::new))
+        QuorumQuery(by_library.then(quorum::Query::new))
     }
 
     /// Name of this node in the cluster.
@@ -174,11 +174,11 @@ impl Writer {
     }
 }
 
-/// A question about quorum that is on its way.
+/// A pending quorum query.
 #[derive(Debug)]
-pub struct QuorumQuestion(Option<quorum::Question>);
+pub struct QuorumQuery(Option<quorum::Query>);
 
-impl QuorumQuestion {
+impl QuorumQuery {
     /// What the library says, without a child: `None` where it is missing, or for a CIB in a file.
     #[must_use]
     pub fn answer_of_library(&self, limit: Duration) -> Option<bool> {
@@ -201,14 +201,14 @@ impl QuorumQuestion {
     }
 }
 
-/// A question to the controller of a node. Dropping it ends the tool that asks.
+/// A pending status query to a node's controller. Dropping it stops `crmadmin`.
 #[derive(Debug)]
-pub struct Question {
+pub struct ControllerQuery {
     node: String,
     asked: Option<Running>,
 }
 
-impl Question {
+impl ControllerQuery {
     /// The node whose controller is asked.
     #[must_use]
     pub fn node(&self) -> &str {

@@ -56,22 +56,22 @@ impl Element {
             let (element, closed) = match reader.read_event().map_err(|error| error.to_string())? {
                 Event::Start(start) => (read_start(&start)?, false),
                 Event::Empty(start) => (read_start(&start)?, true),
-                Event::End(_) => (open.pop().ok_or("an element ends that did not begin")?, true),
-                Event::Eof if open.is_empty() => return root.ok_or_else(|| "no element in it".to_owned()),
-                Event::Eof => return Err("it ends in the middle".to_owned()),
-                Event::DocType(_) => return Err("a document type is not expected".to_owned()),
+                Event::End(_) => (open.pop().ok_or("unmatched closing tag")?, true),
+                Event::Eof if open.is_empty() => return root.ok_or_else(|| "no root element".to_owned()),
+                Event::Eof => return Err("unexpected end of document".to_owned()),
+                Event::DocType(_) => return Err("unexpected DOCTYPE declaration".to_owned()),
                 _ => continue,
             };
             count += 1;
             if open.len() >= DEPTH_MAX || count > 2 * ELEMENTS_MAX {
-                return Err("it is nested too deeply or has too many elements".to_owned());
+                return Err("nesting too deep or too many elements".to_owned());
             }
             if !closed {
                 open.push(element);
             } else if let Some(parent) = open.last_mut() {
                 parent.children.push(element);
             } else if root.replace(element).is_some() {
-                return Err("it has more than one root element".to_owned());
+                return Err("more than one root element".to_owned());
             }
         }
     }

@@ -9,7 +9,7 @@ use crate::child::{self, ChildError, Output, find_program};
 use crate::deadline::Deadline;
 
 /// Longest time for a question about LVM's own settings.
-const QUESTION_MAX: Duration = Duration::from_secs(60);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Exit code of lvmconfig for a setting that is not there.
 const CONFIG_NOT_FOUND: i32 = 5;
 
@@ -40,7 +40,7 @@ impl Lvm {
             return Ok(None);
         }
         let mut lvm = Self { config: String::new() };
-        let own = match lvm.run("lvmconfig", &["devices/filter"], deadline.step(QUESTION_MAX))? {
+        let own = match lvm.run("lvmconfig", &["devices/filter"], deadline.step(QUERY_TIMEOUT))? {
             output if output.success() => output.stdout,
             output if output.code == CONFIG_NOT_FOUND => String::new(),
             output => return Err(LvmError::Settings(output)),
@@ -55,7 +55,7 @@ impl Lvm {
     fn devices_file(&self, deadline: Deadline) -> Result<Option<PathBuf>, LvmError> {
         let value = |name: &str| -> Result<Option<String>, LvmError> {
             let output =
-                self.run("lvmconfig", &["--typeconfig", "full", name], deadline.step(QUESTION_MAX))?;
+                self.run("lvmconfig", &["--typeconfig", "full", name], deadline.step(QUERY_TIMEOUT))?;
             let value =
                 output.stdout.trim().split_once('=').map(|(_, value)| value.trim_matches('"').to_owned());
             Ok(value.filter(|_| output.success()))

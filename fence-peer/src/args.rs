@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use palisade_pacemaker::deadline::DURATION_MAX;
 
-/// What was found among the arguments.
+/// The parsed command line.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Words {
+pub struct Args {
     options: Vec<(&'static str, String)>,
     /// Everything else, in order.
     pub plain: Vec<String>,
@@ -15,7 +15,7 @@ pub struct Words {
     pub complaints: Vec<String>,
 }
 
-impl Words {
+impl Args {
     /// Sorts arguments into the `known` options, which all take a value, and the rest.
     #[must_use]
     pub fn new(args: &[String], known: &[&'static str]) -> Self {
@@ -28,10 +28,10 @@ impl Words {
             };
             let (name, value) = option.split_once('=').map_or((option, None), |(n, v)| (n, Some(v)));
             match known.iter().find(|known| **known == name) {
-                None => words.complaints.push(format!("The option {arg} is not known and was ignored.")),
+                None => words.complaints.push(format!("Ignoring unknown option '{arg}'.")),
                 Some(name) => match value.map(str::to_owned).or_else(|| args.next().cloned()) {
                     Some(value) => words.options.push((*name, value)),
-                    None => words.complaints.push(format!("The option {arg} has no value; it was ignored.")),
+                    None => words.complaints.push(format!("Ignoring option '{arg}': it requires a value.")),
                 },
             }
         }
@@ -50,7 +50,10 @@ impl Words {
         match text.parse().map(Duration::from_secs) {
             Ok(duration) if !duration.is_zero() => duration.min(DURATION_MAX),
             _ => {
-                let text = format!("--{name} {text} is no number of seconds; {} is used.", default.as_secs());
+                let text = format!(
+                    "Invalid --{name} '{text}': expected a positive number of seconds; using {}.",
+                    default.as_secs()
+                );
                 self.complaints.push(text);
                 default
             }
@@ -73,11 +76,11 @@ mod tests {
     fn both_spellings_and_complaints() {
         let args = ["on", "--timeout", "7", "a", "--via=ssh", "--foo", "--timeout=x", "--via"];
         let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
-        let mut words = Words::new(&args[..5], &["timeout", "via"]);
+        let mut words = Args::new(&args[..5], &["timeout", "via"]);
         assert_eq!((words.get("via"), words.plain.len()), (Some("ssh"), 2));
         assert_eq!(words.seconds("timeout", Duration::ZERO), Duration::from_secs(7));
         assert!(words.complaints.is_empty());
-        let mut words = Words::new(&args, &["timeout", "via"]);
+        let mut words = Args::new(&args, &["timeout", "via"]);
         assert_eq!(words.seconds("timeout", Duration::from_secs(6)), Duration::from_secs(6));
         assert_eq!(words.complaints.len(), 3, "{:?}", words.complaints);
     }
