@@ -122,15 +122,16 @@ pub enum Problem {
     CannotOpen { path: String, reason: String },
     #[error("Cannot parse directory '{path}' as config file.")]
     IsDirectory { path: String },
-    #[error("Configuration file '{path}' cannot be used: {reason}.")]
+    #[error("Cannot read configuration file '{path}': {reason}.")]
     NoText { path: String, reason: String },
     #[error("Configuration file '{path}' is larger than {limit} bytes; split it into included files.")]
     FileTooLarge { path: String, limit: usize },
     #[error(
-        "{at}: files are nested deeper than {limit} levels; a template must not name itself, and '{path}' has to be included from an outer file."
+        "{at}: files are nested deeper than {limit} levels; check for a template that references itself, or \
+         include '{path}' from an outer file."
     )]
     IncludeTooDeep { at: Loc, path: String, limit: usize },
-    #[error("{at}: text in double quotes is not UTF-8; save the file in UTF-8 encoding.")]
+    #[error("{at}: invalid UTF-8 in a quoted string; save the file as UTF-8.")]
     NotUtf8 { at: Loc },
     #[error("{at}: Token too long >>>{text}<<<")]
     TokenTooLong { at: Loc, text: Shown },
@@ -188,7 +189,7 @@ pub enum Problem {
     ModuleVersion { at: Loc, running: String, operator: &'static str, wanted: String },
     #[error("Could not get drbd-module-version, Module not loaded?")]
     NoModuleVersion { at: Loc },
-    #[error("{at}: more than {limit} {what}; the file is not a plausible configuration.")]
+    #[error("{at}: configuration too large: more than {limit} {what}.")]
     TooMany { at: Loc, what: &'static str, limit: usize },
 
     // Checks after parsing.
@@ -213,7 +214,8 @@ pub enum Problem {
     )]
     EndpointHost { at: Loc, resource: SmolStr, host: String },
     #[error(
-        "{at}: in resource {resource} the endpoint address {address} belongs to no host section; name the host with a \"host\" keyword or correct the address"
+        "{at}: in resource {resource} the endpoint address {address} does not match any host section; specify \
+         the host with a \"host\" keyword or correct the address"
     )]
     EndpointAddress { at: Loc, resource: SmolStr, address: String },
     #[error("{at}: Resource {resource}, host {host}: cannot determine which {what} to use")]
@@ -304,7 +306,7 @@ pub enum Notice {
         "Resource {resource}:\n\tUse explicit 'connection' sections (or a 'connection-mesh' section) with more than two 'on' sections."
     )]
     NeedsConnections { resource: SmolStr },
-    #[error("{problem}\n\t{file} is left out: this command is about other resources.")]
+    #[error("{problem}\n\tSkipping {file} because this command applies to other resources.")]
     LeftOut { problem: Box<Problem>, file: String },
     /// Only worth printing when verbose.
     #[error("{at}: no match for include pattern '{pattern}'.")]

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// How long a pipe may be silent before it counts as one that nobody writes to.
-const PIPE_PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for reading a pipe, which may have no writer.
+const PIPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -21,7 +21,7 @@ const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 pub fn decode(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
     let text = match bytes.as_slice() {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            return Err(wrong("it is in UTF-32; save it in UTF-8"));
+            return Err(wrong("UTF-32 is not supported; save the file as UTF-8"));
         }
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
@@ -39,7 +39,7 @@ fn wrong(what: &str) -> io::Error {
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
-    let damaged = || wrong("it is in UTF-16 and damaged; save it in UTF-8");
+    let damaged = || wrong("invalid UTF-16; save the file as UTF-8");
     let (pairs, []) = bytes.as_chunks() else { return Err(damaged()) };
     let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
     String::from_utf16(&units).map(String::into_bytes).map_err(|_| damaged())
@@ -64,10 +64,10 @@ fn with_line_feeds(mut text: Vec<u8>) -> Vec<u8> {
 /// # Errors
 /// Whatever opening and reading give; [`ErrorKind::TimedOut`] for a silent pipe.
 pub fn bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    bytes_within(path, bytes_max, PIPE_PATIENCE)
+    bytes_within(path, bytes_max, PIPE_TIMEOUT)
 }
 
-fn bytes_within(path: &Path, bytes_max: u64, patience: Duration) -> io::Result<Vec<u8>> {
+fn bytes_within(path: &Path, bytes_max: u64, timeout: Duration) -> io::Result<Vec<u8>> {
     let metadata = std::fs::metadata(path)?;
     if metadata.is_dir() {
         return Err(ErrorKind::IsADirectory.into());
@@ -83,8 +83,8 @@ fn bytes_within(path: &Path, bytes_max: u64, patience: Duration) -> io::Result<V
         let _ = sender.send(read(&pipe, bytes_max, 0));
     })?;
     answer
-        .recv_timeout(patience)
-        .unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, "it is a pipe to which nobody writes")))
+        .recv_timeout(timeout)
+        .unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, "timed out waiting for a process to write to the pipe")))
 }
 
 fn read(path: &Path, bytes_max: u64, expected: u64) -> io::Result<Vec<u8>> {
@@ -103,7 +103,7 @@ fn read(path: &Path, bytes_max: u64, expected: u64) -> io::Result<Vec<u8>> {
 pub fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let bytes = bytes(path, bytes_max)?;
     if bytes.len() as u64 > bytes_max {
-        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than {bytes_max} bytes")));
+        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("file is larger than {bytes_max} bytes")));
     }
     utf8(bytes)
 }
@@ -116,7 +116,7 @@ pub fn utf8(bytes: Vec<u8>) -> io::Result<String> {
     String::from_utf8(decode(bytes)?).map_err(|error| {
         let before = error.as_bytes().get(..error.utf8_error().valid_up_to()).unwrap_or_default();
         let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        wrong(&format!("it is not in UTF-8 (line {line}); save it in UTF-8"))
+        wrong(&format!("invalid UTF-8 (line {line}); save the file as UTF-8"))
     })
 }
 
@@ -171,7 +171,7 @@ mod tests {
     fn a_damaged_file_is_named_so() {
         for bad in [&b"\xff\xfea"[..], b"\xff\xfe\x00\xd8", b"\xff\xfe\x00\x00a\x00\x00\x00"] {
             let error = decode(bad.to_vec()).unwrap_err();
-            assert!(error.to_string().contains("save it in UTF-8"), "{error}");
+            assert!(error.to_string().contains("save the file as UTF-8"), "{error}");
         }
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("x");

@@ -168,7 +168,7 @@ const BODIES: &[(&str, &str)] = &[
     // The reference crashes.
     (
         "@ connection { address 1.2.3.4:1; address 198.51.100.12:7001; }",
-        "c:1: in resource x the endpoint address ipv4:1.2.3.4:1 belongs to no host section; name the host with a \"host\" keyword or correct the address",
+        "c:1: in resource x the endpoint address ipv4:1.2.3.4:1 does not match any host section; specify the host with a \"host\" keyword or correct the address",
     ),
 ];
 
@@ -215,7 +215,7 @@ fn files() {
         Config::load("c", &MemorySource::new().with("c", b"resource \"\xff\" { }".to_vec())).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "c:1: text in double quotes is not UTF-8; save the file in UTF-8 encoding."
+        "c:1: invalid UTF-8 in a quoted string; save the file as UTF-8."
     );
     assert_eq!(load("resource \"\" { }").unwrap_err().exit_code(), 1);
     assert_eq!(load("x").unwrap_err().exit_code(), 10);
@@ -379,7 +379,7 @@ fn a_configuration_loads_in_every_form() {
     let damaged = Config::load("c", &MemorySource::new().with("c", b"\xff\xfea".as_slice())).unwrap_err();
     assert_eq!(
         (damaged.to_string().as_str(), damaged.exit_code()),
-        ("Configuration file 'c' cannot be used: it is in UTF-16 and damaged; save it in UTF-8.", 20)
+        ("Cannot read configuration file 'c': invalid UTF-16; save the file as UTF-8.", 20)
     );
 }
 
@@ -402,7 +402,7 @@ fn a_command_on_one_resource_needs_its_files_alone() {
     ] {
         let config = load(broken).unwrap();
         let notices: String = config.notices.iter().map(ToString::to_string).collect();
-        assert!(notices.contains("a.res:") && notices.contains("a.res is left out"), "{broken}: {notices}");
+        assert!(notices.contains("a.res:") && notices.contains("a.res because this command applies to other"), "{broken}: {notices}");
     }
     for needed in ["common { net {", "resource x { foo", "resource a {\n include \"b\""] {
         assert!(load(needed).unwrap_err().to_string().starts_with("a.res:"), "{needed}");

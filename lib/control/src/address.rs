@@ -58,7 +58,7 @@ pub struct Endpoint {
 /// Text that is not an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "'{text}' is not an address; expected [FAMILY:]ADDRESS[:PORT], for example ipv4:10.0.0.1:7788 or \
+    "invalid address '{text}'; expected [FAMILY:]ADDRESS[:PORT], for example ipv4:10.0.0.1:7788 or \
      ipv6:[fd00::1]:7788"
 )]
 pub struct AddressError {

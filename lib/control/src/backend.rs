@@ -26,7 +26,7 @@ pub enum BackendError {
     #[error("cannot list the engines in the runtime directory: {0}")]
     List(std::io::Error),
     #[error(
-        "the program 'palisade' is neither beside this program nor in PATH; install it or set PALISADE_ADMIN"
+        "cannot find 'palisade' next to this executable or in PATH; install it or set PALISADE_ADMIN"
     )]
     NoAdmin,
 }

@@ -25,7 +25,7 @@ const TOGETHER_MAX: usize = 512;
 #[derive(Debug, Error)]
 pub enum ClientError {
     /// No engine listens for the resource.
-    #[error("no engine is running for resource '{resource}' (nothing listens on {})", path.display())]
+    #[error("no engine is running for resource '{resource}' (nothing is listening on {})", path.display())]
     NotRunning {
         /// Resource name.
         resource: String,
@@ -33,13 +33,13 @@ pub enum ClientError {
         path: PathBuf,
     },
     /// The socket may only be used by root.
-    #[error("not allowed to talk to the engine through {}; run this as root", path.display())]
+    #[error("cannot connect to the engine at {}: permission denied; run this command as root", path.display())]
     Denied {
         /// The socket tried.
         path: PathBuf,
     },
     /// The name cannot be a resource's.
-    #[error("'{name}' is not a resource name")]
+    #[error("invalid resource name '{name}'")]
     BadName {
         /// What was given.
         name: String,
@@ -74,7 +74,7 @@ pub enum ClientError {
         resource: String,
     },
     /// The engine said something that does not belong here.
-    #[error("the engine of resource '{resource}' broke the control protocol: {what}")]
+    #[error("the engine of resource '{resource}' violated the control protocol: {what}")]
     Protocol {
         /// Resource name.
         resource: String,
@@ -82,7 +82,7 @@ pub enum ClientError {
         what: String,
     },
     /// The socket failed.
-    #[error("cannot talk to the engine of resource '{resource}': {source}")]
+    #[error("cannot communicate with the engine of resource '{resource}': {source}")]
     Io {
         /// Resource name.
         resource: String,
@@ -90,7 +90,7 @@ pub enum ClientError {
         source: io::Error,
     },
     /// A message could not be made or read.
-    #[error("cannot talk to the engine of resource '{resource}': {source}")]
+    #[error("cannot communicate with the engine of resource '{resource}': {source}")]
     Frame {
         /// Resource name.
         resource: String,
@@ -275,7 +275,7 @@ impl Client {
                 s.sort();
                 s
             })),
-            _ => Err(self.broken("no status in the answer to 'status'".to_owned())),
+            _ => Err(self.broken("the reply to 'status' contains no status".to_owned())),
         }
     }
 
@@ -286,7 +286,7 @@ impl Client {
     pub fn subscribe(mut self, limit: Duration) -> Result<EventStream, ClientError> {
         match self.call(Command::Subscribe, limit)? {
             Reply::Ok { .. } => Ok(EventStream { client: self }),
-            _ => Err(self.broken("it refused to send events".to_owned())),
+            _ => Err(self.broken("event subscription refused".to_owned())),
         }
     }
 

@@ -44,7 +44,7 @@ impl FromStr for MetaIndex {
             n => n
                 .parse()
                 .map(Self::Index)
-                .map_err(|_| format!("'{n}' is no metadata index; expected internal, flexible or 0..255")),
+                .map_err(|_| format!("invalid metadata index '{n}'; expected internal, flexible or 0..255")),
         }
     }
 }

@@ -15,13 +15,13 @@ const PREFIX_BYTES: usize = 4;
 #[derive(Debug, Error)]
 pub enum FrameError {
     /// The announced or needed length is above [`FRAME_BYTES_MAX`].
-    #[error("a control message of {len} bytes exceeds the limit of {FRAME_BYTES_MAX} bytes")]
+    #[error("control message of {len} bytes exceeds the limit of {FRAME_BYTES_MAX} bytes")]
     TooLong {
         /// Bytes announced.
         len: usize,
     },
     /// The body is not the JSON of the expected message.
-    #[error("a control message is malformed: {0}")]
+    #[error("malformed control message: {0}")]
     Malformed(#[from] serde_json::Error),
 }
 

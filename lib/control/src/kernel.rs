@@ -30,7 +30,7 @@ const SEARCH_ALSO: &[&str] = &["/usr/sbin", "/sbin", "/usr/bin"];
 #[derive(Debug, Error)]
 pub enum KernelError {
     /// No usable tool is installed.
-    #[error("no '{tool}' of drbd-utils found in PATH; install drbd-utils to drive the kernel's DRBD")]
+    #[error("cannot find '{tool}' from drbd-utils in PATH; install drbd-utils to manage kernel DRBD")]
     NoTool {
         /// Its name.
         tool: &'static str,
@@ -44,7 +44,7 @@ pub enum KernelError {
         source: std::io::Error,
     },
     /// The tool did not end in time and was killed.
-    #[error("'{command}' did not end within {} ms and was killed", limit.as_millis())]
+    #[error("'{command}' timed out after {} ms and was killed", limit.as_millis())]
     Timeout {
         /// What was run.
         command: String,
@@ -62,7 +62,7 @@ pub enum KernelError {
         stderr: String,
     },
     /// The output is not understood.
-    #[error("cannot understand the output of '{command}': {what}")]
+    #[error("cannot parse the output of '{command}': {what}")]
     Output {
         /// What was run.
         command: String,
@@ -322,7 +322,7 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     fn script(dir: &Path, name: &str, text: &str) -> PathBuf {
         let path = dir.join(name);
@@ -357,7 +357,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         script(dir.path(), "drbdsetup", "echo \"$PALISADE_KERNEL_TOOL $*\"; echo oops >&2; exit 17");
         let kernel = Kernel::find_in(std::iter::once(dir.path().to_owned())).unwrap();
-        let out = kernel.run_drbdsetup(&["primary", "r0"], LIMIT).unwrap();
+        let out = kernel.run_drbdsetup(&["primary", "r0"], TIMEOUT).unwrap();
         assert_eq!((out.code, out.stdout.as_str(), out.stderr.as_str()), (17, "1 primary r0\n", "oops\n"));
     }
 
@@ -369,7 +369,7 @@ mod tests {
         let start = Instant::now();
         let error = kernel.run_drbdsetup(&["status"], Duration::from_millis(100)).unwrap_err();
         assert!(matches!(error, KernelError::Timeout { .. }), "{error}");
-        assert!(start.elapsed() < LIMIT);
+        assert!(start.elapsed() < TIMEOUT);
     }
 
     #[test]
@@ -388,8 +388,8 @@ mod tests {
         let kernel = Kernel::find_in(std::iter::once(dir.path().to_owned()))
             .unwrap()
             .with_version_file(dir.path().join("none"));
-        assert_eq!(kernel.status(Some("r0"), LIMIT).unwrap()[0].name, "r0");
-        assert!(kernel.status(Some("r1"), LIMIT).unwrap().is_empty());
-        assert!(matches!(kernel.status(None, LIMIT), Err(KernelError::Failed { code: 10, .. })));
+        assert_eq!(kernel.status(Some("r0"), TIMEOUT).unwrap()[0].name, "r0");
+        assert!(kernel.status(Some("r1"), TIMEOUT).unwrap().is_empty());
+        assert!(matches!(kernel.status(None, TIMEOUT), Err(KernelError::Failed { code: 10, .. })));
     }
 }

@@ -66,10 +66,10 @@ impl Object<'_> {
             out.push(self.resource()?);
             return Ok(());
         }
-        let resource = out.last_mut().ok_or("an object before the first resource")?;
+        let resource = out.last_mut().ok_or("unexpected object before the first resource")?;
         if self.indent == 4 {
             let connection =
-                resource.connections.last_mut().ok_or("a peer device before the first connection")?;
+                resource.connections.last_mut().ok_or("unexpected peer device before the first connection")?;
             connection.peer_devices.push(self.peer_device()?);
         } else if self.name.is_none() {
             resource.devices.push(self.device()?);
@@ -82,12 +82,12 @@ impl Object<'_> {
     fn get<T: FromStr>(&self, key: &str) -> Result<Option<T>, String> {
         match self.fields.get(key) {
             None => Ok(None),
-            Some(text) => text.parse().map(Some).map_err(|_| format!("'{key}:{text}'")),
+            Some(text) => text.parse().map(Some).map_err(|_| format!("invalid value in '{key}:{text}'")),
         }
     }
 
     fn need<T: FromStr>(&self, key: &str) -> Result<T, String> {
-        self.get(key)?.ok_or_else(|| format!("no '{key}' in a line of {}", self.name.unwrap_or("a volume")))
+        self.get(key)?.ok_or_else(|| format!("missing '{key}' in the line for {}", self.name.unwrap_or("a volume")))
     }
 
     fn count(&self, key: &str) -> Result<u64, String> {
@@ -104,7 +104,7 @@ impl Object<'_> {
 
     fn resource(&self) -> Result<ResourceStatus, String> {
         Ok(ResourceStatus {
-            name: self.name.ok_or("a resource without name")?.to_owned(),
+            name: self.name.ok_or("missing resource name")?.to_owned(),
             node_id: self.get("node-id")?.unwrap_or(-1),
             role: self.need::<Role>("role")?,
             suspended_user: self.listed("suspended", "user"),

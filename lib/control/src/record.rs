@@ -70,7 +70,7 @@ impl EngineRecord {
         };
         let record: Self = serde_json::from_str(&text)?;
         if record.protocol != PROTOCOL_VERSION {
-            let why = format!("it is of protocol {}, not {PROTOCOL_VERSION}", record.protocol);
+            let why = format!("written for control protocol {}, expected {PROTOCOL_VERSION}", record.protocol);
             return Err(io::Error::new(ErrorKind::InvalidData, why));
         }
         Ok(Some(record).filter(|record| record.boot == boot()))

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 /// A word that is no state of the kind asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("'{word}' is not a {kind}")]
+#[error("invalid {kind} '{word}'")]
 pub struct UnknownState {
     /// What was expected, for example `disk state`.
     pub kind: &'static str,

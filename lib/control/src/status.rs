@@ -394,7 +394,7 @@ impl std::str::FromStr for ResyncSuspended {
                 "max-parallel" => out.max_parallel = true,
                 other => {
                     return Err(crate::UnknownState {
-                        kind: "reason to pause a resync",
+                        kind: "resync suspension reason",
                         word: other.to_owned(),
                     });
                 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// Where the running process listens, unless it is told otherwise.
 pub const SOCKET: &str = "/run/palisade-tiebreaker/socket";
 /// How long a client waits for the next part of an answer. A large configuration takes a second to read.
-const PATIENCE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two looks at a process that ends.
 const POLL: Duration = Duration::from_millis(5);
 
@@ -71,8 +71,8 @@ pub enum Answer {
 pub enum Error {
     /// Nothing listens on the socket.
     #[error(
-        "No palisade-tiebreaker answers at {path}: {source}. Start it with 'systemctl start palisade-tiebreaker' or \
-         'palisade-tiebreaker run', or name its socket with --socket."
+        "Cannot connect to palisade-tiebreaker at {path}: {source}. Start it with 'systemctl start \
+         palisade-tiebreaker' or 'palisade-tiebreaker run', or specify its socket with --socket."
     )]
     Connect {
         /// The socket.
@@ -81,10 +81,10 @@ pub enum Error {
         source: io::Error,
     },
     /// The connection failed before the answer was complete.
-    #[error("The answer of the running palisade-tiebreaker broke off: {0}.")]
+    #[error("Incomplete reply from palisade-tiebreaker: {0}.")]
     Broken(#[from] io::Error),
     /// The answer is invalid.
-    #[error("The running palisade-tiebreaker is of another version: {0}. Restart it.")]
+    #[error("The running palisade-tiebreaker is a different version: {0}. Restart it.")]
     Frame(#[from] FrameError),
     /// The request was refused.
     #[error("{0}")]
@@ -103,13 +103,13 @@ pub fn lock_path(socket: &Path) -> PathBuf {
 /// It still runs after a minute, or that cannot be seen.
 pub fn wait_for_end(socket: &Path) -> io::Result<()> {
     let lock = File::open(lock_path(socket))?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + REQUEST_TIMEOUT;
     loop {
         match lock.try_lock() {
             Ok(()) => return Ok(()),
             Err(TryLockError::Error(e)) => return Err(e),
             Err(TryLockError::WouldBlock) if Instant::now() >= end => {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "it still runs"));
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the process is still running"));
             }
             Err(TryLockError::WouldBlock) => std::thread::sleep(POLL),
         }
@@ -136,7 +136,7 @@ pub fn resources() -> Vec<ResourceStatus> {
 pub fn ask(socket: &Path, request: &Request, mut part: impl FnMut(Answer)) -> Result<(), Error> {
     let connected = UnixStream::connect(socket);
     let mut stream = connected.map_err(|source| Error::Connect { path: socket.to_owned(), source })?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     stream.write_all(&encode(request)?)?;
     let mut decoder = FrameDecoder::new();
     let mut buffer = vec![0; 64 << 10];

@@ -12,8 +12,8 @@ use palisade_control::{
     Reply, ServerMessage, code, encode,
 };
 
-const LIMIT: Duration = Duration::from_secs(5);
-const SHORT: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_secs(5);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A socket with a thread behind it that runs `serve` on the first connection.
 fn engine(serve: impl FnOnce(Talk) + Send + 'static) -> (tempfile::TempDir, PathBuf) {
@@ -68,10 +68,10 @@ fn questions_and_refusals() {
         t.answer(Reply::with(Payload::Status(None)));
         t.answer(Reply::refused(code::NO_UP_TO_DATE_DISK));
     });
-    let mut client = Client::connect_path("r0", &path, LIMIT).unwrap();
+    let mut client = Client::connect_path("r0", &path, TIMEOUT).unwrap();
     assert_eq!(client.engine_version(), "1");
-    assert_eq!(client.status(LIMIT).unwrap(), None);
-    let Reply::Refused(refusal) = client.call(Command::Primary { force: false }, LIMIT).unwrap() else {
+    assert_eq!(client.status(TIMEOUT).unwrap(), None);
+    let Reply::Refused(refusal) = client.call(Command::Primary { force: false }, TIMEOUT).unwrap() else {
         panic!("granted")
     };
     assert_eq!(refusal.exit_code(), 17);
@@ -102,7 +102,7 @@ fn all_engines_are_asked_at_the_same_time() {
     }
     drop(UnixListener::bind(dir.path().join("dead.sock")).unwrap());
     let names = ["c", "dead", "a", "gone", "b"].map(str::to_owned);
-    let all = Client::statuses(dir.path(), &names, LIMIT).unwrap();
+    let all = Client::statuses(dir.path(), &names, TIMEOUT).unwrap();
     assert_eq!(all.iter().map(|status| status.name.as_str()).collect::<Vec<_>>(), ["a", "b", "c"]);
 }
 
@@ -123,7 +123,7 @@ fn state(name: &str, id: u64) -> ServerMessage {
 fn an_engine_that_is_stuck_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let _listener = UnixListener::bind(dir.path().join("r0.sock")).unwrap();
-    let error = Client::statuses(dir.path(), &["r0".to_owned()], SHORT).unwrap_err();
+    let error = Client::statuses(dir.path(), &["r0".to_owned()], SHORT_TIMEOUT).unwrap_err();
     assert!(matches!(error, ClientError::Timeout { .. }), "{error}");
 }
 
@@ -137,7 +137,7 @@ fn a_silent_engine_costs_no_more_than_the_limit() {
             std::thread::sleep(Duration::from_millis(10));
         }
     });
-    let mut client = Client::connect_path("r0", &path, LIMIT).unwrap();
+    let mut client = Client::connect_path("r0", &path, TIMEOUT).unwrap();
     let start = Instant::now();
     let error = client.call(Command::Status, Duration::from_millis(30)).unwrap_err();
     assert!(start.elapsed() < Duration::from_secs(2));
@@ -147,20 +147,20 @@ fn a_silent_engine_costs_no_more_than_the_limit() {
 #[test]
 fn nobody_there() {
     let dir = tempfile::tempdir().unwrap();
-    let error = Client::connect_path("r0", &dir.path().join("r0.sock"), SHORT).unwrap_err();
+    let error = Client::connect_path("r0", &dir.path().join("r0.sock"), SHORT_TIMEOUT).unwrap_err();
     assert!(matches!(error, ClientError::NotRunning { .. }), "{error}");
     drop(UnixListener::bind(dir.path().join("dead.sock")).unwrap());
-    let error = Client::connect_path("r0", &dir.path().join("dead.sock"), SHORT).unwrap_err();
+    let error = Client::connect_path("r0", &dir.path().join("dead.sock"), SHORT_TIMEOUT).unwrap_err();
     assert!(matches!(error, ClientError::NotRunning { .. }), "{error}");
     // An engine that is killed while it is called, before or after it has read the greeting.
     let killed: [fn(Talk); 2] = [drop, |mut talk| drop(talk.hear())];
     for ends in killed {
         let (_dir, path) = engine(ends);
-        let error = Client::connect_path("r0", &path, LIMIT).unwrap_err();
+        let error = Client::connect_path("r0", &path, TIMEOUT).unwrap_err();
         assert!(matches!(error, ClientError::NotRunning { .. }), "{error}");
     }
     for name in ["", "a/b", "../x", ".hidden"] {
-        assert!(matches!(Client::connect(name, SHORT), Err(ClientError::BadName { .. })), "{name}");
+        assert!(matches!(Client::connect(name, SHORT_TIMEOUT), Err(ClientError::BadName { .. })), "{name}");
     }
 }
 
@@ -170,18 +170,18 @@ fn other_versions_and_other_resources_are_told_apart() {
         t.hear();
         t.say(&ServerMessage::Incompatible { protocol: 99, version: "9.9".into() });
     });
-    let error = Client::connect_path("r0", &path, LIMIT).unwrap_err();
+    let error = Client::connect_path("r0", &path, TIMEOUT).unwrap_err();
     assert!(error.to_string().contains("speaks control protocol 99"), "{error}");
     let (_dir, path) = engine(|mut t| t.greet());
-    let error = Client::connect_path("r1", &path, LIMIT).unwrap_err();
+    let error = Client::connect_path("r1", &path, TIMEOUT).unwrap_err();
     assert!(error.to_string().contains("serves resource 'r0'"), "{error}");
 }
 
 #[test]
 fn an_engine_that_dies_or_lies() {
     let (_dir, path) = engine(|mut t| t.greet());
-    let mut client = Client::connect_path("r0", &path, LIMIT).unwrap();
-    let error = client.call(Command::Status, LIMIT).unwrap_err();
+    let mut client = Client::connect_path("r0", &path, TIMEOUT).unwrap();
+    let error = client.call(Command::Status, TIMEOUT).unwrap_err();
     assert!(matches!(error, ClientError::Closed { .. }), "{error}");
 
     let (_dir, path) = engine(|mut t| {
@@ -190,8 +190,8 @@ fn an_engine_that_dies_or_lies() {
         t.say(&ServerMessage::Reply { id: 4711, reply: Reply::done() });
         t.hear();
     });
-    let mut client = Client::connect_path("r0", &path, LIMIT).unwrap();
-    let error = client.call(Command::Status, LIMIT).unwrap_err();
+    let mut client = Client::connect_path("r0", &path, TIMEOUT).unwrap();
+    let error = client.call(Command::Status, TIMEOUT).unwrap_err();
     assert!(matches!(error, ClientError::Protocol { .. }), "{error}");
 
     let (_dir, path) = engine(|mut t| {
@@ -200,8 +200,8 @@ fn an_engine_that_dies_or_lies() {
         let _ = t.stream.write_all(&[0xff; 64]);
         t.hear();
     });
-    let mut client = Client::connect_path("r0", &path, LIMIT).unwrap();
-    let error = client.call(Command::Status, LIMIT).unwrap_err();
+    let mut client = Client::connect_path("r0", &path, TIMEOUT).unwrap();
+    let error = client.call(Command::Status, TIMEOUT).unwrap_err();
     assert!(matches!(error, ClientError::Frame { .. }), "{error}");
 }
 
@@ -214,8 +214,8 @@ fn events_arrive_in_order_and_the_end_is_seen() {
             t.say(&ServerMessage::Events(EventBatch { time_us, events: vec![Event::ExistsEnd] }));
         }
     });
-    let mut events = Client::connect_path("r0", &path, LIMIT).unwrap().subscribe(LIMIT).unwrap();
-    assert_eq!(events.next_batch(Some(LIMIT)).unwrap().time_us, 1);
+    let mut events = Client::connect_path("r0", &path, TIMEOUT).unwrap().subscribe(TIMEOUT).unwrap();
+    assert_eq!(events.next_batch(Some(TIMEOUT)).unwrap().time_us, 1);
     let mut times = Vec::new();
     loop {
         let (batches, open) = events.arrived().unwrap();

@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use nix::time::{ClockId, clock_gettime};
 use palisade_tls::authority::{Authority, new_authority, new_key, public_key};
-use palisade_tls::places::Files;
-use palisade_tls::{Handshake, Keys, Places, Role, Session, Step, now};
+use palisade_tls::paths::Files;
+use palisade_tls::{Handshake, Keys, CertPaths, Role, Session, Step, now};
 use std::os::unix::net::UnixStream;
 
 const BYTES: usize = 1 << 30;
@@ -34,10 +34,10 @@ fn sessions() -> [Session; 2] {
         certificate: Some(at("crt")),
         private_key: Some(at("key")),
     };
-    let places = Places { path: at("config"), client: files.clone(), server: files };
+    let paths = CertPaths { path: at("config"), client: files.clone(), server: files };
     let (one, two) = UnixStream::pair().unwrap();
     let mut sides = [Role::Client, Role::Server].map(|role| {
-        let handshake = Handshake::with(role, "a", &Keys::default(), &places).unwrap();
+        let handshake = Handshake::with(role, "a", &Keys::default(), &paths).unwrap();
         Some((handshake, if role == Role::Client { &one } else { &two }))
     });
     one.set_nonblocking(true).unwrap();
@@ -48,7 +48,7 @@ fn sessions() -> [Session; 2] {
 
 fn main() {
     let [mut from, mut to] = sessions();
-    for (what, chunk) in [("writes of 1 MiB", 1 << 20), ("writes of 4 KiB, one a record", 4096)] {
+    for (what, chunk) in [("1 MiB writes", 1 << 20), ("4 KiB writes, one per record", 4096)] {
         let data = [Bytes::from(vec![7; chunk])];
         let (mut sealing, mut opening) = (0, 0);
         for _ in 0..BYTES / chunk {

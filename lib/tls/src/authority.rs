@@ -8,7 +8,7 @@ use rcgen::{
 };
 
 use crate::certificate::Certificate;
-use crate::places::Fault;
+use crate::paths::Fault;
 
 /// How long an authority lives: nobody should have to replace the one of a cluster.
 const AUTHORITY_DAYS: u32 = 30 * 365;
@@ -30,7 +30,7 @@ pub struct Authority {
 }
 
 fn failed(error: &rcgen::Error) -> Fault {
-    Fault(format!("a certificate cannot be made: {error}"))
+    Fault(format!("cannot create certificate: {error}"))
 }
 
 /// From a day before: the clocks of the nodes may differ a little.
@@ -80,13 +80,13 @@ impl Authority {
     /// The files are damaged, or do not belong together.
     pub fn open(pair: &Pair) -> Result<Self, Fault> {
         let key = KeyPair::from_pem(&pair.key)
-            .map_err(|e| Fault(format!("the private key of the authority cannot be understood: {e}")))?;
+            .map_err(|e| Fault(format!("cannot parse the CA private key: {e}")))?;
         let told = read(&pair.certificate);
         let told =
-            told.ok_or_else(|| Fault("the certificate of the authority cannot be understood".to_owned()))?;
+            told.ok_or_else(|| Fault("cannot parse the CA certificate".to_owned()))?;
         if told.key != key.subject_public_key_info() {
             return Err(Fault(
-                "certificate and private key of the authority do not belong together".to_owned(),
+                "the CA private key does not match the CA certificate".to_owned(),
             ));
         }
         let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key).map_err(|e| failed(&e))?;

@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 use crate::certificate::Certificate;
 use crate::date;
 use crate::identity::Identity;
-use crate::places::{Fault, Files, Keys, Places};
-use crate::trust::{Distrust, Trust};
+use crate::paths::{Fault, Files, Keys, CertPaths};
+use crate::trust::{CertError, Trust};
 
 /// How long before its end a certificate is worth a word, in seconds. One that lives shortly is worth it in the last quarter
 /// of its life: whoever renews those does it earlier.
 const SOON: i64 = 30 * 86_400;
 
-/// One trouble: a sentence without its full stop, and what ends it.
+/// A problem with this node's certificates: a sentence without a final period, and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct CertProblem {
     /// No connection can be made.
     pub is_error: bool,
     /// What is wrong.
@@ -44,21 +44,21 @@ pub struct Report {
     /// The own certificate first, then those of the authorities that are trusted. One for both roles is named once.
     pub used: Vec<Used>,
     /// Errors and warnings.
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<CertProblem>,
 }
 
-const RENEW: &str = "palisade tls renew   # on the node that has the authority";
+const RENEW: &str = "palisade tls renew   # on the node that holds the CA key";
 
 /// Looks at everything that `host` needs for encrypted connections, at the moment `now`.
 #[must_use]
 pub fn look(host: &str, keys: &Keys, now: i64) -> Report {
-    match Places::find() {
-        Ok(places) => look_at(&places, host, keys, now),
+    match CertPaths::find() {
+        Ok(paths) => look_at(&paths, host, keys, now),
         Err(Fault(text)) => {
             let mend = "palisade tls init".to_owned();
             Report {
                 used: Vec::new(),
-                troubles: vec![Trouble { is_error: true, text, mend, is_about_name: false }],
+                troubles: vec![CertProblem { is_error: true, text, mend, is_about_name: false }],
             }
         }
     }
@@ -66,10 +66,10 @@ pub fn look(host: &str, keys: &Keys, now: i64) -> Report {
 
 /// The same with another configuration than that of this node.
 #[must_use]
-pub fn look_at(places: &Places, host: &str, keys: &Keys, now: i64) -> Report {
+pub fn look_at(paths: &CertPaths, host: &str, keys: &Keys, now: i64) -> Report {
     let mut report = Report::default();
-    for files in [&places.client, &places.server] {
-        if let Err(Fault(text)) = role(files, places, host, keys, now, &mut report) {
+    for files in [&paths.client, &paths.server] {
+        if let Err(Fault(text)) = role(files, paths, host, keys, now, &mut report) {
             report.add(true, text, "");
         }
     }
@@ -78,10 +78,10 @@ pub fn look_at(places: &Places, host: &str, keys: &Keys, now: i64) -> Report {
 
 impl Report {
     fn add(&mut self, is_error: bool, text: String, mend: &str) {
-        self.push(Trouble { is_error, text, mend: mend.to_owned(), is_about_name: false });
+        self.push(CertProblem { is_error, text, mend: mend.to_owned(), is_about_name: false });
     }
 
-    fn push(&mut self, trouble: Trouble) {
+    fn push(&mut self, trouble: CertProblem) {
         if !self.troubles.contains(&trouble) {
             self.troubles.push(trouble);
         }
@@ -103,7 +103,7 @@ impl Report {
 
 fn role(
     files: &Files,
-    places: &Places,
+    paths: &CertPaths,
     host: &str,
     keys: &Keys,
     now: i64,
@@ -112,10 +112,10 @@ fn role(
     if let Some(path) = files.private_key.as_deref().filter(|_| keys.private_key.is_none()) {
         open_to_others(path, report);
     }
-    let own = Identity::read(files, &places.path, keys)?;
+    let own = Identity::read(files, &paths.path, keys)?;
     let trust = Trust::read(files)?;
     let at = match (&keys.certificate, &files.certificate) {
-        (Some(name), _) => format!("the key '{name}'"),
+        (Some(name), _) => format!("keyring key '{name}'"),
         (None, path) => path.as_deref().unwrap_or(Path::new("")).display().to_string(),
     };
     if let Some((leaf, between)) = own.chain.split_first() {
@@ -125,12 +125,12 @@ fn role(
         // The others trust the same authorities, so they judge alike.
         if let Err(why) = trust.judge(host, leaf, between, now) {
             let mend = match why {
-                Distrust::Early { .. } => "systemctl enable --now chrony   # or systemd-timesyncd",
+                CertError::Early { .. } => "systemctl enable --now chrony   # or systemd-timesyncd",
                 _ => RENEW,
             };
-            let text = format!("the certificate in {at} is refused by others: {why}");
-            let is_about_name = matches!(why, Distrust::Name { .. });
-            report.push(Trouble { is_error: true, text, mend: mend.to_owned(), is_about_name });
+            let text = format!("peers will reject the certificate in {at}: {why}");
+            let is_about_name = matches!(why, CertError::Name { .. });
+            report.push(CertProblem { is_error: true, text, mend: mend.to_owned(), is_about_name });
         }
     }
     if let Some(store) = &files.truststore {
@@ -147,7 +147,7 @@ fn open_to_others(path: &Path, report: &mut Report) {
     let mode = metadata.permissions().mode() & 0o7777;
     if mode & 0o007 != 0 {
         let text = format!(
-            "the private key in {} has mode {mode:04o}, so every user of this host can take part in the replication",
+            "the private key in {} has mode {mode:04o}, so any local user can impersonate this node",
             path.display()
         );
         report.add(false, text, &format!("chmod 0600 {}", path.display()));

@@ -17,9 +17,9 @@ use rustls::{
 };
 
 use crate::identity::Identity;
-use crate::places::{Fault, Keys, Places};
+use crate::paths::{Fault, Keys, CertPaths};
 use crate::records::{HEADER_LEN, Session, record_len};
-use crate::trust::{Judge, Trust};
+use crate::trust::{Verifier, Trust};
 
 /// Who begins: the node that made the TCP connection is the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,22 +64,22 @@ impl From<Fault> for Failure {
 pub(crate) fn refusal(peer: &str, alert: AlertDescription) -> Failure {
     let why = match alert {
         AlertDescription::CloseNotify => {
-            return Failure::passing(format!("{peer} has ended the encrypted connection"));
+            return Failure::passing(format!("{peer} closed the TLS connection"));
         }
-        AlertDescription::CertificateExpired => "it has expired, by the clock there",
-        AlertDescription::CertificateRevoked => "it was revoked",
-        AlertDescription::UnknownCA => "its authority is not known there",
-        AlertDescription::CertificateRequired | AlertDescription::NoCertificate => "it did not get one",
+        AlertDescription::CertificateExpired => "certificate has expired according to the peer's clock",
+        AlertDescription::CertificateRevoked => "certificate has been revoked",
+        AlertDescription::UnknownCA => "unknown CA",
+        AlertDescription::CertificateRequired | AlertDescription::NoCertificate => "no certificate received",
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
-            "it is not for this node's name, or does not hold there; the log there says more"
+            "hostname mismatch or otherwise invalid certificate; see the peer's log"
         }
         other => {
             let text =
-                format!("{peer} refuses the encrypted connection ({other:?}); the log there says more");
+                format!("{peer} rejected the TLS connection ({other:?}); see the peer's log");
             return Failure::lasting(text);
         }
     };
-    Failure::lasting(format!("{peer} refuses the certificate of this node: {why}"))
+    Failure::lasting(format!("{peer} rejected this node's certificate: {why}"))
 }
 
 /// The alert `unexpected_message`, which ends a connection (RFC 8446, 6.2).
@@ -100,7 +100,7 @@ pub enum Step {
 #[derive(Debug)]
 pub struct Handshake {
     connection: Connection,
-    judge: Arc<Judge>,
+    verifier: Arc<Verifier>,
     /// The record that is being read.
     record: Vec<u8>,
 }
@@ -111,26 +111,26 @@ impl Handshake {
     /// # Errors
     /// The own side cannot be set up.
     pub fn new(role: Role, peer: &str, keys: &Keys) -> Result<Self, Failure> {
-        Self::with(role, peer, keys, &Places::find()?)
+        Self::with(role, peer, keys, &CertPaths::find()?)
     }
 
     /// The same with another configuration than that of this node.
     ///
     /// # Errors
     /// The own side cannot be set up.
-    pub fn with(role: Role, peer: &str, keys: &Keys, places: &Places) -> Result<Self, Failure> {
+    pub fn with(role: Role, peer: &str, keys: &Keys, paths: &CertPaths) -> Result<Self, Failure> {
         let files = match role {
-            Role::Client => &places.client,
-            Role::Server => &places.server,
+            Role::Client => &paths.client,
+            Role::Server => &paths.server,
         };
-        let identity = Identity::read(files, &places.path, keys)?;
-        let judge = Judge::new(Trust::read(files)?, peer);
+        let identity = Identity::read(files, &paths.path, keys)?;
+        let verifier = Verifier::new(Trust::read(files)?, peer);
         let connection = match role {
-            Role::Client => client(&identity, &judge),
-            Role::Server => server(&identity, &judge),
+            Role::Client => client(&identity, &verifier),
+            Role::Server => server(&identity, &verifier),
         };
-        let connection = connection.map_err(|e| Failure::lasting(format!("TLS cannot be set up: {e}")))?;
-        Ok(Self { connection, judge, record: Vec::new() })
+        let connection = connection.map_err(|e| Failure::lasting(format!("cannot set up TLS: {e}")))?;
+        Ok(Self { connection, verifier, record: Vec::new() })
     }
 
     /// Goes on as far as the socket lets it.
@@ -187,11 +187,11 @@ impl Handshake {
     }
 
     fn finish_for(self, socket: Option<BorrowedFd<'_>>) -> Result<Session, Failure> {
-        let Self { connection, judge, .. } = self;
-        let unfit = |why: String| Failure::lasting(format!("{}: the keys are of no use: {why}", judge.name));
-        let suite = connection.negotiated_cipher_suite().ok_or_else(|| unfit("there are none".to_owned()))?;
+        let Self { connection, verifier, .. } = self;
+        let unfit = |why: String| Failure::lasting(format!("{}: cannot use the TLS session keys: {why}", verifier.name));
+        let suite = connection.negotiated_cipher_suite().ok_or_else(|| unfit("no cipher suite was negotiated".to_owned()))?;
         let secrets = connection.dangerous_extract_secrets().map_err(|e| unfit(e.to_string()))?;
-        Session::new(&judge.name, socket, suite, secrets.tx, secrets.rx)
+        Session::new(&verifier.name, socket, suite, secrets.tx, secrets.rx)
             .ok_or_else(|| unfit(format!("{suite:?} is not supported")))
     }
 
@@ -225,33 +225,33 @@ impl Handshake {
 
     /// Packets of DRBD begin with other bytes than TLS.
     fn no_tls(&self, header: [u8; HEADER_LEN]) -> Failure {
-        let peer = &self.judge.name;
+        let peer = &self.verifier.name;
         Failure::lasting(format!(
-            "{peer} does not encrypt the connection (it begins with {header:02x?}); set 'tls yes' on both nodes, and \
-             'drbdadm adjust' both"
+            "{peer} is not using TLS (first bytes received: {header:02x?}); set 'tls yes' on both nodes and run \
+             'drbdadm adjust' on each"
         ))
     }
 
     fn lost(&self, error: &io::Error) -> Failure {
-        let peer = &self.judge.name;
+        let peer = &self.verifier.name;
         let why = match error.kind() {
-            io::ErrorKind::UnexpectedEof => "it closed the connection; the log there says why".to_owned(),
+            io::ErrorKind::UnexpectedEof => "connection closed by peer; see the peer's log".to_owned(),
             _ => error.to_string(),
         };
-        Failure::passing(format!("the handshake with {peer} did not come to its end: {why}"))
+        Failure::passing(format!("TLS handshake with {peer} did not complete: {why}"))
     }
 
     fn failed(&self, error: &Error) -> Failure {
-        let peer = &self.judge.name;
-        if let Some(why) = self.judge.verdict() {
-            return Failure::lasting(format!("the certificate of {peer} is refused: {why}"));
+        let peer = &self.verifier.name;
+        if let Some(why) = self.verifier.verdict() {
+            return Failure::lasting(format!("rejected the certificate of {peer}: {why}"));
         }
         match error {
             Error::NoCertificatesPresented => {
-                Failure::lasting(format!("{peer} shows no certificate, and every node has to have one"))
+                Failure::lasting(format!("{peer} presented no certificate; every node needs one"))
             }
             Error::AlertReceived(alert) => refusal(peer, *alert),
-            other => Failure::lasting(format!("the handshake with {peer} has failed: {other}")),
+            other => Failure::lasting(format!("TLS handshake with {peer} failed: {other}")),
         }
     }
 }
@@ -260,26 +260,26 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn client(identity: &Identity, judge: &Arc<Judge>) -> Result<Connection, Error> {
+fn client(identity: &Identity, verifier: &Arc<Verifier>) -> Result<Connection, Error> {
     let own = Arc::new(SingleCertAndKey::from(identity.certified()));
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::<Judge>::clone(judge))
+        .with_custom_certificate_verifier(Arc::<Verifier>::clone(verifier))
         .with_client_cert_resolver(own);
     config.resumption = Resumption::disabled();
     config.enable_secret_extraction = true;
     // Only for the peer's choice of a certificate. A name that DNS does not allow is left out.
     let nameless = ServerName::IpAddress(std::net::Ipv4Addr::UNSPECIFIED.into());
-    let name = ServerName::try_from(judge.name.clone()).unwrap_or(nameless);
+    let name = ServerName::try_from(verifier.name.clone()).unwrap_or(nameless);
     Ok(ClientConnection::new(Arc::new(config), name)?.into())
 }
 
-fn server(identity: &Identity, judge: &Arc<Judge>) -> Result<Connection, Error> {
+fn server(identity: &Identity, verifier: &Arc<Verifier>) -> Result<Connection, Error> {
     let own = Arc::new(SingleCertAndKey::from(identity.certified()));
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(Arc::<Judge>::clone(judge))
+        .with_client_cert_verifier(Arc::<Verifier>::clone(verifier))
         .with_cert_resolver(own);
     // A kernel could not read them (`spec/wire-protocol.md` §2.8).
     config.send_tls13_tickets = 0;

@@ -9,7 +9,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 
 use crate::certificate::Certificate;
 use crate::keyring;
-use crate::places::{Fault, Files, Keys, contents};
+use crate::paths::{Fault, Files, Keys, contents};
 
 /// What OpenSSL and GnuTLS write into an encrypted key, in either form.
 const ENCRYPTED: [&str; 2] = ["ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"];
@@ -31,13 +31,13 @@ impl Identity {
     pub fn read(files: &Files, configuration: &Path, keys: &Keys) -> Result<Self, Fault> {
         let unnamed = |option: &str, what: &str| {
             let configuration = configuration.display();
-            Fault(format!("{configuration} does not name {what} of this node; add '{option}='"))
+            Fault(format!("{configuration} does not specify {what} for this node; add '{option}='"))
         };
         let (key, key_at) = if let Some(name) = &keys.private_key {
             let der = keyring::read(keys.keyring.as_deref(), name)?;
-            let at = format!("the key '{name}' of the keyring");
+            let at = format!("keyring key '{name}'");
             let read = PrivateKeyDer::try_from(der)
-                .map_err(|_| Fault(format!("{at} is no private key in DER form")));
+                .map_err(|_| Fault(format!("{at} is not a DER-encoded private key")));
             (read?, at)
         } else {
             let path = files.private_key.as_deref();
@@ -46,12 +46,12 @@ impl Identity {
         };
         let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| {
             Fault(format!(
-                "{key_at} is of a kind that is not supported; use ECDSA (P-256, P-384), Ed25519 or RSA"
+                "unsupported private key type in {key_at}; use ECDSA (P-256, P-384), Ed25519 or RSA"
             ))
         })?;
         let (mut chain, at) = if let Some(name) = &keys.certificate {
             let der = keyring::read(keys.keyring.as_deref(), name)?;
-            (vec![CertificateDer::from(der)], format!("the key '{name}' of the keyring"))
+            (vec![CertificateDer::from(der)], format!("keyring key '{name}'"))
         } else {
             let path = files.certificate.as_deref();
             let path = path.ok_or_else(|| unnamed("x509.certificate", "the certificate"))?;
@@ -64,7 +64,7 @@ impl Identity {
         };
         let Some(first) = chain.iter().position(fits) else {
             return Err(Fault(format!(
-                "the private key in {key_at} does not belong to the certificate in {at}"
+                "the private key in {key_at} does not match the certificate in {at}"
             )));
         };
         chain.swap(0, first);
@@ -84,13 +84,13 @@ impl Identity {
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Fault> {
     let text = contents(path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem(&text)).collect();
-    let found = found.map_err(|e| Fault(format!("{} cannot be understood: {e}", path.display())))?;
+    let found = found.map_err(|e| Fault(format!("cannot parse {}: {e}", path.display())))?;
     if found.is_empty() {
-        let what = "has no certificate in PEM form ('-----BEGIN CERTIFICATE-----')";
+        let what = "contains no PEM certificate ('-----BEGIN CERTIFICATE-----')";
         return Err(Fault(format!("{} {what}", path.display())));
     }
     if found.iter().any(|der| Certificate::read(der).is_none()) {
-        return Err(Fault(format!("{} has a certificate that cannot be understood", path.display())));
+        return Err(Fault(format!("cannot parse a certificate in {}", path.display())));
     }
     Ok(found)
 }
@@ -105,12 +105,12 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Fault> {
     if ENCRYPTED.iter().any(|mark| text.contains(mark)) {
         let path = path.display();
         return Err(Fault(format!(
-            "the private key in {path} is encrypted, and nobody is there to type its passphrase; decrypt it with \
-             'openssl pkey -in {path} -out NEW', and give NEW its place, with mode 0600"
+            "the private key in {path} is encrypted, and passphrases are not supported; decrypt it with \
+             'openssl pkey -in {path} -out NEW', then replace it with NEW (mode 0600)"
         )));
     }
     PrivateKeyDer::from_pem_slice(pem(&text)).map_err(|_| {
-        let what = "has no private key in PEM form ('-----BEGIN PRIVATE KEY-----')";
+        let what = "contains no PEM private key ('-----BEGIN PRIVATE KEY-----')";
         Fault(format!("{} {what}", path.display()))
     })
 }
@@ -122,11 +122,11 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Fault> {
 pub(crate) fn revocations(path: &Path) -> Result<Vec<Vec<u8>>, Fault> {
     let text = contents(path)?;
     let sections: Result<Vec<(SectionKind, Vec<u8>)>, _> = PemObject::pem_slice_iter(pem(&text)).collect();
-    let sections = sections.map_err(|e| Fault(format!("{} cannot be understood: {e}", path.display())))?;
+    let sections = sections.map_err(|e| Fault(format!("cannot parse {}: {e}", path.display())))?;
     let lists = sections.into_iter().filter(|(kind, _)| matches!(kind, SectionKind::Crl));
     let lists: Vec<Vec<u8>> = lists.map(|(_, der)| der).collect();
     if lists.is_empty() {
-        return Err(Fault(format!("{} has no list of revoked certificates in PEM form", path.display())));
+        return Err(Fault(format!("{} contains no PEM certificate revocation list (CRL)", path.display())));
     }
     Ok(lists)
 }

@@ -5,7 +5,7 @@
 use std::ffi::CString;
 use std::io;
 
-use crate::places::Fault;
+use crate::paths::Fault;
 
 /// `keyctl(2)`: operations and special keyrings.
 const KEYCTL_LINK: libc::c_long = 8;
@@ -30,11 +30,11 @@ pub fn read(keyring: Option<&str>, name: &str) -> Result<Vec<u8>, Fault> {
     // has. If this fails, the search says what is missing.
     // SAFETY: no pointers.
     unsafe { libc::syscall(libc::SYS_keyctl, KEYCTL_LINK, KEY_SPEC_USER_KEYRING, KEY_SPEC_THREAD_KEYRING) };
-    let mut places = KEYRINGS.to_vec();
+    let mut keyrings = KEYRINGS.to_vec();
     if let Some(keyring) = keyring {
-        places = vec![search(&KEYRINGS, "keyring", keyring).map_err(|e| missing("keyring", keyring, &e))?];
+        keyrings = vec![search(&KEYRINGS, "keyring", keyring).map_err(|e| missing("keyring", keyring, &e))?];
     }
-    let key = search(&places, "user", name).map_err(|e| missing("user", name, &e))?;
+    let key = search(&keyrings, "user", name).map_err(|e| missing("user", name, &e))?;
     let mut bytes = vec![0; KEY_BYTES_MAX];
     // SAFETY: the kernel writes at most as many bytes as the buffer has.
     let len = unsafe { libc::syscall(libc::SYS_keyctl, KEYCTL_READ, key, bytes.as_mut_ptr(), bytes.len()) };
@@ -43,20 +43,20 @@ pub fn read(keyring: Option<&str>, name: &str) -> Result<Vec<u8>, Fault> {
             bytes.truncate(len);
             Ok(bytes)
         }
-        Ok(len) => Err(Fault(format!("the key '{name}' has {len} bytes, which is too much"))),
+        Ok(len) => Err(Fault(format!("keyring key '{name}' is too large ({len} bytes)"))),
         Err(_) => {
             let error = io::Error::last_os_error();
-            Err(Fault(format!("the key '{name}' of the keyring cannot be read: {error}")))
+            Err(Fault(format!("cannot read keyring key '{name}': {error}")))
         }
     }
 }
 
 fn missing(kind: &str, name: &str, error: &io::Error) -> Fault {
     let make = match kind {
-        "keyring" => format!("'keyctl newring {name} @u' makes one"),
-        _ => format!("'keyctl padd user {name} %keyring:RING < FILE.der' adds it, after each boot"),
+        "keyring" => format!("create it with 'keyctl newring {name} @u'"),
+        _ => format!("add it after each boot with 'keyctl padd user {name} %keyring:RING < FILE.der'"),
     };
-    Fault(format!("the kernel has no key '{name}' of type '{kind}' for root ({error}); {make}"))
+    Fault(format!("no key '{name}' of type '{kind}' in root's kernel keyrings ({error}); {make}"))
 }
 
 fn search(keyrings: &[libc::c_long], kind: &str, name: &str) -> io::Result<libc::c_long> {
@@ -93,7 +93,7 @@ mod tests {
         };
         let made = add(&CString::from(c"keyring"), &ring, &[], KEY_SPEC_USER_KEYRING);
         if made < 0 {
-            eprintln!("left out: this container has no keyrings ({})", io::Error::last_os_error());
+            eprintln!("skipped: this container has no keyrings ({})", io::Error::last_os_error());
             return;
         }
         assert!(add(&CString::from(c"user"), "key", b"secret", made) > 0);

@@ -3,7 +3,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`places`] | which files and keys `tlshd` is configured with |
+//! | [`paths`] | which files and keys `tlshd` is configured with |
 //! | [`identity`] | reads the own certificate and its key |
 //! | [`certificate`] | what a certificate says |
 //! | [`trust`] | whether a peer's certificate is good |
@@ -24,12 +24,12 @@ pub mod handshake;
 pub mod identity;
 mod kernel;
 pub mod keyring;
-pub mod places;
+pub mod paths;
 pub mod records;
 pub mod trust;
 
 pub use handshake::{Failure, Handshake, Role, Step};
-pub use places::{Keys, Places};
+pub use paths::{Keys, CertPaths};
 pub use records::{Opener, Sealer, Session};
 
 /// A moment for people: date and time of day in UTC.

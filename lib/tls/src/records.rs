@@ -125,7 +125,7 @@ impl Sealer {
             payload: OutboundChunks::new(parts),
         };
         let sealed = self.cipher.encrypt(plain, self.next);
-        let sealed = sealed.map_err(|e| Failure::lasting(format!("a record cannot be encrypted: {e}")))?;
+        let sealed = sealed.map_err(|e| Failure::lasting(format!("cannot encrypt TLS record: {e}")))?;
         self.next += 1;
         Ok(Bytes::from(sealed.encode()))
     }
@@ -161,22 +161,22 @@ impl Opener {
     pub fn open(&mut self, bytes: &mut [u8]) -> Result<Option<Opened>, Failure> {
         let Some(header) = bytes.first_chunk::<HEADER_LEN>().copied() else { return Ok(None) };
         let wrong = |what: &str| Failure::lasting(format!("{}: {what}", self.peer));
-        let len = record_len(header).ok_or_else(|| wrong("what came is no record of TLS"))?;
+        let len = record_len(header).ok_or_else(|| wrong("received an invalid TLS record header"))?;
         let Some(sealed) = bytes.get_mut(HEADER_LEN..len) else { return Ok(None) };
         let message =
             InboundOpaqueMessage::new(ContentType::ApplicationData, ProtocolVersion::TLSv1_2, sealed);
         let plain =
-            self.cipher.decrypt(message, self.next).map_err(|_| wrong("a record was changed on its way"))?;
+            self.cipher.decrypt(message, self.next).map_err(|_| wrong("TLS record failed authentication (bad_record_mac)"))?;
         self.next += 1;
         let end = match (plain.typ, plain.payload) {
             (ContentType::ApplicationData, data) => HEADER_LEN + data.len(),
             // GnuTLS offers to resume sessions unless it is told not to. Nobody will.
             (ContentType::Handshake, [NEW_SESSION_TICKET, ..]) => HEADER_LEN,
-            (ContentType::Handshake, _) => return Err(wrong("it changes its keys, which is not supported")),
+            (ContentType::Handshake, _) => return Err(wrong("unsupported TLS post-handshake message, such as KeyUpdate")),
             (ContentType::Alert, [_, alert]) => {
                 return Err(refusal(&self.peer, AlertDescription::from(*alert)));
             }
-            _ => return Err(wrong("a record is neither data nor an alert")),
+            _ => return Err(wrong("unexpected TLS record: neither application data nor an alert")),
         };
         Ok(Some(Opened { data: HEADER_LEN..end, len }))
     }

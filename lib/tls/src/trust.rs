@@ -21,46 +21,46 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 use crate::certificate::Certificate;
 use crate::date;
 use crate::identity::{certificates, revocations};
-use crate::places::{Fault, Files};
+use crate::paths::{Fault, Files};
 
-/// Why a certificate is refused.
+/// Why certificate verification failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Distrust {
+pub enum CertError {
     /// It cannot be understood.
-    #[error("it cannot be understood")]
+    #[error("malformed certificate")]
     Unreadable,
     /// It is over.
-    #[error("it has expired on {}", date(*.ends))]
+    #[error("certificate expired on {}", date(*.ends))]
     Expired {
         /// Its last moment.
         ends: i64,
     },
     /// It has not begun.
-    #[error("it begins to hold on {}; look whether the clock of this node is right", date(*.begins))]
+    #[error("certificate is not valid before {}; check this node's clock", date(*.begins))]
     Early {
         /// Its first moment.
         begins: i64,
     },
     /// Nobody known has signed it.
-    #[error("none of the authorities in {store} has signed it")]
+    #[error("certificate is not signed by any CA in {store}")]
     Foreign {
         /// The trust store.
         store: String,
     },
     /// The authority's own certificate does not hold.
-    #[error("the certificate of its authority has expired on {}, or does not hold yet", date(*.ends))]
+    #[error("CA certificate has expired or is not yet valid (expiry date: {})", date(*.ends))]
     Authority {
         /// Its last moment.
         ends: i64,
     },
     /// It was withdrawn.
-    #[error("its authority has revoked it")]
+    #[error("certificate has been revoked by its CA")]
     Revoked,
     /// The way to its authority is broken: the words of webpki.
-    #[error("the way to its authority cannot be followed ({0})")]
+    #[error("certificate chain validation failed ({0})")]
     Broken(String),
     /// It is somebody else's.
-    #[error("it is for {has}, and not for {wanted}")]
+    #[error("certificate is valid for {has}, not {wanted}")]
     Name {
         /// The names in it.
         has: String,
@@ -69,7 +69,7 @@ pub enum Distrust {
     },
 }
 
-impl Distrust {
+impl CertError {
     /// The alert that rustls sends follows from it.
     fn alert(&self) -> CertificateError {
         match self {
@@ -100,7 +100,7 @@ impl Trust {
         let revoked = files.crl.as_deref().map(revocations).transpose()?.unwrap_or_default();
         if revoked.iter().any(|list| CertificateRevocationList::from_der(list).is_err()) {
             let path = files.crl.as_deref().unwrap_or(Path::new("")).display();
-            return Err(Fault(format!("the list of revoked certificates in {path} cannot be understood")));
+            return Err(Fault(format!("cannot parse the certificate revocation list (CRL) in {path}")));
         }
         if let Some(path) = &files.truststore {
             return Ok(Self { store: path.display().to_string(), trusted: certificates(path)?, revoked });
@@ -115,7 +115,7 @@ impl Trust {
         &self.trusted
     }
 
-    /// Judges the certificate of the host `name`. `between` leads from it to its authority.
+    /// Judges the certificate of the host `name`. `intermediates` leads from it to its authority.
     ///
     /// # Errors
     /// Why it is refused.
@@ -123,59 +123,59 @@ impl Trust {
         &self,
         name: &str,
         leaf: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: i64,
-    ) -> Result<(), Distrust> {
-        let told = Certificate::read(leaf).ok_or(Distrust::Unreadable)?;
-        if now > told.ends {
-            return Err(Distrust::Expired { ends: told.ends });
+    ) -> Result<(), CertError> {
+        let cert = Certificate::read(leaf).ok_or(CertError::Unreadable)?;
+        if now > cert.ends {
+            return Err(CertError::Expired { ends: cert.ends });
         }
-        if now < told.begins {
-            return Err(Distrust::Early { begins: told.begins });
+        if now < cert.begins {
+            return Err(CertError::Early { begins: cert.begins });
         }
-        if std::iter::once(leaf).chain(between).any(|one| self.is_revoked(one)) {
-            return Err(Distrust::Revoked);
+        if std::iter::once(leaf).chain(intermediates).any(|one| self.is_revoked(one)) {
+            return Err(CertError::Revoked);
         }
         if !self.trusted.iter().any(|trusted| trusted.as_ref() == leaf.as_ref()) {
-            self.find_signer(leaf, &told, between, now)?;
+            self.find_signer(leaf, &cert, intermediates, now)?;
         }
-        if !told.is_for(name) {
-            return Err(Distrust::Name {
-                has: told.names.join(", ").escape_debug().to_string(),
+        if !cert.is_for(name) {
+            return Err(CertError::Name {
+                has: cert.names.join(", ").escape_debug().to_string(),
                 wanted: name.to_owned(),
             });
         }
         Ok(())
     }
 
-    fn foreign(&self) -> Distrust {
-        Distrust::Foreign { store: self.store.clone() }
+    fn foreign(&self) -> CertError {
+        CertError::Foreign { store: self.store.clone() }
     }
 
     /// Finds the authority in the trust store that has signed a certificate, itself or through others.
     fn find_signer(
         &self,
         leaf: &CertificateDer<'_>,
-        told: &Certificate,
-        between: &[CertificateDer<'_>],
+        cert: &Certificate,
+        intermediates: &[CertificateDer<'_>],
         now: i64,
-    ) -> Result<(), Distrust> {
+    ) -> Result<(), CertError> {
         let read = self.trusted.iter().filter_map(|der| Some((der, Certificate::read(der)?)));
         let (current, others): (Vec<_>, Vec<_>) =
-            read.filter(|(_, told)| told.is_authority).partition(|(_, told)| told.holds(now));
+            read.filter(|(_, cert)| cert.is_authority).partition(|(_, cert)| cert.holds(now));
         let search = |authorities: &[Authority<'_>]| {
-            if told.is_old {
+            if cert.is_old {
                 self.signer_of_old(leaf, authorities)
             } else {
-                self.chain(leaf, between, authorities, now)
+                self.chain(leaf, intermediates, authorities, now)
             }
         };
         let found = search(&current);
         // One that has expired does not count. It is the reason if nobody else has signed.
-        if matches!(found, Err(Distrust::Foreign { .. }))
+        if matches!(found, Err(CertError::Foreign { .. }))
             && let Some((_, one)) = others.iter().find(|one| search(std::slice::from_ref(one)).is_ok())
         {
-            return Err(Distrust::Authority { ends: one.ends });
+            return Err(CertError::Authority { ends: one.ends });
         }
         found
     }
@@ -184,23 +184,23 @@ impl Trust {
     fn chain(
         &self,
         leaf: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         authorities: &[Authority<'_>],
         now: i64,
-    ) -> Result<(), Distrust> {
-        let leaf = EndEntityCert::try_from(leaf).map_err(|_| Distrust::Unreadable)?;
+    ) -> Result<(), CertError> {
+        let leaf = EndEntityCert::try_from(leaf).map_err(|_| CertError::Unreadable)?;
         let anchors: Vec<TrustAnchor<'_>> =
             authorities.iter().filter_map(|(der, _)| anchor_from_trusted_cert(der).ok()).collect();
         let time = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now.unsigned_abs()));
         let known = algorithms().all;
-        let path = leaf.verify_for_usage(known, &anchors, between, time, AnyUse, None, None);
+        let path = leaf.verify_for_usage(known, &anchors, intermediates, time, AnyUse, None, None);
         path.map(drop).map_err(|e| match e {
             webpki::Error::CertExpired { not_after, .. } => {
-                Distrust::Authority { ends: i64::try_from(not_after.as_secs()).unwrap_or(i64::MAX) }
+                CertError::Authority { ends: i64::try_from(not_after.as_secs()).unwrap_or(i64::MAX) }
             }
             // Another authority may have the same name.
             webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => self.foreign(),
-            other => Distrust::Broken(format!("{other:?}")),
+            other => CertError::Broken(format!("{other:?}")),
         })
     }
 
@@ -209,10 +209,10 @@ impl Trust {
         &self,
         leaf: &CertificateDer<'_>,
         authorities: &[Authority<'_>],
-    ) -> Result<(), Distrust> {
-        let (_, read) = X509Certificate::from_der(leaf).map_err(|_| Distrust::Unreadable)?;
-        let has_signed = |(der, told): &Authority<'_>| {
-            let key = SubjectPublicKeyInfoDer::from(told.key.as_slice());
+    ) -> Result<(), CertError> {
+        let (_, read) = X509Certificate::from_der(leaf).map_err(|_| CertError::Unreadable)?;
+        let has_signed = |(der, cert): &Authority<'_>| {
+            let key = SubjectPublicKeyInfoDer::from(cert.key.as_slice());
             let key = RawPublicKeyEntity::try_from(&key);
             let signature = &read.signature_value.data;
             X509Certificate::from_der(der)
@@ -252,31 +252,31 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
     rustls::crypto::ring::default_provider().signature_verification_algorithms
 }
 
-/// Judges the certificate of one peer during a handshake, and keeps the reason.
+/// Verifies one peer's certificate during a handshake, and records why it was rejected.
 #[derive(Debug)]
-pub(crate) struct Judge {
+pub(crate) struct Verifier {
     pub trust: Trust,
     pub name: String,
-    pub verdict: Mutex<Option<Distrust>>,
+    pub verdict: Mutex<Option<CertError>>,
 }
 
-impl Judge {
+impl Verifier {
     pub fn new(trust: Trust, name: &str) -> Arc<Self> {
         Arc::new(Self { trust, name: name.to_owned(), verdict: Mutex::default() })
     }
 
-    pub fn verdict(&self) -> Option<Distrust> {
+    pub fn verdict(&self) -> Option<CertError> {
         self.verdict.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn decide(
         &self,
         leaf: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        self.trust.judge(&self.name, leaf, between, now).map_err(|why| {
+        self.trust.judge(&self.name, leaf, intermediates, now).map_err(|why| {
             let alert = why.alert();
             *self.verdict.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
             rustls::Error::InvalidCertificate(alert)
@@ -289,8 +289,8 @@ impl Judge {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let told = Certificate::read(leaf).ok_or(CertificateError::BadEncoding)?;
-        let key = SubjectPublicKeyInfoDer::from(told.key);
+        let cert = Certificate::read(leaf).ok_or(CertificateError::BadEncoding)?;
+        let key = SubjectPublicKeyInfoDer::from(cert.key);
         verify_tls13_signature_with_raw_key(message, &key, signed, &algorithms())
     }
 }
@@ -300,16 +300,16 @@ fn never() -> Result<HandshakeSignatureValid, rustls::Error> {
     Err(rustls::PeerIncompatible::Tls12NotOffered.into())
 }
 
-impl ServerCertVerifier for Judge {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.decide(leaf, between, now).map(|()| ServerCertVerified::assertion())
+        self.decide(leaf, intermediates, now).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -335,7 +335,7 @@ impl ServerCertVerifier for Judge {
     }
 }
 
-impl ClientCertVerifier for Judge {
+impl ClientCertVerifier for Verifier {
     /// None: a peer shows the only certificate it has.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
@@ -344,10 +344,10 @@ impl ClientCertVerifier for Judge {
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.decide(leaf, between, now).map(|()| ClientCertVerified::assertion())
+        self.decide(leaf, intermediates, now).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

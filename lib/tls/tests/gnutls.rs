@@ -5,11 +5,11 @@
 mod support;
 
 use bytes::Bytes;
-use palisade_tls::{Handshake, Places, Role, Session, Step};
+use palisade_tls::{Handshake, CertPaths, Role, Session, Step};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use support::{NO_KEYS, Site};
+use support::{NO_KEYS, TestCa};
 
 /// TLS 1.3 alone, with the ciphers that kernels have.
 const PRIORITY: &str = "NORMAL:-VERS-ALL:+VERS-TLS1.3:-CIPHER-ALL";
@@ -28,7 +28,7 @@ impl Drop for Tool {
     }
 }
 
-fn start(site: &Site, program: &str, cipher: &str, args: &[&str]) -> Tool {
+fn start(site: &TestCa, program: &str, cipher: &str, args: &[&str]) -> Tool {
     let priority = format!("{PRIORITY}:+{cipher}");
     let mut command = Command::new(program);
     command
@@ -42,11 +42,11 @@ fn start(site: &Site, program: &str, cipher: &str, args: &[&str]) -> Tool {
 }
 
 /// Only a failure waits so long.
-const LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-fn agree(role: Role, peer: &str, places: &Places, socket: &TcpStream) -> Result<Session, String> {
-    socket.set_read_timeout(Some(LIMIT)).unwrap();
-    let mut handshake = Handshake::with(role, peer, &NO_KEYS, places).map_err(|e| e.text)?;
+fn agree(role: Role, peer: &str, paths: &CertPaths, socket: &TcpStream) -> Result<Session, String> {
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut handshake = Handshake::with(role, peer, &NO_KEYS, paths).map_err(|e| e.text)?;
     match handshake.go_on(socket).map_err(|e| e.text)? {
         Step::Done => handshake.finish().map_err(|e| e.text),
         step => Err(format!("it waits: {step:?}")),
@@ -76,7 +76,7 @@ fn send(session: &mut Session, mut socket: &TcpStream, bytes: &[u8]) {
 
 #[test]
 fn a_server_of_gnutls_takes_the_client() {
-    let site = Site::new();
+    let site = TestCa::new();
     site.node("b", "bob", 0, 9);
     let alice = site.node("a", "alice", 0, 9);
     for cipher in CIPHERS {
@@ -97,7 +97,7 @@ fn a_server_of_gnutls_takes_the_client() {
             cipher,
             &[&args[..], &["--noticket", "--echo", "-p", &port_text]].concat(),
         );
-        let end = std::time::Instant::now() + LIMIT;
+        let end = std::time::Instant::now() + TIMEOUT;
         let socket = loop {
             match TcpStream::connect(("127.0.0.1", port)) {
                 Ok(socket) => break socket,
@@ -113,14 +113,14 @@ fn a_server_of_gnutls_takes_the_client() {
         }
         let other = TcpStream::connect(("127.0.0.1", port)).unwrap();
         let refused = agree(Role::Client, "carol", &alice, &other).unwrap_err();
-        assert!(refused.contains("it is for bob, and not for carol"), "{refused}");
+        assert!(refused.contains("certificate is valid for bob, not carol"), "{refused}");
         drop(tool);
     }
 }
 
 #[test]
 fn a_client_of_gnutls_is_taken_if_it_has_a_certificate() {
-    let site = Site::new();
+    let site = TestCa::new();
     let alice = site.node("a", "alice", 0, 9);
     site.node("b", "bob", 0, 9);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -143,5 +143,5 @@ fn a_client_of_gnutls_is_taken_if_it_has_a_certificate() {
     let _nobody = start(&site, "gnutls-cli", CIPHERS[0], &common);
     let socket = listener.accept().unwrap().0;
     let refused = agree(Role::Server, "bob", &alice, &socket).unwrap_err();
-    assert!(refused.contains("bob shows no certificate"), "{refused}");
+    assert!(refused.contains("bob presented no certificate"), "{refused}");
 }

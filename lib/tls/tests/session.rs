@@ -6,17 +6,17 @@ mod support;
 
 use bytes::Bytes;
 use palisade_tls::identity::Identity;
-use palisade_tls::trust::{Distrust, Trust};
-use palisade_tls::{Failure, Handshake, Keys, Places, Role, Session, Step, now};
+use palisade_tls::trust::{CertError, Trust};
+use palisade_tls::{Failure, Handshake, Keys, CertPaths, Role, Session, Step, now};
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
-use support::{DAY, NO_KEYS, Site, tool};
+use support::{DAY, NO_KEYS, TestCa, tool};
 
 type Ended = Result<Session, Failure>;
 
-fn begin(role: Role, peer: &str, places: &Places) -> Result<Handshake, Failure> {
-    Handshake::with(role, peer, &NO_KEYS, places)
+fn begin(role: Role, peer: &str, paths: &CertPaths) -> Result<Handshake, Failure> {
+    Handshake::with(role, peer, &NO_KEYS, paths)
 }
 
 /// A socket that gives one byte at a time, and takes few: records are cut everywhere.
@@ -40,7 +40,7 @@ impl Write for Slow<'_> {
 }
 
 /// Alice opens a connection to bob. Each has the name of the other in its configuration.
-fn meet(alice: &Places, bob: &Places) -> (Ended, Ended) {
+fn meet(alice: &CertPaths, bob: &CertPaths) -> (Ended, Ended) {
     let (one, two) = UnixStream::pair().unwrap();
     one.set_nonblocking(true).unwrap();
     two.set_nonblocking(true).unwrap();
@@ -87,7 +87,7 @@ fn why(ended: Ended) -> String {
 
 #[test]
 fn what_is_sent_arrives_whole_in_both_directions() {
-    let site = Site::new();
+    let site = TestCa::new();
     let (alice, bob) = meet(&site.node("a", "alice", 0, 9), &site.node("b", "Bob", 0, 9));
     let (mut alice, mut bob) = (alice.unwrap(), bob.unwrap());
     let sent: Vec<Bytes> = [0, 1, 700, 16_384, 16_385, 100_000, 3]
@@ -111,47 +111,47 @@ fn what_is_sent_arrives_whole_in_both_directions() {
     let mut line = bob.sealer.seal(&[Bytes::from_static(b"back")]).unwrap().concat();
     line[7] ^= 1;
     let changed = alice.opener.open(&mut line).unwrap_err();
-    assert!(changed.text.contains("bob: a record was changed on its way"), "{changed}");
+    assert!(changed.text.contains("bob: TLS record failed authentication"), "{changed}");
 }
 
 /// Both sides say why, in one sentence.
 #[test]
 fn who_has_no_good_certificate_is_refused() {
-    let site = Site::new();
+    let site = TestCa::new();
     let bob = site.node("b", "bob", 0, 9);
     let cases = [
         (
             site.node("old", "alice", 30, 9),
-            "refused: it has expired on",
-            "it has expired, by the clock there",
+            "alice: certificate expired on",
+            "certificate has expired according to the peer's clock",
         ),
-        (site.node("new", "alice", -5, 9), "begins to hold on", "refuses the certificate of this node"),
-        (site.node("other", "carol", 0, 9), "it is for carol, and not for alice", "not for this node's name"),
+        (site.node("new", "alice", -5, 9), "is not valid before", "rejected this node's certificate"),
+        (site.node("other", "carol", 0, 9), "is valid for carol, not alice", "hostname mismatch"),
     ];
     for (alice, here, there) in cases {
         let (client, server) = meet(&alice, &bob);
         let (client, server) = (why(client), why(server));
-        assert!(server.contains("the certificate of alice is refused") && server.contains(here), "{server}");
+        assert!(server.contains("rejected the certificate of alice") && server.contains(here), "{server}");
         assert!(client.contains(there), "{client}");
     }
-    let other = Site::new();
+    let other = TestCa::new();
     let mut stranger = other.node("a", "alice", 0, 9);
     stranger.client.truststore = bob.client.truststore.clone();
     let (client, server) = meet(&stranger, &bob);
     let (client, server) = (why(client), why(server));
-    assert!(server.contains("none of the authorities in") && server.contains("ca.crt"), "{server}");
-    assert!(client.contains("its authority is not known there"), "{client}");
+    assert!(server.contains("not signed by any CA in") && server.contains("ca.crt"), "{server}");
+    assert!(client.contains("this node's certificate: unknown CA"), "{client}");
     // As a server it is refused in the same way.
     let alice = site.node("a", "alice", 0, 9);
     let (client, server) = meet(&alice, &site.node("old", "bob", 30, 9));
-    assert!(why(client).contains("the certificate of bob is refused: it has expired"));
-    assert!(why(server).contains("alice refuses the certificate of this node: it has expired"));
+    assert!(why(client).contains("rejected the certificate of bob: certificate expired"));
+    assert!(why(server).contains("alice rejected this node's certificate: certificate has expired"));
 }
 
 /// What `tlshd` takes is taken.
 #[test]
 fn certificates_as_people_make_them_are_taken() {
-    let site = Site::new();
+    let site = TestCa::new();
     let folder = site.folder.path();
     let bob = site.node("b", "bob", 0, 9);
     let openssl = |line: &str| tool(folder, "openssl", &line.split(' ').collect::<Vec<_>>());
@@ -174,13 +174,13 @@ fn certificates_as_people_make_them_are_taken() {
     fs::write(folder.join("chain.crt"), chain).unwrap();
     fs::write(folder.join("key.crlf"), read("v1.key").replace('\n', "\r\n")).unwrap();
     fs::write(folder.join("all.crt"), ["ca.crt", "old-ca.crt", "own.crt"].map(read).concat()).unwrap();
-    let bob = site.places(
+    let bob = site.paths(
         bob.client.certificate.as_ref().and_then(|p| p.file_name()?.to_str()).unwrap(),
         "b.key",
         "all.crt",
     );
     for (certificate, key) in [("v1.crt", "v1.key"), ("own.crt", "own.key"), ("chain.crt", "key.crlf")] {
-        let alice = site.places(certificate, key, "ca.crt");
+        let alice = site.paths(certificate, key, "ca.crt");
         let (client, server) = meet(&alice, &bob);
         assert!(client.is_ok() && server.is_ok(), "{certificate}: {client:?} {server:?}");
         // The other way round as well: bob opens the connection.
@@ -195,19 +195,19 @@ fn certificates_as_people_make_them_are_taken() {
     openssl(
         "x509 -req -sha1 -in v1.csr -CA old-ca.crt -CAkey old-ca.key -CAcreateserial -out sha1.crt -days 9",
     );
-    let (_, server) = meet(&site.places("sha1.crt", "v1.key", "ca.crt"), &bob);
-    assert!(why(server).contains("none of the authorities"), "a signature that can be forged");
+    let (_, server) = meet(&site.paths("sha1.crt", "v1.key", "ca.crt"), &bob);
+    assert!(why(server).contains("not signed by any CA"), "a signature that can be forged");
     // A certificate that is trusted itself does not sign others, unless it is one of an authority.
     openssl("x509 -req -in v1.csr -CA own.crt -CAkey own.key -CAcreateserial -out foreign.crt -days 9");
     openssl("x509 -req -in v1.csr -CA one.crt -CAkey v1.key -CAcreateserial -out below.crt -days 9");
-    let strict = site.places("b.crt", "b.key", "one.crt");
-    let (_, server) = meet(&site.places("below.crt", "v1.key", "ca.crt"), &strict);
-    assert!(why(server).contains("none of the authorities"), "a node makes itself an authority");
+    let strict = site.paths("b.crt", "b.key", "one.crt");
+    let (_, server) = meet(&site.paths("below.crt", "v1.key", "ca.crt"), &strict);
+    assert!(why(server).contains("not signed by any CA"), "a node makes itself an authority");
 }
 
 #[test]
 fn a_revoked_certificate_is_refused() {
-    let site = Site::new();
+    let site = TestCa::new();
     let folder = site.folder.path();
     let openssl = |line: &str| tool(folder, "openssl", &line.split(' ').collect::<Vec<_>>());
     fs::write(site.path("ca.key"), &site.pair.key).unwrap();
@@ -226,14 +226,14 @@ fn a_revoked_certificate_is_refused() {
     openssl(&format!("ca {by} -revoke a.crt"));
     openssl(&format!("ca {by} -gencrl -out crl"));
     let (client, server) = meet(&alice, &bob);
-    assert!(why(server).contains("its authority has revoked it"));
-    assert!(why(client).contains("it was revoked"));
+    assert!(why(server).contains("has been revoked by its CA"));
+    assert!(why(client).contains("this node's certificate: certificate has been revoked"));
 }
 
 /// An authority gets a new certificate for its old key, and both are in the trust store for a while.
 #[test]
 fn an_authority_that_was_renewed_counts() {
-    let site = Site::new();
+    let site = TestCa::new();
     let folder = site.folder.path();
     let openssl = |line: &str| tool(folder, "openssl", &line.split(' ').collect::<Vec<_>>());
     openssl("req -x509 -newkey rsa:2048 -nodes -keyout our.key -out old.crt -subj /CN=our -days 9");
@@ -248,82 +248,82 @@ fn an_authority_that_was_renewed_counts() {
     fs::write(folder.join("both.crt"), ["old.crt", "new.crt"].map(read).concat()).unwrap();
     for certificate in ["v3.crt", "v1.crt"] {
         let judge = |store: &str| {
-            let places = site.places(certificate, "a.key", store);
-            let own = Identity::read(&places.client, &places.path, &NO_KEYS).unwrap();
-            Trust::read(&places.client).unwrap().judge("alice", &own.chain[0], &[], now() + 30 * DAY)
+            let paths = site.paths(certificate, "a.key", store);
+            let own = Identity::read(&paths.client, &paths.path, &NO_KEYS).unwrap();
+            Trust::read(&paths.client).unwrap().judge("alice", &own.chain[0], &[], now() + 30 * DAY)
         };
         assert_eq!(judge("both.crt"), Ok(()), "{certificate}");
-        assert!(matches!(judge("old.crt"), Err(Distrust::Authority { .. })), "{certificate}");
+        assert!(matches!(judge("old.crt"), Err(CertError::Authority { .. })), "{certificate}");
     }
 }
 
 #[test]
 fn a_key_of_the_kernel_takes_the_place_of_its_file() {
-    let site = Site::new();
-    let places = site.node("a", "alice", 0, 9);
+    let site = TestCa::new();
+    let paths = site.node("a", "alice", 0, 9);
     let named = || Some("palisade-test-none".to_owned());
     for (keys, missing) in [
         (Keys { private_key: named(), ..NO_KEYS }, "user"),
         (Keys { certificate: named(), ..NO_KEYS }, "user"),
         (Keys { keyring: named(), certificate: named(), ..NO_KEYS }, "keyring"),
     ] {
-        let fault = Identity::read(&places.client, &places.path, &keys).unwrap_err().to_string();
+        let fault = Identity::read(&paths.client, &paths.path, &keys).unwrap_err().to_string();
         assert!(fault.contains(&format!("no key 'palisade-test-none' of type '{missing}'")), "{fault}");
     }
 }
 
 #[test]
 fn a_file_of_no_use_is_named_with_what_to_do() {
-    let site = Site::new();
+    let site = TestCa::new();
     let folder = site.folder.path();
     site.node("a", "alice", 0, 9);
     site.node("b", "bob", 0, 9);
     tool(folder, "openssl", &["pkey", "-in", "a.key", "-aes256", "-passout", "pass:x", "-out", "locked.key"]);
     fs::write(folder.join("empty"), "").unwrap();
     for (certificate, key, store, words) in [
-        ("a.crt", "b.key", "ca.crt", &["b.key does not belong to the certificate in", "a.crt"][..]),
+        ("a.crt", "b.key", "ca.crt", &["b.key does not match the certificate in", "a.crt"][..]),
         ("a.crt", "locked.key", "ca.crt", &["locked.key is encrypted", "openssl pkey"]),
-        ("a.crt", "none", "ca.crt", &["none cannot be read: No such file"]),
-        ("a.crt", "a.crt", "ca.crt", &["a.crt has no private key in PEM form"]),
-        ("a.key", "a.key", "ca.crt", &["a.key has no certificate in PEM form"]),
-        ("a.crt", "a.key", "empty", &["empty has no certificate"]),
+        ("a.crt", "none", "ca.crt", &["cannot read ", "/none: No such file"]),
+        ("a.crt", "a.crt", "ca.crt", &["a.crt contains no PEM private key"]),
+        ("a.key", "a.key", "ca.crt", &["a.key contains no PEM certificate"]),
+        ("a.crt", "a.key", "empty", &["empty contains no PEM certificate"]),
     ] {
-        let failure = begin(Role::Client, "bob", &site.places(certificate, key, store)).unwrap_err().text;
+        let failure = begin(Role::Client, "bob", &site.paths(certificate, key, store)).unwrap_err().text;
         assert!(words.iter().all(|word| failure.contains(word)), "{failure}");
     }
-    let mut places = site.places("a.crt", "a.key", "ca.crt");
-    places.server.private_key = None;
-    let failure = begin(Role::Server, "bob", &places).unwrap_err().text;
+    let mut paths = site.paths("a.crt", "a.key", "ca.crt");
+    paths.server.private_key = None;
+    let failure = begin(Role::Server, "bob", &paths).unwrap_err().text;
     assert!(
-        failure.contains("config does not name the private key") && failure.contains("x509.private_key=")
+        failure.contains("config does not specify the private key") && failure.contains("x509.private_key=")
     );
-    places.client.crl = Some(site.path("a.crt"));
-    let failure = begin(Role::Client, "bob", &places).unwrap_err().text;
-    assert!(failure.contains("a.crt has no list of revoked certificates"), "{failure}");
+    paths.client.crl = Some(site.path("a.crt"));
+    let failure = begin(Role::Client, "bob", &paths).unwrap_err().text;
+    assert!(failure.contains("a.crt contains no PEM certificate revocation list"), "{failure}");
 }
 
 /// A peer without `tls yes` begins with a packet of DRBD.
 #[test]
 fn a_peer_without_tls_is_told_from_one_that_is_gone() {
-    let site = Site::new();
-    let places = site.node("a", "alice", 0, 9);
+    let site = TestCa::new();
+    let paths = site.node("a", "alice", 0, 9);
     for (first, text) in [
-        (&b"\x86\x20\xec\x20\0\0\0\x10\0\xfe"[..], "bob does not encrypt the connection"),
+        (&b"\x86\x20\xec\x20\0\0\0\x10\0\xfe"[..], "bob is not using TLS"),
         (b"\x83\x74\x02\x67\0\x0e\0\0", "set 'tls yes' on both nodes"),
-        (b"", "it closed the connection"),
-        (b"\x16\x03\x03\xff\xff", "does not encrypt"),
-        (b"\x16\x03\x03\0\0", "does not encrypt"),
+        (b"", "connection closed by peer"),
+        (b"\x16\x03\x03\xff\xff", "is not using TLS"),
+        (b"\x16\x03\x03\0\0", "is not using TLS"),
         (b"\x15\x03\x03\x00\x02\x02\x28", "HandshakeFailure"),
-        (b"\x16\x03\x03\x00\x04aaaa", "has failed"),
+        (b"\x16\x03\x03\x00\x04aaaa", "handshake with bob failed"),
     ] {
         for role in [Role::Client, Role::Server] {
             let (one, mut two) = UnixStream::pair().unwrap();
             two.write_all(first).unwrap();
             two.shutdown(std::net::Shutdown::Write).unwrap();
-            let failure = begin(role, "bob", &places).unwrap().go_on(&one).unwrap_err();
+            let failure = begin(role, "bob", &paths).unwrap().go_on(&one).unwrap_err();
             assert!(failure.text.contains(text), "{failure}");
             assert_eq!(failure.is_passing, first.is_empty());
-            if failure.text.contains("does not encrypt") {
+            if failure.text.contains("is not using TLS") {
                 let mut told = [0; 2];
                 two.read_exact(&mut told).unwrap();
                 let kind = if role == Role::Client { 22 } else { 21 };
@@ -337,9 +337,9 @@ fn a_peer_without_tls_is_told_from_one_that_is_gone() {
 fn the_check_finds_what_others_would_refuse() {
     use palisade_tls::check::look_at;
     use std::os::unix::fs::PermissionsExt;
-    let site = Site::new();
-    let look = |places: &Places, at: i64| {
-        let found = look_at(places, "alice", &NO_KEYS, at).troubles;
+    let site = TestCa::new();
+    let look = |paths: &CertPaths, at: i64| {
+        let found = look_at(paths, "alice", &NO_KEYS, at).troubles;
         found.into_iter().map(|t| (t.is_error, t.text)).collect::<Vec<_>>()
     };
     let alice = site.node("a", "alice", 0, 200);
@@ -348,8 +348,8 @@ fn the_check_finds_what_others_would_refuse() {
     assert_eq!(look(&alice, now()), []);
     for (after, is_error, text) in [
         (180, false, "expires on"),
-        (201, true, "it has expired on"),
-        (-3, true, "look whether the clock of this node is right"),
+        (201, true, "certificate expired on"),
+        (-3, true, "check this node's clock"),
     ] {
         let found = look(&alice, now() + after * DAY);
         assert!(
@@ -367,7 +367,7 @@ fn the_check_finds_what_others_would_refuse() {
     assert!(matches!(&look(&alice, now())[..], [(false, told)] if told.contains("a.key has mode 0644")));
     let found = look(&site.node("b", "bob", 0, 200), now());
     assert!(
-        found.iter().any(|(error, told)| *error && told.contains("it is for bob, and not for alice")),
+        found.iter().any(|(error, told)| *error && told.contains("is valid for bob, not alice")),
         "{found:?}"
     );
 }

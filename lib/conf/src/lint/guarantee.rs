@@ -1,20 +1,20 @@
 //! Whether a resource's options allow the guarantee (`docs/guarantee.md`). The engine asks the same of a running resource.
 
 use super::Lint;
-use super::resources::Seen;
+use super::resources::ExpandedResource;
 use super::rules;
 
-pub(super) fn check(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+pub(super) fn check(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     if seen.body.hosts.len() < 2 {
         return;
     }
     if let Some((option, help)) = obstacle(seen) {
-        seen.add(lint, rules::NO_GUARANTEE, option, "its options rule out the guarantee", help);
+        seen.add(lint, rules::NO_GUARANTEE, option, "the guarantee does not apply with these options", help);
     }
 }
 
 /// The first option that is in the way, and what to change.
-fn obstacle(seen: &Seen<'_>) -> Option<(&'static str, &'static str)> {
+fn obstacle(seen: &ExpandedResource<'_>) -> Option<(&'static str, &'static str)> {
     let options = &seen.body.options;
     let net = |option, values| seen.net_is(option, values).is_some();
     let pair = seen.body.hosts.len() == 2 && seen.volumes().all(|(_, volume)| !volume.is_diskless());
@@ -25,7 +25,7 @@ fn obstacle(seen: &Seen<'_>) -> Option<(&'static str, &'static str)> {
     };
     let protection = match pair {
         true => {
-            "add a third node and set 'quorum majority;', or set 'fencing resource-and-stonith;' without a quorum"
+            "add a third node and set 'quorum majority;', or set 'fencing resource-and-stonith;' with quorum off"
         }
         false => "set 'quorum majority;' in 'options'",
     };
@@ -36,7 +36,7 @@ fn obstacle(seen: &Seen<'_>) -> Option<(&'static str, &'static str)> {
         (
             net("allow-two-primaries", &["yes"]),
             "allow-two-primaries",
-            "allow two primaries only while they are needed",
+            "enable 'allow-two-primaries' only while it is needed",
         ),
         (!protected, "quorum", protection),
         (redundancy, "quorum-minimum-redundancy", "remove 'quorum-minimum-redundancy'"),

@@ -19,7 +19,7 @@ use std::ops::Range;
 
 pub use facts::{Facts, FileFact, NoFacts, TlsFact};
 pub use rules::{RULES, Rule, Severity};
-use tree::{Place, Statement, Tree, Word};
+use tree::{Span, Statement, Tree, Word};
 
 use crate::error::Loc;
 use crate::{BUNDLED_ENGINE, Config, LoadOptions, Source};
@@ -96,15 +96,15 @@ struct Finding {
     rule: &'static Rule,
     message: String,
     help: String,
-    place: Option<Place>,
+    place: Option<Span>,
 }
 
 impl Finding {
-    fn new(rule: &'static Rule, place: &Place, message: String) -> Self {
+    fn new(rule: &'static Rule, place: &Span, message: String) -> Self {
         Self { rule, message, help: String::new(), place: Some(place.clone()) }
     }
 
-    fn anywhere(rule: &'static Rule, place: Option<&Place>, message: String) -> Self {
+    fn anywhere(rule: &'static Rule, place: Option<&Span>, message: String) -> Self {
         Self { rule, message, help: String::new(), place: place.cloned() }
     }
 
@@ -115,7 +115,7 @@ impl Finding {
 
 /// A correction in memory.
 struct Edit {
-    place: Place,
+    place: Span,
     text: String,
 }
 
@@ -131,7 +131,7 @@ impl Edit {
             return Self { place, text: String::new() };
         };
         let bytes = place.bytes.start..last.place.bytes.end;
-        Self { place: Place { bytes, ..place }, text: "skip".to_owned() }
+        Self { place: Span { bytes, ..place }, text: "skip".to_owned() }
     }
 }
 
@@ -153,21 +153,21 @@ impl Lint<'_> {
     }
 
     /// The word or mark at these columns of a line. None if it stands elsewhere: the parser saw the line corrected.
-    fn token(&self, loc: &Loc, columns: &Range<usize>, text: &str) -> Option<Place> {
+    fn token(&self, loc: &Loc, columns: &Range<usize>, text: &str) -> Option<Span> {
         let file = self.file(loc)?;
         let start = self.line(file, loc.line())?.start;
         let bytes = start + columns.start..start + columns.end;
         let there = self.tree.files.get(file)?.text.get(bytes.clone())?;
         let unquoted = there.strip_prefix(b"\"").unwrap_or(there);
         let is_there = !text.is_empty() && unquoted.starts_with(text.as_bytes());
-        is_there.then_some(Place { file, bytes, line: loc.line() })
+        is_there.then_some(Span { file, bytes, line: loc.line() })
     }
 
     /// The word in a line that is most likely meant.
-    fn at(&self, loc: &Loc, needle: &str) -> Option<Place> {
+    fn at(&self, loc: &Loc, needle: &str) -> Option<Span> {
         let file = self.file(loc)?;
-        let mut first: Option<Place> = None;
-        let mut exact: Option<Place> = None;
+        let mut first: Option<Span> = None;
+        let mut exact: Option<Span> = None;
         let mut look = |statement: &Statement| {
             for word in statement.words.iter().filter(|word| word.place.line == loc.line()) {
                 first.get_or_insert_with(|| word.place.clone());
@@ -181,7 +181,7 @@ impl Lint<'_> {
             let bytes = self.line(file, loc.line())?;
             let content = self.tree.files.get(file)?.text.get(bytes.clone())?;
             let indent = content.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
-            Some(Place { file, bytes: bytes.start + indent..bytes.end, line: loc.line() })
+            Some(Span { file, bytes: bytes.start + indent..bytes.end, line: loc.line() })
         })
     }
 
@@ -221,7 +221,7 @@ fn line_starts(text: &str) -> Vec<usize> {
     std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect()
 }
 
-fn spot(tree: &Tree, texts: &[String], line_starts: &[Vec<usize>], place: Place) -> Option<Spot> {
+fn spot(tree: &Tree, texts: &[String], line_starts: &[Vec<usize>], place: Span) -> Option<Spot> {
     let starts = line_starts.get(place.file)?;
     let line = starts.partition_point(|start| *start <= place.bytes.start);
     let before = texts.get(place.file)?.get(*starts.get(line.checked_sub(1)?)?..place.bytes.start)?;

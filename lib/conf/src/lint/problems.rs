@@ -146,16 +146,16 @@ fn help(problem: &Problem) -> String {
             let OptionError::NotValid { words } = reason else {
                 return match options::table().iter().find(|spec| spec.name == option).map(|spec| spec.kind) {
                     Some(options::Kind::Number { min, max, .. }) => {
-                        format!("give a number from {min} to {max}")
+                        format!("use a number from {min} to {max}")
                     }
-                    Some(options::Kind::Bool { .. }) => "write 'yes' or 'no'".to_owned(),
+                    Some(options::Kind::Bool { .. }) => "use 'yes' or 'no'".to_owned(),
                     _ => String::new(),
                 };
             };
             match options::closest(&value.to_string(), words.iter().copied()) {
                 Some(word) => format!("did you mean '{word}'?"),
                 None if words.is_empty() => String::new(),
-                None => format!("one of: {}", words.join(", ")),
+                None => format!("expected one of: {}", words.join(", ")),
             }
         }
         Problem::Conflict { what, first, .. } => {
@@ -163,14 +163,14 @@ fn help(problem: &Problem) -> String {
         }
         Problem::AddressConflict { other, other_at, .. } => {
             format!(
-                "give each connection a port of its own; the other one is of resource '{other}' at {other_at}"
+                "use a separate port for each connection; this one is also used by resource '{other}' at {other_at}"
             )
         }
         Problem::AddressNotLocal { host, .. } => {
             format!("correct the address of '{host}', or bring up the interface that has it")
         }
         Problem::MissingFile { .. } | Problem::CannotOpen { .. } => {
-            "correct the name, or create the file".to_owned()
+            "correct the path, or create the file".to_owned()
         }
         _ => String::new(),
     }

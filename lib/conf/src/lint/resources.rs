@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::rules::{self, Rule};
-use super::tree::Place;
+use super::tree::Span;
 use super::{Finding, Lint};
 use crate::check::resync_after;
 use crate::model::{Body, Config, Host, HostKind, Resource, Volume};
 use crate::options::engine::{Setting, done_without, refused};
 use crate::options::{Class, Kind, OptionList};
 
-/// A resource with everything inherited.
-pub(super) struct Seen<'a> {
+/// A resource with its inherited settings expanded.
+pub(super) struct ExpandedResource<'a> {
     pub resource: &'a Resource,
     pub body: Body,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> ExpandedResource<'a> {
     pub fn all(config: &'a Config) -> impl Iterator<Item = Self> {
         let resources = config.resources.iter();
         resources.filter_map(|resource| Some(Self { resource, body: resource.expanded().ok()? }))
@@ -46,11 +46,11 @@ impl<'a> Seen<'a> {
     }
 
     /// The place of a setting, else of the resource.
-    pub fn place(&self, lint: &Lint<'_>, option: &str) -> Option<Place> {
+    pub fn place(&self, lint: &Lint<'_>, option: &str) -> Option<Span> {
         let statement = lint.tree.setting(&self.resource.name, option);
         let statement = statement.or_else(|| lint.tree.resource(&self.resource.name))?;
         let (first, last) = (statement.words.first()?, statement.words.last()?);
-        Some(Place { bytes: first.place.bytes.start..last.place.bytes.end, ..first.place.clone() })
+        Some(Span { bytes: first.place.bytes.start..last.place.bytes.end, ..first.place.clone() })
     }
 
     pub fn add(&self, lint: &mut Lint<'_>, rule: &'static Rule, option: &str, message: &str, help: &str) {
@@ -73,7 +73,7 @@ impl<'a> Seen<'a> {
     }
 }
 
-type Check = fn(&Seen<'_>, &mut Lint<'_>);
+type Check = fn(&ExpandedResource<'_>, &mut Lint<'_>);
 
 const CHECKS: &[Check] = &[
     dual_primary,
@@ -97,7 +97,7 @@ const CHECKS: &[Check] = &[
 ];
 
 pub(super) fn check(config: &Config, lint: &mut Lint<'_>) {
-    for seen in Seen::all(config) {
+    for seen in ExpandedResource::all(config) {
         for check in CHECKS {
             check(&seen, lint);
         }
@@ -105,12 +105,13 @@ pub(super) fn check(config: &Config, lint: &mut Lint<'_>) {
     resync_loops(config, lint);
 }
 
-fn dual_primary(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn dual_primary(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     if seen.net_is("allow-two-primaries", &["yes"]).is_none() {
         return;
     }
     if seen.net_is("fencing", &["resource-and-stonith"]).is_none() {
-        let help = "set 'fencing resource-and-stonith;' in 'net', give a fence-peer handler, and have the cluster fence nodes";
+        let help = "set 'fencing resource-and-stonith;' in 'net', configure a fence-peer handler, and enable \
+            STONITH in the cluster";
         let message = "two primaries are allowed without 'fencing resource-and-stonith'".to_owned();
         seen.add(lint, rules::DUAL_PRIMARY_FENCING, "allow-two-primaries", &message, help);
     }
@@ -120,12 +121,12 @@ fn dual_primary(seen: &Seen<'_>, lint: &mut Lint<'_>) {
     }
     let quorum = seen.body.options.value("quorum").unwrap_or("off");
     if quorum == "off" && seen.body.hosts.len() > 2 {
-        let message = "two primaries are allowed on three nodes or more, and quorum is off".to_owned();
+        let message = "two primaries are allowed with three or more nodes, but quorum is off".to_owned();
         let help = "set 'quorum majority;' in 'options'";
         seen.add(lint, rules::DUAL_PRIMARY_QUORUM, "allow-two-primaries", &message, help);
     }
     if let Some(value) = seen.net_is("after-sb-2pri", &["violently-as0p"]) {
-        let message = format!("'after-sb-2pri {value}' gives up the writes of a running primary");
+        let message = format!("'after-sb-2pri {value}' discards the writes of a running Primary");
         let help = "set 'after-sb-2pri disconnect;' and let fencing prevent the split brain";
         seen.add(lint, rules::DUAL_PRIMARY_SPLIT_BRAIN, "after-sb-2pri", &message, help);
     }
@@ -136,16 +137,16 @@ fn leaves_constraint(handler: &str) -> bool {
     handler.contains("crm-fence-peer")
 }
 
-fn fencing(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn fencing(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     let handler = seen.fence_handler();
     match (seen.fencing(), handler) {
         (Some(policy), None) => {
-            let message = format!("'fencing {policy}' is set and there is no fence-peer handler");
-            let help = "set 'fence-peer' in 'handlers', with crm-fence-peer.9.sh under Pacemaker";
+            let message = format!("'fencing {policy}' is set, but there is no fence-peer handler");
+            let help = "set 'fence-peer' in 'handlers'; under Pacemaker, use crm-fence-peer.9.sh";
             seen.add(lint, rules::FENCING_WITHOUT_HANDLER, "fencing", &message, help);
         }
         (None, Some(_)) => {
-            let message = "a fence-peer handler is set, and fencing is dont-care".to_owned();
+            let message = "a fence-peer handler is set, but fencing is dont-care".to_owned();
             let help = "set 'fencing resource-only;' or 'resource-and-stonith' in 'net'";
             seen.add(lint, rules::HANDLER_WITHOUT_FENCING, "fence-peer", &message, help);
         }
@@ -155,7 +156,7 @@ fn fencing(seen: &Seen<'_>, lint: &mut Lint<'_>) {
         seen.body.handlers.value(name).is_some_and(|handler| handler.contains("crm-unfence-peer"))
     });
     if handler.is_some_and(leaves_constraint) && !unfences {
-        let message = "the fence-peer handler leaves a constraint, and no handler removes it".to_owned();
+        let message = "the fence-peer handler creates a constraint that no handler removes".to_owned();
         let help = "set 'unfence-peer' in 'handlers' to crm-unfence-peer.9.sh";
         seen.add(lint, rules::FENCING_WITHOUT_UNFENCE, "fence-peer", &message, help);
     }
@@ -163,19 +164,19 @@ fn fencing(seen: &Seen<'_>, lint: &mut Lint<'_>) {
         && handler.is_some_and(leaves_constraint)
         && lint.facts.cluster_links() == Some(1)
     {
-        let message = "the handler reaches the cluster over the only link Corosync has".to_owned();
-        let help = "give Corosync a second link that shares nothing with the replication";
+        let message = "the fence-peer handler depends on Corosync, which has only one link".to_owned();
+        let help = "add a second Corosync link that is independent of the replication network";
         seen.add(lint, rules::SINGLE_LINK_FENCING, "fencing", &message, help);
     }
 }
 
-fn quorum(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn quorum(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     let options = &seen.body.options;
     let quorum = options.value("quorum").unwrap_or("off");
     if quorum == "off" {
         for option in ["on-no-quorum", "quorum-minimum-redundancy"] {
             if options.value(option).is_some_and(|value| value != "off") {
-                let message = format!("'{option}' is set, and quorum is off");
+                let message = format!("'{option}' is set, but quorum is off");
                 seen.add(
                     lint,
                     rules::QUORUM_OFF,
@@ -186,8 +187,8 @@ fn quorum(seen: &Seen<'_>, lint: &mut Lint<'_>) {
             }
         }
     } else if seen.body.hosts.len() == 2 && matches!(quorum, "majority" | "all" | "2") {
-        let message = format!("'quorum {quorum}' of two nodes is lost with either of them");
-        let help = "add a third node without disk as tiebreaker ('disk none;'), or use fencing instead";
+        let message = format!("with 'quorum {quorum}' and two nodes, quorum is lost when either node fails");
+        let help = "add a diskless third node as a tiebreaker ('disk none;'), or use fencing instead";
         seen.add(lint, rules::QUORUM_TWO_NODES, "quorum", &message, help);
     }
 }
@@ -199,7 +200,7 @@ fn number(list: &OptionList, name: &str) -> Option<u64> {
     }
 }
 
-fn waiting_times(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn waiting_times(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     // Zero waits for ever.
     let time = |name| number(&seen.body.startup, name).filter(|time| *time > 0);
     for (shorter, longer) in
@@ -215,7 +216,7 @@ fn waiting_times(seen: &Seen<'_>, lint: &mut Lint<'_>) {
     }
 }
 
-fn network_timeouts(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn network_timeouts(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     const DEFAULT_TIMEOUT: u64 = 60;
     const DEFAULT_INTERVAL: u64 = 10;
     for net in seen.nets() {
@@ -225,24 +226,25 @@ fn network_timeouts(seen: &Seen<'_>, lint: &mut Lint<'_>) {
             if timeout >= seconds * 10 {
                 let set = if net.value("timeout").is_some() { "timeout" } else { interval };
                 let message = format!(
-                    "timeout {timeout} (tenths of a second) is not below {interval} {seconds} (seconds)"
+                    "timeout {timeout} (tenths of a second) is not shorter than {interval} {seconds} (seconds)"
                 );
-                let help = format!("set 'timeout' below {}, or '{interval}' higher", seconds * 10);
+                let help = format!("set 'timeout' below {}, or increase '{interval}'", seconds * 10);
                 seen.add(lint, rules::TIMEOUT_ORDER, set, &message, &help);
             }
         }
     }
 }
 
-fn integrity(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn integrity(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     if seen.net_has("data-integrity-alg") {
-        let message = "'data-integrity-alg' is on".to_owned();
-        let help = "use it for a test of some days, then remove it; 'verify-alg' and a weekly verify find damage too";
+        let message = "'data-integrity-alg' is enabled".to_owned();
+        let help = "enable it for a few days of testing only; 'verify-alg' with a weekly verify also detects \
+            corruption";
         seen.add(lint, rules::INTEGRITY_LEFT_ON, "data-integrity-alg", &message, help);
     }
 }
 
-fn split_brain(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn split_brain(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     for (option, bad) in [
         (
             "after-sb-0pri",
@@ -259,10 +261,10 @@ fn split_brain(seen: &Seen<'_>, lint: &mut Lint<'_>) {
         ("rr-conflict", &["violently"]),
     ] {
         if let Some(value) = seen.net_is(option, bad) {
-            let message = format!("'{option} {value}' discards changes without asking");
+            let message = format!("'{option} {value}' discards changes without confirmation");
             let help = match option {
                 "after-sb-0pri" => {
-                    "use 'discard-zero-changes', which only decides when there is nothing to lose"
+                    "use 'discard-zero-changes', which only resolves a split brain when no data would be lost"
                 }
                 "after-sb-1pri" => "use 'consensus' or 'disconnect'",
                 _ => "use 'disconnect'",
@@ -272,7 +274,7 @@ fn split_brain(seen: &Seen<'_>, lint: &mut Lint<'_>) {
     }
 }
 
-fn secrets(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn secrets(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     for net in seen.nets() {
         let has = |name| net.value(name).is_some_and(|value| !value.is_empty());
         let (set, other, help) = match (has("shared-secret"), has("cram-hmac-alg")) {
@@ -280,7 +282,7 @@ fn secrets(seen: &Seen<'_>, lint: &mut Lint<'_>) {
             (false, true) => ("cram-hmac-alg", "shared-secret", "set 'shared-secret' in 'net'"),
             _ => continue,
         };
-        let message = format!("'{set}' is set and '{other}' is not");
+        let message = format!("'{set}' is set, but '{other}' is not");
         // The value stays out of the underlined text.
         let place = lint.tree.setting(&seen.resource.name, set).and_then(|s| s.words.first());
         let place = place.map(|word| word.place.clone()).or_else(|| seen.place(lint, set));
@@ -289,22 +291,22 @@ fn secrets(seen: &Seen<'_>, lint: &mut Lint<'_>) {
     }
 }
 
-fn flushes(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn flushes(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     let off = |name: &str| seen.volumes().any(|(_, volume)| volume.options.attach.value(name) == Some("no"));
     for option in ["disk-flushes", "md-flushes"] {
         if off(option) {
-            let message = format!("'{option}' is off");
-            let help = "keep it on unless every controller's cache has a battery";
+            let message = format!("'{option}' is disabled");
+            let help = "keep it enabled unless every controller has a battery-backed write cache";
             seen.add(lint, rules::FLUSHES_OFF, option, &message, help);
         }
     }
 }
 
-fn pull_ahead(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn pull_ahead(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     for net in seen.nets() {
         let protocol = net.value("protocol").unwrap_or("C");
         if net.value("on-congestion") == Some("pull-ahead") && !protocol.eq_ignore_ascii_case("A") {
-            let message = format!("'on-congestion pull-ahead' with protocol {protocol}");
+            let message = format!("'on-congestion pull-ahead' requires protocol A, not {protocol}");
             seen.add(
                 lint,
                 rules::PULL_AHEAD_PROTOCOL,
@@ -322,7 +324,7 @@ const ON_THE_WAY_MAX: u64 = 64 << 20;
 const MEMLIMIT: u64 = 64 << 20;
 
 /// Whether `on-congestion` can ever have an effect.
-fn congestion(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn congestion(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     let slots = |volume: &Volume| number(&volume.options.attach, "al-extents").unwrap_or(1237);
     let slots = seen.volumes().map(|(_, volume)| slots(volume)).max().unwrap_or(1237);
     let memlimit = number(&seen.body.proxy.options, "memlimit").filter(|bytes| *bytes > 0);
@@ -338,14 +340,14 @@ fn congestion(seen: &Seen<'_>, lint: &mut Lint<'_>) {
         let most = buffer.saturating_add(ON_THE_WAY_MAX + sockets);
         if fill > most {
             let message = format!(
-                "'congestion-fill' is {} MiB, and at most {} are on their way",
+                "'congestion-fill' is {} MiB, but at most {} MiB can be in flight",
                 fill >> 20,
                 most >> 20
             );
             let help = match buffer {
-                0 => "set it to 'congestion-fill 16M', or use a proxy".to_owned(),
+                0 => "set 'congestion-fill 16M', or use a proxy".to_owned(),
                 _ => format!(
-                    "set it to nine tenths of 'memlimit': 'congestion-fill {}M'",
+                    "set it to 90% of 'memlimit': 'congestion-fill {}M'",
                     (buffer * 9 / 10) >> 20
                 ),
             };
@@ -354,14 +356,14 @@ fn congestion(seen: &Seen<'_>, lint: &mut Lint<'_>) {
         let extents = number(net, "congestion-extents");
         if extents.unwrap_or(1237) > slots && (extents.is_some() || fill == 0) {
             let message =
-                format!("'congestion-extents' is {}, and 'al-extents' {slots}", extents.unwrap_or(1237));
+                format!("'congestion-extents' is {}, but 'al-extents' is only {slots}", extents.unwrap_or(1237));
             let help = format!("set 'congestion-extents {}'", slots * 9 / 10);
             seen.add(lint, rules::CONGESTION_UNREACHED, "congestion-extents", &message, &help);
         }
     }
 }
 
-fn clamped(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn clamped(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     let mut found = BTreeMap::new();
     for (_, volume) in seen.volumes() {
         for option in volume.options.iter() {
@@ -374,13 +376,13 @@ fn clamped(seen: &Seen<'_>, lint: &mut Lint<'_>) {
         }
     }
     for (name, (value, min, max)) in found {
-        let message = format!("'{name} {value}' is used as {}", value.clamp(min, max));
-        let help = format!("give a number from {min} to {max}");
+        let message = format!("'{name} {value}' is clamped to {}", value.clamp(min, max));
+        let help = format!("use a number from {min} to {max}");
         seen.add(lint, rules::VALUE_CLAMPED, name, &message, &help);
     }
 }
 
-fn node_ids(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn node_ids(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     const NODE_ID_MAX: u32 = 31;
     for host in seen.body.hosts.iter().filter(|host| host.node_id.is_some_and(|id| id > NODE_ID_MAX)) {
         let id = host.node_id.unwrap_or_default();
@@ -389,15 +391,15 @@ fn node_ids(seen: &Seen<'_>, lint: &mut Lint<'_>) {
             let mut of_id = inner.filter(|s| s.head() == "node-id" && s.word(1) == id.to_string());
             of_id.next()?.words.get(1).map(|word| word.place.clone())
         });
-        let message = format!("node id {id} of '{}' is above {NODE_ID_MAX}", host.joined(" "));
+        let message = format!("node ID {id} of '{}' exceeds the maximum of {NODE_ID_MAX}", host.joined(" "));
         lint.add(
             Finding::anywhere(rules::NODE_ID_RANGE, place.as_ref(), message)
-                .help(format!("give a node id from 0 to {NODE_ID_MAX}")),
+                .help(format!("use a node ID from 0 to {NODE_ID_MAX}")),
         );
     }
 }
 
-fn loopback(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn loopback(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     // A proxy on the same host reaches it there.
     let written = &seen.resource.body.hosts;
     let has_proxy = |host: &Host| written.iter().any(|own| own.kind == host.kind && own.proxy.is_some());
@@ -408,40 +410,40 @@ fn loopback(seen: &Seen<'_>, lint: &mut Lint<'_>) {
             continue;
         }
         let place = word_place(lint, &seen.resource.name, &address.host);
-        let message = format!("{} of '{}' is an address of each host's own", address.host, host.joined(" "));
+        let message = format!("{} on '{}' is a loopback address", address.host, host.joined(" "));
         lint.add(
             Finding::anywhere(rules::LOOPBACK_ADDRESS, place.as_ref(), message)
-                .help("give the address of the replication network".to_owned()),
+                .help("use the host's address on the replication network".to_owned()),
         );
     }
 }
 
 /// A word inside a resource.
-pub(super) fn word_place(lint: &Lint<'_>, resource: &str, text: &str) -> Option<Place> {
-    fn find(statement: &super::Statement, text: &str) -> Option<Place> {
+pub(super) fn word_place(lint: &Lint<'_>, resource: &str, text: &str) -> Option<Span> {
+    fn find(statement: &super::Statement, text: &str) -> Option<Span> {
         let own = statement.words.iter().find(|word| word.text == text).map(|word| word.place.clone());
         own.or_else(|| statement.children().iter().find_map(|child| find(child, text)))
     }
     find(lint.tree.resource(resource)?, text)
 }
 
-fn stacked(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn stacked(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     if seen.resource.is_stacked() {
-        let message = "it lies on top of another resource".to_owned();
-        let help = "consider one resource with three nodes and a connection-mesh";
+        let message = "stacked on top of another resource".to_owned();
+        let help = "consider a single three-node resource with a connection-mesh";
         seen.add(lint, rules::STACKED, "stacked-on-top-of", &message, help);
     }
 }
 
-fn proxies(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn proxies(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     if seen.resource.has_proxies() && !seen.net_has("csums-alg") {
-        let message = "its connection passes through a proxy, and 'csums-alg' is not set".to_owned();
+        let message = "the connection uses a proxy, but 'csums-alg' is not set".to_owned();
         seen.add(lint, rules::PROXY_CSUMS, "proxy", &message, "set 'csums-alg sha1;' in 'net'");
     }
 }
 
 /// What the bundled engine refuses, and what it does without.
-fn unsupported(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn unsupported(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     let volumes = seen.volumes().map(|(_, volume)| &volume.options);
     let disks = volumes.flat_map(|options| {
         [
@@ -468,16 +470,16 @@ fn unsupported(seen: &Seen<'_>, lint: &mut Lint<'_>) {
     for Setting { option, why } in once(lists.iter().flat_map(|(_, list)| refused(list)).collect()) {
         // An algorithm without a secret has a rule of its own.
         if option != "cram-hmac-alg" || seen.net_has("shared-secret") {
-            let message = format!("the bundled engine refuses '{option}' as it is set");
+            let message = format!("the bundled engine rejects this setting of '{option}'");
             seen.add(lint, rules::UNSUPPORTED, option, &message, &why);
         }
     }
     let without = lists.iter().flat_map(|(class, list)| done_without(*class, |option| list.value(option)));
     for Setting { option, why } in once(without.collect()) {
         let (rule, message) = if option.ends_with("-alg") {
-            (rules::ALGORITHM_MISSING, "does not have the algorithm of")
+            (rules::ALGORITHM_MISSING, "does not support the algorithm in")
         } else {
-            (rules::UNSUPPORTED, "does without")
+            (rules::UNSUPPORTED, "ignores")
         };
         seen.add(lint, rule, option, &format!("the bundled engine {message} '{option}'"), &why);
     }
@@ -486,13 +488,13 @@ fn unsupported(seen: &Seen<'_>, lint: &mut Lint<'_>) {
 /// Resources that are resynced after each other in a circle.
 fn resync_loops(config: &Config, lint: &mut Lint<'_>) {
     let mut after: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-    for seen in Seen::all(config) {
+    for seen in ExpandedResource::all(config) {
         let targets = seen.volumes().filter_map(|(_, v)| v.options.attach.value("resync-after"));
         let targets =
             targets.map(|value| resync_after(value).0.to_owned()).filter(|name| *name != "-1").collect();
         after.insert(&seen.resource.name, targets);
     }
-    for seen in Seen::all(config) {
+    for seen in ExpandedResource::all(config) {
         let name = seen.resource.name.as_str();
         let (mut todo, mut reached) = (vec![name.to_owned()], BTreeSet::new());
         while let Some(next) = todo.pop() {
@@ -503,13 +505,13 @@ fn resync_loops(config: &Config, lint: &mut Lint<'_>) {
             }
         }
         if reached.contains(name) {
-            let message = "it waits, by way of 'resync-after', for itself".to_owned();
+            let message = "'resync-after' forms a dependency cycle".to_owned();
             seen.add(
                 lint,
                 rules::RESYNC_AFTER_LOOP,
                 "resync-after",
                 &message,
-                "break the circle in one resource",
+                "remove 'resync-after' from one resource in the cycle",
             );
         }
     }

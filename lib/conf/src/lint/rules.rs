@@ -47,105 +47,107 @@ macro_rules! rules {
 
 rules! {
     UNREADABLE Error "unreadable" "a file that cannot be read"
-        "every command fails as long as the file is named";
-    SYNTAX Error "syntax" "text that is not in the language"
-        "no resource of the configuration can be used until it is corrected";
-    UNKNOWN_WORD Error "unknown-word" "a word nobody knows"
-        "no resource of the configuration can be used until it is corrected";
+        "every command fails while the configuration references the file";
+    SYNTAX Error "syntax" "a syntax error"
+        "no resource in the configuration can be used until this is fixed";
+    UNKNOWN_WORD Error "unknown-word" "an unknown keyword"
+        "no resource in the configuration can be used until this is fixed";
     MISPLACED_OPTION Error "misplaced-option" "an option in the wrong section"
-        "the option is refused where it stands, and with it the whole configuration";
+        "a misplaced option invalidates the whole configuration";
     CURLY_QUOTES Error "curly-quotes" "typographic quotation marks"
-        "the language knows \" only; these come from copying out of a document";
-    BAD_VALUE Error "bad-value" "a value an option does not take"
-        "no resource of the configuration can be used until it is corrected";
-    DUPLICATE Error "duplicate" "the same minor, disk, address or name twice"
-        "two users of one thing overwrite or lock out each other";
-    UNDEFINED Error "undefined" "a name that is defined nowhere"
-        "what the name stands for cannot be found when the resource is brought up";
-    INCOMPLETE Error "incomplete" "statements that do not add up"
+        "only \" starts a string; typographic quotes usually come from pasting from a document";
+    BAD_VALUE Error "bad-value" "an invalid option value"
+        "no resource in the configuration can be used until this is fixed";
+    DUPLICATE Error "duplicate" "a duplicate minor, disk, address or name"
+        "two users of the same object overwrite or lock out each other";
+    UNDEFINED Error "undefined" "an undefined name"
+        "the name cannot be resolved when the resource is brought up";
+    INCOMPLETE Error "incomplete" "missing or inconsistent statements"
         "the resource cannot be brought up";
-    NODE_ID_RANGE Error "node-id-range" "node ids above 31"
-        "the language accepts 32, engines and metadata have ids 0 to 31";
-    VALUE_CLAMPED Warning "value-clamped" "numbers that are changed silently"
-        "the value is cut to what is possible when it is used, without a word";
-    OLD_NAME Warning "old-name" "names of earlier releases"
-        "the old name still works, newer documents and tools know the new one only";
-    IGNORED Warning "ignored" "statements without effect"
-        "whoever reads the file believes that it does something";
-    BY_RES_PATH Error "by-res-path" "links below /dev/drbd/by-res that do not exist"
-        "the links are called RESOURCE/VOLUME";
+    NODE_ID_RANGE Error "node-id-range" "node IDs above 31"
+        "the parser accepts 32, but engines and metadata only support IDs 0 to 31";
+    VALUE_CLAMPED Warning "value-clamped" "out-of-range values that are clamped"
+        "the value is silently clamped to the valid range when it is applied";
+    OLD_NAME Warning "old-name" "names from earlier releases"
+        "the old name still works, but newer documentation and tools use only the new one";
+    IGNORED Warning "ignored" "statements that have no effect"
+        "the statement misleads anyone reading the configuration";
+    BY_RES_PATH Error "by-res-path" "nonexistent symlinks under /dev/drbd/by-res"
+        "the symlinks are named RESOURCE/VOLUME";
     DUAL_PRIMARY_FENCING Error "dual-primary-fencing" "two primaries without fencing"
-        "when the connection breaks both nodes go on writing, and one side's writes are thrown away afterwards";
+        "if the connection fails, both nodes keep writing, and one side's writes must be discarded later";
     DUAL_PRIMARY_PROTOCOL Error "dual-primary-protocol" "two primaries without protocol C"
-        "a write is completed before the other primary has it, so the nodes read different data";
-    DUAL_PRIMARY_QUORUM Warning "dual-primary-quorum" "two primaries of three nodes without quorum"
-        "a partition leaves a primary on each side";
-    DUAL_PRIMARY_SPLIT_BRAIN Error "dual-primary-split-brain" "automatic loss of one primary's data"
-        "after a split brain the writes of a running primary are discarded without a question";
+        "a write completes before the other Primary has it, so the nodes can read different data";
+    DUAL_PRIMARY_QUORUM Warning "dual-primary-quorum" "two primaries among three or more nodes without quorum"
+        "a network partition can leave a Primary on each side";
+    DUAL_PRIMARY_SPLIT_BRAIN Error "dual-primary-split-brain" "a policy that discards a Primary's data automatically"
+        "after a split brain, the writes of a running Primary are discarded without confirmation";
     FENCING_WITHOUT_HANDLER Error "fencing-without-handler" "fencing without a fence-peer handler"
-        "nobody is asked to fence: the peer counts as not fenced, and I/O may freeze for ever";
-    FENCING_WITHOUT_UNFENCE Warning "fencing-without-unfence" "constraints that nobody removes"
-        "the constraint of the last failure stays and keeps the healthy node from being promoted in the next one";
+        "without a handler the peer is never fenced, and I/O may stay suspended indefinitely";
+    FENCING_WITHOUT_UNFENCE Warning "fencing-without-unfence" "fencing constraints that are never removed"
+        "the stale constraint from one failure prevents promotion of the healthy node after the next";
     HANDLER_WITHOUT_FENCING Warning "handler-without-fencing" "a fence-peer handler that is never called"
-        "with fencing dont-care no handler runs";
+        "the handler never runs with 'fencing dont-care'";
     HANDLER_MISSING Error "handler-missing" "a handler whose program does not exist"
-        "the handler fails at the moment it is needed";
-    HANDLER_GENERATION Error "handler-generation" "a handler of the wrong generation"
-        "the script for DRBD 8.4 reads an environment that DRBD 9 does not give; fencing fails or fences nobody";
+        "the handler will fail when it is needed";
+    HANDLER_GENERATION Error "handler-generation" "a handler for the wrong DRBD version"
+        "the DRBD 8.4 script needs environment variables that DRBD 9 does not set; fencing fails or has no effect";
     HANDLER_COMMAND Error "handler-command" "a handler that runs an unknown drbdadm command"
-        "the handler fails at the moment it is needed";
+        "the handler will fail when it is needed";
     SINGLE_LINK_FENCING Warning "single-link-fencing" "resource-level fencing over one cluster link"
-        "the constraint reaches the peer by the link whose failure it is about; with one link both may be gone";
-    WFC_ORDER Warning "wfc-order" "waiting times in the wrong order"
-        "degr-wfc-timeout is for clusters that were degraded before, and is cut to wfc-timeout";
-    TIMEOUT_ORDER Warning "timeout-order" "a timeout not below connect-int and ping-int"
-        "a dead peer is noticed later than the next ping or attempt would be due, and connections flap";
+        "the constraint reaches the peer over the cluster link; a single link may fail together with replication";
+    WFC_ORDER Warning "wfc-order" "wait-for-connection timeouts in the wrong order"
+        "degr-wfc-timeout applies to clusters that were already degraded, and is capped at wfc-timeout";
+    TIMEOUT_ORDER Warning "timeout-order" "a timeout that is not shorter than connect-int and ping-int"
+        "a dead peer is not detected before the next ping or connection attempt is due, and connections flap";
     INTEGRITY_LEFT_ON Warning "integrity-left-on" "data-integrity-alg in production"
-        "buffers that change while they are sent look like corruption: the connection drops, and with two primaries the data may split";
-    SPLIT_BRAIN_DISCARDS Warning "split-brain-discards" "a split-brain policy that throws away data"
-        "after a split brain one side's changes are lost without a question";
-    SECRET_UNUSED Error "secret-unused" "a shared secret without an algorithm, or the other way round"
+        "buffers modified in flight look like corruption: the connection drops, and with two primaries this can \
+         cause a split brain";
+    SPLIT_BRAIN_DISCARDS Warning "split-brain-discards" "a split-brain policy that discards data"
+        "after a split brain, one side's changes are discarded without confirmation";
+    SECRET_UNUSED Error "secret-unused" "a shared secret without an algorithm, or vice versa"
         "without both, peers are not authenticated";
-    SECRET_READABLE Error "secret-readable" "a secret in a file others may read"
-        "every user of this host can take part in the replication as a peer";
-    TLS_CERTIFICATE Error "tls-certificate" "'tls yes' without a certificate that holds"
-        "no encrypted connection can be made, and there is no other";
-    TLS_EXPIRES Warning "tls-expires" "a certificate that ends soon, or a key that others may read"
-        "when a certificate ends, connections that break do not come back";
-    TLS_NAME Warning "tls-name" "a certificate without the name of a stacked section"
-        "the other site refuses it, unless its own file has another name for this one";
-    ADDRESS_NOT_HERE Error "address-not-here" "an address this host does not have"
-        "the engine cannot listen there, and no peer will reach it";
-    LOOPBACK_ADDRESS Warning "loopback-address" "a loopback address between hosts"
+    SECRET_READABLE Error "secret-readable" "a secret in a world-readable file"
+        "any local user can read the secret and authenticate as a peer";
+    TLS_CERTIFICATE Error "tls-certificate" "'tls yes' without a valid certificate"
+        "TLS connections cannot be established, and there is no fallback to plaintext";
+    TLS_EXPIRES Warning "tls-expires" "a certificate that expires soon, or a world-readable private key"
+        "once a certificate expires, dropped connections cannot be re-established";
+    TLS_NAME Warning "tls-name" "a certificate that lacks the name of a stacked section"
+        "the remote site rejects it, unless its configuration uses a different name for this site";
+    ADDRESS_NOT_HERE Error "address-not-here" "an address that is not configured on this host"
+        "the engine cannot listen on the address, so no peer can connect";
+    LOOPBACK_ADDRESS Warning "loopback-address" "a loopback address used between hosts"
         "no other host can reach it";
     DISK_MISSING Warning "disk-missing" "a backing device that does not exist"
         "the volume cannot be attached on this host";
-    DISK_TOO_SMALL Error "disk-too-small" "a disk without room for its metadata"
-        "metadata cannot be created, or would leave no room for data";
+    DISK_TOO_SMALL Error "disk-too-small" "a disk that is too small for its metadata"
+        "metadata cannot be created, or would leave no space for data";
     LVM_SEES_BACKING Warning "lvm-sees-backing" "a backing device that LVM scans"
-        "LVM finds its signature below and above the volume, may activate the lower one and write past the replication";
-    QUORUM_TWO_NODES Warning "quorum-two-nodes" "quorum of two nodes without a tiebreaker"
-        "when either node is gone the other one stops; two nodes have no majority of their own";
-    QUORUM_OFF Warning "quorum-off" "settings for lost quorum without quorum"
+        "LVM sees the same PV on the backing device and the DRBD device, and may activate the former and bypass \
+         replication";
+    QUORUM_TWO_NODES Warning "quorum-two-nodes" "two-node quorum without a tiebreaker"
+        "if either node is down, I/O stops on the other; one node out of two is not a majority";
+    QUORUM_OFF Warning "quorum-off" "quorum-related options with quorum off"
         "quorum is off, so it is never lost";
-    FLUSHES_OFF Warning "flushes-off" "writes that are not flushed"
-        "without a battery-backed cache a power failure loses acknowledged writes and metadata";
+    FLUSHES_OFF Warning "flushes-off" "disabled cache flushes"
+        "without a battery-backed cache, a power failure loses acknowledged writes and metadata";
     PULL_AHEAD_PROTOCOL Warning "pull-ahead-protocol" "pull-ahead without protocol A"
         "protocols B and C wait for the peer on every write, so the send buffer never fills";
-    CONGESTION_UNREACHED Warning "congestion-unreached" "a threshold of congestion that is never reached"
-        "the connection never counts as congested, and writes wait for it";
-    UNSUPPORTED Warning "unsupported" "options that only the kernel's DRBD has"
-        "the bundled engine does without them, or does not connect to the peer";
-    ALGORITHM_MISSING Warning "algorithm-missing" "an algorithm that the bundled engine does not have"
-        "the resource comes up and does without what the option is for";
-    RESYNC_AFTER_LOOP Error "resync-after-loop" "resources that wait for each other"
-        "none of them is ever resynced";
-    NO_GUARANTEE Advice "no-guarantee" "options that rule out the guarantee"
+    CONGESTION_UNREACHED Warning "congestion-unreached" "a congestion threshold that can never be reached"
+        "the connection is never considered congested, so writes block on it";
+    UNSUPPORTED Warning "unsupported" "options that only kernel DRBD supports"
+        "the bundled engine ignores them, or does not connect to the peer";
+    ALGORITHM_MISSING Warning "algorithm-missing" "an algorithm that the bundled engine does not support"
+        "the resource comes up without the feature that the option enables";
+    RESYNC_AFTER_LOOP Error "resync-after-loop" "a resync-after dependency cycle"
+        "no resource in the cycle is ever resynced";
+    NO_GUARANTEE Advice "no-guarantee" "options that are incompatible with the guarantee"
         "without the roster, overlapping failures can lose a flushed write or leave the volume waiting for an administrator";
     STACKED Advice "stacked" "stacked resources"
         "a third node in a connection-mesh replicates without a second layer and without manual failover";
     PROXY_CSUMS Advice "proxy-csums" "a proxy without checksum-based resync"
-        "over a slow link a resync sends whole blocks that are equal already";
-    EIGHT_THREE Advice "eight-three-section" "sections of release 8.3"
-        "they are read, and printed in today's form by drbdadm dump";
+        "a resync sends full blocks over the WAN link even if they are already identical";
+    EIGHT_THREE Advice "eight-three-section" "sections in DRBD 8.3 syntax"
+        "they are still accepted, and 'drbdadm dump' prints them in the current syntax";
 }

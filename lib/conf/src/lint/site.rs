@@ -1,6 +1,6 @@
 //! Rules that look at this host: handler programs, disks, permissions, links.
 
-use super::resources::{Seen, word_place};
+use super::resources::{ExpandedResource, word_place};
 use super::rules;
 use super::{FileFact, Finding, Lint};
 use crate::model::{Config, HostKind, MetaDisk};
@@ -11,7 +11,7 @@ const OLD_SCRIPTS: &[(&str, &str)] =
     &[("crm-fence-peer.sh", "crm-fence-peer.9.sh"), ("crm-unfence-peer.sh", "crm-unfence-peer.9.sh")];
 
 pub(super) fn check(config: &Config, lint: &mut Lint<'_>) {
-    for seen in Seen::all(config) {
+    for seen in ExpandedResource::all(config) {
         handlers(&seen, lint);
         disks(&seen, lint);
         certificates(&seen, lint);
@@ -26,7 +26,7 @@ fn shell_words(text: &str) -> Vec<&str> {
         .collect()
 }
 
-fn handlers(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn handlers(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     for option in &seen.body.handlers.deduplicated() {
         let (name, words) = (option.name(), shell_words(option.value()));
         for word in words.iter().filter(|word| word.starts_with('/')) {
@@ -61,7 +61,7 @@ fn handlers(seen: &Seen<'_>, lint: &mut Lint<'_>) {
             if !commands.is_empty() && !command.starts_with(['-', '$']) && !commands.contains(command) {
                 let help = options::closest(command, commands.iter().copied());
                 let help = help.map_or_else(String::new, |right| format!("did you mean '{right}'?"));
-                let message = format!("handler '{name}': drbdadm has no command '{command}'");
+                let message = format!("handler '{name}': unknown drbdadm command '{command}'");
                 seen.add(lint, rules::HANDLER_COMMAND, name, &message, &help);
             }
         }
@@ -75,7 +75,7 @@ fn metadata_bytes(disk: u64, peers: u64) -> u64 {
     FIXED + disk.div_ceil(BYTES_PER_WORD) * 8 * peers
 }
 
-fn disks(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn disks(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     const SLOT: u64 = 128 << 20;
     const DATA_MIN: u64 = 4096;
     let facts = lint.facts;
@@ -106,13 +106,13 @@ fn disks(seen: &Seen<'_>, lint: &mut Lint<'_>) {
             };
             if facts.file(disk) == FileFact::Missing {
                 let message = format!("{disk} does not exist on this host");
-                add(rules::DISK_MISSING, message, "create it, or correct the name");
+                add(rules::DISK_MISSING, message, "create it, or correct the path");
             } else if let Some(size) = size.filter(|size| *size < needed) {
-                let message = format!("{size} bytes are too few: metadata need {needed} bytes");
-                add(rules::DISK_TOO_SMALL, message, "use a larger disk, or metadata on another one");
+                let message = format!("device is too small for the metadata: {size} bytes, need {needed}");
+                add(rules::DISK_TOO_SMALL, message, "use a larger device, or put the metadata on another one");
             }
             if facts.lvm_scans(disk) == Some(true) {
-                let message = format!("LVM scans {disk}, below the replication");
+                let message = format!("LVM scans the backing device {disk}");
                 let help = "reject it in 'global_filter' of lvm.conf, and accept /dev/drbd*";
                 add(rules::LVM_SEES_BACKING, message, help);
             }
@@ -121,7 +121,7 @@ fn disks(seen: &Seen<'_>, lint: &mut Lint<'_>) {
 }
 
 /// The files and keys that encrypted connections need on this host.
-fn certificates(seen: &Seen<'_>, lint: &mut Lint<'_>) {
+fn certificates(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     let Some(me) = lint.facts.host() else { return };
     let Some(host) = seen.body.hosts.iter().find(|host| host.kind.is_for(me)) else { return };
     if seen.net_is("tls", &["yes"]).is_none() {
@@ -134,7 +134,7 @@ fn certificates(seen: &Seen<'_>, lint: &mut Lint<'_>) {
             continue;
         }
         if found.is_about_name && matches!(host.kind, HostKind::Stacked { .. }) {
-            let text = format!("if the other site calls this one {name}, {}", found.text);
+            let text = format!("if the remote site knows this one as {name}, {}", found.text);
             seen.add(lint, rules::TLS_NAME, "tls", &text, &found.mend);
             continue;
         }
@@ -162,9 +162,9 @@ fn links(config: &Config, lint: &mut Lint<'_>) {
                         "did you mean '{FOLDER}{bare}/{}'?",
                         name.strip_prefix(bare).unwrap_or_default()
                     ),
-                    None => "name a resource of this configuration".to_owned(),
+                    None => "use the name of a configured resource".to_owned(),
                 };
-                let message = format!("no resource makes the link {path}");
+                let message = format!("no resource creates the symlink {path}");
                 found.push(Finding::new(rules::BY_RES_PATH, &word.place, message).help(help));
             }
         }
@@ -188,7 +188,7 @@ pub(super) fn check_files(lint: &mut Lint<'_>) {
             && mode & OTHERS_READ != 0
         {
             let message =
-                format!("{} has mode {:04o} and holds a shared secret", file.name.given, mode & 0o7777);
+                format!("{} has mode {:04o} and contains a shared secret", file.name.given, mode & 0o7777);
             let help = format!("chmod 0640 {}", file.name.given);
             found.push(Finding::new(rules::SECRET_READABLE, &word.place, message).help(help));
         }

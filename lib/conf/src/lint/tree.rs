@@ -27,12 +27,12 @@ pub(super) struct File {
 pub(super) struct Word {
     pub text: String,
     pub quoted: bool,
-    pub place: Place,
+    pub place: Span,
 }
 
-/// Bytes of a file.
+/// A byte range in one file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Span {
     /// Index of the file.
     pub file: usize,
     pub bytes: Range<usize>,
@@ -44,7 +44,7 @@ pub(super) struct Statement {
     pub words: Vec<Word>,
     pub block: Option<Vec<Statement>>,
     /// All of it.
-    pub place: Place,
+    pub place: Span,
 }
 
 impl Statement {
@@ -194,8 +194,8 @@ impl<'t> Tokens<'t> {
     }
 
     /// Of the last token.
-    fn place(&self) -> Place {
-        Place { file: self.file, bytes: self.lexer.span.clone(), line: self.lexer.line }
+    fn place(&self) -> Span {
+        Span { file: self.file, bytes: self.lexer.span.clone(), line: self.lexer.line }
     }
 }
 
@@ -232,7 +232,7 @@ fn push(
     done: &mut Vec<Statement>,
     words: &mut Vec<Word>,
     block: Option<Vec<Statement>>,
-    last: Option<Place>,
+    last: Option<Span>,
 ) {
     let Some(mut place) = words.first().map(|word| word.place.clone()).or_else(|| {
         // A semicolon of its own says nothing.

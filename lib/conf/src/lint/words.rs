@@ -184,7 +184,7 @@ fn unknown(statement: &Statement, context: Context, lint: &mut Lint<'_>) {
             Finding::new(
                 rules::MISPLACED_OPTION,
                 &word.place,
-                format!("'{name}' does not belong here: it is an option of section '{section}'"),
+                format!("option '{name}' is not allowed here; it belongs in section '{section}'"),
             )
             .help(format!("write it as '{section} {{ {name} ...; }}'")),
         );
@@ -196,7 +196,7 @@ fn unknown(statement: &Statement, context: Context, lint: &mut Lint<'_>) {
     let nearest =
         meant(name).or_else(|| options::closest(name, here().filter(|name| !name.starts_with('_'))));
     let anywhere = || options::nearest(name).map(|spec| (spec.name, spec.class.section()));
-    let finding = Finding::new(rules::UNKNOWN_WORD, &word.place, format!("'{name}' is not known here"));
+    let finding = Finding::new(rules::UNKNOWN_WORD, &word.place, format!("unknown keyword '{name}'"));
     lint.edits.push(match nearest {
         Some(right) => Edit::replace(word, right),
         None => Edit::remove(statement),
@@ -205,7 +205,7 @@ fn unknown(statement: &Statement, context: Context, lint: &mut Lint<'_>) {
         Some(right) => format!("did you mean '{right}'?"),
         None => anywhere().map_or_else(
             || "remove it, or look it up in drbd.conf(5)".to_owned(),
-            |(right, section)| format!("did you mean '{right}' of section '{section}'?"),
+            |(right, section)| format!("did you mean '{right}' in section '{section}'?"),
         ),
     };
     lint.add(finding.help(help));
@@ -225,11 +225,12 @@ fn old(statement: &Statement, lint: &mut Lint<'_>) {
         ),
         "become-primary-on" => lint.add(
             Finding::new(rules::IGNORED, &word.place, "'become-primary-on' has no effect under Pacemaker".to_owned())
-                .help("it counts when palisade.service boots the node; remove the statement where Pacemaker promotes".to_owned()),
+                .help("it only applies when palisade.service starts the resource; remove it if Pacemaker \
+                    manages promotion".to_owned()),
         ),
         "syncer" => lint.add(
-            Finding::new(rules::EIGHT_THREE, &word.place, "'syncer' is a section of release 8.3".to_owned())
-                .help("'drbdadm dump' prints where its options belong".to_owned()),
+            Finding::new(rules::EIGHT_THREE, &word.place, "the 'syncer' section is DRBD 8.3 syntax".to_owned())
+                .help("run 'drbdadm dump' to see where its options belong now".to_owned()),
         ),
         _ => {}
     }
@@ -245,9 +246,9 @@ fn curly(word: &Word, lint: &mut Lint<'_>) {
             Finding::new(
                 rules::CURLY_QUOTES,
                 &word.place,
-                format!("{} is not a quotation mark here", word.text),
+                format!("typographic quotation mark in '{}'", word.text),
             )
-            .help("write \"".to_owned()),
+            .help("use a straight double quote (\")".to_owned()),
         );
     }
 }

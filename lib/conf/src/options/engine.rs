@@ -31,10 +31,10 @@ pub const DIGESTS: &[&str] = &["crc32c", "sha256", "sha384", "sha512", "sha224",
 
 /// Options that name an algorithm, what the engine knows for them, and what becomes of one that it does not have.
 const ALGORITHMS: &[(&str, &[&str], &str)] = &[
-    ("cram-hmac-alg", HMACS, "it does not connect to a peer with that"),
-    ("data-integrity-alg", DIGESTS, "packets go without a digest"),
-    ("csums-alg", DIGESTS, "a resync sends whole blocks"),
-    ("verify-alg", DIGESTS, "a verify is refused"),
+    ("cram-hmac-alg", HMACS, "it will not connect to the peer"),
+    ("data-integrity-alg", DIGESTS, "packets are sent without a digest"),
+    ("csums-alg", DIGESTS, "resync transfers full blocks"),
+    ("verify-alg", DIGESTS, "online verify is unavailable"),
 ];
 
 /// Whether one of some algorithms is meant. The kernel names an implementation by the algorithm, a dash and a word:
@@ -51,7 +51,7 @@ pub fn done_without<'a>(class: Class, value: impl Fn(&str) -> Option<&'a str>) -
         let name = value(option).filter(|name| !is_one_of(known, name))?;
         let known = known.join(", ");
         let why = format!(
-            "This engine has no algorithm '{name}' for option '{option}', so {then}; it has {known}."
+            "This engine does not support algorithm '{name}' for option '{option}', so {then}; supported: {known}."
         );
         Some(Setting { option, why })
     });
@@ -66,8 +66,8 @@ pub fn done_without<'a>(class: Class, value: impl Fn(&str) -> Option<&'a str>) -
     algorithms.chain(others).chain(one_path).collect()
 }
 
-const ONE_PATH: &str = "With 'transport tcp' one path at a time carries the connection, also with 'load-balance-paths'; \
-                        leave 'transport' out to use all of them.";
+const ONE_PATH: &str = "'transport tcp' uses one path at a time, even with 'load-balance-paths'; \
+                        remove 'transport' to use all paths.";
 
 fn says_yes<'a>(option: &str, value: impl Fn(&str) -> Option<&'a str>) -> bool {
     let given = super::find_in(Class::Net, option).and_then(|spec| spec.validate(value(option)?).ok());
@@ -83,8 +83,8 @@ pub fn balances<'a>(value: impl Fn(&str) -> Option<&'a str>) -> bool {
 pub fn contradiction<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Option<Setting> {
     let is_bare = balances(&value) || value("transport") == Some("lb-tcp");
     (says_yes("tls", &value) && is_bare).then(|| {
-        let why = "'tls yes' cannot be combined with 'load-balance-paths yes' or 'transport lb-tcp', which have no \
-                   encryption; leave out one of them.";
+        let why = "'tls yes' cannot be combined with 'load-balance-paths yes' or 'transport lb-tcp', which do not \
+                   support encryption; remove one of the options.";
         Setting { option: "tls", why: why.to_owned() }
     })
 }
@@ -144,10 +144,10 @@ impl OptionSpec {
         }
         let default = self.default().to_string();
         let instead =
-            if default.is_empty() { "leave it out".to_owned() } else { format!("set it to '{default}'") };
+            if default.is_empty() { "remove it".to_owned() } else { format!("set it to '{default}'") };
         Some(format!(
-            "This engine does not support option '{}' with value '{value}'; {instead}, or have the kernel's DRBD \
-             serve the resource (palisade.toml).",
+            "This engine does not support option '{}' with value '{value}'; {instead}, or switch the resource to \
+             kernel DRBD in palisade.toml.",
             self.name
         ))
     }
@@ -171,7 +171,7 @@ pub fn refused(list: &OptionList) -> Vec<Setting> {
         .filter_map(|set| Some(Setting { option: set.name(), why: set.spec.unsupported(set.value())? }))
         .collect();
     if value("cram-hmac-alg").is_some() && value("shared-secret").is_none() {
-        let why = "'cram-hmac-alg' is set without 'shared-secret'; set both or none.".to_owned();
+        let why = "'cram-hmac-alg' is set without 'shared-secret'; set both or neither.".to_owned();
         found.push(Setting { option: "cram-hmac-alg", why });
     }
     found.extend(contradiction(|option| list.value(option)));

@@ -289,7 +289,7 @@ impl OptionSpec {
             Unit::Seconds => " seconds",
             Unit::Milliseconds => " milliseconds",
             Unit::Bytes => " bytes",
-            Unit::Sectors => " sectors of 512 bytes",
+            Unit::Sectors => " sectors (512 bytes each)",
             Unit::KibPerSecond => " KiB per second",
         };
         match self.kind {
@@ -298,7 +298,7 @@ impl OptionSpec {
             Kind::Number { min, max, unit, .. } => format!("{min} to {max}{}", of(unit)),
             Kind::Enum { words, .. } => words.join(", "),
             Kind::NumberOrWord { min, max, words, .. } => format!("{min} to {max}, or {}", words.join(", ")),
-            Kind::Text { max_len } => format!("text of up to {max_len} bytes"),
+            Kind::Text { max_len } => format!("string of up to {max_len} bytes"),
             Kind::Dependency => "RESOURCE or RESOURCE/VOLUME".to_owned(),
         }
     }

@@ -3,20 +3,20 @@
 #![allow(clippy::unwrap_used, clippy::panic, dead_code)]
 
 use palisade_tls::authority::{Authority, Pair, new_authority, new_key, public_key};
-use palisade_tls::places::Files;
-use palisade_tls::{Keys, Places, now};
+use palisade_tls::paths::Files;
+use palisade_tls::{Keys, CertPaths, now};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 pub const DAY: i64 = 86_400;
 
-/// An authority, and the folder of its nodes.
-pub struct Site {
+/// A CA, and a temporary directory for its nodes' certificates.
+pub struct TestCa {
     pub folder: tempfile::TempDir,
     pub pair: Pair,
 }
 
-impl Site {
+impl TestCa {
     pub fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let pair = new_authority("test", now()).unwrap();
@@ -29,24 +29,24 @@ impl Site {
     }
 
     /// A node whose certificate is for `name` and was made `age` days ago for `days` days.
-    pub fn node(&self, file: &str, name: &str, age: i64, days: u32) -> Places {
+    pub fn node(&self, file: &str, name: &str, age: i64, days: u32) -> CertPaths {
         let authority = Authority::open(&self.pair).unwrap();
         let key = new_key().unwrap();
         let signed =
             authority.sign(&[name.to_owned()], &public_key(&key).unwrap(), days, now() - age * DAY).unwrap();
         fs::write(self.path(&format!("{file}.crt")), signed).unwrap();
         fs::write(self.path(&format!("{file}.key")), key).unwrap();
-        self.places(&format!("{file}.crt"), &format!("{file}.key"), "ca.crt")
+        self.paths(&format!("{file}.crt"), &format!("{file}.key"), "ca.crt")
     }
 
-    pub fn places(&self, certificate: &str, key: &str, store: &str) -> Places {
+    pub fn paths(&self, certificate: &str, key: &str, store: &str) -> CertPaths {
         let files = Files {
             truststore: Some(self.path(store)),
             crl: None,
             certificate: Some(self.path(certificate)),
             private_key: Some(self.path(key)),
         };
-        Places { path: self.path("config"), client: files.clone(), server: files }
+        CertPaths { path: self.path("config"), client: files.clone(), server: files }
     }
 }
 

@@ -29,9 +29,9 @@ pub struct Files {
     pub private_key: Option<PathBuf>,
 }
 
-/// What a configuration of `tlshd` names.
+/// Paths of the certificates and keys in a `tlshd` configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Places {
+pub struct CertPaths {
     /// The configuration itself.
     pub path: PathBuf,
     /// `[authenticate.client]`: for connections that this node opens.
@@ -51,7 +51,7 @@ pub struct Keys {
     pub certificate: Option<String>,
 }
 
-impl Places {
+impl CertPaths {
     /// The configuration of this node.
     ///
     /// # Errors
@@ -63,8 +63,8 @@ impl Places {
         let found = Self::path();
         let [first, second] = CONFIGURATIONS;
         let missing = format!(
-            "there is neither {first} nor {second}, which name the certificate of this node; 'palisade tls init' makes \
-             certificates and that file"
+            "no TLS configuration found at {first} or {second}; run 'palisade tls init' to create it and this \
+             node's certificates"
         );
         Self::read(found.ok_or(Fault(missing))?)
     }
@@ -81,13 +81,13 @@ impl Places {
     /// It cannot be read.
     pub fn read(path: &Path) -> Result<Self, Fault> {
         let text = contents(path)?;
-        let mut places = Self { path: path.to_owned(), ..Self::default() };
+        let mut paths = Self { path: path.to_owned(), ..Self::default() };
         let mut section = "";
         for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
             section = section_name(line).unwrap_or(section);
             let files = match section {
-                "authenticate.client" => &mut places.client,
-                "authenticate.server" => &mut places.server,
+                "authenticate.client" => &mut paths.client,
+                "authenticate.server" => &mut paths.server,
                 _ => continue,
             };
             let Some((name, value)) = line.split_once('=').filter(|_| !line.starts_with('#')) else {
@@ -102,7 +102,7 @@ impl Places {
             };
             *place = Some(PathBuf::from(value.trim())).filter(|path| !path.as_os_str().is_empty());
         }
-        Ok(places)
+        Ok(paths)
     }
 }
 
@@ -110,8 +110,8 @@ impl Places {
 /// hide the file that was filled in.
 fn in_effect(paths: [&Path; 2]) -> Option<&Path> {
     let is_filled = |path: &&Path| {
-        Places::read(path)
-            .is_ok_and(|places| places.client.certificate.or(places.server.certificate).is_some())
+        CertPaths::read(path)
+            .is_ok_and(|read| read.client.certificate.or(read.server.certificate).is_some())
     };
     paths.into_iter().find(is_filled).or_else(|| paths.into_iter().find(|path| path.exists()))
 }
@@ -132,7 +132,7 @@ pub fn contents(path: &Path) -> Result<String, Fault> {
         fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
         if bytes.len() as u64 == FILE_BYTES_MAX { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(bytes) }
     };
-    let bytes = read().map_err(|e| Fault(format!("{} cannot be read: {e}", path.display())))?;
+    let bytes = read().map_err(|e| Fault(format!("cannot read {}: {e}", path.display())))?;
     // What is not text in a PEM file is outside of what counts.
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
@@ -149,16 +149,16 @@ mod tests {
                     #x509.crl=/a/no\r\nx509.certificate=/a/tls.crt\r\nx509.private_key=\r\n\
                     [authenticate.server]\nx509.private_key=/a/tls.key\nx509.crl=/a/crl\n";
         fs::write(&path, text).unwrap();
-        let places = Places::read(&path).unwrap();
+        let paths = CertPaths::read(&path).unwrap();
         let at = |text: &str| Some(PathBuf::from(text));
         let client = Files { truststore: at("/a/ca.crt"), certificate: at("/a/tls.crt"), ..Files::default() };
-        assert_eq!(places.client, client);
+        assert_eq!(paths.client, client);
         assert_eq!(
-            places.server,
+            paths.server,
             Files { crl: at("/a/crl"), private_key: at("/a/tls.key"), ..Files::default() }
         );
-        let missing = Places::read(&folder.path().join("none")).unwrap_err().to_string();
-        assert!(missing.contains("none cannot be read"), "{missing}");
+        let missing = CertPaths::read(&folder.path().join("none")).unwrap_err().to_string();
+        assert!(missing.starts_with("cannot read ") && missing.contains("/none: "), "{missing}");
     }
 
     #[test]
