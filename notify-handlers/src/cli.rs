@@ -20,8 +20,8 @@ use crate::{OWN_NAME, notify};
 #[command(
     name = OWN_NAME,
     version,
-    about = "Notifications of the replication handlers",
-    after_help = "The handlers' own names run here too: palisade-notify notify-split-brain.sh root"
+    about = "Test, inspect and deliver notifications from the replication handlers",
+    after_help = "To run a handler, pass its name as the command: palisade-notify notify-split-brain.sh root"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -30,23 +30,23 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Send a test through every sink, or one, and report each
+    /// Send a test notification to one sink or all sinks and report each result
     Test {
-        /// A sink of the configuration, or "arguments" for the recipients of --to
+        /// Name of a configured sink, or "arguments" for the --to recipients
         sink: Option<String>,
-        /// Mail recipients, as a handler's arguments would name them
+        /// Mail recipients, in the same form as a handler's arguments
         #[arg(long, value_name = "RECIPIENT")]
         to: Vec<String>,
     },
-    /// Show what became of the events, by sink, and what waits
+    /// Show delivery statistics and pending events for each sink
     Status {
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
     /// Print the metrics in the format of node_exporter's textfile collector
     Metrics,
-    /// Deliver what is in the spool and end when it is empty
+    /// Deliver spooled events and exit when the spool is empty
     Deliver,
 }
 
@@ -96,7 +96,7 @@ fn test(only: Option<&str>, to: &[String], paths: &Paths) -> Result<bool, String
     if sinks.is_empty() {
         let names: Vec<&str> = config.sinks.iter().map(|sink| sink.name.as_str()).collect();
         return Err(format!(
-            "There is no sink \"{}\" in {}; there are: {}.",
+            "Sink \"{}\" not found in {}; configured sinks: {}.",
             only.unwrap_or_default(),
             paths.config().display(),
             if names.is_empty() { "none".to_owned() } else { names.join(", ") }
@@ -111,7 +111,7 @@ fn test(only: Option<&str>, to: &[String], paths: &Paths) -> Result<bool, String
         let label = format!("{} ({})", sink.name, sink.type_name());
         match &result {
             Ok(None) => println!("{label}: ok, {took_ms} ms"),
-            Ok(Some(note)) => println!("{label}: ok in part, {took_ms} ms: {note}"),
+            Ok(Some(note)) => println!("{label}: partially delivered, {took_ms} ms: {note}"),
             Err(error) => println!("{label}: FAILED: {error}"),
         }
         fine &= matches!(result, Ok(None));
@@ -185,7 +185,7 @@ fn status(json: bool, paths: &Paths) -> Result<bool, String> {
     println!(
         "configuration  {}{}",
         paths.config().display(),
-        if paths.config().exists() { "" } else { " (absent)" }
+        if paths.config().exists() { "" } else { " (not found)" }
     );
     if let Some(error) = broken {
         println!("               {error}");
@@ -209,7 +209,7 @@ fn print_sink(sink: &SinkStatus) {
         sink.r#type.unwrap_or(if sink.name == "arguments" { "mail" } else { "removed" })
     );
     println!(
-        "    {} sent, {} attempts failed, {} given up, {} suppressed, {} waiting",
+        "    {} sent, {} attempts failed, {} abandoned, {} suppressed, {} waiting",
         state.sent, state.failed, state.given_up, state.suppressed, sink.waiting
     );
     if state.last_success > 0 {

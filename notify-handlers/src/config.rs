@@ -57,12 +57,12 @@ pub struct Sink {
     /// Time limit of one delivery.
     pub timeout: Duration,
     /// How it is reached.
-    pub way: Way,
+    pub target: Target,
 }
 
 /// How a sink is reached.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Way {
+pub enum Target {
     /// A mail to each of the recipients.
     Mail { mail: Mail, to: Vec<String> },
     /// An HTTP POST.
@@ -161,7 +161,7 @@ pub enum Format {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file is there and cannot be read.
-    #[error("The configuration {} cannot be read: {source}.", path.display())]
+    #[error("Cannot read configuration file {}: {source}.", path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -232,20 +232,20 @@ impl Config {
             ..Self::default()
         };
         if let Some(raw) = raw.mail {
-            let place = Place { text, span: raw.span(), at: &at };
-            (config.mail, config.mail_timeout) = mail_defaults(raw.into_inner(), &place)?;
+            let table = TableSpan { text, span: raw.span(), at: &at };
+            (config.mail, config.mail_timeout) = mail_defaults(raw.into_inner(), &table)?;
         }
         for raw in raw.sink {
-            let place = Place { text, span: raw.span(), at: &at };
-            let sink = sink(raw.into_inner(), &config.mail, &place)?;
+            let table = TableSpan { text, span: raw.span(), at: &at };
+            let sink = sink(raw.into_inner(), &config.mail, &table)?;
             if config.sinks.iter().any(|other| other.name == sink.name) || sink.name == ARGUMENT_SINK {
                 return Err(
-                    place.error("name", format!("The name \"{}\" is taken; choose another.", sink.name))
+                    table.error("name", format!("Sink name \"{}\" is already in use; choose another.", sink.name))
                 );
             }
             if config.sinks.len() == SINKS_MAX {
                 return Err(
-                    place.error("name", format!("There are more than {SINKS_MAX} sinks; remove some."))
+                    table.error("name", format!("Too many sinks (the limit is {SINKS_MAX}); remove some."))
                 );
             }
             config.sinks.push(sink);
@@ -271,7 +271,7 @@ impl Config {
             events: None,
             resources: None,
             timeout: self.mail_timeout,
-            way: Way::Mail { mail: self.mail.clone(), to },
+            target: Target::Mail { mail: self.mail.clone(), to },
         }
     }
 }
@@ -285,11 +285,11 @@ impl Sink {
 
     /// The type as the configuration spells it.
     pub const fn type_name(&self) -> &'static str {
-        match self.way {
-            Way::Mail { .. } => "mail",
-            Way::Webhook(_) => "webhook",
-            Way::Syslog { .. } => "syslog",
-            Way::Command { .. } => "command",
+        match self.target {
+            Target::Mail { .. } => "mail",
+            Target::Webhook(_) => "webhook",
+            Target::Syslog { .. } => "syslog",
+            Target::Command { .. } => "command",
         }
     }
 }
@@ -298,13 +298,13 @@ impl Sink {
 type At<'a> = &'a dyn Fn(usize, String) -> ConfigError;
 
 /// A table in the text, to find the line of a key.
-struct Place<'a> {
+struct TableSpan<'a> {
     text: &'a str,
     span: Range<usize>,
     at: At<'a>,
 }
 
-impl Place<'_> {
+impl TableSpan<'_> {
     /// An error at the line of the key, or of the table if the key is missing.
     fn error(&self, key: &str, what: String) -> ConfigError {
         let mut offset = self.span.start;
@@ -352,90 +352,90 @@ fn seconds(
     bounded(value, key, range, default, at).map(Duration::from_secs)
 }
 
-fn timeout(raw: &RawSink, place: &Place<'_>) -> Result<Duration, ConfigError> {
+fn timeout(raw: &RawSink, table: &TableSpan<'_>) -> Result<Duration, ConfigError> {
     let seconds = raw.timeout_s.unwrap_or(DEFAULT_TIMEOUT.as_secs());
-    place.check((1..=300).contains(&seconds), "timeout-s", "timeout-s must be 1 to 300.")?;
+    table.check((1..=300).contains(&seconds), "timeout-s", "timeout-s must be 1 to 300.")?;
     Ok(Duration::from_secs(seconds))
 }
 
 /// The section `[mail]`. It has the keys of a mail sink, except those that choose events and recipients.
-fn mail_defaults(raw: RawSink, place: &Place<'_>) -> Result<(Mail, Duration), ConfigError> {
+fn mail_defaults(raw: RawSink, table: &TableSpan<'_>) -> Result<(Mail, Duration), ConfigError> {
     let allowed = KEYS_OF[0].1;
     for key in raw.keys() {
         let fine = key == "timeout-s" || (key != "to" && allowed.contains(&key));
-        place.check(
+        table.check(
             fine,
             key,
-            &format!("The key {key} has no meaning in [mail]; it belongs to a [[sink]]."),
+            &format!("Key '{key}' is not valid in [mail]; it belongs in a [[sink]]."),
         )?;
     }
-    let timeout = timeout(&raw, place)?;
-    Ok((mail(raw, &Mail::default(), place)?, timeout))
+    let timeout = timeout(&raw, table)?;
+    Ok((mail(raw, &Mail::default(), table)?, timeout))
 }
 
-fn sink(mut raw: RawSink, mail_defaults: &Mail, place: &Place<'_>) -> Result<Sink, ConfigError> {
+fn sink(mut raw: RawSink, mail_defaults: &Mail, table: &TableSpan<'_>) -> Result<Sink, ConfigError> {
     let name = raw.name.take().unwrap_or_default();
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    place.check(
+    table.check(
         !name.is_empty() && name.len() <= 64 && name.chars().all(plain),
         "name",
         "A sink needs a name of at most 64 letters, digits, '-', '_' and '.'.",
     )?;
     let kind = raw.r#type.take().unwrap_or_default();
     let Some((kind, keys)) = KEYS_OF.iter().find(|(known, _)| *known == kind) else {
-        return Err(place
+        return Err(table
             .error("type", format!("The sink \"{name}\" needs a type: mail, webhook, syslog or command.")));
     };
     for key in raw.keys() {
         let fine = KEYS_OF_ALL.contains(&key) || keys.contains(&key);
-        place.check(fine, key, &format!("The key {key} has no meaning for a sink of the type {kind}."))?;
+        table.check(fine, key, &format!("Key '{key}' is not valid for a {kind} sink."))?;
     }
-    let timeout = timeout(&raw, place)?;
-    let events = raw.events.take().map(|names| kinds(&names, place)).transpose()?;
+    let timeout = timeout(&raw, table)?;
+    let events = raw.events.take().map(|names| kinds(&names, table)).transpose()?;
     let resources = raw.resources.take().map(BTreeSet::from_iter);
-    let way = match *kind {
+    let target = match *kind {
         "mail" => {
             let to = raw.to.take().unwrap_or_default();
             let fine = !to.is_empty() && to.iter().all(|address| is_recipient(address));
-            place.check(
+            table.check(
                 fine,
                 "to",
-                "A mail sink needs its recipients: to = [\"root\", \"ops@example.com\"].",
+                "A mail sink needs valid recipients, such as to = [\"root\", \"ops@example.com\"].",
             )?;
-            Way::Mail { mail: mail(raw, mail_defaults, place)?, to }
+            Target::Mail { mail: mail(raw, mail_defaults, table)?, to }
         }
-        "webhook" => Way::Webhook(webhook(raw, place)?),
+        "webhook" => Target::Webhook(webhook(raw, table)?),
         "syslog" => {
             let facility = raw.facility.take().unwrap_or_else(|| "local5".to_owned());
             let known = palisade_pacemaker::syslog::facility(&facility).is_some();
-            place.check(
+            table.check(
                 known,
                 "facility",
-                "facility must be one that syslog knows, such as daemon or local5.",
+                "facility must be a syslog facility, such as daemon or local5.",
             )?;
-            Way::Syslog { facility }
+            Target::Syslog { facility }
         }
         _ => {
             let argv = raw.argv.take().unwrap_or_default();
             let fine = argv.first().is_some_and(|program| program.starts_with('/'));
-            place.check(
+            table.check(
                 fine,
                 "argv",
-                "A command needs argv = [\"/absolute/path/of/the/program\", \"argument\", …].",
+                "A command sink needs argv = [\"/absolute/path/to/program\", \"argument\", …].",
             )?;
-            Way::Command { argv }
+            Target::Command { argv }
         }
     };
-    Ok(Sink { name, events, resources, timeout, way })
+    Ok(Sink { name, events, resources, timeout, target })
 }
 
-fn kinds(names: &[String], place: &Place<'_>) -> Result<BTreeSet<Kind>, ConfigError> {
+fn kinds(names: &[String], table: &TableSpan<'_>) -> Result<BTreeSet<Kind>, ConfigError> {
     names
         .iter()
         .map(|name| {
             Kind::named(name).ok_or_else(|| {
                 let known = Kind::names().join(", ");
-                place.error("events", format!("\"{name}\" is not an event; there are: {known}."))
+                table.error("events", format!("Unknown event \"{name}\"; expected one of: {known}."))
             })
         })
         .collect()
@@ -448,7 +448,7 @@ pub fn is_recipient(text: &str) -> bool {
         && !text.contains(|c: char| c.is_whitespace() || c.is_control())
 }
 
-fn mail(raw: RawSink, defaults: &Mail, place: &Place<'_>) -> Result<Mail, ConfigError> {
+fn mail(raw: RawSink, defaults: &Mail, table: &TableSpan<'_>) -> Result<Mail, ConfigError> {
     let mail = Mail {
         transport: raw.transport.unwrap_or(defaults.transport),
         from: raw.from.or_else(|| defaults.from.clone()),
@@ -461,17 +461,17 @@ fn mail(raw: RawSink, defaults: &Mail, place: &Place<'_>) -> Result<Mail, Config
         password_file: raw.password_file.or_else(|| defaults.password_file.clone()),
         ca_file: raw.ca_file.or_else(|| defaults.ca_file.clone()),
     };
-    place.check(
+    table.check(
         mail.user.is_some() == mail.password_file.is_some(),
         if mail.user.is_some() { "user" } else { "password-file" },
-        "user and password-file belong together.",
+        "user and password-file must be set together.",
     )?;
-    place.check(
+    table.check(
         mail.user.is_none() || mail.security != Security::None,
         "user",
-        "A password is sent over an encrypted connection only: set security = \"starttls\" or \"tls\".",
+        "Password authentication requires TLS: set security = \"starttls\" or \"tls\".",
     )?;
-    place.check(
+    table.check(
         mail.from.as_deref().is_none_or(|from| from.parse::<lettre::message::Mailbox>().is_ok()),
         "from",
         "from must be an address such as drbd@example.com.",
@@ -479,20 +479,20 @@ fn mail(raw: RawSink, defaults: &Mail, place: &Place<'_>) -> Result<Mail, Config
     Ok(mail)
 }
 
-fn webhook(raw: RawSink, place: &Place<'_>) -> Result<Webhook, ConfigError> {
+fn webhook(raw: RawSink, table: &TableSpan<'_>) -> Result<Webhook, ConfigError> {
     let url = match (raw.url, raw.url_file) {
         (Some(url), None) => {
-            place.check(is_url(&url), "url", "url must open with http:// or https:// and a host.")?;
+            table.check(is_url(&url), "url", "url must start with http:// or https:// and a host.")?;
             UrlSource::Plain(url)
         }
         (None, Some(file)) => UrlSource::File(file),
-        _ => return Err(place.error("url", "A webhook needs either url or url-file.".to_owned())),
+        _ => return Err(table.error("url", "A webhook needs either url or url-file.".to_owned())),
     };
     let secure = !matches!(&url, UrlSource::Plain(url) if url.starts_with("http://"));
-    place.check(
+    table.check(
         raw.token_file.is_none() || secure,
         "token-file",
-        "A token is sent over https only: change the url or remove token-file.",
+        "A bearer token requires HTTPS: change the url or remove token-file.",
     )?;
     Ok(Webhook {
         url,

@@ -58,9 +58,9 @@ enum Wake {
     Done { name: String, sink: String, result: Delivered, took: Duration },
 }
 
-/// A sink that is being served or has a pause.
+/// Whether a sink is busy, and its retry backoff.
 #[derive(Default)]
-struct Rest {
+struct SinkBackoff {
     busy: bool,
     failures: u32,
     until: Option<Instant>,
@@ -73,7 +73,7 @@ struct Deliverer<'a> {
     config: Config,
     broken: Option<String>,
     entries: BTreeMap<String, Entry>,
-    rests: BTreeMap<String, Rest>,
+    backoffs: BTreeMap<String, SinkBackoff>,
     wake: Sender<Wake>,
     woken: Receiver<Wake>,
 }
@@ -88,7 +88,7 @@ impl<'a> Deliverer<'a> {
             config: Config::default(),
             broken: None,
             entries: BTreeMap::new(),
-            rests: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
             wake,
             woken,
         }
@@ -106,7 +106,7 @@ impl<'a> Deliverer<'a> {
             self.remove_finished();
             self.start();
             self.write_metrics();
-            let idle = self.entries.is_empty() && self.rests.values().all(|rest| !rest.busy);
+            let idle = self.entries.is_empty() && self.backoffs.values().all(|backoff| !backoff.busy);
             let pause = self.pause(claimed);
             let gone = !self.spool.directory().is_dir();
             if gone || (idle && !claimed && pause.is_none()) {
@@ -206,7 +206,7 @@ impl<'a> Deliverer<'a> {
                 continue;
             }
             if sinks.is_empty() {
-                self.log.warning(&format!("No sink takes this event: {}", entry.event.subject));
+                self.log.warning(&format!("No sink matches this event: {}", entry.event.subject));
             }
             entry.routed = self.broken.is_none();
             if let Err(error) = self.spool.update(name, entry) {
@@ -226,8 +226,8 @@ impl<'a> Deliverer<'a> {
                 let gone = self.broken.is_none() && !sinks.iter().any(|have| have.name == *sink);
                 if (late && delivery.attempts > 0) || gone {
                     delivery.done = true;
-                    let why = if gone { "it is not configured" } else { "it was tried for too long" };
-                    self.log.error(&format!("Sink {sink} does not get \"{}\": {why}.", entry.event.subject));
+                    let why = if gone { "the sink is not configured" } else { "the retry period (retry-for-s) expired" };
+                    self.log.error(&format!("Abandoning delivery of \"{}\" to sink {sink}: {why}.", entry.event.subject));
                     given_up.push(sink.clone());
                 }
             }
@@ -272,8 +272,8 @@ impl<'a> Deliverer<'a> {
             }
         }
         for (sink, (_, name)) in next {
-            let rest = self.rests.entry(sink.clone()).or_default();
-            if rest.busy || rest.until.is_some_and(|until| until > now) {
+            let backoff = self.backoffs.entry(sink.clone()).or_default();
+            if backoff.busy || backoff.until.is_some_and(|until| until > now) {
                 continue;
             }
             let Some(entry) = self.entries.get(&name) else { continue };
@@ -282,7 +282,7 @@ impl<'a> Deliverer<'a> {
                 continue;
             };
             let event = with_config_error(&entry.event, self.broken.as_deref());
-            rest.busy = true;
+            backoff.busy = true;
             self.spawn(name, sink, event);
         }
     }
@@ -297,28 +297,28 @@ impl<'a> Deliverer<'a> {
             let _ = wake.send(Wake::Done { name, sink: sink.name, result, took: begun.elapsed() });
         });
         if let Err(error) = spawned {
-            let result = Err(format!("No thread could be started: {error}."));
+            let result = Err(format!("Cannot start a thread: {error}."));
             let _ = self.wake.send(Wake::Done { name: entry, sink: sink_name, result, took: Duration::ZERO });
         }
     }
 
     fn done(&mut self, name: &str, sink: &str, result: &Delivered, took: Duration) {
-        let rest = self.rests.entry(sink.to_owned()).or_default();
-        rest.busy = false;
+        let backoff = self.backoffs.entry(sink.to_owned()).or_default();
+        backoff.busy = false;
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let subject = self.entries.get(name).map(|entry| entry.event.subject.clone()).unwrap_or_default();
         match result {
             Ok(note) => {
-                (rest.failures, rest.until) = (0, None);
-                self.log.info(&format!("Sink {sink} took \"{subject}\" in {took_ms} ms."));
+                (backoff.failures, backoff.until) = (0, None);
+                self.log.info(&format!("Delivered \"{subject}\" to sink {sink} in {took_ms} ms."));
                 if let Some(note) = note {
-                    self.log.warning(&format!("Sink {sink} took \"{subject}\" in part: {note}"));
+                    self.log.warning(&format!("Partially delivered \"{subject}\" to sink {sink}: {note}"));
                 }
             }
             Err(error) => {
-                let pause = PAUSE_FIRST.saturating_mul(1 << rest.failures.min(9)).min(PAUSE_MAX);
-                rest.failures = rest.failures.saturating_add(1);
-                rest.until = Some(Instant::now() + pause);
+                let pause = PAUSE_FIRST.saturating_mul(1 << backoff.failures.min(9)).min(PAUSE_MAX);
+                backoff.failures = backoff.failures.saturating_add(1);
+                backoff.until = Some(Instant::now() + pause);
                 let again = pause.as_secs();
                 self.log.error(&format!("Sink {sink} failed, next attempt in {again} s: {error}"));
             }
@@ -349,21 +349,21 @@ impl<'a> Deliverer<'a> {
             let open = |entry: &Entry| entry.deliveries.get(sink).is_some_and(|delivery| !delivery.done);
             self.entries.values().any(open)
         };
-        let rests = self.rests.iter().filter(|(sink, rest)| !rest.busy && waiting(sink));
-        let rests =
-            rests.filter_map(|(_, rest)| rest.until).map(|until| until.saturating_duration_since(now));
+        let backoffs = self.backoffs.iter().filter(|(sink, backoff)| !backoff.busy && waiting(sink));
+        let backoffs =
+            backoffs.filter_map(|(_, backoff)| backoff.until).map(|until| until.saturating_duration_since(now));
         let window = State::load(self.spool).limiter.next_end();
         let window = window.map(|ends| Duration::from_secs(ends.saturating_sub(unix_now()).max(1)));
         let recheck = (claimed || self.broken.is_some() && !self.entries.is_empty()).then_some(RECHECK);
         let stuck = self.entries.values().any(Entry::finished).then_some(RECHECK);
-        rests.chain(window).chain(recheck).chain(stuck).min().map(|pause| pause.min(PAUSE_MAX))
+        backoffs.chain(window).chain(recheck).chain(stuck).min().map(|pause| pause.min(PAUSE_MAX))
     }
 
     fn write_metrics(&self) {
         if let Some(path) = &self.config.textfile {
             let text = State::load(self.spool).metrics(&self.spool.usage());
             if let Err(error) = write_atomically(path, text.as_bytes(), 0o644, false) {
-                self.log.error(&format!("The metrics file {} cannot be written: {error}.", path.display()));
+                self.log.error(&format!("Cannot write metrics file {}: {error}.", path.display()));
             }
         }
     }
@@ -371,14 +371,14 @@ impl<'a> Deliverer<'a> {
 
 /// What the log and the mail say while the configuration is broken.
 pub fn broken_text(error: &ConfigError) -> String {
-    format!("{error} Until that is repaired, mail goes to the recipients of the handler line, or to root.")
+    format!("{error} Until this is fixed, mail goes to the recipients in the handler's arguments, or to root.")
 }
 
 /// The event, with a note that its sinks could not be found.
 pub fn with_config_error(event: &Event, broken: Option<&str>) -> Event {
     let mut event = event.clone();
     if let Some(text) = broken {
-        event.body = format!("{}\n\nThe notifications are misconfigured:\n{text}", event.body);
+        event.body = format!("{}\n\nThe notification configuration is invalid:\n{text}", event.body);
     }
     event
 }

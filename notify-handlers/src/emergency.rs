@@ -21,10 +21,10 @@ use crate::log::Log;
 use crate::paths::Paths;
 
 /// Time for the journal to write down the reason.
-const JOURNAL_LIMIT: Duration = Duration::from_millis(500);
+const JOURNAL_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time for sysrq before the system call is tried: powering off takes a moment.
-const SYSRQ_LIMIT: Duration = Duration::from_secs(5);
+const SYSRQ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reboots or powers off, unless disarmed. Returns only if it was disarmed or nothing worked.
 pub fn act(kind: Kind, paths: &Paths, log: &Log) {
@@ -34,23 +34,23 @@ pub fn act(kind: Kind, paths: &Paths, log: &Log) {
     };
     let disarmed = paths.disarmed();
     if disarmed.exists() {
-        log.warning(&format!("The emergency {what} is disarmed by {}: nothing is done.", disarmed.display()));
+        log.warning(&format!("The emergency {what} is disarmed by {}; skipping it.", disarmed.display()));
         return;
     }
-    log.error(&format!("Emergency {what} of this node now."));
+    log.error(&format!("Starting emergency {what} of this node."));
     if !paths.relocated() {
         sync_journal();
     }
     let sysrq = paths.sysrq();
     if let Err(error) = press(&sysrq, key) {
-        log.error(&format!("{} cannot be written: {error}.", sysrq.display()));
+        log.error(&format!("Cannot write to {}: {error}.", sysrq.display()));
     }
     if paths.relocated() {
         return;
     }
-    std::thread::sleep(SYSRQ_LIMIT);
+    std::thread::sleep(SYSRQ_TIMEOUT);
     let Err(error) = reboot(mode);
-    log.error(&format!("The emergency {what} failed, this node goes on: {error}."));
+    log.error(&format!("The emergency {what} failed and this node is still running: {error}."));
 }
 
 fn press(sysrq: &Path, key: &[u8]) -> std::io::Result<()> {
@@ -62,11 +62,11 @@ fn sync_journal() {
     let (done, synced) = channel();
     let spawned = std::thread::Builder::new().spawn(move || {
         if let Ok(program) = child::find_program("journalctl") {
-            let _ = child::run(&program, &["--sync"], &[], JOURNAL_LIMIT);
+            let _ = child::run(&program, &["--sync"], &[], JOURNAL_SYNC_TIMEOUT);
         }
         let _ = done.send(());
     });
     if spawned.is_ok() {
-        let _ = synced.recv_timeout(JOURNAL_LIMIT);
+        let _ = synced.recv_timeout(JOURNAL_SYNC_TIMEOUT);
     }
 }

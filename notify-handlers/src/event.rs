@@ -11,7 +11,7 @@ use palisade_pacemaker::Environment;
 use palisade_pacemaker::syslog::{Severity, one_line};
 use serde::{Deserialize, Serialize};
 
-use crate::kept::kept;
+use crate::environment::sanitized;
 
 /// Most recipients taken from a handler's arguments.
 pub const RECIPIENTS_MAX: usize = 64;
@@ -152,7 +152,7 @@ impl Event {
     /// An event of now, on this host.
     pub fn new(kind: Kind, handler: &str, env: &Environment, host: &str) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let env = kept(env);
+        let env = sanitized(env);
         let mut event = Self {
             id: format!("{:020}-{}", since.as_nanos(), std::process::id()),
             event: kind,
@@ -189,7 +189,7 @@ impl Event {
     pub fn pretty(&self) -> String {
         let devices: Vec<String> = self.minors.iter().map(|minor| format!("drbd{minor}")).collect();
         let devices = if devices.is_empty() { String::new() } else { format!(" ({})", devices.join(", ")) };
-        let resource = if self.resource.is_empty() { "(not named)" } else { &self.resource };
+        let resource = if self.resource.is_empty() { "(unknown)" } else { &self.resource };
         match self.volumes.as_slice() {
             [] => resource.to_owned(),
             [volume] => format!("{resource}/{volume}{devices}"),
@@ -200,7 +200,7 @@ impl Event {
     /// The rows of `spec/handlers.md` §1. Mail filters match the first words of a subject.
     fn subject_and_body(&self) -> (String, String) {
         let (p, host) = (self.pretty(), &self.host);
-        let peer = self.peer.as_deref().unwrap_or("a peer that was not named");
+        let peer = self.peer.as_deref().unwrap_or("an unknown peer");
         let conf = self.environment.get("DRBD_CONF").filter(|path| !path.is_empty());
         let conf = conf.map_or("usually /etc/drbd.conf", String::as_str);
         let logs = "Please see the system logs for details.";
@@ -222,14 +222,14 @@ impl Event {
             Kind::IoError => (
                 format!("DRBD resource {p} detected a local I/O error"),
                 format!(
-                    "DRBD has detected an I/O error of the backing device of resource {p}\non {host}.\n{logs}"
+                    "DRBD has detected an I/O error on the backing device of resource {p}\non {host}.\n{logs}"
                 ),
             ),
             Kind::PriLost => (
                 format!("DRBD resource {p} is currently Primary, but is to become SyncTarget on {host}"),
                 format!(
-                    "Resource {p} is currently in the Primary role on {host},\n\
-                     but lost the election of the SyncSource and is to become SyncTarget.\n{logs}"
+                    "Resource {p} is currently in the Primary role on {host},\nbut lost the SyncSource \
+                     election and is to become SyncTarget.\n{logs}"
                 ),
             ),
             Kind::PriLostAfterSb => (
@@ -237,8 +237,8 @@ impl Event {
                     "DRBD resource {p} is currently Primary, but lost split brain auto recovery on {host}"
                 ),
                 format!(
-                    "Resource {p} is currently in the Primary role on {host},\n\
-                     but was chosen as the victim of the automatic recovery from a split brain.\n{logs}"
+                    "Resource {p} is currently in the Primary role on {host},\nbut was chosen as the victim \
+                     by automatic split-brain recovery.\n{logs}"
                 ),
             ),
             Kind::PriOnInconDegr => (
@@ -251,9 +251,9 @@ impl Event {
             Kind::QuorumLost => (
                 format!("DRBD resource {p} lost quorum on {host}"),
                 format!(
-                    "Resource {p} is Primary on {host},\nbut no longer reaches a majority of its nodes. \
-                     Depending on its\nconfiguration, I/O is frozen or ends with errors until quorum \
-                     returns.\n{logs}"
+                    "Resource {p} is Primary on {host},\nbut can no longer reach a majority of its nodes. \
+                     Depending on its\nconfiguration, I/O is suspended or fails until quorum \
+                     is restored.\n{logs}"
                 ),
             ),
             Kind::EmergencyReboot => (
@@ -272,14 +272,14 @@ impl Event {
                 "Unspecified DRBD notification".to_owned(),
                 format!(
                     "DRBD on {host} called the notification handler \"{}\"\nfor resource {p}, but that name \
-                     does not say what happened.\nThis is most likely a misconfiguration: check the \
-                     handlers in the configuration\n({conf}).",
+                     does not identify an event.\nThis is most likely a misconfiguration: check the handlers \
+                     in the configuration\n({conf}).",
                     self.handler
                 ),
             ),
             Kind::Test => (
                 format!("DRBD test notification from {host}"),
-                format!("This is a test of the notifications of {host}. Nothing happened."),
+                format!("This is a test notification from {host}. No action is required."),
             ),
         }
     }

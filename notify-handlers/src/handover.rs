@@ -32,7 +32,7 @@ pub fn hand_over(event: &Event, paths: &Paths, budget: Duration) -> Result<(), S
     let give_up = Instant::now() + budget;
     let wanted = if event.event.is_emergency() { DELIVERED } else { SAFE };
     let bytes =
-        serde_json::to_vec(event).map_err(|error| format!("The event cannot be written: {error}."))?;
+        serde_json::to_vec(event).map_err(|error| format!("Cannot serialize the event: {error}."))?;
     let (heard, answers) = channel();
     let command = command(paths);
     // On a thread: the program is read from a disk, which may not answer.
@@ -42,24 +42,24 @@ pub fn hand_over(event: &Event, paths: &Paths, budget: Duration) -> Result<(), S
             let ended = converse(command, &bytes, |line| _ = heard.send(Ok(line)));
             let _ = heard.send(ended.map(|()| String::new()));
         })
-        .map_err(|error| format!("No thread could be started: {error}."))?;
+        .map_err(|error| format!("Cannot start a thread: {error}."))?;
     let mut safe = false;
     loop {
         match answers.recv_timeout(give_up.saturating_duration_since(Instant::now())) {
             Ok(Ok(line)) if line == wanted => return Ok(()),
             Ok(Ok(line)) if line == SAFE => safe = true,
             Ok(Ok(line)) if line.is_empty() => {
-                return Err("The deliverer ended without an answer.".to_owned());
+                return Err("The delivery process exited without responding.".to_owned());
             }
             Ok(Ok(line)) => return Err(line),
             Ok(Err(error)) => return Err(error),
             Err(RecvTimeoutError::Disconnected) => {
-                return Err("The deliverer ended without an answer.".to_owned());
+                return Err("The delivery process exited without responding.".to_owned());
             }
             Err(RecvTimeoutError::Timeout) => {
                 let state =
-                    if safe { "is in the spool and not delivered everywhere" } else { "is not yet on disk" };
-                return Err(format!("After {} ms the event {state}; delivery goes on.", budget.as_millis()));
+                    if safe { "is spooled but not yet delivered to all sinks" } else { "is not yet on disk" };
+                return Err(format!("After {} ms the event {state}; delivery continues in the background.", budget.as_millis()));
             }
         }
     }
@@ -81,12 +81,12 @@ fn command(paths: &Paths) -> Command {
 
 /// Gives the event over, and passes on each line that the other side answers.
 fn converse(mut command: Command, event: &[u8], mut hear: impl FnMut(String)) -> Result<(), String> {
-    let failed = |error: std::io::Error| format!("The deliverer cannot be started: {error}.");
+    let failed = |error: std::io::Error| format!("Cannot start the delivery process: {error}.");
     let mut child = command.spawn().map_err(failed)?;
     if let Some(mut input) = child.stdin.take() {
         input.write_all(event).map_err(failed)?;
     }
-    let output = child.stdout.take().ok_or_else(|| failed(std::io::Error::other("it has no output")))?;
+    let output = child.stdout.take().ok_or_else(|| failed(std::io::Error::other("its stdout is not available")))?;
     for line in std::io::BufRead::lines(std::io::BufReader::new(output.take(ENTRY_BYTES_MAX))) {
         hear(line.map_err(failed)?);
     }
@@ -106,7 +106,7 @@ pub fn take(paths: &Paths) -> u8 {
     {
         Ok(event) => event,
         Err(error) => {
-            log.error(&format!("No event arrived from the handler: {error}."));
+            log.error(&format!("Cannot read the event from the handler: {error}."));
             return 1;
         }
     };
@@ -141,7 +141,7 @@ fn accept(event: &Event, paths: &Paths, log: &Log) -> u8 {
             0
         }
         Err(error) => {
-            log.error(&format!("{error} Lost: {}", event.subject));
+            log.error(&format!("{error} Dropped event: {}", event.subject));
             answer(&error.to_string());
             1
         }
@@ -189,14 +189,14 @@ fn emergency(event: &Event, paths: &Paths, log: &Log) -> u8 {
     let results: Vec<_> = results.iter().collect();
     for (sink, result, _) in &results {
         match result {
-            Ok(_) => log.info(&format!("Sink {sink} took \"{}\".", event.subject)),
+            Ok(_) => log.info(&format!("Delivered \"{}\" to sink {sink}.", event.subject)),
             Err(error) => log.error(&format!("Sink {sink} failed: {error}")),
         }
     }
     if results.iter().all(|(_, result, _)| result.is_ok()) {
         answer(DELIVERED);
     } else {
-        answer("Not every sink took the event; see the system log and 'palisade-notify status'.");
+        answer("Delivery failed for at least one sink; see the system log and 'palisade-notify status'.");
     }
     match store.recv() {
         Ok(Ok((spool, name))) => {

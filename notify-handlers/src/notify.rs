@@ -27,13 +27,13 @@ const BUDGET_EMERGENCY_S: u64 = 3;
 const BUDGET_EMERGENCY_S_MAX: u64 = 60;
 
 const HELP: &str = "\
-Reports an event of the replication to the sinks of /etc/palisade/notify.toml, and by mail to the
-recipients. Called by the replication engine; DRBD_RESOURCE and other variables say what happened.
+Report a replication event to the sinks in /etc/palisade/notify.toml, and by mail to the
+recipients. Called by the replication engine; DRBD_RESOURCE and other variables describe the event.
 
   -l, --logfacility FACILITY  syslog facility (default: local5)
-      --act                   notify-emergency-*.sh: end the node afterwards
-      --budget SECONDS        notify-emergency-*.sh: time the sinks have, 0 to 60 (default: 3)
-  -h, --help                  this text";
+      --act                   notify-emergency-*.sh: reboot or power off the node afterwards
+      --budget SECONDS        notify-emergency-*.sh: time to wait for delivery, 0 to 60 (default: 3)
+  -h, --help                  print this help";
 
 /// The arguments, and complaints about them.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub fn main(call: &Call) -> u8 {
     log.info(&format!("invoked for {}", event.pretty()));
     options.mistakes.iter().for_each(|mistake| log.warning(mistake));
     if event.recipients.len() == RECIPIENTS_MAX {
-        log.warning(&format!("At most {RECIPIENTS_MAX} recipients are taken."));
+        log.warning(&format!("Only the first {RECIPIENTS_MAX} recipients are used."));
     }
     let named = env.resource().is_some();
     if !named {
@@ -114,7 +114,7 @@ impl Options {
                 "--act" => options.act = true,
                 "--budget" => options.budget(&value()),
                 _ if name.starts_with("-l") => options.facility(name.trim_start_matches("-l").to_owned()),
-                _ => options.mistakes.push(format!("Unknown option {arg}: it has no effect; see --help.")),
+                _ => options.mistakes.push(format!("Ignoring unknown option {arg}; see --help.")),
             }
         }
         if !kind.is_emergency() && (options.act || options.budget_s.is_some()) {
@@ -128,7 +128,7 @@ impl Options {
             if is_recipient(word) {
                 self.recipients.push(word.to_owned());
             } else {
-                self.mistakes.push(format!("\"{word}\" cannot be a recipient and is left out."));
+                self.mistakes.push(format!("Ignoring invalid recipient \"{word}\"."));
             }
         }
     }
@@ -137,7 +137,7 @@ impl Options {
         if palisade_pacemaker::syslog::facility(&name).is_some() {
             self.facility = Some(name);
         } else {
-            self.mistakes.push(format!("\"{name}\" is not a syslog facility; {FACILITY} is used."));
+            self.mistakes.push(format!("Unknown syslog facility \"{name}\"; using {FACILITY}."));
         }
     }
 
@@ -145,7 +145,8 @@ impl Options {
         match text.parse() {
             Ok(seconds) if seconds <= BUDGET_EMERGENCY_S_MAX => self.budget_s = Some(seconds),
             _ => self.mistakes.push(format!(
-                "--budget {text}: it must be 0 to {BUDGET_EMERGENCY_S_MAX} seconds; {BUDGET_EMERGENCY_S} are used."
+                "Invalid --budget {text}: must be 0 to {BUDGET_EMERGENCY_S_MAX} seconds; using \
+                 {BUDGET_EMERGENCY_S}."
             )),
         }
     }

@@ -29,6 +29,6 @@ pub fn hand_over(name: &str, args: &[OsString]) -> u8 {
     let own = std::fs::read_link("/proc/self/exe").unwrap_or_default();
     let program = own.with_file_name(PROGRAM);
     let error = Command::new(&program).arg0(name).args(args).exec();
-    Log::new(name, true).error(&format!("{} cannot be started: {error}.", program.display()));
+    Log::new(name, true).error(&format!("Cannot execute {}: {error}.", program.display()));
     EXIT_NOT_FOUND
 }

@@ -26,7 +26,7 @@ const SPOOL_BYTES_MAX: u64 = 32 * 1024 * 1024;
 const REFUSED_MAX: u64 = 1 << 20;
 
 /// Longest wait for the lock to change the spool. A change takes milliseconds.
-const TURN_MAX: Duration = Duration::from_secs(10);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An unfinished file of a crashed handler is removed at this age.
 const STALE: Duration = Duration::from_secs(3600);
@@ -77,8 +77,8 @@ impl Entry {
 pub enum SpoolError {
     /// No room.
     #[error(
-        "The spool {} is full ({events} events, {bytes} bytes): the event is not delivered. See \
-         'palisade-notify status' for the sink that fails.", directory.display()
+        "The spool {} is full ({events} events, {bytes} bytes): the event will not be delivered. Run \
+         'palisade-notify status' to find the failing sink.", directory.display()
     )]
     Full {
         /// The spool.
@@ -89,11 +89,11 @@ pub enum SpoolError {
         bytes: u64,
     },
     /// The system refuses.
-    #[error("The spool file {} cannot be {doing}: {source}.", path.display())]
+    #[error("Cannot {doing} spool path {}: {source}.", path.display())]
     System {
         /// The file or directory.
         path: PathBuf,
-        /// A participle.
+        /// The verb for the operation.
         doing: &'static str,
         /// The system's reason.
         source: std::io::Error,
@@ -102,7 +102,7 @@ pub enum SpoolError {
     #[error(transparent)]
     Lock(#[from] LockError),
     /// An entry is not what was written.
-    #[error("The spool file {} is damaged: {what}.", path.display())]
+    #[error("Spool file {} is corrupt: {what}.", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -134,11 +134,11 @@ impl Spool {
     /// Makes the directory if it is not there.
     pub fn open(directory: PathBuf) -> Result<Self, SpoolError> {
         if let Some(parent) = directory.parent() {
-            fs::create_dir_all(parent).map_err(system(parent, "made"))?;
+            fs::create_dir_all(parent).map_err(system(parent, "create"))?;
         }
         match fs::DirBuilder::new().mode(0o700).create(&directory) {
             Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-                Err(system(&directory, "made")(error))
+                Err(system(&directory, "create")(error))
             }
             _ => Ok(Self { directory }),
         }
@@ -186,7 +186,7 @@ impl Spool {
     fn write(&self, name: &str, entry: &Entry, durable: bool) -> Result<(), SpoolError> {
         let bytes = serde_json::to_vec(entry).unwrap_or_default();
         write_atomically(&self.directory.join(name), &bytes, 0o600, durable)
-            .map_err(system(&self.directory.join(name), "written"))
+            .map_err(system(&self.directory.join(name), "write"))
     }
 
     /// Names of the entries, oldest first.
@@ -204,7 +204,7 @@ impl Spool {
     /// Reads an entry.
     pub fn load(&self, name: &str) -> Result<Entry, SpoolError> {
         let path = self.directory.join(name);
-        let file = File::open(&path).map_err(system(&path, "opened"))?;
+        let file = File::open(&path).map_err(system(&path, "open"))?;
         let mut bytes = Vec::new();
         file.take(ENTRY_BYTES_MAX).read_to_end(&mut bytes).map_err(system(&path, "read"))?;
         serde_json::from_slice(&bytes).map_err(|error| SpoolError::Damaged { path, what: error.to_string() })
@@ -220,7 +220,7 @@ impl Spool {
     /// Removes a finished entry.
     pub fn remove(&self, name: &str) -> Result<(), SpoolError> {
         let path = self.directory.join(name);
-        fs::remove_file(&path).map_err(system(&path, "removed"))
+        fs::remove_file(&path).map_err(system(&path, "remove"))
     }
 
     /// What lies in the spool.
@@ -277,7 +277,7 @@ impl Spool {
 
     /// Takes the lock that a file of the directory stands for. It is released when dropped.
     pub fn turn(&self, name: &str) -> Result<Lock, SpoolError> {
-        Ok(Lock::take(&self.directory.join(name), TURN_MAX)?)
+        Ok(Lock::take(&self.directory.join(name), LOCK_TIMEOUT)?)
     }
 }
 

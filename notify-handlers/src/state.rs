@@ -66,7 +66,7 @@ impl State {
         let bytes = serde_json::to_vec(&state).unwrap_or_default();
         write_atomically(&path, &bytes, 0o600, false).map_err(|source| SpoolError::System {
             path,
-            doing: "written",
+            doing: "write",
             source,
         })?;
         Ok(result)
@@ -133,27 +133,27 @@ impl State {
         metric(
             "last_success_timestamp_seconds",
             "gauge",
-            "When a sink last took an event, 0 for never.",
+            "Unix time of the last successful delivery to the sink; 0 if never.",
             of_sinks(|sink| sink.last_success),
         );
         metric(
             "last_failure_timestamp_seconds",
             "gauge",
-            "When a sink last failed, 0 for never.",
+            "Unix time of the last failed delivery to the sink; 0 if never.",
             of_sinks(|sink| sink.last_failure),
         );
         let plain = |value: u64| vec![(String::new(), value)];
         metric(
             "spool_events",
             "gauge",
-            "Events that wait.",
+            "Events pending in the spool.",
             plain(u64::try_from(usage.events).unwrap_or(u64::MAX)),
         );
-        metric("spool_bytes", "gauge", "Size of the events that wait.", plain(usage.bytes));
+        metric("spool_bytes", "gauge", "Total size of the events pending in the spool.", plain(usage.bytes));
         metric(
             "spool_damaged",
             "gauge",
-            "Entries that could not be read.",
+            "Spool entries that could not be read.",
             plain(u64::try_from(usage.damaged).unwrap_or(u64::MAX)),
         );
         metric(
@@ -162,7 +162,7 @@ impl State {
             "Events refused because the spool was full.",
             plain(usage.refused),
         );
-        metric("unrouted_total", "counter", "Events that no sink wanted.", plain(self.unrouted));
+        metric("unrouted_total", "counter", "Events that matched no sink.", plain(self.unrouted));
         text
     }
 }

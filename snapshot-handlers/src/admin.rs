@@ -9,7 +9,7 @@ use palisade_pacemaker::log::HandlerLog;
 use palisade_pacemaker::syslog::LOCAL5;
 
 use crate::decide::AfterVerdict;
-use crate::report::{Line, describe, metrics, table};
+use crate::report::{SnapshotRow, describe, metrics, table};
 use crate::resource::Resource;
 use crate::store::Stores;
 use crate::{Deadline, Error, Result, handler, revert};
@@ -18,11 +18,11 @@ const EXIT_USAGE: u8 = 2;
 /// The command's name in the log.
 const TAG: &str = "snapshot";
 /// Time for one look at the state, or for one removal.
-const STEP: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause between two looks at volumes that have not settled.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Snapshots made before resyncs.
+/// Manage the snapshots taken before resyncs.
 #[derive(Debug, Parser)]
 #[command(name = "palisade snapshot", disable_version_flag = true, no_binary_name = true)]
 struct Args {
@@ -32,31 +32,32 @@ struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Show the snapshots that are there, with age and fill
+    /// List snapshots with their age and usage
     #[command(visible_alias = "list")]
     Status {
-        /// Only of this resource
+        /// Limit to this resource
         resource: Option<String>,
         /// Output format
         #[arg(long, value_enum, default_value = "text")]
         format: Format,
     },
-    /// Take the resource down and bring back the data from before the resync
+    /// Take the resource down and restore its data from before the resync
     Revert {
         /// Resource name
         resource: String,
-        /// Do it even if newer data is lost, or the snapshots are doubtful or not of one moment
+        /// Revert even if newer data would be lost, or the snapshots may be inconsistent or were taken at
+        /// different times
         #[arg(long)]
         force: bool,
-        /// Seconds until the command stops waiting for the merge
+        /// Seconds to wait for the merge
         #[arg(long, default_value_t = 3600, value_parser = clap::value_parser!(u64).range(1..=604_800))]
         timeout: u64,
     },
-    /// Remove the snapshots of resources whose volumes have all finished
+    /// Remove the snapshots of resources whose volumes have all finished resyncing
     Clean {
-        /// Only of this resource
+        /// Limit to this resource
         resource: Option<String>,
-        /// Seconds to wait for volumes that have not decided whether they need a resync
+        /// Seconds to wait for volumes that may still need a resync
         #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=3600))]
         wait: u64,
     },
@@ -64,7 +65,7 @@ enum Verb {
     Remove {
         /// Resource name
         resource: String,
-        /// Do it even if they are the only consistent copy on this node
+        /// Remove them even if they are the only consistent copy on this node
         #[arg(long)]
         force: bool,
     },
@@ -107,22 +108,22 @@ pub fn main(args: &[OsString]) -> u8 {
 }
 
 fn status(resource: Option<&str>, format: Format) -> Result<()> {
-    let stores = Stores::open(Deadline::after(STEP))?;
+    let stores = Stores::open(Deadline::after(STEP_TIMEOUT))?;
     let now = handler::now();
     let wanted = |name: &String| resource.is_none_or(|r| r == name);
-    let lines: Vec<Line> = stores
+    let lines: Vec<SnapshotRow> = stores
         .resources()
         .iter()
         .filter(|name| wanted(name))
         .flat_map(|name| stores.group(name))
-        .map(|s| Line::of(&s, now))
+        .map(|s| SnapshotRow::of(&s, now))
         .collect();
     match format {
         Format::Text => print!("{}", table(&lines)),
         Format::Prometheus => print!("{}", metrics(&lines)),
         Format::Json => {
             let text = serde_json::to_string_pretty(&lines)
-                .map_err(|e| Error::refused(format!("The snapshots cannot be shown as JSON: {e}")))?;
+                .map_err(|e| Error::refused(format!("Cannot serialize the snapshots as JSON: {e}")))?;
             println!("{text}");
         }
     }
@@ -140,7 +141,7 @@ fn run_revert(resource: &str, force: bool, limit: Duration) -> Result<()> {
 fn clean(resource: Option<&str>, wait: Duration) -> Result<()> {
     let names = match resource {
         Some(name) => vec![name.to_owned()],
-        None => Stores::open(Deadline::after(STEP))?.resources(),
+        None => Stores::open(Deadline::after(STEP_TIMEOUT))?.resources(),
     };
     let until = Deadline::after(wait);
     names.iter().try_for_each(|name| clean_one(name, until))
@@ -148,7 +149,7 @@ fn clean(resource: Option<&str>, wait: Duration) -> Result<()> {
 
 fn clean_one(name: &str, until: Deadline) -> Result<()> {
     loop {
-        let deadline = Deadline::after(STEP);
+        let deadline = Deadline::after(STEP_TIMEOUT);
         let lock = crate::lock(name, deadline)?;
         let resource = Resource::look(name, deadline)?;
         let verdict = handler::finish(&Stores::open(deadline)?, name, &resource, &[])?;
@@ -157,12 +158,12 @@ fn clean_one(name: &str, until: Deadline) -> Result<()> {
         if !again || until.left().is_zero() {
             return Ok(());
         }
-        std::thread::sleep(until.step(LOOK_AGAIN));
+        std::thread::sleep(until.step(POLL_INTERVAL));
     }
 }
 
 fn remove(name: &str, force: bool) -> Result<()> {
-    let deadline = Deadline::after(STEP);
+    let deadline = Deadline::after(STEP_TIMEOUT);
     let _lock = crate::lock(name, deadline)?;
     let stores = Stores::open(deadline)?;
     let group = stores.group(name);
@@ -170,10 +171,10 @@ fn remove(name: &str, force: bool) -> Result<()> {
     let inconsistent = resource.volumes.values().any(|v| v.now.disk <= DiskState::Inconsistent);
     let unknown = resource.volumes.is_empty() && !group.is_empty();
     if (inconsistent || unknown) && !force {
-        let why = if unknown { "not known (it is down)" } else { "Inconsistent" };
+        let why = if unknown { "in an unknown state (the resource is down or diskless)" } else { "Inconsistent" };
         return Err(Error::refused(format!(
-            "The data of resource {name} is {why}: these snapshots may be the only consistent copy on this node. \
-             'revert' goes back to them, --force removes them"
+            "The data of resource {name} is {why}: these snapshots may be the only consistent copy on this \
+             node. Use 'revert' to restore them, or --force to remove them anyway"
         )));
     }
     stores.remove(&group)?;

@@ -53,20 +53,20 @@ pub fn before(found: &Before<'_>) -> BeforeVerdict {
         return Create;
     }
     if any(|s| s.merging) {
-        return Refuse("its last snapshot is being merged back; start the resync when that is over");
+        return Refuse("its last snapshot is being merged back; start the resync after the merge finishes");
     }
     if any(|s| s.invalid) {
-        return Replace("a snapshot of it overflowed");
+        return Replace("a snapshot in its group overflowed");
     }
     let inconsistent = found.disks.values().any(|disk| *disk <= DiskState::Inconsistent);
     if inconsistent {
         return if missing.is_empty() { Keep } else { Complete(missing) };
     }
     if any(|s| s.tags.marks.due) {
-        return Replace("it was left over from a resync that has ended");
+        return Replace("it is left over from a finished resync");
     }
     if !missing.is_empty() {
-        return Replace("it does not hold every volume");
+        return Replace("its group does not cover every volume");
     }
     if any(|s| s.tags.marks.finished) {
         // One volume has the new data already. Only the snapshots are of one moment.
@@ -76,7 +76,7 @@ pub fn before(found: &Before<'_>) -> BeforeVerdict {
     let old = group
         .iter()
         .any(|s| s.tags.boot != found.boot || found.now.saturating_sub(s.tags.created) > ROUND_MAX.as_secs());
-    if old { Replace("it was made for an earlier resync that never began") } else { Keep }
+    if old { Replace("it was created for an earlier resync that never started") } else { Keep }
 }
 
 /// A volume, as `after-resync-target` sees it.
@@ -191,7 +191,7 @@ fn replication(state: &VolumeNow) -> String {
 mod tests {
     use super::*;
     use crate::group::{Marks, Tags};
-    use crate::store::Site;
+    use crate::store::Location;
     use ConnectionState::{Connected, Connecting};
     use DiskState::{Inconsistent, Outdated, UpToDate};
     use ReplicationState::{Established, Off, SyncTarget, WFBitMapT};
@@ -200,7 +200,7 @@ mod tests {
 
     fn snapshot(volume: u16, marks: Marks) -> Snapshot {
         Snapshot {
-            site: Site::Zfs { dataset: "p/v".into(), name: "s".into() },
+            location: Location::Zfs { dataset: "p/v".into(), name: "s".into() },
             tags: Tags {
                 resource: "r0".into(),
                 volume,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use palisade_control::DiskState;
 
-use crate::store::Site;
+use crate::store::Location;
 
 /// The tag that marks a snapshot of this program. A snapshot without it is never changed or removed.
 pub const OWNER_TAG: &str = "palisade-snapshot";
@@ -120,7 +120,7 @@ impl Tags {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Snapshot {
     /// Where it is.
-    pub site: Site,
+    pub location: Location,
     /// What is written on it.
     pub tags: Tags,
     /// Size in KiB: the room for changes of a thick one, the volume's size of others.

@@ -15,7 +15,7 @@ use crate::group::{Mark, Marks, Snapshot, Tags};
 use crate::lvm::gives_size;
 use crate::options::{self, LowSpace, Options, OptionsError};
 use crate::report::describe;
-use crate::resource::{Occasion, Resource};
+use crate::resource::{Invocation, Resource};
 use crate::size::{self, Need, Request};
 use crate::store::{Origin, Planned, Stores};
 use crate::{Deadline, Error, OWN_NAME, Result};
@@ -34,11 +34,11 @@ pub fn before(name: &str, args: &[OsString]) -> u8 {
     match try_before(&options) {
         Ok(()) => 0,
         Err(error) if options.demanded => {
-            tracing::error!("{}. No snapshot was made; the resync is refused (-n)", error.phrase());
+            tracing::error!("{}. No snapshot was created; the resync is refused (-n)", error.phrase());
             error.exit_code()
         }
         Err(error) => {
-            tracing::error!("{}. No snapshot was made; the resync goes on without one", error.phrase());
+            tracing::error!("{}. No snapshot was created; the resync continues without one", error.phrase());
             0
         }
     }
@@ -49,7 +49,7 @@ pub fn after(name: &str, args: &[OsString]) -> u8 {
     let Ok(options) = prepare(name, args) else { return 0 };
     if let Err(error) = try_after(&options) {
         tracing::error!(
-            "{}. Snapshots of this resource may be left: see 'palisade snapshot status'",
+            "{}. Snapshots of this resource may be left behind; see 'palisade snapshot status'",
             error.phrase()
         );
     }
@@ -76,24 +76,24 @@ fn prepare(name: &str, args: &[OsString]) -> std::result::Result<Options, u8> {
 
 fn try_before(options: &Options) -> Result<()> {
     let deadline = Deadline::after(options.timeout);
-    let occasion = Occasion::of(&Environment::from_process())?;
-    let _lock = crate::lock(&occasion.resource, deadline)?;
-    let resource = Resource::look(&occasion.resource, deadline)?;
+    let invocation = Invocation::of(&Environment::from_process())?;
+    let _lock = crate::lock(&invocation.resource, deadline)?;
+    let resource = Resource::look(&invocation.resource, deadline)?;
     if resource.volumes.is_empty() {
         return Err(Error::refused(format!(
             "Resource {} is not configured or has no disk on this node",
-            occasion.resource
+            invocation.resource
         )));
     }
     let mut stores = Stores::open(deadline)?;
-    let called = occasion.called(&resource);
-    let group = stores.group(&occasion.resource);
+    let called = invocation.called(&resource);
+    let group = stores.group(&invocation.resource);
     let boot = boot_id();
     let disks = resource.disks();
     let found = Before { group: &group, disks: &disks, now: now(), boot: &boot };
-    let maker = Maker { options, occasion: &occasion, resource: &resource, called: &called, deadline };
+    let maker = Maker { options, invocation: &invocation, resource: &resource, called: &called, deadline };
     let done = match decide::before(&found) {
-        BeforeVerdict::Refuse(why) => Err(Error::refused(format!("Resource {}: {why}", occasion.resource))),
+        BeforeVerdict::Refuse(why) => Err(Error::refused(format!("Resource {}: {why}", invocation.resource))),
         BeforeVerdict::Keep => maker.keep(&stores, &group),
         BeforeVerdict::Create => maker.make(&mut stores, resource.volumes.keys().copied()),
         BeforeVerdict::Complete(missing) => {
@@ -110,7 +110,7 @@ fn try_before(options: &Options) -> Result<()> {
         }
     };
     if done.is_ok() && !decide::resyncs(&called, &resource.now()) {
-        settle_later(&occasion.resource);
+        settle_later(&invocation.resource);
     }
     done
 }
@@ -118,7 +118,7 @@ fn try_before(options: &Options) -> Result<()> {
 /// Makes the snapshots of a group.
 struct Maker<'a> {
     options: &'a Options,
-    occasion: &'a Occasion,
+    invocation: &'a Invocation,
     resource: &'a Resource,
     called: &'a [u16],
     deadline: Deadline,
@@ -133,7 +133,7 @@ impl Maker<'_> {
             if self.options.demanded {
                 return Err(error);
             }
-            tracing::warn!("{}. The snapshots are kept as they are and may overflow", error.phrase());
+            tracing::warn!("{}. The snapshots keep their current size and may overflow", error.phrase());
         }
         let unmarked = |s: &&Snapshot| self.called.contains(&s.tags.volume) && !s.tags.marks.started;
         let unmarked: Vec<&Snapshot> = group.iter().filter(unmarked).collect();
@@ -153,8 +153,8 @@ impl Maker<'_> {
         }
         let requests: Vec<Request> = growing.iter().map(|(_, request)| request.clone()).collect();
         for ((snapshot, _), kib) in growing.iter().zip(self.granted(&requests)?) {
-            tracing::info!("Adding {kib} KiB of room to {}", describe(snapshot, now()));
-            stores.lvm()?.extend(&snapshot.site.to_string(), kib)?;
+            tracing::info!("Extending {} by {kib} KiB", describe(snapshot, now()));
+            stores.lvm()?.extend(&snapshot.location.to_string(), kib)?;
         }
         Ok(())
     }
@@ -177,47 +177,48 @@ impl Maker<'_> {
         self.fit(stores, &mut planned)?;
         let made = stores.create(&planned, &self.options.lvcreate).and_then(|()| stores.refresh());
         let of_this_call = |stores: &Stores| {
-            let mut group = stores.group(&self.occasion.resource);
+            let mut group = stores.group(&self.invocation.resource);
             group.retain(|s| s.tags.group == id);
             group
         };
         let group = of_this_call(stores);
         let whole = group.len() == planned.len() && group.iter().all(|s| !s.invalid);
         let result = made.and_then(|()| {
-            whole.then_some(()).ok_or_else(|| Error::refused("The snapshots that were made are not there"))
+            whole.then_some(()).ok_or_else(|| Error::refused("The new snapshots are missing or invalid"))
         });
         if let Err(error) = result {
             // Snapshots of some volumes only are no copy of the resource.
             let removed = stores.refresh().and_then(|()| stores.remove(&of_this_call(stores)));
             if let Err(e) = removed {
-                tracing::error!("The unfinished group could not be removed: {e}");
+                tracing::error!("Cannot remove the incomplete snapshot group: {e}");
             }
             return Err(error);
         }
         for snapshot in &group {
-            tracing::info!("Made {}", describe(snapshot, now()));
+            tracing::info!("Created {}", describe(snapshot, now()));
         }
         if group.iter().any(|s| s.tags.data <= DiskState::Inconsistent) {
             tracing::warn!(
-                "The data of resource {} is Inconsistent: these snapshots are no consistent copy",
-                self.occasion.resource
+                "The data of resource {} is Inconsistent: these snapshots are not a consistent copy",
+                self.invocation.resource
             );
         }
         Ok(())
     }
 
     fn plan(&self, stores: &Stores, volume: u16, id: &str) -> Result<Planned> {
-        let (device, stacked) = self.resource.backing(volume, self.occasion, self.deadline)?;
+        let (device, stacked) = self.resource.backing(volume, self.invocation, self.deadline)?;
         let origin = stores.origin(&device)?;
         let name = self.name(origin.base_name(), volume, stacked);
         if stores.is_taken(&origin, &name)? {
             return Err(Error::refused(format!(
-                "The name {name} is taken by something that this program did not make; remove or rename it"
+                "The name {name} is already used by a volume or snapshot that this handler did not create; \
+                 remove or rename it"
             )));
         }
         let data = self.resource.disks().into_values().min().unwrap_or(DiskState::DUnknown);
         let tags = Tags {
-            resource: self.occasion.resource.clone(),
+            resource: self.invocation.resource.clone(),
             volume,
             group: id.to_owned(),
             created: now(),
@@ -254,7 +255,7 @@ impl Maker<'_> {
         for (plan, kib) in planned.iter_mut().zip(self.granted(&requests)?) {
             if plan.origin.is_thick() && !own_sizes {
                 if kib == 0 {
-                    return Err(Error::refused("There is no room for a snapshot of any size"));
+                    return Err(Error::refused("No free space for a snapshot"));
                 }
                 plan.size_kib = Some(kib);
             } else {
@@ -269,11 +270,11 @@ impl Maker<'_> {
         let short = size::short(requests);
         if !short.is_empty() {
             let text =
-                format!("Not enough room for snapshots of {}: {}", self.occasion.resource, short.join("; "));
+                format!("Not enough free space for snapshots of {}: {}", self.invocation.resource, short.join("; "));
             if self.options.low_space == LowSpace::Refuse {
                 return Err(Error::refused(text));
             }
-            tracing::warn!("{text}. They get what there is (--low-space=warn) and may overflow");
+            tracing::warn!("{text}. Using the available space (--low-space=warn); the snapshots may overflow");
         }
         Ok(size::shares(requests))
     }
@@ -281,14 +282,14 @@ impl Maker<'_> {
 
 fn try_after(options: &Options) -> Result<()> {
     let deadline = Deadline::after(options.timeout);
-    let occasion = Occasion::of(&Environment::from_process())?;
-    let _lock = crate::lock(&occasion.resource, deadline)?;
-    let resource = Resource::look(&occasion.resource, deadline)?;
+    let invocation = Invocation::of(&Environment::from_process())?;
+    let _lock = crate::lock(&invocation.resource, deadline)?;
+    let resource = Resource::look(&invocation.resource, deadline)?;
     let stores = Stores::open(deadline)?;
-    let called = occasion.called(&resource);
-    let verdict = finish(&stores, &occasion.resource, &resource, &called)?;
+    let called = invocation.called(&resource);
+    let verdict = finish(&stores, &invocation.resource, &resource, &called)?;
     if matches!(verdict, AfterVerdict::Keep { may_settle: true, .. }) {
-        settle_later(&occasion.resource);
+        settle_later(&invocation.resource);
     }
     Ok(())
 }
@@ -304,7 +305,7 @@ pub fn finish(stores: &Stores, name: &str, resource: &Resource, called: &[u16]) 
             && disk.is_some_and(|d| d >= DiskState::Outdated && d != DiskState::DUnknown)
     };
     match &verdict {
-        AfterVerdict::Nothing => tracing::debug!("There is no snapshot of resource {name}"),
+        AfterVerdict::Nothing => tracing::debug!("Resource {name} has no snapshots"),
         AfterVerdict::Keep { why, .. } => {
             let ended: Vec<&Snapshot> = group.iter().filter(ended).collect();
             if !ended.is_empty() {
@@ -343,9 +344,9 @@ fn settle_later(resource: &str) {
         .spawn();
     match started {
         // It outlives this process. Then init waits for its end.
-        Ok(child) => tracing::debug!("Process {} looks again for {} s", child.id(), SETTLE.as_secs()),
+        Ok(child) => tracing::debug!("Started cleanup process {}, which polls for up to {} s", child.id(), SETTLE.as_secs()),
         Err(e) => tracing::warn!(
-            "The snapshots may stay, because nothing could be started that looks at them again: {e}"
+            "Cannot start the cleanup process: {e}; snapshots may be left behind"
         ),
     }
 }

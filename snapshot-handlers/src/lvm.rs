@@ -6,11 +6,11 @@ use palisade_pacemaker::child;
 use serde::Deserialize;
 
 use crate::group::{Snapshot, Tags};
-use crate::store::Site;
+use crate::store::Location;
 use crate::{Deadline, Error, Result};
 
 /// Longest time for one command that changes something.
-const COMMAND_MAX: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 const FIELDS: &str = "vg_name,lv_name,lv_attr,lv_size,lv_tags,origin,pool_lv,segtype,data_percent,\
                       metadata_percent,lv_kernel_major,lv_kernel_minor,vg_extent_size,vg_free,\
@@ -103,7 +103,7 @@ impl Lv {
             || matches!(state.get(4), Some(b'I' | b'S'));
         let thin = self.is_thin();
         Some(Snapshot {
-            site: Site::Lvm {
+            location: Location::Lvm {
                 vg: self.vg.clone(),
                 name: self.name().to_owned(),
                 origin: self.origin.clone(),
@@ -152,7 +152,7 @@ impl Lvm {
         let args = ["-a", "--reportformat", "json", "--units", "b", "--nosuffix", "-o", FIELDS];
         let output = self.command("lvs", &args)?;
         let report: Report = serde_json::from_str(&output)
-            .map_err(|e| Error::refused(format!("The report of lvs is not understood: {e}")))?;
+            .map_err(|e| Error::refused(format!("Cannot parse the output of lvs: {e}")))?;
         Ok(report.report.into_iter().flat_map(|part| part.lv).collect())
     }
 
@@ -211,7 +211,7 @@ impl Lvm {
     }
 
     fn run(&self, program: &'static str, args: &[&str]) -> Result<child::Output> {
-        self.run_for(program, args, self.deadline.step(COMMAND_MAX))
+        self.run_for(program, args, self.deadline.step(COMMAND_TIMEOUT))
     }
 
     fn run_for(&self, program: &'static str, args: &[&str], limit: Duration) -> Result<child::Output> {
@@ -316,7 +316,7 @@ mod tests {
     fn only_tagged_snapshots_are_ours() {
         let ours: Vec<Snapshot> = lvs().iter().filter_map(Lv::snapshot).collect();
         assert_eq!(ours.len(), 2, "{ours:?}");
-        assert!(matches!(&ours[0].site, Site::Lvm { origin, thin: true, .. } if origin == "t"));
+        assert!(matches!(&ours[0].location, Location::Lvm { origin, thin: true, .. } if origin == "t"));
         assert_eq!((ours[0].fill_percent, ours[1].fill_percent), (None, Some(0.0)));
         assert_eq!((ours[1].tags.resource.as_str(), ours[1].tags.volume), ("r0 x", 0));
         assert!(!ours[1].invalid && !ours[1].merging);

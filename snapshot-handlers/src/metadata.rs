@@ -89,7 +89,7 @@ fn section(tokens: &[&str], at: usize) -> Result<(u64, usize)> {
                 place += 2;
             }
             [other, ..] => return Err(odd(other)),
-            [] => return Err(odd("the end of the file in a bitmap")),
+            [] => return Err(odd("unexpected end of file in a bitmap")),
         }
     }
 }
@@ -136,7 +136,7 @@ fn number(tokens: &[&str], name: &str) -> Result<u64> {
 }
 
 fn odd(what: &str) -> Error {
-    Error::refused(format!("The dump of the metadata is not understood: {what}"))
+    Error::refused(format!("Cannot parse the metadata dump: {what}"))
 }
 
 #[cfg(test)]

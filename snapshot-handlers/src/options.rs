@@ -19,23 +19,23 @@ const TIMEOUT_DEFAULT_S: u64 = 120;
 /// What happens when there is not enough room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LowSpace {
-    /// No snapshot is made.
+    /// Do not create a snapshot.
     Refuse,
-    /// Snapshots are made as large as the room allows, with a warning.
+    /// Warn and create snapshots as large as the free space allows.
     Warn,
 }
 
-/// Snapshots of a resource's backing devices around a resync.
+/// Snapshot a resource's backing devices before a resync and remove the snapshots afterwards.
 #[derive(Debug, Clone, Parser)]
 #[command(disable_version_flag = true, no_binary_name = true)]
 struct Args {
-    /// Room for what is written meanwhile, in percent of the volume [default: 10]
+    /// Space for writes during the resync, as a percentage of the volume size [default: 10]
     #[arg(short, long, value_name = "PERCENT", value_parser = clap::value_parser!(u64).range(0..=1000))]
     percent: Option<u64>,
-    /// Room in addition to what is out of sync, in KiB [default: 10240]
+    /// Extra space on top of the out-of-sync data, in KiB [default: 10240]
     #[arg(short, long, value_name = "KIB")]
     additional: Option<u64>,
-    /// Refuse the resync if there is no snapshot
+    /// Refuse the resync if the snapshot cannot be created
     #[arg(short = 'n', long)]
     disconnect_on_error: bool,
     /// Log every command and its result
@@ -44,10 +44,10 @@ struct Args {
     /// Syslog facility [default: local5]
     #[arg(short, long, value_name = "FACILITY", value_parser = facility)]
     logfacility: Option<u8>,
-    /// Without enough room: make no snapshot, or make smaller ones [default: refuse]
+    /// Action when free space is low: create no snapshots, or smaller ones [default: refuse]
     #[arg(long, value_enum)]
     low_space: Option<LowSpace>,
-    /// Seconds until the handler gives up [default: 120]
+    /// Handler timeout in seconds [default: 120]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: Option<u64>,
     /// Options for lvcreate
@@ -128,7 +128,7 @@ fn read_with(args: &[OsString], file: &Path) -> Result<Options, OptionsError> {
 }
 
 fn facility(name: &str) -> Result<u8, String> {
-    syslog::facility(name).ok_or_else(|| "that is no syslog facility".to_owned())
+    syslog::facility(name).ok_or_else(|| "unknown syslog facility".to_owned())
 }
 
 /// Whether `-n` is among the arguments, even if others are wrong.
@@ -169,10 +169,10 @@ impl Defaults {
             return Ok(());
         }
         let (name, value) =
-            line.split_once('=').ok_or_else(|| format!("'{line}' is no assignment; this file is not run"))?;
+            line.split_once('=').ok_or_else(|| format!("'{line}' is not an assignment; this file is parsed, not executed"))?;
         let value = unquote(value)?;
         let number =
-            || value.parse::<u64>().map_err(|_| format!("'{value}' is no number for {name}")).map(Some);
+            || value.parse::<u64>().map_err(|_| format!("invalid number '{value}' for {name}")).map(Some);
         match name {
             "SNAP_PERC" => self.percent = number()?.filter(|p| *p <= 1000),
             "SNAP_ADDITIONAL" => self.additional = number()?,
@@ -181,7 +181,7 @@ impl Defaults {
             "SNAP_NAME" => self.snap_name = Some(value).filter(|v| !v.is_empty()),
             "LVC_OPTIONS" => self.lvcreate = value.split_whitespace().map(str::to_owned).collect(),
             "SNAP_LOW_SPACE" => self.low_space = Some(LowSpace::from_str(&value, false)?),
-            _ => return Err(format!("'{name}' is no setting of the snapshot handlers")),
+            _ => return Err(format!("unknown setting '{name}'")),
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ fn is_set(value: &str) -> bool {
 
 /// A value as a shell would read it, if it needs no shell.
 fn unquote(text: &str) -> Result<String, String> {
-    let needs_shell = || Err(format!("{text} needs a shell; this file is not run"));
+    let needs_shell = || Err(format!("{text} requires shell evaluation; this file is parsed, not executed"));
     for quote in ['\'', '"'] {
         if let Some(rest) = text.strip_prefix(quote) {
             let Some((value, tail)) = rest.split_once(quote) else { return needs_shell() };

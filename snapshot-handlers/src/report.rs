@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde::Serialize;
 
 use crate::group::Snapshot;
-use crate::store::Site;
+use crate::store::Location;
 
 /// A thick snapshot or a thin pool that is this full is about to overflow.
 const FILL_WARN_PERCENT: f64 = 80.0;
@@ -13,7 +13,7 @@ const FILL_WARN_PERCENT: f64 = 80.0;
 /// One snapshot, for people and machines.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Line {
+pub struct SnapshotRow {
     /// Resource name.
     pub resource: String,
     /// Volume number.
@@ -34,18 +34,18 @@ pub struct Line {
     pub state: &'static str,
 }
 
-impl Line {
-    /// The line of a snapshot at that time.
+impl SnapshotRow {
+    /// The row of a snapshot at that time.
     pub fn of(snapshot: &Snapshot, now: u64) -> Self {
         let tags = &snapshot.tags;
         Self {
             resource: tags.resource.clone(),
             volume: tags.volume,
-            snapshot: snapshot.site.to_string(),
-            kind: match snapshot.site {
-                Site::Lvm { thin: true, .. } => "lvm-thin",
-                Site::Lvm { thin: false, .. } => "lvm-thick",
-                Site::Zfs { .. } => "zfs",
+            snapshot: snapshot.location.to_string(),
+            kind: match snapshot.location {
+                Location::Lvm { thin: true, .. } => "lvm-thin",
+                Location::Lvm { thin: false, .. } => "lvm-thick",
+                Location::Zfs { .. } => "zfs",
             },
             age_seconds: now.saturating_sub(tags.created),
             size_kib: snapshot.size_kib,
@@ -80,13 +80,13 @@ pub fn describe(snapshot: &Snapshot, now: u64) -> String {
     let tags = &snapshot.tags;
     let mut text = format!(
         "snapshot {} of {}/{} (age {}, data {}",
-        snapshot.site,
+        snapshot.location,
         tags.resource,
         tags.volume,
         age(now.saturating_sub(tags.created)),
         tags.data
     );
-    let fill = fill(snapshot.fill_percent, matches!(snapshot.site, Site::Lvm { thin: true, .. }));
+    let fill = fill(snapshot.fill_percent, matches!(snapshot.location, Location::Lvm { thin: true, .. }));
     if !fill.is_empty() {
         let _ = write!(text, ",{fill}");
     }
@@ -98,7 +98,7 @@ pub fn describe(snapshot: &Snapshot, now: u64) -> String {
 }
 
 /// A table for people.
-pub fn table(lines: &[Line]) -> String {
+pub fn table(lines: &[SnapshotRow]) -> String {
     let mut out = String::new();
     for line in lines {
         let fill = fill(line.fill_percent, line.kind == "lvm-thin");
@@ -119,9 +119,9 @@ pub fn table(lines: &[Line]) -> String {
 }
 
 /// Metrics in the text format of Prometheus.
-pub fn metrics(lines: &[Line]) -> String {
+pub fn metrics(lines: &[SnapshotRow]) -> String {
     let mut out = String::new();
-    let mut family = |name: &str, help: &str, value: &dyn Fn(&Line) -> Option<f64>| {
+    let mut family = |name: &str, help: &str, value: &dyn Fn(&SnapshotRow) -> Option<f64>| {
         let _ =
             writeln!(out, "# HELP palisade_snapshot_{name} {help}\n# TYPE palisade_snapshot_{name} gauge");
         for line in lines {
@@ -137,12 +137,12 @@ pub fn metrics(lines: &[Line]) -> String {
         }
     };
     #[allow(clippy::cast_precision_loss)]
-    family("age_seconds", "Seconds since a snapshot before a resync was made.", &|l| {
+    family("age_seconds", "Age of the pre-resync snapshot in seconds.", &|l| {
         Some(l.age_seconds as f64)
     });
     family(
         "fill_ratio",
-        "Used part of a snapshot's room for changes, which is the pool's for thin ones.",
+        "Used fraction of the snapshot's copy-on-write space, or of the pool for a thin snapshot.",
         &|l| l.fill_percent.map(|f| f / 100.0),
     );
     family("overflowed", "1 if the snapshot overflowed and its contents are lost.", &|l| {
@@ -172,7 +172,7 @@ mod tests {
 
     fn snapshot(fill: f64, marks: Marks) -> Snapshot {
         Snapshot {
-            site: Site::Lvm {
+            location: Location::Lvm {
                 vg: "vg".into(),
                 name: "a-before-resync".into(),
                 origin: "a".into(),
@@ -201,7 +201,7 @@ mod tests {
             describe(&left, 1300),
             "snapshot vg/a-before-resync of r0/0 (age 5 min, data Outdated, 12.5 % full)"
         );
-        let line = Line::of(&left, 1300);
+        let line = SnapshotRow::of(&left, 1300);
         assert_eq!(
             table(std::slice::from_ref(&line)),
             "r0/0 vg/a-before-resync lvm-thick 8192 KiB 12.5 % full age 5 min data:Outdated left-over\n"
@@ -210,6 +210,6 @@ mod tests {
         let labels = "{resource=\"r0\",volume=\"0\",snapshot=\"vg/a-before-resync\"}";
         assert!(text.contains(&format!("palisade_snapshot_age_seconds{labels} 300\n")), "{text}");
         assert!(text.contains(&format!("palisade_snapshot_fill_ratio{labels} 0.125\n")), "{text}");
-        assert_eq!(Line::of(&snapshot(80.0, Marks::default()), 0).state, "nearly-full");
+        assert_eq!(SnapshotRow::of(&snapshot(80.0, Marks::default()), 0).state, "nearly-full");
     }
 }

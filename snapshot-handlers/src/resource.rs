@@ -12,13 +12,13 @@ use crate::decide::VolumeNow;
 use crate::{Deadline, Error, Result};
 
 /// Longest time for one answer about the state.
-const ASK_MAX: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Block devices of the kernel's DRBD.
 const DRBD_MAJOR: u64 = 147;
 
 /// What the handler was called for.
 #[derive(Debug)]
-pub struct Occasion {
+pub struct Invocation {
     /// Resource name.
     pub resource: String,
     volumes: Vec<u16>,
@@ -27,7 +27,7 @@ pub struct Occasion {
     disks: Vec<String>,
 }
 
-impl Occasion {
+impl Invocation {
     /// Reads it from the environment.
     pub fn of(env: &Environment) -> Result<Self> {
         let resource = env.resource().ok_or(Error::Environment("DRBD_RESOURCE"))?.to_owned();
@@ -86,8 +86,8 @@ pub struct Resource {
 impl Resource {
     /// Asks the engine.
     pub fn look(name: &str, deadline: Deadline) -> Result<Self> {
-        let backend = Backend::of(name, deadline.step(ASK_MAX))?;
-        let status = backend.status(name, deadline.step(ASK_MAX))?;
+        let backend = Backend::of(name, deadline.step(QUERY_TIMEOUT))?;
+        let status = backend.status(name, deadline.step(QUERY_TIMEOUT))?;
         let volumes = status.as_ref().map(volumes).unwrap_or_default();
         Ok(Self { backend, status, volumes, name: name.to_owned() })
     }
@@ -103,25 +103,25 @@ impl Resource {
     }
 
     /// The device below a volume, and whether that is the device of another resource (a stacked one).
-    pub fn backing(&self, volume: u16, occasion: &Occasion, deadline: Deadline) -> Result<(PathBuf, bool)> {
+    pub fn backing(&self, volume: u16, invocation: &Invocation, deadline: Deadline) -> Result<(PathBuf, bool)> {
         let told = self.volumes.get(&volume).and_then(|v| v.told.clone());
-        let device = match occasion.disk_of(volume).map(str::to_owned).or(told) {
+        let device = match invocation.disk_of(volume).map(str::to_owned).or(told) {
             Some(device) => device,
             None => configured(&self.backend, &self.name, volume, deadline)?,
         };
         let device = PathBuf::from(device);
         let Some(minor) = drbd_minor(&device) else { return Ok((device, false)) };
-        let lower = all_status(deadline.step(ASK_MAX))?;
+        let lower = all_status(deadline.step(QUERY_TIMEOUT))?;
         let found = lower
             .iter()
             .find_map(|r| r.devices.iter().find(|d| d.minor == minor).map(|d| (r.name.clone(), d)));
         let (name, below) = found.ok_or_else(|| {
-            Error::refused(format!("{} belongs to no resource of this node", device.display()))
+            Error::refused(format!("{} does not belong to any resource on this node", device.display()))
         })?;
         let path = match &below.backing_dev {
             Some(path) => path.clone(),
             None => {
-                let backend = Backend::of(&name, deadline.step(ASK_MAX))?;
+                let backend = Backend::of(&name, deadline.step(QUERY_TIMEOUT))?;
                 configured(&backend, &name, below.volume, deadline)?
             }
         };
@@ -131,13 +131,14 @@ impl Resource {
 
 fn configured(backend: &Backend, resource: &str, volume: u16, deadline: Deadline) -> Result<String> {
     let target = format!("{resource}/{volume}");
-    let output = backend.drbdadm(&["sh-ll-dev", &target], deadline.step(ASK_MAX))?;
+    let output = backend.drbdadm(&["sh-ll-dev", &target], deadline.step(QUERY_TIMEOUT))?;
     let device = output.stdout.trim();
     if output.code == 0 && device.starts_with('/') && !device.contains('\n') {
         return Ok(device.to_owned());
     }
     Err(Error::refused(format!(
-        "The backing device of {target} is not known: 'drbdadm sh-ll-dev {target}' ended with {} {} {}",
+        "Cannot determine the backing device of {target}: 'drbdadm sh-ll-dev {target}' exited with status \
+         {}: {} {}",
         output.code,
         device,
         output.stderr.trim()
@@ -184,8 +185,8 @@ fn volume(status: &ResourceStatus, device: &DeviceStatus) -> Volume {
 mod tests {
     use super::*;
 
-    fn occasion(variables: &[(&str, &str)]) -> Result<Occasion> {
-        Occasion::of(&Environment::from_vars(variables.iter().copied()))
+    fn invocation(variables: &[(&str, &str)]) -> Result<Invocation> {
+        Invocation::of(&Environment::from_vars(variables.iter().copied()))
     }
 
     fn resource(volumes: &[u16]) -> Resource {
@@ -203,7 +204,7 @@ mod tests {
 
     #[test]
     fn weakness_5_1_lists_of_volumes_are_several_volumes() {
-        let list = occasion(&[
+        let list = invocation(&[
             ("DRBD_RESOURCE", "r0"),
             ("DRBD_VOLUME", "0 1"),
             ("DRBD_MINOR", "10 11"),
@@ -223,7 +224,7 @@ mod tests {
                 ("DRBD_VOLUME", volume),
                 ("DRBD_MINOR", minor),
             ];
-            occasion(&variables).unwrap().called(&resource(&[0, 1, 10]))
+            invocation(&variables).unwrap().called(&resource(&[0, 1, 10]))
         };
         assert_eq!(of("1", "11"), [1]);
         assert_eq!(of("10", "20"), [10]);
@@ -234,8 +235,8 @@ mod tests {
 
     #[test]
     fn what_is_missing_is_named() {
-        assert!(matches!(occasion(&[]), Err(Error::Environment("DRBD_RESOURCE"))));
-        assert!(matches!(occasion(&[("DRBD_RESOURCE", "r0")]), Err(Error::Environment("DRBD_LL_DISK"))));
+        assert!(matches!(invocation(&[]), Err(Error::Environment("DRBD_RESOURCE"))));
+        assert!(matches!(invocation(&[("DRBD_RESOURCE", "r0")]), Err(Error::Environment("DRBD_LL_DISK"))));
     }
 
     #[test]

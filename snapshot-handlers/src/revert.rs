@@ -14,19 +14,19 @@ use crate::group::Snapshot;
 use crate::metadata::{Data, mark_all};
 use crate::report::describe;
 use crate::resource::Resource;
-use crate::store::{Site, Stores};
+use crate::store::{Location, Stores};
 use crate::{Deadline, Error, Result, handler};
 
-const TOOL_MAX: Duration = Duration::from_secs(60);
+const TOOL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where a volume's metadata is, as `drbdmeta` is told: `[format, device, index]`.
-struct MetaPlace {
+struct MetadataLocation {
     format: String,
     device: String,
     index: String,
 }
 
-impl MetaPlace {
+impl MetadataLocation {
     fn is_internal(&self) -> bool {
         self.index.ends_with("internal")
     }
@@ -39,11 +39,11 @@ pub fn revert(name: &str, stores: &mut Stores, force: bool, deadline: Deadline) 
     let resource = Resource::look(name, deadline)?;
     check(name, &group, &resource, force)?;
     let tool = Tool { backend: &resource.backend, deadline };
-    let places: Vec<MetaPlace> =
+    let places: Vec<MetadataLocation> =
         group.iter().map(|s| tool.place(name, s.tags.volume)).collect::<Result<_>>()?;
-    let parts: Vec<(&Snapshot, &MetaPlace)> = group.iter().zip(&places).collect();
+    let parts: Vec<(&Snapshot, &MetadataLocation)> = group.iter().zip(&places).collect();
     for (snapshot, place) in &parts {
-        if place.is_internal() && matches!(snapshot.site, Site::Lvm { .. }) {
+        if place.is_internal() && matches!(snapshot.location, Location::Lvm { .. }) {
             mark_inside(&tool, stores, snapshot, place)?;
         }
     }
@@ -60,14 +60,14 @@ pub fn revert(name: &str, stores: &mut Stores, force: bool, deadline: Deadline) 
     for (snapshot, place) in &parts {
         if !place.is_internal() {
             tool.mark(place, &place.device, Data::AsItIs)?;
-        } else if let Site::Zfs { dataset, name } = &snapshot.site {
+        } else if let Location::Zfs { dataset, name } = &snapshot.location {
             stores.zfs()?.rollback(dataset, name)?;
             tool.mark(place, &place.device, Data::Outdated)?;
         }
     }
     merge(name, stores, deadline)?;
     for (snapshot, place) in &parts {
-        if let (Site::Zfs { dataset, name }, false) = (&snapshot.site, place.is_internal()) {
+        if let (Location::Zfs { dataset, name }, false) = (&snapshot.location, place.is_internal()) {
             stores.zfs()?.rollback(dataset, name)?;
         }
         if !place.is_internal() {
@@ -77,38 +77,39 @@ pub fn revert(name: &str, stores: &mut Stores, force: bool, deadline: Deadline) 
     stores.refresh()?;
     stores.remove(&stores.group(name))?;
     Ok(format!(
-        "Resource {name} has the data from before the resync again and is down. 'drbdadm up {name}' starts it: it \
-         will be Outdated, and a connected peer with newer data resyncs all of it. Without such a peer, \
-         'drbdadm primary --force {name}' makes this the current data."
+        "Resource {name} was reverted to its data from before the resync and is down. Start it with \
+         'drbdadm up {name}': it will be Outdated, and will get a full resync from a connected peer with \
+         newer data. Without such a peer, 'drbdadm primary --force {name}' makes this data UpToDate."
     ))
 }
 
 fn check(name: &str, group: &[Snapshot], resource: &Resource, force: bool) -> Result<()> {
     let no = |text: String| Err(Error::refused(text));
     let Some(first) = group.first() else {
-        return no(format!("There is no snapshot of resource {name}"));
+        return no(format!("Resource {name} has no snapshots"));
     };
     if let Some(lost) = group.iter().find(|s| s.invalid) {
-        return no(format!("{} is of no use; nothing was reverted", describe(lost, handler::now())));
+        return no(format!("{} is invalid; nothing was reverted", describe(lost, handler::now())));
     }
     if resource.status.as_ref().is_some_and(|s| s.role == Role::Primary) {
-        return no(format!("Resource {name} is Primary; stop what uses it and make it Secondary first"));
+        return no(format!("Resource {name} is Primary; stop everything that uses it and demote it first"));
     }
     let lacking = resource.volumes.keys().find(|v| !group.iter().any(|s| s.tags.volume == **v));
     if let Some(volume) = lacking {
         return no(format!(
-            "There is no snapshot of volume {volume} of resource {name}; reverting the others alone would mix two moments"
+            "There is no snapshot of volume {volume} of resource {name}; reverting only the other volumes \
+             would mix data from different points in time"
         ));
     }
     if force {
         return Ok(());
     }
     if group.iter().any(|s| s.tags.group != first.tags.group) {
-        return no("The snapshots were not made at one moment; --force reverts all the same".to_owned());
+        return no("The snapshots were taken at different times; use --force to revert anyway".to_owned());
     }
     if first.tags.data < DiskState::Outdated || first.tags.data == DiskState::DUnknown {
         return no(format!(
-            "The data was {} when the snapshots were made; --force reverts all the same",
+            "The data was {} when the snapshots were taken; use --force to revert anyway",
             first.tags.data
         ));
     }
@@ -116,16 +117,16 @@ fn check(name: &str, group: &[Snapshot], resource: &Resource, force: bool) -> Re
         !resource.volumes.is_empty() && resource.volumes.values().all(|v| v.now.disk == DiskState::UpToDate);
     if all_current {
         return no(format!(
-            "The data of resource {name} is UpToDate; --force goes back to older data all the same"
+            "The data of resource {name} is UpToDate; use --force to revert to the older data anyway"
         ));
     }
     Ok(())
 }
 
 /// Marks the metadata in an LVM snapshot, which can be written like any volume.
-fn mark_inside(tool: &Tool<'_>, stores: &Stores, snapshot: &Snapshot, place: &MetaPlace) -> Result<()> {
-    let Site::Lvm { vg, name, thin, .. } = &snapshot.site else { return Ok(()) };
-    let (volume, lvm) = (snapshot.site.to_string(), stores.lvm()?);
+fn mark_inside(tool: &Tool<'_>, stores: &Stores, snapshot: &Snapshot, place: &MetadataLocation) -> Result<()> {
+    let Location::Lvm { vg, name, thin, .. } = &snapshot.location else { return Ok(()) };
+    let (volume, lvm) = (snapshot.location.to_string(), stores.lvm()?);
     if *thin {
         lvm.activate(&volume, true)?;
     }
@@ -139,9 +140,9 @@ fn mark_inside(tool: &Tool<'_>, stores: &Stores, snapshot: &Snapshot, place: &Me
 }
 
 fn merge(name: &str, stores: &mut Stores, deadline: Deadline) -> Result<()> {
-    let in_lvm = |s: &&Snapshot| matches!(s.site, Site::Lvm { .. });
+    let in_lvm = |s: &&Snapshot| matches!(s.location, Location::Lvm { .. });
     let names: Vec<String> =
-        stores.group(name).iter().filter(in_lvm).filter(|s| !s.merging).map(|s| s.site.to_string()).collect();
+        stores.group(name).iter().filter(in_lvm).filter(|s| !s.merging).map(|s| s.location.to_string()).collect();
     if !names.is_empty() {
         stores.lvm()?.merge(&names)?;
     }
@@ -156,14 +157,14 @@ fn merge(name: &str, stores: &mut Stores, deadline: Deadline) -> Result<()> {
         }
         if deadline.left().is_zero() {
             return Err(Error::refused(format!(
-                "The merge of {} is not over; it goes on by itself, and this command may be repeated. Do not start the \
-                 resource before",
-                left.iter().map(|s| s.site.to_string()).collect::<Vec<_>>().join(" ")
+                "Timed out waiting for the merge of {}; it continues in the background, and you can rerun \
+                 this command. Do not start the resource until the merge has finished",
+                left.iter().map(|s| s.location.to_string()).collect::<Vec<_>>().join(" ")
             )));
         }
         if !std::mem::replace(&mut waited, true) {
             for snapshot in &left {
-                if let Site::Lvm { vg, origin, .. } = &snapshot.site {
+                if let Location::Lvm { vg, origin, .. } = &snapshot.location {
                     let volume = format!("{vg}/{origin}");
                     stores.lvm()?.activate(&volume, false)?;
                     stores.lvm()?.activate(&volume, true)?;
@@ -182,27 +183,27 @@ struct Tool<'a> {
 
 impl Tool<'_> {
     fn limit(&self) -> Duration {
-        self.deadline.step(TOOL_MAX)
+        self.deadline.step(TOOL_TIMEOUT)
     }
 
     /// Asks drbdadm for the arguments that it would give drbdmeta.
-    fn place(&self, resource: &str, volume: u16) -> Result<MetaPlace> {
+    fn place(&self, resource: &str, volume: u16) -> Result<MetadataLocation> {
         let target = format!("{resource}/{volume}");
         let output = self.backend.drbdadm(&["-d", "dump-md", &target], self.limit())?;
         let text = self.ok(output, &format!("drbdadm -d dump-md {target}"))?;
         let words: Vec<&str> = text.split_whitespace().collect();
         match words[..] {
             [_, _, format, device, index, "dump-md", ..] => {
-                Ok(MetaPlace { format: format.into(), device: device.into(), index: index.into() })
+                Ok(MetadataLocation { format: format.into(), device: device.into(), index: index.into() })
             }
             _ => Err(Error::refused(format!(
-                "'drbdadm -d dump-md {target}' says '{text}', which is not understood"
+                "Unexpected output from 'drbdadm -d dump-md {target}': '{text}'"
             ))),
         }
     }
 
     /// Sets all bits in the metadata on a device.
-    fn mark(&self, place: &MetaPlace, device: &str, data: Data) -> Result<()> {
+    fn mark(&self, place: &MetadataLocation, device: &str, data: Data) -> Result<()> {
         let run = |command: &[&str]| -> Result<String> {
             let mut args = vec!["--force", "-", &place.format, device, &place.index];
             args.extend(command);
@@ -212,7 +213,7 @@ impl Tool<'_> {
         run(&["apply-al"])?;
         let marked = mark_all(&run(&["dump-md"])?, data)?;
         let refused =
-            |e: std::io::Error| Error::refused(format!("The metadata cannot be written to a file: {e}"));
+            |e: std::io::Error| Error::refused(format!("Cannot write or remove the temporary metadata file: {e}"));
         let directory = palisade_control::runtime_dir().join("snapshot");
         let path = directory.join(format!("metadata-{}", std::process::id()));
         std::fs::write(&path, marked).map_err(refused)?;

@@ -52,7 +52,7 @@ pub fn short(requests: &[Request]) -> Vec<String> {
         .into_iter()
         .filter(|(_, (wanted, free))| wanted > free)
         .map(|(place, (wanted, free))| {
-            format!("{place} has {free} KiB free and the snapshots need {wanted} KiB")
+            format!("{place} has {free} KiB free but the snapshots need {wanted} KiB")
         })
         .collect()
 }
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(shares(&fits), [5000, 8192]);
         // 5000 KiB take two extents.
         let tight = [request("vg a", 5000, 12_288), request("vg a", 8192, 12_288), request("vg b", 1, 4096)];
-        assert_eq!(short(&tight), ["vg a has 12288 KiB free and the snapshots need 16384 KiB"]);
+        assert_eq!(short(&tight), ["vg a has 12288 KiB free but the snapshots need 16384 KiB"]);
         assert_eq!(shares(&tight), [4096, 4096, 1]);
         assert_eq!(shares(&[request("vg a", 5000, 0)]), [0]);
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::group::{Mark, Snapshot, Tags};
 use crate::lvm::{Lv, Lvm};
 use crate::size::Request;
-use crate::zfs::{self, Room, Zfs, dataset_of};
+use crate::zfs::{self, ZvolSpace, Zfs, dataset_of};
 use crate::{Deadline, Error, Result};
 
 /// With more of its metadata used a thin pool is about to stop, so it counts as full.
@@ -16,7 +16,7 @@ const POOL_METADATA_MAX_PERCENT: f64 = 95.0;
 
 /// Where a snapshot is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Site {
+pub enum Location {
     /// A logical volume.
     Lvm {
         /// Volume group.
@@ -37,7 +37,7 @@ pub enum Site {
     },
 }
 
-impl fmt::Display for Site {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lvm { vg, name, .. } => write!(f, "{vg}/{name}"),
@@ -56,7 +56,7 @@ pub enum Origin {
         /// Its name.
         dataset: String,
         /// Its size and room.
-        room: Room,
+        space: ZvolSpace,
     },
 }
 
@@ -74,7 +74,7 @@ impl Origin {
     pub fn kib(&self) -> u64 {
         match self {
             Self::Lvm(lv) => lv.kib(),
-            Self::Zfs { room, .. } => room.volume_kib,
+            Self::Zfs { space, .. } => space.volume_kib,
         }
     }
 
@@ -134,7 +134,7 @@ impl Stores {
             match zfs.snapshots() {
                 Ok(found) => self.snapshots.extend(found),
                 // ZFS is installed but not loaded: it has no volumes either.
-                Err(e) => tracing::debug!("No ZFS snapshots are seen: {e}"),
+                Err(e) => tracing::debug!("Cannot list ZFS snapshots: {e}"),
             }
         }
         self.snapshots
@@ -164,23 +164,23 @@ impl Stores {
         if let Some(dataset) = dataset_of(device) {
             let zfs = self.zfs.as_ref().ok_or_else(|| {
                 Error::refused(format!(
-                    "{} is a ZFS volume and the program zfs was not found",
+                    "{} is a ZFS volume but the zfs command was not found",
                     device.display()
                 ))
             })?;
-            return Ok(Origin::Zfs { room: zfs.room(&dataset)?, dataset });
+            return Ok(Origin::Zfs { space: zfs.space(&dataset)?, dataset });
         }
         let numbers = std::fs::metadata(device)
             .map_err(|e| {
-                Error::refused(format!("The backing device {} cannot be looked at: {e}", device.display()))
+                Error::refused(format!("Cannot stat backing device {}: {e}", device.display()))
             })?
             .rdev();
         let (major, minor) = (nix::sys::stat::major(numbers), nix::sys::stat::minor(numbers));
         let lv = self.lvs.iter().find(|lv| lv.is_device(major, minor));
         lv.map(|lv| Origin::Lvm(Box::new(lv.clone()))).ok_or_else(|| {
-            let tools = if self.lvm.is_none() { " (the programs of LVM were not found)" } else { "" };
+            let tools = if self.lvm.is_none() { " (the LVM tools were not found)" } else { "" };
             Error::refused(format!(
-                "The backing device {} is no logical volume and no ZFS volume{tools}",
+                "The backing device {} is neither an LVM logical volume nor a ZFS volume{tools}",
                 device.display()
             ))
         })
@@ -188,7 +188,7 @@ impl Stores {
 
     /// The volume of a snapshot that has a size of its own.
     pub fn thick_origin(&self, snapshot: &Snapshot) -> Option<Origin> {
-        let Site::Lvm { vg, origin, thin: false, .. } = &snapshot.site else { return None };
+        let Location::Lvm { vg, origin, thin: false, .. } = &snapshot.location else { return None };
         let lv = self.lvs.iter().find(|lv| lv.vg == *vg && lv.name() == origin)?;
         Some(Origin::Lvm(Box::new(lv.clone())))
     }
@@ -220,11 +220,11 @@ impl Stores {
                 unit_kib: lv.extent_kib(),
                 free_kib: lv.vg_free_kib(),
             },
-            Origin::Zfs { dataset, room } => Request {
+            Origin::Zfs { dataset, space } => Request {
                 place: format!("ZFS pool {}", Zfs::pool(dataset)),
                 kib,
                 unit_kib: 1,
-                free_kib: room.available_kib,
+                free_kib: space.available_kib,
             },
         }
     }
@@ -291,12 +291,12 @@ impl Stores {
 
     /// LVM, which is there if a snapshot of it was found.
     pub fn lvm(&self) -> Result<&Lvm> {
-        self.lvm.as_ref().ok_or_else(|| Error::refused("The programs of LVM were not found; install lvm2"))
+        self.lvm.as_ref().ok_or_else(|| Error::refused("The LVM tools were not found; install lvm2"))
     }
 
     /// ZFS, which is there if a snapshot of it was found.
     pub fn zfs(&self) -> Result<&Zfs> {
-        self.zfs.as_ref().ok_or_else(|| Error::refused("The program zfs was not found"))
+        self.zfs.as_ref().ok_or_else(|| Error::refused("The zfs command was not found"))
     }
 }
 
@@ -306,9 +306,9 @@ fn split<'a>(snapshots: &[&'a Snapshot]) -> (Vec<String>, Vec<ZfsPart<'a>>) {
     let mut lvm = Vec::new();
     let mut zfs = Vec::new();
     for snapshot in snapshots {
-        match &snapshot.site {
-            Site::Lvm { .. } => lvm.push(snapshot.site.to_string()),
-            Site::Zfs { dataset, name } => zfs.push((dataset.as_str(), name.as_str(), *snapshot)),
+        match &snapshot.location {
+            Location::Lvm { .. } => lvm.push(snapshot.location.to_string()),
+            Location::Zfs { dataset, name } => zfs.push((dataset.as_str(), name.as_str(), *snapshot)),
         }
     }
     (lvm, zfs)

@@ -10,10 +10,10 @@ use palisade_pacemaker::child::{find_program, run_logged};
 
 use crate::group::{Snapshot, Tags};
 use crate::lvm::failed;
-use crate::store::Site;
+use crate::store::Location;
 use crate::{Deadline, Error, Result};
 
-const COMMAND_MAX: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const PROPERTY: &str = "palisade:tags";
 /// Where volumes are found by name.
 const VOLUMES: &str = "/dev/zvol";
@@ -30,9 +30,9 @@ pub struct Zfs {
 /// A snapshot to be made: dataset, name, tags.
 pub type Wanted = (String, String, Vec<String>);
 
-/// Room of a dataset.
+/// Size and available space of a ZFS volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Room {
+pub struct ZvolSpace {
     /// Size of the volume.
     pub volume_kib: u64,
     /// What may still be written.
@@ -67,18 +67,18 @@ impl Zfs {
                 "name",
                 PROPERTY,
             ])?;
-            found.retain(|snapshot| !copies.lines().any(|copy| copy == snapshot.site.to_string()));
+            found.retain(|snapshot| !copies.lines().any(|copy| copy == snapshot.location.to_string()));
         }
         Ok(found)
     }
 
     /// Size and room of a volume.
-    pub fn room(&self, dataset: &str) -> Result<Room> {
+    pub fn space(&self, dataset: &str) -> Result<ZvolSpace> {
         let output = self.run(&["get", "-Hp", "-o", "value", "volsize,available", dataset])?;
         let numbers: Vec<u64> = output.lines().filter_map(|l| l.trim().parse().ok()).collect();
         match numbers[..] {
-            [size, available] => Ok(Room { volume_kib: size / 1024, available_kib: available / 1024 }),
-            _ => Err(Error::refused(format!("zfs does not tell the size and room of volume {dataset}"))),
+            [size, available] => Ok(ZvolSpace { volume_kib: size / 1024, available_kib: available / 1024 }),
+            _ => Err(Error::refused(format!("Cannot get the size and available space of ZFS volume {dataset}"))),
         }
     }
 
@@ -116,7 +116,7 @@ impl Zfs {
     }
 
     fn run(&self, args: &[&str]) -> Result<String> {
-        let output = run_logged(&self.program, args, self.deadline.step(COMMAND_MAX))?;
+        let output = run_logged(&self.program, args, self.deadline.step(COMMAND_TIMEOUT))?;
         if output.success() { Ok(output.stdout) } else { Err(failed("zfs", args, &output)) }
     }
 }
@@ -126,7 +126,7 @@ fn snapshot(line: &str) -> Option<Snapshot> {
     let (full, used, tags) = (words.next()?, words.next()?, words.next()?);
     let (dataset, name) = full.split_once('@')?;
     Some(Snapshot {
-        site: Site::Zfs { dataset: dataset.to_owned(), name: name.to_owned() },
+        location: Location::Zfs { dataset: dataset.to_owned(), name: name.to_owned() },
         tags: Tags::from_tags(tags.split(','))?,
         size_kib: used.parse::<u64>().unwrap_or(0) / 1024,
         fill_percent: None,

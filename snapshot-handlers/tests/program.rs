@@ -182,7 +182,7 @@ fn weakness_5_1_no_snapshot_is_no_success_when_one_was_demanded() {
         let (code, text) = lab.call(CALL[0], &["-n"]);
         assert!(code.unwrap() > 0 && text.contains("the resync is refused"), "{disks} {text}");
         let (code, text) = lab.call(CALL[0], &[]);
-        assert!(code == Some(0) && text.contains("goes on without one"), "{disks} {text}");
+        assert!(code == Some(0) && text.contains("continues without one"), "{disks} {text}");
     }
 }
 
@@ -243,7 +243,7 @@ fn what_somebody_else_made_is_never_touched() {
     let lab = Lab::new(LVS, TARGET);
     lab.put("lvs.out", &lvs(&[("b-before-resync", "b", "")], "413696", "linear"));
     let (code, text) = lab.call(CALL[0], &["-n"]);
-    assert!(code == Some(1) && text.contains("b-before-resync is taken"), "{text}");
+    assert!(code == Some(1) && text.contains("b-before-resync is already used"), "{text}");
     lab.put("drbdsetup.out", &status(DONE).to_string());
     assert_eq!(lab.call(CALL[1], &[]).0, Some(0));
     assert_eq!(lab.changes(), Vec::<String>::new());

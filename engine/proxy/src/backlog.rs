@@ -1,4 +1,4 @@
-//! What waits for the line. All streams of a connection share its `memlimit`; each may always keep a little, so that DRBD's
+//! What waits for the link. All streams of a connection share its `memlimit`; each may always keep a little, so that DRBD's
 //! control stream goes on while the data stream fills the rest.
 
 use crate::packet::DATA_MAX;
@@ -46,7 +46,7 @@ impl Budget {
     }
 }
 
-/// The bytes of one stream on their way to the line, in order.
+/// The bytes of one stream on their way to the link, in order.
 #[derive(Debug)]
 pub struct Backlog {
     budget: Arc<Budget>,
@@ -141,7 +141,7 @@ impl Backlog {
         }
     }
 
-    /// The first bytes that were taken are on the line.
+    /// The first bytes that were taken are on the link.
     pub fn sent(&self) {
         let mut state = self.state();
         if let Some((_, memory)) = state.leaving.pop_front() {

@@ -1,4 +1,4 @@
-//! Compression on the line, by zstd. Each direction of a stream has a history of its own, so that what resembles earlier data
+//! Compression on the link, by zstd. Each direction of a stream has a history of its own, so that what resembles earlier data
 //! costs little, also when it comes in small pieces.
 
 use std::io::{self, ErrorKind, Write};
@@ -17,14 +17,14 @@ const USUAL: i32 = 3;
 /// What is wrong with the line, as a sentence.
 pub fn level(plugin: &str) -> Result<(i32, Option<String>), String> {
     let mut words = plugin.split_whitespace();
-    let name = words.next().ok_or("a plugin has no name")?;
+    let name = words.next().ok_or("missing plugin name")?;
     let (keys, mut level): (&[(&str, RangeInclusive<i32>)], _) = match name {
         "zstd" => (&[("level", 1..=22)], USUAL),
         "zlib" => (&[("level", 1..=9)], 9),
         "lzma" => (&[("level", 1..=9), ("contexts", 1..=i32::MAX)], 9),
         "lz4" => (&[], 1),
         "aha" => (&[], USUAL),
-        _ => return Err(format!("plugin '{plugin}' is not known; there is zstd")),
+        _ => return Err(format!("unknown plugin '{plugin}'; use zstd")),
     };
     while let Some(key) = words.next() {
         let Some((_, range)) = keys.iter().find(|(known, _)| *known == key) else {
@@ -33,7 +33,7 @@ pub fn level(plugin: &str) -> Result<(i32, Option<String>), String> {
         let value = words.next().unwrap_or_default();
         let Some(number) = value.parse().ok().filter(|number| range.contains(number)) else {
             let (first, last) = (range.start(), range.end());
-            return Err(format!("plugin '{plugin}': {key} is {first} to {last}, not '{value}'"));
+            return Err(format!("plugin '{plugin}': {key} must be {first} to {last}, not '{value}'"));
         };
         if key == "level" {
             level = number;
@@ -41,7 +41,7 @@ pub fn level(plugin: &str) -> Result<(i32, Option<String>), String> {
     }
     let done = level.min(LEVEL_MAX);
     let differs = name != "zstd" || done != level;
-    Ok((done, differs.then(|| format!("'{plugin}' is done by zstd at level {done}"))))
+    Ok((done, differs.then(|| format!("using zstd at level {done} instead of '{plugin}'"))))
 }
 
 /// The sending end of a direction.
@@ -79,19 +79,19 @@ impl Packer {
 
 /// The receiving end of a direction.
 #[derive(Default)]
-pub struct Unpacker(Option<zstd::stream::write::Decoder<'static, Room>>);
+pub struct Unpacker(Option<zstd::stream::write::Decoder<'static, BoundedBuffer>>);
 
 /// Takes as many bytes as were announced. Without this bound a small packet could fill the memory.
 #[derive(Default)]
-struct Room {
+struct BoundedBuffer {
     bytes: Vec<u8>,
     size: usize,
 }
 
-impl Write for Room {
+impl Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.bytes.len() + bytes.len() > self.size {
-            return Err(damaged("a packet holds more than it announces"));
+            return Err(damaged("packet decompresses to more than its declared size"));
         }
         self.bytes.extend_from_slice(bytes);
         Ok(bytes.len())
@@ -114,17 +114,17 @@ impl Unpacker {
     /// [`ErrorKind::InvalidData`]: the packet is damaged.
     pub fn unpack(&mut self, packed: &[u8], size: usize, is_new: bool) -> io::Result<Vec<u8>> {
         if is_new {
-            let mut decoder = zstd::stream::write::Decoder::new(Room::default())?;
+            let mut decoder = zstd::stream::write::Decoder::new(BoundedBuffer::default())?;
             decoder.window_log_max(HISTORY_LOG)?;
             self.0 = Some(decoder);
         }
         let decoder =
-            self.0.as_mut().ok_or_else(|| damaged("a packet needs a history that was never begun"))?;
-        *decoder.get_mut() = Room { bytes: Vec::with_capacity(size), size };
+            self.0.as_mut().ok_or_else(|| damaged("compressed packet received before the start of its zstd stream"))?;
+        *decoder.get_mut() = BoundedBuffer { bytes: Vec::with_capacity(size), size };
         decoder.write_all(packed)?;
         decoder.flush()?;
         let raw = std::mem::take(&mut decoder.get_mut().bytes);
-        if raw.len() == size { Ok(raw) } else { Err(damaged("a packet holds less than it announces")) }
+        if raw.len() == size { Ok(raw) } else { Err(damaged("packet decompresses to less than its declared size")) }
     }
 }
 
@@ -211,7 +211,7 @@ mod tests {
             ("zlib speed 3", "'speed'"),
             ("lz4 level 3", "'level'"),
             ("brotli", "'brotli'"),
-            ("", "no name"),
+            ("", "missing plugin name"),
         ] {
             let error = of(text).unwrap_err();
             assert!(error.contains(word), "{error}");

@@ -1,24 +1,24 @@
 //! The words of `drbd-proxy-ctl`: those that `drbdadm` uses, and those of the reference's guide.
 
-use crate::connection::Places;
+use crate::connection::Addresses;
 use std::net::SocketAddr;
 
 /// What `help` prints.
 pub const HELP: &str = "\
 add connection NAME INSIDE OTHER OUTSIDE DRBD [--OPTION=VALUE ...]
-                              listen on INSIDE for DRBD and on OUTSIDE for the other proxy; connect to OTHER and DRBD
+                              listen on INSIDE for DRBD and on OUTSIDE for the peer proxy; connect to OTHER and DRBD
 set OPTION NAME VALUE         memlimit, bwlimit, sndbuf-size, rcvbuf-size, ping-timeout, compression
-set plugin NAME NUMBER TEXT   compress: 'zstd level 3', for example; END ends the list of plugins
+set plugin NAME NUMBER TEXT   set compression, such as 'zstd level 3'; END terminates the plugin list
 set loglevel LEVEL            error, warn, info, debug or trace
-del connection NAME           close it
-show                          all connections
-show connections              the same: name, status, streams, bytes waiting, seconds behind, round trip in ms, why not
-show subconnections           each connection of DRBD
-show hconnections             with headings and readable sizes; also hsubconnections
-show memusage                 memory of each connection
-show proxy-settings NAME      as in drbd.conf
-print statistics              all figures, in the text form of Prometheus
-shutdown                      end all connections and the proxy
+del connection NAME           close and delete the connection
+show                          list all connections
+show connections              same as show: name, status, streams, bytes buffered, lag in s, RTT in ms, error
+show subconnections           list each DRBD TCP connection
+show hconnections             list with headings and human-readable sizes; also hsubconnections
+show memusage                 show the memory usage of each connection
+show proxy-settings NAME      show the settings in drbd.conf syntax
+print statistics              print all metrics in Prometheus text format
+shutdown                      close all connections and stop the proxy
 quit                          leave this prompt
 ";
 
@@ -26,7 +26,7 @@ quit                          leave this prompt
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// A connection that is there gets these addresses and options.
-    Add { name: String, places: Places, options: Vec<(String, String)> },
+    Add { name: String, addresses: Addresses, options: Vec<(String, String)> },
     /// An unknown name does no harm.
     Delete(String),
     /// An option.
@@ -69,7 +69,7 @@ impl Command {
         Ok(match words.as_slice() {
             ["add", "connection", name, inside, peer, outside, drbd, options @ ..] => Self::Add {
                 name: (*name).to_owned(),
-                places: Places {
+                addresses: Addresses {
                     inside: address(inside)?,
                     peer: address(peer)?,
                     outside: address(outside)?,
@@ -84,7 +84,7 @@ impl Command {
             ["del" | "delete", ..] => return usage("del connection NAME"),
             ["set", "plugin", name, index, text @ ..] if !text.is_empty() => Self::Plugin {
                 name: (*name).to_owned(),
-                index: index.parse().map_err(|_| format!("'{index}' is no number of a plugin"))?,
+                index: index.parse().map_err(|_| format!("invalid plugin number '{index}'"))?,
                 text: Some(text.join(" ")).filter(|text| !text.eq_ignore_ascii_case("end")),
             },
             ["set", "plugin", ..] => return usage("set plugin NAME NUMBER TEXT"),
@@ -113,25 +113,25 @@ impl Command {
             ["print", ..] => return usage("print statistics"),
             ["help"] => Self::Help,
             ["shutdown"] => Self::Shutdown,
-            _ => return Err(format!("there is no command '{}'; 'help' lists them", line.trim())),
+            _ => return Err(format!("unknown command '{}'; see 'help'", line.trim())),
         })
     }
 
     /// Whether any user may ask for it.
-    pub fn only_looks(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         matches!(self, Self::Settings(_) | Self::Show(_) | Self::Statistics | Self::Help)
     }
 }
 
 fn address(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| {
-        format!("'{text}' is no address; expected IP:PORT, such as 10.0.0.1:7789 or [fd00::1]:7789")
+        format!("invalid address '{text}'; expected IP:PORT, such as 10.0.0.1:7789 or [fd00::1]:7789")
     })
 }
 
 fn option(word: &str) -> Result<(String, String), String> {
     let parts = word.strip_prefix("--").and_then(|rest| rest.split_once('='));
-    let (name, value) = parts.ok_or_else(|| format!("'{word}' is no option; expected --OPTION=VALUE"))?;
+    let (name, value) = parts.ok_or_else(|| format!("invalid option '{word}'; expected --OPTION=VALUE"))?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -143,12 +143,12 @@ mod tests {
     fn what_drbdadm_says_is_understood() {
         let add =
             "add connection wan-beta-alpha 127.0.0.1:7871 203.0.113.71:7872 [fd00::1]:7872 127.0.0.1:7870";
-        let Ok(Command::Add { name, places, options }) = Command::parse(&format!("{add} --memlimit=96M"))
+        let Ok(Command::Add { name, addresses, options }) = Command::parse(&format!("{add} --memlimit=96M"))
         else {
             panic!("not understood")
         };
-        assert_eq!((name.as_str(), places.drbd.port()), ("wan-beta-alpha", 7870));
-        assert!(places.outside.is_ipv6());
+        assert_eq!((name.as_str(), addresses.drbd.port()), ("wan-beta-alpha", 7870));
+        assert!(addresses.outside.is_ipv6());
         assert_eq!(options, [("memlimit".to_owned(), "96M".to_owned())]);
         let plugin = |index, text: Option<&str>| Command::Plugin {
             name: "x".to_owned(),
@@ -159,18 +159,18 @@ mod tests {
         assert_eq!(Command::parse("set plugin x 1 END"), Ok(plugin(1, None)));
         assert_eq!(Command::parse("set plugin x 1 end"), Ok(plugin(1, None)));
         assert_eq!(Command::parse("list hconnections"), Ok(Command::Show(Table::Connections(true))));
-        assert!(Command::parse("print details").unwrap().only_looks());
-        assert!(!Command::parse("shutdown").unwrap().only_looks());
+        assert!(Command::parse("print details").unwrap().is_read_only());
+        assert!(!Command::parse("shutdown").unwrap().is_read_only());
     }
 
     #[test]
     fn mistakes_are_named() {
         for (line, word) in [
-            ("add connection x 1 2 3 4", "'1' is no address"),
+            ("add connection x 1 2 3 4", "invalid address '1'"),
             ("add connection x 127.0.0.1:1 127.0.0.1:2", "expected: add connection"),
             (
                 "add connection x 127.0.0.1:1 127.0.0.1:2 127.0.0.1:3 127.0.0.1:4 memlimit",
-                "'memlimit' is no option",
+                "invalid option 'memlimit'",
             ),
             ("set plugin x one zlib", "'one'"),
             ("set plugin x 0", "set plugin NAME"),

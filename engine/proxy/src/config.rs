@@ -1,4 +1,4 @@
-//! `/etc/palisade/proxy.toml`: which lines are encrypted. Connections are not in it: `drbdadm proxy-up` brings them from
+//! `/etc/palisade/proxy.toml`: which links are encrypted. Connections are not in it: `drbdadm proxy-up` brings them from
 //! `drbd.conf`.
 
 use serde::Deserialize;
@@ -14,14 +14,14 @@ const BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Config {
-    /// The host of each other relay by its address. Without this section no line is encrypted.
+    /// The host of each other proxy by its address. Without this section no link is encrypted.
     tls: Option<BTreeMap<IpAddr, String>>,
 }
 
-/// The host for which the certificate of the relay at `peer` has to be; `None`: the line is not encrypted.
+/// The host for which the certificate of the proxy at `peer` has to be; `None`: the link is not encrypted.
 ///
 /// # Errors
-/// The file has a mistake, or leaves out this address: no line is in clear because somebody forgot it.
+/// The file has a mistake, or leaves out this address: no link is in clear because somebody forgot it.
 pub fn host(file: Option<&Path>, peer: IpAddr) -> Result<Option<String>, String> {
     let path = file.unwrap_or(Path::new(FILE));
     let wrong = |what: &dyn ToString| format!("{}: {}", path.display(), what.to_string().trim_end());
@@ -33,7 +33,7 @@ pub fn host(file: Option<&Path>, peer: IpAddr) -> Result<Option<String>, String>
     let Some(mut hosts) = config.tls else { return Ok(None) };
     let host = hosts.remove(&peer);
     host.map(Some).ok_or_else(|| {
-        wrong(&format!("[tls] does not name the host of the other proxy; add: \"{peer}\" = \"HOST\""))
+        wrong(&format!("[tls] has no host name for the peer proxy; add: \"{peer}\" = \"HOST\""))
     })
 }
 

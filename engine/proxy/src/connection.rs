@@ -1,8 +1,8 @@
-//! One connection of `drbd.conf`: two addresses to listen on, a look at the other relay from time to time, and the streams
+//! One connection of `drbd.conf`: two addresses to listen on, a look at the other proxy from time to time, and the streams
 //! of DRBD.
 
 use crate::backlog::Budget;
-use crate::line::{self, Ends, Line, Trouble};
+use crate::link::{self, Ends, Link, LinkError};
 use crate::packet::{self, Greeting, Word};
 use crate::settings::Settings;
 use crate::stream::{Rules, Stream};
@@ -19,31 +19,31 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// Between two looks at the other relay, and how long it lets this one wait for them.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-const LOOK_MISSED: Duration = Duration::from_secs(120);
-/// First and longest pause before the other relay is called again.
-const CALL_PAUSE: Duration = Duration::from_secs(1);
-const CALL_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Between two looks at the other proxy, and how long it lets this one wait for them.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// First and longest pause before the other proxy is called again.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
 /// DRBD has two streams; while it connects, some more.
 const STREAMS_MAX: usize = 32;
 /// Callers from other addresses that are heard at a time.
-const STRANGERS_MAX: usize = 8;
+const UNKNOWN_CLIENTS_MAX: usize = 8;
 /// How long the own DRBD may take to accept a stream.
-const DRBD_MAX: Duration = Duration::from_secs(5);
+const DRBD_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same trouble is told again after this time.
-const TELL_AGAIN: Duration = Duration::from_secs(3600);
-/// Between two lines about strangers, whoever they are.
-const STRANGER_PAUSE: Duration = Duration::from_secs(10);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(3600);
+/// Shortest time between two different warnings about rejected clients.
+const CLIENT_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The four addresses, in the order of `drbd-proxy-ctl`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Places {
-    /// This relay listens here for DRBD.
+pub struct Addresses {
+    /// This proxy listens here for DRBD.
     pub inside: SocketAddr,
-    /// The other relay listens here.
+    /// The other proxy listens here.
     pub peer: SocketAddr,
-    /// This relay listens here for the other one.
+    /// This proxy listens here for the other one.
     pub outside: SocketAddr,
     /// DRBD listens here.
     pub drbd: SocketAddr,
@@ -51,26 +51,26 @@ pub struct Places {
 
 /// The sockets that listen. A connection with other options takes them over.
 #[derive(Clone, Debug)]
-pub struct Doors {
+pub struct Listeners {
     /// For DRBD.
     pub inside: Arc<TcpListener>,
-    /// For the other relay.
+    /// For the other proxy.
     pub outside: Arc<TcpListener>,
 }
 
-/// What is known of the other relay.
+/// What is known of the other proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum PeerStatus {
     /// It has not answered yet, or not any more; why, if that is known.
-    Searching(Option<String>),
+    Unreachable(Option<String>),
     /// It answered, after this time.
-    There(Duration),
+    Reachable(Duration),
 }
 
 /// How far a connection has come, in the words of the reference's version 4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// The other relay is not there.
+    /// The other proxy is not there.
     Connecting,
     /// It is there, and DRBD is not connected.
     ProxyConnected,
@@ -93,22 +93,22 @@ pub struct Connection {
     /// As `drbdadm` calls it.
     pub name: String,
     /// Its addresses.
-    pub places: Places,
+    pub addresses: Addresses,
     /// Memory of all its streams.
     pub budget: Arc<Budget>,
-    /// The host for which the other relay's certificate has to be; without it the line is not encrypted.
+    /// The host for which the other proxy's certificate has to be; without it the link is not encrypted.
     pub host: Option<String>,
-    doors: Doors,
+    listeners: Listeners,
     rules: Rules,
     settings: Mutex<Settings>,
-    sight: Mutex<Sight>,
+    peer_status: Mutex<PeerStatus>,
     streams: Mutex<Streams>,
-    told: Mutex<Told>,
+    throttle: Mutex<LogThrottle>,
     tasks: Mutex<JoinSet<()>>,
-    /// Seats for connections: of the own DRBD, of the other relay, and of others until they have said who they are.
+    /// Permits for connections: of the own DRBD, of the other proxy, and of others until they have said who they are.
     from_drbd: Arc<Semaphore>,
     callers: Arc<Semaphore>,
-    strangers: Arc<Semaphore>,
+    unknown_clients: Arc<Semaphore>,
 }
 
 #[derive(Default)]
@@ -119,9 +119,9 @@ struct Streams {
 }
 
 #[derive(Default)]
-struct Told {
-    trouble: Option<(String, Instant)>,
-    stranger: Option<(String, Instant)>,
+struct LogThrottle {
+    problem: Option<(String, Instant)>,
+    unknown_client: Option<(String, Instant)>,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -132,31 +132,31 @@ impl Connection {
     /// Begins to listen and to call.
     pub fn begin(
         name: String,
-        places: Places,
+        addresses: Addresses,
         settings: Settings,
-        doors: Doors,
+        listeners: Listeners,
         host: Option<String>,
     ) -> Arc<Self> {
         let connection = Arc::new(Self {
             name,
-            places,
+            addresses,
             budget: Arc::default(),
             host,
-            doors,
+            listeners,
             rules: Rules::default(),
             settings: Mutex::default(),
-            sight: Mutex::new(Sight::Searching(None)),
+            peer_status: Mutex::new(PeerStatus::Unreachable(None)),
             streams: Mutex::default(),
-            told: Mutex::default(),
+            throttle: Mutex::default(),
             tasks: Mutex::default(),
             from_drbd: Arc::new(Semaphore::new(STREAMS_MAX)),
             callers: Arc::new(Semaphore::new(STREAMS_MAX)),
-            strangers: Arc::new(Semaphore::new(STRANGERS_MAX)),
+            unknown_clients: Arc::new(Semaphore::new(UNKNOWN_CLIENTS_MAX)),
         });
         connection.follow(settings);
         connection.spawn(Arc::clone(&connection).look());
-        connection.spawn(Arc::clone(&connection).hear_drbd());
-        connection.spawn(Arc::clone(&connection).hear_relay());
+        connection.spawn(Arc::clone(&connection).accept_local());
+        connection.spawn(Arc::clone(&connection).accept_peer());
         connection
     }
 
@@ -173,7 +173,7 @@ impl Connection {
         *locked(&self.settings) = settings;
     }
 
-    /// Closes all streams and listens no longer. The doors close with their last user.
+    /// Closes all streams and listens no longer. The listeners close with their last user.
     pub async fn end(&self) {
         loop {
             let mut tasks = std::mem::take(&mut *locked(&self.tasks));
@@ -186,14 +186,14 @@ impl Connection {
     }
 
     /// The socket that listens on an address, if this connection has it.
-    pub fn door(&self, address: SocketAddr) -> Option<Arc<TcpListener>> {
-        let doors = [(self.places.inside, &self.doors.inside), (self.places.outside, &self.doors.outside)];
-        doors.into_iter().find(|(own, _)| *own == address).map(|(_, door)| Arc::clone(door))
+    pub fn listener(&self, address: SocketAddr) -> Option<Arc<TcpListener>> {
+        let listeners = [(self.addresses.inside, &self.listeners.inside), (self.addresses.outside, &self.listeners.outside)];
+        listeners.into_iter().find(|(own, _)| *own == address).map(|(_, listener)| Arc::clone(listener))
     }
 
-    /// What is known of the other relay.
-    pub fn sight(&self) -> Sight {
-        locked(&self.sight).clone()
+    /// What is known of the other proxy.
+    pub fn peer_status(&self) -> PeerStatus {
+        locked(&self.peer_status).clone()
     }
 
     /// The streams that pass.
@@ -209,10 +209,10 @@ impl Connection {
 
     /// How far it has come.
     pub fn status(&self) -> Status {
-        match (locked(&self.streams).open.len(), &*locked(&self.sight)) {
+        match (locked(&self.streams).open.len(), &*locked(&self.peer_status)) {
             (2.., _) => Status::Connected,
-            (_, Sight::There(_)) => Status::ProxyConnected,
-            (_, Sight::Searching(_)) => Status::Connecting,
+            (_, PeerStatus::Reachable(_)) => Status::ProxyConnected,
+            (_, PeerStatus::Unreachable(_)) => Status::Connecting,
         }
     }
 
@@ -223,74 +223,74 @@ impl Connection {
     }
 
     fn ends(&self) -> Ends {
-        Ends { own: self.places.outside, peer: self.places.peer, host: self.host.clone() }
+        Ends { own: self.addresses.outside, peer: self.addresses.peer, host: self.host.clone() }
     }
 
-    async fn call(&self, word: Word) -> Result<Line, Trouble> {
-        line::call(&self.ends(), self.settings().buffers(), word, &self.name).await
+    async fn call(&self, word: Word) -> Result<Link, LinkError> {
+        link::call(&self.ends(), self.settings().buffers(), word, &self.name).await
     }
 
     // --- the log: each trouble once
 
-    fn tell(&self, text: String) {
-        let mut told = locked(&self.told);
-        if told.trouble.as_ref().is_none_or(|(last, at)| *last != text || at.elapsed() > TELL_AGAIN) {
+    fn warn_throttled(&self, text: String) {
+        let mut throttle = locked(&self.throttle);
+        if throttle.problem.as_ref().is_none_or(|(last, at)| *last != text || at.elapsed() > LOG_REPEAT_INTERVAL) {
             tracing::warn!("{}: {text}", self.name);
-            told.trouble = Some((text, Instant::now()));
+            throttle.problem = Some((text, Instant::now()));
         }
     }
 
-    fn tell_of_stranger(&self, text: &str) {
-        let mut told = locked(&self.told);
-        let pause = |last: &str| if last == text { TELL_AGAIN } else { STRANGER_PAUSE };
-        if told.stranger.as_ref().is_none_or(|(last, at)| at.elapsed() > pause(last)) {
+    fn warn_of_client(&self, text: &str) {
+        let mut throttle = locked(&self.throttle);
+        let pause = |last: &str| if last == text { LOG_REPEAT_INTERVAL } else { CLIENT_LOG_INTERVAL };
+        if throttle.unknown_client.as_ref().is_none_or(|(last, at)| at.elapsed() > pause(last)) {
             tracing::warn!("{}: {text}", self.name);
-            told.stranger = Some((text.to_owned(), Instant::now()));
+            throttle.unknown_client = Some((text.to_owned(), Instant::now()));
         }
     }
 
-    // --- the other relay
+    // --- the other proxy
 
-    /// Calls the other relay and asks it from time to time, so that trouble shows before DRBD needs the line.
+    /// Calls the other proxy and asks it from time to time, so that trouble shows before DRBD needs the link.
     async fn look(self: Arc<Self>) {
-        let mut pause = CALL_PAUSE;
+        let mut pause = RECONNECT_DELAY;
         loop {
-            let trouble = match self.call(Word::Watch).await {
-                Err(trouble) => trouble.to_string(),
-                Ok(line) => {
-                    pause = CALL_PAUSE;
-                    let lost = self.ask(line).await;
-                    format!("the other proxy at {} is lost ({lost})", self.places.peer)
+            let problem = match self.call(Word::Watch).await {
+                Err(problem) => problem.to_string(),
+                Ok(link) => {
+                    pause = RECONNECT_DELAY;
+                    let lost = self.ask(link).await;
+                    format!("lost connection to the peer proxy at {} ({lost})", self.addresses.peer)
                 }
             };
-            *locked(&self.sight) = Sight::Searching(Some(trouble.clone()));
-            self.tell(trouble);
+            *locked(&self.peer_status) = PeerStatus::Unreachable(Some(problem.clone()));
+            self.warn_throttled(problem);
             sleep(pause).await;
-            pause = (2 * pause).min(CALL_PAUSE_MAX);
+            pause = (2 * pause).min(RECONNECT_DELAY_MAX);
         }
     }
 
     /// Sends a byte and waits for it, again and again. Gives what ended that.
-    async fn ask(&self, mut line: Line) -> io::Error {
+    async fn ask(&self, mut link: Link) -> io::Error {
         loop {
             let begun = Instant::now();
             let answer = async {
-                line.writer.write_all(&[0]).await?;
-                line.writer.flush().await?;
-                line.reader.read_u8().await
+                link.writer.write_all(&[0]).await?;
+                link.writer.flush().await?;
+                link.reader.read_u8().await
             };
             match timeout(self.settings().answer_max(), answer).await {
-                Err(_) => return io::Error::new(io::ErrorKind::TimedOut, "it does not answer"),
+                Err(_) => return io::Error::new(io::ErrorKind::TimedOut, "ping timed out"),
                 Ok(Err(e)) => return e,
                 Ok(Ok(_)) => {}
             }
-            let before = std::mem::replace(&mut *locked(&self.sight), Sight::There(begun.elapsed()));
-            if let Sight::Searching(_) = before {
-                tracing::info!("{}: the other proxy at {} is there", self.name, self.places.peer);
-                locked(&self.told).trouble = None;
+            let before = std::mem::replace(&mut *locked(&self.peer_status), PeerStatus::Reachable(begun.elapsed()));
+            if let PeerStatus::Unreachable(_) = before {
+                tracing::info!("{}: connected to the peer proxy at {}", self.name, self.addresses.peer);
+                locked(&self.throttle).problem = None;
             }
             // Nothing comes unasked: this ends early when the connection does.
-            match timeout(LOOK_EVERY, line.reader.read_u8()).await {
+            match timeout(PING_INTERVAL, link.reader.read_u8()).await {
                 Err(_) => {}
                 Ok(Err(e)) => return e,
                 Ok(Ok(_)) => return io::ErrorKind::InvalidData.into(),
@@ -298,59 +298,59 @@ impl Connection {
         }
     }
 
-    async fn hear_relay(self: Arc<Self>) {
+    async fn accept_peer(self: Arc<Self>) {
         loop {
-            let (line, from) = accept(&self.doors.outside).await;
-            let expected = from.ip() == self.places.peer.ip();
-            let seats = if expected { &self.callers } else { &self.strangers };
-            let Ok(seat) = Arc::clone(seats).try_acquire_owned() else {
-                self.tell_of_stranger(&format!("too many connections at a time from {}", from.ip()));
+            let (link, from) = accept(&self.listeners.outside).await;
+            let expected = from.ip() == self.addresses.peer.ip();
+            let permits = if expected { &self.callers } else { &self.unknown_clients };
+            let Ok(permit) = Arc::clone(permits).try_acquire_owned() else {
+                self.warn_of_client(&format!("too many concurrent connections from {}", from.ip()));
                 continue;
             };
             let connection = Arc::clone(&self);
             self.spawn(async move {
                 let buffers = connection.settings().buffers();
-                line::set_buffers(&socket2::SockRef::from(&line), buffers);
-                let answered = line::answer(line, from, &connection.ends()).await;
-                // From here on the other relay has a seat of its own, whatever its address is.
-                let seat = if expected {
-                    Ok(seat)
+                link::set_buffers(&socket2::SockRef::from(&link), buffers);
+                let answered = link::answer(link, from, &connection.ends()).await;
+                // From here on the other proxy has a permit of its own, whatever its address is.
+                let permit = if expected {
+                    Ok(permit)
                 } else {
-                    drop(seat);
+                    drop(permit);
                     Arc::clone(&connection.callers).try_acquire_owned()
                 };
-                match (answered, seat) {
-                    (Err(trouble), _) => connection.tell_of_stranger(&trouble.to_string()),
+                match (answered, permit) {
+                    (Err(problem), _) => connection.warn_of_client(&problem.to_string()),
                     (_, Err(_)) => {
-                        connection.tell_of_stranger("the other proxy has too many connections at a time");
+                        connection.warn_of_client("too many concurrent connections from the peer proxy");
                     }
-                    (Ok((line, greeting)), Ok(_seat)) => connection.serve_relay(line, greeting, from).await,
+                    (Ok((link, greeting)), Ok(_permit)) => connection.serve_peer(link, greeting, from).await,
                 }
             });
         }
     }
 
-    async fn serve_relay(&self, mut line: Line, greeting: Greeting, from: SocketAddr) {
-        tracing::debug!("{}: {from} calls for '{}': {:?}", self.name, greeting.text, greeting.word);
+    async fn serve_peer(&self, mut link: Link, greeting: Greeting, from: SocketAddr) {
+        tracing::debug!("{}: request from {from} for '{}': {:?}", self.name, greeting.text, greeting.word);
         match greeting.word {
             Some(Word::Watch) => {
                 // The caller notices the end of that, and calls again.
-                let _ = echo(&mut line).await;
+                let _ = echo(&mut link).await;
             }
             Some(Word::Stream) => match self.call_drbd().await {
                 Err(e) => {
-                    let text = format!("its DRBD at {} takes no connection now ({e})", self.places.drbd);
+                    let text = format!("cannot connect to DRBD at {} ({e})", self.addresses.drbd);
                     tracing::debug!("{}: {text}", self.name);
-                    let _ = packet::greet(&mut line.writer, Word::No, &text).await;
+                    let _ = packet::greet(&mut link.writer, Word::No, &text).await;
                 }
                 Ok(drbd) => {
-                    if packet::greet(&mut line.writer, Word::Welcome, &self.name).await.is_ok() {
-                        self.carry(drbd, line, false).await;
+                    if packet::greet(&mut link.writer, Word::Welcome, &self.name).await.is_ok() {
+                        self.carry(drbd, link, false).await;
                     }
                 }
             },
             _ => {
-                let _ = packet::greet(&mut line.writer, Word::No, "it does not know what is asked").await;
+                let _ = packet::greet(&mut link.writer, Word::No, "unknown request").await;
             }
         }
     }
@@ -359,44 +359,44 @@ impl Connection {
 
     /// From the address at which DRBD looks for its peer: it knows it by that alone.
     async fn call_drbd(&self) -> io::Result<TcpStream> {
-        let socket = line::from(self.places.inside)?;
-        line::set_buffers(&socket2::SockRef::from(&socket), line::FOR_DRBD);
-        let call = socket.connect(self.places.drbd);
-        timeout(DRBD_MAX, call).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        let socket = link::from(self.addresses.inside)?;
+        link::set_buffers(&socket2::SockRef::from(&socket), link::FOR_DRBD);
+        let call = socket.connect(self.addresses.drbd);
+        timeout(DRBD_CONNECT_TIMEOUT, call).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    async fn hear_drbd(self: Arc<Self>) {
+    async fn accept_local(self: Arc<Self>) {
         loop {
-            let (drbd, from) = accept(&self.doors.inside).await;
-            if from.ip() != self.places.drbd.ip() {
-                let Places { inside, drbd, .. } = self.places;
-                self.tell_of_stranger(&format!(
-                    "{} has connected to {inside}, which is for the DRBD at {drbd} alone; nothing was passed on",
+            let (drbd, from) = accept(&self.listeners.inside).await;
+            if from.ip() != self.addresses.drbd.ip() {
+                let Addresses { inside, drbd, .. } = self.addresses;
+                self.warn_of_client(&format!(
+                    "rejected connection from {} to {inside}: only DRBD at {drbd} may connect to this address",
                     from.ip()
                 ));
                 continue;
             }
-            let Ok(seat) = Arc::clone(&self.from_drbd).try_acquire_owned() else {
-                self.tell_of_stranger(&format!(
-                    "the DRBD at {} has too many connections at a time",
+            let Ok(permit) = Arc::clone(&self.from_drbd).try_acquire_owned() else {
+                self.warn_of_client(&format!(
+                    "too many concurrent connections from DRBD at {}",
                     from.ip()
                 ));
                 continue;
             };
             let connection = Arc::clone(&self);
             self.spawn(async move {
-                let _seat = seat;
+                let _permit = permit;
                 match connection.call(Word::Stream).await {
                     // DRBD sees its connection end, and tries again.
-                    Err(Trouble::Refused(peer, text)) => {
-                        tracing::debug!("{}: {}", connection.name, Trouble::Refused(peer, text));
+                    Err(LinkError::Refused(peer, text)) => {
+                        tracing::debug!("{}: {}", connection.name, LinkError::Refused(peer, text));
                     }
-                    Err(trouble) => connection.tell(trouble.to_string()),
-                    Ok(line) => {
+                    Err(problem) => connection.warn_throttled(problem.to_string()),
+                    Ok(link) => {
                         let any = Interest::READABLE | Interest::WRITABLE;
                         // It may have given up meanwhile.
                         if drbd.ready(any).await.is_ok_and(|ready| !ready.is_read_closed()) {
-                            connection.carry(drbd, line, true).await;
+                            connection.carry(drbd, link, true).await;
                         }
                     }
                 }
@@ -404,7 +404,7 @@ impl Connection {
         }
     }
 
-    async fn carry(&self, drbd: TcpStream, line: Line, made_here: bool) {
+    async fn carry(&self, drbd: TcpStream, link: Link, made_here: bool) {
         static COUNT: AtomicU64 = AtomicU64::new(1);
         let Ok(address) = drbd.peer_addr() else { return };
         for other in self.streams() {
@@ -414,11 +414,11 @@ impl Connection {
         let stream = Arc::new(Stream::new(number, address, made_here, Arc::clone(&self.budget)));
         let _entry = Entry { of: self, number };
         locked(&self.streams).open.insert(number, Arc::clone(&stream));
-        let done = stream.carry(drbd, line, &self.rules).await;
+        let done = stream.carry(drbd, link, &self.rules).await;
         let lasted = stream.begun.elapsed().as_secs();
         match done {
-            Ok(()) => tracing::info!("{}: DRBD has closed a connection after {lasted} s", self.name),
-            Err(e) => tracing::info!("{}: a connection of DRBD has ended after {lasted} s: {e}", self.name),
+            Ok(()) => tracing::info!("{}: DRBD closed a connection after {lasted} s", self.name),
+            Err(e) => tracing::info!("{}: lost a DRBD connection after {lasted} s: {e}", self.name),
         }
     }
 }
@@ -443,24 +443,24 @@ fn sum(all: [u64; 4], more: [u64; 4]) -> [u64; 4] {
     all.map(|count| count + more.next().unwrap_or_default())
 }
 
-async fn accept(door: &TcpListener) -> (TcpStream, SocketAddr) {
+async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
-        match door.accept().await {
+        match listener.accept().await {
             Ok(accepted) => return accepted,
             Err(e) => {
                 // No descriptor is left, for one. The next attempt would fail at once.
-                tracing::warn!("no connection can be accepted: {e}");
-                sleep(CALL_PAUSE).await;
+                tracing::warn!("cannot accept a connection: {e}");
+                sleep(RECONNECT_DELAY).await;
             }
         }
     }
 }
 
-async fn echo(line: &mut Line) -> io::Result<()> {
-    packet::greet(&mut line.writer, Word::Welcome, "").await?;
+async fn echo(link: &mut Link) -> io::Result<()> {
+    packet::greet(&mut link.writer, Word::Welcome, "").await?;
     loop {
-        let byte = timeout(LOOK_MISSED, line.reader.read_u8()).await??;
-        line.writer.write_all(&[byte]).await?;
-        line.writer.flush().await?;
+        let byte = timeout(PING_IDLE_TIMEOUT, link.reader.read_u8()).await??;
+        link.writer.write_all(&[byte]).await?;
+        link.writer.flush().await?;
     }
 }

@@ -2,7 +2,7 @@
 //! process, may change anything.
 
 use crate::command::Command;
-use crate::relay::Relay;
+use crate::proxy::Proxy;
 use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
@@ -23,9 +23,9 @@ const CLIENTS_MAX: usize = 64;
 /// The same for those who may only look: they must not keep root out.
 const GUESTS_MAX: usize = 32;
 /// How long a client may say nothing, or not read its answer.
-const SILENT_MAX: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the process may take for an answer.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a command prints, or why it was not done.
 type Answer = Result<String, String>;
@@ -36,7 +36,7 @@ type Answer = Result<String, String>;
 /// Another process serves it, or the folder cannot be written.
 pub fn open(path: &Path) -> io::Result<UnixListener> {
     match UnixStream::connect(path) {
-        Ok(_) => return Err(io::Error::new(ErrorKind::AddrInUse, "another palisade-proxy serves it")),
+        Ok(_) => return Err(io::Error::new(ErrorKind::AddrInUse, "already in use by another palisade-proxy")),
         Err(e) if e.kind() == ErrorKind::ConnectionRefused => std::fs::remove_file(path)?,
         Err(_) => {}
     }
@@ -46,56 +46,56 @@ pub fn open(path: &Path) -> io::Result<UnixListener> {
 }
 
 /// Serves clients for ever.
-pub async fn serve(listener: UnixListener, relay: Arc<Relay>) {
-    let seats = [CLIENTS_MAX, GUESTS_MAX].map(|count| Arc::new(Semaphore::new(count)));
+pub async fn serve(listener: UnixListener, proxy: Arc<Proxy>) {
+    let permits = [CLIENTS_MAX, GUESTS_MAX].map(|count| Arc::new(Semaphore::new(count)));
     loop {
         let client = match listener.accept().await {
             Ok((client, _)) => client,
             Err(e) => {
-                tracing::warn!("no client can be served: {e}");
+                tracing::warn!("cannot accept a connection on the control socket: {e}");
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 continue;
             }
         };
         let user = client.peer_cred().map(|user| user.uid());
         let is_guest = !user.is_ok_and(|user| user == 0 || user == nix::unistd::geteuid().as_raw());
-        let [own, guests] = &seats;
-        let Ok(seat) = Arc::clone(if is_guest { guests } else { own }).try_acquire_owned() else { continue };
-        let relay = Arc::clone(&relay);
+        let [own, guests] = &permits;
+        let Ok(permit) = Arc::clone(if is_guest { guests } else { own }).try_acquire_owned() else { continue };
+        let proxy = Arc::clone(&proxy);
         tokio::spawn(async move {
             // A client that goes away has its reasons.
-            let _ = hear(client, is_guest, &relay).await;
-            drop(seat);
+            let _ = hear(client, is_guest, &proxy).await;
+            drop(permit);
         });
     }
 }
 
-async fn hear(client: tokio::net::UnixStream, is_guest: bool, relay: &Relay) -> io::Result<()> {
+async fn hear(client: tokio::net::UnixStream, is_guest: bool, proxy: &Proxy) -> io::Result<()> {
     let (reader, mut writer) = client.into_split();
     let mut reader = tokio::io::BufReader::new(reader);
     loop {
         let mut line = String::new();
-        timeout(SILENT_MAX, (&mut reader).take(LINE_MAX).read_line(&mut line)).await??;
+        timeout(IDLE_TIMEOUT, (&mut reader).take(LINE_MAX).read_line(&mut line)).await??;
         if line.is_empty() {
             return Ok(());
         }
         let command = serde_json::from_str::<String>(&line)
-            .map_err(|e| format!("the command cannot be read: {e}"))
+            .map_err(|e| format!("cannot parse the command: {e}"))
             .and_then(|command| Command::parse(&command));
         let is_last = command == Ok(Command::Shutdown) && !is_guest;
         let answer: Answer = match command {
-            Ok(command) if is_guest && !command.only_looks() => {
-                Err("only root may change anything".to_owned())
+            Ok(command) if is_guest && !command.is_read_only() => {
+                Err("permission denied: only root or the user running the proxy can make changes".to_owned())
             }
-            Ok(command) => relay.obey(command).await,
+            Ok(command) => proxy.execute(command).await,
             Err(e) => Err(e),
         };
         let mut answer = serde_json::to_vec(&answer)?;
         answer.push(b'\n');
-        timeout(SILENT_MAX, writer.write_all(&answer)).await??;
+        timeout(IDLE_TIMEOUT, writer.write_all(&answer)).await??;
         if is_last {
             // Behind the answer, which would otherwise be lost with the process.
-            relay.end.notify_one();
+            proxy.end.notify_one();
         }
     }
 }
@@ -108,7 +108,7 @@ pub fn ask(socket: &Path, commands: &[String]) -> Result<(), String> {
     let client = UnixStream::connect(socket).map_err(|e| match e.kind() {
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
             format!(
-                "the proxy does not run ({}: {e}); start it: systemctl start palisade-proxy",
+                "the proxy is not running ({}: {e}); start it with: systemctl start palisade-proxy",
                 socket.display()
             )
         }
@@ -132,7 +132,7 @@ pub fn ask(socket: &Path, commands: &[String]) -> Result<(), String> {
     };
     prompt();
     for line in io::stdin().lock().lines() {
-        let line = line.map_err(|e| format!("standard input: {e}"))?;
+        let line = line.map_err(|e| format!("cannot read standard input: {e}"))?;
         match line.trim() {
             "" => {}
             "quit" | "exit" => break,
@@ -147,10 +147,10 @@ pub fn ask(socket: &Path, commands: &[String]) -> Result<(), String> {
 }
 
 fn one(client: &mut BufReader<UnixStream>, command: &str) -> Result<String, String> {
-    let lost = |e: io::Error| format!("no answer to '{command}': {e}");
+    let lost = |e: io::Error| format!("no response to '{command}': {e}");
     let mut request = serde_json::to_vec(command).map_err(|e| lost(e.into()))?;
     request.push(b'\n');
-    client.get_ref().set_read_timeout(Some(PATIENCE)).map_err(lost)?;
+    client.get_ref().set_read_timeout(Some(RESPONSE_TIMEOUT)).map_err(lost)?;
     client.get_mut().write_all(&request).map_err(lost)?;
     let mut line = String::new();
     client.take(ANSWER_MAX).read_line(&mut line).map_err(lost)?;

@@ -1,4 +1,4 @@
-//! `bwlimit`: bytes per second that a connection sends to the line. A stream that sends little never waits for one that
+//! `bwlimit`: bytes per second that a connection sends to the link. A stream that sends little never waits for one that
 //! sends much: DRBD ends a connection whose control stream is late.
 
 use std::sync::{Mutex, PoisonError};

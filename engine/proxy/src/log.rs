@@ -17,7 +17,7 @@ impl Level {
     /// It is none.
     pub fn set(&self, level: &str) -> Result<(), String> {
         if !LEVELS.contains(&level) {
-            return Err(format!("'{level}' is no level of the log; there are {}", LEVELS.join(", ")));
+            return Err(format!("invalid log level '{level}'; expected one of: {}", LEVELS.join(", ")));
         }
         self.0.reload(EnvFilter::new(level)).map_err(|e| e.to_string())
     }

@@ -1,9 +1,9 @@
-//! `palisade-proxy`: a relay on each end of a slow line between two DRBDs, of Palisade or of the kernel. It buffers,
+//! `palisade-proxy`: a proxy on each end of a WAN link between two DRBDs, of Palisade or of the kernel. It buffers,
 //! compresses and encrypts the TCP connections of DRBD, and does not know what they say.
 //!
-//! [`relay`] has the connections that `drbdadm proxy-up` makes by way of [`control`]. Each [`connection`] carries
-//! [`stream`]s over a [`line`] to the relay at the other end, in [`packet`]s. Nothing here answers in the place of the other
-//! DRBD: an acknowledged write is where DRBD says it is, whatever happens to a relay.
+//! [`proxy`] has the connections that `drbdadm proxy-up` makes by way of [`control`]. Each [`connection`] carries
+//! [`stream`]s over a [`link`] to the proxy at the other end, in [`packet`]s. Nothing here answers in the place of the other
+//! DRBD: an acknowledged write is where DRBD says it is, whatever happens to a proxy.
 #![forbid(unsafe_code)]
 
 mod backlog;
@@ -13,17 +13,17 @@ mod config;
 mod connection;
 mod control;
 mod limiter;
-mod line;
+mod link;
 mod log;
 mod packet;
-mod relay;
+mod proxy;
 mod settings;
 mod show;
 mod stream;
 mod tls;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use relay::Relay;
+use proxy::Proxy;
 use sd_notify::NotifyState;
 use std::ffi::OsString;
 use std::io::Write;
@@ -37,11 +37,11 @@ const FAILED: u8 = 10;
 /// The name by which `drbdadm` calls the client.
 const CLIENT: &str = "drbd-proxy-ctl";
 
-/// Buffers, compresses and encrypts replication over a slow line, for Palisade and the kernel's DRBD.
+/// Buffer, compress and encrypt replication over a WAN link, for Palisade and kernel DRBD.
 #[derive(Debug, Parser)]
 #[command(name = "palisade-proxy", version, disable_help_subcommand = true)]
 struct Arguments {
-    /// Socket of the running process
+    /// Control socket of the running proxy
     #[arg(long, global = true, value_name = "PATH", default_value = control::SOCKET)]
     socket: PathBuf,
     #[command(subcommand)]
@@ -50,16 +50,16 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Serve, until a signal comes
+    /// Run the proxy in the foreground
     Run {
-        /// Names the lines that are encrypted [default: /etc/palisade/proxy.toml, if it is there]
+        /// Configuration file listing the links that use TLS [default: /etc/palisade/proxy.toml, if it exists]
         #[arg(long, short, value_name = "FILE")]
         config: Option<PathBuf>,
     },
-    /// Send commands to the running process, as drbd-proxy-ctl does; 'help' lists them
+    /// Send commands to the running proxy, like drbd-proxy-ctl; 'help' lists them
     #[command(disable_help_flag = true)]
     Ctl {
-        /// Commands, each behind -c; without -c all words are one command
+        /// Commands, each preceded by -c; without -c, all arguments form one command
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
         words: Vec<String>,
     },
@@ -112,24 +112,24 @@ fn commands(words: &[String]) -> Vec<String> {
 type Done = Result<(), Box<dyn std::error::Error>>;
 
 fn run(socket: &Path, config: Option<PathBuf>) -> Done {
-    let relay = Arc::new(Relay::new(config, log::start()));
-    let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("relay").enable_all().build()?;
+    let proxy = Arc::new(Proxy::new(config, log::start()));
+    let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("proxy").enable_all().build()?;
     runtime.block_on(async {
         let listener = control::open(socket).map_err(|e| format!("{}: {e}", socket.display()))?;
-        let clients = tokio::spawn(control::serve(listener, Arc::clone(&relay)));
+        let clients = tokio::spawn(control::serve(listener, Arc::clone(&proxy)));
         let (mut terminate, mut interrupt) =
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
         notify(&[NotifyState::Ready]);
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
-            () = relay.end.notified() => {}
+            () = proxy.end.notified() => {}
             () = live() => {}
         }
         notify(&[NotifyState::Stopping]);
         clients.abort();
-        relay.close().await;
-        tracing::info!("ended");
+        proxy.close().await;
+        tracing::info!("stopped");
         // A socket that stays is replaced by the next process.
         let _ = std::fs::remove_file(socket);
         Done::Ok(())
@@ -147,7 +147,7 @@ async fn live() {
 
 fn notify(state: &[NotifyState<'_>]) {
     if let Err(e) = sd_notify::notify(state) {
-        tracing::warn!("the service manager cannot be told: {e}");
+        tracing::warn!("cannot notify systemd: {e}");
     }
 }
 
@@ -158,7 +158,7 @@ fn manual() -> Done {
     page.render_title(&mut out)?;
     page.render_name_section(&mut out)?;
     for (heading, text) in
-        [("DESCRIPTION", usage.as_str()), ("COMMANDS OF DRBD\\-PROXY\\-CTL", command::HELP)]
+        [("DESCRIPTION", usage.as_str()), ("DRBD\\-PROXY\\-CTL COMMANDS", command::HELP)]
     {
         writeln!(out, ".SH {heading}\n.nf\n{}.fi", text.replace('-', "\\-"))?;
     }

@@ -1,4 +1,4 @@
-//! What relays say to each other: one greeting each way, then packets with the bytes of one stream.
+//! What proxies say to each other: one greeting each way, then packets with the bytes of one stream.
 //!
 //! | greeting | bytes |
 //! | --- | --- |
@@ -30,7 +30,7 @@ const TEXT_MAX: usize = 1024;
 const HEAD: usize = 13;
 const PLAIN: u8 = 0;
 const PACKED: u8 = 1;
-const PACKED_ANEW: u8 = 2;
+const PACKED_RESET: u8 = 2;
 /// What data that cannot be compressed grows by, with room to spare.
 const PACKED_MAX: usize = DATA_MAX + DATA_MAX / 16 + 1024;
 /// Smaller pieces are sent as they are: the acknowledgements on DRBD's control stream, for example.
@@ -41,7 +41,7 @@ const THREAD_MIN: usize = 8 << 10;
 /// What a greeting is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word {
-    /// The caller asks whether the other relay is there, again and again.
+    /// The caller asks whether the other proxy is there, again and again.
     Watch = 1,
     /// The caller has a stream of its DRBD.
     Stream = 2,
@@ -64,17 +64,17 @@ pub struct Greeting {
 
 /// Somebody else's first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stranger {
-    /// A DRBD without a relay.
+pub enum UnknownClient {
+    /// A DRBD without a proxy.
     Drbd,
-    /// A relay that encrypts, or another client of TLS.
+    /// A proxy that encrypts, or another client of TLS.
     Tls,
-    /// No relay.
+    /// No proxy.
     Unknown,
 }
 
-impl Stranger {
-    /// Who begins like this; `None` is a relay.
+impl UnknownClient {
+    /// Who begins like this; `None` is a proxy.
     pub fn of(first: &[u8]) -> Option<Self> {
         match first {
             [0x83 | 0x84, 0x74, 0x02, 0x67, ..] | [0x86, 0x20, 0xec, 0x20, ..] => Some(Self::Drbd),
@@ -91,7 +91,7 @@ pub enum NoGreeting {
     /// The connection ended, or broke.
     Lost(io::Error),
     /// Somebody else is there.
-    Stranger(Stranger),
+    UnknownClient(UnknownClient),
 }
 
 impl From<io::Error> for NoGreeting {
@@ -104,7 +104,7 @@ impl From<io::Error> for NoGreeting {
 ///
 /// # Errors
 /// The connection is lost.
-pub async fn greet(line: &mut (impl AsyncWrite + Unpin), word: Word, text: &str) -> io::Result<()> {
+pub async fn greet(link: &mut (impl AsyncWrite + Unpin), word: Word, text: &str) -> io::Result<()> {
     let mut end = text.len().min(TEXT_MAX);
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -115,41 +115,41 @@ pub async fn greet(line: &mut (impl AsyncWrite + Unpin), word: Word, text: &str)
     out.push(word as u8);
     out.extend(u16::try_from(text.len()).unwrap_or_default().to_be_bytes());
     out.extend(text.as_bytes());
-    line.write_all(&out).await?;
-    line.flush().await
+    link.write_all(&out).await?;
+    link.flush().await
 }
 
 /// Reads a greeting. Other people's text is made safe for logs.
 ///
 /// # Errors
 /// There is none.
-pub async fn greeting(line: &mut (impl AsyncRead + Unpin)) -> Result<Greeting, NoGreeting> {
+pub async fn greeting(link: &mut (impl AsyncRead + Unpin)) -> Result<Greeting, NoGreeting> {
     let mut mark = [0; MARK.len()];
     let mut count = 0;
     while let Some(rest) = mark.get_mut(count..).filter(|rest| !rest.is_empty()) {
-        let read = line.read(rest).await?;
+        let read = link.read(rest).await?;
         if read == 0 {
             return Err(NoGreeting::Lost(ErrorKind::UnexpectedEof.into()));
         }
         count += read;
-        if let Some(stranger) = Stranger::of(mark.get(..count).unwrap_or_default()) {
-            return Err(NoGreeting::Stranger(stranger));
+        if let Some(unknown_client) = UnknownClient::of(mark.get(..count).unwrap_or_default()) {
+            return Err(NoGreeting::UnknownClient(unknown_client));
         }
     }
-    let version = line.read_u16().await?;
-    let word = match line.read_u8().await? {
+    let version = link.read_u16().await?;
+    let word = match link.read_u8().await? {
         1 => Some(Word::Watch),
         2 => Some(Word::Stream),
         3 => Some(Word::Welcome),
         4 => Some(Word::No),
         _ => None,
     };
-    let size = usize::from(line.read_u16().await?);
+    let size = usize::from(link.read_u16().await?);
     if size > TEXT_MAX {
-        return Err(NoGreeting::Stranger(Stranger::Unknown));
+        return Err(NoGreeting::UnknownClient(UnknownClient::Unknown));
     }
     let mut text = vec![0; size];
-    line.read_exact(&mut text).await?;
+    link.read_exact(&mut text).await?;
     Ok(Greeting { version, word, text: palisade_control::render::plain(&String::from_utf8_lossy(&text)) })
 }
 
@@ -167,7 +167,7 @@ fn packet(packer: Option<&mut Packer>, data: &[u8]) -> io::Result<Vec<u8>> {
     let mut out = Vec::with_capacity(HEAD + data.len());
     out.resize(HEAD, 0);
     let kind = if let Some(packer) = packer.filter(|_| data.len() >= PACK_MIN) {
-        if packer.pack(data, &mut out)? { PACKED_ANEW } else { PACKED }
+        if packer.pack(data, &mut out)? { PACKED_RESET } else { PACKED }
     } else {
         out.extend_from_slice(data);
         PLAIN
@@ -184,16 +184,16 @@ fn packet(packer: Option<&mut Packer>, data: &[u8]) -> io::Result<Vec<u8>> {
 /// The packet that ends a direction.
 pub const END: [u8; HEAD] = [0; HEAD];
 
-/// The data of the next packet; `None` at the end of the direction. Also gives the bytes that it took on the line.
+/// The data of the next packet; `None` at the end of the direction. Also gives the bytes that it took on the link.
 ///
 /// # Errors
 /// The connection is lost, or the packet is damaged.
 pub async fn unpack(
-    line: &mut (impl AsyncRead + Unpin),
+    link: &mut (impl AsyncRead + Unpin),
     mut unpacker: Unpacker,
 ) -> io::Result<Option<(Unpacker, Vec<u8>, usize)>> {
     let mut head = [0; HEAD];
-    line.read_exact(&mut head).await?;
+    link.read_exact(&mut head).await?;
     if head == END {
         return Ok(None);
     }
@@ -203,18 +203,18 @@ pub async fn unpack(
     let mut next = || words.next().unwrap_or_default();
     let (size, packed_size, sum) = (next() as usize, next() as usize, next());
     if size == 0 || size > DATA_MAX || packed_size > PACKED_MAX {
-        return Err(damaged("a packet has an impossible size"));
+        return Err(damaged("invalid packet size"));
     }
     let mut packed = vec![0; packed_size];
-    line.read_exact(&mut packed).await?;
+    link.read_exact(&mut packed).await?;
     let open = move || {
         let data = match kind {
             PLAIN if packed_size == size => packed,
-            PACKED | PACKED_ANEW => unpacker.unpack(&packed, size, kind == PACKED_ANEW)?,
-            _ => return Err(damaged("a packet is of an unknown kind, or has another size")),
+            PACKED | PACKED_RESET => unpacker.unpack(&packed, size, kind == PACKED_RESET)?,
+            _ => return Err(damaged("unknown packet type or packet size mismatch")),
         };
         if crc32c::crc32c(&data) != sum {
-            return Err(damaged("a packet was changed on its way"));
+            return Err(damaged("packet checksum mismatch"));
         }
         Ok(Some((unpacker, data, HEAD + packed_size)))
     };
@@ -230,20 +230,20 @@ mod tests {
             let mut packer = level.map(|level| Packer::new(level).unwrap());
             let pieces =
                 [vec![7; 100], vec![8; DATA_MAX], (0..=255).cycle().take(70_000).collect(), vec![9; 5000]];
-            let mut line = Vec::new();
+            let mut link = Vec::new();
             for piece in &pieces {
                 let (next, packet) = pack(packer, piece.clone()).await.unwrap();
                 packer = next;
-                line.extend(packet);
+                link.extend(packet);
             }
-            line.extend(END);
-            let (mut line, mut unpacker) = (line.as_slice(), Unpacker::default());
+            link.extend(END);
+            let (mut link, mut unpacker) = (link.as_slice(), Unpacker::default());
             for piece in &pieces {
-                let (next, data, _) = unpack(&mut line, unpacker).await.unwrap().unwrap();
+                let (next, data, _) = unpack(&mut link, unpacker).await.unwrap().unwrap();
                 unpacker = next;
                 assert_eq!(&data, piece, "{level:?}");
             }
-            assert!(unpack(&mut line, unpacker).await.unwrap().is_none());
+            assert!(unpack(&mut link, unpacker).await.unwrap().is_none());
         }
     }
 
@@ -261,18 +261,18 @@ mod tests {
 
     #[tokio::test]
     async fn greetings_are_told_from_everything_else() {
-        let mut line = Vec::new();
-        greet(&mut line, Word::Stream, "r0-bob-alice\x1b[2J").await.unwrap();
-        let found = greeting(&mut line.as_slice()).await.unwrap();
+        let mut link = Vec::new();
+        greet(&mut link, Word::Stream, "r0-bob-alice\x1b[2J").await.unwrap();
+        let found = greeting(&mut link.as_slice()).await.unwrap();
         assert_eq!((found.version, found.word), (VERSION, Some(Word::Stream)));
         assert_eq!(found.text, "r0-bob-alice\u{fffd}[2J");
         for (bytes, who) in [
-            (&[0x83, 0x74, 0x02, 0x67, 0xff, 0xf2, 0, 0][..], Stranger::Drbd),
-            (&[0x16, 3, 1, 2, 0, 1, 0, 1], Stranger::Tls),
-            (b"GET / HTTP/1.1\r\n", Stranger::Unknown),
-            (b"PALISADE", Stranger::Unknown),
+            (&[0x83, 0x74, 0x02, 0x67, 0xff, 0xf2, 0, 0][..], UnknownClient::Drbd),
+            (&[0x16, 3, 1, 2, 0, 1, 0, 1], UnknownClient::Tls),
+            (b"GET / HTTP/1.1\r\n", UnknownClient::Unknown),
+            (b"PALISADE", UnknownClient::Unknown),
         ] {
-            let Err(NoGreeting::Stranger(found)) = greeting(&mut &*bytes).await else { panic!("{bytes:?}") };
+            let Err(NoGreeting::UnknownClient(found)) = greeting(&mut &*bytes).await else { panic!("{bytes:?}") };
             assert_eq!(found, who);
         }
         assert!(matches!(greeting(&mut &b"PALI"[..]).await, Err(NoGreeting::Lost(_))));

@@ -1,7 +1,7 @@
 //! The options of a connection, with the names, units and ranges of the section `proxy` of `drbd.conf`.
 
 use crate::codec;
-use crate::line::Buffers;
+use crate::link::Buffers;
 use palisade_conf::model::ProxyOptions;
 use palisade_conf::options::{Canonical, Class, SetOption, find_in};
 use std::fmt::Write as _;
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 /// `memlimit` of a connection that sets none.
 const MEMLIMIT: u64 = 64 << 20;
-/// How long the other relay may take for an answer if `ping-timeout` says nothing. It waits behind data.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// How long the other proxy may take for an answer if `ping-timeout` says nothing. It waits behind data.
+const PING_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// What was set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,18 +22,18 @@ impl Settings {
     /// # Errors
     /// The option is not known, or its value is wrong.
     pub fn set(&mut self, name: &str, text: &str) -> Result<Option<String>, String> {
-        let spec = find_in(Class::Proxy, name).ok_or_else(|| format!("there is no option '{name}'"))?;
+        let spec = find_in(Class::Proxy, name).ok_or_else(|| format!("unknown option '{name}'"))?;
         // A form of old releases.
         let text = match (spec.name, text) {
             ("compression", "on") => "9",
             ("compression", "off") => "0",
             _ => text,
         };
-        spec.validate(text).map_err(|e| format!("'{text}' for {name} is {e}"))?;
+        spec.validate(text).map_err(|e| format!("invalid value '{text}' for {name}: {e}"))?;
         self.0.options.remove(spec.name);
         self.0.options.push(SetOption::new(spec, text));
         Ok((spec.name == "read-loops")
-            .then(|| "read-loops has no effect: the proxy reads whatever is there".to_owned()))
+            .then(|| "read-loops has no effect: the proxy always reads all available data".to_owned()))
     }
 
     /// Sets plugin `index`, or ends the list there. Gives what has to be said about it.
@@ -51,9 +51,9 @@ impl Settings {
         match plugins.get_mut(index) {
             Some(known) => text.clone_into(known),
             None if index == count => plugins.push(text.to_owned()),
-            None => return Err(format!("plugin {index} cannot be set before plugin {count}")),
+            None => return Err(format!("cannot set plugin {index} before plugin {count}")),
         }
-        let idle = || Some(format!("'{text}' has no effect: the first plugin compresses already"));
+        let idle = || Some(format!("'{text}' has no effect: only the first plugin is used"));
         Ok(if index > 0 { idle() } else { note })
     }
 
@@ -64,7 +64,7 @@ impl Settings {
         }
     }
 
-    /// Bytes that may wait for the line.
+    /// Bytes that may wait for the link.
     pub fn memlimit(&self) -> u64 {
         self.number("memlimit").filter(|bytes| *bytes > 0).unwrap_or(MEMLIMIT)
     }
@@ -74,15 +74,15 @@ impl Settings {
         self.number("bwlimit").unwrap_or(0)
     }
 
-    /// Buffers of the sockets to the other relay.
+    /// Buffers of the sockets to the other proxy.
     pub fn buffers(&self) -> Buffers {
         let of = |name| self.number(name).unwrap_or(0);
         Buffers { send: of("sndbuf-size"), receive: of("rcvbuf-size") }
     }
 
-    /// How long the other relay may take for an answer.
+    /// How long the other proxy may take for an answer.
     pub fn answer_max(&self) -> Duration {
-        self.number("ping-timeout").map_or(ANSWER_MAX, |tenths| Duration::from_millis(100 * tenths))
+        self.number("ping-timeout").map_or(PING_TIMEOUT_DEFAULT, |tenths| Duration::from_millis(100 * tenths))
     }
 
     /// How hard to compress: a level of zstd, and 0 for not at all. The first plugin says it, or else `compression`.

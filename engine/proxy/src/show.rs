@@ -1,13 +1,13 @@
 //! What `show` and `print` print: one line for each connection or stream, fields between tabs.
 
 use crate::command::Table;
-use crate::connection::{Connection, Sight, Status};
+use crate::connection::{Connection, PeerStatus, Status};
 use std::fmt::Write as _;
 use std::time::Duration;
 
-const CONNECTIONS: &str = "connection\tstatus\tstreams\twaiting\tseconds behind\tround trip in ms\twhy not\n";
-const STREAMS: &str = "number\tconnection\tmade\tDRBD\tother proxy\tseconds open\twaiting\tms behind\tfrom DRBD\tto the line\t\
-                       left of it in %\tfrom the line\tto DRBD\n";
+const CONNECTIONS: &str = "connection\tstatus\tstreams\tbuffered\tlag (s)\tRTT (ms)\terror\n";
+const STREAMS: &str = "number\tconnection\topened\tDRBD\tpeer proxy\tage (s)\tbuffered\tlag (ms)\tfrom DRBD\tto peer\t\
+                       compressed size (%)\tfrom peer\tto DRBD\n";
 
 /// Bytes for people.
 pub fn size(bytes: u64) -> String {
@@ -43,9 +43,9 @@ fn behind(connection: &Connection) -> Duration {
 }
 
 fn of_connection(connection: &Connection, bytes: fn(u64) -> String) -> String {
-    let (trip, why) = match connection.sight() {
-        Sight::There(trip) => (trip.as_millis().to_string(), String::new()),
-        Sight::Searching(why) => (String::new(), why.unwrap_or_default()),
+    let (trip, why) = match connection.peer_status() {
+        PeerStatus::Reachable(trip) => (trip.as_millis().to_string(), String::new()),
+        PeerStatus::Unreachable(why) => (String::new(), why.unwrap_or_default()),
     };
     format!(
         "{}\t{}\t{}\t{}\t{}\t{trip}\t{why}\n",
@@ -60,7 +60,7 @@ fn of_connection(connection: &Connection, bytes: fn(u64) -> String) -> String {
 fn of_streams(connection: &Connection, bytes: fn(u64) -> String) -> String {
     let mut out = String::new();
     for stream in connection.streams() {
-        let [from_drbd, to_line, from_line, to_drbd] = stream.counts.all();
+        let [from_drbd, to_link, from_link, to_drbd] = stream.counts.all();
         let _ = writeln!(
             out,
             "{}\t{}\t{}\t{}\t{}\t{}\t{}\t{}\t{}\t{}\t{}\t{}\t{}",
@@ -68,14 +68,14 @@ fn of_streams(connection: &Connection, bytes: fn(u64) -> String) -> String {
             connection.name,
             if stream.made_here { "here" } else { "there" },
             stream.drbd,
-            connection.places.peer,
+            connection.addresses.peer,
             stream.begun.elapsed().as_secs(),
             bytes(stream.backlog.held()),
             stream.backlog.behind().as_millis(),
             bytes(from_drbd),
-            bytes(to_line),
-            to_line.saturating_mul(100).checked_div(from_drbd).unwrap_or(100),
-            bytes(from_line),
+            bytes(to_link),
+            to_link.saturating_mul(100).checked_div(from_drbd).unwrap_or(100),
+            bytes(from_link),
             bytes(to_drbd),
         );
     }
@@ -93,31 +93,31 @@ type Measure = (&'static str, &'static str, &'static str, fn(&Connection) -> f64
 
 #[allow(clippy::cast_precision_loss)]
 const MEASURES: [Measure; 10] = [
-    ("peer_reachable", "gauge", "The other proxy answers.", |of| {
-        f64::from(u8::from(matches!(of.sight(), Sight::There(_))))
+    ("peer_reachable", "gauge", "1 if the peer proxy is reachable.", |of| {
+        f64::from(u8::from(matches!(of.peer_status(), PeerStatus::Reachable(_))))
     }),
-    ("connected", "gauge", "Both streams of DRBD pass.", |of| {
+    ("connected", "gauge", "1 if both DRBD streams are connected.", |of| {
         f64::from(u8::from(of.status() == Status::Connected))
     }),
-    ("round_trip_seconds", "gauge", "Last answer of the other proxy; 0 if there is none.", |of| {
-        match of.sight() {
-            Sight::There(trip) => trip.as_secs_f64(),
-            Sight::Searching(_) => 0.0,
+    ("round_trip_seconds", "gauge", "Latest round-trip time to the peer proxy; 0 if unreachable.", |of| {
+        match of.peer_status() {
+            PeerStatus::Reachable(trip) => trip.as_secs_f64(),
+            PeerStatus::Unreachable(_) => 0.0,
         }
     }),
-    ("behind_seconds", "gauge", "How long the oldest byte has waited for the line.", |of| {
+    ("behind_seconds", "gauge", "Age of the oldest byte in the send buffer.", |of| {
         behind(of).as_secs_f64()
     }),
-    ("buffer_bytes", "gauge", "Memory of what waits for the line.", |of| of.budget.used() as f64),
-    ("buffer_limit_bytes", "gauge", "memlimit.", |of| of.settings().memlimit() as f64),
+    ("buffer_bytes", "gauge", "Memory used by the send buffer.", |of| of.budget.used() as f64),
+    ("buffer_limit_bytes", "gauge", "Size limit of the send buffer (memlimit).", |of| of.settings().memlimit() as f64),
     ("drbd_received_bytes_total", "counter", "Bytes read from DRBD.", |of| of.carried()[0] as f64),
-    ("line_sent_bytes_total", "counter", "Bytes sent to the other proxy, compressed.", |of| {
+    ("line_sent_bytes_total", "counter", "Bytes sent to the peer proxy, after compression.", |of| {
         of.carried()[1] as f64
     }),
-    ("line_received_bytes_total", "counter", "Bytes received from it, compressed.", |of| {
+    ("line_received_bytes_total", "counter", "Bytes received from the peer proxy, before decompression.", |of| {
         of.carried()[2] as f64
     }),
-    ("drbd_sent_bytes_total", "counter", "Bytes given to DRBD.", |of| of.carried()[3] as f64),
+    ("drbd_sent_bytes_total", "counter", "Bytes written to DRBD.", |of| of.carried()[3] as f64),
 ];
 
 /// All figures, in the text form of Prometheus.

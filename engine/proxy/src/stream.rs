@@ -1,10 +1,10 @@
-//! One TCP connection of DRBD, carried over the line byte by byte. Its bytes are neither read nor answered here: what DRBD
-//! hears, the other DRBD has said. So a relay that dies takes no write with it that was acknowledged by protocol B or C.
+//! One TCP connection of DRBD, carried over the link byte by byte. Its bytes are neither read nor answered here: what DRBD
+//! hears, the other DRBD has said. So a proxy that dies takes no write with it that was acknowledged by protocol B or C.
 
 use crate::backlog::{Backlog, Budget};
 use crate::codec::{Packer, Unpacker};
 use crate::limiter::{Limiter, PIECE, Share};
-use crate::line::{Line, Reader, Writer};
+use crate::link::{Link, Reader, Writer};
 use crate::packet::{self, DATA_MAX};
 use std::io;
 use std::net::SocketAddr;
@@ -17,25 +17,25 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, mpsc};
 
 /// How long a stream of which one end has closed may stand still. An open one is ended by DRBD alone.
-const STILL_MAX: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Says which end of a stream an error is about.
 fn of(end: &'static str) -> impl Fn(io::Error) -> io::Error {
     move |e| io::Error::new(e.kind(), format!("{end}: {e}"))
 }
 
-const DRBD: &str = "DRBD has cut it";
-const LINE: &str = "the other proxy has cut it";
+const DRBD: &str = "connection to DRBD failed";
+const LINK: &str = "connection to the peer proxy failed";
 
 /// Bytes since the beginning.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Read from DRBD.
     pub from_drbd: AtomicU64,
-    /// Sent to the other relay, compressed.
-    pub to_line: AtomicU64,
-    /// Received from the other relay, compressed.
-    pub from_line: AtomicU64,
+    /// Sent to the other proxy, compressed.
+    pub to_link: AtomicU64,
+    /// Received from the other proxy, compressed.
+    pub from_link: AtomicU64,
     /// Given to DRBD.
     pub to_drbd: AtomicU64,
 }
@@ -43,7 +43,7 @@ pub struct Counts {
 impl Counts {
     /// All of them, in this order.
     pub fn all(&self) -> [u64; 4] {
-        [&self.from_drbd, &self.to_line, &self.from_line, &self.to_drbd]
+        [&self.from_drbd, &self.to_link, &self.from_link, &self.to_drbd]
             .map(|count| count.load(Ordering::Relaxed))
     }
 }
@@ -63,7 +63,7 @@ pub struct Stream {
     pub made_here: bool,
     /// Since when.
     pub begun: Instant,
-    /// What waits for the line.
+    /// What waits for the link.
     pub backlog: Backlog,
     /// Bytes since then.
     pub counts: Counts,
@@ -116,19 +116,19 @@ impl Stream {
     ///
     /// # Errors
     /// One end is lost. The other one is closed with it.
-    pub async fn carry(&self, drbd: TcpStream, line: Line, rules: &Rules) -> io::Result<()> {
+    pub async fn carry(&self, drbd: TcpStream, link: Link, rules: &Rules) -> io::Result<()> {
         drbd.set_nodelay(true)?;
         let (from_drbd, to_drbd) = drbd.into_split();
         let both = async {
             tokio::try_join!(
                 self.collect(from_drbd),
-                self.send(line.writer, rules),
-                self.deliver(line.reader, to_drbd)
+                self.send(link.writer, rules),
+                self.deliver(link.reader, to_drbd)
             )
         };
         tokio::select! {
             done = both => done.map(drop),
-            () = self.still() => Err(io::Error::other("one end has closed, and the other one does not take the rest")),
+            () = self.still() => Err(io::Error::other("timed out draining a half-closed connection")),
             () = self.given_up.notified() => Ok(()),
         }
     }
@@ -149,7 +149,7 @@ impl Stream {
     }
 
     /// Compresses the next piece while the last one leaves.
-    async fn send(&self, mut line: Writer, rules: &Rules) -> io::Result<()> {
+    async fn send(&self, mut link: Writer, rules: &Rules) -> io::Result<()> {
         let (packed, mut ready) = mpsc::channel::<Vec<u8>>(1);
         let pack = async move {
             let mut packer = None;
@@ -167,23 +167,23 @@ impl Stream {
             while let Some(packet) = ready.recv().await {
                 for piece in packet.chunks(PIECE) {
                     rules.limiter.pass(&mut share, piece.len()).await;
-                    line.write_all(piece).await.map_err(of(LINE))?;
-                    add(&self.counts.to_line, piece.len());
+                    link.write_all(piece).await.map_err(of(LINK))?;
+                    add(&self.counts.to_link, piece.len());
                 }
-                line.flush().await.map_err(of(LINE))?;
+                link.flush().await.map_err(of(LINK))?;
                 self.backlog.sent();
             }
-            line.write_all(&packet::END).await?;
-            line.shutdown().await
+            link.write_all(&packet::END).await?;
+            link.shutdown().await
         };
         tokio::try_join!(pack, leave).map(drop)
     }
 
-    async fn deliver(&self, mut line: Reader, mut drbd: OwnedWriteHalf) -> io::Result<()> {
+    async fn deliver(&self, mut link: Reader, mut drbd: OwnedWriteHalf) -> io::Result<()> {
         let mut unpacker = Unpacker::default();
-        while let Some((next, data, size)) = packet::unpack(&mut line, unpacker).await.map_err(of(LINE))? {
+        while let Some((next, data, size)) = packet::unpack(&mut link, unpacker).await.map_err(of(LINK))? {
             unpacker = next;
-            add(&self.counts.from_line, size);
+            add(&self.counts.from_link, size);
             drbd.write_all(&data).await.map_err(of(DRBD))?;
             add(&self.counts.to_drbd, data.len());
         }
@@ -195,7 +195,7 @@ impl Stream {
     async fn still(&self) {
         let mut last = None;
         loop {
-            tokio::time::sleep(STILL_MAX).await;
+            tokio::time::sleep(STALL_TIMEOUT).await;
             let moved = Some(self.counts.all()).filter(|_| self.closing.load(Ordering::Relaxed));
             if moved.is_some() && moved == last {
                 return;

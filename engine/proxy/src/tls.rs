@@ -1,6 +1,6 @@
-//! An encrypted line, by the certificates and the rules of `tls yes`: [`palisade_tls`] makes the handshake and the records.
+//! An encrypted link, by the certificates and the rules of `tls yes`: [`palisade_tls`] makes the handshake and the records.
 
-use crate::line::Line;
+use crate::link::Link;
 use bytes::{Buf, Bytes, BytesMut};
 use palisade_tls::{Failure, Handshake, Keys, Opener, Role, Sealer, Step};
 use std::io::{self, Read, Write};
@@ -13,31 +13,31 @@ use tokio_util::io::{SinkWriter, StreamReader};
 
 /// How long a failed handshake waits for the other side to hear why. A socket that is closed with unread bytes takes the
 /// alert with it.
-const FAREWELL: Duration = Duration::from_millis(500);
+const ALERT_LINGER: Duration = Duration::from_millis(500);
 
-/// Encrypts a connection with the relay on `host`.
+/// Encrypts a connection with the proxy on `host`.
 ///
 /// # Errors
 /// One side has no certificate that the other one takes.
-pub async fn encrypt(mut line: TcpStream, role: Role, host: &str) -> Result<Line, Failure> {
+pub async fn encrypt(mut link: TcpStream, role: Role, host: &str) -> Result<Link, Failure> {
     let mut handshake = Handshake::new(role, host, &Keys::default())?;
     loop {
-        let ready = match handshake.go_on(Socket(&line)) {
-            Ok(Step::Read) => line.readable().await,
-            Ok(Step::Write) => line.writable().await,
+        let ready = match handshake.go_on(Socket(&link)) {
+            Ok(Step::Read) => link.readable().await,
+            Ok(Step::Write) => link.writable().await,
             Ok(Step::Done) => break,
             Err(failure) => {
                 // The other side sees the end in any case.
-                let _ = line.shutdown().await;
-                let _ = timeout(FAREWELL, tokio::io::copy(&mut line, &mut tokio::io::sink())).await;
+                let _ = link.shutdown().await;
+                let _ = timeout(ALERT_LINGER, tokio::io::copy(&mut link, &mut tokio::io::sink())).await;
                 return Err(failure);
             }
         };
         ready.map_err(|e| Failure::passing(e.to_string()))?;
     }
     let session = handshake.finish()?;
-    let (reader, writer) = line.into_split();
-    Ok(Line {
+    let (reader, writer) = link.into_split();
+    Ok(Link {
         reader: Box::new(StreamReader::new(FramedRead::new(reader, Records(session.opener)))),
         writer: Box::new(SinkWriter::new(FramedWrite::new(writer, Records(session.sealer)))),
     })

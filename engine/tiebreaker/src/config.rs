@@ -18,7 +18,7 @@ const SHOWN_MAX: usize = 20;
 
 /// Where the configuration is, and for which host it is read.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ConfigSource {
     /// A file, or a directory with one file a cluster; the usual file if not given.
     pub path: Option<PathBuf>,
     /// The name of this host; the machine's own if not given.
@@ -28,9 +28,9 @@ pub struct Place {
 /// The path of a file, and the cluster that it is of if there is one file a cluster.
 type File = (String, Option<Arc<str>>);
 
-/// Everything that was read.
+/// The plans and warnings from all configuration files.
 #[derive(Debug, Default)]
-pub struct Site {
+pub struct LoadedConfig {
     /// What to take part in.
     pub plans: Vec<Plan>,
     /// What is odd, and wrong for nobody.
@@ -40,43 +40,43 @@ pub struct Site {
 /// What is wrong with the configuration: one sentence each.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.join("\n"))]
-pub struct Wrong(pub Vec<String>);
+pub struct ConfigError(pub Vec<String>);
 
-impl From<String> for Wrong {
+impl From<String> for ConfigError {
     fn from(text: String) -> Self {
         Self(vec![text])
     }
 }
 
-impl Place {
+impl ConfigSource {
     /// Reads and checks the whole configuration.
     ///
     /// # Errors
     /// Everything that is wrong with it. Then it is of no use as a whole.
-    pub fn read(&self) -> Result<Site, Wrong> {
+    pub fn read(&self) -> Result<LoadedConfig, ConfigError> {
         let host = self.identity();
-        let mut site = Site::default();
+        let mut loaded = LoadedConfig::default();
         let mut wrong = Vec::new();
-        for (path, cluster) in self.files(&mut site.notices)? {
-            one_file(&path, cluster.as_ref(), &host, &mut site, &mut wrong);
+        for (path, cluster) in self.files(&mut loaded.notices)? {
+            one_file(&path, cluster.as_ref(), &host, &mut loaded, &mut wrong);
         }
         if wrong.is_empty() {
-            wrong.extend(site.too_many());
-            wrong.extend(site.same_addresses());
+            wrong.extend(loaded.too_many());
+            wrong.extend(loaded.same_addresses());
         }
-        if wrong.is_empty() && site.plans.is_empty() {
+        if wrong.is_empty() && loaded.plans.is_empty() {
             wrong.push(format!(
-                "No resource has a section for this host, '{}'. Add 'on {} {{ ... disk none; }}' to those that are to \
-                 have its vote, or give the name that the configuration has for it with --host.",
+                "No resource has a section for this host, '{}'. Add 'on {} {{ ... disk none; }}' to each \
+                 resource that needs its vote, or use --host to specify its name in the configuration.",
                 host.name, host.name
             ));
         }
         let more = wrong.len().saturating_sub(SHOWN_MAX);
         if more > 0 {
             wrong.truncate(SHOWN_MAX);
-            wrong.push(format!("There are {more} more findings like these."));
+            wrong.push(format!("{more} more errors not shown."));
         }
-        if wrong.is_empty() { Ok(site) } else { Err(Wrong(wrong)) }
+        if wrong.is_empty() { Ok(loaded) } else { Err(ConfigError(wrong)) }
     }
 
     fn identity(&self) -> HostIdentity {
@@ -93,21 +93,21 @@ impl Place {
     }
 
     /// The files to read.
-    fn files(&self, notices: &mut Vec<String>) -> Result<Vec<File>, Wrong> {
+    fn files(&self, notices: &mut Vec<String>) -> Result<Vec<File>, ConfigError> {
         let text = |path: &Path| {
             let text = path.to_str().map(str::to_owned);
-            text.ok_or_else(|| Wrong::from(format!("The name {} is not UTF-8; rename it.", path.display())))
+            text.ok_or_else(|| ConfigError::from(format!("File name {} is not valid UTF-8; rename it.", path.display())))
         };
         let Some(path) = &self.path else {
             let usual = palisade_conf::default_file("/etc", &FileSource);
-            let missing = "There is no /etc/drbd.conf. Copy that of the cluster here, or name another file, or a \
-                           directory with one file a cluster, with --config.";
-            return Ok(vec![(usual.ok_or_else(|| Wrong::from(missing.to_owned()))?, None)]);
+            let missing = "/etc/drbd.conf not found. Copy it from the cluster, or use --config to specify another \
+                 file or a directory with one file per cluster.";
+            return Ok(vec![(usual.ok_or_else(|| ConfigError::from(missing.to_owned()))?, None)]);
         };
         if !path.is_dir() {
             return Ok(vec![(text(path)?, None)]);
         }
-        let unreadable = |e: std::io::Error| Wrong::from(format!("{} cannot be read: {e}.", path.display()));
+        let unreadable = |e: std::io::Error| ConfigError::from(format!("Cannot read {}: {e}.", path.display()));
         let mut files = Vec::new();
         for entry in std::fs::read_dir(path).map_err(unreadable)? {
             let file = entry.map_err(unreadable)?.path();
@@ -121,18 +121,19 @@ impl Place {
             {
                 Some(cluster) => files.push((text(&file)?, Some(Arc::from(cluster.to_string_lossy())))),
                 None => notices
-                    .push(format!("{} is left out: its name does not end in .{ENDING}.", file.display())),
+                    .push(format!("Ignoring {}: its name does not end in .{ENDING}.", file.display())),
             }
         }
         files.sort();
         match files.len() {
-            0 => Err(Wrong::from(format!(
-                "{} has no file that ends in .{ENDING}. Copy the drbd.conf of each cluster there, as CLUSTER.{ENDING}.",
+            0 => Err(ConfigError::from(format!(
+                "No .{ENDING} files in {}. Copy each cluster's drbd.conf there as CLUSTER.{ENDING}.",
                 path.display()
             ))),
             1..=CLUSTERS_MAX => Ok(files),
-            count => Err(Wrong::from(format!(
-                "{} has {count} clusters; one process takes {CLUSTERS_MAX}. Run another one for the rest.",
+            count => Err(ConfigError::from(format!(
+                "Too many clusters in {}: {count} (the limit is {CLUSTERS_MAX} per process). Run another \
+                 instance for the rest.",
                 path.display()
             ))),
         }
@@ -143,7 +144,7 @@ fn one_file(
     path: &str,
     cluster: Option<&Arc<str>>,
     host: &HostIdentity,
-    site: &mut Site,
+    loaded: &mut LoadedConfig,
     wrong: &mut Vec<String>,
 ) {
     let config = match Config::load(path, &FileSource) {
@@ -151,25 +152,25 @@ fn one_file(
         Err(e) => return wrong.push(e.to_string()),
     };
     let telling = config.notices.iter().filter(|n| !matches!(n, Notice::NoIncludeMatch { .. }));
-    site.notices.extend(telling.map(ToString::to_string));
+    loaded.notices.extend(telling.map(ToString::to_string));
     for resource in config.resources().iter().filter(|resource| !resource.is_ignored(host)) {
         match plan(resource, cluster, host) {
             Ok((plan, idle)) => {
-                site.notices.extend(idle.iter().map(ToString::to_string));
-                site.plans.push(plan);
+                loaded.notices.extend(idle.iter().map(ToString::to_string));
+                loaded.plans.push(plan);
             }
             Err(e) => wrong.push(e.to_string()),
         }
     }
 }
 
-impl Site {
+impl LoadedConfig {
     fn too_many(&self) -> Option<String> {
         let count = self.plans.len();
         (count > RESOURCES_MAX).then(|| {
             format!(
-                "{count} resources are to have the vote of this host; one process serves {RESOURCES_MAX}. Run another \
-                 one for the rest."
+                "Too many resources for this host: {count} (the limit is {RESOURCES_MAX} per process). Run \
+                 another instance for the rest."
             )
         })
     }
@@ -182,8 +183,9 @@ impl Site {
             for (local, remote) in pairs {
                 if let Some((other, its)) = known.insert((local, remote), (name, &peer.name)) {
                     return Some(format!(
-                        "{its} of resource {other} and {} of resource {name} both call from {remote} at {local}, so \
-                         they cannot be told apart. Give one of them another port.",
+                        "{its} of resource {other} and {} of resource {name} both connect from {remote} to \
+                         {local}, so their connections are indistinguishable. Use another port for one of \
+                         them.",
                         peer.name
                     ));
                 }

@@ -31,7 +31,7 @@ pub enum Broken {
     #[error("{0}")]
     Packet(#[from] WireError),
     /// More data than anybody has to send here.
-    #[error("{packet} with {len} bytes of data was sent to a node without a disk")]
+    #[error("received {packet} with {len} bytes of data, but this node is diskless")]
     Data {
         /// Its name.
         packet: &'static str,
@@ -42,7 +42,7 @@ pub enum Broken {
     #[error("{0}")]
     Tls(#[from] Failure),
     /// It begins with TLS where a packet should be.
-    #[error("it encrypts the connection, and this node does not")]
+    #[error("the peer uses TLS but this node does not")]
     Encrypted,
 }
 
@@ -158,7 +158,7 @@ impl Half {
                         (None, Some(chunks)) => {
                             let opened = chunks.open(came, &mut self.inbound);
                             if !matches!(opened, Ok(true)) {
-                                tracing::warn!("a connection ends: its chunks are out of order ({opened:?})");
+                                tracing::warn!("closing connection: chunks are out of order ({opened:?})");
                                 self.ended = true;
                             }
                         }

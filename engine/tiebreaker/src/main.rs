@@ -2,12 +2,12 @@
 //! kernel's DRBD 9.
 //!
 //! One event loop ([`server`]) runs a state machine of `palisade-core` for each resource ([`voter`]). [`config`] and
-//! [`plan`] say which ones, [`doors`] and [`link`] are the sockets to peers, [`sessions`] those to
+//! [`plan`] say which ones, [`listeners`] and [`link`] are the sockets to peers, [`sessions`] those to
 //! clients. Nothing here decides what a packet or a state means: the core does.
 #![forbid(unsafe_code)]
 
 mod config;
-mod doors;
+mod listeners;
 mod link;
 mod metrics;
 mod needed;
@@ -20,7 +20,7 @@ mod voter;
 mod votes;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use config::Place;
+use config::ConfigSource;
 use palisade_control::tiebreaker::{self as control, Answer, Request};
 use server::{Options, Server};
 use std::io::{IsTerminal, Write};
@@ -28,17 +28,17 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Votes for DRBD resources whose data other hosts keep, so that one of two servers can go on alone.
+/// Act as a diskless quorum tiebreaker for DRBD resources, so that either of two servers can continue alone.
 #[derive(Debug, Parser)]
 #[command(name = "palisade-tiebreaker", version)]
 struct Arguments {
-    /// Configuration: a file like /etc/drbd.conf, which is the default, or a directory with one .conf file a cluster
+    /// Configuration file, or a directory with one .conf file per cluster [default: /etc/drbd.conf]
     #[arg(long, short, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Name that the configuration has for this host [default: its own]
+    /// Name of this host in the configuration [default: the system host name]
     #[arg(long, global = true, value_name = "NAME")]
     host: Option<String>,
-    /// Socket of the running process
+    /// Control socket of the running tiebreaker
     #[arg(long, global = true, value_name = "PATH", default_value = control::SOCKET)]
     socket: PathBuf,
     #[command(subcommand)]
@@ -47,31 +47,31 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Say what is wrong with the configuration, and what would be served
+    /// Validate the configuration and list the resources it would serve
     Check,
-    /// Serve, until a signal comes
+    /// Run the tiebreaker in the foreground
     Run {
-        /// Serve metrics for Prometheus there; a port alone is one of this host only
+        /// Serve Prometheus metrics on this address; a bare port listens on localhost only
         #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = metrics_address)]
         metrics: Option<SocketAddr>,
-        /// Directory for the votes of resources that use the roster
+        /// State directory for the votes of resources that use the roster
         #[arg(long, value_name = "DIRECTORY", default_value = "/var/lib/palisade-tiebreaker")]
         state: PathBuf,
     },
-    /// Show all resources, and who needs this vote now
+    /// Show all resources and the peers that currently depend on this vote
     Status {
-        /// As JSON
+        /// Print JSON
         #[arg(long, conflicts_with = "metrics")]
         json: bool,
-        /// As metrics for Prometheus
+        /// Print Prometheus metrics
         #[arg(long)]
         metrics: bool,
     },
-    /// Read the configuration again; connections stay
+    /// Reload the configuration, keeping existing connections
     Reload,
-    /// End the running process, unless somebody needs its vote
+    /// Stop the running tiebreaker, unless a peer depends on its vote
     Stop {
-        /// Also then
+        /// Stop even if a peer would lose quorum
         #[arg(long)]
         force: bool,
     },
@@ -87,10 +87,10 @@ fn metrics_address(text: &str) -> Result<SocketAddr, String> {
 
 fn main() -> ExitCode {
     let Arguments { config, host, socket, verb } = Arguments::parse();
-    let place = Place { path: config, host };
+    let config_source = ConfigSource { path: config, host };
     let done = match verb {
-        Verb::Check => check(&place),
-        Verb::Run { metrics, state } => run(&Options { place, socket, metrics, state }),
+        Verb::Check => check(&config_source),
+        Verb::Run { metrics, state } => run(&Options { config_source, socket, metrics, state }),
         Verb::Status { json, metrics } => status(&socket, json, metrics),
         Verb::Reload => ask(&socket, &Request::Reload),
         Verb::Stop { force } => stop(&socket, force),
@@ -128,15 +128,15 @@ fn manual() -> Done {
     Ok(())
 }
 
-fn check(place: &Place) -> Done {
-    let site = place.read()?;
-    for notice in &site.notices {
+fn check(config_source: &ConfigSource) -> Done {
+    let loaded = config_source.read()?;
+    for notice in &loaded.notices {
         eprintln!("{notice}");
     }
     let mut out = std::io::stdout().lock();
-    for plan in &site.plans {
+    for plan in &loaded.plans {
         let peers: Vec<&str> = plan.peers.iter().map(|peer| peer.name.as_str()).collect();
-        writeln!(out, "{}: a vote for {}", plan.name, peers.join(" and "))?;
+        writeln!(out, "{}: tiebreaker for {}", plan.name, peers.join(" and "))?;
     }
     Ok(())
 }
@@ -153,7 +153,7 @@ fn ask(socket: &Path, request: &Request) -> Done {
 fn stop(socket: &Path, force: bool) -> Done {
     ask(socket, &Request::Stop { force })?;
     Ok(control::wait_for_end(socket)
-        .map_err(|e| format!("The running palisade-tiebreaker has not ended: {e}. See its log."))?)
+        .map_err(|e| format!("palisade-tiebreaker did not exit: {e}. See its log."))?)
 }
 
 fn status(socket: &Path, json: bool, metrics: bool) -> Done {

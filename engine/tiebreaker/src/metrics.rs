@@ -27,10 +27,10 @@ struct Of<'a> {
 }
 
 const MEASURES: [Measure; 4] = [
-    ("peer_connected", "The peer is connected.", |of| of.connected),
-    ("peer_primary", "The peer is Primary.", |of| of.primary),
-    ("peer_up_to_date", "All disks of the peer are UpToDate.", |of| of.up_to_date),
-    ("peer_needs_vote", "The peer has quorum only because of this process.", |of| of.needs),
+    ("peer_connected", "1 if the peer is connected.", |of| of.connected),
+    ("peer_primary", "1 if the peer is Primary.", |of| of.primary),
+    ("peer_up_to_date", "1 if all of the peer's disks are UpToDate.", |of| of.up_to_date),
+    ("peer_needs_vote", "1 if the peer would lose quorum without this tiebreaker.", |of| of.needs),
 ];
 
 /// The text of all resources.
@@ -40,10 +40,10 @@ pub fn text<'a>(voters: impl Iterator<Item = &'a Voter> + Clone, counts: Counts)
         let name = format!("palisade_tiebreaker_{name}");
         let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
     };
-    single("resources", "gauge", "Resources that have their vote from here.", voters.clone().count() as u64);
-    single("reloads_total", "counter", "Configurations that were taken since the start.", counts.reloads);
-    single("reloads_refused_total", "counter", "Configurations that were wrong.", counts.refused);
-    single("configuration_outdated", "gauge", "The last configuration was wrong.", counts.outdated.into());
+    single("resources", "gauge", "Number of resources this tiebreaker serves.", voters.clone().count() as u64);
+    single("reloads_total", "counter", "Successful configuration reloads.", counts.reloads);
+    single("reloads_refused_total", "counter", "Failed configuration reloads.", counts.refused);
+    single("configuration_outdated", "gauge", "1 if the last configuration reload failed.", counts.outdated.into());
     let mut lines = MEASURES.map(|_| String::new());
     for voter in voters {
         let (status, needed) = (voter.status(), voter.needed_by());

@@ -117,28 +117,29 @@ impl Plan {
 
 /// Why a resource cannot have its vote from here. Each text says what to do.
 #[derive(Debug, thiserror::Error)]
-pub enum Wrong {
+pub enum PlanError {
     #[error(
-        "{at}: resource {resource}: this host, {host}, has the disk {disk} for volume {volume}. A tiebreaker has none. \
-         Write 'disk none;' into the section of {host}, or serve the resource here with 'drbdadm up'."
+        "{at}: resource {resource}: this host, {host}, has disk {disk} for volume {volume}, but a \
+         tiebreaker must be diskless. Set 'disk none;' in the section for {host}, or serve the resource here \
+         with 'drbdadm up'."
     )]
     Disk { at: String, resource: String, host: String, volume: u32, disk: String },
     #[error(
-        "{at}: resource {resource} has two tiebreakers, {first} and {second}: when one of them is away, the other one \
-         decides nothing. Keep one; give the other a disk, or write 'tiebreaker no;' into its volume section."
+        "{at}: resource {resource} has two tiebreakers, {first} and {second}: if one is down, the other \
+         cannot break a tie. Keep one; give the other a disk, or set 'tiebreaker no;' in its volume section."
     )]
     Two { at: String, resource: String, first: String, second: String },
     #[error(
-        "{at}: resource {resource}: volume {volume} of this host, {host}, has 'tiebreaker no;', so it has no vote to \
-         give. Remove that, or remove the section of {host}."
+        "{at}: resource {resource}: volume {volume} of this host, {host}, has 'tiebreaker no;', so it \
+         cannot vote. Remove that option, or remove the section for {host}."
     )]
     NoVote { at: String, resource: String, host: String, volume: u32 },
     #[error(
-        "{at}: resource {resource}: nobody is connected with this host, {host}. Add it to 'connection-mesh {{ hosts \
-         ... }}'."
+        "{at}: resource {resource}: no connection is configured for this host, {host}. Add it to \
+         'connection-mesh {{ hosts ... }}'."
     )]
     NoPeers { at: String, resource: String, host: String },
-    #[error("{at}: resource {resource}: {what} {number} is out of range; the largest is {max}.")]
+    #[error("{at}: resource {resource}: {what} {number} is out of range; the maximum is {max}.")]
     Number { at: String, resource: String, what: &'static str, number: u32, max: u32 },
     #[error("{at}: resource {resource}: {why}")]
     Refused { at: String, resource: String, why: String },
@@ -148,14 +149,15 @@ pub enum Wrong {
 
 /// What a vote cannot change, though the resource gets it.
 #[derive(Debug, thiserror::Error)]
-pub enum Idle {
+pub enum PlanWarning {
     #[error(
-        "{at}: resource {resource} has no quorum, so nobody asks for this vote. Write 'options {{ quorum majority; \
-         }}'."
+        "{at}: resource {resource} has quorum disabled, so this vote is not used. Set 'options {{ quorum \
+         majority; }}'."
     )]
     NoQuorum { at: String, resource: String },
     #[error(
-        "{at}: resource {resource}: {hosts} hosts have a disk. An odd number of them decides without a tiebreaker."
+        "{at}: resource {resource}: {hosts} hosts have a disk. An odd number of diskful hosts does not need \
+         a tiebreaker."
     )]
     Odd { at: String, resource: String, hosts: usize },
 }
@@ -189,26 +191,26 @@ pub fn plan(
     resource: &Resource,
     cluster: Option<&Arc<str>>,
     me: &HostIdentity,
-) -> Result<(Plan, Vec<Idle>), Wrong> {
+) -> Result<(Plan, Vec<PlanWarning>), PlanError> {
     let view = resource.view_as(me)?;
     let name = Name { resource: view.resource.clone(), cluster: cluster.cloned() };
     let (at, shown, host) = (|| view.at.to_string(), || name.to_string(), first_name(&view.host_names));
     if let Some(volume) = view.volumes.iter().find(|volume| volume.disk.is_some()) {
         let disk = volume.disk.clone().unwrap_or_default();
-        return Err(Wrong::Disk { at: at(), resource: shown(), host, volume: volume.vnr, disk });
+        return Err(PlanError::Disk { at: at(), resource: shown(), host, volume: volume.vnr, disk });
     }
     votes(resource, &view, &name, me)?;
     if view.peers.is_empty() {
-        return Err(Wrong::NoPeers { at: at(), resource: shown(), host });
+        return Err(PlanError::NoPeers { at: at(), resource: shown(), host });
     }
-    let number = |what, number, max| Wrong::Number { at: at(), resource: shown(), what, number, max };
+    let number = |what, number, max| PlanError::Number { at: at(), resource: shown(), what, number, max };
     let node = |id: u32| NodeId::from_u32(id).ok_or_else(|| number("node-id", id, 31));
     let mut volumes = BTreeMap::new();
     for volume in &view.volumes {
         let vnr = u16::try_from(volume.vnr).ok().filter(|vnr| *vnr != u16::MAX);
         volumes.insert(vnr.ok_or_else(|| number("volume", volume.vnr, 65_534))?, volume.minor);
     }
-    let refused = |refusal: Refusal| Wrong::Refused { at: at(), resource: shown(), why: why(&refusal) };
+    let refused = |refusal: Refusal| PlanError::Refused { at: at(), resource: shown(), why: why(&refusal) };
     let mut peers = Vec::new();
     for peer in &view.peers {
         let planned = peer_plan(peer, node(peer.node_id)?).map_err(refused)?;
@@ -221,28 +223,28 @@ pub fn plan(
     plan.resource().map_err(refused)?;
     let mut idle = Vec::new();
     if plan.options.get("quorum").is_none_or(|quorum| quorum == "off") {
-        idle.push(Idle::NoQuorum { at: at(), resource: shown() });
+        idle.push(PlanWarning::NoQuorum { at: at(), resource: shown() });
     }
     let hosts = plan.peers.iter().filter(|peer| peer.diskful).count();
     if !hosts.is_multiple_of(2) {
-        idle.push(Idle::Odd { at: at(), resource: shown(), hosts });
+        idle.push(PlanWarning::Odd { at: at(), resource: shown(), hosts });
     }
     Ok((plan, idle))
 }
 
 /// This host has a vote, and no other one without a disk has.
-fn votes(resource: &Resource, view: &HostView, name: &Name, me: &HostIdentity) -> Result<(), Wrong> {
+fn votes(resource: &Resource, view: &HostView, name: &Name, me: &HostIdentity) -> Result<(), PlanError> {
     let hosts = &resource.body.hosts;
     let own = hosts.iter().find(|host| host.kind.is_for(me));
     let voteless = own.and_then(|host| host.volumes.iter().find(|volume| volume.tiebreaker == Some(false)));
     let (at, shown, host) = (view.at.to_string(), name.to_string(), first_name(&view.host_names));
     if let Some(volume) = voteless {
-        return Err(Wrong::NoVote { at, resource: shown, host, volume: volume.vnr });
+        return Err(PlanError::NoVote { at, resource: shown, host, volume: volume.vnr });
     }
     match hosts.iter().find(|other| !other.kind.is_for(me) && is_tiebreaker(other)) {
         Some(other) => {
             let second = other.names().first().map(ToString::to_string).unwrap_or_default();
-            Err(Wrong::Two { at, resource: shown, first: host, second })
+            Err(PlanError::Two { at, resource: shown, first: host, second })
         }
         None => Ok(()),
     }
@@ -264,7 +266,7 @@ fn path(path: &PathView) -> Result<Path, Refusal> {
     let endpoint = |address: &palisade_conf::Address| {
         address.to_string().parse::<Endpoint>().map_err(|e| {
             Refusal::new(palisade_control::code::INVALID_REQUEST)
-                .with_info(format!("{e}. Names are not looked up; write the number of the host."))
+                .with_info(format!("{e}. Host names are not resolved; use an IP address."))
         })
     };
     paths::resolve(&endpoint(&path.own)?, &endpoint(&path.peer)?)

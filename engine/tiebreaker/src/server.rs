@@ -1,10 +1,10 @@
 //! The process: one event loop around all resources, their sockets and the clients.
 
-use crate::config::{Place, Site};
-use crate::doors::Doors;
+use crate::config::{ConfigSource, LoadedConfig};
+use crate::listeners::Listeners;
 use crate::metrics::{self, Counts};
 use crate::plan::{Name, Plan};
-use crate::sessions::{Sessions, Wish};
+use crate::sessions::{Sessions, ClientRequest};
 use crate::sources::{Loop, Source, Sources, VoterId};
 use crate::voter::Voter;
 use crate::votes::Votes;
@@ -29,7 +29,7 @@ use std::time::Duration;
 /// Events taken at once.
 const EVENTS_MAX: usize = 1024;
 /// How long the peers have to agree to the end of this process.
-const END_MAX: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between the first attempts of two resources to connect. All of a thousand at once would keep a small machine so
 /// busy that every handshake takes too long, and begins again.
 const START_INTERVAL: Duration = Duration::from_millis(2);
@@ -43,7 +43,7 @@ const DESCRIPTORS_OTHER: u64 = 128;
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The configuration.
-    pub place: Place,
+    pub config_source: ConfigSource,
     /// Where clients ask.
     pub socket: PathBuf,
     /// Where Prometheus asks.
@@ -56,24 +56,24 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{0}")]
-    Configuration(#[from] crate::config::Wrong),
+    Configuration(#[from] crate::config::ConfigError),
     #[error(
-        "Another palisade-tiebreaker runs here with the socket {0}. 'palisade-tiebreaker reload' has it read its \
-         configuration again. To run a second one, for other resources, give it another --socket."
+        "Another palisade-tiebreaker is already running on socket {0}. Use 'palisade-tiebreaker reload' to \
+         reload its configuration. To run a second instance for other resources, use a different --socket."
     )]
     Running(PathBuf),
-    #[error("The socket {path} cannot be made: {source}. Name another place with --socket.")]
+    #[error("Cannot create socket {path}: {source}. Specify another path with --socket.")]
     Socket { path: PathBuf, source: io::Error },
-    #[error("The metrics cannot be served at {address}: {source}. Give another address with --metrics.")]
+    #[error("Cannot listen on {address} for metrics: {source}. Specify another address with --metrics.")]
     Metrics { address: SocketAddr, source: io::Error },
     #[error(
-        "{resources} resources need {needed} open files, and the limit is {limit}. Raise it: 'LimitNOFILE={needed}' in \
-         the unit, or 'ulimit -n {needed}'."
+        "{resources} resources need {needed} open files, but the limit is {limit}. Raise it with \
+         'LimitNOFILE={needed}' in the unit, or 'ulimit -n {needed}'."
     )]
     Descriptors { resources: usize, needed: u64, limit: u64 },
     #[error("{0}")]
     Taken(String),
-    #[error("The event loop broke: {0}.")]
+    #[error("Event loop failed: {0}.")]
     Loop(#[from] io::Error),
 }
 
@@ -133,7 +133,7 @@ impl Drop for Control {
 pub struct Server {
     poll: Poll,
     watch: Watch,
-    place: Place,
+    config_source: ConfigSource,
     voters: BTreeMap<VoterId, Voter>,
     /// Those that are not about to end.
     names: HashMap<Name, VoterId>,
@@ -145,7 +145,7 @@ pub struct Server {
     /// When to look at a resource although nothing happens, and the same by resource.
     timers: BTreeSet<(Time, VoterId)>,
     timer_of: HashMap<VoterId, Time>,
-    doors: Doors,
+    listeners: Listeners,
     sessions: Sessions,
     control: Control,
     metrics: Option<TcpListener>,
@@ -162,7 +162,7 @@ impl Server {
     /// # Errors
     /// A sentence that says what to do.
     pub fn start(options: &Options) -> Result<Self, Error> {
-        let site = options.place.read()?;
+        let loaded = options.config_source.read()?;
         let signals = system::signal_fd(&[system::TERMINATE, system::INTERRUPT, system::HANG_UP])?;
         let control = Control::listen(&options.socket)?;
         let metrics = options.metrics.map(|address| {
@@ -180,7 +180,7 @@ impl Server {
         let mut server = Self {
             poll,
             watch,
-            place: options.place.clone(),
+            config_source: options.config_source.clone(),
             voters: BTreeMap::new(),
             names: HashMap::new(),
             voter_next: 0,
@@ -188,7 +188,7 @@ impl Server {
             start_at: Time(0),
             timers: BTreeSet::new(),
             timer_of: HashMap::new(),
-            doors: Doors::default(),
+            listeners: Listeners::default(),
             sessions: Sessions::default(),
             control,
             metrics: metrics.transpose()?,
@@ -203,7 +203,7 @@ impl Server {
         if let Some(listener) = &server.metrics {
             io.watch(listener, Source::Metrics, Interest::READABLE)?;
         }
-        server.take_over(site)?;
+        server.take_over(loaded)?;
         Ok(server)
     }
 
@@ -212,7 +212,7 @@ impl Server {
     /// # Errors
     /// The event loop broke.
     pub fn run(&mut self) -> Result<(), Error> {
-        tracing::info!("{} resources have their vote from here", self.names.len());
+        tracing::info!("serving {} resources", self.names.len());
         self.notifier.ready(&self.summary());
         let mut events = Events::with_capacity(EVENTS_MAX);
         let mut tokens: Vec<Token> = Vec::with_capacity(EVENTS_MAX);
@@ -236,7 +236,7 @@ impl Server {
     }
 
     fn summary(&self) -> String {
-        format!("{} resources have their vote from here", self.names.len())
+        format!("serving {} resources", self.names.len())
     }
 
     fn is_over(&self) -> bool {
@@ -246,7 +246,7 @@ impl Server {
 
     fn deadline(&self) -> Option<Time> {
         let first = self.timers.first().map(|(at, _)| *at);
-        let others = [self.doors.deadline(), self.sessions.deadline(), self.notifier.deadline(), self.ending];
+        let others = [self.listeners.deadline(), self.sessions.deadline(), self.notifier.deadline(), self.ending];
         let start = Some(self.start_at).filter(|_| !self.queue.is_empty());
         others.into_iter().chain([first, start]).flatten().min()
     }
@@ -302,11 +302,11 @@ impl Server {
     fn knock(&mut self, address: SocketAddr) {
         let voters = &self.voters;
         let expected = |(id, peer)| voters.get(&id).is_some_and(|voter: &Voter| voter.is_searching(peer));
-        self.doors.knock(address, expected, &mut self.watch.now());
+        self.listeners.knock(address, expected, &mut self.watch.now());
     }
 
     fn heard(&mut self, caller: u64) {
-        let Some((call, fd)) = self.doors.heard(caller, &mut self.watch.now()) else { return };
+        let Some((call, fd)) = self.listeners.heard(caller, &mut self.watch.now()) else { return };
         let (id, peer) = call.whom;
         let Some(voter) = self.voters.get_mut(&id) else { return };
         if let Some(path) = voter.expects(peer, call.local, call.remote) {
@@ -321,7 +321,7 @@ impl Server {
                 // What was wrong is in the log.
                 let _ = self.reload();
             } else {
-                tracing::info!("signal {signal}: disconnecting from all peers");
+                tracing::info!("received signal {signal}, disconnecting from all peers");
                 self.end();
             }
         }
@@ -333,8 +333,8 @@ impl Server {
         while let Some((_, id)) = self.timers.first().copied().filter(|(at, _)| *at <= now) {
             self.settle(id);
         }
-        if self.doors.deadline().is_some_and(|at| at <= now) {
-            for address in self.doors.turn(&mut self.watch.now()) {
+        if self.listeners.deadline().is_some_and(|at| at <= now) {
+            for address in self.listeners.turn(&mut self.watch.now()) {
                 self.knock(address);
             }
         }
@@ -352,7 +352,7 @@ impl Server {
         let Some(voter) = self.voters.get_mut(&id) else { return };
         voter.turn(&mut self.watch.now());
         if voter.renew && !voter.is_ending() && voter.needed_by().is_empty() {
-            tracing::info!("{}: connecting anew, as the configuration says", voter.plan.name);
+            tracing::info!("{}: reconnecting to apply the new configuration", voter.plan.name);
             voter.end(&mut self.watch.now());
         }
         if voter.is_over() {
@@ -371,7 +371,7 @@ impl Server {
             self.names.remove(&voter.plan.name);
             if self.ending.is_none() {
                 self.begin(voter.plan);
-                self.follow_doors();
+                self.update_listeners();
             }
         }
     }
@@ -385,7 +385,7 @@ impl Server {
                 self.names.insert(name, id);
                 self.queue.push_back(id);
             }
-            Err(e) => tracing::error!("{name} is not served: {} {}", e.text, e.info.join(" ")),
+            Err(e) => tracing::error!("cannot start resource {name}: {} {}", e.text, e.info.join(" ")),
         }
     }
 
@@ -404,21 +404,21 @@ impl Server {
         }
     }
 
-    fn follow_doors(&mut self) {
+    fn update_listeners(&mut self) {
         let serving = self.names.values().filter_map(|id| Some((*id, &self.voters.get(id)?.plan)));
-        self.doors.follow(serving, &mut self.watch.now());
+        self.listeners.follow(serving, &mut self.watch.now());
     }
 
     /// Goes over to what the configuration says now. An error changes nothing.
-    fn take_over(&mut self, site: Site) -> Result<(), Error> {
-        room(&site.plans)?;
-        self.doors.open(site.plans.iter(), &mut self.watch.now()).map_err(Error::Taken)?;
-        for notice in &site.notices {
+    fn take_over(&mut self, loaded: LoadedConfig) -> Result<(), Error> {
+        raise_fd_limit(&loaded.plans)?;
+        self.listeners.open(loaded.plans.iter(), &mut self.watch.now()).map_err(Error::Taken)?;
+        for notice in &loaded.notices {
             tracing::warn!("{notice}");
         }
         let mut old = std::mem::take(&mut self.names);
         let (mut begun, mut changed) = (0, 0);
-        for plan in site.plans {
+        for plan in loaded.plans {
             let Some(id) = old.remove(&plan.name) else {
                 begun += 1;
                 self.begin(plan);
@@ -432,19 +432,19 @@ impl Server {
             }
             self.settle(id);
         }
-        tracing::info!("{begun} resources are new, {changed} have changed, {} are gone", old.len());
+        tracing::info!("resources: {begun} added, {changed} changed, {} removed", old.len());
         for id in old.into_values() {
             if let Some(voter) = self.voters.get_mut(&id) {
                 voter.end(&mut self.watch.now());
                 self.settle(id);
             }
         }
-        self.follow_doors();
+        self.update_listeners();
         Ok(())
     }
 
     fn reload(&mut self) -> Result<(), Error> {
-        let done = self.place.read().map_err(Error::from).and_then(|site| self.take_over(site));
+        let done = self.config_source.read().map_err(Error::from).and_then(|loaded| self.take_over(loaded));
         self.counts.outdated = done.is_err();
         match &done {
             Ok(()) => {
@@ -453,7 +453,7 @@ impl Server {
             }
             Err(e) => {
                 self.counts.refused += 1;
-                tracing::error!("the configuration is wrong, nothing has changed: {e}");
+                tracing::error!("reload failed, keeping the previous configuration: {e}");
             }
         }
         done
@@ -464,7 +464,7 @@ impl Server {
         for line in self.losses() {
             tracing::warn!("{line}");
         }
-        self.ending.get_or_insert(Time(system::now_ns()) + END_MAX);
+        self.ending.get_or_insert(Time(system::now_ns()) + SHUTDOWN_TIMEOUT);
         for id in self.voters.keys().copied().collect::<Vec<_>>() {
             if let Some(voter) = self.voters.get_mut(&id) {
                 voter.end(&mut self.watch.now());
@@ -479,19 +479,19 @@ impl Server {
         self.voters.values().flat_map(losses).collect()
     }
 
-    fn wish(&mut self, id: u64, wish: Wish) {
+    fn wish(&mut self, id: u64, wish: ClientRequest) {
         let metrics = || metrics::text(self.voters.values(), self.counts);
         match wish {
-            Wish::Page(path) => {
+            ClientRequest::Page(path) => {
                 let text = (path == "/metrics").then(metrics);
                 self.sessions.page(id, &metrics::page(text.as_deref()));
             }
-            Wish::Control(Request::Metrics) => {
+            ClientRequest::Control(Request::Metrics) => {
                 let text = metrics();
                 self.sessions.answer(id, &Answer::Text(text));
                 self.sessions.answer(id, &Answer::Done);
             }
-            Wish::Control(Request::Status) => {
+            ClientRequest::Control(Request::Status) => {
                 let mut shown: Vec<(&Name, VoterId)> = self.names.iter().map(|(n, id)| (n, *id)).collect();
                 shown.sort();
                 self.sessions.show(id, shown.into_iter().map(|(_, id)| id));
@@ -499,11 +499,11 @@ impl Server {
                     self.sessions.answer(id, &Answer::Done);
                 }
             }
-            Wish::Control(Request::Reload) => {
+            ClientRequest::Control(Request::Reload) => {
                 let answer = self.reload().map_or_else(|e| Answer::Refused(e.to_string()), |()| Answer::Done);
                 self.sessions.answer(id, &answer);
             }
-            Wish::Control(Request::Stop { force }) => {
+            ClientRequest::Control(Request::Stop { force }) => {
                 let losses = self.losses();
                 if losses.is_empty() || force {
                     self.sessions.answer(id, &Answer::Done);
@@ -511,7 +511,7 @@ impl Server {
                     self.end();
                 } else {
                     let text = format!(
-                        "{}\nNothing was stopped. Bring the other server back first, or use --force.",
+                        "{}\nRefusing to stop. Bring the other server back online first, or use --force.",
                         losses.join("\n")
                     );
                     self.sessions.answer(id, &Answer::Refused(text));
@@ -538,8 +538,8 @@ impl Server {
     }
 }
 
-/// Makes room for the sockets of these resources.
-fn room(plans: &[Plan]) -> Result<(), Error> {
+/// Raises the open-file limit to fit the sockets of these resources.
+fn raise_fd_limit(plans: &[Plan]) -> Result<(), Error> {
     // Both streams of each peer, those that a second attempt makes meanwhile, and the address of the resource.
     let needed = plans.iter().map(|plan| 4 * plan.peers.len() as u64 + 1).sum::<u64>() + DESCRIPTORS_OTHER;
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(io::Error::from)?;

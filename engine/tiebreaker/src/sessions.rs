@@ -19,11 +19,11 @@ const OUTPUT_LOW: usize = 64 << 10;
 /// Longest request for the metrics.
 const HTTP_MAX: usize = 8 << 10;
 /// A client that does nothing for so long is cut off.
-const PATIENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a client speaks.
 #[derive(Debug)]
-enum Speech {
+enum Protocol {
     /// Frames of the control socket.
     Frames(FrameDecoder),
     /// HTTP.
@@ -34,7 +34,7 @@ enum Speech {
 struct Session {
     socket: File,
     token: Token,
-    speech: Speech,
+    protocol: Protocol,
     output: Vec<u8>,
     /// Resources that are still to be shown.
     showing: VecDeque<VoterId>,
@@ -52,7 +52,7 @@ pub struct Sessions {
 
 /// What a client wants, by the way it asks.
 #[derive(Debug)]
-pub enum Wish {
+pub enum ClientRequest {
     /// A request of the control socket.
     Control(Request),
     /// The path of an HTTP request.
@@ -63,21 +63,21 @@ impl Sessions {
     /// A client connected.
     pub fn begin(&mut self, socket: OwnedFd, http: bool, io: &mut Loop<'_>) {
         if self.open.len() >= SESSIONS_MAX {
-            tracing::warn!("{SESSIONS_MAX} clients are connected, one more was turned away");
+            tracing::warn!("rejected a client: too many connections (the limit is {SESSIONS_MAX})");
             return;
         }
         self.next += 1;
         let source = if http { Source::Reader(self.next) } else { Source::Session(self.next) };
         let Ok(token) = io.watch(&socket, source, Interest::READABLE | Interest::WRITABLE) else { return };
-        let speech = if http { Speech::Http(Vec::new()) } else { Speech::Frames(FrameDecoder::new()) };
+        let protocol = if http { Protocol::Http(Vec::new()) } else { Protocol::Frames(FrameDecoder::new()) };
         let session = Session {
             socket: File::from(socket),
             token,
-            speech,
+            protocol,
             output: Vec::new(),
             showing: VecDeque::new(),
             ending: false,
-            until: io.now + PATIENCE,
+            until: io.now + IDLE_TIMEOUT,
         };
         self.open.insert(self.next, session);
     }
@@ -89,7 +89,7 @@ impl Sessions {
     }
 
     /// Bytes of a client; gives its wish once that is complete.
-    pub fn hear(&mut self, id: u64, io: &mut Loop<'_>) -> Option<Wish> {
+    pub fn hear(&mut self, id: u64, io: &mut Loop<'_>) -> Option<ClientRequest> {
         let session = self.open.get_mut(&id)?;
         let mut buffer = [0; 4096];
         while !session.ending {
@@ -102,7 +102,7 @@ impl Sessions {
                     Ok(None) => {}
                     Ok(Some(wish)) => {
                         session.ending = true;
-                        session.until = io.now + PATIENCE;
+                        session.until = io.now + IDLE_TIMEOUT;
                         return Some(wish);
                     }
                     Err(()) => {
@@ -126,7 +126,7 @@ impl Sessions {
         let Some(session) = self.open.get_mut(&id) else { return };
         match encode(answer) {
             Ok(bytes) => session.output.extend_from_slice(&bytes),
-            Err(e) => tracing::error!("an answer to a client cannot be sent: {e}"),
+            Err(e) => tracing::error!("cannot encode the response to a client: {e}"),
         }
     }
 
@@ -151,7 +151,7 @@ impl Sessions {
             match session.socket.write(&session.output) {
                 Ok(count) => {
                     session.output.drain(..count);
-                    session.until = io.now + PATIENCE;
+                    session.until = io.now + IDLE_TIMEOUT;
                 }
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) if e.kind() == ErrorKind::WouldBlock => break,
@@ -192,15 +192,15 @@ impl Sessions {
 }
 
 impl Session {
-    fn heard(&mut self, bytes: &[u8]) -> Result<Option<Wish>, ()> {
-        match &mut self.speech {
-            Speech::Frames(decoder) => {
+    fn heard(&mut self, bytes: &[u8]) -> Result<Option<ClientRequest>, ()> {
+        match &mut self.protocol {
+            Protocol::Frames(decoder) => {
                 decoder.push(bytes);
                 let request = decoder.next_message::<Request>();
-                let request = request.inspect_err(|e| tracing::warn!("a client was cut off: {e}"));
-                Ok(request.map_err(drop)?.map(Wish::Control))
+                let request = request.inspect_err(|e| tracing::warn!("disconnecting a client after an invalid request: {e}"));
+                Ok(request.map_err(drop)?.map(ClientRequest::Control))
             }
-            Speech::Http(head) => {
+            Protocol::Http(head) => {
                 head.extend_from_slice(bytes);
                 if head.len() > HTTP_MAX {
                     return Err(());
@@ -211,7 +211,7 @@ impl Session {
                 let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
                 // Any other method gets the answer for a page that is not there.
                 let page = if method == "GET" { path.to_owned() } else { String::new() };
-                Ok(end.then_some(Wish::Page(page)))
+                Ok(end.then_some(ClientRequest::Page(page)))
             }
         }
     }

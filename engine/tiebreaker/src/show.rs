@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 /// What happens to the peers of a resource if this process ends: one sentence each.
 pub fn losses(resource: &str, needed: &[Dependent]) -> Vec<String> {
     let loss = |peer: &Dependent| {
-        let then = if peer.primary { "I/O there freezes or fails" } else { "it cannot become Primary" };
-        format!("{resource}: {} has quorum only with this vote; without it {then}.", peer.name)
+        let then = if peer.primary { "its I/O is suspended or fails" } else { "it cannot be promoted" };
+        format!("{resource}: {} depends on this vote for quorum; without the vote, {then}.", peer.name)
     };
     needed.iter().map(loss).collect()
 }
@@ -22,7 +22,7 @@ pub fn text(shown: &Shown, terminal: bool) -> String {
 /// What the end of the process would mean, for below the resources.
 pub fn summary(losses: &[String]) -> String {
     if losses.is_empty() {
-        return "Nobody needs this vote now.\n".to_owned();
+        return "No peer currently depends on this vote.\n".to_owned();
     }
     format!("If this process stopped now:\n  {}\n", losses.join("\n  "))
 }

@@ -89,7 +89,7 @@ pub struct Voter {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Ending {
     /// The peers are asked.
-    Asked,
+    Requested,
     /// The core is done with it.
     Down,
 }
@@ -101,7 +101,7 @@ impl Voter {
     /// An option that the engine does not take, or no random numbers.
     pub fn begin(id: VoterId, plan: Plan, io: &mut Loop<'_>) -> Result<Self, Refusal> {
         let seed = system::random_bytes().map_err(|e| {
-            let why = format!("The system gives no random numbers: {e}.");
+            let why = format!("Cannot get random bytes from the kernel: {e}.");
             Refusal::new(palisade_control::code::NO_MEMORY).with_info(why)
         })?;
         let (name, resource) = (plan.name.to_string(), plan.resource()?);
@@ -240,7 +240,7 @@ impl Voter {
     /// Disconnects from all peers in order; [`Self::is_over`] tells when that is done.
     pub fn end(&mut self, io: &mut Loop<'_>) {
         if self.ending.is_none() {
-            self.ending = Some(Ending::Asked);
+            self.ending = Some(Ending::Requested);
             self.inbox.push_back(Input::Admin(Order::Down.id(), Command::Down));
             self.feed(io);
         }
@@ -285,7 +285,7 @@ impl Voter {
             Output::Send { peer, stream, volume, packet, digest, data } => {
                 let Some(link) = self.peer(peer).and_then(|p| p.link.as_mut()) else { return };
                 if let Err(e) = link.send(stream, volume, &packet, &digest, &data) {
-                    tracing::error!("{}: a packet for node {peer} cannot be sent: {e}", self.plan.name);
+                    tracing::error!("{}: cannot send a packet to node {peer}: {e}", self.plan.name);
                     self.link_failed(peer, LinkError::Protocol, io);
                 }
             }
@@ -335,7 +335,7 @@ impl Voter {
         match (order, result) {
             (Order::Plain | Order::Net, Ok(())) => {}
             (Order::Net, Err(e)) => {
-                tracing::info!("{}: the new options need new connections: {e}", self.plan.name);
+                tracing::info!("{}: the new options require a reconnect: {e}", self.plan.name);
                 self.renew = true;
             }
             // A peer that needs the vote may refuse to let this node go. It is left all the same.

@@ -30,7 +30,7 @@ fn lock(directory: &Path) -> io::Result<File> {
     let file = palisade_control::open_lock_file(&directory.join("lock"))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(io::Error::other("another palisade-tiebreaker uses it")),
+        Err(TryLockError::WouldBlock) => Err(io::Error::other("locked by another palisade-tiebreaker")),
         Err(TryLockError::Error(e)) => Err(e),
     }
 }
@@ -40,8 +40,9 @@ impl Votes {
     pub fn open(directory: &Path, settings: Settings, waker: Waker) -> io::Result<Self> {
         let lock = lock(directory).inspect_err(|e| {
             tracing::warn!(
-                "cannot use {}: {e}; this node does not vote for resources that have a roster, and others do not get one. \
-                 Fix that or give another directory with --state, and restart",
+                "cannot use {}: {e}; this node will not vote for resources that have a roster, and no \
+                 roster can be created for the others. Fix the problem or specify another directory with \
+                 --state, then restart",
                 directory.display()
             );
         });
@@ -49,7 +50,7 @@ impl Votes {
         let (file, error) = VoteFile::open(directory.join("votes"));
         if let Some(e) = error.filter(|_| lock.is_some()) {
             let path = file.path().display();
-            tracing::warn!("cannot read {path}: {e}; this node does not vote until it is readmitted");
+            tracing::warn!("cannot read {path}: {e}; this node will not vote until it is readmitted");
         }
         let ((writes, queue), (done, results)) = (mpsc::channel::<Write>(), mpsc::channel());
         std::thread::Builder::new().name("votes".to_owned()).spawn(move || {

@@ -19,9 +19,9 @@ resource r0 {
 }
 "#;
 
-struct Site(tempfile::TempDir);
+struct ConfigDir(tempfile::TempDir);
 
-impl Site {
+impl ConfigDir {
     fn new(text: impl AsRef<[u8]>) -> Self {
         let site = Self(tempfile::tempdir().unwrap());
         site.write("drbd.conf", text);
@@ -65,7 +65,7 @@ fn each_mistake_has_a_sentence_that_says_what_to_do() {
         ("disk none;", "", &["drbd.conf:3", "charlie", "/dev/vg0/r0", "'disk none;'"][..]),
         ("disk none;", "disk /dev/sdb1;", &["charlie", "/dev/sdb1", "'disk none;'"]),
         ("connection-mesh", dave, &["two tiebreakers, charlie and dave", "'tiebreaker no;'"]),
-        ("hosts alice bob charlie", "hosts alice bob", &["nobody is connected", "'connection-mesh"]),
+        ("hosts alice bob charlie", "hosts alice bob", &["no connection is configured", "'connection-mesh"]),
         ("node-id 2", "node-id 32", &["node-id 32", "31"]),
         ("10.0.0.3:7789", "charlie.example:7789", &["charlie.example"]),
         ("cram-hmac-alg sha256", "cram-hmac-alg rot13", &["rot13"]),
@@ -75,7 +75,7 @@ fn each_mistake_has_a_sentence_that_says_what_to_do() {
         ("10.0.0.1:7789", "10.0.0.2:7789", &["10.0.0.2"]),
     ] {
         assert!(GOOD.contains(from), "{from}");
-        let text = refused(Site::new(GOOD.replace(from, to)).file().as_path(), "charlie");
+        let text = refused(ConfigDir::new(GOOD.replace(from, to)).file().as_path(), "charlie");
         for word in words {
             assert!(text.contains(word), "{to}: no '{word}' in: {text}");
         }
@@ -89,8 +89,8 @@ fn a_host_whose_volume_is_no_tiebreaker_has_no_vote_to_give() {
         .replace("device /dev/drbd0 minor 0;\n    disk /dev/vg0/r0;\n    meta-disk internal;\n", "")
         .replace("}\n    on", &volume("/dev/vg0/r0"))
         .replace("disk none;", "volume 0 { device minor 0; disk none; tiebreaker no; }");
-    let said = refused(&Site::new(text).file(), "charlie");
-    assert!(said.contains("has no vote to give") && said.contains("charlie"), "{said}");
+    let said = refused(&ConfigDir::new(text).file(), "charlie");
+    assert!(said.contains("so it cannot vote") && said.contains("charlie"), "{said}");
 }
 
 #[test]
@@ -99,18 +99,18 @@ fn files_are_taken_however_they_were_saved() {
     let marked = [b"\xef\xbb\xbf", windows.as_bytes()].concat();
     let utf16: Vec<u8> = [0xfeff].into_iter().chain(GOOD.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     for text in [GOOD.as_bytes().to_vec(), marked, utf16, GOOD.replace('\n', "\r").into_bytes()] {
-        assert_eq!(taken(&Site::new(text).file(), "charlie"), "r0: a vote for alice and bob\n");
+        assert_eq!(taken(&ConfigDir::new(text).file(), "charlie"), "r0: tiebreaker for alice and bob\n");
     }
-    assert_eq!(taken(&Site::new(GOOD).file(), "CHARLIE.example.com"), "r0: a vote for alice and bob\n");
+    assert_eq!(taken(&ConfigDir::new(GOOD).file(), "CHARLIE.example.com"), "r0: tiebreaker for alice and bob\n");
 }
 
 #[test]
 fn what_a_vote_cannot_change_is_told_and_served() {
     for (from, to, word) in [
-        ("quorum majority;", "", "no quorum"),
+        ("quorum majority;", "", "quorum disabled"),
         ("hosts alice bob charlie", "hosts alice charlie", "odd number"),
     ] {
-        let out = check(&Site::new(GOOD.replace(from, to)).file(), "charlie");
+        let out = check(&ConfigDir::new(GOOD.replace(from, to)).file(), "charlie");
         let text = String::from_utf8(out.stderr).unwrap();
         assert!(out.status.success() && text.contains(word), "{text}");
     }
@@ -118,7 +118,7 @@ fn what_a_vote_cannot_change_is_told_and_served() {
 
 #[test]
 fn a_host_without_a_section_learns_how_to_get_one() {
-    let text = refused(&Site::new(GOOD).file(), "mallory");
+    let text = refused(&ConfigDir::new(GOOD).file(), "mallory");
     assert!(text.contains("'mallory'") && text.contains("disk none;") && text.contains("--host"), "{text}");
     let text = refused(Path::new("/nowhere/drbd.conf"), "charlie");
     assert!(text.contains("/nowhere/drbd.conf"), "{text}");
@@ -126,19 +126,19 @@ fn a_host_without_a_section_learns_how_to_get_one() {
 
 #[test]
 fn a_directory_has_one_file_a_cluster_and_names_may_repeat() {
-    let site = Site::new(GOOD);
+    let site = ConfigDir::new(GOOD);
     std::fs::remove_file(site.file()).unwrap();
     let text = refused(site.0.path(), "charlie");
-    assert!(text.contains("no file that ends in .conf"), "{text}");
+    assert!(text.contains("No .conf files in"), "{text}");
     site.write("berlin.conf", GOOD);
     site.write("paris.CONF", GOOD.replace("10.0.0.1:", "10.1.0.1:").replace("10.0.0.2:", "10.1.0.2:"));
     site.write(".hidden.conf", "{");
     site.write("notes.txt", "{");
     let out = check(site.0.path(), "charlie");
     assert!(out.status.success(), "{out:?}");
-    let names = "r0@berlin: a vote for alice and bob\nr0@paris: a vote for alice and bob\n";
+    let names = "r0@berlin: tiebreaker for alice and bob\nr0@paris: tiebreaker for alice and bob\n";
     assert_eq!(String::from_utf8(out.stdout).unwrap(), names);
-    assert!(String::from_utf8(out.stderr).unwrap().contains("notes.txt is left out"));
+    assert!(String::from_utf8(out.stderr).unwrap().contains("notes.txt: its name does not end in .conf"));
     // The same peers at the same port: nobody could tell whose call it is.
     site.write("rome.conf", GOOD);
     let text = refused(site.0.path(), "charlie");
@@ -160,6 +160,6 @@ fn a_mistake_in_many_resources_is_not_told_a_thousand_times() {
                 .replace("/dev/drbd0", &format!("/dev/drbd{n}"))
         })
         .collect();
-    let text = refused(&Site::new(format!("{global}{many}")).file(), "charlie");
-    assert!(text.lines().count() < 30 && text.contains("more findings"), "{text}");
+    let text = refused(&ConfigDir::new(format!("{global}{many}")).file(), "charlie");
+    assert!(text.lines().count() < 30 && text.contains("more errors not shown"), "{text}");
 }

@@ -181,7 +181,7 @@ fn has_quorum(cluster: &mut Cluster, n: usize) -> bool {
 #[test]
 fn one_server_goes_on_with_the_vote_and_not_without() {
     let (mut cluster, mut tiebreaker) = voting("vote");
-    assert!(tiebreaker.ok(&["status"]).contains("Nobody needs this vote now."));
+    assert!(tiebreaker.ok(&["status"]).contains("No peer currently depends on this vote."));
     tiebreaker.ok(&["stop"]);
     assert!(tiebreaker.child.take().unwrap().wait().unwrap().success(), "{}", tiebreaker.log());
     lost(&mut cluster, 0, 2);
@@ -253,13 +253,13 @@ fn the_roster_survives_a_restart_and_a_damaged_state_file_is_rewritten() {
     let mut second = Tiebreaker::new(&resource(&other));
     std::os::unix::fs::symlink(tiebreaker.path("state"), second.path("state")).unwrap();
     second.run(&[]);
-    assert!(second.log().contains("another palisade-tiebreaker uses it"));
+    assert!(second.log().contains("locked by another palisade-tiebreaker"));
 
     tiebreaker.kill();
     let path = tiebreaker.path("state/votes");
     std::fs::write(&path, "damaged").unwrap();
     tiebreaker.run(&[]);
-    assert!(tiebreaker.log().contains("does not vote until it is readmitted"));
+    assert!(tiebreaker.log().contains("will not vote until it is readmitted"));
     until("the readmission", || VoteFile::<()>::open(path.clone()).0.get("roster", 0)?.voter().roster());
 
     cluster.nodes[0].nbd().write(0, &[1; 4096]).unwrap();
@@ -268,7 +268,7 @@ fn the_roster_survives_a_restart_and_a_damaged_state_file_is_rewritten() {
     tiebreaker.run(&[]);
     cluster.nodes[1].apply_al();
     cluster.up(1);
-    until("the need for the vote", || (!tiebreaker.ok(&["status"]).contains("Nobody needs")).then_some(()));
+    until("the need for the vote", || (!tiebreaker.ok(&["status"]).contains("No peer currently depends")).then_some(()));
     cluster.nodes[1].promote_when_possible();
     assert_eq!(cluster.nodes[1].nbd().read(0, 4096).unwrap(), [1; 4096]);
 }
@@ -281,7 +281,7 @@ fn a_restart_of_the_tiebreaker_freezes_nobody() {
     lost(&mut cluster, 0, 1);
     until("the decision", || {
         let status = tiebreaker.ok(&["status"]);
-        (status.contains("n1 connection:Connecting") && status.contains("Nobody needs this vote now."))
+        (status.contains("n1 connection:Connecting") && status.contains("No peer currently depends on this vote."))
             .then_some(())
     });
     let mut device = cluster.nodes[0].nbd();
@@ -390,7 +390,7 @@ fn the_next_process_can_begin_as_soon_as_the_old_one_was_stopped() {
         // A server that has not connected again yet makes the other one need the vote.
         (0..2).for_each(|n| connected(&mut cluster, n, 2));
         until("nobody to need the vote", || {
-            tiebreaker.ok(&["status"]).contains("Nobody needs this vote now.").then_some(())
+            tiebreaker.ok(&["status"]).contains("No peer currently depends on this vote.").then_some(())
         });
         tiebreaker.ok(&["stop"]);
         let mut old = tiebreaker.child.take().unwrap();
@@ -403,7 +403,7 @@ fn the_next_process_can_begin_as_soon_as_the_old_one_was_stopped() {
 fn a_second_process_learns_who_is_first() {
     let (_cluster, tiebreaker) = voting("second");
     let why = tiebreaker.refused(&["run"]);
-    assert!(why.contains("Another palisade-tiebreaker runs here") && why.contains("reload"), "{why}");
+    assert!(why.contains("Another palisade-tiebreaker is already running") && why.contains("reload"), "{why}");
     let other = Tiebreaker::new(&std::fs::read_to_string(tiebreaker.path("drbd.conf")).unwrap());
     let why = other.refused(&["run"]);
     assert!(why.contains("is in use") && why.contains("drbdadm down second"), "{why}");

@@ -26,33 +26,33 @@ fn errors_name_file_and_line() {
         ("[[sink]]\nname = \"a b\"\ntype = \"syslog\"\n", "n.toml:2: A sink needs a name"),
         (
             "[[sink]]\nname=\"a\"\ntype=\"syslog\"\nurl=\"http://h\"\n",
-            "n.toml:4: The key url has no meaning for a sink of the type syslog.",
+            "n.toml:4: Key 'url' is not valid for a syslog sink.",
         ),
         (
             "[[sink]]\nname='a'\ntype='syslog'\n[[sink]]\ntype='syslog'\nname='a'\n",
-            "n.toml:6: The name \"a\" is taken",
+            "n.toml:6: Sink name \"a\" is already in use",
         ),
-        ("[[sink]]\nname='arguments'\ntype='syslog'\n", "n.toml:2: The name \"arguments\" is taken"),
+        ("[[sink]]\nname='arguments'\ntype='syslog'\n", "n.toml:2: Sink name \"arguments\" is already in use"),
         (
             "[[sink]]\nname='a'\ntype='syslog'\nevents=['splitbrain']\n",
-            "n.toml:4: \"splitbrain\" is not an event",
+            "n.toml:4: Unknown event \"splitbrain\"",
         ),
-        ("[[sink]]\nname='a'\ntype='mail'\nto=['-x']\n", "n.toml:4: A mail sink needs its recipients"),
-        ("[[sink]]\nname='a'\ntype='command'\nargv=['sh']\n", "n.toml:4: A command needs argv"),
-        ("[[sink]]\nname='a'\ntype='webhook'\nurl='ftp://h'\n", "n.toml:4: url must open with http://"),
+        ("[[sink]]\nname='a'\ntype='mail'\nto=['-x']\n", "n.toml:4: A mail sink needs valid recipients"),
+        ("[[sink]]\nname='a'\ntype='command'\nargv=['sh']\n", "n.toml:4: A command sink needs argv"),
+        ("[[sink]]\nname='a'\ntype='webhook'\nurl='ftp://h'\n", "n.toml:4: url must start with http://"),
         ("[[sink]]\nname='a'\ntype='webhook'\n", "n.toml:1: A webhook needs either url or url-file."),
         (
             "[[sink]]\nname='a'\ntype='webhook'\nurl='http://h'\ntoken-file='/t'\n",
-            "n.toml:5: A token is sent over https only",
+            "n.toml:5: A bearer token requires HTTPS",
         ),
-        ("[mail]\nuser='u'\n", "n.toml:2: user and password-file belong together."),
+        ("[mail]\nuser='u'\n", "n.toml:2: user and password-file must be set together."),
         (
             "[mail]\nuser='u'\npassword-file='/p'\n",
-            "n.toml:2: A password is sent over an encrypted connection",
+            "n.toml:2: Password authentication requires TLS",
         ),
-        ("[mail]\nto=['a']\n", "n.toml:2: The key to has no meaning in [mail]"),
+        ("[mail]\nto=['a']\n", "n.toml:2: Key 'to' is not valid in [mail]"),
         ("[[sink]]\nname='a'\ntype='syslog'\ntimeout-s=0\n", "n.toml:4: timeout-s must be 1 to 300."),
-        ("[[sink]]\nname='a'\ntype='syslog'\nfacility='x'\n", "n.toml:4: facility must be one"),
+        ("[[sink]]\nname='a'\ntype='syslog'\nfacility='x'\n", "n.toml:4: facility must be a syslog facility"),
         ("x = [", "n.toml:1: "),
     ] {
         let said = parse(text).unwrap_err();
@@ -81,8 +81,8 @@ fn filters_choose_the_sinks() {
 fn without_a_configuration_root_gets_mail_as_ever() {
     let config = Config::load(Path::new("/nonexistent/notify.toml")).unwrap();
     let to =
-        |recipients: &[&str]| match config.sinks_for(&event(Kind::IoError, "r0", recipients)).remove(0).way {
-            Way::Mail { to, .. } => to,
+        |recipients: &[&str]| match config.sinks_for(&event(Kind::IoError, "r0", recipients)).remove(0).target {
+            Target::Mail { to, .. } => to,
             other => panic!("{other:?}"),
         };
     assert_eq!(to(&[]), ["root"]);
@@ -111,7 +111,7 @@ fn a_mail_sink_inherits_from_the_mail_section() {
     let text = "[mail]\ntransport='smtp'\nserver='relay'\nport=25\n\
                 [[sink]]\nname='a'\ntype='mail'\nto=['x@y.z']\nport=2525\n";
     let config = parse(text).unwrap();
-    let Way::Mail { mail, .. } = &config.sinks[0].way else { panic!() };
+    let Target::Mail { mail, .. } = &config.sinks[0].target else { panic!() };
     assert_eq!(
         (mail.server.as_deref(), mail.port, mail.transport),
         (Some("relay"), Some(2525), Transport::Smtp)

@@ -14,7 +14,7 @@ use crate::event::Event;
 pub fn deliver(argv: &[String], event: &Event, limit: Duration) -> Delivered {
     let Some((program, args)) = argv.split_first() else { return Err("The command is empty.".to_owned()) };
     let input =
-        serde_json::to_vec(event).map_err(|error| format!("The event cannot be written: {error}."))?;
+        serde_json::to_vec(event).map_err(|error| format!("Cannot serialize the event: {error}."))?;
     let suppressed = event.suppressed.to_string();
     let mut env = vec![
         ("PALISADE_EVENT", event.event.name()),
@@ -42,7 +42,7 @@ pub fn run(
     }
     let reason = output.reason();
     let reason = if reason.is_empty() { reason } else { format!(": {}", reason.trim_end_matches('.')) };
-    Err(format!("{} ended with status {}{reason}.", program.display(), output.code))
+    Err(format!("{} exited with status {}{reason}.", program.display(), output.code))
 }
 
 /// An input in memory, so that nothing has to fill a pipe while the program runs.
@@ -54,5 +54,5 @@ fn stdin(bytes: &[u8]) -> Result<Stdio, String> {
         file.rewind()?;
         Ok(file.into())
     };
-    make().map_err(|error| format!("The input of the program cannot be prepared: {error}."))
+    make().map_err(|error| format!("Cannot prepare the command's standard input: {error}."))
 }

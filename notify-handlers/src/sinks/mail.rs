@@ -26,7 +26,7 @@ pub fn deliver(mail: &Mail, to: &[String], event: &Event, limit: Duration) -> De
     match (mail.transport, sendmail_program(mail)) {
         (Transport::Sendmail | Transport::Auto, Some(program)) => sendmail(mail, &program, to, event, limit),
         (Transport::Sendmail, None) => {
-            Err("The program sendmail was not found; install it or set transport = \"smtp\".".to_owned())
+            Err("Cannot find sendmail; install it or set transport = \"smtp\".".to_owned())
         }
         (Transport::Smtp, _) | (Transport::Auto, None) => smtp(mail, to, event, limit),
     }
@@ -54,7 +54,7 @@ fn smtp(mail: &Mail, to: &[String], event: &Event, limit: Duration) -> Delivered
     let (envelope, bytes) = (message.envelope(), message.formatted());
     let Err(error) = transport.send_raw(envelope, &bytes) else { return Ok(note) };
     if !error.is_permanent() || envelope.to().len() < 2 {
-        return Err(format!("The mail server {server} did not take the mail: {}.", told(&error)));
+        return Err(format!("Cannot send mail via {server}: {}.", told(&error)));
     }
     // The server refuses the whole mail for one recipient, so each gets a mail of its own.
     let (mut taken, mut refused) = (0, Vec::new());
@@ -68,7 +68,7 @@ fn smtp(mail: &Mail, to: &[String], event: &Event, limit: Duration) -> Delivered
             Err(error) => refused.push(format!("{recipient} ({error})")),
         }
     }
-    let refused = format!("The mail server {server} refused {}.", refused.join(", "));
+    let refused = format!("Mail server {server} rejected {}.", refused.join(", "));
     if taken > 0 { Ok(Some(refused)) } else { Err(refused) }
 }
 
@@ -99,10 +99,10 @@ fn tls(mail: &Mail, server: &str) -> Result<TlsParameters, String> {
     let mut builder = TlsParameters::builder(server.to_owned());
     if let Some(path) = &mail.ca_file {
         let certificate = Certificate::from_pem(pem(path)?.as_bytes())
-            .map_err(|error| format!("The file {} holds no usable certificate: {error}.", path.display()))?;
+            .map_err(|error| format!("No valid certificate in {}: {error}.", path.display()))?;
         builder = builder.certificate_store(CertificateStore::None).add_root_certificate(certificate);
     }
-    builder.build().map_err(|error| format!("Encryption towards {server} cannot be set up: {error}."))
+    builder.build().map_err(|error| format!("Cannot set up TLS for {server}: {error}."))
 }
 
 /// The mail, and a note on recipients that are no addresses, if others are.
@@ -110,7 +110,7 @@ fn message(mail: &Mail, to: &[String], event: &Event) -> Result<(Message, Option
     let domain = mail.domain.as_deref().unwrap_or(&event.host);
     let from = match &mail.from {
         Some(from) => {
-            from.parse().map_err(|error| format!("The sender {from} is not an address: {error}."))?
+            from.parse().map_err(|error| format!("Invalid sender address {from}: {error}."))?
         }
         None => Mailbox::new(Some(format!("DRBD on {}", event.host)), qualified("root", domain)?),
     };
@@ -123,13 +123,13 @@ fn message(mail: &Mail, to: &[String], event: &Event) -> Result<(Message, Option
         to.iter().map(|recipient| qualified(recipient, domain)).partition(Result::is_ok);
     let note = errors.into_iter().find_map(Result::err);
     if addresses.is_empty() {
-        return Err(note.unwrap_or_else(|| "There is no recipient.".to_owned()));
+        return Err(note.unwrap_or_else(|| "No recipients.".to_owned()));
     }
     for address in addresses.into_iter().flatten() {
         builder = builder.to(Mailbox::new(None, address));
     }
     let mut message =
-        builder.body(event.mail_body()).map_err(|error| format!("The mail cannot be written: {error}."))?;
+        builder.body(event.mail_body()).map_err(|error| format!("Cannot build the mail message: {error}."))?;
     // Keeps vacation programs from answering (RFC 3834).
     let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
     message.headers_mut().insert_raw(HeaderValue::new(automatic, "auto-generated".to_owned()));
@@ -141,5 +141,5 @@ fn qualified(recipient: &str, domain: &str) -> Result<Address, String> {
     let (user, domain) = recipient.rsplit_once('@').unwrap_or((recipient, domain));
     Address::new(user, domain)
         .or_else(|error| if recipient.contains('@') { Err(error) } else { Address::new(user, "localhost") })
-        .map_err(|error| format!("The recipient {recipient} is not an address: {error}."))
+        .map_err(|error| format!("Invalid recipient address {recipient}: {error}."))
 }

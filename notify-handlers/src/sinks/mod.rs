@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use crate::config::{Sink, Way};
+use crate::config::{Sink, Target};
 use crate::event::Event;
 use crate::paths::Paths;
 
@@ -35,17 +35,17 @@ static LEFT_BEHIND: AtomicUsize = AtomicUsize::new(0);
 pub fn deliver(sink: &Sink, event: &Event, paths: &Paths, limit: Duration) -> Delivered {
     let limit = sink.timeout.min(limit);
     if LEFT_BEHIND.load(Ordering::Relaxed) >= LEFT_BEHIND_MAX {
-        return Err("Too many earlier deliveries still hang; this one was not tried.".to_owned());
+        return Err("Too many earlier deliveries are still hung; this one was not attempted.".to_owned());
     }
     let (done, result) = channel();
-    let (way, event, paths) = (sink.way.clone(), event.clone(), paths.clone());
+    let (target, event, paths) = (sink.target.clone(), event.clone(), paths.clone());
     LEFT_BEHIND.fetch_add(1, Ordering::Relaxed);
     let spawned = std::thread::Builder::new().spawn(move || {
-        let delivered = match &way {
-            Way::Mail { mail, to } => mail::deliver(mail, to, &event, limit),
-            Way::Webhook(webhook) => webhook::deliver(webhook, &event, limit),
-            Way::Syslog { facility } => syslog::deliver(facility, &event, &paths),
-            Way::Command { argv } => command::deliver(argv, &event, limit),
+        let delivered = match &target {
+            Target::Mail { mail, to } => mail::deliver(mail, to, &event, limit),
+            Target::Webhook(webhook) => webhook::deliver(webhook, &event, limit),
+            Target::Syslog { facility } => syslog::deliver(facility, &event, &paths),
+            Target::Command { argv } => command::deliver(argv, &event, limit),
         };
         LEFT_BEHIND.fetch_sub(1, Ordering::Relaxed);
         // The caller may have stopped waiting.
@@ -53,12 +53,12 @@ pub fn deliver(sink: &Sink, event: &Event, paths: &Paths, limit: Duration) -> De
     });
     if let Err(error) = spawned {
         LEFT_BEHIND.fetch_sub(1, Ordering::Relaxed);
-        return Err(format!("No thread could be started: {error}."));
+        return Err(format!("Cannot start a thread: {error}."));
     }
     // Each way keeps the limit itself, and says more about it. This limit is for libraries that do not return.
     result
         .recv_timeout(limit + Duration::from_millis(500))
-        .unwrap_or_else(|_| Err(format!("It did not end within {} ms.", limit.as_millis())))
+        .unwrap_or_else(|_| Err(format!("Delivery timed out after {} ms.", limit.as_millis())))
 }
 
 /// A secret: the first line of a file that belongs to root or to the user of this process, and that only its owner can
@@ -69,33 +69,33 @@ fn secret(path: &Path) -> Result<String, String> {
         .read(true)
         .custom_flags(nix::fcntl::OFlag::O_NONBLOCK.bits())
         .open(path)
-        .map_err(|error| format!("The file {at} cannot be opened: {error}."))?;
-    let meta = file.metadata().map_err(|error| format!("The file {at} cannot be examined: {error}."))?;
+        .map_err(|error| format!("Cannot open {at}: {error}."))?;
+    let meta = file.metadata().map_err(|error| format!("Cannot stat {at}: {error}."))?;
     if !meta.is_file() {
         return Err(format!("{at} is not a regular file."));
     }
     if meta.uid() != 0 && meta.uid() != nix::unistd::geteuid().as_raw() {
-        return Err(format!("The file {at} belongs to user {}; it must belong to root.", meta.uid()));
+        return Err(format!("{at} is owned by UID {}; it must be owned by root.", meta.uid()));
     }
     if meta.mode() & 0o077 != 0 {
-        return Err(format!("The file {at} can be read by others; run: chmod 600 {at}"));
+        return Err(format!("{at} is accessible by group or others; run: chmod 600 {at}"));
     }
     let text = read(file, path)?;
     let line = text.lines().next().unwrap_or_default().trim().to_owned();
-    if line.is_empty() { Err(format!("The file {at} is empty.")) } else { Ok(line) }
+    if line.is_empty() { Err(format!("{at} is empty.")) } else { Ok(line) }
 }
 
 fn read(file: File, path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let text =
         file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).and_then(|_| palisade_control::text::utf8(bytes));
-    text.map_err(|error| format!("The file {} cannot be read: {error}.", path.display()))
+    text.map_err(|error| format!("Cannot read {}: {error}.", path.display()))
 }
 
 /// The text of a certificate file.
 fn pem(path: &Path) -> Result<String, String> {
     let file = File::open(path)
-        .map_err(|error| format!("The file {} cannot be opened: {error}.", path.display()))?;
+        .map_err(|error| format!("Cannot open {}: {error}.", path.display()))?;
     read(file, path)
 }
 
@@ -108,7 +108,7 @@ mod tests {
     fn secrets_come_from_private_files_only() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("p");
-        assert!(secret(&path).unwrap_err().contains("cannot be opened"));
+        assert!(secret(&path).unwrap_err().contains("Cannot open"));
         std::fs::write(&path, "s3cret\nmore\n").unwrap();
         for (mode, fine) in [(0o644, false), (0o640, false), (0o604, false), (0o600, true), (0o400, true)] {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();

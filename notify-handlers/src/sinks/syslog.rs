@@ -19,7 +19,7 @@ pub fn deliver(facility: &str, event: &Event, paths: &Paths) -> Delivered {
         return Ok(None);
     }
     syslog::send(number, severity, &event.handler, &text).map(|()| None).map_err(|error| {
-        format!("The log socket {} does not take the line: {error}.", syslog::socket().display())
+        format!("Cannot write to syslog socket {}: {error}.", syslog::socket().display())
     })
 }
 

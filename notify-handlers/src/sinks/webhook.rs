@@ -16,10 +16,10 @@ pub fn deliver(webhook: &Webhook, event: &Event, limit: Duration) -> Delivered {
         UrlSource::File(path) => secret(path)?,
     };
     if !is_url(&url) {
-        return Err("The file of url-file does not hold an http:// or https:// address.".to_owned());
+        return Err("url-file does not contain an http:// or https:// URL.".to_owned());
     }
     if webhook.token_file.is_some() && !url.starts_with("https://") {
-        return Err("A token is sent over https only: change the url or remove token-file.".to_owned());
+        return Err("A bearer token requires HTTPS: change the url or remove token-file.".to_owned());
     }
     let agent = agent(webhook, limit)?;
     let mut request = agent.post(&url).header("Content-Type", "application/json");
@@ -29,10 +29,10 @@ pub fn deliver(webhook: &Webhook, event: &Event, limit: Duration) -> Delivered {
     let host = host(&url);
     match request.send(&payload(webhook.format, event)?) {
         Ok(answer) if answer.status().is_success() => Ok(None),
-        Ok(answer) => Err(format!("{host} answered with status {}.", answer.status().as_u16())),
+        Ok(answer) => Err(format!("{host} returned HTTP status {}.", answer.status().as_u16())),
         // The library may quote the address, whose path can be a secret.
         Err(error) => {
-            Err(format!("The POST to {host} failed: {}.", error.to_string().replace(&url, "the address")))
+            Err(format!("POST to {host} failed: {}.", error.to_string().replace(&url, "<URL>")))
         }
     }
 }
@@ -49,7 +49,7 @@ fn agent(webhook: &Webhook, limit: Duration) -> Result<ureq::Agent, String> {
                 })
                 .collect();
             if certificates.is_empty() {
-                return Err(format!("The file {} holds no certificate.", path.display()));
+                return Err(format!("No certificate found in {}.", path.display()));
             }
             RootCerts::new_with_certs(&certificates)
         }

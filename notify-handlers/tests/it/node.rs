@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 /// Longest wait for anything. A test that waited in vain says for what.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Node {
     root: tempfile::TempDir,
@@ -24,7 +24,7 @@ impl Node {
             std::fs::create_dir_all(root.path().join(directory)).unwrap();
         }
         let log = UnixDatagram::bind(root.path().join("dev/log")).unwrap();
-        log.set_read_timeout(Some(PATIENCE)).unwrap();
+        log.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         std::fs::write(root.path().join("proc/sysrq-trigger"), "").unwrap();
         let node = Self { root, log };
         node.configure(config);
@@ -101,7 +101,7 @@ impl Node {
             if fulfilled(&status) {
                 return status;
             }
-            assert!(begun.elapsed() < PATIENCE, "{what}: {status:#}");
+            assert!(begun.elapsed() < TEST_TIMEOUT, "{what}: {status:#}");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -118,7 +118,7 @@ impl Node {
         let mut buffer = [0; 8192];
         let mut seen = Vec::new();
         let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
+        while begun.elapsed() < TEST_TIMEOUT {
             let Ok(count) = self.log.recv(&mut buffer) else { break };
             let line = String::from_utf8_lossy(&buffer[..count]).into_owned();
             if line.contains(text) {

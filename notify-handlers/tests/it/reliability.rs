@@ -20,7 +20,7 @@ fn a_failed_delivery_is_tried_again() {
     node.idle();
     let status = node.status();
     assert_eq!((&sink(&status, "hook")["sent"], &sink(&status, "hook")["failed"]), (&1.into(), &2.into()));
-    assert!(node.logged("next attempt in 2 s").contains("answered with status 503"));
+    assert!(node.logged("next attempt in 2 s").contains("returned HTTP status 503"));
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_full_spool_refuses_loudly() {
     assert_eq!(code, 1);
     assert!(took < Duration::from_secs(3), "{took:?}");
     let line = node.logged("is full (2 events");
-    assert!(line.contains("Lost: DRBD split brain on resource r0/0"), "{line}");
+    assert!(line.contains("Dropped event: DRBD split brain on resource r0/0"), "{line}");
     let status = node.status();
     assert_eq!((&status["spool"]["events"], &status["spool"]["refused"]), (&2.into(), &1.into()));
 }
@@ -144,7 +144,7 @@ fn a_broken_configuration_is_reported_and_the_mail_goes_to_root() {
     node.logged("notify.toml:3: The sink \"x\" needs a type");
     node.until("no mail", |status| sink(status, "arguments")["sent"] == 1);
     let mail = std::fs::read_to_string(node.path("mail")).unwrap();
-    assert!(mail.contains("The notifications are misconfigured") && mail.contains("split brain"), "{mail}");
+    assert!(mail.contains("The notification configuration is invalid") && mail.contains("split brain"), "{mail}");
     assert!(node.status()["error"].as_str().unwrap().contains("notify.toml:3"));
     // With a repaired configuration the sinks get the event, too.
     let server = servers::http(&[200]);

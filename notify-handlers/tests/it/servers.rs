@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::node::PATIENCE;
+use crate::node::TEST_TIMEOUT;
 
 /// What a server received.
 #[derive(Debug, Clone, Default)]
@@ -28,7 +28,7 @@ pub struct Server {
 
 impl Server {
     pub fn next(&self) -> Got {
-        self.got.recv_timeout(PATIENCE).expect("nothing arrived")
+        self.got.recv_timeout(TEST_TIMEOUT).expect("nothing arrived")
     }
 
     pub fn nothing_more(&self) -> bool {

@@ -30,7 +30,7 @@ fn https_checks_the_certificate_and_carries_the_token() {
         let test = node.own(&["test"]);
         let said = String::from_utf8_lossy(&test.stdout).into_owned();
         assert!(
-            !test.status.success() && said.contains("hook (webhook): FAILED: The POST to https://localhost:"),
+            !test.status.success() && said.contains("hook (webhook): FAILED: POST to https://localhost:"),
             "{said}"
         );
         assert!(!said.contains("s3cret") && !said.contains("t0ken"), "{said}");
@@ -56,7 +56,7 @@ fn an_address_that_is_a_secret_comes_from_a_file_and_is_never_told() {
     node.configure_here("[[sink]]\nname = 'hook'\ntype = 'webhook'\nurl-file = '@ROOT@/url'\n");
     let test = node.own(&["test"]);
     let said = String::from_utf8_lossy(&test.stdout).into_owned();
-    assert!(said.contains("answered with status 404") && !said.contains("s3cret"), "{said}");
+    assert!(said.contains("returned HTTP status 404") && !said.contains("s3cret"), "{said}");
     assert!(!node.status().to_string().contains("s3cret"));
 }
 
@@ -91,7 +91,7 @@ fn mail_goes_over_starttls_with_a_password_from_a_private_file() {
     std::fs::set_permissions(node.path("password"), std::fs::Permissions::from_mode(0o644)).unwrap();
     node.configure_here(&config(server.port));
     let said = String::from_utf8_lossy(&node.own(&["test", "mail"]).stdout).into_owned();
-    assert!(said.contains("can be read by others; run: chmod 600"), "{said}");
+    assert!(said.contains("is accessible by group or others; run: chmod 600"), "{said}");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_command_that_hangs_or_fails_is_reported() {
     let said = String::from_utf8_lossy(&test.stdout).into_owned();
     assert!(!test.status.success());
     assert!(said.contains("did not end within 1000 ms"), "{said}");
-    assert!(said.contains("ended with status 3: no modem"), "{said}");
+    assert!(said.contains("exited with status 3: no modem"), "{said}");
     assert!(said.contains("absent (command): FAILED"), "{said}");
     assert_eq!(sink(&node.status(), "bad")["failed"], 1);
 }

@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-use crate::node::{Node, PATIENCE, sink};
+use crate::node::{Node, TEST_TIMEOUT, sink};
 use crate::servers;
 
 /// As a kernel of DRBD 9.2.18 and its tools called the handler `split-brain`.
@@ -167,7 +167,7 @@ fn weakness_4_5_webhook_journal_metrics_and_test() {
         server.port
     ));
     let journal = UnixDatagram::bind(node.path("run/systemd/journal/socket")).unwrap();
-    journal.set_read_timeout(Some(PATIENCE)).unwrap();
+    journal.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     assert!(node.handler("notify-split-brain.sh", NINE).status().unwrap().success());
     let event: serde_json::Value = serde_json::from_str(&server.next().text).unwrap();
     assert_eq!(event["event"], "split-brain");
@@ -204,5 +204,5 @@ fn weakness_4_5_webhook_journal_metrics_and_test() {
     assert_eq!(serde_json::from_str::<serde_json::Value>(&server.next().text).unwrap()["event"], "test");
     let one = node.own(&["test", "nobody"]);
     assert!(!one.status.success());
-    assert!(String::from_utf8_lossy(&one.stderr).contains("There is no sink \"nobody\""));
+    assert!(String::from_utf8_lossy(&one.stderr).contains("Sink \"nobody\" not found"));
 }

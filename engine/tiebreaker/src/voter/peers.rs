@@ -254,7 +254,7 @@ impl Voter {
         peer.established = None;
         peer.search_at = Some(io.now + secure::pause(&failure, peer.transport.connect_int));
         if peer.trouble.as_ref() != Some(&failure.text) {
-            tracing::warn!("{resource}: no encrypted connection: {failure}; trying until there is one");
+            tracing::warn!("{resource}: cannot establish a TLS connection: {failure}; retrying");
             peer.trouble = Some(failure.text);
         }
     }
@@ -292,7 +292,7 @@ impl Voter {
     }
 
     fn not_up(&mut self, id: NodeId, error: &std::io::Error, io: &Loop<'_>) {
-        tracing::error!("{}: a connection to node {id} is lost: {error}", self.plan.name);
+        tracing::error!("{}: cannot set up the connection to node {id}: {error}", self.plan.name);
         self.connect(id, io);
     }
 

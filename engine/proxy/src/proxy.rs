@@ -2,8 +2,8 @@
 
 use crate::command::{Command, HELP};
 use crate::config;
-use crate::connection::{Connection, Doors, Places};
-use crate::line::{self, Buffers};
+use crate::connection::{Connection, Listeners, Addresses};
+use crate::link::{self, Buffers};
 use crate::log::Level;
 use crate::settings::Settings;
 use crate::show;
@@ -20,8 +20,8 @@ use tokio::sync::{Mutex, Notify};
 const CONNECTIONS_MAX: usize = 4096;
 const BACKLOG: u32 = 64;
 
-/// See the module.
-pub struct Relay {
+/// The state of the process: its connections, by name.
+pub struct Proxy {
     connections: Mutex<BTreeMap<String, Arc<Connection>>>,
     config: Option<PathBuf>,
     log: Level,
@@ -29,29 +29,29 @@ pub struct Relay {
     pub end: Notify,
 }
 
-/// A socket to listen with, and what has to be said about it.
-type Door = (Arc<TcpListener>, Option<String>);
+/// A listening socket, and a warning about its address.
+type BoundListener = (Arc<TcpListener>, Option<String>);
 
-impl Relay {
+impl Proxy {
     /// Without connections. `config` is another file than [`config::FILE`].
     pub fn new(config: Option<PathBuf>, log: Level) -> Self {
         Self { connections: Mutex::default(), config, log, end: Notify::new() }
     }
 
-    /// Does what a command asks, and gives what it prints.
+    /// Executes a command and returns its output.
     ///
     /// # Errors
     /// Why nothing was done.
-    pub async fn obey(&self, command: Command) -> Result<String, String> {
+    pub async fn execute(&self, command: Command) -> Result<String, String> {
         let mut connections = self.connections.lock().await;
         let known = |name: &str| {
             connections
                 .get(name)
                 .cloned()
-                .ok_or_else(|| format!("there is no connection '{name}'; 'show' lists them"))
+                .ok_or_else(|| format!("unknown connection '{name}'; run 'show' to list connections"))
         };
         match command {
-            Command::Add { name, places, options } => self.add(&mut connections, name, places, options).await,
+            Command::Add { name, addresses, options } => self.add(&mut connections, name, addresses, options).await,
             Command::Delete(name) => {
                 if let Some(connection) = connections.remove(&name) {
                     connection.end().await;
@@ -106,21 +106,21 @@ impl Relay {
         &self,
         connections: &mut BTreeMap<String, Arc<Connection>>,
         name: String,
-        places: Places,
+        addresses: Addresses,
         options: Vec<(String, String)>,
     ) -> Result<String, String> {
         let wrong = |e: String| format!("{name}: {e}");
         let old = connections.get(&name).cloned();
         if old.is_none() && connections.len() >= CONNECTIONS_MAX {
-            return Err(wrong(format!("there are {CONNECTIONS_MAX} connections already")));
+            return Err(wrong(format!("too many connections (the limit is {CONNECTIONS_MAX})")));
         }
-        if places.peer.is_ipv4() != places.outside.is_ipv4()
-            || places.drbd.is_ipv4() != places.inside.is_ipv4()
+        if addresses.peer.is_ipv4() != addresses.outside.is_ipv4()
+            || addresses.drbd.is_ipv4() != addresses.inside.is_ipv4()
         {
-            return Err(wrong("both ends of a connection have to be of IPv4, or both of IPv6".to_owned()));
+            return Err(wrong("both ends of a connection must use the same address family (IPv4 or IPv6)".to_owned()));
         }
-        if places.inside == places.outside {
-            return Err(wrong(format!("{} cannot be for DRBD and for the other proxy", places.inside)));
+        if addresses.inside == addresses.outside {
+            return Err(wrong(format!("cannot use {} as both the inside and the outside address", addresses.inside)));
         }
         // Plugins are set behind this command, and those that are there would otherwise be lost in between.
         let mut settings = old.as_ref().map(|old| old.settings()).unwrap_or_default();
@@ -129,30 +129,30 @@ impl Relay {
             notes += &with_end(settings.set(&option, &value).map_err(wrong)?);
         }
         enough_memory(connections, &name, &settings)?;
-        let host = config::host(self.config.as_deref(), places.peer.ip()).map_err(wrong)?;
-        if let Some(old) = old.as_ref().filter(|old| old.places == places && old.host == host) {
+        let host = config::host(self.config.as_deref(), addresses.peer.ip()).map_err(wrong)?;
+        if let Some(old) = old.as_ref().filter(|old| old.addresses == addresses && old.host == host) {
             old.follow(settings);
             return Ok(notes);
         }
-        let door = |address, whom, buffers| {
-            let kept = old.as_ref().and_then(|old| old.door(address));
+        let listener = |address, whom, buffers| {
+            let kept = old.as_ref().and_then(|old| old.listener(address));
             let opened = kept.map_or_else(|| open(address, buffers), |kept| Ok((kept, None)));
             opened.map_err(|e| wrong(refusal(connections, address, whom, &e)))
         };
-        let (inside, first) = door(places.inside, "DRBD", line::FOR_DRBD)?;
-        let (outside, second) = door(places.outside, "the other proxy", settings.buffers())?;
+        let (inside, first) = listener(addresses.inside, "DRBD", link::FOR_DRBD)?;
+        let (outside, second) = listener(addresses.outside, "the peer proxy", settings.buffers())?;
         notes = [first, second].into_iter().map(with_end).fold(notes, |all, note| all + &note);
         if let Some(old) = old {
             old.end().await;
         }
         tracing::info!(
-            "{name}: from the DRBD at {} by way of {} to the proxy at {}",
-            places.drbd,
-            places.outside,
-            places.peer
+            "{name}: forwarding from DRBD at {} via {} to the peer proxy at {}",
+            addresses.drbd,
+            addresses.outside,
+            addresses.peer
         );
-        let doors = Doors { inside, outside };
-        let connection = Connection::begin(name.clone(), places, settings, doors, host);
+        let listeners = Listeners { inside, outside };
+        let connection = Connection::begin(name.clone(), addresses, settings, listeners, host);
         connections.insert(name, connection);
         Ok(notes)
     }
@@ -163,11 +163,11 @@ fn with_end(note: Option<String>) -> String {
 }
 
 /// Listens. An address that the host does not have yet will do, as it may come late at boot.
-fn open(address: SocketAddr, buffers: Buffers) -> io::Result<Door> {
+fn open(address: SocketAddr, buffers: Buffers) -> io::Result<BoundListener> {
     let bound = |anywhere: bool| -> io::Result<Arc<TcpListener>> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_reuseaddr(true)?;
-        line::set_buffers(&SockRef::from(&socket), buffers);
+        link::set_buffers(&SockRef::from(&socket), buffers);
         if anywhere {
             let socket = SockRef::from(&socket);
             if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) }?;
@@ -177,10 +177,10 @@ fn open(address: SocketAddr, buffers: Buffers) -> io::Result<Door> {
     };
     match bound(false) {
         Err(e) if e.kind() == ErrorKind::AddrNotAvailable => {
-            let note = format!("this host does not have the address {} yet", address.ip());
-            bound(true).map(|door| (door, Some(note)))
+            let note = format!("address {} is not configured on this host yet", address.ip());
+            bound(true).map(|listener| (listener, Some(note)))
         }
-        result => result.map(|door| (door, None)),
+        result => result.map(|listener| (listener, None)),
     }
 }
 
@@ -190,15 +190,15 @@ fn refusal(
     whom: &str,
     error: &io::Error,
 ) -> String {
-    let owner = connections.values().find(|other| other.door(at).is_some());
+    let owner = connections.values().find(|other| other.listener(at).is_some());
     match (owner, error.kind()) {
         (Some(owner), _) => {
-            format!("{at}, where {whom} would connect, belongs to the connection '{}'", owner.name)
+            format!("cannot listen on {at} for {whom}: already used by connection '{}'", owner.name)
         }
         (None, ErrorKind::AddrInUse) => {
-            format!("{at}, where {whom} would connect, is in use by another program; 'ss -tlnp' says which")
+            format!("cannot listen on {at} for {whom}: in use by another process; find it with 'ss -tlnp'")
         }
-        _ => format!("{at}, where {whom} would connect, cannot be used: {error}"),
+        _ => format!("cannot listen on {at} for {whom}: {error}"),
     }
 }
 
@@ -213,14 +213,15 @@ fn enough_memory(
     let own = settings.memlimit();
     let all = others.fold(own, u64::saturating_add);
     let there = nix::sys::sysinfo::sysinfo()
-        .map_err(|e| format!("the size of the memory is not known: {e}"))?
+        .map_err(|e| format!("cannot determine the total memory: {e}"))?
         .ram_total();
     if all <= there {
         return Ok(());
     }
     let size = show::size;
     Err(format!(
-        "{name}: a memlimit of {} is too much: with it all connections could take {}, and this machine has {} of memory",
+        "{name}: memlimit {} is too large: all connections together could use {}, but this machine has only \
+         {} of memory",
         size(own),
         size(all),
         size(there)

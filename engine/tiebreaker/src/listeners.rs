@@ -1,4 +1,4 @@
-//! The addresses of all resources, and who calls there. Only peers that the configuration names get past the door.
+//! The addresses of all resources, and who calls there. Only configured peers are accepted.
 //!
 //! A resource listens for as long as it is served, also while its peers are connected. So a second process for the same
 //! resource finds the port taken, and says so.
@@ -20,12 +20,12 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Callers of one peer that have not said yet what they are.
 const CALLERS_MAX: usize = 4;
 /// How long they may take for it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of the first packet.
 const FIRST_LEN: usize = 8;
 
 #[derive(Debug)]
-struct Door {
+struct ListenSlot {
     listener: Option<TcpListener>,
     token: Option<Token>,
     /// The resource, for messages.
@@ -64,8 +64,8 @@ pub struct Call {
 
 /// All listeners and callers.
 #[derive(Debug, Default)]
-pub struct Doors {
-    doors: BTreeMap<SocketAddr, Door>,
+pub struct Listeners {
+    listeners: BTreeMap<SocketAddr, ListenSlot>,
     /// Whose call it is that comes from there to here, and whether that peer uses all paths at once.
     routes: HashMap<(SocketAddr, IpAddr), ((VoterId, NodeId), bool)>,
     /// Peers that use their paths in another way, as the log says.
@@ -76,7 +76,7 @@ pub struct Doors {
     again: Option<Time>,
 }
 
-impl Doors {
+impl Listeners {
     /// Opens the addresses of these plans that are not open yet.
     ///
     /// # Errors
@@ -89,7 +89,7 @@ impl Doors {
         let mut fresh = BTreeMap::new();
         for plan in plans {
             let locals = plan.peers.iter().flat_map(|peer| &peer.paths).map(|path| path.local);
-            for address in locals.filter(|address| !self.doors.contains_key(address)) {
+            for address in locals.filter(|address| !self.listeners.contains_key(address)) {
                 if fresh.contains_key(&address) {
                     continue;
                 }
@@ -98,46 +98,47 @@ impl Doors {
                     Ok(listener) => Some(listener),
                     Err(e) if e.kind() == ErrorKind::AddrInUse => {
                         return Err(format!(
-                            "{address} is in use: another process on this machine serves resource {name}, a second \
-                             palisade-tiebreaker, palisaded or the kernel's DRBD. Only one can have the vote: stop \
-                             the other one ('drbdadm down {}'), or take the resource out of this configuration.",
+                            "{address} is in use: resource {name} is probably already served on this \
+                             machine by another palisade-tiebreaker, palisaded or kernel DRBD. Only one of \
+                             them can vote: stop the other one ('drbdadm down {}'), or remove the resource \
+                             from this configuration.",
                             plan.name.resource
                         ));
                     }
                     Err(e) => {
                         tracing::warn!(
-                            "{name}: cannot listen on {address}: {e}; trying again. The address has to be one of \
-                             this machine."
+                            "{name}: cannot listen on {address}: {e}; retrying. The address must be \
+                             configured on this machine."
                         );
                         None
                     }
                 };
-                fresh.insert(address, Door { listener, token: None, name });
+                fresh.insert(address, ListenSlot { listener, token: None, name });
             }
         }
-        for (address, door) in fresh {
-            self.begin(address, door, io);
+        for (address, slot) in fresh {
+            self.begin(address, slot, io);
         }
         Ok(())
     }
 
-    fn begin(&mut self, address: SocketAddr, mut door: Door, io: &mut Loop<'_>) {
-        if let Some(listener) = &door.listener {
+    fn begin(&mut self, address: SocketAddr, mut slot: ListenSlot, io: &mut Loop<'_>) {
+        if let Some(listener) = &slot.listener {
             let watched = listener
                 .set_nonblocking(true)
                 .and_then(|()| io.watch(listener, Source::Listener(address), Interest::READABLE));
             match watched {
-                Ok(token) => door.token = Some(token),
+                Ok(token) => slot.token = Some(token),
                 Err(e) => {
-                    tracing::warn!("{}: cannot listen on {address}: {e}; trying again", door.name);
-                    door.listener = None;
+                    tracing::warn!("{}: cannot listen on {address}: {e}; retrying", slot.name);
+                    slot.listener = None;
                 }
             }
         }
-        if door.listener.is_none() {
+        if slot.listener.is_none() {
             self.again.get_or_insert(io.now + RETRY);
         }
-        self.doors.insert(address, door);
+        self.listeners.insert(address, slot);
     }
 
     /// These are the plans from now on: their peers may call, and addresses of others are closed.
@@ -151,9 +152,9 @@ impl Doors {
             }
         }
         let open: BTreeSet<SocketAddr> = self.routes.keys().map(|(local, _)| *local).collect();
-        self.doors.retain(|address, door| {
+        self.listeners.retain(|address, slot| {
             let stays = open.contains(address);
-            if !stays && let (Some(listener), Some(token)) = (&door.listener, door.token) {
+            if !stays && let (Some(listener), Some(token)) = (&slot.listener, slot.token) {
                 io.forget(listener, token);
             }
             stays
@@ -167,7 +168,7 @@ impl Doors {
         expected: impl Fn((VoterId, NodeId)) -> bool,
         io: &mut Loop<'_>,
     ) {
-        let Some(listener) = self.doors.get(&address).and_then(|door| door.listener.as_ref()) else { return };
+        let Some(listener) = self.listeners.get(&address).and_then(|slot| slot.listener.as_ref()) else { return };
         loop {
             let (socket, remote) = match listener.accept() {
                 Ok(accepted) => accepted,
@@ -176,14 +177,14 @@ impl Doors {
                     continue;
                 }
                 Err(e) => {
-                    tracing::warn!("{address} takes no connections: {e}; trying again");
+                    tracing::warn!("cannot accept connections on {address}: {e}; retrying");
                     self.again.get_or_insert(io.now + RETRY);
                     return;
                 }
             };
             let remote = remote.ip();
             let Some((whom, balanced)) = self.routes.get(&(address, remote)).copied() else {
-                tracing::warn!("closed a connection from {remote} to {address}: it is no peer there");
+                tracing::warn!("rejected connection from {remote} to {address}: not a configured peer");
                 continue;
             };
             // A peer that is connected calls again when it noticed a loss first. It will repeat that.
@@ -201,7 +202,7 @@ impl Doors {
                 .set_nonblocking(true)
                 .and_then(|()| io.watch(&socket, Source::Caller(self.next), Interest::READABLE));
             let Ok(token) = watched else { continue };
-            let until = io.now + PATIENCE;
+            let until = io.now + GREETING_TIMEOUT;
             let caller = Caller {
                 socket,
                 token,
@@ -252,7 +253,7 @@ impl Doors {
                     tracing::warn!("{}", other_paths(&remote.to_string(), balanced));
                 }
                 Greeting::OtherPaths | Greeting::Chunk => {}
-                Greeting::Unknown => tracing::warn!("closed a connection from {remote} that is not DRBD's"),
+                Greeting::Unknown => tracing::warn!("rejected connection from {remote}: not the DRBD protocol"),
             }
             return None;
         }
@@ -274,19 +275,19 @@ impl Doors {
         }
         self.again = None;
         let absent =
-            self.doors.iter().filter(|(_, door)| door.listener.is_none()).map(|(address, _)| *address);
+            self.listeners.iter().filter(|(_, slot)| slot.listener.is_none()).map(|(address, _)| *address);
         for address in absent.collect::<Vec<_>>() {
             match TcpListener::bind(address) {
                 Ok(listener) => {
-                    let Some(door) = self.doors.remove(&address) else { continue };
-                    self.begin(address, Door { listener: Some(listener), ..door }, io);
+                    let Some(slot) = self.listeners.remove(&address) else { continue };
+                    self.begin(address, ListenSlot { listener: Some(listener), ..slot }, io);
                 }
                 Err(_) => {
                     self.again.get_or_insert(io.now + RETRY);
                 }
             }
         }
-        self.doors.keys().copied().collect()
+        self.listeners.keys().copied().collect()
     }
 }
 

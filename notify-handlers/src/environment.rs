@@ -14,7 +14,7 @@ const VALUE_BYTES_MAX: usize = 1024;
 const TOTAL_BYTES_MAX: usize = 16 * 1024;
 
 /// The engine's variables, each value on one line. What is too much is left out.
-pub fn kept(environment: &Environment) -> Environment {
+pub fn sanitized(environment: &Environment) -> Environment {
     let plain = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let mut found: Vec<(&str, &str)> =
         environment.engine_variables().filter(|(name, _)| plain(name)).collect();
@@ -35,8 +35,8 @@ mod tests {
     #[test]
     fn foreign_variables_and_control_characters_do_not_pass() {
         let variables = [("OCF_ROOT", "x"), ("DRBD_A-B", "x"), ("DRBD_PEER", "a\nBcc: b"), ("DRBD_CONF", "")];
-        let kept = kept(&Environment::from_vars(variables));
-        assert_eq!(kept.iter().collect::<Vec<_>>(), [("DRBD_PEER", "a Bcc: b")]);
+        let sanitized = sanitized(&Environment::from_vars(variables));
+        assert_eq!(sanitized.iter().collect::<Vec<_>>(), [("DRBD_PEER", "a Bcc: b")]);
     }
 
     #[test]
@@ -44,9 +44,9 @@ mod tests {
         let huge = "ä".repeat(2_000);
         let many = (0..1000).map(|n| (format!("DRBD_X{n}"), huge.clone()));
         let named = [("DRBD_RESOURCE".to_owned(), "r0".to_owned())];
-        let kept = kept(&Environment::from_vars(many.chain(named)));
-        assert_eq!(kept.resource(), Some("r0"), "what matters most was left out");
-        let bytes: usize = kept.iter().map(|(name, value)| name.len() + value.len()).sum();
-        assert!(bytes <= TOTAL_BYTES_MAX && kept.iter().count() > 1, "{bytes}");
+        let sanitized = sanitized(&Environment::from_vars(many.chain(named)));
+        assert_eq!(sanitized.resource(), Some("r0"), "what matters most was left out");
+        let bytes: usize = sanitized.iter().map(|(name, value)| name.len() + value.len()).sum();
+        assert!(bytes <= TOTAL_BYTES_MAX && sanitized.iter().count() > 1, "{bytes}");
     }
 }

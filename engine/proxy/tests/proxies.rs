@@ -1,4 +1,4 @@
-//! Two relays as processes, with real sockets between them, and tests that play DRBD on both sides.
+//! Two proxies as processes, with real sockets between them, and tests that play DRBD on both sides.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use palisade_tls::authority::{Authority, Pair, new_authority, new_key, public_key};
@@ -16,28 +16,28 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 /// Far more than anything takes here.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const DRBD: u16 = 7789;
 const INSIDE: u16 = 7790;
 const OUTSIDE: u16 = 7791;
 
-/// A host: addresses of its own, a relay, and the place of its DRBD.
-struct Site {
+/// A host: addresses of its own, a proxy, and the place of its DRBD.
+struct Host {
     net: [u8; 2],
     host: u8,
     folder: tempfile::TempDir,
-    relay: Option<(Child, Receiver<String>)>,
+    proxy: Option<(Child, Receiver<String>)>,
 }
 
-impl Site {
+impl Host {
     /// Two hosts with addresses that no other test has.
     fn two() -> (Self, Self) {
         static COUNT: AtomicU8 = AtomicU8::new(0);
         let [high, low] = (std::process::id() as u16).to_be_bytes();
         let net = [high | 1, low];
         let host = COUNT.fetch_add(10, Ordering::Relaxed);
-        let site = |host| Self { net, host, folder: tempfile::tempdir().unwrap(), relay: None };
-        (site(host + 1), site(host + 2))
+        let node = |host| Self { net, host, folder: tempfile::tempdir().unwrap(), proxy: None };
+        (node(host + 1), node(host + 2))
     }
 
     fn at(&self, port: u16) -> SocketAddr {
@@ -67,8 +67,8 @@ impl Site {
         let mut program = self.program();
         program.args(["run", "--config"]).arg(config).env(VARIABLE, self.folder.path().join("tlshd"));
         program.stderr(Stdio::piped());
-        let mut relay = program.spawn().unwrap();
-        let log = BufReader::new(relay.stderr.take().unwrap());
+        let mut proxy = program.spawn().unwrap();
+        let log = BufReader::new(proxy.stderr.take().unwrap());
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in log.lines().map_while(Result::ok) {
@@ -76,18 +76,18 @@ impl Site {
                 let _ = sender.send(line);
             }
         });
-        self.relay = Some((relay, lines));
-        let end = Instant::now() + PATIENCE;
+        self.proxy = Some((proxy, lines));
+        let end = Instant::now() + TEST_TIMEOUT;
         while !self.ctl(&["-c", "help"]).status.success() {
-            assert!(Instant::now() < end, "the relay does not start");
+            assert!(Instant::now() < end, "the proxy does not start");
             std::thread::yield_now();
         }
     }
 
     fn kill(&mut self) {
-        if let Some((mut relay, _)) = self.relay.take() {
-            relay.kill().unwrap();
-            relay.wait().unwrap();
+        if let Some((mut proxy, _)) = self.proxy.take() {
+            proxy.kill().unwrap();
+            proxy.wait().unwrap();
         }
     }
 
@@ -98,8 +98,8 @@ impl Site {
 
     /// Waits for several, in any order, and gives the last one.
     fn says_all(&self, texts: &[&str]) -> String {
-        let end = Instant::now() + PATIENCE;
-        let (_, lines) = self.relay.as_ref().unwrap();
+        let end = Instant::now() + TEST_TIMEOUT;
+        let (_, lines) = self.proxy.as_ref().unwrap();
         let mut missing = texts.to_vec();
         loop {
             let left = end.saturating_duration_since(Instant::now());
@@ -123,7 +123,7 @@ impl Site {
 
     /// Waits until the output of a command is as wanted. A stream leaves the lists only after its sockets are closed.
     fn shows(&self, command: &str, wanted: impl Fn(&str) -> bool) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TEST_TIMEOUT;
         loop {
             let shown = self.must(command);
             if wanted(&shown) {
@@ -156,7 +156,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for Host {
     fn drop(&mut self) {
         self.kill();
     }
@@ -168,28 +168,28 @@ fn connect(mut from: SocketAddr, to: SocketAddr) -> TcpStream {
     socket.bind(&SockAddr::from(from)).unwrap();
     socket.connect(&SockAddr::from(to)).unwrap();
     let stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream
 }
 
-/// Two relays that know each other.
-fn connected(options: &str) -> (Site, Site) {
-    let (mut a, mut b) = Site::two();
+/// Two proxies that know each other.
+fn connected(options: &str) -> (Host, Host) {
+    let (mut a, mut b) = Host::two();
     a.start();
     b.start();
     a.add(&b, options);
     b.add(&a, options);
-    a.says("is there");
-    b.says("is there");
+    a.says("connected to the peer proxy");
+    b.says("connected to the peer proxy");
     (a, b)
 }
 
 /// A stream from the DRBD of `a` to that of `b`, and its first bytes.
-fn stream(a: &Site, b: &TcpListener, first: &[u8]) -> (TcpStream, TcpStream) {
+fn stream(a: &Host, b: &TcpListener, first: &[u8]) -> (TcpStream, TcpStream) {
     let mut here = a.connect();
     here.write_all(first).unwrap();
     let (mut there, _) = b.accept().unwrap();
-    there.set_read_timeout(Some(PATIENCE)).unwrap();
+    there.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let mut found = vec![0; first.len()];
     there.read_exact(&mut found).unwrap();
     assert_eq!(found, first);
@@ -223,10 +223,10 @@ fn bytes_pass_both_ways_and_so_does_the_end() {
             a.must(&format!("set plugin r0 0 {plugin}"));
             b.must(&format!("set plugin r0 0 {plugin}"));
         }
-        let door = b.listen();
+        let listener = b.listen();
         let mut here = a.connect();
         here.write_all(b"\x83\x74\x02\x67\xff\xf2\0\0").unwrap();
-        let (mut there, from) = door.accept().unwrap();
+        let (mut there, from) = listener.accept().unwrap();
         assert_eq!(from.ip(), b.at(INSIDE).ip(), "DRBD knows its peer by this address");
         let sent = pattern(3_000_000);
         let (copy, mut writer) = (sent.clone(), here.try_clone().unwrap());
@@ -251,9 +251,9 @@ fn bytes_pass_both_ways_and_so_does_the_end() {
 #[test]
 fn a_full_buffer_delays_neither_the_control_stream_nor_loses_a_byte() {
     let (a, b) = connected("--memlimit=4M");
-    let door = b.listen();
-    let (mut data, mut slow) = stream(&a, &door, b"data");
-    let (mut control, mut answers) = stream(&a, &door, b"meta");
+    let listener = b.listen();
+    let (mut data, mut slow) = stream(&a, &listener, b"data");
+    let (mut control, mut answers) = stream(&a, &listener, b"meta");
     let bytes = pattern(64 << 20);
     let taken = fill(&mut data, &bytes);
     assert!((4 << 20..bytes.len()).contains(&taken), "{taken}");
@@ -278,10 +278,10 @@ fn a_full_buffer_delays_neither_the_control_stream_nor_loses_a_byte() {
 }
 
 #[test]
-fn the_application_writes_at_local_speed_while_the_line_is_slow() {
+fn the_application_writes_at_local_speed_while_the_link_is_slow() {
     let (a, b) = connected("--memlimit=32M --bwlimit=2M");
-    let door = b.listen();
-    let (mut data, mut there) = stream(&a, &door, b"data");
+    let listener = b.listen();
+    let (mut data, mut there) = stream(&a, &listener, b"data");
     let bytes = pattern(6 << 20);
     let begun = Instant::now();
     data.write_all(&bytes).unwrap();
@@ -296,8 +296,8 @@ fn the_application_writes_at_local_speed_while_the_line_is_slow() {
 #[test]
 fn a_plugin_changes_while_bytes_flow() {
     let (a, b) = connected("");
-    let door = b.listen();
-    let (mut data, mut there) = stream(&a, &door, b"data");
+    let listener = b.listen();
+    let (mut data, mut there) = stream(&a, &listener, b"data");
     let bytes = pattern(1 << 20);
     for plugin in ["zstd", "lzma contexts 2 level 3", "lz4", "END", "zlib level 1"] {
         a.must(&format!("set plugin r0 0 {plugin}"));
@@ -312,15 +312,15 @@ fn a_plugin_changes_while_bytes_flow() {
 }
 
 #[test]
-fn what_is_compressed_takes_less_of_the_line() {
+fn what_is_compressed_takes_less_of_the_link() {
     let bytes = pattern(1 << 20);
     for (options, plugin, is_small) in
         [("", "END", false), ("--compression=3", "END", true), ("", "zstd level 3", true)]
     {
         let (a, b) = connected(options);
         a.must(&format!("set plugin r0 0 {plugin}"));
-        let door = b.listen();
-        let (mut data, mut there) = stream(&a, &door, b"data");
+        let listener = b.listen();
+        let (mut data, mut there) = stream(&a, &listener, b"data");
         data.write_all(&bytes).unwrap();
         there.read_exact(&mut vec![0; bytes.len()]).unwrap();
         let statistics = a.must("print statistics");
@@ -330,43 +330,43 @@ fn what_is_compressed_takes_less_of_the_line() {
     }
 }
 
-/// Two connections lead to a relay that has stopped. The one that was made first may take longer.
+/// Two connections lead to a proxy that has stopped. The one that was made first may take longer.
 #[test]
-fn a_relay_that_does_not_answer_is_lost_after_ping_timeout() {
-    let (mut a, mut b) = Site::two();
+fn a_proxy_that_does_not_answer_is_lost_after_ping_timeout() {
+    let (mut a, mut b) = Host::two();
     a.start();
     b.start();
     for (number, options) in [(1, ""), (2, "--ping-timeout=1")] {
         for (own, other) in [(&a, &b), (&b, &a)] {
-            let at = |site: &Site, port: u16| SocketAddr::new(site.at(port).ip(), port + 10 * number);
+            let at = |node: &Host, port: u16| SocketAddr::new(node.at(port).ip(), port + 10 * number);
             let (inside, peer) = (at(own, INSIDE), at(other, OUTSIDE));
             let (outside, drbd) = (at(own, OUTSIDE), at(own, DRBD));
             own.must(&format!("add connection r{number} {inside} {peer} {outside} {drbd} {options}"));
         }
-        a.says("is there");
+        a.says("connected to the peer proxy");
     }
-    let peer = b.relay.as_ref().unwrap().0.id().to_string();
+    let peer = b.proxy.as_ref().unwrap().0.id().to_string();
     assert!(Command::new("kill").args(["-STOP", &peer]).status().unwrap().success());
-    assert!(a.says("is lost (it does not answer)").contains("r2"));
+    assert!(a.says("(ping timed out)").contains("r2: lost connection to the peer proxy"));
 }
 
 #[test]
-fn a_relay_that_dies_ends_the_streams_and_one_that_returns_serves_anew() {
+fn a_proxy_that_dies_ends_the_streams_and_one_that_returns_serves_anew() {
     let (a, mut b) = connected("--memlimit=4M");
-    let door = b.listen();
-    let (mut data, _slow) = stream(&a, &door, b"data");
+    let listener = b.listen();
+    let (mut data, _slow) = stream(&a, &listener, b"data");
     fill(&mut data, &pattern(64 << 20));
     b.kill();
     // Nobody answers in the place of the far DRBD: the near one sees that the connection is lost.
     let mut found = Vec::new();
     assert!(data.read_to_end(&mut found).is_err() || found.is_empty());
-    a.says("is lost");
+    a.says("lost connection to the peer proxy");
     a.shows("show connections", |line| line.starts_with("r0\tConnecting\t0\t0\t"));
 
     b.start();
     b.add(&a, "--memlimit=4M");
-    a.says("is there");
-    let (_data, _there) = stream(&a, &door, b"again");
+    a.says("connected to the peer proxy");
+    let (_data, _there) = stream(&a, &listener, b"again");
 }
 
 #[test]
@@ -377,14 +377,14 @@ fn a_drbd_that_takes_no_connection_is_not_there_for_the_other_one() {
     let mut found = Vec::new();
     assert!(early.read_to_end(&mut found).is_err() || found.is_empty());
     a.shows("show connections", |line| line.starts_with("r0\tProxyConnected\t"));
-    let door = b.listen();
-    stream(&a, &door, b"later");
+    let listener = b.listen();
+    stream(&a, &listener, b"later");
 }
 
 #[test]
 fn strangers_hear_nothing_and_are_named() {
     let (a, b) = connected("");
-    let door = b.listen();
+    let listener = b.listen();
     let stranger = SocketAddr::from((Ipv4Addr::new(127, 0, 0, 9), 0));
     let ends = |mut stream: TcpStream| {
         let mut found = Vec::new();
@@ -392,66 +392,66 @@ fn strangers_hear_nothing_and_are_named() {
         String::from_utf8_lossy(&found).into_owned()
     };
     assert_eq!(ends(connect(stranger, a.at(INSIDE))), "");
-    assert!(a.says("which is for the DRBD at").contains("127.0.0.9"));
+    assert!(a.says("only DRBD at").contains("127.0.0.9"));
     let mut http = connect(stranger, b.at(OUTSIDE));
     http.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     assert_eq!(ends(http), "");
-    assert!(b.says("it is no palisade-proxy").contains("127.0.0.9"));
-    door.set_nonblocking(true).unwrap();
-    assert!(door.accept().is_err(), "DRBD was bothered");
+    assert!(b.says("the client is not a palisade-proxy").contains("127.0.0.9"));
+    listener.set_nonblocking(true).unwrap();
+    assert!(listener.accept().is_err(), "DRBD was bothered");
 }
 
 #[test]
-fn a_side_without_a_relay_is_named_on_the_other_one() {
-    let (mut a, b) = Site::two();
+fn a_side_without_a_proxy_is_named_on_the_other_one() {
+    let (mut a, b) = Host::two();
     a.start();
     a.add(&b, "");
-    a.says("cannot be reached");
+    a.says("cannot connect to the peer proxy");
     a.shows("show connections", |line| {
         line.contains("Connecting") && line.contains("start palisade-proxy there")
     });
 
     // A DRBD that is configured without the relay connects to where the relay is expected, and reads no greeting.
-    let door = TcpListener::bind(b.at(OUTSIDE)).unwrap();
+    let listener = TcpListener::bind(b.at(OUTSIDE)).unwrap();
     let mut direct = connect(b.at(OUTSIDE), a.at(OUTSIDE));
     direct.write_all(b"\x83\x74\x02\x67\xff\xf2\0\0").unwrap();
-    a.says("it is a DRBD without a proxy");
-    let (mut called, _) = door.accept().unwrap();
+    a.says("the client is DRBD without a proxy");
+    let (mut called, _) = listener.accept().unwrap();
     called.write_all(b"\x83\x74\x02\x67").unwrap();
-    a.says("does not answer like a palisade-proxy");
+    a.says("no valid proxy handshake");
 }
 
 #[test]
 fn another_version_is_named_on_both_sides() {
-    let (mut a, b) = Site::two();
-    let door = TcpListener::bind(b.at(OUTSIDE)).unwrap();
+    let (mut a, b) = Host::two();
+    let listener = TcpListener::bind(b.at(OUTSIDE)).unwrap();
     a.start();
     a.add(&b, "");
-    let (mut called, _) = door.accept().unwrap();
+    let (mut called, _) = listener.accept().unwrap();
     called.write_all(b"PALIRELY\0\x02\x03\0\0").unwrap();
-    assert!(a.says("speaks version 2").contains("install the same release"));
+    assert!(a.says("uses protocol version 2").contains("install the same release"));
 
     let mut caller = connect(b.at(OUTSIDE), a.at(OUTSIDE));
     caller.write_all(b"PALIRELY\0\x02\x01\0\0").unwrap();
     let mut answer = Vec::new();
     caller.read_to_end(&mut answer).unwrap();
-    assert!(String::from_utf8_lossy(&answer).contains("this one 1"), "{answer:?}");
+    assert!(String::from_utf8_lossy(&answer).contains("this proxy uses version 1"), "{answer:?}");
 }
 
 /// The host `own` gets a certificate, and encrypts its line to the host `other` at `peer`.
-fn encrypt(site: &Site, authority: &Pair, own: &str, peer: &Site, other: &str) {
+fn encrypt(node: &Host, authority: &Pair, own: &str, peer: &Host, other: &str) {
     let key = new_key().unwrap();
     let signer = Authority::open(authority).unwrap();
     let signed = signer.sign(&[own.to_owned()], &public_key(&key).unwrap(), 1, palisade_tls::now()).unwrap();
     let files = [("truststore", &authority.certificate), ("certificate", &signed), ("private_key", &key)];
     let lines =
-        files.map(|(name, text)| format!("x509.{name}={}\n", site.write(name, text).display())).concat();
-    site.write("tlshd", &format!("[authenticate.client]\n{lines}[authenticate.server]\n{lines}"));
-    site.write("proxy.toml", &format!("[tls]\n'{}' = '{other}'\n", peer.at(OUTSIDE).ip()));
+        files.map(|(name, text)| format!("x509.{name}={}\n", node.write(name, text).display())).concat();
+    node.write("tlshd", &format!("[authenticate.client]\n{lines}[authenticate.server]\n{lines}"));
+    node.write("proxy.toml", &format!("[tls]\n'{}' = '{other}'\n", peer.at(OUTSIDE).ip()));
 }
 
 /// Both start with what is configured, and get the connection.
-fn begin(a: &mut Site, b: &mut Site) {
+fn begin(a: &mut Host, b: &mut Host) {
     a.start();
     b.start();
     a.add(b, "");
@@ -459,16 +459,16 @@ fn begin(a: &mut Site, b: &mut Site) {
 }
 
 #[test]
-fn an_encrypted_line_carries_everything_both_ways() {
+fn an_encrypted_link_carries_everything_both_ways() {
     let authority = new_authority("test", palisade_tls::now()).unwrap();
-    let (mut a, mut b) = Site::two();
+    let (mut a, mut b) = Host::two();
     encrypt(&a, &authority, "a", &b, "b");
     encrypt(&b, &authority, "b", &a, "a");
     begin(&mut a, &mut b);
-    a.says("is there");
-    b.says("is there");
-    let door = b.listen();
-    let (mut here, mut there) = stream(&a, &door, b"data");
+    a.says("connected to the peer proxy");
+    b.says("connected to the peer proxy");
+    let listener = b.listen();
+    let (mut here, mut there) = stream(&a, &listener, b"data");
     let bytes = pattern(3 << 20);
     for _ in 0..2 {
         let (copy, mut writer) = (bytes.clone(), here.try_clone().unwrap());
@@ -486,17 +486,17 @@ fn an_encrypted_line_carries_everything_both_ways() {
 #[test]
 fn a_wrong_certificate_and_a_side_without_tls_are_named() {
     let authority = new_authority("test", palisade_tls::now()).unwrap();
-    let (mut a, mut b) = Site::two();
+    let (mut a, mut b) = Host::two();
     encrypt(&a, &authority, "a", &b, "b");
     encrypt(&b, &authority, "eve", &a, "a");
     begin(&mut a, &mut b);
     a.says(&format!("{}: the certificate of b is refused: it is for eve, and not for b", b.at(OUTSIDE)));
     a.shows("show connections", |line| line.contains("Connecting") && line.contains("eve"));
 
-    let (mut a, mut b) = Site::two();
+    let (mut a, mut b) = Host::two();
     encrypt(&a, &authority, "a", &b, "b");
     begin(&mut a, &mut b);
-    b.says_all(&["it does not encrypt and this one does", "it encrypts and this one does not"]);
+    b.says_all(&["this proxy requires TLS but the client does not use it", "the client uses TLS but this proxy does not"]);
 
     // The file is read again with each connection. What it leaves out is no reason to send in clear.
     a.write("proxy.toml", "[tls]\n'192.0.2.1' = 'b'");
@@ -505,19 +505,19 @@ fn a_wrong_certificate_and_a_side_without_tls_are_named() {
     assert!(refusal.contains(&format!("\"{}\" = \"HOST\"", peer.ip())), "{refusal}");
     a.write("proxy.toml", "");
     a.add(&b, "");
-    a.says("is there");
+    a.says("connected to the peer proxy");
 }
 
 #[test]
 fn a_command_that_fails_changes_nothing_and_says_why() {
-    let (mut a, b) = Site::two();
+    let (mut a, b) = Host::two();
     let missing = a.ctl(&["-c", "show"]);
     assert!(String::from_utf8_lossy(&missing.stderr).contains("systemctl start palisade-proxy"));
     a.start();
     let taken = TcpListener::bind(a.at(OUTSIDE)).unwrap();
     let [inside, peer, outside, drbd] = [a.at(INSIDE), b.at(OUTSIDE), a.at(OUTSIDE), a.at(DRBD)];
     let add = format!("add connection r0 {inside} {peer} {outside} {drbd}");
-    assert!(a.refuses(&add).contains("in use by another program"));
+    assert!(a.refuses(&add).contains("in use by another process"));
     drop(taken);
     let much = a.refuses(&format!("{add} --memlimit=900000G"));
     assert!(much.contains("memlimit") && much.contains("this machine has"), "{much}");
@@ -528,11 +528,11 @@ fn a_command_that_fails_changes_nothing_and_says_why() {
     let settings = a.must("show proxy-settings r0");
     assert_eq!(settings, "proxy {\n    memlimit 8M;\n}\n");
     assert!(a.refuses("set memlimit r0 900000G").contains("this machine has"));
-    assert!(a.refuses("set plugin r0 0 brotli").contains("there is zstd"));
-    assert!(a.refuses("set memlimit r1 1M").contains("no connection 'r1'"));
-    assert!(a.refuses("show proxy-settings r1").contains("no connection 'r1'"));
+    assert!(a.refuses("set plugin r0 0 brotli").contains("use zstd"));
+    assert!(a.refuses("set memlimit r1 1M").contains("unknown connection 'r1'"));
+    assert!(a.refuses("show proxy-settings r1").contains("unknown connection 'r1'"));
     let second = add.replace("r0", "r1");
-    assert!(a.refuses(&second).contains("belongs to the connection 'r0'"));
+    assert!(a.refuses(&second).contains("already used by connection 'r0'"));
     assert_eq!(a.must("show proxy-settings r0"), settings);
 
     // The same again is no change, other addresses take the place of the old ones, and an unknown name does no harm.
@@ -549,7 +549,7 @@ fn a_command_that_fails_changes_nothing_and_says_why() {
 
 #[test]
 fn the_client_is_what_drbdadm_and_people_call() {
-    let (mut a, b) = Site::two();
+    let (mut a, b) = Host::two();
     a.start();
     a.add(&b, "");
     // drbd-utils 9.22 leaves out the last -c.
@@ -570,8 +570,8 @@ fn the_client_is_what_drbdadm_and_people_call() {
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "r0\t0 B\tof 96.0 MiB\t0 %\n");
 
     a.must("shutdown");
-    let (mut relay, _) = a.relay.take().unwrap();
-    assert!(relay.wait().unwrap().success());
+    let (mut proxy, _) = a.proxy.take().unwrap();
+    assert!(proxy.wait().unwrap().success());
 }
 
 /// Not a test: what another user does in the next one.
@@ -597,7 +597,7 @@ fn guest() {
 #[test]
 fn others_than_root_look_and_keep_nobody_out() {
     const NOBODY: u32 = 65_534;
-    let (mut a, _) = Site::two();
+    let (mut a, _) = Host::two();
     a.start();
     let program = a.folder.path().join("guest");
     std::fs::copy(std::env::current_exe().unwrap(), &program).unwrap();
