@@ -1,6 +1,6 @@
 <!--
-  A file system without a promotable clone: mounting it makes the node Primary.
-  The smallest configuration. Pacemaker does not know which node has the better data.
+  A file system without a promotable clone: mounting it promotes the node.
+  The smallest configuration. Pacemaker does not know which node has the most recent data.
 -->
 <configuration>
   <resources>
@@ -34,11 +34,11 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
+  XML comments cannot contain a double hyphen: type - - without the space.
   On every node: systemctl enable - -now palisade@r0
-  drbd.conf needs in resource r0:
+  Required drbd.conf settings for resource r0:
       options { auto-promote yes; }
       options { auto-promote-timeout 125; }
       options { on-no-quorum io-error; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
-  A file system on the replicated volume, and an address that moves with it.
-  Begin with it, and put your own service into the group.
+  A file system on the replicated volume, with a virtual IP address.
+  Start here, and add your own service to the group.
 -->
 <configuration>
   <resources>
@@ -59,10 +59,10 @@
   </constraints>
 </configuration>
 <!--
-  drbd.conf needs in resource r0:
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

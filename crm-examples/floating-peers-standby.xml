@@ -1,6 +1,6 @@
 <!--
-  The other of the two clusters: it receives the data and promotes nothing.
-  To move the service, load it where the service was, then floating-peers here.
+  The standby cluster for floating-peers: it receives the data and is never promoted.
+  To switch sites, load this on the active cluster, then load floating-peers on the standby.
 -->
 <configuration>
   <resources>
@@ -46,9 +46,9 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
-  - -ip says which of the two floating addresses this cluster has.
-  drbd.conf needs in resource r0:
+  XML comments cannot contain a double hyphen: type - - without the space.
+  - -ip selects which of the two floating addresses belongs to this cluster.
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

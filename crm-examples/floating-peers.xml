@@ -1,6 +1,6 @@
 <!--
-  Two clusters replicate to each other, each with shared disks: the cluster that serves.
-  For two sites. Inside of a site Pacemaker moves the volume. Between sites you decide.
+  Replication between two clusters, each with shared storage: the active cluster.
+  For two sites. Pacemaker handles failover within a site; failover between sites is manual.
 -->
 <configuration>
   <resources>
@@ -60,9 +60,9 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
-  - -ip says which of the two floating addresses this cluster has.
-  drbd.conf needs in resource r0:
+  XML comments cannot contain a double hyphen: type - - without the space.
+  - -ip selects which of the two floating addresses belongs to this cluster.
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

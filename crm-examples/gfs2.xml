@@ -1,6 +1,6 @@
 <!--
-  GFS2 on two Primaries.
-  For files that programs on both nodes write at the same time.
+  GFS2 in dual-Primary mode.
+  For applications that write to the same file system on both nodes at once.
 -->
 <configuration>
   <crm_config>
@@ -74,13 +74,13 @@
 </configuration>
 <!--
   On one Primary: mkfs.gfs2 -p lock_dlm -t CLUSTER:r0 -j 2 /dev/drbd0
-  CLUSTER is cluster_name of corosync.conf.
-  drbd.conf needs in resource r0:
+  CLUSTER is the cluster_name from corosync.conf.
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { protocol C; }
       net { allow-two-primaries yes; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
-  HA-LVM by tags on the replicated volume.
-  As lvm, for nodes whose lvm.conf limits activation by volume_list.
+  HA-LVM with tagging on the replicated volume.
+  Like lvm, for nodes whose lvm.conf restricts activation with volume_list.
 -->
 <configuration>
   <resources>
@@ -70,12 +70,12 @@
   </constraints>
 </configuration>
 <!--
-  In lvm.conf of every node: volume_list with the volume groups of the node itself, and a global_filter that hides the disk below the volume
-  Where the volume is Primary: vgcreate vg_r0 /dev/drbd0; lvcreate -n data -l 100%FREE vg_r0
-  drbd.conf needs in resource r0:
+  In lvm.conf on every node: volume_list with the node's local volume groups, and a global_filter that hides the backing disk
+  On the Primary: vgcreate vg_r0 /dev/drbd0; lvcreate -n data -l 100%FREE vg_r0
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

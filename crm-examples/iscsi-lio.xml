@@ -1,6 +1,6 @@
 <!--
-  The volume as an iSCSI target, by LIO in the kernel.
-  For hosts that need a disk. LIO is the faster target, and needs targetcli.
+  The volume as an iSCSI target, using the kernel's LIO.
+  For hosts that need block storage. LIO is faster than tgt and requires targetcli.
 -->
 <configuration>
   <resources>
@@ -71,10 +71,10 @@
   </constraints>
 </configuration>
 <!--
-  drbd.conf needs in resource r0:
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
-  The volume as an iSCSI target, by tgt.
-  For hosts that need a disk, where the kernel has no LIO. tgt runs as an ordinary program.
+  The volume as an iSCSI target, using tgt.
+  For hosts that need block storage when the kernel has no LIO. tgt runs in user space.
 -->
 <configuration>
   <resources>
@@ -73,12 +73,12 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
+  XML comments cannot contain a double hyphen: type - - without the space.
   On every node: systemctl enable - -now tgt
-  drbd.conf needs in resource r0:
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
-  A virtual machine whose disk follows the Primary, by iSCSI.
-  As kvm-nbd, for hosts that have iSCSI already.
+  A virtual machine whose disk follows the Primary, over iSCSI.
+  Like kvm-nbd, for hosts that already use iSCSI.
 -->
 <configuration>
   <resources>
@@ -84,13 +84,13 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
+  XML comments cannot contain a double hyphen: type - - without the space.
   On every node: systemctl enable - -now tgt
-  On every node: /etc/pacemaker/guest_r0.xml, which - -format libvirt prints
-  drbd.conf needs in resource r0:
+  On every node: /etc/pacemaker/guest_r0.xml, as printed by - -format libvirt
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

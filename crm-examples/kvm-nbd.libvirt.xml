@@ -10,7 +10,7 @@
       <driver name='qemu' type='raw' cache='none' error_policy='stop'/>
       <source protocol='nbd' name='r0'>
         <host name='10.0.0.100' port='10809'/>
-        <!-- libvirt 9.0 does not know this yet: there a fail-over pauses the machine, and virsh resume ends that. -->
+        <!-- libvirt 9.0 does not support this: a failover pauses the guest until you run virsh resume. -->
         <reconnect delay='120'/>
       </source>
       <target dev='vda' bus='virtio'/>

@@ -1,6 +1,6 @@
 <!--
-  A virtual machine whose disk follows the Primary, by NBD.
-  The machine may run on another node than the Primary, and runs on during a fail-over.
+  A virtual machine whose disk follows the Primary, over NBD.
+  The guest can run on a node other than the Primary, and keeps running during a failover.
 -->
 <configuration>
   <resources>
@@ -69,12 +69,12 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
-  On every node: /etc/pacemaker/guest_r0.xml, which - -format libvirt prints
-  drbd.conf needs in resource r0:
+  XML comments cannot contain a double hyphen: type - - without the space.
+  On every node: /etc/pacemaker/guest_r0.xml, as printed by - -format libvirt
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

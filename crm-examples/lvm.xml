@@ -1,6 +1,6 @@
 <!--
-  LVM on the replicated volume: its logical volumes move together.
-  For several file systems that share the space. The system ID of LVM keeps them to one node.
+  LVM on the replicated volume: its logical volumes fail over together.
+  For several file systems that share the space. The LVM system ID restricts them to one node.
 -->
 <configuration>
   <resources>
@@ -70,12 +70,12 @@
   </constraints>
 </configuration>
 <!--
-  In lvm.conf of every node: system_id_source = "uname", and a global_filter that hides the disk below the volume
-  Where the volume is Primary: vgcreate vg_r0 /dev/drbd0; lvcreate -n data -l 100%FREE vg_r0
-  drbd.conf needs in resource r0:
+  In lvm.conf on every node: system_id_source = "uname", and a global_filter that hides the backing disk
+  On the Primary: vgcreate vg_r0 /dev/drbd0; lvcreate -n data -l 100%FREE vg_r0
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
   MariaDB or MySQL with its data on the replicated volume.
-  For a database that one node serves at a time. Clients use the address, wherever it is.
+  For an active/passive database. Clients connect to the virtual IP address.
 -->
 <configuration>
   <resources>
@@ -71,13 +71,13 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
+  XML comments cannot contain a double hyphen: type - - without the space.
   On every node: systemctl disable - -now mariadb
-  Where the volume is mounted: mariadb-install-db - -user=mysql - -datadir=/srv/data/mysql
-  drbd.conf needs in resource r0:
+  On the node that has the volume mounted: mariadb-install-db - -user=mysql - -datadir=/srv/data/mysql
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

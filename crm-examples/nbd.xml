@@ -1,6 +1,6 @@
 <!--
-  The volume as an NBD export, by qemu-nbd.
-  For virtual machines and hosts that need a disk. NBD has no login: use a network of its own.
+  The volume as an NBD export, using qemu-nbd.
+  Block storage for virtual machines and hosts. The export is unauthenticated: use a dedicated network.
 -->
 <configuration>
   <resources>
@@ -58,10 +58,10 @@
   </constraints>
 </configuration>
 <!--
-  drbd.conf needs in resource r0:
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

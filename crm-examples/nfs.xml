@@ -1,6 +1,6 @@
 <!--
-  An NFS server that exports a directory of the replicated volume.
-  For files that many hosts share. Clients go on after a fail-over without mounting anew.
+  An NFS server that exports a directory on the replicated volume.
+  For files shared by many hosts. Clients continue after a failover without remounting.
 -->
 <configuration>
   <resources>
@@ -83,13 +83,13 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
+  XML comments cannot contain a double hyphen: type - - without the space.
   On every node: systemctl disable - -now nfs-server
-  Where the volume is mounted: mkdir /srv/data/export
-  drbd.conf needs in resource r0:
+  On the node that has the volume mounted: mkdir /srv/data/export
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

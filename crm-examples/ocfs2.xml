@@ -1,6 +1,6 @@
 <!--
-  OCFS2 on two Primaries.
-  For files that programs on both nodes write at the same time.
+  OCFS2 in dual-Primary mode.
+  For applications that write to the same file system on both nodes at once.
 -->
 <configuration>
   <crm_config>
@@ -73,15 +73,15 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
+  XML comments cannot contain a double hyphen: type - - without the space.
   On one Primary: mkfs.ocfs2 - -cluster-stack=pcmk - -cluster-name=CLUSTER -N 2 /dev/drbd0
-  CLUSTER is cluster_name of corosync.conf.
-  drbd.conf needs in resource r0:
+  CLUSTER is the cluster_name from corosync.conf.
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { protocol C; }
       net { allow-two-primaries yes; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
   PostgreSQL with its data on the replicated volume.
-  For a database that one node serves at a time, without replication by PostgreSQL itself.
+  For an active/passive database that does not use PostgreSQL's own replication.
 -->
 <configuration>
   <resources>
@@ -73,15 +73,15 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
+  XML comments cannot contain a double hyphen: type - - without the space.
   On every node: systemctl disable - -now postgresql
-  Where the volume is mounted, as root: install -d -o postgres -g postgres -m 700 /srv/data/postgresql
-  Where the volume is mounted, as postgres: /usr/lib/postgresql/15/bin/initdb /srv/data/postgresql
-  pgctl must exist on every node. For a resource of this host, palisade example finds it.
-  drbd.conf needs in resource r0:
+  On the node that has the volume mounted, as root: install -d -o postgres -g postgres -m 700 /srv/data/postgresql
+  On the node that has the volume mounted, as postgres: /usr/lib/postgresql/15/bin/initdb /srv/data/postgresql
+  pgctl must exist on every node. With - -resource, palisade example detects its path on this host.
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
-  A lost peer is kept from being promoted with old data, by a constraint in the cluster.
-  For every pair of nodes without quorum. Use it together with stonith.
+  A location constraint prevents a disconnected peer from being promoted with stale data.
+  For any two-node cluster without quorum. Use it together with stonith.
 -->
 <configuration>
   <resources>
@@ -60,11 +60,11 @@
   </constraints>
 </configuration>
 <!--
-  Try it: palisade fence test r0
-  drbd.conf needs in resource r0:
+  To test it: palisade fence test r0
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
-  A third copy at another site, by a resource on top of the cluster's own.
-  For an off-site copy where DRBD 8.4 allows one peer only. DRBD 9 needs no stack for a third node.
+  A third copy at another site, using a stacked resource.
+  For an off-site copy with DRBD 8.4, which allows only one peer. DRBD 9 supports a third node without stacking.
 -->
 <configuration>
   <resources>
@@ -99,9 +99,9 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
-  On the node at the other site: systemctl enable - -now palisade
-  drbd.conf needs in resource r0-far:
+  XML comments cannot contain a double hyphen: type - - without the space.
+  On the node at the remote site: systemctl enable - -now palisade
+  Required drbd.conf settings for resource r0-far:
       options { auto-promote no; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
-  A fencing device for each node, here by IPMI.
-  Every cluster needs one: a node that does not answer must be off before another takes over.
+  A fencing device for each node, using IPMI.
+  Every cluster needs one: an unresponsive node must be powered off before another takes over.
 -->
 <configuration>
   <crm_config>
@@ -41,6 +41,6 @@
   </constraints>
 </configuration>
 <!--
-  Put in the address, name and password of each node's own device.
-  Load it: cibadmin -M -c -o configuration -x FILE
+  Fill in the address, user name and password of each node's IPMI device.
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
-  Two nodes with disks, and a third one that votes and is never promoted.
-  For two servers and a small machine. The side with the majority goes on.
+  Two nodes with disks, and a diskless tiebreaker that is never promoted.
+  For two servers and a small machine. The partition with quorum keeps running.
 -->
 <configuration>
   <resources>
@@ -64,10 +64,10 @@
   </constraints>
 </configuration>
 <!--
-  drbd.conf needs in resource r0:
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       options { quorum majority; }
       options { on-no-quorum io-error; }
       on NAME { disk none; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

@@ -1,6 +1,6 @@
 <!--
-  nginx with its pages on the replicated volume.
-  For a web server whose content changes. For pages that never change two servers are simpler.
+  nginx with its document root on the replicated volume.
+  For a web server whose content changes. For static content, two independent servers are simpler.
 -->
 <configuration>
   <resources>
@@ -70,13 +70,13 @@
   </constraints>
 </configuration>
 <!--
-  Two dashes cannot stand in a comment of XML: write - - without the blank.
+  XML comments cannot contain a double hyphen: type - - without the space.
   On every node: systemctl disable - -now nginx
-  In the configuration of nginx: root "/srv/data/www";
-  drbd.conf needs in resource r0:
+  In the nginx configuration: root "/srv/data/www";
+  Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
       handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
-  Load it: cibadmin -M -c -o configuration -x FILE
+  To load it: cibadmin -M -c -o configuration -x FILE
 -->

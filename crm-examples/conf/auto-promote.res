@@ -1,4 +1,4 @@
-# Whoever mounts the volume is Primary. The third node only votes.
+# The node that mounts the volume becomes Primary. The third node is a diskless tiebreaker.
 resource r0 {
     options { quorum majority; on-no-quorum io-error; auto-promote yes; auto-promote-timeout 125; }
     device /dev/drbd0 minor 0;

@@ -1,4 +1,4 @@
-# Two clusters, each with a disk that all its nodes reach. The addresses move inside of their cluster.
+# Two clusters, each with a disk shared by all its nodes. Each address floats within its cluster.
 resource r0 {
     options { auto-promote no; }
     net { protocol A; }

@@ -1,4 +1,4 @@
-# r0 is replicated inside the cluster of alice and bob. r0-far lies on top of it, and charlie is at another site.
+# r0 is replicated inside the cluster of alice and bob. r0-far is stacked on top of it, and charlie is at a remote site.
 resource r0 {
     options { auto-promote no; }
     net { protocol C; fencing resource-and-stonith; }

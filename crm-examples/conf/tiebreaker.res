@@ -1,4 +1,4 @@
-# Two nodes with disks, and a third one that only votes.
+# Two nodes with disks, and a diskless tiebreaker.
 resource r0 {
     options { quorum majority; on-no-quorum io-error; auto-promote no; }
     device /dev/drbd0 minor 0;

@@ -20,15 +20,15 @@ use base qw(PVE::Storage::Plugin);
 use constant API_VERSION_MAX => 15;
 
 # Reading commands take a hundredth of a second. An engine that hangs has 10 s to answer.
-use constant READ_SECONDS_MAX => 30;
+use constant READ_TIMEOUT => 30;
 
 # At boot, a guest may be started before its volumes.
-use constant UP_SECONDS_MAX => 20;
+use constant UP_TIMEOUT => 20;
 
 # A node stays Primary for about a second after the last program has closed the volume.
-use constant CLOSE_SECONDS_MAX => 10;
+use constant DEMOTE_TIMEOUT => 10;
 
-use constant LOOK_SECONDS => 0.5;
+use constant POLL_SECONDS => 0.5;
 
 # Each node of the storage has the same volumes.
 push @PVE::Storage::Plugin::SHARED_STORAGE, type();
@@ -54,12 +54,12 @@ sub plugindata {
 sub properties {
     return {
         'palisade-replicas' => {
-            description => 'The nodes that keep the data of new disks.',
+            description => 'Nodes that store the replicas of new disks.',
             type        => 'string',
             format      => 'pve-node-list',
         },
         'palisade-tiebreaker' => {
-            description => 'A node that keeps no data, and decides who goes on when the others lose each other.',
+            description => 'Diskless node that decides which side keeps quorum in a network partition.',
             type        => 'string',
             format      => 'dns-name',
         },
@@ -89,7 +89,7 @@ sub _palisade {
     my @words = map { m/\A(.*)\z/s } @$words;
 
     my ($printed, @reasons) = ('');
-    my $has_ended = eval {
+    my $succeeded = eval {
         PVE::Tools::run_command(
             ['palisade', 'volume', $command, @words],
             outfunc => sub { $printed .= "$_[0]\n" },
@@ -102,16 +102,16 @@ sub _palisade {
         );
         1;
     };
-    return $printed if $has_ended;
+    return $printed if $succeeded;
     die @reasons ? "palisade volume $command: @reasons\n" : $@;
 }
 
 # The rows of `list` and `pools`.
 sub _rows {
     my ($command) = @_;
-    my $text = _palisade($command, ['--json'], timeout => READ_SECONDS_MAX) =~ s/\s+\z//r;
+    my $text = _palisade($command, ['--json'], timeout => READ_TIMEOUT) =~ s/\s+\z//r;
     my $rows = eval { JSON::PP::decode_json($text) };
-    die "palisade volume $command: its answer is no list: $text\n" if ref $rows ne 'ARRAY';
+    die "palisade volume $command: expected a JSON array, got: $text\n" if ref $rows ne 'ARRAY';
     return $rows;
 }
 
@@ -122,7 +122,7 @@ sub _volume {
     while (1) {
         my ($row) = grep { $_->{name} eq $name } @{ _rows('list') };
         return $row if !$row || $is_wanted->($row) || Time::HiRes::time() >= $end;
-        Time::HiRes::sleep(LOOK_SECONDS);
+        Time::HiRes::sleep(POLL_SECONDS);
     }
 }
 
@@ -132,8 +132,8 @@ sub _is_up { return $_[0]->{state} ne 'Down' }
 sub _usable {
     my ($name, $seconds_max) = @_;
     my $row = _volume($name, $seconds_max, \&_is_up);
-    die "this node has no volume '$name' ('palisade volume list' shows all)\n" if !$row;
-    die "the volume '$name' is down on this node: 'drbdadm up $name' starts it\n" if !_is_up($row);
+    die "volume '$name' not found on this node; see 'palisade volume list'\n" if !$row;
+    die "volume '$name' is down on this node; start it with 'drbdadm up $name'\n" if !_is_up($row);
     return $row;
 }
 
@@ -151,7 +151,7 @@ sub parse_volname {
     if ($volname =~ m/\A(vm-([0-9]+)-[A-Za-z0-9_.+-]+)\z/) {
         return ('images', $1, $2, undef, undef, undef, 'raw');
     }
-    die "'$volname' is no name of a disk: they begin with 'vm-', the number of the guest and '-'\n";
+    die "invalid disk name '$volname': expected 'vm-<vmid>-<name>'\n";
 }
 
 sub path {
@@ -184,7 +184,7 @@ sub activate_storage {
     # A replica may have been moved to a node that gets no new ones.
     return 1 if _is_among(@nodes) || @{ $class->list_images($storeid, $scfg, undef, undef, $cache) };
     my $list = join ',', @nodes;
-    die "this node has nothing of storage '$storeid': restrict it, with 'pvesm set $storeid --nodes $list'\n";
+    die "storage '$storeid' is not available on this node; restrict it with 'pvesm set $storeid --nodes $list'\n";
 }
 
 sub deactivate_storage { return 1 }
@@ -199,7 +199,7 @@ sub status {
     my @pools  = defined $wanted ? grep { $_->{name} eq $wanted } @all : @all;
     if (@pools != 1) {
         my $found = join(', ', map { $_->{name} } @all) || 'none';
-        die "storage '$storeid' needs a pool of this node as 'pool'; 'palisade volume pools' shows: $found\n";
+        die "storage '$storeid' needs 'pool' set to a pool on this node; 'palisade volume pools' shows: $found\n";
     }
     my ($total, $free) = @{ $pools[0] }{qw(size free)};
     return ($total, $free, $total - $free, 1);
@@ -224,10 +224,10 @@ sub list_images {
 
 sub alloc_image {
     my ($class, $storeid, $scfg, $vmid, $fmt, $volname, $kibibytes) = @_;
-    die "disks on storage '$storeid' have the format 'raw', not '$fmt'\n" if $fmt ne 'raw';
+    die "storage '$storeid' supports only the format 'raw', not '$fmt'\n" if $fmt ne 'raw';
     $volname ||= $class->find_free_diskname($storeid, $scfg, $vmid, $fmt);
     my $owner = ($class->parse_volname($volname))[2];
-    die "'$volname' is no name for a disk of guest $vmid\n" if $owner != $vmid;
+    die "disk name '$volname' does not match guest $vmid\n" if $owner != $vmid;
 
     my @words = ($class->_name($storeid, $volname), '--size=' . $kibibytes / 1024 . 'M');
     push @words, '--on=' . join ',', _nodes($scfg, 'palisade-replicas');
@@ -244,7 +244,7 @@ sub alloc_image {
 sub free_image {
     my ($class, $storeid, $scfg, $volname, $is_base, $format) = @_;
     my $name = $class->_name($storeid, $volname);
-    _volume($name, CLOSE_SECONDS_MAX, sub { !defined $_[0]->{primary} });
+    _volume($name, DEMOTE_TIMEOUT, sub { !defined $_[0]->{primary} });
 
     # The nodes are for what an interrupted command has left, and this node does not know.
     my $nodes = join ',', _nodes($scfg, 'palisade-replicas', 'palisade-tiebreaker');
@@ -255,7 +255,7 @@ sub free_image {
 sub volume_size_info {
     my ($class, $scfg, $storeid, $volname, $timeout) = @_;
     my $size = _usable($class->_name($storeid, $volname), 0)->{size};
-    die "the size of '$volname' is not known before one of its replicas is connected\n" if !$size;
+    die "the size of '$volname' is unknown until one of its replicas is connected\n" if !$size;
     return wantarray ? ($size, 'raw', $size, undef) : $size;
 }
 
@@ -271,7 +271,7 @@ sub activate_volume {
     _no_snapshots() if defined $snapname;
 
     # Who opens the device to write makes the node Primary.
-    _usable($class->_name($storeid, $volname), UP_SECONDS_MAX);
+    _usable($class->_name($storeid, $volname), UP_TIMEOUT);
     return 1;
 }
 
@@ -285,7 +285,7 @@ sub volume_has_feature {
 }
 
 sub _no_snapshots {
-    die "Palisade has no snapshots to which a guest could go back: make a backup instead\n";
+    die "guest snapshots are not supported; create a backup instead\n";
 }
 
 sub volume_snapshot             { return _no_snapshots() }
@@ -296,15 +296,15 @@ sub rename_snapshot             { return _no_snapshots() }
 sub volume_snapshot_info        { return {} }
 
 sub create_base {
-    die "Palisade has no templates: keep them on another storage, and make full clones of them here\n";
+    die "templates are not supported; keep them on another storage and create full clones on this one\n";
 }
 
 sub clone_image {
-    die "Palisade has no linked clones: make a full clone\n";
+    die "linked clones are not supported; create a full clone instead\n";
 }
 
 sub rename_volume {
-    die "a volume keeps its name, and with it its guest: make a full clone\n";
+    die "renaming or reassigning a disk is not supported; create a full clone instead\n";
 }
 
 1;

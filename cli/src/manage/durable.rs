@@ -11,7 +11,7 @@ pub const PRIVATE: u32 = 0o600;
 pub const PUBLIC: u32 = 0o644;
 
 /// Prefixes an error with its path.
-pub fn about(path: &Path) -> impl Fn(io::Error) -> String {
+pub fn with_path(path: &Path) -> impl Fn(io::Error) -> String {
     move |e| format!("{}: {e}", path.display())
 }
 
@@ -38,14 +38,14 @@ pub fn create_dirs(directory: &Path) -> io::Result<()> {
 
 /// Creates or replaces a file atomically.
 pub fn write(path: &Path, text: &str, mode: u32) -> Result<(), String> {
-    replace(path, text, mode, None).map_err(about(path))
+    replace(path, text, mode, None).map_err(with_path(path))
 }
 
 /// Changes the text of an administrator's file atomically. Its mode, its owner and a symlink to it stay.
 pub fn edit(path: &Path, text: &str) -> Result<(), String> {
-    let target = fs::canonicalize(path).map_err(about(path))?;
-    let old = fs::metadata(&target).map_err(about(path))?;
-    replace(&target, text, old.mode() & 0o7777, Some((old.uid(), old.gid()))).map_err(about(path))
+    let target = fs::canonicalize(path).map_err(with_path(path))?;
+    let old = fs::metadata(&target).map_err(with_path(path))?;
+    replace(&target, text, old.mode() & 0o7777, Some((old.uid(), old.gid()))).map_err(with_path(path))
 }
 
 fn replace(path: &Path, text: &str, mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {
@@ -68,7 +68,7 @@ fn replace(path: &Path, text: &str, mode: u32, owner: Option<(u32, u32)>) -> io:
 pub fn remove(path: &Path) -> Result<(), String> {
     match fs::remove_file(path) {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| sync_parent(path)).map_err(about(path)),
+        removed => removed.and_then(|()| sync_parent(path)).map_err(with_path(path)),
     }
 }
 

@@ -6,20 +6,20 @@ use std::process::Command;
 
 const EXIT_NOT_FOUND: i32 = 127;
 
-/// What the notifications of the handlers do: try every sink, show what was delivered
+/// Test the notification sinks and show delivery status
 #[derive(Debug, clap::Args)]
 #[command(disable_help_flag = true)]
 pub struct Notify {
-    /// test, status, metrics or deliver, with their options
+    /// Subcommand (test, status, metrics or deliver) and its options
     #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
     pub words: Vec<String>,
 }
 
-/// Snapshots made before resyncs: show, revert and remove them
+/// Show, revert or remove the snapshots taken before resyncs
 #[derive(Debug, clap::Args)]
 #[command(disable_help_flag = true)]
 pub struct Snapshot {
-    /// status, revert, clean or remove, with their options
+    /// Subcommand (status, revert, clean or remove) and its options
     #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
     pub words: Vec<String>,
 }
@@ -27,19 +27,19 @@ pub struct Snapshot {
 /// Becomes the program; comes back only if it cannot be started.
 pub fn become_program(name: &str, words: &[String]) -> i32 {
     let own = std::env::current_exe().unwrap_or_default();
-    let places = places(&own, name);
-    let Some(program) = places.iter().find(|place| place.is_file()) else {
-        let places = places.map(|place| place.display().to_string()).join(" and ");
-        eprintln!("palisade: {name} is not installed; looked for {places}.");
+    let paths = candidate_paths(&own, name);
+    let Some(program) = paths.iter().find(|path| path.is_file()) else {
+        let paths = paths.map(|path| path.display().to_string()).join(" and ");
+        eprintln!("palisade: {name} is not installed; tried {paths}.");
         return EXIT_NOT_FOUND;
     };
     let error = Command::new(program).args(words).exec();
-    eprintln!("palisade: {} cannot be started: {error}.", program.display());
+    eprintln!("palisade: cannot execute {}: {error}.", program.display());
     EXIT_NOT_FOUND
 }
 
-/// Where a program is installed beside `own`, and where it is built.
-fn places(own: &Path, name: &str) -> [PathBuf; 2] {
+/// The program's path in the installation of `own`, and in its build directory.
+fn candidate_paths(own: &Path, name: &str) -> [PathBuf; 2] {
     let directory = own.parent().unwrap_or(Path::new("/usr/sbin"));
     let prefix = directory.parent().unwrap_or(Path::new("/usr"));
     [prefix.join("lib/palisade").join(name), directory.join(name)]
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn a_program_is_looked_for_in_the_same_installation() {
-        let [installed, built] = places(Path::new("/opt/p/sbin/palisade"), "palisade-notify");
+        let [installed, built] = candidate_paths(Path::new("/opt/p/sbin/palisade"), "palisade-notify");
         assert_eq!(installed, Path::new("/opt/p/lib/palisade/palisade-notify"));
         assert_eq!(built, Path::new("/opt/p/sbin/palisade-notify"));
     }

@@ -10,8 +10,8 @@ pub mod tls;
 pub mod upgrade_engine;
 pub mod volume;
 
-/// Says why a command has failed; gives its exit status.
-fn ended(command: &str, result: volume::Outcome) -> i32 {
+/// Prints a command's errors, if any, and returns its exit status.
+fn exit_status(command: &str, result: volume::Outcome) -> i32 {
     match result {
         Ok(()) => 0,
         Err(reasons) => {

@@ -10,20 +10,20 @@ use crate::EXIT_USAGE;
 use crate::engines::{CHANGE_LIMIT, EXIT_COMMUNICATION, QUERY_LIMIT, connect, daemon_program};
 use crate::progress::{Progress, Work};
 
-/// For the new engine to be as far as the old one was.
-const RETURN_LIMIT: Duration = Duration::from_secs(30);
-const RETURN_POLL: Duration = Duration::from_millis(20);
+/// How long the new engine may take to reach the old one's role.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Lets the installed engine take the place of running ones; what uses their devices waits for a moment
+/// Upgrade running engines to the installed version, pausing I/O briefly
 ///
-/// Each engine is replaced when the one before is back. An engine that cannot be replaced, such as that of a device
-/// through FUSE and a loop device, is left as it is, and the reason is told.
+/// Engines are upgraded one at a time. An engine that cannot be upgraded live, such as one that exports its device
+/// through FUSE and a loop device, keeps running, and the reason is printed.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The resources; all that run without names
+    /// Resources to upgrade (default: all running resources)
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// The program to take instead of the installed one
+    /// Use this engine binary instead of the installed one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
     /// Print failures only
@@ -34,17 +34,17 @@ pub struct Args {
 /// Runs the command; gives the exit status.
 pub fn run(args: &Args) -> i32 {
     let Some(program) = args.program.clone().or_else(daemon_program) else {
-        eprintln!("palisade: there is no program 'palisaded'; install it, or name one with --program.");
+        eprintln!("palisade: cannot find 'palisaded'; install it, or specify its path with --program.");
         return EXIT_USAGE;
     };
     let Ok(program) = program.canonicalize() else {
-        eprintln!("palisade: {} is not there.", program.display());
+        eprintln!("palisade: cannot find {}.", program.display());
         return EXIT_USAGE;
     };
     let running = match running_resources() {
         Ok(running) => running,
         Err(e) => {
-            eprintln!("palisade: the running engines cannot be listed: {e}.");
+            eprintln!("palisade: cannot list the running engines: {e}.");
             return EXIT_COMMUNICATION;
         }
     };
@@ -52,22 +52,22 @@ pub fn run(args: &Args) -> i32 {
     if resources.is_empty() && !args.quiet {
         println!("No engine is running.");
     }
-    let turn = Turn::default();
-    let shown = if args.quiet { Progress::hidden() } else { turn.show() };
+    let current = CurrentUpgrade::default();
+    let shown = if args.quiet { Progress::hidden() } else { current.show() };
     let mut code = 0;
     for (nr, resource) in resources.iter().enumerate() {
-        turn.is_of(resource, resources.len() - nr - 1);
+        current.start(resource, resources.len() - nr - 1);
         let done = replace(resource, &program);
         let resource = plain(resource);
         match done {
             Ok(_) if args.quiet => {}
             Ok(done) => shown.beside(|| println!("{resource}: {done}")),
-            Err(Refused::Stays(why)) => {
-                shown.beside(|| eprintln!("{resource}: the engine stays as it is: {why}"));
+            Err(UpgradeError::Skipped(why)) => {
+                shown.beside(|| eprintln!("{resource}: engine not upgraded: {why}"));
                 code = EXIT_USAGE;
             }
             // The next one may have the same fate.
-            Err(Refused::Lost(why)) => {
+            Err(UpgradeError::Failed(why)) => {
                 shown.beside(|| eprintln!("{resource}: {why}"));
                 return EXIT_COMMUNICATION;
             }
@@ -76,35 +76,35 @@ pub fn run(args: &Args) -> i32 {
     code
 }
 
-/// Whose engine is being replaced, since when, and how many are left.
+/// The resource being upgraded, its start time, and the number of resources left.
 #[derive(Clone, Default)]
-struct Turn(Arc<Mutex<Option<(String, Instant, usize)>>>);
+struct CurrentUpgrade(Arc<Mutex<Option<(String, Instant, usize)>>>);
 
-impl Turn {
-    fn is_of(&self, resource: &str, left: usize) {
+impl CurrentUpgrade {
+    fn start(&self, resource: &str, left: usize) {
         let now = Some((resource.to_owned(), Instant::now(), left));
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = now;
     }
 
     fn show(&self) -> Progress {
-        let turn = self.clone();
+        let current = self.clone();
         Progress::on_terminal(move || {
-            let turn = turn.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let current = current.0.lock().unwrap_or_else(PoisonError::into_inner);
             let line = |(resource, began, left): &(String, Instant, usize)| {
-                let says = format!("being replaced, {} s, {left} left", began.elapsed().as_secs());
+                let says = format!("upgrading, {} s, {left} left", began.elapsed().as_secs());
                 Work::says(format!("{resource}:"), says)
             };
-            turn.iter().map(line).collect()
+            current.iter().map(line).collect()
         })
     }
 }
 
 /// Why an engine was not replaced.
-enum Refused {
-    /// It runs on.
-    Stays(String),
-    /// It is gone, and no other one is as far as it was.
-    Lost(String),
+enum UpgradeError {
+    /// The old engine keeps running.
+    Skipped(String),
+    /// The old engine has exited, and the new one has not reached its role.
+    Failed(String),
 }
 
 /// What of an engine has to be back.
@@ -114,25 +114,25 @@ fn role(resource: &str) -> Result<(Option<Role>, String), ClientError> {
     Ok((role, client.engine_version().to_owned()))
 }
 
-fn replace(resource: &str, program: &Path) -> Result<String, Refused> {
-    let stays = |e: ClientError| Refused::Stays(format!("{e}."));
-    let (before, old) = role(resource).map_err(stays)?;
+fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
+    let skipped = |e: ClientError| UpgradeError::Skipped(format!("{e}."));
+    let (before, old) = role(resource).map_err(skipped)?;
     if before.is_none() {
-        return Err(Refused::Stays("it has no resource yet.".into()));
+        return Err(UpgradeError::Skipped("it has no resource configured yet.".into()));
     }
-    let mut client = connect(resource).map_err(stays)?;
+    let mut client = connect(resource).map_err(skipped)?;
     let program = program.to_string_lossy().into_owned();
     let began = Instant::now();
     match client.call(Command::ReplaceEngine { program }, CHANGE_LIMIT) {
         Ok(Reply::Ok { .. }) => {}
-        Ok(Reply::Refused(refused)) => return Err(Refused::Stays(refused.info.join(" "))),
+        Ok(Reply::Refused(refused)) => return Err(UpgradeError::Skipped(refused.info.join(" "))),
         // An engine that does not know the command closes the connection.
         Ok(Reply::Unsupported { .. }) | Err(ClientError::Closed { .. }) => {
             let why =
-                format!("version {old} cannot be replaced while it runs; restart it with the resource.");
-            return Err(Refused::Stays(why));
+                format!("version {old} does not support live upgrades; restart the resource instead.");
+            return Err(UpgradeError::Skipped(why));
         }
-        Err(e) => return Err(stays(e)),
+        Err(e) => return Err(skipped(e)),
     }
     // The old engine answers when the new one is ready, and stops then.
     let stopped = Instant::now();
@@ -140,22 +140,23 @@ fn replace(resource: &str, program: &Path) -> Result<String, Refused> {
         match role(resource) {
             Ok((now, new)) if now == before => {
                 let took = began.elapsed().as_secs_f32();
-                let stood = match before {
+                let paused = match before {
                     Some(Role::Primary) => {
-                        format!(" What uses it waited for {:.1} s.", stopped.elapsed().as_secs_f32())
+                        format!(" I/O was paused for {:.1} s.", stopped.elapsed().as_secs_f32())
                     }
                     _ => String::new(),
                 };
-                return Ok(format!("version {old} was replaced by {new} in {took:.1} s.{stood}"));
+                return Ok(format!("upgraded from version {old} to {new} in {took:.1} s.{paused}"));
             }
-            _ if began.elapsed() > RETURN_LIMIT => {
+            _ if began.elapsed() > TAKEOVER_TIMEOUT => {
                 let role = before.map_or_else(String::new, |role| role.to_string());
-                return Err(Refused::Lost(format!(
-                    "the new engine is not {role} after {} s; see 'drbdadm status {resource}' and the system log.",
-                    RETURN_LIMIT.as_secs()
+                return Err(UpgradeError::Failed(format!(
+                    "timed out after {} s waiting for the new engine to become {role}; see \
+                     'drbdadm status {resource}' and the system log.",
+                    TAKEOVER_TIMEOUT.as_secs()
                 )));
             }
-            _ => std::thread::sleep(RETURN_POLL),
+            _ => std::thread::sleep(POLL_INTERVAL),
         }
     }
 }

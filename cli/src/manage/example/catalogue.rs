@@ -4,7 +4,7 @@ use super::cluster::{Action, Cluster, Constraint, Primitive, Resource, Role, Set
 use super::guest;
 use super::needs::Need;
 use super::shell_word;
-use super::site::{Address, Site};
+use super::params::{Address, Params};
 use super::volume::{Shape, Volume};
 use crate::engines::systemd_escape;
 
@@ -18,9 +18,9 @@ pub struct Example {
     /// The `drbd.conf` whose names it has as long as there is no other.
     pub sample: &'static Sample,
     pub needs: &'static [Need],
-    pub build: fn(&Site) -> Result<Filled, String>,
+    pub build: fn(&Params) -> Result<Filled, String>,
     /// The virtual machine of libvirt that belongs to it.
-    pub guest: Option<fn(&Site) -> String>,
+    pub guest: Option<fn(&Params) -> String>,
 }
 
 /// A file of `crm-examples/conf`.
@@ -69,7 +69,7 @@ const fn service(
     name: &'static str,
     about: &'static str,
     when: &'static str,
-    build: fn(&Site) -> Result<Filled, String>,
+    build: fn(&Params) -> Result<Filled, String>,
 ) -> Example {
     Example { name, about, when, sample: &TWO_NODES, needs: ONE_PRIMARY, build, guest: None }
 }
@@ -78,76 +78,77 @@ const fn service(
 pub static EXAMPLES: &[Example] = &[
     service(
         "filesystem",
-        "A file system on the replicated volume, and an address that moves with it.",
-        "Begin with it, and put your own service into the group.",
+        "A file system on the replicated volume, with a virtual IP address.",
+        "Start here, and add your own service to the group.",
         filesystem,
     ),
     service(
         "mariadb",
         "MariaDB or MySQL with its data on the replicated volume.",
-        "For a database that one node serves at a time. Clients use the address, wherever it is.",
+        "For an active/passive database. Clients connect to the virtual IP address.",
         mariadb,
     ),
     service(
         "postgresql",
         "PostgreSQL with its data on the replicated volume.",
-        "For a database that one node serves at a time, without replication by PostgreSQL itself.",
+        "For an active/passive database that does not use PostgreSQL's own replication.",
         postgresql,
     ),
     service(
         "nfs",
-        "An NFS server that exports a directory of the replicated volume.",
-        "For files that many hosts share. Clients go on after a fail-over without mounting anew.",
+        "An NFS server that exports a directory on the replicated volume.",
+        "For files shared by many hosts. Clients continue after a failover without remounting.",
         nfs,
     ),
     service(
         "iscsi-lio",
-        "The volume as an iSCSI target, by LIO in the kernel.",
-        "For hosts that need a disk. LIO is the faster target, and needs targetcli.",
-        |site| iscsi(site, "lio-t"),
+        "The volume as an iSCSI target, using the kernel's LIO.",
+        "For hosts that need block storage. LIO is faster than tgt and requires targetcli.",
+        |params| iscsi(params, "lio-t"),
     ),
     service(
         "iscsi-tgt",
-        "The volume as an iSCSI target, by tgt.",
-        "For hosts that need a disk, where the kernel has no LIO. tgt runs as an ordinary program.",
-        |site| iscsi(site, "tgt"),
+        "The volume as an iSCSI target, using tgt.",
+        "For hosts that need block storage when the kernel has no LIO. tgt runs in user space.",
+        |params| iscsi(params, "tgt"),
     ),
     service(
         "nbd",
-        "The volume as an NBD export, by qemu-nbd.",
-        "For virtual machines and hosts that need a disk. NBD has no login: use a network of its own.",
+        "The volume as an NBD export, using qemu-nbd.",
+        "Block storage for virtual machines and hosts. The export is unauthenticated: use a dedicated \
+         network.",
         nbd,
     ),
     service(
         "web",
-        "nginx with its pages on the replicated volume.",
-        "For a web server whose content changes. For pages that never change two servers are simpler.",
+        "nginx with its document root on the replicated volume.",
+        "For a web server whose content changes. For static content, two independent servers are simpler.",
         web,
     ),
     Example {
-        guest: Some(|site| guest::text(site, &guest::nbd(site))),
+        guest: Some(|params| guest::text(params, &guest::nbd(params))),
         ..service(
             "kvm-nbd",
-            "A virtual machine whose disk follows the Primary, by NBD.",
-            "The machine may run on another node than the Primary, and runs on during a fail-over.",
-            |site| virtual_machine(site, nbd(site)?),
+            "A virtual machine whose disk follows the Primary, over NBD.",
+            "The guest can run on a node other than the Primary, and keeps running during a failover.",
+            |params| virtual_machine(params, nbd(params)?),
         )
     },
     Example {
-        guest: Some(|site| guest::text(site, &guest::iscsi(site))),
+        guest: Some(|params| guest::text(params, &guest::iscsi(params))),
         ..service(
             "kvm-iscsi",
-            "A virtual machine whose disk follows the Primary, by iSCSI.",
-            "As kvm-nbd, for hosts that have iSCSI already.",
-            |site| virtual_machine(site, iscsi(site, "tgt")?),
+            "A virtual machine whose disk follows the Primary, over iSCSI.",
+            "Like kvm-nbd, for hosts that already use iSCSI.",
+            |params| virtual_machine(params, iscsi(params, "tgt")?),
         )
     },
     Example {
         needs: &[ONLY_PACEMAKER, Need::Fencing],
         ..service(
             "resource-fencing",
-            "A lost peer is kept from being promoted with old data, by a constraint in the cluster.",
-            "For every pair of nodes without quorum. Use it together with stonith.",
+            "A location constraint prevents a disconnected peer from being promoted with stale data.",
+            "For any two-node cluster without quorum. Use it together with stonith.",
             resource_fencing,
         )
     },
@@ -155,8 +156,8 @@ pub static EXAMPLES: &[Example] = &[
         needs: &[],
         ..service(
             "stonith",
-            "A fencing device for each node, here by IPMI.",
-            "Every cluster needs one: a node that does not answer must be off before another takes over.",
+            "A fencing device for each node, using IPMI.",
+            "Every cluster needs one: an unresponsive node must be powered off before another takes over.",
             stonith,
         )
     },
@@ -170,41 +171,41 @@ pub static EXAMPLES: &[Example] = &[
         ],
         ..service(
             "tiebreaker",
-            "Two nodes with disks, and a third one that votes and is never promoted.",
-            "For two servers and a small machine. The side with the majority goes on.",
+            "Two nodes with disks, and a diskless tiebreaker that is never promoted.",
+            "For two servers and a small machine. The partition with quorum keeps running.",
             filesystem,
         )
     },
     Example {
         sample: &AUTO_PROMOTE,
-        needs: &[Need::Option("options", "auto-promote", "yes"), Need::Patience, Need::Protection],
+        needs: &[Need::Option("options", "auto-promote", "yes"), Need::PromoteTimeout, Need::Protection],
         ..service(
             "auto-promote",
-            "A file system without a promotable clone: mounting it makes the node Primary.",
-            "The smallest configuration. Pacemaker does not know which node has the better data.",
+            "A file system without a promotable clone: mounting it promotes the node.",
+            "The smallest configuration. Pacemaker does not know which node has the most recent data.",
             auto_promote,
         )
     },
     service(
         "lvm",
-        "LVM on the replicated volume: its logical volumes move together.",
-        "For several file systems that share the space. The system ID of LVM keeps them to one node.",
-        |site| lvm(site, "system_id"),
+        "LVM on the replicated volume: its logical volumes fail over together.",
+        "For several file systems that share the space. The LVM system ID restricts them to one node.",
+        |params| lvm(params, "system_id"),
     ),
     service(
         "ha-lvm",
-        "HA-LVM by tags on the replicated volume.",
-        "As lvm, for nodes whose lvm.conf limits activation by volume_list.",
-        |site| lvm(site, "tagging"),
+        "HA-LVM with tagging on the replicated volume.",
+        "Like lvm, for nodes whose lvm.conf restricts activation with volume_list.",
+        |params| lvm(params, "tagging"),
     ),
     Example {
         sample: &TWO_PRIMARIES,
         needs: BOTH_PRIMARY,
         ..service(
             "ocfs2",
-            "OCFS2 on two Primaries.",
-            "For files that programs on both nodes write at the same time.",
-            |site| shared_filesystem(site, "ocfs2"),
+            "OCFS2 in dual-Primary mode.",
+            "For applications that write to the same file system on both nodes at once.",
+            |params| shared_filesystem(params, "ocfs2"),
         )
     },
     Example {
@@ -212,9 +213,9 @@ pub static EXAMPLES: &[Example] = &[
         needs: BOTH_PRIMARY,
         ..service(
             "gfs2",
-            "GFS2 on two Primaries.",
-            "For files that programs on both nodes write at the same time.",
-            |site| shared_filesystem(site, "gfs2"),
+            "GFS2 in dual-Primary mode.",
+            "For applications that write to the same file system on both nodes at once.",
+            |params| shared_filesystem(params, "gfs2"),
         )
     },
     Example {
@@ -222,8 +223,9 @@ pub static EXAMPLES: &[Example] = &[
         needs: &[ONLY_PACEMAKER],
         ..service(
             "stacked",
-            "A third copy at another site, by a resource on top of the cluster's own.",
-            "For an off-site copy where DRBD 8.4 allows one peer only. DRBD 9 needs no stack for a third node.",
+            "A third copy at another site, using a stacked resource.",
+            "For an off-site copy with DRBD 8.4, which allows only one peer. DRBD 9 supports a third node \
+             without stacking.",
             stacked,
         )
     },
@@ -232,9 +234,9 @@ pub static EXAMPLES: &[Example] = &[
         needs: &[ONLY_PACEMAKER],
         ..service(
             "floating-peers",
-            "Two clusters replicate to each other, each with shared disks: the cluster that serves.",
-            "For two sites. Inside of a site Pacemaker moves the volume. Between sites you decide.",
-            |site| floating(site, true),
+            "Replication between two clusters, each with shared storage: the active cluster.",
+            "For two sites. Pacemaker handles failover within a site; failover between sites is manual.",
+            |params| floating(params, true),
         )
     },
     Example {
@@ -242,9 +244,9 @@ pub static EXAMPLES: &[Example] = &[
         needs: &[ONLY_PACEMAKER],
         ..service(
             "floating-peers-standby",
-            "The other of the two clusters: it receives the data and promotes nothing.",
-            "To move the service, load it where the service was, then floating-peers here.",
-            |site| floating(site, false),
+            "The standby cluster for floating-peers: it receives the data and is never promoted.",
+            "To switch sites, load this on the active cluster, then load floating-peers on the standby.",
+            |params| floating(params, false),
         )
     },
 ];
@@ -274,7 +276,7 @@ fn drbd(volume: &Volume) -> Primitive {
 fn never_promoted(volume: &Volume) -> impl Iterator<Item = Constraint> + '_ {
     volume.nodes.iter().filter(|node| node.is_diskless).map(|node| Constraint::NeverPromoted {
         id: format!("{}_never_on_{}", volume.id("ms"), plain(&node.name)),
-        who: volume.id("ms"),
+        rsc: volume.id("ms"),
         node: node.name.clone(),
     })
 }
@@ -285,31 +287,31 @@ fn plain(name: &str) -> String {
 }
 
 /// `who` runs where the volume is Primary, once it is.
-fn follow(volume: &Volume, who: &str) -> [Constraint; 2] {
-    let (who, with) = (who.to_owned(), volume.id("ms"));
+fn follow(volume: &Volume, rsc: &str) -> [Constraint; 2] {
+    let (rsc, with) = (rsc.to_owned(), volume.id("ms"));
     [
-        Constraint::Together {
-            id: format!("{who}_on_primary"),
-            who: who.clone(),
+        Constraint::Colocation {
+            id: format!("{rsc}_on_primary"),
+            rsc: rsc.clone(),
             with: with.clone(),
             promoted: true,
         },
         Constraint::Order {
-            id: format!("{who}_after_promote"),
+            id: format!("{rsc}_after_promote"),
             first: (Action::Promote, with),
-            then: who,
-            binding: true,
+            then: rsc,
+            mandatory: true,
         },
     ]
 }
 
 /// The volume, and a group that follows its Primary.
-fn served(site: &Site, members: Vec<Primitive>) -> Filled {
-    served_by(site, drbd(&site.volume), members)
+fn served(params: &Params, members: Vec<Primitive>) -> Filled {
+    served_by(params, drbd(&params.volume), members)
 }
 
-fn served_by(site: &Site, drbd: Primitive, members: Vec<Primitive>) -> Filled {
-    let volume = &site.volume;
+fn served_by(params: &Params, drbd: Primitive, members: Vec<Primitive>) -> Filled {
+    let volume = &params.volume;
     let group = volume.id("service");
     let mut constraints: Vec<Constraint> = follow(volume, &group).into();
     constraints.extend(never_promoted(volume));
@@ -317,20 +319,20 @@ fn served_by(site: &Site, drbd: Primitive, members: Vec<Primitive>) -> Filled {
     Filled { before: Vec::new(), cluster: Cluster { properties: Vec::new(), resources, constraints } }
 }
 
-fn mounted(site: &Site) -> Primitive {
-    mounted_from(site, &site.volume.device)
+fn mounted(params: &Params) -> Primitive {
+    mounted_from(params, &params.volume.device)
 }
 
-fn mounted_from(site: &Site, device: &str) -> Primitive {
-    Primitive::new(site.volume.id("fs"), "ocf:heartbeat:Filesystem")
+fn mounted_from(params: &Params, device: &str) -> Primitive {
+    Primitive::new(params.volume.id("fs"), "ocf:heartbeat:Filesystem")
         .with("device", device)
-        .with("directory", site.mount())
-        .with("fstype", site.fstype())
+        .with("directory", params.mount())
+        .with("fstype", params.fstype())
 }
 
 /// The address of the service. It stands last in its group: clients never reach a node that is not ready.
-fn address(site: &Site) -> Primitive {
-    address_of(site.volume.id("ip"), site.ip())
+fn address(params: &Params) -> Primitive {
+    address_of(params.volume.id("ip"), params.ip())
 }
 
 fn address_of(id: String, address: Address) -> Primitive {
@@ -347,57 +349,57 @@ fn not_at_boot(unit: &str) -> String {
 
 // One function for each example, or for some that differ in a word.
 
-fn filesystem(site: &Site) -> Result<Filled, String> {
-    Ok(served(site, vec![mounted(site), address(site)]))
+fn filesystem(params: &Params) -> Result<Filled, String> {
+    Ok(served(params, vec![mounted(params), address(params)]))
 }
 
-fn mariadb(site: &Site) -> Result<Filled, String> {
-    let data = site.below_mount("mysql");
-    let listen = site.ip().any();
-    let server = Primitive::new(site.volume.id("mariadb"), "ocf:heartbeat:mysql")
+fn mariadb(params: &Params) -> Result<Filled, String> {
+    let data = params.below_mount("mysql");
+    let listen = params.ip().any();
+    let server = Primitive::new(params.volume.id("mariadb"), "ocf:heartbeat:mysql")
         .with("datadir", &data)
         // The agent's own choice is a folder that Debian 12 does not have, and then the server does not start.
         .with("log", format!("{data}/error.log"))
         .with("additional_parameters", format!("--bind-address={listen}"));
-    let mut filled = served(site, vec![mounted(site), server, address(site)]);
+    let mut filled = served(params, vec![mounted(params), server, address(params)]);
     filled.before = vec![
         not_at_boot("mariadb"),
         format!(
-            "Where the volume is mounted: mariadb-install-db --user=mysql --datadir={}",
+            "On the node that has the volume mounted: mariadb-install-db --user=mysql --datadir={}",
             shell_word(&data)
         ),
     ];
     Ok(filled)
 }
 
-fn postgresql(site: &Site) -> Result<Filled, String> {
-    let data = site.below_mount("postgresql");
-    let programs = site.postgresql();
-    let server = Primitive::new(site.volume.id("postgresql"), "ocf:heartbeat:pgsql")
+fn postgresql(params: &Params) -> Result<Filled, String> {
+    let data = params.below_mount("postgresql");
+    let programs = params.postgresql();
+    let server = Primitive::new(params.volume.id("postgresql"), "ocf:heartbeat:pgsql")
         .with("pgctl", format!("{programs}/pg_ctl"))
         .with("pgdata", &data)
         .with("config", format!("{data}/postgresql.conf"))
         .with("socketdir", "/run/postgresql")
-        .with("start_opt", format!("-h {}", site.ip().any()));
-    let mut filled = served(site, vec![mounted(site), server, address(site)]);
+        .with("start_opt", format!("-h {}", params.ip().any()));
+    let mut filled = served(params, vec![mounted(params), server, address(params)]);
     filled.before = vec![
         not_at_boot("postgresql"),
         format!(
-            "Where the volume is mounted, as root: install -d -o postgres -g postgres -m 700 {}",
+            "On the node that has the volume mounted, as root: install -d -o postgres -g postgres -m 700 {}",
             shell_word(&data)
         ),
-        format!("Where the volume is mounted, as postgres: {programs}/initdb {}", shell_word(&data)),
-        "pgctl must exist on every node. For a resource of this host, palisade example finds it.".to_owned(),
+        format!("On the node that has the volume mounted, as postgres: {programs}/initdb {}", shell_word(&data)),
+        "pgctl must exist on every node. With --resource, palisade example detects its path on this host.".to_owned(),
     ];
     Ok(filled)
 }
 
-fn nfs(site: &Site) -> Result<Filled, String> {
-    let volume = &site.volume;
-    let (address, exported) = (site.ip(), site.below_mount("export"));
+fn nfs(params: &Params) -> Result<Filled, String> {
+    let volume = &params.volume;
+    let (address, exported) = (params.ip(), params.below_mount("export"));
     // Locks and leases move with the data.
     let server = Primitive::new(volume.id("nfs"), "ocf:heartbeat:nfsserver")
-        .with("nfs_shared_infodir", site.below_mount("nfs"))
+        .with("nfs_shared_infodir", params.below_mount("nfs"))
         .with("nfs_ip", address.ip.to_string());
     // Clients keep their file handles only if the export has the same number on every node.
     let export = Primitive::new(volume.id("export"), "ocf:heartbeat:exportfs")
@@ -405,10 +407,10 @@ fn nfs(site: &Site) -> Result<Filled, String> {
         .with("clientspec", address.network())
         .with("options", "rw")
         .with("fsid", "1");
-    let mut filled = served(site, vec![mounted(site), server, export, self::address(site)]);
+    let mut filled = served(params, vec![mounted(params), server, export, self::address(params)]);
     filled.before = vec![
         not_at_boot("nfs-server"),
-        format!("Where the volume is mounted: mkdir {}", shell_word(&exported)),
+        format!("On the node that has the volume mounted: mkdir {}", shell_word(&exported)),
     ];
     Ok(filled)
 }
@@ -419,51 +421,51 @@ pub fn iqn(volume: &Volume) -> String {
     format!("iqn.2001-04.com.example:{}", plain(&volume.resource).replace('_', "-").to_lowercase())
 }
 
-fn iscsi(site: &Site, implementation: &str) -> Result<Filled, String> {
-    let volume = &site.volume;
+fn iscsi(params: &Params, implementation: &str) -> Result<Filled, String> {
+    let volume = &params.volume;
     let mut target = Primitive::new(volume.id("target"), "ocf:heartbeat:iSCSITarget")
         .with("implementation", implementation)
         .with("iqn", iqn(volume));
     if implementation == "tgt" {
         // tgt knows its targets by number. Without one not even a stop succeeds, and the node is fenced. It also refuses
         // every initiator that is not named.
-        target = target.with("tid", "1").with("allowed_initiators", site.ip().network());
+        target = target.with("tid", "1").with("allowed_initiators", params.ip().network());
     }
     let unit = Primitive::new(volume.id("lun"), "ocf:heartbeat:iSCSILogicalUnit")
         .with("implementation", implementation)
         .with("target_iqn", iqn(volume))
         .with("lun", "1")
         .with("path", &volume.device);
-    let mut filled = served(site, vec![target, unit, address(site)]);
+    let mut filled = served(params, vec![target, unit, address(params)]);
     if implementation == "tgt" {
         filled.before.push("On every node: systemctl enable --now tgt".to_owned());
     }
     Ok(filled)
 }
 
-fn nbd(site: &Site) -> Result<Filled, String> {
-    let volume = &site.volume;
+fn nbd(params: &Params) -> Result<Filled, String> {
+    let volume = &params.volume;
     // The agent gives this line to a shell.
     let options = format!(
         "--persistent --shared=0 --format=raw --cache=none --bind={} --export-name={} {}",
-        site.ip().any(),
+        params.ip().any(),
         shell_word(&volume.resource),
         shell_word(&volume.device)
     );
     let server = Primitive::new(volume.id("nbd"), "ocf:heartbeat:anything")
         .with("binfile", "/usr/bin/qemu-nbd")
         .with("cmdline_options", options);
-    Ok(served(site, vec![server, address(site)]))
+    Ok(served(params, vec![server, address(params)]))
 }
 
-fn web(site: &Site) -> Result<Filled, String> {
-    let server = Primitive::new(site.volume.id("web"), "ocf:heartbeat:nginx")
+fn web(params: &Params) -> Result<Filled, String> {
+    let server = Primitive::new(params.volume.id("web"), "ocf:heartbeat:nginx")
         .with("httpd", "/usr/sbin/nginx")
         .with("configfile", "/etc/nginx/nginx.conf");
-    let mut filled = served(site, vec![mounted(site), server, address(site)]);
-    let pages = site.below_mount("www");
+    let mut filled = served(params, vec![mounted(params), server, address(params)]);
+    let pages = params.below_mount("www");
     filled.before =
-        vec![not_at_boot("nginx"), format!("In the configuration of nginx: root \"{}\";", in_quotes(&pages))];
+        vec![not_at_boot("nginx"), format!("In the nginx configuration: root \"{}\";", in_quotes(&pages))];
     Ok(filled)
 }
 
@@ -472,10 +474,10 @@ fn in_quotes(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"")
 }
 
-fn virtual_machine(site: &Site, mut filled: Filled) -> Result<Filled, String> {
-    let id = site.volume.id("guest");
+fn virtual_machine(params: &Params, mut filled: Filled) -> Result<Filled, String> {
+    let id = params.volume.id("guest");
     let file = format!("/etc/pacemaker/{id}.xml");
-    let export = site.volume.id("service");
+    let export = params.volume.id("service");
     let guest = Primitive::new(id.clone(), "ocf:heartbeat:VirtualDomain").with("config", &file);
     filled.cluster.resources.push(Resource::Primitive(guest));
     // Not binding: the machine waits for its disk during a fail-over and is not restarted.
@@ -483,24 +485,24 @@ fn virtual_machine(site: &Site, mut filled: Filled) -> Result<Filled, String> {
         id: format!("{id}_after_disk"),
         first: (Action::Start, export),
         then: id,
-        binding: false,
+        mandatory: false,
     });
-    filled.before.push(format!("On every node: {file}, which --format libvirt prints"));
+    filled.before.push(format!("On every node: {file}, as printed by --format libvirt"));
     Ok(filled)
 }
 
-fn resource_fencing(site: &Site) -> Result<Filled, String> {
+fn resource_fencing(params: &Params) -> Result<Filled, String> {
     // Removes a constraint that was left behind, by a handler that was killed for one.
-    let drbd = drbd(&site.volume).with("unfence_if_all_uptodate", "true");
-    let mut filled = served_by(site, drbd, vec![mounted(site), address(site)]);
-    filled.before.push(format!("Try it: palisade fence test {}", shell_word(&site.volume.resource)));
+    let drbd = drbd(&params.volume).with("unfence_if_all_uptodate", "true");
+    let mut filled = served_by(params, drbd, vec![mounted(params), address(params)]);
+    filled.before.push(format!("To test it: palisade fence test {}", shell_word(&params.volume.resource)));
     Ok(filled)
 }
 
-fn stonith(site: &Site) -> Result<Filled, String> {
+fn stonith(params: &Params) -> Result<Filled, String> {
     let mut cluster =
         Cluster { properties: vec![("stonith-enabled", "true".to_owned())], ..Cluster::default() };
-    for (index, node) in site.volume.nodes.iter().enumerate() {
+    for (index, node) in params.volume.nodes.iter().enumerate() {
         let id = format!("fence_{}", plain(&node.name));
         let mut device = Primitive::new(id.clone(), "stonith:fence_ipmilan")
             .with("pcmk_host_list", &node.name)
@@ -516,67 +518,67 @@ fn stonith(site: &Site) -> Result<Filled, String> {
         // A node cannot be trusted to shoot itself.
         cluster.constraints.push(Constraint::Never {
             id: format!("{id}_elsewhere"),
-            who: id,
+            rsc: id,
             node: node.name.clone(),
         });
     }
-    let before = vec!["Put in the address, name and password of each node's own device.".to_owned()];
+    let before = vec!["Fill in the address, user name and password of each node's IPMI device.".to_owned()];
     Ok(Filled { before, cluster })
 }
 
-fn auto_promote(site: &Site) -> Result<Filled, String> {
+fn auto_promote(params: &Params) -> Result<Filled, String> {
     let group =
-        Resource::Group { id: site.volume.id("service"), members: vec![mounted(site), address(site)] };
-    let diskless = site.volume.nodes.iter().filter(|node| node.is_diskless);
+        Resource::Group { id: params.volume.id("service"), members: vec![mounted(params), address(params)] };
+    let diskless = params.volume.nodes.iter().filter(|node| node.is_diskless);
     let constraints = diskless.map(|node| Constraint::Never {
-        id: format!("{}_never_on_{}", site.volume.id("service"), plain(&node.name)),
-        who: site.volume.id("service"),
+        id: format!("{}_never_on_{}", params.volume.id("service"), plain(&node.name)),
+        rsc: params.volume.id("service"),
         node: node.name.clone(),
     });
     let cluster =
         Cluster { properties: Vec::new(), resources: vec![group], constraints: constraints.collect() };
     // This unit is up before Pacemaker starts and does not wait for peers. A mount without the device would count as a
     // failure that only an administrator takes back.
-    let unit = format!("palisade@{}", systemd_escape(&site.volume.resource));
+    let unit = format!("palisade@{}", systemd_escape(&params.volume.resource));
     let before = vec![format!("On every node: systemctl enable --now {}", shell_word(&unit))];
     Ok(Filled { before, cluster })
 }
 
-fn lvm(site: &Site, mode: &str) -> Result<Filled, String> {
-    let group = site.volume.id("vg");
-    let activated = Primitive::new(site.volume.id("lvm"), "ocf:heartbeat:LVM-activate")
+fn lvm(params: &Params, mode: &str) -> Result<Filled, String> {
+    let group = params.volume.id("vg");
+    let activated = Primitive::new(params.volume.id("lvm"), "ocf:heartbeat:LVM-activate")
         .with("vgname", &group)
         .with("vg_access_mode", mode);
     let logical = format!("/dev/{group}/data");
-    let mut filled = served(site, vec![activated, mounted_from(site, &logical), address(site)]);
+    let mut filled = served(params, vec![activated, mounted_from(params, &logical), address(params)]);
     let setting = match mode {
         "system_id" => "system_id_source = \"uname\"",
-        _ => "volume_list with the volume groups of the node itself",
+        _ => "volume_list with the node's local volume groups",
     };
-    let device = shell_word(&site.volume.device);
+    let device = shell_word(&params.volume.device);
     filled.before = vec![
         format!(
-            "In lvm.conf of every node: {setting}, and a global_filter that hides the disk below the volume"
+            "In lvm.conf on every node: {setting}, and a global_filter that hides the backing disk"
         ),
         format!(
-            "Where the volume is Primary: vgcreate {group} {device}; lvcreate -n data -l 100%FREE {group}"
+            "On the Primary: vgcreate {group} {device}; lvcreate -n data -l 100%FREE {group}"
         ),
     ];
     Ok(filled)
 }
 
-fn shared_filesystem(site: &Site, kind: &str) -> Result<Filled, String> {
-    let volume = &site.volume;
+fn shared_filesystem(params: &Params, kind: &str) -> Result<Filled, String> {
+    let volume = &params.volume;
     if volume.nodes.len() != 2 {
         let (name, nodes) = (&volume.resource, volume.nodes.len());
-        return Err(format!("two Primaries are for resources of two nodes, and '{name}' has {nodes}"));
+        return Err(format!("dual-Primary mode requires exactly two nodes, but '{name}' has {nodes}"));
     }
     let everywhere: Vec<Setting> = vec![("interleave", "true".to_owned())];
     let (dlm, files) = ("dlm-clone".to_owned(), format!("{}-clone", volume.id("fs")));
     let lock_manager = Primitive::new("dlm".to_owned(), "ocf:pacemaker:controld");
     let filesystem = Primitive::new(volume.id("fs"), "ocf:heartbeat:Filesystem")
         .with("device", &volume.device)
-        .with("directory", site.mount())
+        .with("directory", params.mount())
         .with("fstype", kind)
         .with("options", "noatime");
     let mut replicated = replicated(volume, 2, drbd(volume));
@@ -584,9 +586,9 @@ fn shared_filesystem(site: &Site, kind: &str) -> Result<Filled, String> {
         meta.extend(everywhere.clone());
     }
     let mut constraints: Vec<Constraint> = follow(volume, &files).into();
-    constraints.push(Constraint::Together {
+    constraints.push(Constraint::Colocation {
         id: format!("{files}_with_dlm"),
-        who: files.clone(),
+        rsc: files.clone(),
         with: dlm.clone(),
         promoted: false,
     });
@@ -594,7 +596,7 @@ fn shared_filesystem(site: &Site, kind: &str) -> Result<Filled, String> {
         id: format!("{files}_after_dlm"),
         first: (Action::Start, dlm.clone()),
         then: files.clone(),
-        binding: true,
+        mandatory: true,
     });
     let resources = vec![
         replicated,
@@ -609,20 +611,20 @@ fn shared_filesystem(site: &Site, kind: &str) -> Result<Filled, String> {
         _ => format!("mkfs.gfs2 -p lock_dlm -t CLUSTER:{} -j 2 {device}", plain(&volume.resource)),
     };
     let before =
-        vec![format!("On one Primary: {make}"), "CLUSTER is cluster_name of corosync.conf.".to_owned()];
+        vec![format!("On one Primary: {make}"), "CLUSTER is the cluster_name from corosync.conf.".to_owned()];
     Ok(Filled { before, cluster: Cluster { properties, resources, constraints } })
 }
 
-fn stacked(site: &Site) -> Result<Filled, String> {
-    let upper = &site.volume;
+fn stacked(params: &Params) -> Result<Filled, String> {
+    let upper = &params.volume;
     let Shape::Stacked { lower, address } = &upper.shape else {
         return Err(format!(
-            "'{}' does not lie on another resource: name one with 'stacked-on-top-of'",
+            "'{}' is not a stacked resource; specify one that uses 'stacked-on-top-of'",
             upper.resource
         ));
     };
     let link = upper.id("link");
-    let mut filled = served(site, vec![mounted(site), self::address(site)]);
+    let mut filled = served(params, vec![mounted(params), self::address(params)]);
     let own = address_of(link.clone(), Address::parse(address)?);
     let below = replicated(lower, 1, drbd(lower));
     filled.cluster.resources.splice(0..0, [below, Resource::Primitive(own)]);
@@ -632,16 +634,16 @@ fn stacked(site: &Site) -> Result<Filled, String> {
     constraints.extend(after_address(&link, &upper.id("ms")));
     constraints.append(&mut filled.cluster.constraints);
     filled.cluster.constraints = constraints;
-    filled.before = vec!["On the node at the other site: systemctl enable --now palisade".to_owned()];
+    filled.before = vec!["On the node at the remote site: systemctl enable --now palisade".to_owned()];
     Ok(filled)
 }
 
 /// A volume that replicates over an address of the cluster needs it from the start.
 fn after_address(link: &str, clone: &str) -> [Constraint; 2] {
     [
-        Constraint::Together {
+        Constraint::Colocation {
             id: format!("{clone}_with_link"),
-            who: clone.to_owned(),
+            rsc: clone.to_owned(),
             with: link.to_owned(),
             promoted: false,
         },
@@ -649,23 +651,23 @@ fn after_address(link: &str, clone: &str) -> [Constraint; 2] {
             id: format!("{clone}_after_link"),
             first: (Action::Start, link.to_owned()),
             then: clone.to_owned(),
-            binding: true,
+            mandatory: true,
         },
     ]
 }
 
-fn floating(site: &Site, serves: bool) -> Result<Filled, String> {
-    let volume = &site.volume;
+fn floating(params: &Params, serves: bool) -> Result<Filled, String> {
+    let volume = &params.volume;
     let Shape::Floating = volume.shape else {
         return Err(format!("'{}' has no 'floating' addresses", volume.resource));
     };
     // Each cluster has one of the addresses; the serving one of the sample has the first.
-    let own = match site.given_ip() {
+    let own = match params.given_ip() {
         Some(address) if volume.owner_of(address.ip).is_some() => address,
         Some(address) => {
             let known: Vec<&str> = volume.nodes.iter().map(|node| node.address.as_str()).collect();
             let (ip, name, known) = (address.ip, &volume.resource, known.join(" or "));
-            return Err(format!("{ip} is no address of '{name}': --ip takes {known}"));
+            return Err(format!("{ip} is not a floating address of '{name}'; --ip must be {known}"));
         }
         None => {
             let node = volume.nodes.get(usize::from(!serves));
@@ -679,14 +681,14 @@ fn floating(site: &Site, serves: bool) -> Result<Filled, String> {
     let mut replicated = replicated(volume, 1, drbd(volume));
     if let Resource::Clone { meta, .. } = &mut replicated {
         let role = if serves { Role::Promoted } else { Role::Unpromoted };
-        meta.push(("target-role", site.roles.name(role).to_owned()));
+        meta.push(("target-role", params.roles.name(role).to_owned()));
     }
     resources.push(replicated);
     if serves {
-        let files = mounted(site);
+        let files = mounted(params);
         constraints.extend(follow(volume, &files.id));
         resources.push(Resource::Primitive(files));
     }
-    let before = vec!["--ip says which of the two floating addresses this cluster has.".to_owned()];
+    let before = vec!["--ip selects which of the two floating addresses belongs to this cluster.".to_owned()];
     Ok(Filled { before, cluster: Cluster { properties: Vec::new(), resources, constraints } })
 }

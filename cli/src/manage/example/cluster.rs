@@ -54,13 +54,13 @@ impl Action {
 #[derive(Debug)]
 pub enum Constraint {
     /// `who` runs only where `with` runs, or is promoted.
-    Together { id: String, who: String, with: String, promoted: bool },
+    Colocation { id: String, rsc: String, with: String, promoted: bool },
     /// `then` starts only after `first`. If it is not binding, a `then` that runs already is left alone.
-    Order { id: String, first: (Action, String), then: String, binding: bool },
+    Order { id: String, first: (Action, String), then: String, mandatory: bool },
     /// `who` never runs on a node.
-    Never { id: String, who: String, node: String },
+    Never { id: String, rsc: String, node: String },
     /// A promotable clone is never promoted on a node.
-    NeverPromoted { id: String, who: String, node: String },
+    NeverPromoted { id: String, rsc: String, node: String },
 }
 
 /// An operation of an agent; times are in seconds.

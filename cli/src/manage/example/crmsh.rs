@@ -43,19 +43,19 @@ fn primitive(primitive: &Primitive, roles: RoleNames) -> String {
 fn constraint(constraint: &Constraint, roles: RoleNames) -> String {
     let promoted = roles.name(Role::Promoted);
     match constraint {
-        Constraint::Together { id, who, with, promoted: false } => {
-            format!("colocation {id} inf: {who} {with}\n")
+        Constraint::Colocation { id, rsc, with, promoted: false } => {
+            format!("colocation {id} inf: {rsc} {with}\n")
         }
-        Constraint::Together { id, who, with, promoted: true } => {
-            format!("colocation {id} inf: {who} {with}:{promoted}\n")
+        Constraint::Colocation { id, rsc, with, promoted: true } => {
+            format!("colocation {id} inf: {rsc} {with}:{promoted}\n")
         }
-        Constraint::Order { id, first: (action, first), then, binding } => {
-            let kind = if *binding { "Mandatory" } else { "Optional" };
+        Constraint::Order { id, first: (action, first), then, mandatory } => {
+            let kind = if *mandatory { "Mandatory" } else { "Optional" };
             format!("order {id} {kind}: {first}:{} {then}:start\n", action.word())
         }
-        Constraint::Never { id, who, node } => format!("location {id} {who} -inf: {}\n", quoted(node)),
-        Constraint::NeverPromoted { id, who, node } => {
-            format!("location {id} {who} \\\n    rule $role={promoted} -inf: #uname eq {}\n", quoted(node))
+        Constraint::Never { id, rsc, node } => format!("location {id} {rsc} -inf: {}\n", quoted(node)),
+        Constraint::NeverPromoted { id, rsc, node } => {
+            format!("location {id} {rsc} \\\n    rule $role={promoted} -inf: #uname eq {}\n", quoted(node))
         }
     }
 }

@@ -1,39 +1,39 @@
 //! The virtual machine of an example, as libvirt describes it.
 
 use super::catalogue::iqn;
-use super::site::Site;
+use super::params::Params;
 use super::xml::escaped;
 
-/// Seconds that the machine waits for its disk before its own programs see an error.
-const PATIENCE_S: u32 = 120;
+/// Seconds for which QEMU retries the NBD connection before it fails I/O.
+const RECONNECT_TIMEOUT_S: u32 = 120;
 
 /// The disk over NBD.
-pub fn nbd(site: &Site) -> String {
+pub fn nbd(params: &Params) -> String {
     format!(
         "<source protocol='nbd' name='{}'>
         <host name='{}' port='10809'/>
-        <!-- libvirt 9.0 does not know this yet: there a fail-over pauses the machine, and virsh resume ends that. -->
-        <reconnect delay='{PATIENCE_S}'/>
+        <!-- libvirt 9.0 does not support this: a failover pauses the guest until you run virsh resume. -->
+        <reconnect delay='{RECONNECT_TIMEOUT_S}'/>
       </source>",
-        escaped(&site.volume.resource),
-        site.ip().ip
+        escaped(&params.volume.resource),
+        params.ip().ip
     )
 }
 
 /// The disk over iSCSI. QEMU's initiator connects anew by itself.
-pub fn iscsi(site: &Site) -> String {
+pub fn iscsi(params: &Params) -> String {
     format!(
         "<source protocol='iscsi' name='{}/1'>
         <host name='{}' port='3260'/>
       </source>",
-        escaped(&iqn(&site.volume)),
-        site.ip().ip
+        escaped(&iqn(&params.volume)),
+        params.ip().ip
     )
 }
 
 /// The whole machine. Its disk has no cache on the host: what it flushed is on the replicated volume. If the disk is away
 /// for too long, the machine is paused and its programs see no error.
-pub fn text(site: &Site, source: &str) -> String {
+pub fn text(params: &Params, source: &str) -> String {
     format!(
         "<domain type='kvm'>
   <name>{name}</name>
@@ -56,6 +56,6 @@ pub fn text(site: &Site, source: &str) -> String {
   </devices>
 </domain>
 ",
-        name = site.volume.id("guest")
+        name = params.volume.id("guest")
     )
 }

@@ -9,7 +9,7 @@ mod crmsh;
 mod guest;
 mod needs;
 mod pcs;
-mod site;
+mod params;
 #[cfg(test)]
 mod tests;
 mod volume;
@@ -25,8 +25,8 @@ use palisade_conf::{BUNDLED_ENGINE, Config, FileSource, LoadOptions, MemorySourc
 use crate::output::{Failure, print, suggestion};
 use catalogue::{EXAMPLES, Example};
 use cluster::RoleNames;
-use needs::Line;
-use site::{Address, Given, Site};
+use needs::ConfLine;
+use params::{Address, Overrides, Params};
 use volume::Volume;
 
 /// The printed example does not work with this `drbd.conf` yet.
@@ -35,48 +35,49 @@ const EXIT_USAGE: i32 = crate::EXIT_USAGE;
 
 /// Print a Pacemaker configuration for a replicated volume
 ///
-/// Without a name it lists the examples.
+/// Without NAME, lists the available examples.
 #[derive(Debug, Parser)]
 #[command(
     name = "example",
-    after_help = "Exit status: 0 printed, 1 printed and drbd.conf does not fit yet, 20 not printed."
+    after_help = "Exit status: 0 on success, 1 if the example was printed but drbd.conf needs changes, \
+                  20 on error."
 )]
 pub struct Args {
-    /// Which example
+    /// Example to print
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// Fill in this resource of drbd.conf; r0/1 is its volume 1
+    /// Use the names from this drbd.conf resource; r0/1 selects volume 1 of r0
     #[arg(short, long, value_name = "RESOURCE", requires = "name")]
     resource: Option<String>,
-    /// Read this file in place of /etc/drbd.conf
+    /// Read this file instead of /etc/drbd.conf
     #[arg(short, long, value_name = "FILE", requires = "resource", value_hint = clap::ValueHint::FilePath)]
     config_file: Option<String>,
-    /// Whom it is for
-    #[arg(long, value_name = "FORM", default_value = "crmsh", requires = "name")]
-    format: Form,
-    /// Address that moves with the service, such as 10.0.0.100/24
+    /// Output format
+    #[arg(long, value_name = "FORMAT", default_value = "crmsh", requires = "name")]
+    format: Format,
+    /// Virtual IP address of the service, such as 10.0.0.100/24
     #[arg(long, value_name = "ADDRESS", requires = "name")]
     ip: Option<String>,
-    /// Where the file system is mounted
+    /// Mount point of the file system
     #[arg(long, value_name = "DIRECTORY", requires = "name", value_hint = clap::ValueHint::DirPath)]
     mount: Option<String>,
-    /// Type of the file system
+    /// File system type
     #[arg(long, value_name = "TYPE", requires = "name")]
     fstype: Option<String>,
-    /// Release of Pacemaker, such as 2.0; without it the installed one
+    /// Pacemaker version, such as 2.0 (default: the installed version)
     #[arg(long, value_name = "VERSION", requires = "name")]
     pacemaker: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Form {
-    /// crm configure
+enum Format {
+    /// Input for 'crm configure'
     Crmsh,
     /// A shell script of pcs commands
     Pcs,
-    /// The CIB, for cibadmin
+    /// CIB XML for cibadmin
     Xml,
-    /// The virtual machine of an example that has one
+    /// libvirt domain XML, for examples with a virtual machine
     Libvirt,
 }
 
@@ -99,7 +100,8 @@ fn list() -> String {
         let _ = writeln!(out, "{:<24}{}", example.name, example.about);
     }
     out.push_str(
-        "\npalisade example NAME --resource RESOURCE prints one with the names of your drbd.conf.\n",
+        "\nRun 'palisade example NAME --resource RESOURCE' to print one with the names from your \
+         drbd.conf.\n",
     );
     out
 }
@@ -116,29 +118,29 @@ fn example(name: &str, args: &Args) -> Result<i32, String> {
         && !matches!(volume.shape, volume::Shape::Floating)
         && let Some(node) = volume.owner_of(ip)
     {
-        return Err(format!("{ip} is the address of {node}: the service needs one of its own"));
+        return Err(format!("{ip} is the address of {node}; the service needs a separate address"));
     }
-    let site = Site::new(volume, given, roles);
-    let printed = printed(example, &site, args.format)?;
-    if let Some(option) = site.unused() {
-        return Err(format!("'{name}' has no use for {option}"));
+    let params = Params::new(volume, given, roles);
+    let printed = printed(example, &params, args.format)?;
+    if let Some(option) = params.unused() {
+        return Err(format!("{option} does not apply to example '{name}'"));
     }
     print(&printed.text);
     if args.resource.is_none() {
         return Ok(0);
     }
-    if site.invents_ip() && !matches!(site.volume.shape, volume::Shape::Floating) {
-        eprintln!("palisade example: {} is made up. Say with --ip which address clients use.", site.ip().ip);
+    if params.invents_ip() && !matches!(params.volume.shape, volume::Shape::Floating) {
+        eprintln!("palisade example: {} is a placeholder. Use --ip to set the address that clients connect to.", params.ip().ip);
     }
     let mut code = 0;
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-%+./:=@_".contains(c);
-    if !site.volume.resource.chars().all(is_allowed) {
-        let name = &site.volume.resource;
-        eprintln!("palisade example: ocf:palisade:drbd refuses the name \"{name}\": rename the resource.");
+    if !params.volume.resource.chars().all(is_allowed) {
+        let name = &params.volume.resource;
+        eprintln!("palisade example: ocf:palisade:drbd does not accept the name \"{name}\"; rename the resource.");
         code = EXIT_INCOMPLETE;
     }
-    for line in printed.needs.iter().filter(|line| !line.is_there) {
-        eprintln!("palisade example: '{}' in drbd.conf lacks: {}", site.volume.resource, line.text);
+    for line in printed.needs.iter().filter(|line| !line.is_present) {
+        eprintln!("palisade example: resource '{}' in drbd.conf is missing: {}", params.volume.resource, line.text);
         code = EXIT_INCOMPLETE;
     }
     Ok(code)
@@ -148,23 +150,23 @@ fn find(name: &str) -> Result<&'static Example, String> {
     EXAMPLES.iter().find(|example| example.name == name).ok_or_else(|| {
         let names = || EXAMPLES.iter().map(|example| example.name);
         let known = names().collect::<Vec<_>>().join(", ");
-        format!("there is no example '{name}'.{} There are {known}", suggestion(name, names()))
+        format!("unknown example '{name}'.{} Available examples: {known}", suggestion(name, names()))
     })
 }
 
-fn given(args: &Args) -> Result<Given, String> {
+fn given(args: &Args) -> Result<Overrides, String> {
     if let Some(mount) = &args.mount
         && (!mount.starts_with('/') || mount.trim_end_matches('/').is_empty())
     {
-        return Err(format!("'{mount}' is no mount point: it takes a path such as /srv/data"));
+        return Err(format!("invalid mount point '{mount}'; use an absolute path such as /srv/data"));
     }
     // A line break would end a statement, and other control characters are not allowed in XML.
     for text in [&args.mount, &args.fstype].into_iter().flatten() {
         if text.is_empty() || text.contains(char::is_control) {
-            return Err(format!("{text:?} is empty or has characters that cannot be printed"));
+            return Err(format!("{text:?} is empty or contains control characters"));
         }
     }
-    Ok(Given {
+    Ok(Overrides {
         mount: args.mount.as_ref().map(|mount| mount.trim_end_matches('/').to_owned()),
         fstype: args.fstype.clone(),
         ip: args.ip.as_deref().map(Address::parse).transpose()?,
@@ -189,13 +191,13 @@ fn roles(version: Option<&str>) -> Result<RoleNames, String> {
     const TODAY: (u32, u32) = (3, 0);
     let (major, minor) = match version {
         Some(text) => {
-            release(text).ok_or_else(|| format!("'{text}' is no release of Pacemaker such as 2.1"))?
+            release(text).ok_or_else(|| format!("invalid Pacemaker version '{text}'; use a version such as 2.1"))?
         }
         None => installed().unwrap_or(TODAY),
     };
     if major < 2 {
         return Err(format!(
-            "Pacemaker {major}.{minor} has no promotable clones: the examples need 2.0 or later"
+            "Pacemaker {major}.{minor} does not support promotable clones; the examples need 2.0 or later"
         ));
     }
     Ok(RoleNames::of(major, minor))
@@ -229,7 +231,7 @@ fn sample(example: &Example) -> Result<Volume, String> {
 fn configured(wanted: &str, file: Option<&str>) -> Result<Volume, String> {
     let (name, vnr) = match wanted.split_once('/') {
         Some((name, vnr)) => {
-            let vnr = vnr.parse().map_err(|_| format!("'{vnr}' is no number of a volume"))?;
+            let vnr = vnr.parse().map_err(|_| format!("invalid volume number '{vnr}'"))?;
             (name, Some(vnr))
         }
         None => (wanted, None),
@@ -237,7 +239,7 @@ fn configured(wanted: &str, file: Option<&str>) -> Result<Volume, String> {
     let file = match file {
         Some(file) => file.to_owned(),
         None => palisade_conf::default_file("/etc", &FileSource).ok_or_else(|| {
-            "there is no /etc/drbd.conf. Write the resource first, or leave out --resource".to_owned()
+            "/etc/drbd.conf does not exist. Configure the resource first, or omit --resource".to_owned()
         })?,
     };
     let options = LoadOptions { module_version: Some(BUNDLED_ENGINE), ..LoadOptions::default() };
@@ -246,11 +248,11 @@ fn configured(wanted: &str, file: Option<&str>) -> Result<Volume, String> {
     if config.resource(name).is_none() {
         let names = || config.resources().iter().map(|resource| resource.name.as_str());
         let known = match names().collect::<Vec<_>>().join(", ") {
-            known if known.is_empty() => "It has none: write one first".to_owned(),
-            known => format!("It has {known}"),
+            known if known.is_empty() => "No resources are configured; add one first".to_owned(),
+            known => format!("Configured resources: {known}"),
         };
         let hint = suggestion(name, names());
-        return Err(format!("there is no resource '{name}' in {file}.{hint} {known}"));
+        return Err(format!("resource '{name}' not found in {file}.{hint} {known}"));
     }
     Volume::of(&config, name, vnr)
 }
@@ -258,51 +260,51 @@ fn configured(wanted: &str, file: Option<&str>) -> Result<Volume, String> {
 /// What an example looks like.
 struct Printed {
     text: String,
-    needs: Vec<Line>,
+    needs: Vec<ConfLine>,
 }
 
-fn printed(example: &Example, site: &Site, form: Form) -> Result<Printed, String> {
-    let filled = (example.build)(site)?;
-    let needs: Vec<Line> = example.needs.iter().flat_map(|need| need.lines(&site.volume)).collect();
+fn printed(example: &Example, params: &Params, form: Format) -> Result<Printed, String> {
+    let filled = (example.build)(params)?;
+    let needs: Vec<ConfLine> = example.needs.iter().flat_map(|need| need.lines(&params.volume)).collect();
     let body = match form {
-        Form::Crmsh => crmsh::text(&filled.cluster, site.roles),
-        Form::Pcs => pcs::text(&filled.cluster, site.roles),
-        Form::Xml => xml::text(&filled.cluster, site.roles),
-        Form::Libvirt => {
+        Format::Crmsh => crmsh::text(&filled.cluster, params.roles),
+        Format::Pcs => pcs::text(&filled.cluster, params.roles),
+        Format::Xml => xml::text(&filled.cluster, params.roles),
+        Format::Libvirt => {
             let guest = example.guest.ok_or_else(|| format!("'{}' has no virtual machine", example.name))?;
-            guest(site)
+            guest(params)
         }
     };
-    if form == Form::Libvirt {
+    if form == Format::Libvirt {
         return Ok(Printed { text: body, needs });
     }
     let head = comment(&[example.about.to_owned(), example.when.to_owned()], form);
     let mut notes = filled.before;
     if !needs.is_empty() {
-        notes.push(format!("drbd.conf needs in resource {}:", site.volume.resource));
+        notes.push(format!("Required drbd.conf settings for resource {}:", params.volume.resource));
         notes.extend(needs.iter().map(|line| format!("    {}", line.text)));
     }
-    notes.push(format!("Load it: {}", load(form)));
+    notes.push(format!("To load it: {}", load(form)));
     // They stand at the end, because crmsh keeps comments in the cluster with the resource that follows them.
     let notes = comment(&notes, form);
     Ok(Printed { text: format!("{head}{body}{notes}"), needs })
 }
 
-fn load(form: Form) -> &'static str {
+fn load(form: Format) -> &'static str {
     match form {
-        Form::Crmsh | Form::Libvirt => "crm configure load update FILE",
-        Form::Pcs => "sh FILE",
-        Form::Xml => "cibadmin -M -c -o configuration -x FILE",
+        Format::Crmsh | Format::Libvirt => "crm configure load update FILE",
+        Format::Pcs => "sh FILE",
+        Format::Xml => "cibadmin -M -c -o configuration -x FILE",
     }
 }
 
 /// Lines that the cluster does not read.
-fn comment(lines: &[String], form: Form) -> String {
+fn comment(lines: &[String], form: Format) -> String {
     let mut out = String::new();
-    if form == Form::Xml {
+    if form == Format::Xml {
         out.push_str("<!--\n");
         if lines.iter().any(|line| line.contains("--")) {
-            out.push_str("  Two dashes cannot stand in a comment of XML: write - - without the blank.\n");
+            out.push_str("  XML comments cannot contain a double hyphen: type - - without the space.\n");
         }
         for line in lines {
             // Twice, because a row of dashes is replaced in pairs.

@@ -13,31 +13,31 @@ pub enum Need {
     Fencing,
     /// A node that votes and has no disk.
     DisklessNode,
-    /// Whoever opens the device waits until the loss of a Primary has been noticed.
-    Patience,
+    /// An `auto-promote-timeout` long enough to detect a failed Primary.
+    PromoteTimeout,
 }
 
-/// A line of `drbd.conf`.
+/// A required line of `drbd.conf`, and whether it is present.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct ConfLine {
     pub text: String,
-    pub is_there: bool,
+    pub is_present: bool,
 }
 
-fn option(volume: &Volume, section: &str, name: &str, value: &str) -> Line {
-    Line { text: format!("{section} {{ {name} {value}; }}"), is_there: volume.has(section, name, value) }
+fn option(volume: &Volume, section: &str, name: &str, value: &str) -> ConfLine {
+    ConfLine { text: format!("{section} {{ {name} {value}; }}"), is_present: volume.has(section, name, value) }
 }
 
-fn handler(volume: &Volume, name: &str, program: &str) -> Line {
-    Line {
+fn handler(volume: &Volume, name: &str, program: &str) -> ConfLine {
+    ConfLine {
         text: format!("handlers {{ {name} \"/usr/lib/palisade/{program}\"; }}"),
-        is_there: volume.has_handler(name),
+        is_present: volume.has_handler(name),
     }
 }
 
 /// How long an open has to wait, in tenths of a second: until a lost Primary has missed its ping, and then for the default
 /// time, in which this node becomes Primary.
-fn patience(volume: &Volume) -> u64 {
+fn promote_timeout(volume: &Volume) -> u64 {
     const RISE: u64 = 20;
     const LONGEST: u64 = 600;
     (volume.number("net", "ping-int") * 10 + volume.number("net", "ping-timeout") + RISE).min(LONGEST)
@@ -45,7 +45,7 @@ fn patience(volume: &Volume) -> u64 {
 
 impl Need {
     /// The lines that meet it.
-    pub fn lines(self, volume: &Volume) -> Vec<Line> {
+    pub fn lines(self, volume: &Volume) -> Vec<ConfLine> {
         match self {
             Self::Option(section, name, value) => vec![option(volume, section, name, value)],
             // A Primary that only waits for its quorum cannot be stopped by Pacemaker.
@@ -57,13 +57,13 @@ impl Need {
                 handler(volume, "fence-peer", "crm-fence-peer.9.sh"),
                 handler(volume, "unfence-peer", "crm-unfence-peer.9.sh"),
             ],
-            Self::DisklessNode => vec![Line {
+            Self::DisklessNode => vec![ConfLine {
                 text: "on NAME { disk none; }".to_owned(),
-                is_there: volume.nodes.iter().any(|node| node.is_diskless),
+                is_present: volume.nodes.iter().any(|node| node.is_diskless),
             }],
-            Self::Patience => vec![Line {
-                text: format!("options {{ auto-promote-timeout {}; }}", patience(volume)),
-                is_there: volume.number("options", "auto-promote-timeout") >= patience(volume),
+            Self::PromoteTimeout => vec![ConfLine {
+                text: format!("options {{ auto-promote-timeout {}; }}", promote_timeout(volume)),
+                is_present: volume.number("options", "auto-promote-timeout") >= promote_timeout(volume),
             }],
         }
     }

@@ -52,24 +52,24 @@ fn create(primitive: &Primitive, roles: RoleNames) -> String {
 fn constraint(constraint: &Constraint, roles: RoleNames) -> String {
     let promoted = roles.name(Role::Promoted);
     match constraint {
-        Constraint::Together { id, who, with, promoted: false } => {
-            format!("constraint colocation add {who} with {with} id={id}")
+        Constraint::Colocation { id, rsc, with, promoted: false } => {
+            format!("constraint colocation add {rsc} with {with} id={id}")
         }
-        Constraint::Together { id, who, with, promoted: true } => {
-            format!("constraint colocation add {who} with {promoted} {with} id={id}")
+        Constraint::Colocation { id, rsc, with, promoted: true } => {
+            format!("constraint colocation add {rsc} with {promoted} {with} id={id}")
         }
-        Constraint::Order { id, first: (action, first), then, binding } => {
-            let kind = if *binding { "Mandatory" } else { "Optional" };
+        Constraint::Order { id, first: (action, first), then, mandatory } => {
+            let kind = if *mandatory { "Mandatory" } else { "Optional" };
             format!("constraint order {} {first} then start {then} kind={kind} id={id}", action.word())
         }
         // pcs gives it a name of its own.
-        Constraint::Never { who, node, .. } => {
-            format!("constraint location {who} avoids {}", shell_word(node))
+        Constraint::Never { rsc, node, .. } => {
+            format!("constraint location {rsc} avoids {}", shell_word(node))
         }
-        Constraint::NeverPromoted { id, who, node } => {
+        Constraint::NeverPromoted { id, rsc, node } => {
             let node = shell_word(node);
             format!(
-                "constraint location {who} rule constraint-id={id} role={promoted} score=-INFINITY \\\n    \
+                "constraint location {rsc} rule constraint-id={id} role={promoted} score=-INFINITY \\\n    \
                  '#uname' eq {node}"
             )
         }

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 
 use super::*;
 
-const FORMS: [(Form, &str); 4] =
-    [(Form::Crmsh, "crm"), (Form::Pcs, "pcs"), (Form::Xml, "xml"), (Form::Libvirt, "libvirt.xml")];
+const FORMS: [(Format, &str); 4] =
+    [(Format::Crmsh, "crm"), (Format::Pcs, "pcs"), (Format::Xml, "xml"), (Format::Libvirt, "libvirt.xml")];
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../crm-examples")
 }
 
-fn text(example: &Example, form: Form, volume: Volume, given: Given) -> String {
-    let site = Site::new(volume, given, RoleNames::of(3, 0));
-    printed(example, &site, form).unwrap().text
+fn text(example: &Example, form: Format, volume: Volume, given: Overrides) -> String {
+    let params = Params::new(volume, given, RoleNames::of(3, 0));
+    printed(example, &params, form).unwrap().text
 }
 
 /// Each file is what the command prints. `PALISADE_REWRITE=1` writes them.
@@ -24,12 +24,12 @@ fn the_files_are_what_the_command_prints() {
     let mut expected = vec!["README.md".to_owned(), "conf".to_owned()];
     for example in EXAMPLES {
         for (form, ending) in FORMS {
-            if form == Form::Libvirt && example.guest.is_none() {
+            if form == Format::Libvirt && example.guest.is_none() {
                 continue;
             }
             let name = format!("{}.{ending}", example.name);
             let (path, text) =
-                (folder().join(&name), text(example, form, sample(example).unwrap(), Given::default()));
+                (folder().join(&name), text(example, form, sample(example).unwrap(), Overrides::default()));
             if rewrite {
                 fs::write(&path, &text).unwrap();
             }
@@ -64,7 +64,7 @@ fn the_samples_have_what_their_examples_need() {
     for example in EXAMPLES {
         let volume = sample(example).unwrap();
         let lines = example.needs.iter().flat_map(|need| need.lines(&volume));
-        let missing: Vec<Line> = lines.filter(|line| !line.is_there).collect();
+        let missing: Vec<ConfLine> = lines.filter(|line| !line.is_present).collect();
         assert!(missing.is_empty(), "{}: {missing:?}", example.name);
     }
 }
@@ -79,8 +79,8 @@ fn a_mount_waits_until_a_lost_primary_is_noticed() {
             on a {{ node-id 0; address 192.0.2.1:7789; }} on b {{ node-id 1; address 192.0.2.2:7789; }} }}"
         );
         let config = Config::load("test", &MemorySource::new().with("test", conf)).unwrap();
-        let line = needs::Need::Patience.lines(&Volume::of(&config, "r0", None).unwrap()).remove(0);
-        (line.text, line.is_there)
+        let line = needs::Need::PromoteTimeout.lines(&Volume::of(&config, "r0", None).unwrap()).remove(0);
+        (line.text, line.is_present)
     };
     let line = |tenths: u32| format!("options {{ auto-promote-timeout {tenths}; }}");
     assert_eq!(needed("", ""), (line(125), false));
@@ -101,10 +101,10 @@ fn names_of_the_reader_replace_all_others() {
         .filter(|example| !["stacked.res", "floating-peers.res"].contains(&example.sample.file))
     {
         for (form, _) in FORMS {
-            if form == Form::Libvirt && example.guest.is_none() {
+            if form == Format::Libvirt && example.guest.is_none() {
                 continue;
             }
-            let given = Given {
+            let given = Overrides {
                 postgresql: None,
                 mount: Some("/srv/a \"b\" `c`".to_owned()),
                 fstype: Some("xfs".to_owned()),
@@ -132,7 +132,7 @@ fn each_form_keeps_odd_texts() {
 
 #[test]
 fn a_comment_of_xml_has_no_two_dashes_in_it() {
-    let text = comment(&["--a ---- b-".to_owned()], Form::Xml);
+    let text = comment(&["--a ---- b-".to_owned()], Format::Xml);
     let inside = text.strip_prefix("<!--").unwrap().strip_suffix("-->\n").unwrap();
     assert!(!inside.contains("--"), "{text}");
 }
@@ -152,9 +152,9 @@ fn roles_are_called_as_the_release_calls_them() {
 fn old_names_are_in_no_example_for_today() {
     for example in EXAMPLES {
         for (form, _) in FORMS.into_iter().take(3) {
-            let site = Site::new(sample(example).unwrap(), Given::default(), RoleNames::of(2, 0));
-            let old = printed(example, &site, form).unwrap().text;
-            let new = text(example, form, sample(example).unwrap(), Given::default());
+            let params = Params::new(sample(example).unwrap(), Overrides::default(), RoleNames::of(2, 0));
+            let old = printed(example, &params, form).unwrap().text;
+            let new = text(example, form, sample(example).unwrap(), Overrides::default());
             assert!(!new.contains("Master") && !new.contains("Slave"), "{}", example.name);
             assert!(!old.contains("Promoted") && !old.contains("Unpromoted"), "{}", example.name);
         }

@@ -44,7 +44,7 @@ pub enum Shape {
 impl Volume {
     /// Volume `vnr` of a resource, the first one without a number. The error is a sentence without its end.
     pub fn of(config: &Config, name: &str, vnr: Option<u32>) -> Result<Self, String> {
-        let resource = config.resource(name).ok_or_else(|| format!("there is no resource '{name}'"))?;
+        let resource = config.resource(name).ok_or_else(|| format!("resource '{name}' not found"))?;
         let views = resource.body.hosts.iter().map(|host| view(resource, host));
         let views = views.collect::<Result<Vec<_>, _>>()?;
         let hosts = || resource.body.hosts.iter().zip(&views);

@@ -91,16 +91,16 @@ impl Writer {
     fn constraint(&mut self, constraint: &Constraint, roles: RoleNames) {
         let promoted = roles.name(Role::Promoted);
         match constraint {
-            Constraint::Together { id, who, with, promoted: only_promoted } => {
+            Constraint::Colocation { id, rsc, with, promoted: only_promoted } => {
                 let mut attributes =
-                    vec![("id", id.as_str()), ("rsc", who), ("with-rsc", with), ("score", "INFINITY")];
+                    vec![("id", id.as_str()), ("rsc", rsc), ("with-rsc", with), ("score", "INFINITY")];
                 if *only_promoted {
                     attributes.push(("with-rsc-role", promoted));
                 }
                 self.empty("rsc_colocation", &attributes);
             }
-            Constraint::Order { id, first: (action, first), then, binding } => {
-                let kind = if *binding { "Mandatory" } else { "Optional" };
+            Constraint::Order { id, first: (action, first), then, mandatory } => {
+                let kind = if *mandatory { "Mandatory" } else { "Optional" };
                 let attributes = [
                     ("id", id.as_str()),
                     ("kind", kind),
@@ -111,12 +111,12 @@ impl Writer {
                 ];
                 self.empty("rsc_order", &attributes);
             }
-            Constraint::Never { id, who, node } => {
-                let attributes = [("id", id.as_str()), ("rsc", who), ("node", node), ("score", "-INFINITY")];
+            Constraint::Never { id, rsc, node } => {
+                let attributes = [("id", id.as_str()), ("rsc", rsc), ("node", node), ("score", "-INFINITY")];
                 self.empty("rsc_location", &attributes);
             }
-            Constraint::NeverPromoted { id, who, node } => {
-                self.element("rsc_location", &[("id", id), ("rsc", who)], |w| {
+            Constraint::NeverPromoted { id, rsc, node } => {
+                self.element("rsc_location", &[("id", id), ("rsc", rsc)], |w| {
                     let rule = format!("{id}-rule");
                     w.element("rule", &[("id", &rule), ("role", promoted), ("score", "-INFINITY")], |w| {
                         let id = format!("{rule}-node");

@@ -14,37 +14,45 @@ use crate::manage::volume::layout::Layout;
 pub enum Task {
     /// Keeps others from changing volumes there, until the end of the session. Answer: `()`.
     Lock {
-        /// Who asks, in words.
-        who: String,
+        /// The command and node that hold the lock, for error messages.
+        #[serde(rename = "who")]
+        holder: String,
     },
     /// Answer: [`Facts`].
-    Look {
+    #[serde(rename = "Look")]
+    Inspect {
         /// The volume that it is about.
         name: String,
         /// The disk that the volume is to get there.
-        disk: Option<Wanted>,
+        disk: Option<DiskRequest>,
     },
-    /// Notes what is to be done, so that it can be finished after a power cut. Answer: `()`.
-    Begin(Box<Note>),
-    /// Makes disk, file and metadata as noted, and brings the volume up. Answer: `()`.
-    Make {
+    /// Records the intended change, so that it can be resumed after a power cut. Answer: `()`.
+    #[serde(rename = "Begin")]
+    RecordIntent(Box<IntentRecord>),
+    /// Creates the recorded disk, configuration file and metadata, and brings the volume up. Answer: `()`.
+    #[serde(rename = "Make")]
+    Provision {
         /// Its name.
         name: String,
     },
-    /// The volume is about to hold data: from now on nothing of it is taken back. Answer: `()`.
-    Keep {
+    /// The volume is about to hold data: from now on it is never rolled back. Answer: `()`.
+    #[serde(rename = "Keep")]
+    Commit {
         /// Its name.
         name: String,
     },
     /// Gives the volume its first data generation. Answer: `()`.
-    First {
+    #[serde(rename = "First")]
+    InitialSync {
         /// Its name.
         name: String,
         /// All disks read as zeroes.
-        equal: bool,
+        #[serde(rename = "equal")]
+        assume_clean: bool,
     },
     /// Answer: the state, if it runs ([`palisade_control::ResourceStatus`]).
-    State {
+    #[serde(rename = "State")]
+    Status {
         /// Its name.
         name: String,
     },
@@ -55,8 +63,9 @@ pub enum Task {
         /// The file.
         text: String,
     },
-    /// The file of a volume. Answer: its path and text.
-    File {
+    /// Reads the configuration file of a volume. Answer: its path and text.
+    #[serde(rename = "File")]
+    ReadConfig {
         /// Its name.
         name: String,
     },
@@ -80,13 +89,15 @@ pub enum Task {
         /// The volume.
         name: String,
     },
-    /// Answer: [`Room`].
-    Room {
+    /// Answer: [`DiskSpace`].
+    #[serde(rename = "Room")]
+    PoolSpace {
         /// The volume.
         name: String,
     },
     /// Makes the disk larger. Answer: `()`.
-    Grow {
+    #[serde(rename = "Grow")]
+    GrowDisk {
         /// The volume.
         name: String,
         /// What is to fit on it.
@@ -104,7 +115,8 @@ pub enum Task {
         /// Its name.
         name: String,
         /// The new part of all disks reads as zeroes.
-        equal: bool,
+        #[serde(rename = "equal")]
+        assume_clean: bool,
     },
     /// Flushes and freezes the file system where the volume is mounted, until [`Task::Resume`] or the end of the session.
     /// Answer: `()`.
@@ -147,10 +159,11 @@ pub enum Task {
         /// The mount point.
         at: Option<String>,
     },
-    /// Listens at an address for [`Task::Probe`] of the other nodes, or stops with `None`. Answer: `()`.
+    /// Listens at an address for [`Task::ProbePorts`] of the other nodes, or stops with `None`. Answer: `()`.
     Listen(Option<SocketAddr>),
     /// Answer: those of the addresses to which no TCP connection can be opened, each with the error.
-    Probe(Vec<SocketAddr>),
+    #[serde(rename = "Probe")]
+    ProbePorts(Vec<SocketAddr>),
     /// Makes a file system, unless the volume has one. Answer: `()`.
     Format {
         /// The volume.
@@ -168,23 +181,26 @@ pub enum Task {
         /// Where.
         at: String,
     },
-    /// Makes a mounted file system as large as its volume. Answer: where it is mounted, if it is.
-    Stretch {
+    /// Grows a mounted file system to the size of its volume. Answer: where it is mounted, if it is.
+    #[serde(rename = "Stretch")]
+    GrowFilesystem {
         /// The volume.
         name: String,
     },
     /// Answer: [`Side`](crate::manage::split_brain::side::Side).
-    Side {
+    #[serde(rename = "Side")]
+    SplitBrainInfo {
         /// The resource.
         name: String,
     },
-    /// Answer: the files that lie at places of a volume.
-    Files {
+    /// Answer: the files that occupy these sectors of a volume.
+    #[serde(rename = "Files")]
+    ChangedFiles {
         /// The resource.
         name: String,
         /// Number of the volume.
         volume: u16,
-        /// The places.
+        /// The sectors to look up.
         sectors: Vec<u64>,
     },
     /// Makes this node Secondary. Answer: `()`.
@@ -193,7 +209,8 @@ pub enum Task {
         name: String,
     },
     /// Keeps a copy of each disk. Answer: the commands that show what is in them.
-    Copy {
+    #[serde(rename = "Copy")]
+    CopyDisks {
         /// The resource.
         name: String,
         /// What the names of the copies end with.
@@ -201,15 +218,17 @@ pub enum Task {
         /// Bytes that will be overwritten.
         changes: u64,
     },
-    /// Connects to a peer and takes its data in the place of the own. Answer: `()`.
-    GiveUp {
+    /// Connects to a peer with `--discard-my-data`. Answer: `()`.
+    #[serde(rename = "GiveUp")]
+    DiscardMyData {
         /// The resource.
         name: String,
         /// The peer.
         peer: String,
     },
     /// Connects to a peer again. Answer: `()`.
-    Rejoin {
+    #[serde(rename = "Rejoin")]
+    Reconnect {
         /// The resource.
         name: String,
         /// The peer.
@@ -232,8 +251,9 @@ pub enum Task {
         /// How others call the node.
         name: String,
     },
-    /// Everything is done: the note goes, and the volume comes up at boot. Answer: `()`.
-    End {
+    /// Removes the intent record and enables the volume at boot. Answer: `()`.
+    #[serde(rename = "End")]
+    Finish {
         /// The volume.
         name: String,
     },
@@ -242,7 +262,7 @@ pub enum Task {
 impl Task {
     /// Whether its time grows with the volume, so that no timeout fits. ssh still notices a node that is gone.
     pub fn is_unbounded(&self) -> bool {
-        matches!(self, Self::Format { .. } | Self::Stretch { .. } | Self::Copy { .. } | Self::Freeze { .. })
+        matches!(self, Self::Format { .. } | Self::GrowFilesystem { .. } | Self::CopyDisks { .. } | Self::Freeze { .. })
     }
 }
 
@@ -257,9 +277,9 @@ pub enum Replace {
     All,
 }
 
-/// A disk that is to be made.
+/// A request to plan a new disk.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct DiskRequest {
     /// In which pool; none: the only one.
     pub pool: Option<String>,
 }
@@ -276,30 +296,32 @@ pub struct Facts {
     /// Its addresses.
     pub addresses: Vec<IpAddr>,
     /// The address of the asking node, and its own one, as ssh sees them.
-    pub reached: Option<(IpAddr, IpAddr)>,
+    #[serde(rename = "reached")]
+    pub ssh_endpoints: Option<(IpAddr, IpAddr)>,
     /// Minors that are taken.
     pub minors: BTreeSet<u32>,
     /// TCP ports that are taken.
     pub ports: BTreeSet<u16>,
     /// The volume, if it is configured there.
     pub volume: Option<Result<Layout, String>>,
-    /// A mistake in the configuration.
-    pub mistake: Option<String>,
-    /// What keeps a new volume from having this name there, apart from its disk.
-    #[serde(default)]
-    pub obstacle: Option<String>,
+    /// Why the configuration or the intent record cannot be loaded.
+    #[serde(rename = "mistake")]
+    pub config_error: Option<String>,
+    /// A file or running resource, other than the disk, that already uses the volume's name.
+    #[serde(default, rename = "obstacle")]
+    pub name_conflict: Option<String>,
     /// The disk that was asked for.
-    pub disk: Option<Result<Place, String>>,
+    pub disk: Option<Result<PlannedDisk, String>>,
     /// A container engine of that node has the volume.
     #[serde(default)]
     pub is_held: bool,
     /// What was begun there with this volume and is not finished.
-    pub unfinished: Option<Note>,
+    pub unfinished: Option<IntentRecord>,
 }
 
-/// Where a disk would be made.
+/// The disk that would be created, and the state of its pool.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Place {
+pub struct PlannedDisk {
     /// The disk.
     pub disk: Disk,
     /// Bytes that are free in its pool.
@@ -310,9 +332,9 @@ pub struct Place {
     pub is_taken: bool,
 }
 
-/// The disk of a volume, and what is left where it is.
+/// The size of a volume's disk and the free space in its pool.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Room {
+pub struct DiskSpace {
     /// The pool, in words.
     pub pool: String,
     /// Bytes that are free there.
@@ -336,9 +358,9 @@ pub enum Change {
     Delete,
 }
 
-/// What one node has to do for a change. It is on its disk until the end of the change.
+/// One node's part in a change. It is stored on the node until the change is complete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
+pub struct IntentRecord {
     /// The change.
     pub change: Change,
     /// The volume.
@@ -354,16 +376,18 @@ pub struct Note {
     /// Of [`Change::Join`]: the node whose replica this one replaces.
     #[serde(default)]
     pub replaces: Option<String>,
-    /// Its metadata are made.
-    pub is_made: bool,
+    /// The metadata has been created.
+    #[serde(rename = "is_made")]
+    pub has_metadata: bool,
     /// The volume may hold data.
-    pub is_kept: bool,
+    #[serde(rename = "is_kept")]
+    pub is_committed: bool,
 }
 
-impl Note {
+impl IntentRecord {
     /// A change of which nothing is done yet.
     pub fn new(change: Change, layout: Layout, text: String, disk: Option<Disk>) -> Self {
-        Self { change, layout, text, disk, claim: None, replaces: None, is_made: false, is_kept: false }
+        Self { change, layout, text, disk, claim: None, replaces: None, has_metadata: false, is_committed: false }
     }
 
     /// Whether the name of the disk was taken by something else before the disk was created.

@@ -11,19 +11,19 @@ use std::time::{Duration, Instant};
 use serde::de::DeserializeOwned;
 
 use crate::manage::remote::message::Task;
-use crate::manage::remote::node::SILENCE_MAX;
+use crate::manage::remote::node::HEARTBEAT_TIMEOUT;
 
 /// Longest time for one task: programs on the other side have limits of their own.
-const TASK_MAX: Duration = Duration::from_secs(300);
+const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A session that has ended says why within this time.
-const COMPLAINT_WAIT: Duration = Duration::from_secs(2);
+/// How long to wait for the standard error of a session that has exited.
+const STDERR_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Root's path on the far side may lack the folder of `palisade`.
 const REMOTE: &str = r#"PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"; exec palisade volume serve"#;
 
-/// Most bytes of what ssh complains about.
-const COMPLAINT_BYTES_MAX: u64 = 64 << 10;
+/// Maximum number of bytes read from ssh's standard error.
+const STDERR_BYTES_MAX: u64 = 64 << 10;
 
 /// A session with one node.
 pub struct Node {
@@ -38,13 +38,13 @@ struct Session {
     child: Child,
     answers: Receiver<String>,
     /// What was written to standard error, at the end of the session.
-    complaint: Receiver<String>,
+    stderr: Receiver<String>,
 }
 
 impl Node {
-    fn connect(name: &str, is_own: bool) -> Result<Self, String> {
-        let mut command = if is_own {
-            let own = std::env::current_exe().map_err(|e| format!("this program is not found: {e}"))?;
+    fn connect(name: &str, is_local: bool) -> Result<Self, String> {
+        let mut command = if is_local {
+            let own = std::env::current_exe().map_err(|e| format!("cannot locate the palisade executable: {e}"))?;
             let mut command = Command::new(own);
             // Ctrl-C must not kill it: it thaws and resumes the volume when its input ends.
             command.args(["volume", "serve"]).process_group(0);
@@ -59,20 +59,20 @@ impl Node {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command
             .spawn()
-            .map_err(|e| format!("{name}: {} cannot be run: {e}", command.get_program().to_string_lossy()))?;
+            .map_err(|e| format!("{name}: cannot run {}: {e}", command.get_program().to_string_lossy()))?;
         let input = Arc::new(Mutex::new(child.stdin.take()));
-        let (told, answers) = mpsc::channel();
+        let (answer_sender, answers) = mpsc::channel();
         if let Some(output) = child.stdout.take() {
             std::thread::spawn(move || {
-                BufReader::new(output).lines().map_while(Result::ok).all(|line| told.send(line).is_ok())
+                BufReader::new(output).lines().map_while(Result::ok).all(|line| answer_sender.send(line).is_ok())
             });
         }
-        let (complained, complaint) = mpsc::channel();
+        let (stderr_sender, stderr) = mpsc::channel();
         if let Some(errors) = child.stderr.take() {
             std::thread::spawn(move || {
                 let mut text = String::new();
-                let _ = errors.take(COMPLAINT_BYTES_MAX).read_to_string(&mut text);
-                complained.send(text)
+                let _ = errors.take(STDERR_BYTES_MAX).read_to_string(&mut text);
+                stderr_sender.send(text)
             });
         }
         let weak = Arc::downgrade(&input);
@@ -84,14 +84,14 @@ impl Node {
                     return;
                 }
                 drop(input);
-                std::thread::sleep(SILENCE_MAX / 4);
+                std::thread::sleep(HEARTBEAT_TIMEOUT / 4);
             }
         });
-        Ok(Self { name: name.to_owned(), session: Mutex::new(Session { child, answers, complaint }), input })
+        Ok(Self { name: name.to_owned(), session: Mutex::new(Session { child, answers, stderr }), input })
     }
 
     /// Has the node carry out a task.
-    pub fn ask<T: DeserializeOwned>(&self, task: &Task) -> Result<T, String> {
+    pub fn request<T: DeserializeOwned>(&self, task: &Task) -> Result<T, String> {
         let named = |why: String| format!("{}: {}", self.name, why.trim_end_matches('.'));
         let session = self.session.lock().unwrap_or_else(PoisonError::into_inner);
         let mut text = serde_json::to_vec(task).map_err(|e| named(e.to_string()))?;
@@ -100,7 +100,7 @@ impl Node {
         if let Some(input) = self.input.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             let _ = input.write_all(&text).and_then(|()| input.flush());
         }
-        let end = (!task.is_unbounded()).then(|| Instant::now() + TASK_MAX);
+        let end = (!task.is_unbounded()).then(|| Instant::now() + TASK_TIMEOUT);
         // The shell of the far side may greet before the first answer.
         let answer = std::iter::from_fn(|| match end {
             Some(end) => session.answers.recv_timeout(end.saturating_duration_since(Instant::now())).ok(),
@@ -108,12 +108,12 @@ impl Node {
         })
         .find_map(|line| serde_json::from_str::<Result<serde_json::Value, String>>(&line).ok());
         let Some(answer) = answer else {
-            let complaint = session.complaint.recv_timeout(COMPLAINT_WAIT).unwrap_or_default();
-            let last = complaint.lines().rev().map(str::trim).find(|line| !line.is_empty());
-            return Err(named(last.unwrap_or("it does not answer any more").to_owned()));
+            let stderr = session.stderr.recv_timeout(STDERR_TIMEOUT).unwrap_or_default();
+            let last = stderr.lines().rev().map(str::trim).find(|line| !line.is_empty());
+            return Err(named(last.unwrap_or("node stopped responding").to_owned()));
         };
         serde_json::from_value(answer.map_err(named)?)
-            .map_err(|e| named(format!("its answer is not understood: {e}")))
+            .map_err(|e| named(format!("cannot parse the response: {e}")))
     }
 }
 
@@ -130,31 +130,31 @@ impl Drop for Node {
 pub struct Nodes(pub Vec<Node>);
 
 /// The host name of this node.
-pub fn own_name() -> String {
+pub fn local_hostname() -> String {
     nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Whether a name is this node's.
-pub fn is_own(name: &str) -> bool {
-    palisade_conf::hostnames_equal(name, &own_name())
+pub fn is_local(name: &str) -> bool {
+    palisade_conf::hostnames_equal(name, &local_hostname())
 }
 
 impl Nodes {
     /// Opens a session with each, and takes their locks.
-    pub fn connect(names: &BTreeSet<String>, who: &str) -> Result<Self, Vec<String>> {
-        let (nodes, reasons) = Self::reach(names, who);
+    pub fn connect(names: &BTreeSet<String>, holder: &str) -> Result<Self, Vec<String>> {
+        let (nodes, reasons) = Self::reach(names, holder);
         if reasons.is_empty() { Ok(nodes) } else { Err(reasons) }
     }
 
     /// As [`Self::connect`], but gives those that can be had, and why the others cannot.
-    pub fn reach(names: &BTreeSet<String>, who: &str) -> (Self, Vec<String>) {
+    pub fn reach(names: &BTreeSet<String>, holder: &str) -> (Self, Vec<String>) {
         let nodes: Vec<Result<Node, String>> =
-            names.iter().map(|name| Node::connect(name, is_own(name))).collect();
-        let (nodes, mut reasons) = sorted(nodes);
+            names.iter().map(|name| Node::connect(name, is_local(name))).collect();
+        let (nodes, mut reasons) = partition_results(nodes);
         // In the order of their names: two commands at once never wait for each other.
         let mut there = Vec::new();
         for node in nodes {
-            match node.ask::<()>(&Task::Lock { who: who.to_owned() }) {
+            match node.request::<()>(&Task::Lock { holder: holder.to_owned() }) {
                 Ok(()) => there.push(node),
                 Err(why) => reasons.push(why),
             }
@@ -165,7 +165,7 @@ impl Nodes {
     /// One of them.
     pub fn get(&self, name: &str) -> Result<&Node, Vec<String>> {
         let found = self.0.iter().find(|node| palisade_conf::hostnames_equal(&node.name, name));
-        found.ok_or_else(|| vec![format!("{name}: there is no session with it")])
+        found.ok_or_else(|| vec![format!("{name}: no session with this node")])
     }
 
     /// Has several carry out a task each, all at once; gives the answers in the order of the nodes, or all reasons.
@@ -175,16 +175,16 @@ impl Nodes {
     ) -> Result<Vec<(String, T)>, Vec<String>> {
         let answers: Vec<Result<(String, T), String>> = std::thread::scope(|scope| {
             let task = &task;
-            let ask = |node: &Node| task(node).map(|task| Ok((node.name.clone(), node.ask(&task)?)));
+            let ask = |node: &Node| task(node).map(|task| Ok((node.name.clone(), node.request(&task)?)));
             let asked: Vec<_> = self.0.iter().map(|node| scope.spawn(move || ask(node))).collect();
             asked.into_iter().filter_map(|asked| asked.join().ok().flatten()).collect()
         });
-        let (answers, reasons) = sorted(answers);
+        let (answers, reasons) = partition_results(answers);
         if reasons.is_empty() { Ok(answers) } else { Err(reasons) }
     }
 }
 
-fn sorted<T>(results: Vec<Result<T, String>>) -> (Vec<T>, Vec<String>) {
+fn partition_results<T>(results: Vec<Result<T, String>>) -> (Vec<T>, Vec<String>) {
     let (mut good, mut bad) = (Vec::new(), Vec::new());
     for result in results {
         match result {

@@ -12,30 +12,30 @@ use super::side::Run;
 use crate::manage::remote::node::tool;
 
 /// The tools go through all inodes of a file system.
-const LOOK_MAX: Duration = Duration::from_secs(60);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Places that are looked at. They are spread over all changes.
-pub const PLACES_MAX: usize = 2000;
+/// Maximum number of blocks sampled, spread over all changes.
+pub const SAMPLES_MAX: usize = 2000;
 
 /// The finest that DRBD notes, in sectors.
 const BLOCK: u64 = 8;
 
 /// Sectors of the changes, evenly spread, none twice in a run of 4 KiB.
-pub fn places(runs: &[Run]) -> Vec<u64> {
+pub fn sample_sectors(runs: &[Run]) -> Vec<u64> {
     let blocks: u64 = runs.iter().map(|(_, length)| length.div_ceil(BLOCK)).sum();
-    let step = blocks.div_ceil(PLACES_MAX as u64).max(1);
-    let mut places = Vec::new();
+    let step = blocks.div_ceil(SAMPLES_MAX as u64).max(1);
+    let mut sectors = Vec::new();
     let mut skipped = 0;
     for (start, length) in runs {
         let count = length.div_ceil(BLOCK);
         let mut at = (step - skipped % step) % step;
         while at < count {
-            places.push(start + at * BLOCK);
+            sectors.push(start + at * BLOCK);
             at += step;
         }
         skipped += count;
     }
-    places
+    sectors
 }
 
 /// The file system on a disk; empty if none is known there.
@@ -63,20 +63,20 @@ pub fn at(disk: &Path, sectors: &[u64]) -> Result<Vec<String>, String> {
     match &*kind {
         "ext2" | "ext3" | "ext4" => ext4(&disk, sectors),
         "xfs" => xfs(&disk, sectors),
-        "" => Err("no file system is known there".to_owned()),
-        other => Err(format!("nobody can tell the files of {other}")),
+        "" => Err("no file system detected".to_owned()),
+        other => Err(format!("listing files is not supported for {other}")),
     }
 }
 
 /// Runs a tool. Its own error text is not passed on: it can fill a screen, and that of xfs_db advises destroying the log.
-fn told(program: &str, args: &[&str]) -> Result<String, String> {
+fn run_tool(program: &str, args: &[&str]) -> Result<String, String> {
     let path = child::find_program(program).map_err(|e| e.to_string())?;
-    let output = child::run(&path, args, &[], LOOK_MAX).map_err(|e| e.to_string())?;
+    let output = child::run(&path, args, &[], SCAN_TIMEOUT).map_err(|e| e.to_string())?;
     if output.success() {
         Ok(output.stdout)
     } else if output.reason().contains("log which needs to be replayed") {
-        Err("cannot list the files of an XFS that is mounted or was not unmounted cleanly; unmount it (after a crash, \
-             mount it first) and repeat the command".to_owned())
+        Err("cannot list the files of an XFS file system that is mounted or was not unmounted cleanly; \
+             unmount it (after a crash, mount it first) and repeat the command".to_owned())
     } else {
         Err(format!("{program} cannot read the file system, which may be damaged"))
     }
@@ -92,16 +92,16 @@ fn starts(sectors: &[u64], block_bytes: u64) -> BTreeSet<u64> {
 const WORDS: usize = 500;
 
 fn ext4(disk: &str, sectors: &[u64]) -> Result<Vec<String>, String> {
-    let head = told("dumpe2fs", &["-h", disk])?;
+    let head = run_tool("dumpe2fs", &["-h", disk])?;
     let size = head.lines().find_map(|line| line.strip_prefix("Block size:")?.trim().parse::<u64>().ok());
-    let size = size.ok_or("dumpe2fs does not tell the size of its blocks")?;
+    let size = size.ok_or("dumpe2fs did not report the block size")?;
     let ask = |verb: &str, numbers: &BTreeSet<u64>| {
         let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
         let lines = numbers.chunks(WORDS).map(|some| format!("{verb} {}\n", some.join(" ")));
         // The journal and other metadata need not be whole while the file system is in use.
         let mut file = tempfile::NamedTempFile::new().map_err(|e| e.to_string())?;
         file.write_all(lines.collect::<String>().as_bytes()).map_err(|e| e.to_string())?;
-        told("debugfs", &["-c", "-D", "-f", &file.path().to_string_lossy(), disk])
+        run_tool("debugfs", &["-c", "-D", "-f", &file.path().to_string_lossy(), disk])
     };
     let second = |line: &str| line.split_once('\t').map(|(_, second)| second.to_owned());
     let blocks = starts(sectors, size).iter().map(|sector| sector * 512 / size).collect();
@@ -118,9 +118,9 @@ fn ext4(disk: &str, sectors: &[u64]) -> Result<Vec<String>, String> {
 }
 
 fn xfs(disk: &str, sectors: &[u64]) -> Result<Vec<String>, String> {
-    let size = told("xfs_db", &["-r", "-c", "sb 0", "-c", "print blocksize", disk])?;
+    let size = run_tool("xfs_db", &["-r", "-c", "sb 0", "-c", "print blocksize", disk])?;
     let size = size.trim().strip_prefix("blocksize = ").and_then(|size| size.parse().ok());
-    let size = size.ok_or("xfs_db does not tell the size of its blocks")?;
+    let size = size.ok_or("xfs_db did not report the block size")?;
     let mut commands = vec!["blockget -n".to_owned()];
     starts(sectors, size)
         .iter()
@@ -128,7 +128,7 @@ fn xfs(disk: &str, sectors: &[u64]) -> Result<Vec<String>, String> {
     let mut args = vec!["-r"];
     commands.iter().for_each(|command| args.extend(["-c", command]));
     args.push(disk);
-    let found = told("xfs_db", &args)?;
+    let found = run_tool("xfs_db", &args)?;
     let path = |line: &str| {
         let (_, inode) = line.split_once(" type data inode ")?;
         inode.split_once(' ').map(|(_, path)| format!("/{path}"))
@@ -160,7 +160,7 @@ mod tests {
             let size = 320 << 20;
             std::fs::File::create_new(&disk).unwrap().set_len(size).unwrap();
             tool::run(program, &[&options[..], &[&disk]].concat()).unwrap();
-            assert_eq!(at(Path::new(&disk), &places(&[(0, size / 512)])).unwrap(), [name]);
+            assert_eq!(at(Path::new(&disk), &sample_sectors(&[(0, size / 512)])).unwrap(), [name]);
         }
     }
 
@@ -184,8 +184,8 @@ mod tests {
         file.write_all_at(&[0], (log + 1) * 512 + 9).unwrap();
         assert_eq!(
             at(&disk, &[0]).unwrap_err(),
-            "cannot list the files of an XFS that is mounted or was not unmounted cleanly; unmount it (after a crash, \
-             mount it first) and repeat the command"
+            "cannot list the files of an XFS file system that is mounted or was not unmounted cleanly; \
+             unmount it (after a crash, mount it first) and repeat the command"
         );
 
         let (disk, file) = create("mkfs.xfs", "damaged");
@@ -201,9 +201,9 @@ mod tests {
 
     #[test]
     fn places_are_spread_over_all_changes() {
-        assert_eq!(places(&[(0, 8), (100, 24)]), [0, 100, 108, 116]);
-        let many = places(&[(0, 8 * 10_000), (1 << 30, 8 * 10_000)]);
-        assert_eq!(many.len(), PLACES_MAX);
-        assert_eq!(many.iter().filter(|place| **place < 1 << 30).count(), PLACES_MAX / 2);
+        assert_eq!(sample_sectors(&[(0, 8), (100, 24)]), [0, 100, 108, 116]);
+        let many = sample_sectors(&[(0, 8 * 10_000), (1 << 30, 8 * 10_000)]);
+        assert_eq!(many.len(), SAMPLES_MAX);
+        assert_eq!(many.iter().filter(|place| **place < 1 << 30).count(), SAMPLES_MAX / 2);
     }
 }

@@ -4,11 +4,11 @@
 //! | --- | --- |
 //! | [`show`] | tells what differs, for people and for programs |
 //! | [`resolve`] | has one side give its changes up, and keeps a copy of them |
-//! | [`divide`] | which nodes are divided, and what each wrote alone |
+//! | [`divergence`] | which nodes have diverged, and the changes on each side |
 //! | [`side`] | the part that runs on each node |
 //! | [`files`] | which files lie in blocks |
 
-mod divide;
+mod divergence;
 mod files;
 mod resolve;
 mod show;
@@ -16,9 +16,9 @@ pub mod side;
 
 use clap::{Args as ClapArgs, Subcommand};
 
-/// Shows what two nodes wrote without each other, and has one of them give way
+/// Inspect and resolve a split brain
 ///
-/// The other nodes are reached by ssh, as root.
+/// Connects to the other nodes over ssh, as root.
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(subcommand)]
@@ -38,5 +38,5 @@ pub fn run(args: &Args) -> i32 {
         Command::Show(args) => show::run(args),
         Command::Resolve(args) => resolve::run(args),
     };
-    crate::manage::ended("split-brain", result)
+    crate::manage::exit_status("split-brain", result)
 }

@@ -2,7 +2,7 @@
 
 use palisade_control::{Term, render::plain};
 
-use super::divide::{Alone, Changed, Division, Sides};
+use super::divergence::{SideChanges, VolumeChanges, Divergence, Sides};
 use super::files;
 use crate::manage::remote::message::Task;
 use crate::manage::volume::Outcome;
@@ -10,14 +10,14 @@ use crate::manage::volume::Outcome;
 /// Files that are named for people; programs get all.
 const FILES_SHOWN: usize = 10;
 
-/// Says what each side wrote without the other, and when
+/// Show what each side changed while disconnected, and when
 ///
-/// For ext4 and XFS it names files, where their tools are installed. It changes nothing.
+/// On ext4 and XFS, also lists the changed files if the file system's tools are installed. This command is read-only.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the resource
     name: String,
-    /// Look for no files: that can take a minute
+    /// Skip the search for changed files, which can take a minute
     #[arg(long)]
     no_files: bool,
     /// Print JSON
@@ -27,39 +27,39 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Outcome {
     let name = &args.name;
-    let sides = Sides::ask(name, "show")?;
-    let mut divisions = sides.divisions();
+    let sides = Sides::collect(name, "show")?;
+    let mut divergences = sides.divergences();
     if !args.no_files {
-        divisions.iter_mut().for_each(|division| find_files(&sides, name, division));
+        divergences.iter_mut().for_each(|divergence| find_files(&sides, name, divergence));
     }
-    sides.silent.iter().for_each(|why| eprintln!("palisade split-brain: {why}."));
+    sides.errors.iter().for_each(|why| eprintln!("palisade split-brain: {why}."));
     if args.json {
         // Texts and numbers only: this cannot fail.
-        println!("{}", serde_json::to_string_pretty(&divisions).unwrap_or_default());
+        println!("{}", serde_json::to_string_pretty(&divergences).unwrap_or_default());
         return Ok(());
     }
-    if divisions.is_empty() {
-        println!("{name}: no two of its nodes are in a split brain.");
+    if divergences.is_empty() {
+        println!("{name}: no split brain detected.");
     }
-    for division in &divisions {
-        print!("{}", told(name, division));
+    for divergence in &divergences {
+        print!("{}", render(name, divergence));
     }
     Ok(())
 }
 
 /// Adds the files to a division.
-pub fn find_files(sides: &Sides, name: &str, division: &mut Division) {
-    for side in &mut division.sides {
+pub fn find_files(sides: &Sides, name: &str, divergence: &mut Divergence) {
+    for side in &mut divergence.sides {
         for changed in side.volumes.iter_mut().filter(|changed| changed.bytes > 0) {
-            let (volume, sectors) = (changed.volume, files::places(&changed.runs));
-            let is_all = sectors.len() < files::PLACES_MAX;
-            let ask = Task::Files { name: name.to_owned(), volume, sectors };
+            let (volume, sectors) = (changed.volume, files::sample_sectors(&changed.runs));
+            let is_all = sectors.len() < files::SAMPLES_MAX;
+            let ask = Task::ChangedFiles { name: name.to_owned(), volume, sectors };
             let found = sides.node(&side.node).map_err(|why| why.concat());
-            match found.and_then(|node| node.ask::<Vec<String>>(&ask)) {
+            match found.and_then(|node| node.request::<Vec<String>>(&ask)) {
                 Ok(found) => {
                     changed.files = Some(found);
                     if !is_all {
-                        changed.remark = Some("only a part of the changes was looked at".to_owned());
+                        changed.remark = Some("only a sample of the changed blocks was checked".to_owned());
                     }
                 }
                 Err(why) => changed.remark = Some(why),
@@ -69,12 +69,12 @@ pub fn find_files(sides: &Sides, name: &str, division: &mut Division) {
 }
 
 /// Everything about two sides, and what ends their division.
-pub fn told(name: &str, division: &Division) -> String {
-    let [one, other] = &division.sides;
-    let mut text = format!("{name}: {} and {} wrote without each other.\n", one.node, other.node);
+pub fn render(name: &str, divergence: &Divergence) -> String {
+    let [one, other] = &divergence.sides;
+    let mut text = format!("{name}: split brain between {} and {}.\n", one.node, other.node);
     text += &side(one, &other.node);
     text += &side(other, &one.node);
-    text += "Choose the side to keep. The other one gives up what it wrote alone:\n";
+    text += "Choose the side to keep. The other side's changes will be discarded:\n";
     for keeper in [one, other] {
         text += &format!("    palisade split-brain resolve {name} --keep {}\n", keeper.node);
     }
@@ -82,17 +82,17 @@ pub fn told(name: &str, division: &Division) -> String {
 }
 
 /// One side, in sentences.
-pub fn side(side: &Alone, other: &str) -> String {
-    let since = side.since.map_or_else(String::new, |since| format!(" alone since {}", time(since)));
+pub fn side(side: &SideChanges, other: &str) -> String {
+    let since = side.since.map_or_else(String::new, |since| format!(" disconnected since {}", time(since)));
     let mut text = format!("{}:{since}\n", side.node);
     for term in &side.primary {
         text += &format!("    {}\n", term_as_primary(term));
     }
     if side.volumes.is_empty() {
-        return text + "    It does not tell what it wrote.\n";
+        return text + "    The node did not report its changes.\n";
     }
     if side.primary.is_empty() {
-        text += "    It is not known when it was Primary.\n";
+        text += "    No record of when it was Primary.\n";
     }
     for changed in &side.volumes {
         text += &changes(changed, other);
@@ -100,10 +100,10 @@ pub fn side(side: &Alone, other: &str) -> String {
     text
 }
 
-fn changes(changed: &Changed, other: &str) -> String {
+fn changes(changed: &VolumeChanges, other: &str) -> String {
     let both = match changed.both {
         0 => String::new(),
-        both => format!("; {other} changed {} of that as well", bytes(both)),
+        both => format!("; {} of that also changed on {other}", bytes(both)),
     };
     let mut text = format!("    volume {}: {} changed{both}\n", changed.volume, bytes(changed.bytes));
     let found = changed.files.as_deref().unwrap_or_default();
@@ -122,7 +122,7 @@ fn term_as_primary(term: &Term) -> String {
     match term.until {
         None => format!("Primary since {from}"),
         Some(until) if term.lost => {
-            format!("Primary from {from}, until its engine was lost before {}", time(until))
+            format!("Primary from {from} until its engine died, some time before {}", time(until))
         }
         Some(until) => format!("Primary from {from} to {}", time(until)),
     }
@@ -153,27 +153,27 @@ mod tests {
 
     #[test]
     fn a_division_is_told_in_sentences() {
-        let changed = Changed {
+        let changed = VolumeChanges {
             volume: 0,
             bytes: 3 << 20,
             both: 4096,
             files: Some((0..12).map(|n| format!("/f{n}\u{1b}")).collect()),
-            ..Changed::default()
+            ..VolumeChanges::default()
         };
-        let alone = |node: &str, primary| Alone {
+        let alone = |node: &str, primary| SideChanges {
             node: node.into(),
             since: Some(1_700_000_000),
             primary,
             volumes: vec![changed.clone()],
         };
         let lost = Term { from: 1_600_000_000, until: Some(1_700_000_100), lost: true };
-        let text = told("r0", &Division { sides: [alone("alice", vec![lost]), alone("bob", vec![])] });
+        let text = render("r0", &Divergence { sides: [alone("alice", vec![lost]), alone("bob", vec![])] });
         for part in [
-            "r0: alice and bob wrote without each other.",
-            "until its engine was lost before 2023-11-14",
-            "volume 0: 3.0 MiB changed; bob changed 4.0 KiB of that as well",
+            "r0: split brain between alice and bob.",
+            "until its engine died, some time before 2023-11-14",
+            "volume 0: 3.0 MiB changed; 4.0 KiB of that also changed on bob",
             "        /f9\u{fffd}\n        and 2 more",
-            "It is not known when",
+            "No record of when",
             "    palisade split-brain resolve r0 --keep bob\n",
         ] {
             assert!(text.contains(part), "'{part}' is not in\n{text}");

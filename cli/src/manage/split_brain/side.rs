@@ -14,7 +14,7 @@ use crate::manage::remote::node::{filesystem, tool};
 use crate::manage::storage::Disk;
 
 /// Longest time for an answer of the engine.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs that are told at most. A volume whose blocks were written at random has one for each.
 const RUNS_MAX: usize = 200_000;
@@ -56,11 +56,11 @@ impl Side {
 }
 
 fn state(name: &str) -> Result<ResourceStatus, String> {
-    tool::state(name)?.ok_or_else(|| format!("'{name}' does not run: drbdadm up {name}"))
+    tool::state(name)?.ok_or_else(|| format!("'{name}' is not up; run 'drbdadm up {name}'"))
 }
 
 /// Everything about this side of a resource.
-pub fn tell(name: &str) -> Result<Side, String> {
+pub fn report(name: &str) -> Result<Side, String> {
     let state = state(name)?;
     let mut changed = Vec::new();
     for peer in state.connections.iter().filter(|c| c.connection_state != ConnectionState::Connected) {
@@ -74,8 +74,8 @@ pub fn tell(name: &str) -> Result<Side, String> {
 }
 
 fn runs(name: &str, peer: i32, volume: u16) -> Result<(Vec<Run>, bool), String> {
-    let peer_node_id = u8::try_from(peer).map_err(|_| format!("{peer} is no node id"))?;
-    let mut client = Client::connect(name, ANSWER_MAX).map_err(|e| e.to_string())?;
+    let peer_node_id = u8::try_from(peer).map_err(|_| format!("invalid node ID {peer}"))?;
+    let mut client = Client::connect(name, REPLY_TIMEOUT).map_err(|e| e.to_string())?;
     let mut runs: Vec<Run> = Vec::new();
     let mut next = Some(0);
     while let Some(start_sector) = next {
@@ -83,12 +83,12 @@ fn runs(name: &str, peer: i32, volume: u16) -> Result<(Vec<Run>, bool), String> 
             return Ok((runs, true));
         }
         let ask = Command::Differences { peer_node_id, volume, start_sector };
-        let answer = client.call(ask, ANSWER_MAX).map_err(|e| e.to_string())?;
+        let answer = client.call(ask, REPLY_TIMEOUT).map_err(|e| e.to_string())?;
         let Reply::Ok { payload: Payload::Differences(Differences { runs: more, next: further }), .. } =
             answer
         else {
             return Err(format!(
-                "the engine of '{name}' is older than this command: palisade upgrade-engine"
+                "the engine of '{name}' is too old for this command; run 'palisade upgrade-engine'"
             ));
         };
         runs.extend(more);
@@ -103,8 +103,8 @@ fn used(state: &ResourceStatus) -> Result<Vec<String>, String> {
     for device in state.devices.iter().filter(|device| device.open == Some(true)) {
         let path = PathBuf::from(format!("/dev/drbd{}", device.minor));
         used.push(match filesystem::mounts(&path)?.first() {
-            Some(Mount { at, .. }) => format!("{} is mounted at {at}: umount {at}", path.display()),
-            None => format!("{} is in use: end what uses it (fuser -v {0})", path.display()),
+            Some(Mount { at, .. }) => format!("{} is mounted at {at}; run 'umount {at}'", path.display()),
+            None => format!("{} is in use; stop the processes that use it (see 'fuser -v {0}')", path.display()),
         });
     }
     Ok(used)
@@ -123,7 +123,7 @@ fn disks(state: &ResourceStatus) -> impl Iterator<Item = Result<Disk, String>> {
 pub fn files(name: &str, volume: u16, sectors: &[u64]) -> Result<Vec<String>, String> {
     let state = state(name)?;
     let disk = state.device(volume).and_then(|device| device.backing_dev.as_ref());
-    super::files::at(Path::new(disk.ok_or("there is no disk")?), sectors)
+    super::files::at(Path::new(disk.ok_or("no disk is attached")?), sectors)
 }
 
 /// Nobody writes to this side any more.
@@ -142,14 +142,14 @@ pub fn copy(name: &str, label: &str, changes: u64) -> Result<Vec<String>, String
 }
 
 /// Connects to a peer and takes its data.
-pub fn give_up(name: &str, peer: &str) -> Result<(), String> {
+pub fn discard_my_data(name: &str, peer: &str) -> Result<(), String> {
     let connection = format!("{name}:{peer}");
     tool::drbdadm(&["disconnect", &connection])?;
     tool::drbdadm(&["connect", "--discard-my-data", &connection]).map(drop)
 }
 
 /// Connects to a peer again, if the connection was given up.
-pub fn rejoin(name: &str, peer: &str) -> Result<(), String> {
+pub fn reconnect(name: &str, peer: &str) -> Result<(), String> {
     let state = state(name)?;
     let connection = state.connections.iter().find(|c| palisade_conf::hostnames_equal(&c.name, peer));
     match connection.map(|connection| connection.connection_state) {

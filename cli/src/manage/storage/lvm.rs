@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{Disk, Pool, Space};
 
-const COMMAND_MAX: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Part of a volume that a thick snapshot may see changed before it is lost, in percent.
 pub const SNAPSHOT_PERCENT: u32 = 20;
@@ -17,12 +17,12 @@ pub const SNAPSHOT_PERCENT: u32 = 20;
 const SNAPSHOT_BYTES_MIN: u64 = 16 << 20;
 
 fn run(program: &str, args: &[&str]) -> Result<Output, String> {
-    let lvm = Lvm::find(Deadline::after(COMMAND_MAX)).map_err(|e| e.to_string())?;
+    let lvm = Lvm::find(Deadline::after(COMMAND_TIMEOUT)).map_err(|e| e.to_string())?;
     let lvm = lvm.ok_or("LVM is not installed")?;
-    lvm.run(program, args, COMMAND_MAX).map_err(|e| e.to_string())
+    lvm.run(program, args, COMMAND_TIMEOUT).map_err(|e| e.to_string())
 }
 
-fn done(program: &str, args: &[&str]) -> Result<String, String> {
+fn run_checked(program: &str, args: &[&str]) -> Result<String, String> {
     let output = run(program, args)?;
     if output.success() { Ok(output.stdout) } else { Err(format!("{program}: {}", output.reason())) }
 }
@@ -30,8 +30,8 @@ fn done(program: &str, args: &[&str]) -> Result<String, String> {
 /// One row for each object of a report: its fields as texts.
 fn rows(program: &str, fields: &str, objects: &[&str]) -> Result<Vec<Vec<String>>, String> {
     let format = ["--reportformat", "json", "--units", "b", "--nosuffix", "-o", fields];
-    rows_of(&done(program, &[&format, objects].concat())?, fields)
-        .ok_or_else(|| format!("the report of {program} is not understood"))
+    rows_of(&run_checked(program, &[&format, objects].concat())?, fields)
+        .ok_or_else(|| format!("cannot parse the output of {program}"))
 }
 
 fn rows_of(report: &str, fields: &str) -> Option<Vec<Vec<String>>> {
@@ -63,7 +63,7 @@ pub fn pool(name: &str) -> Option<Pool> {
 }
 
 pub fn space(group: &str, thin: Option<&str>) -> Result<Space, String> {
-    let missing = || format!("there is no {group}{}", thin.map(|t| format!("/{t}")).unwrap_or_default());
+    let missing = || format!("cannot find pool {group}{}", thin.map(|t| format!("/{t}")).unwrap_or_default());
     let number = |text: &String| text.parse::<f64>().map_err(|_| missing());
     let Some(thin) = thin else {
         let found = rows("vgs", "vg_free,vg_size", &[group])?;
@@ -84,14 +84,14 @@ pub fn is_zeroed(group: &str, thin: &str) -> Result<bool, String> {
 
 pub fn disk(path: &Path) -> Result<Disk, String> {
     let about = |e: String| {
-        format!("{} is neither a logical volume, nor one of ZFS, nor a file: {e}", path.display())
+        format!("{} is not a logical volume, a zvol or a regular file: {e}", path.display())
     };
     let found = rows("lvs", "vg_name,lv_name,pool_lv,lv_path,lv_dm_path", &[&path.to_string_lossy()])
         .map_err(about)?;
     // lvs takes /dev/md0 for the volume group md0, and lists all that is in it.
     let real = |path: &Path| std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let is_it = |row: &Vec<String>| row[3..].iter().any(|own| real(Path::new(own)) == real(path));
-    let row = found.into_iter().find(is_it).ok_or_else(|| about("LVM does not know it".to_owned()))?;
+    let row = found.into_iter().find(is_it).ok_or_else(|| about("not listed by lvs".to_owned()))?;
     let thin = Some(row[2].clone()).filter(|pool| !pool.is_empty());
     Ok(Disk { pool: Pool::Lvm { group: row[0].clone(), thin }, name: row[1].clone() })
 }
@@ -106,7 +106,7 @@ fn tag(claim: &str) -> String {
     format!("palisade.volume={claim}")
 }
 
-pub fn make(
+pub fn create(
     group: &str,
     thin: Option<&str>,
     name: &str,
@@ -119,7 +119,7 @@ pub fn make(
         None => vec!["-y", "-W", "y", "-Z", "y", "-n", name, "-L", &size, group],
     };
     args.extend(tag.iter().flat_map(|tag| ["--addtag", tag]));
-    done("lvcreate", &args).map(drop)
+    run_checked("lvcreate", &args).map(drop)
 }
 
 pub fn has_claim(group: &str, name: &str, claim: &str) -> Result<bool, String> {
@@ -131,36 +131,40 @@ pub fn has_claim(group: &str, name: &str, claim: &str) -> Result<bool, String> {
 pub fn check_remove(group: &str, name: &str) -> Result<(), String> {
     let found = rows("lvs", "lv_name,origin,pool_lv,lv_device_open", &[group])?;
     match found.iter().find(|row| row[1] == name && row[2].is_empty() && row[3] == "open") {
-        Some(row) => Err(format!("its snapshot {group}/{} is in use", row[0])),
+        Some(row) => Err(format!("snapshot {group}/{} is in use", row[0])),
         None => Ok(()),
     }
 }
 
 pub fn grow(group: &str, name: &str, bytes: u64) -> Result<(), String> {
-    done("lvextend", &["-L", &format!("{bytes}b"), &format!("{group}/{name}")]).map(drop)
+    run_checked("lvextend", &["-L", &format!("{bytes}b"), &format!("{group}/{name}")]).map(drop)
 }
 
 pub fn remove(group: &str, name: &str) -> Result<(), String> {
-    done("lvremove", &["-f", "-y", &format!("{group}/{name}")]).map(drop)
+    run_checked("lvremove", &["-f", "-y", &format!("{group}/{name}")]).map(drop)
 }
 
-/// The room that a snapshot needs while that many bytes are overwritten. It takes as much as its volume has, if there is so
-/// much: a snapshot that is full is lost.
-pub fn room(group: &str, name: &str, changes: u64) -> Result<String, String> {
+/// The size of a snapshot that has to absorb `changes` bytes. It gets the size of its origin if space allows, because
+/// a full snapshot becomes invalid.
+pub fn snapshot_size(group: &str, name: &str, changes: u64) -> Result<String, String> {
     let (free, needed) = (space(group, None)?.free, changes + changes / 10 + SNAPSHOT_BYTES_MIN);
     if free < needed {
-        return Err(format!("{group} has {} MiB free, and a snapshot needs {}", free >> 20, needed >> 20));
+        return Err(format!(
+            "not enough space for a snapshot: {group} has {} MiB free, {} MiB needed",
+            free >> 20,
+            needed >> 20
+        ));
     }
     let whole = bytes(group, name)?.unwrap_or(0) + SNAPSHOT_BYTES_MIN;
     Ok(format!("{}b", whole.clamp(needed, free) >> 20 << 20))
 }
 
 /// A snapshot of a thin volume needs no room of its own.
-pub fn snapshot(group: &str, room: Option<&str>, name: &str, label: &str) -> Result<String, String> {
+pub fn snapshot(group: &str, size: Option<&str>, name: &str, label: &str) -> Result<String, String> {
     let (origin, copy) = (format!("{group}/{name}"), format!("{name}.{label}"));
-    let option = if room.is_some_and(|room| room.contains('%')) { "-l" } else { "-L" };
-    let room: Vec<&str> = room.into_iter().flat_map(|room| [option, room]).collect();
-    done("lvcreate", &[&["-s", "-y", "-n", &copy], &room[..], &[&origin]].concat())?;
+    let option = if size.is_some_and(|size| size.contains('%')) { "-l" } else { "-L" };
+    let size: Vec<&str> = size.into_iter().flat_map(|size| [option, size]).collect();
+    run_checked("lvcreate", &[&["-s", "-y", "-n", &copy], &size[..], &[&origin]].concat())?;
     Ok(format!("{group}/{copy}"))
 }
 

@@ -87,14 +87,14 @@ impl Disk {
     /// The disk that a configuration names.
     pub fn at(path: &Path) -> Result<Self, String> {
         if let Ok(volume) = path.strip_prefix("/dev/zvol") {
-            return zfs::disk(volume).ok_or_else(|| format!("{} is no volume of ZFS", path.display()));
+            return zfs::disk(volume).ok_or_else(|| format!("{} is not a zvol", path.display()));
         }
         if path.is_file() {
-            return files::disk(path).ok_or_else(|| format!("{} has no folder", path.display()));
+            return files::disk(path).ok_or_else(|| format!("{} has no parent directory", path.display()));
         }
         // An inactive logical volume has no path either, but LVM knows it.
         let missing =
-            || format!("the disk {} is missing; create it, or activate it, and attach it", path.display());
+            || format!("disk {} is missing; create or activate it, then attach it", path.display());
         lvm::disk(path).map_err(|why| if path.exists() { why } else { missing() })
     }
 
@@ -126,18 +126,18 @@ impl Disk {
     }
 
     /// Creates it, unless it exists, and tags it with `claim`.
-    pub fn make(&self, bytes: u64, claim: Option<&str>) -> Result<(), String> {
+    pub fn create(&self, bytes: u64, claim: Option<&str>) -> Result<(), String> {
         match &self.pool {
             Pool::Lvm { .. } if self.exists()? => Ok(()),
-            Pool::Lvm { group, thin } => lvm::make(group, thin.as_deref(), &self.name, bytes, claim),
-            Pool::Zfs { dataset } => zfs::make(dataset, &self.name, bytes, claim),
+            Pool::Lvm { group, thin } => lvm::create(group, thin.as_deref(), &self.name, bytes, claim),
+            Pool::Zfs { dataset } => zfs::create(dataset, &self.name, bytes, claim),
             // A power cut may have left it empty.
             Pool::Files { .. } if self.bytes()? >= Some(bytes) => Ok(()),
-            Pool::Files { .. } => files::make(&self.path(), bytes),
+            Pool::Files { .. } => files::create(&self.path(), bytes),
         }
     }
 
-    /// Whether [`Self::make`] created it with that claim. Files have no tags: one without any data counts.
+    /// Whether [`Self::create`] created it with that claim. Files have no tags: one without any data counts.
     pub fn has_claim(&self, claim: &str) -> Result<bool, String> {
         match &self.pool {
             Pool::Lvm { group, .. } => lvm::has_claim(group, &self.name, claim),
@@ -158,14 +158,14 @@ impl Disk {
     /// Makes it larger, unless it is large enough.
     pub fn grow(&self, bytes: u64) -> Result<(), String> {
         match self.bytes()? {
-            None => return Err(format!("{} is not there", self.path().display())),
+            None => return Err(format!("{} does not exist", self.path().display())),
             Some(have) if have >= bytes => return Ok(()),
             Some(_) => {}
         }
         match &self.pool {
             Pool::Lvm { group, .. } => lvm::grow(group, &self.name, bytes),
             Pool::Zfs { dataset } => zfs::grow(dataset, &self.name, bytes),
-            Pool::Files { .. } => files::make(&self.path(), bytes),
+            Pool::Files { .. } => files::create(&self.path(), bytes),
         }
     }
 
@@ -186,8 +186,8 @@ impl Disk {
     pub fn copy(&self, label: &str, changes: u64, options: &str) -> Result<String, String> {
         match &self.pool {
             Pool::Lvm { group, thin } => {
-                let room = if thin.is_some() { None } else { Some(lvm::room(group, &self.name, changes)?) };
-                let copy = lvm::snapshot(group, room.as_deref(), &self.name, label)?;
+                let size = if thin.is_some() { None } else { Some(lvm::snapshot_size(group, &self.name, changes)?) };
+                let copy = lvm::snapshot(group, size.as_deref(), &self.name, label)?;
                 // A snapshot in a thin pool is left out when its group is activated.
                 let shown =
                     if thin.is_some() { format!("lvchange -ay -K {copy} && ") } else { String::new() };
@@ -219,8 +219,8 @@ impl Disk {
     pub fn snapshot(&self, label: &str) -> Result<String, String> {
         match &self.pool {
             Pool::Lvm { group, thin } => {
-                let room = thin.is_none().then(|| format!("{}%ORIGIN", lvm::SNAPSHOT_PERCENT));
-                lvm::snapshot(group, room.as_deref(), &self.name, label)
+                let size = thin.is_none().then(|| format!("{}%ORIGIN", lvm::SNAPSHOT_PERCENT));
+                lvm::snapshot(group, size.as_deref(), &self.name, label)
             }
             Pool::Zfs { dataset } => zfs::snapshot(dataset, &self.name, label),
             Pool::Files { .. } => files::snapshot(&self.path(), label),

@@ -33,10 +33,10 @@ impl Entry {
                 if directory.is_absolute() {
                     Ok(Pool::Files { directory })
                 } else {
-                    Err("'directory' has to begin with '/'")
+                    Err("'directory' must be an absolute path")
                 }
             }
-            _ => Err("it needs one of 'volume-group' (and 'thin-pool'), 'zfs' and 'directory'"),
+            _ => Err("set exactly one of 'volume-group' (optionally with 'thin-pool'), 'zfs' or 'directory'"),
         }
     }
 }
@@ -97,18 +97,18 @@ fn pick(
             all.extend(configured);
         }
         return all.remove(name).ok_or_else(|| match list(&all) {
-            others if others.is_empty() => format!("there is no pool '{name}', and no other"),
-            others => format!("there is no pool '{name}', only {others}"),
+            others if others.is_empty() => format!("pool '{name}' not found; this node has no pools"),
+            others => format!("pool '{name}' not found; available pools: {others}"),
         });
     }
     let pools = if configured.is_empty() { found() } else { configured };
     if pools.len() > 1 {
-        return Err(format!("there are several pools ({}): choose one with --pool", list(&pools)));
+        return Err(format!("found several pools ({}); choose one with --pool", list(&pools)));
     }
     pools
         .into_values()
         .next()
-        .ok_or_else(|| format!("there is neither a volume group, nor a pool of ZFS, nor a pool in {FILE}"))
+        .ok_or_else(|| format!("no pool found; create a volume group or a ZFS pool, or define a pool in {FILE}"))
 }
 
 #[cfg(test)]
@@ -121,9 +121,9 @@ mod tests {
         let shown: Vec<String> = read(text).unwrap().values().map(ToString::to_string).collect();
         assert_eq!(shown, ["vg0/thin", "/srv", "tank/volumes"]);
         for (text, why) in [
-            ("[a]\nzfs = 'tank'\ndirectory = '/srv'", "pool 'a': it needs one of"),
-            ("[a]\nthin-pool = 'thin'", "pool 'a': it needs one of"),
-            ("[a]\ndirectory = 'srv'", "begin with '/'"),
+            ("[a]\nzfs = 'tank'\ndirectory = '/srv'", "pool 'a': set exactly one of"),
+            ("[a]\nthin-pool = 'thin'", "pool 'a': set exactly one of"),
+            ("[a]\ndirectory = 'srv'", "must be an absolute path"),
             ("[a]\nvolume_group = 'vg0'", "volume_group"),
         ] {
             let error = read(text).unwrap_err();
@@ -142,8 +142,8 @@ mod tests {
         assert_eq!(shown(None, &[], &["tank"]), "tank");
         assert_eq!(shown(None, &["ssd"], &["tank", "vg0"]), "ssd");
         assert_eq!(shown(Some("vg0"), &["ssd"], &["tank", "vg0"]), "vg0");
-        assert!(shown(None, &[], &["tank", "vg0"]).contains("(tank, vg0): choose one with --pool"));
-        assert!(shown(Some("hdd"), &["ssd"], &["tank"]).contains("only ssd, tank"));
+        assert!(shown(None, &[], &["tank", "vg0"]).contains("(tank, vg0); choose one with --pool"));
+        assert!(shown(Some("hdd"), &["ssd"], &["tank"]).contains("available pools: ssd, tank"));
         assert!(shown(None, &[], &[]).contains("pools.toml"));
     }
 }

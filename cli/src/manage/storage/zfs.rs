@@ -7,7 +7,7 @@ use palisade_pacemaker::child::{self, Output};
 
 use super::{Disk, Pool, Space};
 
-const COMMAND_MAX: Duration = Duration::from_secs(60);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 const UDEV_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -17,29 +17,29 @@ const CLAIM: &str = "palisade:volume";
 
 fn run(args: &[&str]) -> Result<Output, String> {
     let program = child::find_program("zfs").map_err(|e| e.to_string())?;
-    child::run_logged(&program, args, COMMAND_MAX).map_err(|e| e.to_string())
+    child::run_logged(&program, args, COMMAND_TIMEOUT).map_err(|e| e.to_string())
 }
 
-fn done(args: &[&str]) -> Result<String, String> {
+fn run_checked(args: &[&str]) -> Result<String, String> {
     let output = run(args)?;
     if output.success() { Ok(output.stdout) } else { Err(format!("zfs {}: {}", args[0], output.reason())) }
 }
 
 /// A property that is a number of bytes.
 fn number(name: &str, property: &str) -> Result<u64, String> {
-    let text = done(&["get", "-Hp", "-o", "value", property, name])?;
-    text.trim().parse().map_err(|_| format!("zfs does not tell '{property}' of {name}"))
+    let text = run_checked(&["get", "-Hp", "-o", "value", property, name])?;
+    text.trim().parse().map_err(|_| format!("cannot read ZFS property '{property}' of {name}"))
 }
 
 /// The datasets that can hold volumes: each pool as a whole.
 pub fn pools() -> Vec<Pool> {
-    let listed = done(&["list", "-H", "-d", "0", "-o", "name"]).unwrap_or_default();
+    let listed = run_checked(&["list", "-H", "-d", "0", "-o", "name"]).unwrap_or_default();
     listed.lines().map(|name| Pool::Zfs { dataset: name.trim().to_owned() }).collect()
 }
 
 /// The file system dataset of that name, at any depth.
 pub fn pool(name: &str) -> Option<Pool> {
-    let listed = done(&["list", "-H", "-t", "filesystem", "-o", "name"]).ok()?;
+    let listed = run_checked(&["list", "-H", "-t", "filesystem", "-o", "name"]).ok()?;
     listed.lines().any(|found| found == name).then(|| Pool::Zfs { dataset: name.to_owned() })
 }
 
@@ -68,12 +68,12 @@ pub fn bytes(dataset: &str, name: &str) -> Result<Option<u64>, String> {
 }
 
 /// Creates a volume, unless it exists.
-pub fn make(dataset: &str, name: &str, bytes: u64, claim: Option<&str>) -> Result<(), String> {
+pub fn create(dataset: &str, name: &str, bytes: u64, claim: Option<&str>) -> Result<(), String> {
     let (full, size) = (format!("{dataset}/{name}"), bytes.to_string());
     if !exists(&full)? {
         let property = claim.map(|claim| format!("{CLAIM}={claim}"));
         let options: Vec<&str> = property.iter().flat_map(|property| ["-o", property]).collect();
-        done(&[&["create", "-V", &size], &options[..], &[&full]].concat())?;
+        run_checked(&[&["create", "-V", &size], &options[..], &[&full]].concat())?;
     }
     // udev creates the link some time after `zfs create` has returned.
     let link = Path::new("/dev/zvol").join(&full);
@@ -92,19 +92,19 @@ pub fn make(dataset: &str, name: &str, bytes: u64, claim: Option<&str>) -> Resul
 }
 
 pub fn has_claim(dataset: &str, name: &str, claim: &str) -> Result<bool, String> {
-    Ok(done(&["get", "-H", "-o", "value", CLAIM, &format!("{dataset}/{name}")])?.trim() == claim)
+    Ok(run_checked(&["get", "-H", "-o", "value", CLAIM, &format!("{dataset}/{name}")])?.trim() == claim)
 }
 
 /// A clone or a hold of one of its snapshots keeps a volume from being destroyed.
 pub fn check_remove(dataset: &str, name: &str) -> Result<(), String> {
     let full = format!("{dataset}/{name}");
-    let snapshots = done(&["list", "-Hp", "-t", "snapshot", "-d", "1", "-o", "name,userrefs,clones", &full])?;
+    let snapshots = run_checked(&["list", "-Hp", "-t", "snapshot", "-d", "1", "-o", "name,userrefs,clones", &full])?;
     for line in snapshots.lines() {
         match line.split('\t').collect::<Vec<_>>()[..] {
             [_, "0", "" | "-"] => {}
-            [snapshot, "0", clones] => return Err(format!("its snapshot {snapshot} has clones: {clones}")),
+            [snapshot, "0", clones] => return Err(format!("snapshot {snapshot} has clones: {clones}")),
             [snapshot, ..] => {
-                return Err(format!("its snapshot {snapshot} is held ('zfs holds {snapshot}')"));
+                return Err(format!("snapshot {snapshot} has a hold; see 'zfs holds {snapshot}'"));
             }
             [] => {}
         }
@@ -113,14 +113,14 @@ pub fn check_remove(dataset: &str, name: &str) -> Result<(), String> {
 }
 
 pub fn grow(dataset: &str, name: &str, bytes: u64) -> Result<(), String> {
-    done(&["set", &format!("volsize={bytes}"), &format!("{dataset}/{name}")]).map(drop)
+    run_checked(&["set", &format!("volsize={bytes}"), &format!("{dataset}/{name}")]).map(drop)
 }
 
 /// Its snapshots go with it.
 pub fn remove(dataset: &str, name: &str) -> Result<(), String> {
     let deadline = Instant::now() + UDEV_TIMEOUT;
     loop {
-        match done(&["destroy", "-r", &format!("{dataset}/{name}")]) {
+        match run_checked(&["destroy", "-r", &format!("{dataset}/{name}")]) {
             // udev opens a volume to probe it right after the engine has closed it.
             Err(why) if why.contains("is busy") && Instant::now() < deadline => {
                 std::thread::sleep(RETRY_INTERVAL);
@@ -132,5 +132,5 @@ pub fn remove(dataset: &str, name: &str) -> Result<(), String> {
 
 pub fn snapshot(dataset: &str, name: &str, label: &str) -> Result<String, String> {
     let full = format!("{dataset}/{name}@{label}");
-    done(&["snapshot", &full]).map(|_| full)
+    run_checked(&["snapshot", &full]).map(|_| full)
 }

@@ -8,49 +8,49 @@ use palisade_conf::{Config, FileSource, Host, HostKind};
 use palisade_tls::authority::{Authority, new_key, public_key, read};
 use palisade_tls::date;
 
-use super::{authority, side};
+use super::{ca, node_files};
 use crate::manage::durable::{self, PRIVATE, PUBLIC};
 use crate::manage::remote::message::{Replace, Task};
-use crate::manage::remote::nodes::{Nodes, is_own};
+use crate::manage::remote::nodes::{Nodes, is_local};
 use crate::manage::volume::Outcome;
 
 /// Certificates are made for a node on which nobody renews them for years. `palisade doctor` warns before their end.
 const DAYS: &str = "1095";
 
-/// Make an authority for this cluster, and a certificate for each node
+/// Create a CA for this cluster and issue a certificate for each node
 ///
-/// Without --ssh this node gets its files, and those for the others are left in a folder, with a line for each that says
-/// where they go.
+/// Without --ssh, only this node's files are installed. The files for the other nodes are written to a directory, and
+/// the command prints where to copy them.
 #[derive(Debug, ClapArgs)]
 pub struct Init {
     #[command(flatten)]
-    nodes: Wanted,
-    /// Replace an existing authority, and existing certificates, trust stores and private keys
+    nodes: NodeArgs,
+    /// Replace an existing CA and existing certificates, trust stores and private keys
     #[arg(long)]
     force: bool,
 }
 
-/// Replace the certificates by others that hold longer, and make those of new nodes
+/// Renew the node certificates and issue certificates for new nodes
 ///
-/// Connections that run go on. The private keys stay.
+/// Established connections are not interrupted. The private keys are kept.
 #[derive(Debug, ClapArgs)]
 pub struct Renew {
     #[command(flatten)]
-    nodes: Wanted,
-    /// Also replace certificates, trust stores and private keys that are not of this authority
+    nodes: NodeArgs,
+    /// Also replace certificates, trust stores and private keys that do not belong to this CA
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Debug, ClapArgs)]
-struct Wanted {
-    /// The nodes, as drbd.conf calls them; all that it names, if not given
+struct NodeArgs {
+    /// Nodes to issue certificates for, as named in drbd.conf (default: all)
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     on: Vec<String>,
-    /// Install the files on all nodes, by ssh as root
+    /// Install the files on all nodes over ssh, as root
     #[arg(long)]
     ssh: bool,
-    /// How long the certificates hold
+    /// Validity period of the certificates, in days
     #[arg(long, default_value = DAYS, value_parser = clap::value_parser!(u32).range(1..=10_950))]
     days: u32,
 }
@@ -58,7 +58,7 @@ struct Wanted {
 /// The names of a host, the usual one first.
 pub type Names = Vec<String>;
 
-impl Wanted {
+impl NodeArgs {
     /// All names of each node.
     fn names(&self) -> Result<BTreeMap<String, Names>, String> {
         let mut names = configured()?;
@@ -80,7 +80,7 @@ impl Wanted {
             names = given.into_iter().map(|node| (node.clone(), names_of(node))).collect();
         }
         if names.is_empty() {
-            return Err("drbd.conf names no host; name the nodes with --on".to_owned());
+            return Err("no hosts found in drbd.conf; specify the nodes with --on".to_owned());
         }
         Ok(names)
     }
@@ -125,24 +125,25 @@ fn hosts_of(config: &Config) -> BTreeMap<String, Names> {
 
 pub fn init(args: &Init) -> Outcome {
     let names = args.nodes.names().map_err(|why| vec![why])?;
-    if authority::is_here() && !args.force {
+    if ca::exists() && !args.force {
         return Err(vec![
-            "there is an authority on this node already. 'palisade tls renew' makes new certificates with it; --force \
-             replaces it, and the nodes connect again when all have their new files"
+            "a CA already exists on this node. Use 'palisade tls renew' to issue new certificates, or \
+             --force to replace the CA; the nodes can then reconnect only once all of them have their new \
+             files"
                 .to_owned(),
         ]);
     }
-    if let Some(path) = authority::leftover(names.keys()).filter(|_| !args.force) {
+    if let Some(path) = ca::leftover(names.keys()).filter(|_| !args.force) {
         return Err(vec![format!(
-            "{} exists already. Move it away, or replace it with --force",
+            "{} already exists. Move it aside, or replace it with --force",
             path.display()
         )]);
     }
     // The keys first: a node that cannot be reached, or has certificates of its own, is found before anything changes.
     let replace = if args.force { Replace::All } else { Replace::Nothing };
-    let keys = Reached::keys(&args.nodes, &names, &replace)?;
+    let keys = NodeKeys::keys(&args.nodes, &names, &replace)?;
     let cluster = names.keys().cloned().collect::<Vec<_>>().join(", ");
-    let (authority, certificate) = authority::make(&cluster).map_err(|why| vec![why])?;
+    let (authority, certificate) = ca::create(&cluster).map_err(|why| vec![why])?;
     keys.issue(&authority, &certificate, &names, args.nodes.days)?;
     println!(
         "Next, on each node: add 'tls yes;' to a 'net' section, run 'drbdadm adjust all', and reconnect"
@@ -152,25 +153,25 @@ pub fn init(args: &Init) -> Outcome {
 
 pub fn renew(args: &Renew) -> Outcome {
     let names = args.nodes.names().map_err(|why| vec![why])?;
-    let (authority, certificate) = authority::open().map_err(|why| vec![why])?;
+    let (authority, certificate) = ca::open().map_err(|why| vec![why])?;
     let replace = if args.force { Replace::All } else { Replace::Of(certificate.clone()) };
-    Reached::keys(&args.nodes, &names, &replace)?.issue(&authority, &certificate, &names, args.nodes.days)
+    NodeKeys::keys(&args.nodes, &names, &replace)?.issue(&authority, &certificate, &names, args.nodes.days)
 }
 
 /// The nodes that get their files at once, with their public keys.
-struct Reached {
+struct NodeKeys {
     nodes: Nodes,
     keys: BTreeMap<String, Vec<u8>>,
 }
 
-impl Reached {
+impl NodeKeys {
     fn keys(
-        wanted: &Wanted,
+        wanted: &NodeArgs,
         names: &BTreeMap<String, Names>,
         replace: &Replace,
     ) -> Result<Self, Vec<String>> {
         let there: BTreeSet<String> =
-            names.keys().filter(|name| wanted.ssh || is_own(name)).cloned().collect();
+            names.keys().filter(|name| wanted.ssh || is_local(name)).cloned().collect();
         let nodes = Nodes::connect(&there, "'palisade tls'")?;
         let keys = nodes.each(|_| Some(Task::TlsKey { replace: replace.clone() }))?;
         Ok(Self { nodes, keys: keys.into_iter().collect() })
@@ -199,22 +200,23 @@ impl Reached {
         for (node, certificate) in &signed {
             let until = read(certificate).map_or_else(String::new, |told| date(told.ends));
             if self.keys.contains_key(*node) {
-                println!("{node}: has its certificate, which holds until {until}");
+                println!("{node}: certificate installed, valid until {until}");
                 continue;
             }
-            let folder = authority::folder_for(node);
-            let files = [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &side::configuration())];
+            let directory = ca::staging_dir(node);
+            let files = [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &node_files::configuration())];
             for (file, text) in files {
-                durable::write(&folder.join(file), text, PUBLIC).map_err(|why| vec![why])?;
+                durable::write(&directory.join(file), text, PUBLIC).map_err(|why| vec![why])?;
             }
-            let (from, to) = (folder.display(), side::FOLDER);
-            if folder.join("tls.key").exists() {
+            let (from, to) = (directory.display(), node_files::DIRECTORY);
+            if directory.join("tls.key").exists() {
                 println!(
-                    "{node}: copy ca.crt, tls.crt and tls.key from {from} to {to} there, and add the lines of tlshd.conf \
-                     to /etc/tlshd.conf; then remove {from}/tls.key here. The certificate holds until {until}"
+                    "{node}: copy ca.crt, tls.crt and tls.key from {from} to {to} on that node, and add the \
+                     contents of tlshd.conf to its /etc/tlshd.conf; then delete {from}/tls.key on this \
+                     node. The certificate is valid until {until}"
                 );
             } else {
-                println!("{node}: copy ca.crt and tls.crt from {from} to {to} there (until {until})");
+                println!("{node}: copy ca.crt and tls.crt from {from} to {to} on that node (valid until {until})");
             }
         }
         Ok(())
@@ -223,16 +225,16 @@ impl Reached {
 
 /// The public key of a node that gets its files by hand. Its certificate stays here, and the key goes.
 fn key_for(node: &str) -> Result<Vec<u8>, String> {
-    let folder = authority::folder_for(node);
-    let before = fs::read_to_string(folder.join("tls.crt")).ok().and_then(|text| read(&text));
+    let directory = ca::staging_dir(node);
+    let before = fs::read_to_string(directory.join("tls.crt")).ok().and_then(|text| read(&text));
     if let Some(told) = before {
         return Ok(told.key);
     }
-    if let Ok(key) = fs::read_to_string(folder.join("tls.key")) {
-        return public_key(&key).map_err(|e| format!("{}/tls.key: {e}", folder.display()));
+    if let Ok(key) = fs::read_to_string(directory.join("tls.key")) {
+        return public_key(&key).map_err(|e| format!("{}/tls.key: {e}", directory.display()));
     }
     let key = new_key().map_err(|e| e.to_string())?;
-    durable::write(&folder.join("tls.key"), &key, PRIVATE)?;
+    durable::write(&directory.join("tls.key"), &key, PRIVATE)?;
     public_key(&key).map_err(|e| e.to_string())
 }
 

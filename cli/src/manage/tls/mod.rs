@@ -2,23 +2,24 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`authority`] | the authority of the cluster, on the node where it was made |
+//! | [`ca`] | the cluster's CA, on the node where it was created |
 //! | [`issue`] | `init` and `renew`: a certificate for each node |
 //! | [`show`] | until when they hold |
-//! | [`side`] | the part that runs on each node |
+//! | [`node_files`] | the key, certificate and `tlshd` configuration of each node |
 //!
 //! A node makes its own private key, which never leaves it, if it is reached by ssh. For others the key is made here.
 
-mod authority;
+mod ca;
 mod issue;
 mod show;
-pub mod side;
+pub mod node_files;
 
 use clap::{Args as ClapArgs, Subcommand};
 
-/// Makes certificates for encrypted connections ('tls yes'), renews them, and tells until when they hold
+/// Create, renew and inspect certificates for encrypted connections ('tls yes')
 ///
-/// The files are where tlshd has them, the helper of the kernel's DRBD: nodes with the kernel's DRBD use them as well.
+/// The files are installed where tlshd, the kernel's TLS handshake daemon, reads them, so they also work on nodes that
+/// run the DRBD kernel module.
 #[derive(Debug, ClapArgs)]
 pub struct Args {
     #[command(subcommand)]
@@ -40,5 +41,5 @@ pub fn run(args: &Args) -> i32 {
         Command::Renew(args) => issue::renew(args),
         Command::Show(args) => show::run(args),
     };
-    crate::manage::ended("tls", result)
+    crate::manage::exit_status("tls", result)
 }

@@ -7,17 +7,17 @@ use palisade_tls::check::Report;
 use palisade_tls::date;
 
 use super::issue::configured;
-use super::side;
+use super::node_files;
 use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Nodes, is_own};
+use crate::manage::remote::nodes::{Nodes, is_local};
 use crate::manage::volume::Outcome;
 
-/// Tell until when the certificates of this node hold, and what is wrong with them
+/// Show this node's certificates, their expiry dates and any problems
 ///
-/// It ends with 1 if no encrypted connection can be made.
+/// Exits with status 1 if encrypted connections cannot be established.
 #[derive(Debug, ClapArgs)]
 pub struct Args {
-    /// Ask all nodes of drbd.conf, by ssh as root
+    /// Query all nodes in drbd.conf over ssh, as root
     #[arg(long)]
     ssh: bool,
     /// Print JSON
@@ -27,14 +27,14 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Outcome {
     let known = configured().map_err(|why| vec![why])?;
-    let own = crate::manage::remote::nodes::own_name();
-    let own = known.keys().find(|name| is_own(name)).cloned().unwrap_or(own);
+    let own = crate::manage::remote::nodes::local_hostname();
+    let own = known.keys().find(|name| is_local(name)).cloned().unwrap_or(own);
     let (reports, mut reasons) = if args.ssh {
         let all: BTreeSet<String> = known.into_keys().chain([own]).collect();
         let (nodes, reasons) = Nodes::reach(&all, "'palisade tls'");
         (nodes.each(|node| Some(Task::TlsShow { name: node.name.clone() }))?, reasons)
     } else {
-        (vec![(own.clone(), side::tell(&own))], Vec::new())
+        (vec![(own.clone(), node_files::report(&own))], Vec::new())
     };
     if args.json {
         let text = serde_json::to_string_pretty(
@@ -60,9 +60,9 @@ fn text(node: &str, report: &Report) -> String {
     let mut text = String::new();
     for used in &report.used {
         let told = &used.told;
-        let what = if told.is_authority { "authority" } else { "certificate" };
+        let what = if told.is_authority { "CA certificate" } else { "certificate" };
         let (names, until) = (told.names.join(", "), date(told.ends));
-        text += &format!("{node}: {what} of {names} holds until {until} ({})\n", used.at);
+        text += &format!("{node}: {what} for {names} is valid until {until} ({})\n", used.at);
     }
     for trouble in &report.troubles {
         if !trouble.is_error {

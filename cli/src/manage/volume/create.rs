@@ -6,49 +6,49 @@ use std::net::SocketAddr;
 
 use palisade_control::{ResourceStatus, Role};
 
-use super::choose::{self, Network};
-use super::size::{parse, shown};
-use super::{CONNECT_MAX, Outcome, all_clear, edit, is_whole, says, state, wait, wait_connected, who};
-use crate::manage::remote::message::{Change, Facts, Note, Task, Wanted};
-use crate::manage::remote::nodes::{Node, Nodes, is_own};
+use super::placement::{self, Network};
+use super::size::{parse, format_size};
+use super::{CONNECT_TIMEOUT, Outcome, fail_if_any, edit, all_up_to_date, notice, state, wait, wait_connected, lock_holder};
+use crate::manage::remote::message::{Change, Facts, IntentRecord, Task, DiskRequest};
+use crate::manage::remote::nodes::{Node, Nodes, is_local};
 use crate::manage::volume::layout::{Layout, Member, check_name};
 
 /// File systems that it can make.
 pub const KINDS: [&str; 2] = ["ext4", "xfs"];
 
 const UNFINISHED: &str =
-    "Repeat the command to continue, or run 'palisade volume delete' to remove the rest.";
+    "Repeat the command to continue, or run 'palisade volume delete' to clean up.";
 
-/// Makes a volume on several nodes
+/// Create a replicated volume on two or more nodes
 ///
-/// After a power cut the same command finishes what it began. If it fails otherwise, nothing of the volume stays.
+/// After a power failure, repeat the command to resume it. Any other failure is rolled back.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Name of the volume, and of its resource
+    /// Name of the volume, also used as the resource name
     name: String,
-    /// Its size, such as 10G
+    /// Size of the volume, such as 10G
     #[arg(long, value_parser = parse)]
     size: u64,
-    /// The nodes that keep the data, as 'uname -n' calls them
+    /// Nodes that store the data, named as in 'uname -n'
     #[arg(long, value_delimiter = ',', required = true, value_name = "NODE,NODE")]
     on: Vec<String>,
-    /// A node without a disk, which decides who goes on when the others lose each other
+    /// Diskless node that decides which side keeps quorum in a network partition
     #[arg(long, value_name = "NODE")]
     tiebreaker: Option<String>,
-    /// Where the disks are made: a pool of /etc/palisade/pools.toml, a volume group, VG/THINPOOL or a dataset of ZFS
+    /// Pool for the backing disks: a name from /etc/palisade/pools.toml, a volume group, VG/THINPOOL or a ZFS dataset
     #[arg(long)]
     pool: Option<String>,
-    /// The network for replication, such as 10.0.1.0/24
+    /// Replication network, such as 10.0.1.0/24
     #[arg(long)]
     network: Option<Network>,
-    /// Two nodes may use it at once: for virtual machines that move while they run, and for nothing else
+    /// Allow two Primaries at once; use this only for live migration of virtual machines
     #[arg(long, conflicts_with = "mkfs")]
     live_migration: bool,
-    /// Make a file system on it
-    #[arg(long, value_name = "KIND", value_parser = KINDS)]
+    /// Create a file system on the volume
+    #[arg(long, value_name = "TYPE", value_parser = KINDS)]
     mkfs: Option<String>,
-    /// Mount it on this empty or new directory: here, or on the first node if this one has nothing of the volume
-    #[arg(long, value_name = "FOLDER", requires = "mkfs")]
+    /// Mount the volume on this empty or new directory: locally, or on the first node if this one is not a member
+    #[arg(long, value_name = "DIRECTORY", requires = "mkfs")]
     mount: Option<String>,
     #[arg(skip)]
     for_containers: bool,
@@ -85,33 +85,33 @@ pub fn run(args: &Args) -> Outcome {
     let wanted: BTreeSet<String> = args.on.iter().chain(&args.tiebreaker).cloned().collect();
     let mut reasons: Vec<String> = check_name(name).err().into_iter().collect();
     if name.starts_with("minor-") {
-        reasons.push(format!("drbdadm reads '{name}' as the number of a device: choose another name"));
+        reasons.push(format!("drbdadm would interpret '{name}' as a minor number; choose another name"));
     }
     if wanted.len() != args.on.len() + args.tiebreaker.iter().count() {
-        reasons.push("each node can be named once".to_owned());
+        reasons.push("each node may be specified only once".to_owned());
     }
     if args.on.len() < 2 {
-        reasons.push("a volume needs two nodes with a disk: --on alice,bob".to_owned());
+        reasons.push("a volume needs at least two nodes with a disk, for example --on alice,bob".to_owned());
     }
     if args.mount.as_ref().is_some_and(|at| !at.starts_with('/')) {
-        reasons.push("the mount point has to begin with '/'".to_owned());
+        reasons.push("the mount point must be an absolute path".to_owned());
     }
     if !reasons.is_empty() {
         return Err(reasons);
     }
-    let (nodes, mut reasons) = Nodes::reach(&wanted, &who(&format!("create {name}")));
+    let (nodes, mut reasons) = Nodes::reach(&wanted, &lock_holder(&format!("create {name}")));
     // The others are asked all the same: everything that is in the way is told at once.
-    let facts = look(&nodes, args, &mut reasons)?;
+    let facts = inspect_nodes(&nodes, args, &mut reasons)?;
     let begun = facts.iter().find_map(|(_, facts)| facts.unfinished.clone());
     let is_new = begun.is_none();
-    let user = wanted.iter().find(|host| is_own(host)).or(args.on.first()).map_or("", String::as_str);
+    let user = wanted.iter().find(|host| is_local(host)).or(args.on.first()).map_or("", String::as_str);
     if let (Some(kind), Ok(user)) = (&args.mkfs, nodes.get(user)) {
         let check = Task::CheckFilesystem { name: name.clone(), kind: kind.clone(), at: args.mount.clone() };
-        reasons.extend(user.ask::<()>(&check).err());
+        reasons.extend(user.request::<()>(&check).err());
     }
     let layout = match begun {
         Some(begun) => resumed(args, begun).and_then(|layout| {
-            all_clear([choose::taken_since(&facts), choose::other_volumes(&layout, &facts)].concat())?;
+            fail_if_any([placement::taken_since(&facts), placement::other_volumes(&layout, &facts)].concat())?;
             Ok(layout)
         }),
         None => new_layout(args, &facts),
@@ -123,17 +123,17 @@ pub fn run(args: &Args) -> Outcome {
     if is_new {
         check_ports(&nodes, &layout)?;
     }
-    let equal = make(&nodes, &layout, &facts).inspect_err(|_| take_back(&nodes, name, false))?;
+    let assume_clean = provision(&nodes, &layout, &facts).inspect_err(|_| roll_back(&nodes, name, false))?;
     format_and_mount(nodes.get(user)?, args, is_new).inspect_err(|_| {
         // A volume that an earlier command began may have been used since. With a node gone, the command can be repeated.
         let is_idle = |node: &Node| {
             let is_used = |state: ResourceStatus| node.name != user && state.role == Role::Primary;
             state(node, name).is_ok_and(|state| !state.is_some_and(is_used))
         };
-        take_back(&nodes, name, is_new && nodes.0.iter().all(is_idle));
+        roll_back(&nodes, name, is_new && nodes.0.iter().all(is_idle));
     })?;
-    nodes.each::<()>(|_| Some(Task::End { name: name.clone() })).inspect_err(|_| says(UNFINISHED))?;
-    report(args, &layout, equal, user);
+    nodes.each::<()>(|_| Some(Task::Finish { name: name.clone() })).inspect_err(|_| notice(UNFINISHED))?;
+    report(args, &layout, assume_clean, user);
     Ok(())
 }
 
@@ -144,7 +144,7 @@ fn check_ports(nodes: &Nodes, layout: &Layout) -> Outcome {
     };
     nodes.each::<()>(|node| Some(Task::Listen(Some(layout.member(&node.name)?.endpoint()))))?;
     let failed: Vec<(String, Vec<(SocketAddr, String)>)> =
-        nodes.each(|node| Some(Task::Probe(others(node))))?;
+        nodes.each(|node| Some(Task::ProbePorts(others(node))))?;
     nodes.each::<()>(|_| Some(Task::Listen(None)))?;
     let error = |from: &Member, to: &Member| {
         let (_, errors) = failed.iter().find(|(node, _)| *node == from.host)?;
@@ -155,35 +155,35 @@ fn check_ports(nodes: &Nodes, layout: &Layout) -> Outcome {
         for to in layout.members.iter().filter(|to| to.id > from.id) {
             if let (Some(error), Some(_)) = (error(from, to), error(to, from)) {
                 reasons.push(format!(
-                    "{}: cannot connect to {} at {} ({error}); does a firewall block TCP port {}?",
+                    "{}: cannot connect to {} at {} ({error}); is a firewall blocking TCP port {}?",
                     from.host, to.host, to.address, to.port
                 ));
             }
         }
     }
-    all_clear(reasons)
+    fail_if_any(reasons)
 }
 
 /// Asks all nodes; they answer in the order in which they were named.
-fn look(nodes: &Nodes, args: &Args, reasons: &mut Vec<String>) -> Outcome<Vec<(String, Facts)>> {
-    let asked = choose::now_ms();
+fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Vec<String>) -> Outcome<Vec<(String, Facts)>> {
+    let asked = placement::now_ms();
     let answers = nodes.each(|node| {
-        let disk = args.on.contains(&node.name).then(|| Wanted { pool: args.pool.clone() });
-        Some(Task::Look { name: args.name.clone(), disk })
+        let disk = args.on.contains(&node.name).then(|| DiskRequest { pool: args.pool.clone() });
+        Some(Task::Inspect { name: args.name.clone(), disk })
     })?;
-    let place = |name: &String| args.on.iter().position(|other| other == name).unwrap_or(usize::MAX);
+    let position = |name: &String| args.on.iter().position(|other| other == name).unwrap_or(usize::MAX);
     let mut answers: Vec<(String, Facts)> = answers;
-    answers.sort_by_key(|(name, _)| place(name));
-    let asked = asked..choose::now_ms();
+    answers.sort_by_key(|(name, _)| position(name));
+    let asked = asked..placement::now_ms();
     let version = env!("CARGO_PKG_VERSION");
     reasons.extend(
-        answers.iter().flat_map(|(name, facts)| choose::objections(name, facts, version, asked.clone())),
+        answers.iter().flat_map(|(name, facts)| placement::node_errors(name, facts, version, asked.clone())),
     );
     Ok(answers)
 }
 
 /// What an interrupted command has begun, if this one wants the same.
-fn resumed(args: &Args, begun: Note) -> Outcome<Layout> {
+fn resumed(args: &Args, begun: IntentRecord) -> Outcome<Layout> {
     let layout = begun.layout;
     let same = |(member, name): (&Member, &String)| member.host == *name;
     let names = args.on.iter().chain(&args.tiebreaker);
@@ -192,15 +192,16 @@ fn resumed(args: &Args, begun: Note) -> Outcome<Layout> {
         && layout.members.len() == args.on.len() + args.tiebreaker.iter().count()
         && layout.members.iter().zip(names).all(same);
     if is_same {
-        says(&format!("{}: going on with what was begun", layout.name));
+        notice(&format!("{}: resuming the interrupted operation", layout.name));
         return Ok(layout);
     }
     let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
     Err(vec![format!(
-        "another change of '{}' was interrupted ({:?}, {} on {}): repeat that command, or run 'palisade volume delete {}'",
+        "another operation on '{}' was interrupted ({:?}, {} on {}); repeat that command, or run \
+         'palisade volume delete {}'",
         layout.name,
         begun.change,
-        shown(layout.bytes),
+        format_size(layout.bytes),
         hosts.join(", "),
         layout.name
     )])
@@ -211,11 +212,11 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
     let mut disks = Vec::new();
     for (name, facts) in facts {
         if facts.volume.is_some() {
-            reasons.push(format!("{name}: there is a resource '{}' already", args.name));
+            reasons.push(format!("{name}: resource '{}' already exists", args.name));
         }
         disks.push(if args.on.contains(name) {
-            match choose::disk(name, facts, args.size) {
-                Ok(place) => Some(place.disk.path()),
+            match placement::disk(name, facts, args.size) {
+                Ok(planned) => Some(planned.disk.path()),
                 Err(why) => {
                     reasons.push(why);
                     None
@@ -229,11 +230,11 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
     if facts.len() < 2 {
         return Err(reasons);
     }
-    let addresses = choose::addresses(facts, args.network).unwrap_or_else(|why| {
+    let addresses = placement::addresses(facts, args.network).unwrap_or_else(|why| {
         reasons.extend(why);
         Vec::new()
     });
-    let numbers = choose::free_numbers(facts.iter().map(|(_, facts)| facts)).unwrap_or_else(|why| {
+    let numbers = placement::free_numbers(facts.iter().map(|(_, facts)| facts)).unwrap_or_else(|why| {
         reasons.extend(why);
         (0, 0)
     });
@@ -261,7 +262,7 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
     };
     // A file with a mistake would stop every command on these nodes.
     edit::read(&layout.name, &layout.text())
-        .map_err(|why| vec![format!("the name of a pool or node cannot be written into drbd.conf: {why}")])?;
+        .map_err(|why| vec![format!("a pool or node name is not valid in drbd.conf: {why}")])?;
     Ok(layout)
 }
 
@@ -274,11 +275,11 @@ pub fn random_hex() -> Outcome<String> {
 }
 
 /// Brings the volume up on all nodes. Returns whether the disks are equal without a resync.
-fn make(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outcome<bool> {
+fn provision(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outcome<bool> {
     let name = &layout.name;
     let one = |task: fn(String) -> Task| move |_: &_| Some(task(name.clone()));
     let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
-    says(&format!("{}: disks, configuration and metadata", hosts.join(", ")));
+    notice(&format!("{}: creating disks, configuration and metadata", hosts.join(", ")));
     let claim = random_hex()?;
     nodes.each::<()>(|node| {
         let (_, facts) = facts.iter().find(|(name, _)| *name == node.name)?;
@@ -286,71 +287,74 @@ fn make(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outcome<bo
         if facts.unfinished.is_some() {
             return None;
         }
-        let disk = facts.disk.as_ref().and_then(|place| Some(place.as_ref().ok()?.disk.clone()));
+        let disk = facts.disk.as_ref().and_then(|planned| Some(planned.as_ref().ok()?.disk.clone()));
         let (layout, text) = (layout.clone(), layout.text());
         // An interrupted command had ended on a node that has the volume without a note.
-        let ended = facts.volume.is_some();
-        Some(Task::Begin(Box::new(Note {
-            claim: (!ended).then(|| claim.clone()),
-            is_made: ended,
-            is_kept: ended,
-            ..Note::new(Change::Create, layout, text, disk)
+        let is_finished = facts.volume.is_some();
+        Some(Task::RecordIntent(Box::new(IntentRecord {
+            claim: (!is_finished).then(|| claim.clone()),
+            has_metadata: is_finished,
+            is_committed: is_finished,
+            ..IntentRecord::new(Change::Create, layout, text, disk)
         })))
     })?;
-    nodes.each::<()>(one(|name| Task::Make { name }))?;
+    nodes.each::<()>(one(|name| Task::Provision { name }))?;
 
-    says("connecting the nodes");
+    notice("connecting the nodes");
     let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
     let first = nodes.get(replicas.first().copied().unwrap_or_default())?;
     wait_connected(first, layout)?;
 
     // From here on it may hold data.
-    nodes.each::<()>(one(|name| Task::Keep { name }))?;
-    let equal =
-        facts.iter().filter_map(|(_, facts)| facts.disk.as_ref()?.as_ref().ok()).all(|place| place.is_zeroed);
+    nodes.each::<()>(one(|name| Task::Commit { name }))?;
+    let assume_clean =
+        facts.iter().filter_map(|(_, facts)| facts.disk.as_ref()?.as_ref().ok()).all(|planned| planned.is_zeroed);
     let reason = |why: String| vec![why];
-    first.ask::<()>(&Task::First { name: name.clone(), equal }).map_err(reason)?;
-    if equal {
-        wait(first, name, "good data on all disks", Some(CONNECT_MAX), is_whole).map_err(reason)?;
+    first.request::<()>(&Task::InitialSync { name: name.clone(), assume_clean }).map_err(reason)?;
+    if assume_clean {
+        wait(first, name, "all disks to become UpToDate", Some(CONNECT_TIMEOUT), all_up_to_date).map_err(reason)?;
     }
-    Ok(equal)
+    Ok(assume_clean)
 }
 
 fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Outcome {
     let (name, reason) = (&args.name, |why: String| vec![why]);
     if let Some(kind) = &args.mkfs {
-        says(&format!("{}: a file system ({kind})", user.name));
-        user.ask::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new }).map_err(reason)?;
+        notice(&format!("{}: creating a file system ({kind})", user.name));
+        user.request::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new }).map_err(reason)?;
     }
     if let Some(at) = &args.mount {
-        user.ask::<()>(&Task::Mount { name: name.clone(), at: at.clone() }).map_err(reason)?;
+        user.request::<()>(&Task::Mount { name: name.clone(), at: at.clone() }).map_err(reason)?;
     }
     Ok(())
 }
 
-fn report(args: &Args, layout: &Layout, equal: bool, user: &str) {
+fn report(args: &Args, layout: &Layout, assume_clean: bool, user: &str) {
     let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
     let Layout { name, minor, bytes, .. } = layout;
-    println!("{name}: {} on {}, /dev/drbd{minor} on each node", shown(*bytes), replicas.join(" and "));
+    println!("{name}: {} on {}, /dev/drbd{minor} on each node", format_size(*bytes), replicas.join(" and "));
     if let Some(at) = &args.mount {
         println!("{name}: mounted on {user} at {at}");
     }
-    if !equal {
-        says("The initial sync is running. The volume can be used meanwhile.");
+    if !assume_clean {
+        notice("Initial sync is running. You can already use the volume.");
     }
     if layout.members.len() == 2 {
-        says("Two nodes that lose each other may both go on. A third one as --tiebreaker decides who does.");
+        notice(
+            "With two nodes, a network partition can cause a split brain. Use --tiebreaker with a third \
+             node to prevent that.",
+        );
     }
 }
 
-/// Takes back what was made. Where a node does not answer, its note stays, and the same command goes on from it.
-fn take_back(nodes: &Nodes, name: &str, data: bool) {
+/// Undoes the creation. An unreachable node keeps its intent record, from which the same command resumes.
+fn roll_back(nodes: &Nodes, name: &str, data: bool) {
     let removed = nodes.each::<()>(|_| Some(Task::Remove { name: name.to_owned(), data }));
     match removed {
-        Ok(_) => says("Nothing of the volume is left."),
+        Ok(_) => notice("Rolled back; the volume was not created."),
         Err(reasons) => {
-            reasons.iter().for_each(|why| says(&format!("not taken back: {why}")));
-            says(UNFINISHED);
+            reasons.iter().for_each(|why| notice(&format!("rollback failed: {why}")));
+            notice(UNFINISHED);
         }
     }
 }

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use palisade_control::{ResourceStatus, Role};
 
-use super::{CLOSE_MAX, LOOK_INTERVAL, Outcome, all_clear, choose, known, says, who};
+use super::{DEMOTE_TIMEOUT, POLL_INTERVAL, Outcome, fail_if_any, placement, load_layout, notice, lock_holder};
 use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::node::{begun, holders};
-use crate::manage::remote::nodes::{Nodes, is_own, own_name};
+use crate::manage::remote::node::{interrupted_layout, holders};
+use crate::manage::remote::nodes::{Nodes, is_local, local_hostname};
 use crate::manage::volume::layout::Layout;
 
 /// Whether somebody uses a volume.
@@ -18,15 +18,15 @@ fn uses(state: &ResourceStatus) -> bool {
     state.role == Role::Primary || state.devices.iter().any(|device| device.open == Some(true))
 }
 
-/// Removes a volume with its data from all its nodes
+/// Delete a volume and its data from all its nodes
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
     name: String,
-    /// Do not ask for the name once more
+    /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
-    /// The nodes of a volume that is not configured here: of an interrupted 'create'
+    /// Nodes to delete from if the volume is not configured on this node, as after an interrupted 'create'
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
     on: Vec<String>,
     /// Keep the volume if a container engine of another node has it.
@@ -44,75 +44,75 @@ impl Args {
 pub fn run(args: &Args) -> Outcome {
     let name = &args.name;
     // An interrupted command has noted the nodes.
-    let noted = begun(name);
-    let layout = known(name).or_else(|why| noted.clone().ok_or(why));
+    let noted = interrupted_layout(name);
+    let layout = load_layout(name).or_else(|why| noted.clone().ok_or(why));
     let mut names: BTreeSet<String> = match &layout {
         Ok(layout) => layout.members.iter().map(|member| member.host.clone()).collect(),
         Err(why) if args.on.is_empty() => {
             return Err(
-                [why.clone(), vec!["name the nodes with --on if it is on others".to_owned()]].concat()
+                [why.clone(), vec!["if it exists on other nodes, specify them with --on".to_owned()]].concat()
             );
         }
         Err(_) => args.on.iter().cloned().collect(),
     };
     // The note of a move does not name the node that it was going to.
-    if noted.is_some() && !names.iter().any(|node| is_own(node)) {
-        names.insert(own_name());
+    if noted.is_some() && !names.iter().any(|node| is_local(node)) {
+        names.insert(local_hostname());
     }
     if !args.yes && !confirmed(name) {
-        return Err(vec!["nothing was removed".to_owned()]);
+        return Err(vec!["aborted; nothing was removed".to_owned()]);
     }
-    let nodes = Nodes::connect(&names, &who(&format!("delete {name}")))?;
+    let nodes = Nodes::connect(&names, &lock_holder(&format!("delete {name}")))?;
     let mut facts: Vec<(String, Facts)> =
-        nodes.each(|_| Some(Task::Look { name: name.clone(), disk: None }))?;
+        nodes.each(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
     if noted.is_some() {
         facts.retain(|(node, facts)| {
-            let stays = !is_own(node) && excludes_this_node(facts);
+            let stays = !is_local(node) && excludes_this_node(facts);
             if stays {
-                says(&format!("{node}: its '{name}' does not include this node, and stays as it is"));
+                notice(&format!("{node}: skipped: its volume '{name}' does not include the local node"));
             }
             !stays
         });
         names.retain(|name| facts.iter().any(|(node, _)| node == name));
     }
     if let Some((other, _)) =
-        facts.iter().find(|(node, facts)| args.unless_held && facts.is_held && !is_own(node))
+        facts.iter().find(|(node, facts)| args.unless_held && facts.is_held && !is_local(node))
     {
-        says(&format!("{name}: kept, a container engine on {other} has it"));
+        notice(&format!("{name}: not deleted: a container engine on {other} still references it"));
         // Under the locks, so that of two nodes that remove it at once the second deletes it.
         return holders::release(name).map_err(|why| vec![why]);
     }
     let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
     if let Some(layout) = layout.ok().or_else(theirs) {
-        all_clear(choose::other_volumes(&layout, &facts))?;
+        fail_if_any(placement::other_volumes(&layout, &facts))?;
     }
     check(&nodes, name, |node| names.contains(node))?;
     let began = Instant::now();
     let mut states: Vec<(String, Option<ResourceStatus>)>;
     loop {
-        states = nodes.each(|node| names.contains(&node.name).then(|| Task::State { name: name.clone() }))?;
+        states = nodes.each(|node| names.contains(&node.name).then(|| Task::Status { name: name.clone() }))?;
         let is_free = states.iter().all(|(_, state)| !state.as_ref().is_some_and(uses));
-        if is_free || began.elapsed() >= CLOSE_MAX {
+        if is_free || began.elapsed() >= DEMOTE_TIMEOUT {
             break;
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     let used = states.iter().filter(|(_, state)| state.as_ref().is_some_and(uses));
-    let reasons: Vec<String> = used.map(|(node, _)| format!("{node}: '{name}' is in use there")).collect();
+    let reasons: Vec<String> = used.map(|(node, _)| format!("{node}: '{name}' is in use")).collect();
     if !reasons.is_empty() {
         return Err(reasons);
     }
-    says(&format!("removing {name}"));
+    notice(&format!("removing {name}"));
     // This node goes last. Until then it knows the others, and the same command can be given again.
     for last in [false, true] {
         nodes.each::<()>(|node| {
-            (names.contains(&node.name) && is_own(&node.name) == last)
+            (names.contains(&node.name) && is_local(&node.name) == last)
                 .then(|| Task::Remove { name: name.clone(), data: true })
         })?;
     }
     let names = names.into_iter().collect::<Vec<_>>().join(", ");
     if facts.iter().all(|(_, facts)| facts.volume.is_none() && facts.unfinished.is_none()) {
-        println!("{name}: there is no such volume on {names}; nothing was removed");
+        println!("{name}: no such volume on {names}; nothing was removed");
     } else {
         println!("{name}: removed from {names}");
     }
@@ -124,8 +124,8 @@ pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync)
     let left: Vec<(String, Option<PathBuf>)> =
         nodes.each(|node| is_chosen(&node.name).then(|| Task::CheckRemove { name: name.to_owned() }))?;
     for (node, path) in left.into_iter().filter_map(|(node, path)| Some((node, path?))) {
-        says(&format!(
-            "{node}: {} is missing or is not a disk of '{name}', and is not removed",
+        notice(&format!(
+            "{node}: {} is missing or does not belong to '{name}'; not removing it",
             path.display()
         ));
     }
@@ -135,7 +135,7 @@ pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync)
 /// Whether a node has a finished volume that this node is no part of. Then this node has only the remains of a move or of an
 /// earlier volume of that name.
 fn excludes_this_node(facts: &Facts) -> bool {
-    let excludes = |layout: &Layout| !layout.members.iter().any(|member| is_own(&member.host));
+    let excludes = |layout: &Layout| !layout.members.iter().any(|member| is_local(&member.host));
     facts.unfinished.is_none()
         && facts.volume.as_ref().is_some_and(|volume| volume.as_ref().is_ok_and(excludes))
 }
@@ -143,10 +143,10 @@ fn excludes_this_node(facts: &Facts) -> bool {
 /// Asks for the name once more, which nobody types by mistake.
 fn confirmed(name: &str) -> bool {
     if !std::io::stdin().is_terminal() {
-        says("Without a terminal, --yes confirms the removal.");
+        notice("Standard input is not a terminal; use --yes to confirm the deletion.");
         return false;
     }
-    eprint!("All data of '{name}' will be lost on all nodes. Type its name to go on: ");
+    eprint!("This destroys all data in '{name}' on all nodes. Type the volume name to confirm: ");
     let _ = std::io::stderr().flush();
     let mut line = String::new();
     std::io::stdin().read_line(&mut line).is_ok() && line.trim() == name

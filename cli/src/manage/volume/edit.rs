@@ -10,7 +10,7 @@ use crate::manage::volume::layout::{HEADER, Layout, Member, quoted, size_value};
 pub fn read(name: &str, text: &str) -> Result<Layout, String> {
     let source = MemorySource::new().with("/volume", text);
     let config = Config::load("/volume", &source).map_err(|e| e.to_string())?;
-    Layout::of(config.resource(name).ok_or_else(|| format!("there is no '{name}' in it"))?)
+    Layout::of(config.resource(name).ok_or_else(|| format!("resource '{name}' not found in the file"))?)
 }
 
 /// The text with one more node.
@@ -27,7 +27,7 @@ pub fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<Strin
 pub fn without(name: &str, text: &str, host: &str) -> Result<String, String> {
     let parts = Parts::of(name, text)?;
     let section = parts.sections.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
-    let section = section.ok_or_else(|| format!("'{name}' has no section for {host} alone"))?;
+    let section = section.ok_or_else(|| format!("'{name}' has no separate 'on' section for {host}"))?;
     let in_mesh = parts.named.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
     let in_mesh = in_mesh.ok_or_else(|| format!("{host} is not in the connection-mesh of '{name}'"))?;
     let mut new = text.to_owned();
@@ -111,13 +111,13 @@ fn closing(tokens: &[Token], open: usize) -> Option<usize> {
 fn resource(name: &str, tokens: &[Token]) -> Result<Range<usize>, String> {
     let opens = |three: &[Token]| three.iter().map(|(word, _)| word).eq(["resource", name, "{"]);
     let begin =
-        tokens.windows(3).position(opens).ok_or_else(|| format!("'{name}' is not found in its file"))?;
-    Ok(begin..closing(tokens, begin + 2).ok_or("a brace is missing")?)
+        tokens.windows(3).position(opens).ok_or_else(|| format!("resource '{name}' not found in its configuration file"))?;
+    Ok(begin..closing(tokens, begin + 2).ok_or("missing closing brace")?)
 }
 
 fn checked(name: &str, text: String, is_right: impl Fn(&Layout) -> bool) -> Result<String, String> {
-    let found = read(name, &text).map_err(|why| format!("the changed file would be wrong: {why}"))?;
-    if is_right(&found) { Ok(text) } else { Err(format!("the file of '{name}' has to be changed by hand")) }
+    let found = read(name, &text).map_err(|why| format!("the edited configuration would be invalid: {why}"))?;
+    if is_right(&found) { Ok(text) } else { Err(format!("cannot update the configuration file of '{name}'; edit it manually")) }
 }
 
 /// Places in the text of a resource.
@@ -154,7 +154,7 @@ impl Parts {
             (Some((_, last)), Some((_, from)), Some((_, to))) => {
                 Ok(Self { hosts_end: last.end, mesh: from.start..to.end, sections, named })
             }
-            _ => Err(format!("'{name}' has no connection-mesh of its hosts: change its file by hand")),
+            _ => Err(format!("'{name}' has no connection-mesh that lists its hosts; edit its configuration file manually")),
         }
     }
 }
@@ -219,14 +219,14 @@ mod tests {
             "connection { host alice address 10.0.0.1:7790; host bob address 10.0.0.2:7790; }",
         );
         for (text, why) in [
-            (connections.as_str(), "by hand"),
+            (connections.as_str(), "edit its configuration file manually"),
             ("resource other { }", "not found"),
             ("resource web {", "brace"),
         ] {
             let error = without("web", text, "bob").unwrap_err();
             assert!(error.contains(why), "{error}");
         }
-        assert!(without("web", TEXT, "dave").unwrap_err().contains("no section"));
+        assert!(without("web", TEXT, "dave").unwrap_err().contains("no separate 'on' section"));
     }
 
     #[test]

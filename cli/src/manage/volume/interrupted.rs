@@ -1,8 +1,8 @@
 //! Commands that were interrupted on this node, for `palisade explain` and `palisade doctor`. It changes no note.
 
-use crate::manage::remote::message::{Change, Note};
+use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::remote::node;
-use crate::manage::remote::nodes::is_own;
+use crate::manage::remote::nodes::is_local;
 use crate::manage::volume::edit;
 
 /// A command that left its note on this node.
@@ -19,14 +19,14 @@ pub struct Interrupted {
 /// All of them. Empty while a command runs, and for users other than root, who cannot read the notes.
 #[must_use]
 pub fn interrupted() -> Vec<Interrupted> {
-    node::abandoned_notes().iter().map(Interrupted::of).collect()
+    node::abandoned_records().iter().map(Interrupted::of).collect()
 }
 
 impl Interrupted {
-    fn of(note: &Note) -> Self {
-        let (layout, name) = (&note.layout, &note.layout.name);
+    fn of(record: &IntentRecord) -> Self {
+        let (layout, name) = (&record.layout, &record.layout.name);
         let delete = format!("palisade volume delete {name}");
-        let (what, remedy) = match note.change {
+        let (what, remedy) = match record.change {
             Change::Create => {
                 let on: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
                 let diskless = layout.members.iter().find(|member| member.disk.is_none());
@@ -44,11 +44,11 @@ impl Interrupted {
                 )
             }
             Change::Join => {
-                let from = note.replaces.as_deref().unwrap_or("FROM");
+                let from = record.replaces.as_deref().unwrap_or("FROM");
                 // Only the file in the note has the new node in it.
-                let joined = edit::read(name, &note.text).map(|joined| joined.members).unwrap_or_default();
+                let joined = edit::read(name, &record.text).map(|joined| joined.members).unwrap_or_default();
                 let to =
-                    joined.iter().find(|member| is_own(&member.host)).map_or("TO", |member| &member.host);
+                    joined.iter().find(|member| is_local(&member.host)).map_or("TO", |member| &member.host);
                 ("'palisade volume move'", vec![format!("palisade volume move {name} {from} {to}")])
             }
             // The last step of a move leaves the same note on the old node, and a delete would remove every replica.
@@ -57,7 +57,7 @@ impl Interrupted {
                     "palisade volume move {name} FROM TO   # only if it was being moved off this node"
                 );
                 (
-                    "Its removal from this node",
+                    "Removing the volume from this node",
                     vec![
                         format!("{delete}   # only if it was being deleted: removes it from all nodes"),
                         on_move,

@@ -105,9 +105,9 @@ impl Layout {
         // Two nodes have no majority without each other.
         let quorum = if members.len() > 2 { "majority" } else { "off" };
         let mut text = format!(
-            "{HEADER}'. It is yours: edit it on every node, then run 'drbdadm adjust {name}' there.\n\
+            "{HEADER}'. You may edit this file: do so on every node, then run 'drbdadm adjust {name}'.\n\
              {mark}resource \"{name}\" {{\n    options {{\n        quorum {quorum};\n        on-no-quorum io-error;\n    }}\n    \
-             disk {{\n        size {size};   # 'palisade volume grow' raises it; 'drbdadm resize' stops at it\n        \
+             disk {{\n        size {size};   # 'palisade volume grow' raises this limit; 'drbdadm resize' does not\n        \
              rs-discard-granularity {THIN_RESYNC_BYTES};\n    }}\n    \
              net {{\n        cram-hmac-alg sha256;\n        shared-secret \"{secret}\";\n{migrates}    }}\n"
         );
@@ -122,26 +122,26 @@ impl Layout {
     /// The volume that a resource is; an error says why it is none of those that this program can change.
     pub fn of(resource: &Resource) -> Result<Self, String> {
         let name = resource.name.to_string();
-        let other = |why: &str| format!("'{name}' {why}; change it by hand (operate.md)");
+        let other = |why: &str| format!("'{name}' {why}; change it manually (see operate.md)");
         let mut members = Vec::new();
         let mut minors = Vec::new();
         for host in &resource.body.hosts {
             let names = host.names();
             let ([called], Some(address), Some(id)) = (&names[..], &host.address, host.node_id) else {
-                return Err(other("has a host section that is not for one named node"));
+                return Err(other("has a host section without a single host name, an address or a node ID"));
             };
             let [volume] = &host.volumes[..] else { return Err(other("has several volumes")) };
-            minors.push(volume.minor.ok_or_else(|| other("has a volume without a minor"))?);
+            minors.push(volume.minor.ok_or_else(|| other("has a volume without a minor number"))?);
             members.push(Member {
                 host: called.to_string(),
                 id,
-                address: address.host.parse().map_err(|_| other("replicates over no plain IP address"))?,
+                address: address.host.parse().map_err(|_| other("has a replication address that is not a plain IP address"))?,
                 port: address.port,
                 disk: volume.disk.as_deref().filter(|disk| *disk != "none").map(PathBuf::from),
             });
         }
         minors.dedup();
-        let [minor] = minors[..] else { return Err(other("has different minors on its nodes")) };
+        let [minor] = minors[..] else { return Err(other("uses different minor numbers on its nodes")) };
         Ok(Self {
             bytes: 0,
             migrates: false,
@@ -197,7 +197,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
         ));
     }
     if matches!(name, "all" | "none") {
-        return Err(format!("'{name}' has a meaning of its own for drbdadm: choose another name"));
+        return Err(format!("'{name}' is a reserved word in drbdadm; choose another name"));
     }
     Ok(())
 }

@@ -5,11 +5,11 @@ use palisade_control::{ResourceStatus, all_status, tiebreaker};
 use serde::Serialize;
 
 use super::Outcome;
-use super::size::shown;
-use crate::manage::remote::nodes::is_own;
+use super::size::format_size;
+use crate::manage::remote::nodes::is_local;
 use crate::manage::volume::layout::Layout;
 
-/// Shows the volumes of this node
+/// List the volumes on this node
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Print JSON
@@ -69,7 +69,7 @@ pub fn names() -> Outcome<Vec<String>> {
 fn row(layout: Layout, state: Option<&ResourceStatus>) -> Row {
     let device = state.and_then(|state| state.devices.first());
     let is_primary = |role: palisade_control::Role| role == palisade_control::Role::Primary;
-    let own = layout.members.iter().find(|member| is_own(&member.host)).map(|member| member.host.clone());
+    let own = layout.members.iter().find(|member| is_local(&member.host)).map(|member| member.host.clone());
     let peer = |state: &ResourceStatus| {
         let peer = state.connections.iter().find(|connection| is_primary(connection.peer_role))?;
         Some(peer.name.clone())
@@ -93,7 +93,7 @@ fn row(layout: Layout, state: Option<&ResourceStatus>) -> Row {
 fn table(rows: &[Row]) -> String {
     let head = ["NAME", "SIZE", "DEVICE", "REPLICAS", "IN USE ON", "STATE"].map(str::to_owned);
     let cells = rows.iter().map(|row| {
-        let size = row.size.map_or_else(|| "-".to_owned(), shown);
+        let size = row.size.map_or_else(|| "-".to_owned(), format_size);
         let primary = row.primary.clone().unwrap_or_else(|| "-".to_owned());
         [row.name.clone(), size, row.device.clone(), row.replicas.join(","), primary, row.state.clone()]
     });

@@ -3,7 +3,7 @@
 //! **All or nothing.** Every node records a change before it begins. A failure is rolled back as long as the volume holds
 //! no data. After a power cut the same command resumes from those records.
 
-pub mod choose;
+pub mod placement;
 pub mod create;
 pub mod delete;
 pub mod edit;
@@ -24,24 +24,24 @@ use palisade_conf::{Config, FileSource, hostnames_equal};
 use palisade_control::{ConnectionState, DiskState, ResourceStatus, Role};
 
 use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::{Node, Nodes, own_name};
+use crate::manage::remote::nodes::{Node, Nodes, local_hostname};
 use crate::manage::volume::layout::{Layout, Member};
 
 /// What a command ends with: all reasons at once.
 pub type Outcome<T = ()> = Result<T, Vec<String>>;
 
-/// Time between two looks at the state of a volume.
-pub const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval for polling the status of a volume.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node stays Primary for about a second after the last program has closed the device.
-pub const CLOSE_MAX: Duration = Duration::from_secs(4);
+pub const DEMOTE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long the nodes of a volume may take to find each other.
-const CONNECT_MAX: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Makes, changes and removes replicated volumes on all their nodes
+/// Create, change and delete replicated volumes on all their nodes
 ///
-/// The other nodes are reached by ssh, as root. What it writes are ordinary files of drbd.conf.
+/// Connects to the other nodes over ssh, as root. The configuration is written as ordinary drbd.conf resource files.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -58,7 +58,7 @@ enum Command {
     Snapshot(snapshot::Args),
     Delete(delete::Args),
     Plugin(plugin::Args),
-    /// Carries out what another node asks for on standard input
+    /// Execute requests from another node, read from standard input
     #[command(hide = true)]
     Serve,
 }
@@ -79,24 +79,24 @@ pub fn run(args: &Args) -> i32 {
             super::remote::node::serve(std::io::stdin(), std::io::stdout()).map_err(|why| vec![why])
         }
     };
-    super::ended("volume", result)
+    super::exit_status("volume", result)
 }
 
-/// Says what begins. Results go to standard output.
-fn says(text: &str) {
+/// Prints progress or a warning to standard error. Results go to standard output.
+fn notice(text: &str) {
     eprintln!("{text}");
 }
 
-/// Who runs a command, for others who have to wait for it.
-fn who(what: &str) -> String {
-    format!("'palisade volume {what}' of {}", own_name())
+/// Describes this command to others that wait for its lock.
+fn lock_holder(what: &str) -> String {
+    format!("'palisade volume {what}' on {}", local_hostname())
 }
 
 /// A volume, as the configuration of this node has it.
-pub fn known(name: &str) -> Outcome<Layout> {
+pub fn load_layout(name: &str) -> Outcome<Layout> {
     let reasons = |why: String| vec![why];
     let none =
-        || vec![format!("there is no volume '{name}' on this node ('palisade volume list' shows all)")];
+        || vec![format!("volume '{name}' not found on this node; see 'palisade volume list'")];
     let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(none)?;
     let config = Config::load(&file, &FileSource).map_err(|e| reasons(e.to_string()))?;
     Layout::of(config.resource(name).ok_or_else(none)?).map_err(reasons)
@@ -106,7 +106,7 @@ pub fn known(name: &str) -> Outcome<Layout> {
 /// or have only `palisade-tiebreaker`.
 fn sessions(layout: &Layout, what: &str) -> Outcome<Nodes> {
     let names: BTreeSet<String> = layout.members.iter().map(|member| member.host.clone()).collect();
-    let (nodes, reasons) = Nodes::reach(&names, &who(what));
+    let (nodes, reasons) = Nodes::reach(&names, &lock_holder(what));
     if layout.replicas().any(|member| nodes.get(&member.host).is_err()) {
         return Err(reasons);
     }
@@ -117,22 +117,22 @@ fn sessions(layout: &Layout, what: &str) -> Outcome<Nodes> {
     if peers.iter().flatten().any(|peer| peer.peer_role == Role::Primary && nodes.get(&peer.name).is_err()) {
         return Err(reasons);
     }
-    reasons.iter().for_each(|why| says(&format!("left out, it has no disk: {why}")));
+    reasons.iter().for_each(|why| notice(&format!("skipping diskless node {why}")));
     Ok(nodes)
 }
 
 /// Refuses if one of the chosen nodes has a resource of this name that is another volume.
 fn check_same(nodes: &Nodes, layout: &Layout, is_chosen: impl Fn(&str) -> bool + Sync) -> Outcome {
-    let look = || Task::Look { name: layout.name.clone(), disk: None };
-    let facts: Vec<(String, Facts)> = nodes.each(|node| is_chosen(&node.name).then(look))?;
-    all_clear(choose::other_volumes(layout, &facts))
+    let inspect = || Task::Inspect { name: layout.name.clone(), disk: None };
+    let facts: Vec<(String, Facts)> = nodes.each(|node| is_chosen(&node.name).then(inspect))?;
+    fail_if_any(placement::other_volumes(layout, &facts))
 }
 
 /// The state of each replica that runs.
 fn replica_states(nodes: &Nodes, layout: &Layout) -> Outcome<Vec<(String, ResourceStatus)>> {
     let is_replica = |host: &str| layout.replicas().any(|member| member.host == host);
     let states: Vec<(String, Option<ResourceStatus>)> =
-        nodes.each(|node| is_replica(&node.name).then(|| Task::State { name: layout.name.clone() }))?;
+        nodes.each(|node| is_replica(&node.name).then(|| Task::Status { name: layout.name.clone() }))?;
     Ok(states.into_iter().filter_map(|(node, state)| Some((node, state?))).collect())
 }
 
@@ -152,13 +152,13 @@ fn all_connected(name: &str, states: &[(String, ResourceStatus)]) -> Outcome {
 }
 
 /// Fails with the reasons, if there are any.
-fn all_clear(reasons: Vec<String>) -> Outcome {
+fn fail_if_any(reasons: Vec<String>) -> Outcome {
     if reasons.is_empty() { Ok(()) } else { Err(reasons) }
 }
 
 /// The state of a volume on a node.
 fn state(node: &Node, name: &str) -> Result<Option<ResourceStatus>, String> {
-    node.ask(&Task::State { name: name.to_owned() })
+    node.request(&Task::Status { name: name.to_owned() })
 }
 
 /// Waits until the state of a volume on a node is as wanted.
@@ -175,9 +175,9 @@ fn wait(
             return Ok(());
         }
         if limit.is_some_and(|limit| began.elapsed() >= limit) {
-            return Err(format!("{}: not within {} s: {what}", node.name, began.elapsed().as_secs()));
+            return Err(format!("{}: timed out after {} s waiting for {what}", node.name, began.elapsed().as_secs()));
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -186,7 +186,7 @@ fn wait_connected(node: &Node, layout: &Layout) -> Outcome {
     let peers = layout.members.iter().filter(|member| member.host != node.name);
     let peers: Vec<&Member> = peers.collect();
     let mut missing = peers.clone();
-    let waited = wait(node, &layout.name, "connections to its peers", Some(CONNECT_MAX), |state| {
+    let waited = wait(node, &layout.name, "its peers to connect", Some(CONNECT_TIMEOUT), |state| {
         let connected =
             state.connections.iter().filter(|peer| peer.connection_state == ConnectionState::Connected);
         missing.clone_from(&peers);
@@ -197,7 +197,7 @@ fn wait_connected(node: &Node, layout: &Layout) -> Outcome {
         let hint = |member: &Member| {
             let Member { host, address, port, .. } = member;
             format!(
-                "{}: not connected to {host} at {address}; does a firewall block TCP port {port}?",
+                "{}: not connected to {host} at {address}; is a firewall blocking TCP port {port}?",
                 node.name
             )
         };
@@ -205,8 +205,8 @@ fn wait_connected(node: &Node, layout: &Layout) -> Outcome {
     })
 }
 
-/// Whether a node sees good data on all disks of a volume.
-fn is_whole(state: &ResourceStatus) -> bool {
+/// Whether a node sees all disks of a volume as UpToDate.
+fn all_up_to_date(state: &ResourceStatus) -> bool {
     let good = |disk: DiskState, client: bool| client || disk == DiskState::UpToDate;
     let peers = state.connections.iter().flat_map(|connection| &connection.peer_devices);
     state.devices.iter().all(|device| good(device.disk_state, device.client))

@@ -19,41 +19,42 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tiny_http::{Header, Request, Response, Server};
 
-use crate::manage::remote::node::{begun, filesystem, holders, tool, work};
+use crate::manage::remote::node::{interrupted_layout, filesystem, holders, tool, tasks};
 use crate::manage::volume::layout::{CONTAINER_MARK, check_name};
-use crate::manage::volume::{CLOSE_MAX, LOOK_INTERVAL, Outcome, create, delete, known, list, size::parse};
+use crate::manage::volume::{DEMOTE_TIMEOUT, POLL_INTERVAL, Outcome, create, delete, load_layout, list, size::parse};
 
 /// Requests that are answered at a time: making a volume takes seconds.
 const THREADS: usize = 4;
 
 const BODY_BYTES_MAX: u64 = 1 << 20;
 
-/// Serves container engines: they make volumes, and containers find their data on each node
+/// Run the volume plugin for Docker and Podman
 ///
-/// Options are for volumes that an engine asks for without them.
+/// Container engines can then create replicated volumes and mount them on any of their nodes. The options set the
+/// defaults for new volumes.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// The socket, unless systemd hands one over
+    /// Socket to listen on, unless systemd passes one (socket activation)
     #[arg(long, default_value = "/run/docker/plugins/palisade.sock")]
     socket: PathBuf,
-    /// Size, such as 10G
+    /// Default volume size, such as 10G
     #[arg(long)]
     size: Option<String>,
-    /// The nodes that keep the data
+    /// Default nodes that store the data
     #[arg(long, value_name = "NODE,NODE")]
     on: Option<String>,
-    /// A node without a disk
+    /// Default diskless tiebreaker node
     #[arg(long, value_name = "NODE")]
     tiebreaker: Option<String>,
-    /// Where the disks are made, as for 'create'
+    /// Default pool for the backing disks, as for 'create'
     #[arg(long)]
     pool: Option<String>,
 }
 
-/// What engines send.
+/// The body of a request from a container engine.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Question {
+struct PluginRequest {
     name: String,
     /// Who mounts it.
     #[serde(rename = "ID")]
@@ -85,7 +86,7 @@ fn listen(path: &Path) -> Result<Server, String> {
             fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).map_err(about)?;
             // What a dead one left. Somebody who listens there answers.
             if std::os::unix::net::UnixStream::connect(path).is_ok() {
-                return Err(format!("somebody listens at {} already", path.display()));
+                return Err(format!("another process is already listening on {}", path.display()));
             }
             if fs::symlink_metadata(path).is_ok_and(|found| !found.file_type().is_socket()) {
                 return Err(format!("{} exists and is not a socket", path.display()));
@@ -110,12 +111,12 @@ impl Plugin {
     fn answer(&self, mut request: Request) {
         let mut body = Vec::new();
         let read = request.as_reader().take(BODY_BYTES_MAX).read_to_end(&mut body);
-        let question = match (read, body.trim_ascii().is_empty()) {
-            (Ok(_), true) => Ok(Question::default()),
-            (Ok(_), false) => serde_json::from_slice(&body).map_err(|e| format!("not understood: {e}")),
-            (Err(e), _) => Err(format!("not received: {e}")),
+        let params = match (read, body.trim_ascii().is_empty()) {
+            (Ok(_), true) => Ok(PluginRequest::default()),
+            (Ok(_), false) => serde_json::from_slice(&body).map_err(|e| format!("invalid request: {e}")),
+            (Err(e), _) => Err(format!("cannot read the request: {e}")),
         };
-        let answer = question.and_then(|question| self.carry_out(request.url(), &question));
+        let answer = params.and_then(|params| self.execute(request.url(), &params));
         // Podman looks at the status alone, and for the reason only if that is an error.
         let (status, answer) = answer.map_or_else(
             |why| {
@@ -133,45 +134,45 @@ impl Plugin {
         let _ = request.respond(response);
     }
 
-    fn carry_out(&self, call: &str, question: &Question) -> Result<Value, String> {
-        let name = question.name.as_str();
+    fn execute(&self, call: &str, params: &PluginRequest) -> Result<Value, String> {
+        let name = params.name.as_str();
         match call {
             "/Plugin.Activate" => return Ok(json!({ "Implements": ["VolumeDriver"] })),
             // All nodes see the same volumes.
             "/VolumeDriver.Capabilities" => return Ok(json!({ "Capabilities": { "Scope": "global" } })),
             "/VolumeDriver.List" => {
                 let names = list::names().map_err(text)?;
-                let volumes: Vec<Value> = names.iter().map(|name| described(name)).collect();
+                let volumes: Vec<Value> = names.iter().map(|name| describe(name)).collect();
                 return Ok(json!({ "Volumes": volumes, "Err": "" }));
             }
             _ => check_name(name)?,
         }
         match call {
-            "/VolumeDriver.Create" => self.create(question).and_then(|()| holders::hold(name))?,
+            "/VolumeDriver.Create" => self.create(params).and_then(|()| holders::hold(name))?,
             "/VolumeDriver.Remove" => remove(name)?,
             "/VolumeDriver.Get" => {
-                known(name).map_err(text)?;
+                load_layout(name).map_err(text)?;
                 // Podman sends no `Create` for a volume that it finds this way.
                 holders::hold(name)?;
-                return Ok(json!({ "Volume": described(name), "Err": "" }));
+                return Ok(json!({ "Volume": describe(name), "Err": "" }));
             }
             "/VolumeDriver.Path" => return Ok(json!({ "Mountpoint": mount_point(name), "Err": "" })),
             "/VolumeDriver.Mount" => {
-                self.mount(question)?;
+                self.mount(params)?;
                 return Ok(json!({ "Mountpoint": mount_point(name), "Err": "" }));
             }
-            "/VolumeDriver.Unmount" => self.unmount(question)?,
-            _ => return Err(format!("there is no {call}")),
+            "/VolumeDriver.Unmount" => self.unmount(params)?,
+            _ => return Err(format!("unknown endpoint {call}")),
         }
         Ok(json!({ "Err": "" }))
     }
 
     /// Makes a volume. One that is there is the same one: each node is told of it.
-    fn create(&self, question: &Question) -> Result<(), String> {
-        if known(&question.name).is_ok() && begun(&question.name).is_none_or(|begun| !begun.for_containers) {
+    fn create(&self, params: &PluginRequest) -> Result<(), String> {
+        if load_layout(&params.name).is_ok() && interrupted_layout(&params.name).is_none_or(|begun| !begun.for_containers) {
             return Ok(());
         }
-        let mut given = question.opts.clone().unwrap_or_default();
+        let mut given = params.opts.clone().unwrap_or_default();
         let Args { size, on, tiebreaker, pool, .. } = &self.args;
         let mut option =
             |name: &str, default: &Option<String>| given.remove(name).or_else(|| default.clone());
@@ -179,36 +180,37 @@ impl Plugin {
         let (tiebreaker, pool, kind) =
             (option("tiebreaker", tiebreaker), option("pool", pool), option("mkfs", &None));
         if let Some(other) = given.keys().next() {
-            return Err(format!("there is no option '{other}', only size, on, tiebreaker, pool and mkfs"));
+            return Err(format!("unknown option '{other}'; valid options are size, on, tiebreaker, pool and mkfs"));
         }
         if let Some(other) = kind.as_ref().filter(|kind| !create::KINDS.contains(&kind.as_str())) {
             return Err(format!(
-                "'{}' is no file system for a volume, only {}",
+                "unsupported file system '{}'; use {}",
                 other.escape_debug(),
-                create::KINDS.join(" and ")
+                create::KINDS.join(" or ")
             ));
         }
         let (Some(size), Some(on)) = (size, on) else {
-            let name = &question.name;
+            let name = &params.name;
             return Err(format!(
-                "there is no volume '{name}' yet: say '-o size=10G -o on=alice,bob' to make it"
+                "volume '{name}' does not exist; to create it, pass options such as \
+                 '-o size=10G -o on=alice,bob'"
             ));
         };
         let on = on.split(',').map(str::to_owned).collect();
-        let args = create::Args::new(&question.name, parse(&size)?, on, tiebreaker, pool, kind);
+        let args = create::Args::new(&params.name, parse(&size)?, on, tiebreaker, pool, kind);
         create::run(&args).map_err(text)
     }
 
-    fn mount(&self, question: &Question) -> Result<(), String> {
-        let (name, user) = (&question.name, user(question)?);
+    fn mount(&self, params: &PluginRequest) -> Result<(), String> {
+        let (name, user) = (&params.name, user(params)?);
         let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let began = Instant::now();
         loop {
-            let state = tool::state(name)?.ok_or_else(|| format!("'{name}' does not run here"))?;
+            let state = tool::state(name)?.ok_or_else(|| format!("'{name}' is not up on this node"))?;
             let mut peers = state.connections.iter();
             match peers.find(|peer| peer.peer_role == palisade_control::Role::Primary) {
                 None => break,
-                Some(_) if began.elapsed() < CLOSE_MAX => std::thread::sleep(LOOK_INTERVAL),
+                Some(_) if began.elapsed() < DEMOTE_TIMEOUT => std::thread::sleep(POLL_INTERVAL),
                 Some(other) => return Err(format!("'{name}' is in use on {}", other.name)),
             }
         }
@@ -221,26 +223,27 @@ impl Plugin {
         noted
     }
 
-    fn unmount(&self, question: &Question) -> Result<(), String> {
-        let user = user(question)?;
+    fn unmount(&self, params: &PluginRequest) -> Result<(), String> {
+        let user = user(params)?;
         let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let _ = fs::remove_dir(user);
         // Other containers of this node may use it.
-        if users(&question.name) == 0 { filesystem::unmount(&mount_point(&question.name)) } else { Ok(()) }
+        if users(&params.name) == 0 { filesystem::unmount(&mount_point(&params.name)) } else { Ok(()) }
     }
 }
 
 fn remove(name: &str) -> Result<(), String> {
     // An interrupted removal may have left only its note.
-    let is_ours = match work::file(name) {
+    let is_ours = match tasks::file(name) {
         Ok((_, text)) => text.lines().any(|line| line == CONTAINER_MARK),
-        Err(_) => begun(name).is_some(),
+        Err(_) => interrupted_layout(name).is_some(),
     };
     if is_ours && holders::is_held(name) {
         return delete::run(&delete::Args::of(name)).map_err(text);
     }
     eprintln!(
-        "palisade volume plugin: the data of '{name}' is kept; 'palisade volume delete {name}' deletes it"
+        "palisade volume plugin: keeping the data of '{name}'; run 'palisade volume delete {name}' to \
+         delete it"
     );
     holders::release(name)
 }
@@ -249,34 +252,34 @@ fn text(reasons: impl AsRef<[String]>) -> String {
     reasons.as_ref().join("; ")
 }
 
-fn described(name: &str) -> Value {
+fn describe(name: &str) -> Value {
     let point = mount_point(name);
     let at =
         if filesystem::is_mount_point(&point) { point.to_string_lossy().into_owned() } else { String::new() };
     json!({ "Name": name, "Mountpoint": at, "Status": {} })
 }
 
-fn folder() -> PathBuf {
+fn state_dir() -> PathBuf {
     palisade_control::runtime_dir().join("volume")
 }
 
 fn mount_point(name: &str) -> PathBuf {
-    folder().join("mounts").join(name)
+    state_dir().join("mounts").join(name)
 }
 
 /// The note about a container that uses a volume.
-fn user(question: &Question) -> Result<PathBuf, String> {
-    let id = &question.id;
+fn user(params: &PluginRequest) -> Result<PathBuf, String> {
+    let id = &params.id;
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     if id.is_empty() || id.len() > 128 || !id.chars().all(plain) {
         return Err("missing or invalid mount ID".to_owned());
     }
-    Ok(folder().join("users").join(&question.name).join(id))
+    Ok(state_dir().join("users").join(&params.name).join(id))
 }
 
 /// How many containers of this node use a volume.
 fn users(name: &str) -> usize {
-    fs::read_dir(folder().join("users").join(name)).into_iter().flatten().count()
+    fs::read_dir(state_dir().join("users").join(name)).into_iter().flatten().count()
 }
 
 #[cfg(test)]

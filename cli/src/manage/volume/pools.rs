@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
-use super::{Outcome, size::shown};
+use super::{Outcome, size::format_size};
 use crate::manage::storage;
 
-/// Shows where volumes can get their disks on this node
+/// List the storage pools on this node
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Print JSON
@@ -34,7 +34,7 @@ pub fn run(args: &Args) -> Outcome {
         return Ok(());
     }
     for Row { name, place, free, size } in rows {
-        println!("{name}: {} of {} free ({place})", shown(free), shown(size));
+        println!("{name}: {} of {} free ({place})", format_size(free), format_size(size));
     }
     Ok(())
 }

@@ -7,54 +7,54 @@ use palisade_control::{DiskState, ResourceStatus, Role};
 
 use super::create::random_hex;
 use super::{
-    Outcome, all_connected, check_same, choose, delete, edit, is_whole, known, replica_states, says, state,
-    wait, wait_connected, who,
+    Outcome, all_connected, check_same, placement, delete, edit, all_up_to_date, load_layout, replica_states, notice, state,
+    wait, wait_connected, lock_holder,
 };
-use crate::manage::remote::message::{Change, Facts, Note, Room, Task, Wanted};
+use crate::manage::remote::message::{Change, Facts, IntentRecord, DiskSpace, Task, DiskRequest};
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::layout::{Layout, Member, THIN_RESYNC_BYTES};
 
-/// Moves one replica of a volume to another node
+/// Move one replica of a volume to another node
 ///
-/// The volume can be used all the time, but not on the node that gives its replica up. After a power cut the same
-/// command goes on.
+/// The volume stays available, but must not be in use on the source node. After a power failure, repeat the command
+/// to resume it.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
     name: String,
-    /// The node that gives its replica up
+    /// Node to move the replica from
     from: String,
-    /// The node that gets it
+    /// Node to move the replica to
     to: String,
-    /// Where the disk is made there, as for 'create'
+    /// Pool for the new backing disk, as for 'create'
     #[arg(long)]
     pool: Option<String>,
 }
 
 pub fn run(args: &Args) -> Outcome {
     let Args { name, from, to, .. } = args;
-    let layout = known(name)?;
+    let layout = load_layout(name)?;
     let is_member = |host: &str| layout.member(host).is_some();
     if !is_member(from) && !is_member(to) {
-        return Err(vec![format!("'{name}' is not on {from}")]);
+        return Err(vec![format!("'{name}' has no replica on {from}")]);
     }
     if layout.member(from).is_some_and(|member| member.disk.is_none()) {
-        return Err(vec![format!("{from} has no disk of '{name}'")]);
+        return Err(vec![format!("{from} has no disk for '{name}'")]);
     }
     if from == to {
-        return Err(vec![format!("{from} is both the old and the new node")]);
+        return Err(vec![format!("{from} is both the source and the destination")]);
     }
     if layout.member(to).is_some_and(|member| member.disk.is_none()) {
         return Err(vec![format!(
-            "{to} is a diskless node of '{name}'; choose a node that has nothing of it"
+            "{to} is a diskless node of '{name}'; choose a node that is not yet a member"
         )]);
     }
     let hosts = layout.members.iter().map(|member| member.host.clone());
     let names: BTreeSet<String> = hosts.chain([from.clone(), to.clone()]).collect();
-    let nodes = Nodes::connect(&names, &who(&format!("move {name}")))?;
+    let nodes = Nodes::connect(&names, &lock_holder(&format!("move {name}")))?;
     let user = state(nodes.get(from)?, name).map_err(|why| vec![why])?;
     if user.is_some_and(|state| state.role == Role::Primary) {
-        return Err(vec![format!("{from}: '{name}' is in use there; move what uses it first")]);
+        return Err(vec![format!("{from}: '{name}' is in use; move its workload to another node first")]);
     }
 
     check_same(&nodes, &layout, is_member)?;
@@ -66,12 +66,12 @@ pub fn run(args: &Args) -> Outcome {
         Some(begun)
             if begun.change != Change::Join || begun.replaces.as_ref().is_some_and(|old| old != from) =>
         {
-            return Err(vec![format!("{to}: another change of '{name}' was interrupted there")]);
+            return Err(vec![format!("{to}: another operation on '{name}' was interrupted")]);
         }
         // The note's copy of the file must not undo what was changed since, above all the size.
         Some(begun) if !is_current(&nodes, args, &layout, &begun.text)? => {
             let text = same_text(&nodes, name, |host| is_member(host) && host != to)?;
-            if !(begun.is_kept && is_member(to)) {
+            if !(begun.is_committed && is_member(to)) {
                 discard(&nodes, args, &layout, &begun, &text)?;
                 drop(nodes);
                 return run(args);
@@ -79,8 +79,8 @@ pub fn run(args: &Args) -> Outcome {
             text
         }
         Some(begun) => {
-            says(&format!("{name}: going on with what was begun"));
-            if !begun.is_kept {
+            notice(&format!("{name}: resuming the interrupted operation"));
+            if !begun.is_committed {
                 join(&nodes, args, &begun.text)?;
             }
             begun.text
@@ -88,7 +88,7 @@ pub fn run(args: &Args) -> Outcome {
         None => {
             let text = same_text(&nodes, name, is_member)?;
             match (is_member(from), is_member(to)) {
-                (true, true) => return Err(vec![format!("{to} has a replica of '{name}' already")]),
+                (true, true) => return Err(vec![format!("{to} already has a replica of '{name}'")]),
                 (true, false) => {
                     let text = begin(&nodes, args, &layout, &text)?;
                     join(&nodes, args, &text)?;
@@ -105,22 +105,22 @@ pub fn run(args: &Args) -> Outcome {
 }
 
 fn facts(nodes: &Nodes, args: &Args) -> Outcome<Facts> {
-    let disk = Some(Wanted { pool: args.pool.clone() });
-    let task = Task::Look { name: args.name.clone(), disk };
-    nodes.get(&args.to)?.ask(&task).map_err(|why| vec![why])
+    let disk = Some(DiskRequest { pool: args.pool.clone() });
+    let task = Task::Inspect { name: args.name.clone(), disk };
+    nodes.get(&args.to)?.request(&task).map_err(|why| vec![why])
 }
 
 /// The file of the volume, which has to be the same on all nodes that have it.
 fn same_text(nodes: &Nodes, name: &str, has_file: impl Fn(&str) -> bool + Sync) -> Outcome<String> {
     let files: Vec<(String, (std::path::PathBuf, String))> =
-        nodes.each(|node| has_file(&node.name).then(|| Task::File { name: name.to_owned() }))?;
+        nodes.each(|node| has_file(&node.name).then(|| Task::ReadConfig { name: name.to_owned() }))?;
     let Some((first, (path, text))) = files.first() else {
         return Err(vec![format!("'{name}' has no nodes")]);
     };
     let others = files.iter().filter(|(_, (_, other))| other != text);
     let reasons: Vec<String> = others
         .map(|(node, _)| {
-            format!("{node}: {} is not the same as on {first}; copy the right one", path.display())
+            format!("{node}: {} differs from the file on {first}; copy the correct version to all nodes", path.display())
         })
         .collect();
     if reasons.is_empty() { Ok(text.clone()) } else { Err(reasons) }
@@ -132,7 +132,7 @@ fn is_current(nodes: &Nodes, args: &Args, layout: &Layout, noted: &str) -> Outco
     let Args { name, from, to, .. } = args;
     let stages = [Ok(noted.to_owned()), edit::without(name, noted, to), edit::without(name, noted, from)];
     let files: Vec<(String, (std::path::PathBuf, String))> = nodes.each(|node| {
-        (layout.member(&node.name).is_some() && node.name != *to).then(|| Task::File { name: name.clone() })
+        (layout.member(&node.name).is_some() && node.name != *to).then(|| Task::ReadConfig { name: name.clone() })
     })?;
     Ok(files
         .iter()
@@ -144,15 +144,15 @@ fn with_thin_resync(name: &str, text: &str) -> Result<String, String> {
 }
 
 /// Removes the unfinished replica of an interrupted move whose note is out of date. `text` is the current file.
-fn discard(nodes: &Nodes, args: &Args, layout: &Layout, begun: &Note, text: &str) -> Outcome {
+fn discard(nodes: &Nodes, args: &Args, layout: &Layout, begun: &IntentRecord, text: &str) -> Outcome {
     let Args { name, to, .. } = args;
     let reason = |why: String| vec![why];
     // Other nodes may be moving a volume of the same name there.
     if !begun.layout.members.iter().all(|member| layout.member(&member.host).is_some()) {
-        return Err(vec![format!("{to}: its '{name}' is another volume, and stays as it is")]);
+        return Err(vec![format!("{to}: '{name}' is a different volume on that node; refusing to modify it")]);
     }
-    says(&format!("{name}: it has changed since the move was interrupted; starting over"));
-    nodes.get(to)?.ask::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason)?;
+    notice(&format!("{name}: the configuration has changed since the move was interrupted; starting over"));
+    nodes.get(to)?.request::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason)?;
     let Some(gone) = layout.member(to) else { return Ok(()) };
     let text = edit::without(name, text, to).map_err(reason)?;
     nodes.each::<()>(|node| {
@@ -166,29 +166,29 @@ fn discard(nodes: &Nodes, args: &Args, layout: &Layout, begun: &Note, text: &str
 /// Notes on the new node what it is to get. Returns the file with that node in it.
 fn begin(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<String> {
     let Args { name, from, to, .. } = args;
-    let asked = choose::now_ms();
+    let asked = placement::now_ms();
     let facts = facts(nodes, args)?;
-    let asked = asked..choose::now_ms();
+    let asked = asked..placement::now_ms();
     let reason = |why: String| vec![why];
     all_connected(name, &replica_states(nodes, layout)?)?;
-    let room: Room = nodes.get(from)?.ask(&Task::Room { name: name.clone() }).map_err(reason)?;
-    let member = member(args, layout, &facts, asked, room.volume_bytes)?;
+    let space: DiskSpace = nodes.get(from)?.request(&Task::PoolSpace { name: name.clone() }).map_err(reason)?;
+    let member = member(args, layout, &facts, asked, space.volume_bytes)?;
     let text = with_thin_resync(name, text).map_err(reason)?;
     let text = edit::with(name, &text, layout.minor, &member).map_err(reason)?;
     // The new node gets a copy of the whole file.
     if edit::without_resource(name, &text).map_err(reason)?.is_some() {
         return Err(vec![format!(
-            "the file of '{name}' has other sections as well: give it a file of its own"
+            "the configuration file of '{name}' contains other sections; move the resource to a separate file"
         )]);
     }
-    let disk = facts.disk.as_ref().and_then(|place| Some(place.as_ref().ok()?.disk.clone()));
-    let layout = Layout { bytes: room.volume_bytes, ..layout.clone() };
-    let note = Note {
+    let disk = facts.disk.as_ref().and_then(|planned| Some(planned.as_ref().ok()?.disk.clone()));
+    let layout = Layout { bytes: space.volume_bytes, ..layout.clone() };
+    let record = IntentRecord {
         claim: Some(random_hex()?),
         replaces: Some(from.clone()),
-        ..Note::new(Change::Join, layout, text.clone(), disk)
+        ..IntentRecord::new(Change::Join, layout, text.clone(), disk)
     };
-    nodes.get(to)?.ask::<()>(&Task::Begin(Box::new(note))).map_err(reason)?;
+    nodes.get(to)?.request::<()>(&Task::RecordIntent(Box::new(record))).map_err(reason)?;
     Ok(text)
 }
 
@@ -202,9 +202,9 @@ fn join(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
             (node.name != *to).then(|| Task::Adjust { name: name.clone(), text: text.to_owned() })
         })
     };
-    says(&format!("{to}: a new replica"));
+    notice(&format!("{to}: creating a new replica"));
     let connected = adjust_others(text)
-        .and_then(|_| new.ask::<()>(&Task::Make { name: name.clone() }).map_err(reason))
+        .and_then(|_| new.request::<()>(&Task::Provision { name: name.clone() }).map_err(reason))
         .and_then(|()| wait_connected(new, &layout));
     if let Err(mut reasons) = connected {
         let restored = adjust_others(&edit::without(name, text, to).map_err(reason)?);
@@ -213,48 +213,48 @@ fn join(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
         let id = layout.member(to).map(|member| member.id);
         let removed = restored
             .and_then(|_| nodes.each::<()>(|node| id.filter(|_| node.name != *to).map(forget)))
-            .and_then(|_| new.ask::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason));
-        reasons.extend(removed.err().into_iter().flatten().map(|why| format!("not taken back: {why}")));
+            .and_then(|_| new.request::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason));
+        reasons.extend(removed.err().into_iter().flatten().map(|why| format!("rollback failed: {why}")));
         return Err(reasons);
     }
-    let mut told = 0;
+    let mut reported = 0;
     wait(new, name, "", None, |state| {
         let done = percent(state);
-        if done >= told + 10 {
-            told = done / 10 * 10;
-            says(&format!("{to}: {told} % resynced"));
+        if done >= reported + 10 {
+            reported = done / 10 * 10;
+            notice(&format!("{to}: {reported} % resynced"));
         }
-        is_up_to_date(state) && is_whole(state)
+        is_up_to_date(state) && all_up_to_date(state)
     })
     .map_err(reason)?;
-    new.ask::<()>(&Task::Keep { name: name.clone() }).map_err(reason)
+    new.request::<()>(&Task::Commit { name: name.clone() }).map_err(reason)
 }
 
 /// The new node of the volume, or all that speaks against it.
 fn member(args: &Args, layout: &Layout, facts: &Facts, asked_ms: Range<u64>, bytes: u64) -> Outcome<Member> {
     let to = &args.to;
-    let mut reasons = choose::objections(to, facts, env!("CARGO_PKG_VERSION"), asked_ms);
+    let mut reasons = placement::node_errors(to, facts, env!("CARGO_PKG_VERSION"), asked_ms);
     let port = layout.members.first().map_or(0, |member| member.port);
     if facts.volume.is_some() {
-        reasons.push(format!("{to}: there is a resource '{}' already", args.name));
+        reasons.push(format!("{to}: resource '{}' already exists", args.name));
     }
     if facts.minors.contains(&layout.minor) {
         reasons
-            .push(format!("{to}: /dev/drbd{} is taken there, and a volume keeps its device", layout.minor));
+            .push(format!("{to}: /dev/drbd{} is in use, and a move cannot change the minor number", layout.minor));
     }
     if facts.ports.contains(&port) {
-        reasons.push(format!("{to}: port {port} is taken there; free it, or choose another node"));
+        reasons.push(format!("{to}: port {port} is in use; free it, or choose another node"));
     }
     let disk =
-        choose::disk(to, facts, bytes).map_err(|why| reasons.push(why)).ok().map(|place| place.disk.path());
+        placement::disk(to, facts, bytes).map_err(|why| reasons.push(why)).ok().map(|planned| planned.disk.path());
     let same_network = |address: &std::net::IpAddr| {
         let first = layout.members.first().map(|member| member.address);
         facts.addresses.contains(address) && first.is_some_and(|first| first.is_ipv4() == address.is_ipv4())
     };
     // The address at which ssh reaches it; or this is the node of the command, and the others know.
-    let address = facts.reached.map(|(_, own)| own).filter(same_network);
+    let address = facts.ssh_endpoints.map(|(_, own)| own).filter(same_network);
     if address.is_none() {
-        reasons.push(format!("{to}: no address of it is known; run the command on another node"));
+        reasons.push(format!("{to}: cannot determine its address; run the command on another node"));
     }
     let id = (0..32).find(|id| layout.members.iter().all(|member| member.id != *id)).unwrap_or(31);
     match (address, reasons.is_empty()) {
@@ -277,20 +277,20 @@ fn percent(state: &ResourceStatus) -> u64 {
 }
 
 /// An interrupted command had taken the old node out of the volume. What is to go there has to be the rest of it.
-fn check_rest(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
+fn check_leftover(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
     let Args { name, from, .. } = args;
     let reason = |why: String| vec![why];
     let old = nodes.get(from)?;
-    let facts: Facts = old.ask(&Task::Look { name: name.clone(), disk: None }).map_err(reason)?;
+    let facts: Facts = old.request(&Task::Inspect { name: name.clone(), disk: None }).map_err(reason)?;
     if facts.volume.is_none() || facts.unfinished.is_some_and(|begun| begun.change == Change::Delete) {
         return Ok(());
     }
     let (_, found): (std::path::PathBuf, String) =
-        old.ask(&Task::File { name: name.clone() }).map_err(reason)?;
+        old.request(&Task::ReadConfig { name: name.clone() }).map_err(reason)?;
     if edit::without(name, &found, from).is_ok_and(|rest| rest == text) {
         return Ok(());
     }
-    Err(vec![format!("{from}: its '{name}' is another volume, and stays as it is")])
+    Err(vec![format!("{from}: '{name}' is a different volume on that node; refusing to modify it")])
 }
 
 /// Takes the replica away from the old node.
@@ -299,18 +299,18 @@ fn leave(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
     let reason = |why: String| vec![why];
     let layout = edit::read(name, text).map_err(reason)?;
     if layout.member(from).is_none() {
-        check_rest(nodes, args, text)?;
+        check_leftover(nodes, args, text)?;
     }
     if let Some(old) = layout.member(from) {
         // The new node may have rebooted since its resync.
         let new = nodes.get(to)?;
         if state(new, name).map_err(reason)?.is_none() {
             let (_, text): (std::path::PathBuf, String) =
-                new.ask(&Task::File { name: name.clone() }).map_err(reason)?;
-            new.ask::<()>(&Task::Adjust { name: name.clone(), text }).map_err(reason)?;
+                new.request(&Task::ReadConfig { name: name.clone() }).map_err(reason)?;
+            new.request::<()>(&Task::Adjust { name: name.clone(), text }).map_err(reason)?;
         }
         wait(new, name, "", None, is_up_to_date).map_err(reason)?;
-        says(&format!("{from}: its replica goes"));
+        notice(&format!("{from}: removing the old replica"));
         let text = edit::without(name, text, from).map_err(reason)?;
         let stays = |host: &str| host != from && layout.member(host).is_some();
         nodes.each::<()>(|node| {
@@ -320,6 +320,6 @@ fn leave(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
             stays(&node.name).then(|| Task::ForgetPeer { name: name.clone(), id: old.id })
         })?;
     }
-    nodes.get(to)?.ask::<()>(&Task::End { name: name.clone() }).map_err(reason)?;
-    nodes.get(from)?.ask::<()>(&Task::Remove { name: name.clone(), data: true }).map_err(reason)
+    nodes.get(to)?.request::<()>(&Task::Finish { name: name.clone() }).map_err(reason)?;
+    nodes.get(from)?.request::<()>(&Task::Remove { name: name.clone(), data: true }).map_err(reason)
 }

@@ -2,7 +2,7 @@
 
 /// Bytes of a text such as `10G`: powers of 1024, with or without `iB` or `B`.
 pub fn parse(text: &str) -> Result<u64, String> {
-    let why = || format!("'{text}' is no size: write 500M, 10G or 2T");
+    let why = || format!("invalid size '{text}'; use a value such as 500M, 10G or 2T");
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(why)?;
     let (number, unit) = text.split_at(digits);
     let unit = unit.trim().to_ascii_uppercase();
@@ -22,8 +22,8 @@ pub fn parse(text: &str) -> Result<u64, String> {
     Ok((bytes as u64).div_ceil(4096) * 4096)
 }
 
-/// A size for people.
-pub fn shown(bytes: u64) -> String {
+/// Formats a size in MiB, GiB or TiB.
+pub fn format_size(bytes: u64) -> String {
     let (unit, power) = match bytes {
         0..0x4000_0000 => ("MiB", 20),
         0x4000_0000..0x100_0000_0000 => ("GiB", 30),
@@ -51,6 +51,6 @@ mod tests {
         for text in ["", "10", "G", "-1G", "0G", "1.2.3G", "10X", "99999999T", "ten"] {
             parse(text).unwrap_err();
         }
-        assert_eq!([64 << 20, 10 << 30, 3 << 39].map(shown), ["64 MiB", "10 GiB", "1.5 TiB"]);
+        assert_eq!([64 << 20, 10 << 30, 3 << 39].map(format_size), ["64 MiB", "10 GiB", "1.5 TiB"]);
     }
 }

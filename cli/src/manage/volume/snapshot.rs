@@ -3,19 +3,20 @@
 use palisade_conf::hostnames_equal;
 use palisade_control::{DiskState, ResourceStatus, Role};
 
-use super::{CONNECT_MAX, Outcome, all_connected, known, says, sessions, wait};
+use super::{CONNECT_TIMEOUT, Outcome, all_connected, load_layout, notice, sessions, wait};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::layout::{Layout, check_name};
 
-/// Keeps the data of a volume as they are at this moment, on each node with a disk
+/// Take a snapshot of a volume on every node that has a disk
 ///
-/// A mounted file system is frozen, and writes wait meanwhile. The snapshots are ordinary ones of LVM or ZFS, or files.
+/// A mounted file system is frozen and writes are suspended while the snapshots are taken. They are ordinary LVM or
+/// ZFS snapshots, or file copies.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
     name: String,
-    /// What the names of the snapshots end with; the time, if not given
+    /// Suffix for the snapshot names (default: the current time)
     label: Option<String>,
 }
 
@@ -26,7 +27,7 @@ pub fn run(args: &Args) -> Outcome {
         .clone()
         .unwrap_or_else(|| jiff::ZonedDateTime::now().strftime("%Y%m%d-%H%M%S").to_string());
     check_name(&label).map_err(|why| vec![why])?;
-    let layout = known(name)?;
+    let layout = load_layout(name)?;
     let nodes = sessions(&layout, &format!("snapshot {name}"))?;
     let has_disk = |host: &str| layout.replicas().any(|member| member.host == host);
     nodes.each::<()>(|node| {
@@ -50,7 +51,7 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
     // A freeze on a volume whose I/O is stuck would wait, and could not be undone.
     let active = states(nodes, name)?;
     if let Some((node, _)) = active.iter().find(|(_, state)| is_stuck(state)) {
-        return Err(vec![format!("{node}: the I/O of '{name}' is suspended; see 'palisade explain {name}'")]);
+        return Err(vec![format!("{node}: I/O on '{name}' is suspended; see 'palisade explain {name}'")]);
     }
     let is_active = |host: &str| active.iter().any(|(node, _)| node == host);
     nodes.each::<()>(|node| is_active(&node.name).then(|| Task::Freeze { name: name.clone() }))?;
@@ -59,7 +60,7 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
         // With protocols A and B a write completes before the peers have it.
         let has_arrived =
             |state: &ResourceStatus| state.connections.iter().all(|peer| peer.ap_in_flight.unwrap_or(0) == 0);
-        wait(nodes.get(node)?, name, "the last writes on all replicas", Some(CONNECT_MAX), has_arrived)
+        wait(nodes.get(node)?, name, "in-flight writes to reach all replicas", Some(CONNECT_TIMEOUT), has_arrived)
             .map_err(|why| vec![why])?;
     }
     let states = states(nodes, name)?;
@@ -74,7 +75,7 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
     let chosen: Vec<_> = states.iter().filter(|(node, _)| good.contains(&node.as_str())).cloned().collect();
     all_connected(name, &chosen)?;
     for host in stale {
-        says(&format!("{host}: no snapshot, its replica is down, disconnected or not UpToDate"));
+        notice(&format!("{host}: no snapshot taken: the replica is down, disconnected or not UpToDate"));
     }
     nodes.each(|node| {
         good.contains(&node.name.as_str())
@@ -85,7 +86,7 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
 /// The state on each node where the volume runs. A Primary that the others have replaced is left out: it cannot write.
 fn states(nodes: &Nodes, name: &str) -> Outcome<Vec<(String, ResourceStatus)>> {
     let all: Vec<(String, Option<ResourceStatus>)> =
-        nodes.each(|_| Some(Task::State { name: name.to_owned() }))?;
+        nodes.each(|_| Some(Task::Status { name: name.to_owned() }))?;
     let is_deposed = |state: &ResourceStatus| {
         state.connections.iter().any(|peer| peer.waits_for.as_deref() == Some("own-demotion"))
     };

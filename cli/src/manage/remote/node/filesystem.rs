@@ -9,7 +9,7 @@ use std::time::Duration;
 use palisade_pacemaker::child;
 
 use super::tool;
-use crate::manage::durable::{self, about};
+use crate::manage::durable::{self, with_path};
 
 const BLKID_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -29,7 +29,7 @@ fn find_device(name: &str) -> Result<Option<PathBuf>, String> {
 }
 
 fn device(name: &str) -> Result<PathBuf, String> {
-    find_device(name)?.ok_or_else(|| format!("'{name}' does not run"))
+    find_device(name)?.ok_or_else(|| format!("'{name}' is not up"))
 }
 
 /// Fails if there is no `mkfs` for the kind, or if a mount would hide something.
@@ -42,7 +42,7 @@ pub fn check(name: &str, kind: &str, at: Option<&str>) -> Result<(), String> {
     {
         return Ok(());
     }
-    let is_empty = fs::read_dir(at).map_err(about(at))?.next().is_none();
+    let is_empty = fs::read_dir(at).map_err(with_path(at))?.next().is_none();
     if is_mount_point(at) {
         Err(format!("another file system is mounted at {}; choose another mount point", at.display()))
     } else if is_empty {
@@ -71,9 +71,9 @@ pub fn format(name: &str, kind: &str, is_new: bool) -> Result<(), String> {
     let found = child::run(&blkid, &["-p", "-o", "value", "-s", "TYPE", &device], &[], BLKID_TIMEOUT);
     match found.map_err(|e| e.to_string())? {
         found if found.success() && found.stdout.trim() == kind => Ok(()),
-        found if found.success() => Err(format!("there is data on {device} ({})", found.stdout.trim())),
+        found if found.success() => Err(format!("refusing to format {device}: it contains data ({})", found.stdout.trim())),
         found if found.code == BLKID_NOTHING && !is_new && !is_blank => {
-            Err(format!("there is data on {device}"))
+            Err(format!("refusing to format {device}: it contains data"))
         }
         found if found.code == BLKID_NOTHING => {
             // mkfs.xfs appends its whole usage to the reason.
@@ -89,7 +89,7 @@ pub fn mount(name: &str, at: &str) -> Result<(), String> {
     if is_mounted_at(&device, Path::new(at))? {
         return Ok(());
     }
-    fs::create_dir_all(at).map_err(about(Path::new(at)))?;
+    fs::create_dir_all(at).map_err(with_path(Path::new(at)))?;
     tool::run("mount", &["--", &device.to_string_lossy(), at]).map(drop)
 }
 
@@ -137,7 +137,7 @@ fn unescape(field: &str) -> String {
 pub fn mounts(device: &Path) -> Result<Vec<Mount>, String> {
     let Ok(rdev) = fs::metadata(device).map(|node| node.rdev()) else { return Ok(Vec::new()) };
     let number = |dev| format!("{}:{}", nix::sys::stat::major(dev), nix::sys::stat::minor(dev));
-    let table = fs::read("/proc/self/mountinfo").map_err(|e| format!("mountinfo: {e}"))?;
+    let table = fs::read("/proc/self/mountinfo").map_err(|e| format!("cannot read /proc/self/mountinfo: {e}"))?;
     let is_on_device = |mount: &Mount| match &*mount.kind {
         // Its files have an anonymous device number.
         "btrfs" => fs::metadata(&mount.source).is_ok_and(|source| source.rdev() == rdev),
@@ -174,14 +174,14 @@ pub fn thaw(at: &str) -> Result<(), String> {
 }
 
 /// Grows a mounted file system to the size of its volume, and returns its mount point.
-pub fn stretch(name: &str) -> Result<Option<String>, String> {
+pub fn grow(name: &str) -> Result<Option<String>, String> {
     let Some(device) = find_device(name)? else { return Ok(None) };
     let Some(Mount { at, kind, .. }) = mounts(&device)?.into_iter().next() else { return Ok(None) };
     match kind.as_str() {
         "ext2" | "ext3" | "ext4" => tool::run_to_end("resize2fs", &[&device.to_string_lossy()]),
         "xfs" => tool::run_to_end("xfs_growfs", &[&at]),
         "btrfs" => tool::run_to_end("btrfs", &["filesystem", "resize", "max", &at]),
-        other => return Err(format!("{at} has a file system ({other}) that has to be enlarged by hand")),
+        other => return Err(format!("cannot grow the {other} file system at {at}; resize it manually")),
     }?;
     Ok(Some(at))
 }

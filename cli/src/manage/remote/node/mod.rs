@@ -1,15 +1,15 @@
 //! The part of a command that runs on each node: `palisade volume serve` reads tasks from its standard input.
 //!
-//! A session ends when its input ends, or when the node that asks has been silent for [`SILENCE_MAX`]: it may have lost
-//! its power. What holds up others (the lock, a frozen file system, suspended writes) ends with the session.
+//! A session ends when its input ends, or when the node that asks has been silent for [`HEARTBEAT_TIMEOUT`]: it may have
+//! lost power. What holds up others (the lock, a frozen file system, suspended writes) ends with the session.
 
 pub mod filesystem;
 pub mod holders;
-mod look;
-mod note;
+mod inventory;
+mod intent;
 mod remove;
 pub mod tool;
-pub mod work;
+pub mod tasks;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -20,37 +20,37 @@ use std::time::Duration;
 use palisade_pacemaker::lock::{Lock, LockError};
 use serde_json::Value;
 
-use crate::manage::remote::message::{Note, Task};
+use crate::manage::remote::message::{IntentRecord, Task};
 use crate::manage::split_brain::side;
 use crate::manage::storage::Disk;
 use crate::manage::tls;
 use crate::manage::volume::layout::Layout;
 
-/// The asking node sends an empty line more often.
-pub const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A session is closed after this long without input. The requesting node sends empty lines as heartbeats.
+pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long somebody else may take. A session whose node is gone ends sooner.
-const LOCK_MAX: Duration = Duration::from_secs(30);
+/// How long to wait for another command's lock. A session whose node is down times out sooner.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// No task is longer.
 const LINE_BYTES_MAX: u64 = 4 << 20;
 
-/// The volume of a command that was interrupted on this node.
-pub fn begun(name: &str) -> Option<Layout> {
-    note::read(name).ok().flatten().map(|note| note.layout)
+/// The layout recorded by a command that was interrupted on this node.
+pub fn interrupted_layout(name: &str) -> Option<Layout> {
+    intent::read(name).ok().flatten().map(|record| record.layout)
 }
 
-/// The notes on this node, unless a command is running: then they may be its own.
-pub fn abandoned_notes() -> Vec<Note> {
+/// The intent records on this node, unless a command is running: then they may be its own.
+pub fn abandoned_records() -> Vec<IntentRecord> {
     // Without notes the lock file is not created.
-    if note::all().is_empty() {
+    if intent::all().is_empty() {
         return Vec::new();
     }
-    let lock = Lock::take(&lock_folder().join("lock"), Duration::ZERO);
-    if matches!(lock, Err(LockError::Held { .. })) { Vec::new() } else { note::all() }
+    let lock = Lock::take(&lock_dir().join("lock"), Duration::ZERO);
+    if matches!(lock, Err(LockError::Held { .. })) { Vec::new() } else { intent::all() }
 }
 
-fn lock_folder() -> std::path::PathBuf {
+fn lock_dir() -> std::path::PathBuf {
     palisade_control::runtime_dir().join("volume")
 }
 
@@ -81,17 +81,17 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Resul
     });
     let mut session = Session::default();
     let result = loop {
-        let line = match inbox.recv_timeout(SILENCE_MAX) {
+        let line = match inbox.recv_timeout(HEARTBEAT_TIMEOUT) {
             Ok(line) => line,
             Err(RecvTimeoutError::Disconnected) => break Ok(()),
-            Err(RecvTimeoutError::Timeout) => break Err("the node that asks is gone".to_owned()),
+            Err(RecvTimeoutError::Timeout) => break Err("timed out waiting for a heartbeat from the requesting node".to_owned()),
         };
         if line.trim_ascii().is_empty() {
             continue;
         }
         let answer = match serde_json::from_slice(&line) {
-            Ok(task) => session.carry_out(task),
-            Err(e) => Err(format!("the task is not understood: {e}")),
+            Ok(task) => session.execute(task),
+            Err(e) => Err(format!("cannot parse the request: {e}")),
         };
         let mut text = serde_json::to_vec(&answer).unwrap_or_default();
         text.push(b'\n');
@@ -104,16 +104,16 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Resul
 }
 
 impl Session {
-    fn carry_out(&mut self, task: Task) -> Result<Value, String> {
+    fn execute(&mut self, task: Task) -> Result<Value, String> {
         let value = match task {
-            Task::Lock { who } => return self.take_lock(&who).map(|()| Value::Null),
-            Task::Look { name, disk } => serde_json::to_value(look::facts(&name, disk.as_ref())),
-            Task::State { name } => serde_json::to_value(tool::state(&name)?),
+            Task::Lock { holder } => return self.take_lock(&holder).map(|()| Value::Null),
+            Task::Inspect { name, disk } => serde_json::to_value(inventory::facts(&name, disk.as_ref())),
+            Task::Status { name } => serde_json::to_value(tool::state(&name)?),
             Task::CheckRemove { name } => serde_json::to_value(remove::check(&name)?),
-            Task::Room { name } => serde_json::to_value(work::room(&name)?),
-            Task::File { name } => serde_json::to_value(work::file(&name)?),
+            Task::PoolSpace { name } => serde_json::to_value(tasks::disk_space(&name)?),
+            Task::ReadConfig { name } => serde_json::to_value(tasks::file(&name)?),
             Task::Snapshot { name, label } => {
-                let disk = work::own_disk(&name)?;
+                let disk = tasks::own_disk(&name)?;
                 let created = disk.snapshot(&label)?;
                 self.snapshots.push(disk.snapshot_of(&label));
                 Ok(Value::from(created))
@@ -123,7 +123,7 @@ impl Session {
                 self.listener = at.map(listen).transpose()?;
                 Ok(Value::Null)
             }
-            Task::Probe(addresses) => serde_json::to_value(look::unreachable(&addresses)),
+            Task::ProbePorts(addresses) => serde_json::to_value(inventory::unreachable(&addresses)),
             Task::DropSnapshots => {
                 self.snapshots.drain(..).try_for_each(|snapshot| snapshot.remove())?;
                 Ok(Value::Null)
@@ -132,14 +132,14 @@ impl Session {
                 self.frozen.extend(filesystem::freeze(&name)?);
                 Ok(Value::Null)
             }
-            Task::Side { name } => serde_json::to_value(side::tell(&name)?),
-            Task::Files { name, volume, sectors } => {
+            Task::SplitBrainInfo { name } => serde_json::to_value(side::report(&name)?),
+            Task::ChangedFiles { name, volume, sectors } => {
                 serde_json::to_value(side::files(&name, volume, &sectors)?)
             }
-            Task::Copy { name, label, changes } => serde_json::to_value(side::copy(&name, &label, changes)?),
-            Task::TlsKey { replace } => serde_json::to_value(tls::side::key(&replace)?),
-            Task::TlsShow { name } => serde_json::to_value(tls::side::tell(&name)),
-            Task::Stretch { name } => serde_json::to_value(filesystem::stretch(&name)?),
+            Task::CopyDisks { name, label, changes } => serde_json::to_value(side::copy(&name, &label, changes)?),
+            Task::TlsKey { replace } => serde_json::to_value(tls::node_files::key(&replace)?),
+            Task::TlsShow { name } => serde_json::to_value(tls::node_files::report(&name)),
+            Task::GrowFilesystem { name } => serde_json::to_value(filesystem::grow(&name)?),
             Task::Suspend { name } => {
                 // No engine serves it on a node with palisade-tiebreaker. I/O that was suspended by hand stays so.
                 if tool::state(&name)?.is_some_and(|state| !state.suspended_user) {
@@ -149,31 +149,31 @@ impl Session {
                 Ok(Value::Null)
             }
             Task::Resume { .. } => return self.release().map(|()| Value::Null),
-            task => return work::carry_out(task).map(|()| Value::Null),
+            task => return tasks::execute(task).map(|()| Value::Null),
         };
         value.map_err(|e| e.to_string())
     }
 
     /// Resumes I/O first: thawing writes to the device. One failure does not keep the rest frozen.
     fn release(&mut self) -> Result<(), String> {
-        let resumed = std::mem::take(&mut self.suspended).into_iter().map(|name| work::resume(&name));
+        let resumed = std::mem::take(&mut self.suspended).into_iter().map(|name| tasks::resume(&name));
         let thawed = self.frozen.drain(..).map(|at| filesystem::thaw(&at));
         resumed.chain(thawed).collect::<Vec<_>>().into_iter().collect()
     }
 
-    fn take_lock(&mut self, who: &str) -> Result<(), String> {
-        let folder = lock_folder();
-        let owner = folder.join("owner");
-        match Lock::take(&folder.join("lock"), LOCK_MAX) {
+    fn take_lock(&mut self, holder: &str) -> Result<(), String> {
+        let directory = lock_dir();
+        let owner = directory.join("owner");
+        match Lock::take(&directory.join("lock"), LOCK_TIMEOUT) {
             Ok(lock) => {
                 self.lock = Some(lock);
                 // Only for the others' message.
-                let _ = std::fs::write(owner, who);
+                let _ = std::fs::write(owner, holder);
                 Ok(())
             }
             Err(LockError::Held { .. }) => {
                 let owner = std::fs::read_to_string(owner).unwrap_or_else(|_| "another command".to_owned());
-                Err(format!("{owner} is at work there; try again when it has ended"))
+                Err(format!("locked by {owner}; retry when it finishes"))
             }
             Err(error) => Err(error.to_string()),
         }
@@ -189,6 +189,6 @@ mod tests {
         let mut output = Vec::new();
         serve(&b"\n\nno JSON\n{\"Fly\":{}}\n"[..], &mut output).unwrap();
         let output = String::from_utf8(output).unwrap();
-        assert_eq!(output.lines().filter(|line| line.contains("is not understood")).count(), 2, "{output}");
+        assert_eq!(output.lines().filter(|line| line.contains("cannot parse the request")).count(), 2, "{output}");
     }
 }

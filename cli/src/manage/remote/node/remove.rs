@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use palisade_conf::{Config, HostIdentity, HostKind, MetaDisk, Resource};
 
-use super::{holders, look, note, tool, work};
+use super::{holders, inventory, intent, tool, tasks};
 use crate::manage::durable;
-use crate::manage::remote::message::{Change, Note};
+use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::storage::Disk;
 use crate::manage::volume::edit;
 use crate::manage::volume::layout::Layout;
@@ -15,41 +15,41 @@ use crate::manage::volume::layout::Layout;
 /// Fails if the volume cannot be removed with its data, or if another resource needs it. Returns the path of a disk that
 /// the configuration names and that would not be removed.
 pub fn check(name: &str) -> Result<Option<PathBuf>, String> {
-    let config = look::configuration()?;
-    let Some(noted) = plan(name, true, config.as_ref())? else { return Ok(None) };
-    check_others(&noted, config.as_ref())?;
-    match &noted.disk {
+    let config = inventory::configuration()?;
+    let Some(record) = plan(name, true, config.as_ref())? else { return Ok(None) };
+    check_others(&record, config.as_ref())?;
+    match &record.disk {
         Some(disk) => disk.check_remove().map(|()| None),
-        None => Ok(work::own_path(&noted.layout)),
+        None => Ok(tasks::own_path(&record.layout)),
     }
 }
 
 /// Removes what there is of the volume. Without `data`, only a volume that was begun and holds none.
 pub fn run(name: &str, data: bool) -> Result<(), String> {
-    let config = look::configuration()?;
-    let Some(noted) = plan(name, data, config.as_ref())? else { return Ok(()) };
-    check_others(&noted, config.as_ref())?;
-    note::write(&noted)?;
+    let config = inventory::configuration()?;
+    let Some(record) = plan(name, data, config.as_ref())? else { return Ok(()) };
+    check_others(&record, config.as_ref())?;
+    intent::write(&record)?;
     let runs = tool::state(name)?.is_some();
     if runs {
         tool::drbdsetup(&["down", name])?;
     }
     tool::systemctl("disable", name)?;
     if config.is_some_and(|config| config.resource(name).is_some()) {
-        let (path, text) = work::file(name)?;
+        let (path, text) = tasks::file(name)?;
         match edit::without_resource(name, &text)? {
             Some(rest) => durable::edit(&path, &rest)?,
             // An include that names the file would fail without it.
             None if path.extension().is_none_or(|end| end != "res") => durable::edit(&path, "")?,
             None => durable::remove(&path)?,
         }
-    } else if !noted.text.is_empty()
-        && fs::read(look::file_of(name)).is_ok_and(|text| text == noted.text.as_bytes())
+    } else if !record.text.is_empty()
+        && fs::read(inventory::file_of(name)).is_ok_and(|text| text == record.text.as_bytes())
     {
         // It was written, and drbd.conf does not include it.
-        durable::remove(&look::file_of(name))?;
+        durable::remove(&inventory::file_of(name))?;
     }
-    match &noted.disk {
+    match &record.disk {
         Some(disk) => disk.remove()?,
         None if !runs => drop(tool::reload_tiebreaker()?),
         None => {}
@@ -58,33 +58,33 @@ pub fn run(name: &str, data: bool) -> Result<(), String> {
     let _ = durable::remove(&palisade_metadata::note::history_of(name));
     let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));
     holders::release(name)?;
-    note::forget(name)
+    intent::remove(name)
 }
 
 /// What there is to remove; `None` if there is nothing.
-fn plan(name: &str, data: bool, config: Option<&Config>) -> Result<Option<Note>, String> {
-    match note::read(name)? {
-        Some(begun) if !data && begun.change != Change::Delete && begun.is_kept => {
-            Err(format!("'{name}' may hold data: only 'delete' removes it"))
+fn plan(name: &str, data: bool, config: Option<&Config>) -> Result<Option<IntentRecord>, String> {
+    match intent::read(name)? {
+        Some(begun) if !data && begun.change != Change::Delete && begun.is_committed => {
+            Err(format!("'{name}' may contain data; use 'palisade volume delete' to remove it"))
         }
         Some(begun) => {
             let disk = if begun.has_foreign_disk()? { None } else { begun.disk.clone() };
-            Ok(Some(Note { change: Change::Delete, disk, ..begun }))
+            Ok(Some(IntentRecord { change: Change::Delete, disk, ..begun }))
         }
         None if !data => Ok(None),
         None => {
             let Some(resource) = config.and_then(|config| config.resource(name)) else { return Ok(None) };
             let layout = Layout::of(resource)?;
-            let mut disk = work::own_path(&layout).map(|path| disk_at(&path)).transpose()?.flatten();
-            if !work::is_attached(name)?
+            let mut disk = tasks::own_path(&layout).map(|path| disk_at(&path)).transpose()?.flatten();
+            if !tasks::is_attached(name)?
                 && disk.as_ref().is_some_and(|disk| lacks_metadata(resource, &disk.path()))
             {
                 disk = None;
             }
-            Ok(Some(Note {
-                is_made: true,
-                is_kept: true,
-                ..Note::new(Change::Delete, layout, String::new(), disk)
+            Ok(Some(IntentRecord {
+                has_metadata: true,
+                is_committed: true,
+                ..IntentRecord::new(Change::Delete, layout, String::new(), disk)
             }))
         }
     }
@@ -108,17 +108,17 @@ fn lacks_metadata(resource: &Resource, path: &Path) -> bool {
     is_internal && path.is_file() && !["v09", "v08"].into_iter().any(has_metadata)
 }
 
-fn check_others(noted: &Note, config: Option<&Config>) -> Result<(), String> {
-    let name = &noted.layout.name;
-    if let Some(path) = noted.disk.as_ref().map(Disk::path)
-        && let Some(other) = look::users(config, &path).into_iter().find(|other| other != name)
+fn check_others(record: &IntentRecord, config: Option<&Config>) -> Result<(), String> {
+    let name = &record.layout.name;
+    if let Some(path) = record.disk.as_ref().map(Disk::path)
+        && let Some(other) = inventory::users(config, &path).into_iter().find(|other| other != name)
     {
-        return Err(format!("{} is also a disk of '{other}'", path.display()));
+        return Err(format!("{} is also used by resource '{other}'", path.display()));
     }
     let mut others = config.into_iter().flat_map(Config::resources).filter(|other| other.name != *name);
-    match others.find(|other| refers_to(other, &noted.layout)) {
+    match others.find(|other| refers_to(other, &record.layout)) {
         Some(other) => {
-            Err(format!("'{}' refers to '{name}' in {}; change that first", other.name, other.at.file()))
+            Err(format!("'{}' refers to '{name}' in {}; remove that reference first", other.name, other.at.file()))
         }
         None => Ok(()),
     }
@@ -127,7 +127,7 @@ fn check_others(noted: &Note, config: Option<&Config>) -> Result<(), String> {
 /// Whether a resource is stacked on another one, or resyncs after it.
 fn refers_to(resource: &Resource, layout: &Layout) -> bool {
     let name = &layout.name;
-    let host = crate::manage::remote::nodes::own_name();
+    let host = crate::manage::remote::nodes::local_hostname();
     let view = resource.view_as(&HostIdentity { name: host, addresses: Vec::new() }).ok();
     let volumes = view.iter().flat_map(|view| &view.volumes);
     let mut after = volumes.filter_map(|volume| volume.attach_options.value("resync-after"));

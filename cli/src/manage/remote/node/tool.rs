@@ -7,15 +7,15 @@ use std::time::Duration;
 use palisade_control::ResourceStatus;
 use palisade_pacemaker::child;
 
-use crate::manage::durable::about;
+use crate::manage::durable::with_path;
 
 /// Longest time for one command.
-const COMMAND_MAX: Duration = Duration::from_secs(120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a program; gives what it printed.
 pub fn run(program: &str, args: &[&str]) -> Result<String, String> {
     let path = child::find_program(program).map_err(|e| e.to_string())?;
-    run_at(&path, program, args, COMMAND_MAX)
+    run_at(&path, program, args, COMMAND_TIMEOUT)
 }
 
 /// Runs a program whose time grows with the size of the volume, and which must not be killed halfway.
@@ -45,13 +45,13 @@ pub fn drbdmeta(args: &[&str]) -> Result<String, String> {
 }
 
 fn own(tool: &str, args: &[&str]) -> Result<String, String> {
-    let own = std::env::current_exe().map_err(|e| format!("this program is not found: {e}"))?;
-    run_at(&own, tool, &[&[tool], args].concat(), COMMAND_MAX)
+    let own = std::env::current_exe().map_err(|e| format!("cannot locate the palisade executable: {e}"))?;
+    run_at(&own, tool, &[&[tool], args].concat(), COMMAND_TIMEOUT)
 }
 
 /// The state of a volume, if it runs.
 pub fn state(name: &str) -> Result<Option<ResourceStatus>, String> {
-    palisade_control::bundled_status(name, COMMAND_MAX).map_err(|e| e.to_string())
+    palisade_control::bundled_status(name, COMMAND_TIMEOUT).map_err(|e| e.to_string())
 }
 
 /// Has systemd do something with the units of a volume, where it runs.
@@ -63,9 +63,9 @@ pub fn systemctl(verb: &str, name: &str) -> Result<(), String> {
     run("systemctl", &[verb, "--quiet", unit.trim()])?;
     // systemctl does not sync the links that it creates and removes.
     let units = Path::new("/etc/systemd/system");
-    let entries = fs::read_dir(units).map_err(about(units))?.flatten().map(|entry| entry.path());
+    let entries = fs::read_dir(units).map_err(with_path(units))?.flatten().map(|entry| entry.path());
     let mut directories = entries.filter(|path| path.is_dir()).chain([units.to_owned()]);
-    directories.try_for_each(|path| File::open(&path).and_then(|dir| dir.sync_all()).map_err(about(&path)))
+    directories.try_for_each(|path| File::open(&path).and_then(|dir| dir.sync_all()).map_err(with_path(&path)))
 }
 
 /// Has `palisade-tiebreaker` read the configuration again. Returns false if it does not run on this node.

@@ -1,4 +1,4 @@
-//! What this node has, and what is taken there.
+//! Takes inventory of this node: its configuration, addresses, and the minors and ports in use.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -7,39 +7,39 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use palisade_conf::{Config, FileSource, MetaDisk, Resource};
 
-use super::{holders, note, tool};
+use super::{holders, intent, tool};
 use crate::manage::durable;
-use crate::manage::remote::message::{Facts, Place, Wanted};
-use crate::manage::remote::nodes::is_own;
+use crate::manage::remote::message::{Facts, PlannedDisk, DiskRequest};
+use crate::manage::remote::nodes::is_local;
 use crate::manage::storage::{self, Disk};
 use crate::manage::volume::layout::Layout;
 
 /// Long enough for three SYNs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub fn facts(name: &str, disk: Option<&Wanted>) -> Facts {
-    let (config, mut mistake) = match configuration() {
+pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
+    let (config, mut config_error) = match configuration() {
         Ok(config) => (config, None),
         Err(why) => (None, Some(why)),
     };
-    let unfinished = note::read(name).unwrap_or_else(|why| {
-        mistake = Some(why);
+    let unfinished = intent::read(name).unwrap_or_else(|why| {
+        config_error = Some(why);
         None
     });
     let resource = config.as_ref().and_then(|config| config.resource(name));
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Facts {
-        host: crate::manage::remote::nodes::own_name(),
+        host: crate::manage::remote::nodes::local_hostname(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         time_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
         addresses: addresses(),
-        reached: std::env::var("SSH_CONNECTION").ok().and_then(|text| reached(&text)),
+        ssh_endpoints: std::env::var("SSH_CONNECTION").ok().and_then(|text| ssh_endpoints(&text)),
         minors: minors(config.as_ref()),
         ports: ports(config.as_ref()),
         volume: resource.map(Layout::of),
-        mistake,
-        obstacle: (resource.is_none() && unfinished.is_none()).then(|| obstacle(name)).flatten(),
-        disk: disk.map(|wanted| place(name, wanted, config.as_ref())),
+        config_error,
+        name_conflict: (resource.is_none() && unfinished.is_none()).then(|| name_conflict(name)).flatten(),
+        disk: disk.map(|wanted| plan_disk(name, wanted, config.as_ref())),
         is_held: holders::is_held(name),
         unfinished,
     }
@@ -57,13 +57,13 @@ pub fn file_of(name: &str) -> PathBuf {
 }
 
 /// What uses a name that no configured resource has.
-fn obstacle(name: &str) -> Option<String> {
+fn name_conflict(name: &str) -> Option<String> {
     let file = file_of(name);
     if durable::exists(&file) {
-        return Some(format!("{} is there already, and stays as it is; choose another name", file.display()));
+        return Some(format!("{} already exists; choose another name", file.display()));
     }
     (tool::state(name) != Ok(None))
-        .then(|| format!("a resource '{name}' runs there that is not in drbd.conf; choose another name"))
+        .then(|| format!("resource '{name}' is up but is not in drbd.conf; choose another name"))
 }
 
 /// The resources that have a path as disk or meta-disk on this node, whether or not it exists now.
@@ -71,7 +71,7 @@ pub fn users<'c>(config: Option<&'c Config>, path: &Path) -> Vec<&'c str> {
     let real = |path: &Path| std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let path = real(path);
     let uses = |resource: &&Resource| {
-        let own = resource.body.hosts.iter().filter(|host| host.names().iter().any(|name| is_own(name)));
+        let own = resource.body.hosts.iter().filter(|host| host.names().iter().any(|name| is_local(name)));
         own.flat_map(|host| host.volumes.iter()).any(|volume| {
             let meta = match &volume.meta_disk {
                 Some(MetaDisk::Flexible(device) | MetaDisk::Indexed { device, .. }) => Some(device),
@@ -88,12 +88,12 @@ pub fn users<'c>(config: Option<&'c Config>, path: &Path) -> Vec<&'c str> {
         .collect()
 }
 
-fn place(name: &str, wanted: &Wanted, config: Option<&Config>) -> Result<Place, String> {
+fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Result<PlannedDisk, String> {
     let pool = storage::choose(wanted.pool.as_deref())?;
     let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
     let disk = Disk { pool, name: name.to_owned() };
     let is_taken = disk.exists()? || !users(config, &disk.path()).is_empty();
-    Ok(Place { disk, free, is_zeroed, is_taken })
+    Ok(PlannedDisk { disk, free, is_zeroed, is_taken })
 }
 
 /// The addresses to which no TCP connection can be opened, each with the error.
@@ -116,7 +116,7 @@ fn addresses() -> Vec<IpAddr> {
 }
 
 /// The asking node and this one, out of what sshd says: both addresses, each before its port.
-fn reached(connection: &str) -> Option<(IpAddr, IpAddr)> {
+fn ssh_endpoints(connection: &str) -> Option<(IpAddr, IpAddr)> {
     let words: Vec<&str> = connection.split_whitespace().collect();
     let [asking, _, own, _] = words[..] else { return None };
     Some((asking.parse().ok()?, own.parse().ok()?))
@@ -157,8 +157,8 @@ mod tests {
         let table = "  sl  local_address rem_address   st tx_queue\n   0: 0100007F:1E6D 00000000:0000 0A 00000000\n   \
                      1: 0100007F:1E6E 0100007F:D431 01 00000000\n";
         assert_eq!(listening(table).collect::<Vec<_>>(), [7789]);
-        let found = reached("10.0.0.1 51234 10.0.0.2 22").unwrap();
+        let found = ssh_endpoints("10.0.0.1 51234 10.0.0.2 22").unwrap();
         assert_eq!(found, ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap()));
-        assert_eq!(reached("nonsense"), None);
+        assert_eq!(ssh_endpoints("nonsense"), None);
     }
 }

@@ -7,20 +7,20 @@ use palisade_tls::authority::{new_key, public_key, read};
 use palisade_tls::places::{CONFIGURATIONS, section_name};
 use palisade_tls::{Keys, Places, check};
 
-use crate::manage::durable::{self, PRIVATE, PUBLIC, about};
+use crate::manage::durable::{self, PRIVATE, PUBLIC, with_path};
 use crate::manage::remote::message::Replace;
 use crate::manage::remote::node::tool;
 
 /// Where `tlshd` is used to have such files.
-pub const FOLDER: &str = "/etc/tlshd.d";
+pub const DIRECTORY: &str = "/etc/tlshd.d";
 const AUTHORITY: &str = "ca.crt";
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
 /// A new key, which takes its place together with its certificate.
 const KEY_NEXT: &str = "tls.key.next";
 
-fn place(file: &str) -> PathBuf {
-    Path::new(FOLDER).join(file)
+fn path_of(file: &str) -> PathBuf {
+    Path::new(DIRECTORY).join(file)
 }
 
 /// The sections of `tlshd`'s configuration that name the files.
@@ -45,22 +45,22 @@ fn configured_at() -> &'static Path {
 /// The public half of this node's private key, which is made if there is none, or if all gives way.
 pub fn key(replace_what: &Replace) -> Result<Vec<u8>, String> {
     for configuration in [Some(configured_at()), Places::path()].into_iter().flatten() {
-        if let Some((what, path)) = in_the_way(Path::new(FOLDER), configuration, replace_what)? {
+        if let Some((what, path)) = conflicting_file(Path::new(DIRECTORY), configuration, replace_what)? {
             return Err(format!(
-                "it has another {what} already, {}. Keep using that, or replace it with --force",
+                "another {what} already exists at {}. Keep using it, or replace it with --force",
                 path.display()
             ));
         }
     }
     // An interrupted command leaves a valid key there.
-    let next = place(KEY_NEXT);
+    let next = path_of(KEY_NEXT);
     let is_key = fs::read_to_string(&next).is_ok_and(|text| public_key(&text).is_ok());
     if durable::exists(&next) && !is_key && !matches!(replace_what, Replace::All) {
-        return Err(format!("{} is in the way. Move it, or replace it with --force", next.display()));
+        return Err(format!("{} exists and is not a valid private key. Move it aside, or replace it with --force", next.display()));
     }
-    let mut path = place(KEY);
+    let mut path = path_of(KEY);
     if matches!(replace_what, Replace::All) || !path.exists() {
-        path = place(KEY_NEXT);
+        path = path_of(KEY_NEXT);
         durable::write(&path, &new_key().map_err(|e| e.to_string())?, PRIVATE)?;
     }
     let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
@@ -68,19 +68,19 @@ pub fn key(replace_what: &Replace) -> Result<Vec<u8>, String> {
 }
 
 /// A file that belongs to another authority or program and would be overwritten or go out of use: its kind and path.
-fn in_the_way(
-    folder: &Path,
+fn conflicting_file(
+    directory: &Path,
     configuration: &Path,
     what: &Replace,
 ) -> Result<Option<(&'static str, PathBuf)>, String> {
     let is_ours = match what {
         Replace::All => return Ok(None),
         Replace::Nothing => false,
-        Replace::Of(authority) => trusts(&folder.join(AUTHORITY), authority),
+        Replace::Of(authority) => trusts(&directory.join(AUTHORITY), authority),
     };
     let mut files = Vec::new();
     if !is_ours {
-        files.extend([("certificate", folder.join(CERTIFICATE)), ("trust store", folder.join(AUTHORITY))]);
+        files.extend([("certificate", directory.join(CERTIFICATE)), ("trust store", directory.join(AUTHORITY))]);
     }
     if configuration.exists() {
         let places = Places::read(configuration).map_err(|e| e.to_string())?;
@@ -91,7 +91,7 @@ fn in_the_way(
                 ("private key", role.private_key, KEY),
             ];
             for (kind, path, own) in named {
-                files.extend(path.filter(|path| *path != folder.join(own)).map(|path| (kind, path)));
+                files.extend(path.filter(|path| *path != directory.join(own)).map(|path| (kind, path)));
             }
         }
     }
@@ -104,23 +104,23 @@ fn trusts(store: &Path, authority: &str) -> bool {
 }
 
 /// Installs a certificate for the own key, and that of its authority. Established connections continue.
-pub fn take(authority: &str, certificate: &str) -> Result<(), String> {
-    let store = place(AUTHORITY);
+pub fn install(authority: &str, certificate: &str) -> Result<(), String> {
+    let store = path_of(AUTHORITY);
     let trusted = if trusts(&store, authority) {
-        fs::read_to_string(&store).map_err(about(&store))?
+        fs::read_to_string(&store).map_err(with_path(&store))?
     } else {
         authority.to_owned()
     };
     // tlshd wants mode 644 on certificates, and 600 on the key.
     durable::write(&store, &trusted, PUBLIC)?;
-    let next = fs::read_to_string(place(KEY_NEXT)).ok().and_then(|text| public_key(&text).ok());
+    let next = fs::read_to_string(path_of(KEY_NEXT)).ok().and_then(|text| public_key(&text).ok());
     if next.is_some() && next == read(certificate).map(|told| told.key) {
-        fs::rename(place(KEY_NEXT), place(KEY)).map_err(about(&place(KEY)))?;
+        fs::rename(path_of(KEY_NEXT), path_of(KEY)).map_err(with_path(&path_of(KEY)))?;
     }
-    durable::write(&place(CERTIFICATE), certificate, PUBLIC)?;
+    durable::write(&path_of(CERTIFICATE), certificate, PUBLIC)?;
     let at = configured_at();
     if at.exists() {
-        durable::edit(at, &configured(&fs::read_to_string(at).map_err(about(at))?))?;
+        durable::edit(at, &configured(&fs::read_to_string(at).map_err(with_path(at))?))?;
     } else {
         durable::write(at, &configuration(), PUBLIC)?;
     }
@@ -133,7 +133,7 @@ pub fn take(authority: &str, certificate: &str) -> Result<(), String> {
 
 /// The configuration of `tlshd` with [`SETTINGS`] at the top of both sections. Every other line stays.
 fn configured(before: &str) -> String {
-    let settings: String = SETTINGS.iter().map(|(key, file)| format!("{key}={FOLDER}/{file}\n")).collect();
+    let settings: String = SETTINGS.iter().map(|(key, file)| format!("{key}={DIRECTORY}/{file}\n")).collect();
     let mut after = String::new();
     let mut missing = SECTIONS.to_vec();
     let mut section = "";
@@ -157,7 +157,7 @@ fn configured(before: &str) -> String {
 }
 
 /// What this node has, and what is wrong with it. `name` is how others call it.
-pub fn tell(name: &str) -> check::Report {
+pub fn report(name: &str) -> check::Report {
     check::look(name, &Keys::default(), palisade_tls::now())
 }
 
@@ -168,18 +168,18 @@ mod tests {
     #[test]
     fn certificates_of_somebody_else_are_not_replaced() {
         let home = tempfile::tempdir().unwrap();
-        let (folder, conf) = (home.path(), home.path().join("tlshd.conf"));
-        let look = |what: &Replace| in_the_way(folder, &conf, what).unwrap().map(|(_, path)| path);
+        let (directory, conf) = (home.path(), home.path().join("tlshd.conf"));
+        let look = |what: &Replace| conflicting_file(directory, &conf, what).unwrap().map(|(_, path)| path);
         let ours = Replace::Of("ours".to_owned());
         assert_eq!([look(&Replace::Nothing), look(&ours)], [None, None]);
         // As the instructions for the kernel's DRBD name the files.
-        let own = folder.join(CERTIFICATE);
+        let own = directory.join(CERTIFICATE);
         fs::write(&own, "x").unwrap();
-        fs::write(folder.join(AUTHORITY), "another").unwrap();
+        fs::write(directory.join(AUTHORITY), "another").unwrap();
         assert_eq!([look(&Replace::Nothing), look(&ours)], [Some(own.clone()), Some(own.clone())]);
-        fs::write(folder.join(AUTHORITY), "ours").unwrap();
+        fs::write(directory.join(AUTHORITY), "ours").unwrap();
         assert_eq!([look(&Replace::Nothing), look(&ours)], [Some(own), None]);
-        let other = folder.join("company.crt");
+        let other = directory.join("company.crt");
         fs::write(&conf, format!("[authenticate.server]\nx509.certificate={}\n", other.display())).unwrap();
         assert_eq!(look(&ours), None, "it names a file that is not there");
         fs::write(&other, "x").unwrap();
@@ -203,15 +203,15 @@ mod tests {
     #[test]
     fn trust_stores_and_keys_of_other_programs_are_in_the_way() {
         let home = tempfile::tempdir().unwrap();
-        let (folder, conf) = (home.path(), home.path().join("tlshd.conf"));
-        let look = |what: &Replace| in_the_way(folder, &conf, what).unwrap();
-        let (store, ours) = (folder.join(AUTHORITY), Replace::Of("ours".to_owned()));
+        let (directory, conf) = (home.path(), home.path().join("tlshd.conf"));
+        let look = |what: &Replace| conflicting_file(directory, &conf, what).unwrap();
+        let (store, ours) = (directory.join(AUTHORITY), Replace::Of("ours".to_owned()));
         fs::write(&store, "company").unwrap();
         assert_eq!(look(&Replace::Nothing), Some(("trust store", store.clone())));
         assert_eq!(look(&ours), Some(("trust store", store.clone())));
         fs::write(&store, "company\nours\n").unwrap();
         assert_eq!(look(&ours), None);
-        let nfs = folder.join("nfs.pem");
+        let nfs = directory.join("nfs.pem");
         fs::write(&nfs, "x").unwrap();
         for (key, kind) in [("truststore", "trust store"), ("private_key", "private key")] {
             fs::write(&conf, format!("[authenticate.client]\nx509.{key}={}\n", nfs.display())).unwrap();

@@ -1,5 +1,4 @@
-//! What a new volume, or a new replica, gets on its nodes. Everything that speaks against it is found before anything is
-//! changed.
+//! Chooses the disks, minor, port and addresses of a new volume or replica. All checks run before anything is changed.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,8 +6,8 @@ use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::Outcome;
-use super::size::shown;
-use crate::manage::remote::message::{Facts, Place};
+use super::size::format_size;
+use crate::manage::remote::message::{Facts, PlannedDisk};
 use crate::manage::volume::layout::{Layout, disk_bytes};
 
 /// Clocks further apart make logs that cannot be read side by side.
@@ -28,7 +27,7 @@ impl std::str::FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let why = || format!("'{text}' is no network: write it as 10.0.1.0/24");
+        let why = || format!("invalid network '{text}'; use CIDR notation, such as 10.0.1.0/24");
         let (address, bits) = text.split_once('/').ok_or_else(why)?;
         let address: IpAddr = address.parse().map_err(|_| why())?;
         let bits = bits.parse().map_err(|_| why())?;
@@ -53,52 +52,52 @@ pub fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What speaks against using a node at all. `name` is what it was called, `asked_ms` from when to when it was asked.
-pub fn objections(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64>) -> Vec<String> {
+/// Why a node cannot be used at all. `name` is what it was called, `asked_ms` from when to when it was asked.
+pub fn node_errors(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64>) -> Vec<String> {
     let mut reasons = Vec::new();
     if facts.host != name {
-        reasons.push(format!("{name}: it calls itself '{}' (uname -n); use that name", facts.host));
+        reasons.push(format!("{name}: its host name is '{}' (uname -n); use that name", facts.host));
     }
     if facts.version != version {
         let theirs = &facts.version;
         reasons.push(format!(
-            "{name}: it has version {theirs} of palisade, this node {version}; install the same"
+            "{name}: runs palisade version {theirs}, but this node runs {version}; install the same version"
         ));
     }
     let off = facts.time_ms.saturating_sub(asked_ms.end).max(asked_ms.start.saturating_sub(facts.time_ms));
     if off > CLOCK_MS_MAX {
-        reasons.push(format!("{name}: its clock is {} s off; let chrony set both", off / 1000));
+        reasons.push(format!("{name}: clock is off by {} s; synchronize both clocks, for example with chrony", off / 1000));
     }
-    reasons.extend(facts.mistake.iter().chain(&facts.obstacle).map(|why| format!("{name}: {why}")));
+    reasons.extend(facts.config_error.iter().chain(&facts.name_conflict).map(|why| format!("{name}: {why}")));
     reasons
 }
 
 /// The disk for a volume of that size, or why there is none.
-pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f Place, String> {
+pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f PlannedDisk, String> {
     let named = |why: &str| format!("{name}: {why}");
-    let place = facts.disk.as_ref().ok_or_else(|| named("it was not asked for a disk"))?;
-    let place = place.as_ref().map_err(|why| named(why))?;
+    let planned = facts.disk.as_ref().ok_or_else(|| named("no disk was requested"))?;
+    let planned = planned.as_ref().map_err(|why| named(why))?;
     let need = disk_bytes(bytes);
-    if place.is_taken {
-        return Err(taken(name, place));
+    if planned.is_taken {
+        return Err(taken(name, planned));
     }
-    if place.free < need {
-        let (free, need) = (shown(place.free), shown(need));
-        return Err(named(&format!("its pool {} has {free} free, and {need} are needed", place.disk.pool)));
+    if planned.free < need {
+        let (free, need) = (format_size(planned.free), format_size(need));
+        return Err(named(&format!("not enough space: pool {} has {free} free, {need} needed", planned.disk.pool)));
     }
-    Ok(place)
+    Ok(planned)
 }
 
-fn taken(name: &str, place: &Place) -> String {
-    let path = place.disk.path();
-    format!("{name}: {} is there already, and stays as it is; choose another name", path.display())
+fn taken(name: &str, planned: &PlannedDisk) -> String {
+    let path = planned.disk.path();
+    format!("{name}: {} already exists; choose another name", path.display())
 }
 
 /// Disks that somebody else made where an interrupted command had not come to yet.
 pub fn taken_since(nodes: &[(String, Facts)]) -> Vec<String> {
     let untouched = nodes.iter().filter(|(_, facts)| facts.unfinished.is_none() && facts.volume.is_none());
     let places = untouched.filter_map(|(name, facts)| Some((name, facts.disk.as_ref()?.as_ref().ok()?)));
-    places.filter(|(_, place)| place.is_taken).map(|(name, place)| taken(name, place)).collect()
+    places.filter(|(_, planned)| planned.is_taken).map(|(name, planned)| taken(name, planned)).collect()
 }
 
 /// The nodes whose resource of this name is another volume.
@@ -106,7 +105,7 @@ pub fn other_volumes(layout: &Layout, nodes: &[(String, Facts)]) -> Vec<String> 
     let is_other = |found: &Result<Layout, String>| !found.as_ref().is_ok_and(|found| layout.is_same(found));
     let others = nodes.iter().filter(|(_, facts)| facts.volume.as_ref().is_some_and(is_other));
     others
-        .map(|(node, _)| format!("{node}: its '{}' is another volume, and stays as it is", layout.name))
+        .map(|(node, _)| format!("{node}: '{}' is a different volume on that node; refusing to modify it", layout.name))
         .collect()
 }
 
@@ -116,27 +115,27 @@ pub fn free_numbers<'f>(nodes: impl Iterator<Item = &'f Facts> + Clone) -> Outco
     let ports: BTreeSet<u16> = nodes.flat_map(|facts| &facts.ports).copied().collect();
     let minor = (MINORS_FROM..1 << 20).find(|minor| !minors.contains(minor));
     let port = (PORTS_FROM..u16::MAX).find(|port| !ports.contains(port));
-    minor.zip(port).ok_or_else(|| vec!["no minor or port is free on all nodes".to_owned()])
+    minor.zip(port).ok_or_else(|| vec!["cannot find a minor number and a port that are free on all nodes".to_owned()])
 }
 
 /// Where each node replicates: in that network, or where the others reach it.
 pub fn addresses(nodes: &[(String, Facts)], network: Option<Network>) -> Outcome<Vec<IpAddr>> {
     // The node of the command is reached by nobody. The others know its address.
-    let asking = nodes.iter().find_map(|(_, facts)| facts.reached).map(|(asking, _)| asking);
+    let asking = nodes.iter().find_map(|(_, facts)| facts.ssh_endpoints).map(|(asking, _)| asking);
     let of = |(name, facts): &(String, Facts)| match network {
         Some(network) => facts
             .addresses
             .iter()
             .copied()
             .find(|address| network.has(*address))
-            .ok_or_else(|| format!("{name}: it has no address in {}/{}", network.address, network.bits)),
+            .ok_or_else(|| format!("{name}: no address in {}/{}", network.address, network.bits)),
         None => facts
-            .reached
+            .ssh_endpoints
             .map(|(_, own)| own)
             .or(asking)
             .filter(|address| !address.is_loopback())
             .ok_or_else(|| {
-                format!("{name}: no address of it is known; name the network for replication with --network")
+                format!("{name}: cannot determine its address; specify the replication network with --network")
             }),
     };
     let (found, reasons): (Vec<_>, Vec<_>) = nodes.iter().map(of).partition(Result::is_ok);
@@ -159,13 +158,13 @@ mod tests {
             version: "1".to_owned(),
             time_ms: 1_000_000,
             addresses: ["127.0.0.1", "192.168.0.1", "10.0.1.1"].map(|a| a.parse().unwrap()).into(),
-            reached: None,
+            ssh_endpoints: None,
             minors: [100, 102].into(),
             ports: [7790].into(),
             volume: None,
-            mistake: None,
-            obstacle: None,
-            disk: Some(Ok(Place { disk, free: 20 << 30, is_zeroed: true, is_taken: false })),
+            config_error: None,
+            name_conflict: None,
+            disk: Some(Ok(PlannedDisk { disk, free: 20 << 30, is_zeroed: true, is_taken: false })),
             is_held: false,
             unfinished: None,
         }
@@ -173,10 +172,10 @@ mod tests {
 
     #[test]
     fn all_that_speaks_against_a_node_is_told() {
-        assert_eq!(objections("alice", &facts("alice"), "1", 990_000..1_000_500), Vec::<String>::new());
-        let other = Facts { mistake: Some("a mistake".to_owned()), ..facts("alice.example") };
-        let reasons = objections("alice", &other, "2", 9_000_000..9_000_100).join("\n");
-        for why in ["calls itself 'alice.example'", "version 1", "8000 s off", "a mistake"] {
+        assert_eq!(node_errors("alice", &facts("alice"), "1", 990_000..1_000_500), Vec::<String>::new());
+        let other = Facts { config_error: Some("a mistake".to_owned()), ..facts("alice.example") };
+        let reasons = node_errors("alice", &other, "2", 9_000_000..9_000_100).join("\n");
+        for why in ["host name is 'alice.example'", "version 1", "off by 8000 s", "a mistake"] {
             assert!(reasons.contains(why), "{reasons}");
         }
     }
@@ -188,12 +187,12 @@ mod tests {
         assert!(full.contains("vg0 has 20 GiB free"), "{full}");
         let mut taken = facts("bob");
         taken.disk.as_mut().unwrap().as_mut().unwrap().is_taken = true;
-        assert!(disk("bob", &taken, 1 << 30).unwrap_err().contains("stays as it is"));
+        assert!(disk("bob", &taken, 1 << 30).unwrap_err().contains("already exists; choose another name"));
         // An interrupted command goes on only where it made the disk itself.
         let known = Facts { volume: Some(Err("it has it".to_owned())), ..taken.clone() };
         let nodes = [("alice", known), ("bob", taken), ("dave", facts("dave"))];
         let found = taken_since(&nodes.map(|(name, facts)| (name.to_owned(), facts)));
-        assert!(matches!(&found[..], [why] if why.starts_with("bob: /dev/vg0/web is there")), "{found:?}");
+        assert!(matches!(&found[..], [why] if why.starts_with("bob: /dev/vg0/web already exists")), "{found:?}");
     }
 
     #[test]
@@ -202,10 +201,10 @@ mod tests {
         let both = [facts("alice"), bob];
         assert_eq!(free_numbers(both.iter()), Ok((103, 7792)));
 
-        let reached = |own: &str| Some(("10.0.1.1".parse().unwrap(), own.parse().unwrap()));
+        let ssh_endpoints = |own: &str| Some(("10.0.1.1".parse().unwrap(), own.parse().unwrap()));
         let nodes = [
             ("alice".to_owned(), facts("alice")),
-            ("bob".to_owned(), Facts { reached: reached("10.0.1.2"), ..facts("bob") }),
+            ("bob".to_owned(), Facts { ssh_endpoints: ssh_endpoints("10.0.1.2"), ..facts("bob") }),
         ];
         let shown = |network: Option<&str>| {
             let found = addresses(&nodes, network.map(|text| text.parse().unwrap()));

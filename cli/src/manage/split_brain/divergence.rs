@@ -1,4 +1,4 @@
-//! Which nodes of a resource are divided, and what each of them wrote alone.
+//! Finds the pairs of nodes whose data has diverged, and the changes on each side.
 
 use std::collections::BTreeSet;
 
@@ -11,29 +11,29 @@ use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::volume::Outcome;
 
-/// Sessions with the nodes of a resource, and what they told.
+/// Sessions with the nodes of a resource, and their reports.
 pub struct Sides {
     pub nodes: Nodes,
-    pub told: Vec<(String, Side)>,
-    /// Why others tell nothing.
-    pub silent: Vec<String>,
+    pub reports: Vec<(String, Side)>,
+    /// The errors of the nodes that did not report.
+    pub errors: Vec<String>,
 }
 
-/// What one node of two wrote without the other.
+/// What one side of a split brain wrote while disconnected.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Alone {
+pub struct SideChanges {
     pub node: String,
     /// Since when it is alone, in seconds since 1970; absent if the node does not know.
     pub since: Option<u64>,
     /// When it was Primary meanwhile.
     pub primary: Vec<Term>,
     /// Empty if the node does not answer.
-    pub volumes: Vec<Changed>,
+    pub volumes: Vec<VolumeChanges>,
 }
 
 /// What changed on a volume of one side.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Changed {
+pub struct VolumeChanges {
     pub volume: u16,
     /// Start and length of each run, in sectors.
     #[serde(skip)]
@@ -47,44 +47,44 @@ pub struct Changed {
     pub remark: Option<String>,
 }
 
-/// Two nodes that went on without each other.
+/// Two nodes whose data has diverged.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Division {
-    pub sides: [Alone; 2],
+pub struct Divergence {
+    pub sides: [SideChanges; 2],
 }
 
 impl Sides {
     /// Asks all nodes that the configuration of this one names.
-    pub fn ask(name: &str, what: &str) -> Outcome<Self> {
+    pub fn collect(name: &str, what: &str) -> Outcome<Self> {
         let hosts = hosts(name)?;
-        let who = format!("'palisade split-brain {what} {name}'");
-        let (nodes, mut silent) = Nodes::reach(&hosts, &who);
-        let mut told = Vec::new();
+        let holder = format!("'palisade split-brain {what} {name}'");
+        let (nodes, mut errors) = Nodes::reach(&hosts, &holder);
+        let mut reports = Vec::new();
         for node in &nodes.0 {
-            match node.ask::<Side>(&Task::Side { name: name.to_owned() }) {
-                Ok(side) => told.push((node.name.clone(), side)),
-                Err(why) => silent.push(why),
+            match node.request::<Side>(&Task::SplitBrainInfo { name: name.to_owned() }) {
+                Ok(side) => reports.push((node.name.clone(), side)),
+                Err(why) => errors.push(why),
             }
         }
-        if told.is_empty() { Err(silent) } else { Ok(Self { nodes, told, silent }) }
+        if reports.is_empty() { Err(errors) } else { Ok(Self { nodes, reports, errors }) }
     }
 
     /// The pairs of nodes that are divided, as either of them says.
-    pub fn divisions(&self) -> Vec<Division> {
+    pub fn divergences(&self) -> Vec<Divergence> {
         let mut found = Vec::new();
-        for (at, (first, one)) in self.told.iter().enumerate() {
-            for (second, other) in &self.told[at + 1..] {
+        for (at, (first, one)) in self.reports.iter().enumerate() {
+            for (second, other) in &self.reports[at + 1..] {
                 let (there, back) = (one.towards(second), other.towards(first));
                 if [there, back].into_iter().flatten().any(|connection| connection.split_brain) {
-                    found.push(Division::of([(first, one, there), (second, other, back)]));
+                    found.push(Divergence::of([(first, one, there), (second, other, back)]));
                 }
             }
             // Of a node that tells nothing itself, this one may know that it is divided from it.
-            let is_silent = |name: &str| !self.told.iter().any(|(told, _)| hostnames_equal(told, name));
+            let is_silent = |name: &str| !self.reports.iter().any(|(node, _)| hostnames_equal(node, name));
             let lost = one.state.connections.iter().filter(|peer| peer.split_brain && is_silent(&peer.name));
             found.extend(lost.map(|peer| {
-                let unknown = Alone { node: peer.name.clone(), ..Alone::default() };
-                Division { sides: [Alone::of(first, one, Some(peer)), unknown] }
+                let unknown = SideChanges { node: peer.name.clone(), ..SideChanges::default() };
+                Divergence { sides: [SideChanges::of(first, one, Some(peer)), unknown] }
             }));
         }
         found
@@ -95,9 +95,9 @@ impl Sides {
     }
 }
 
-impl Division {
+impl Divergence {
     fn of(sides: [(&String, &Side, Option<&ConnectionStatus>); 2]) -> Self {
-        let mut sides = sides.map(|(name, side, peer)| Alone::of(name, side, peer));
+        let mut sides = sides.map(|(name, side, peer)| SideChanges::of(name, side, peer));
         let [one, other] = &mut sides;
         for volume in &mut one.volumes {
             let Some(same) = other.volumes.iter_mut().find(|same| same.volume == volume.volume) else {
@@ -110,7 +110,7 @@ impl Division {
     }
 }
 
-impl Alone {
+impl SideChanges {
     fn of(name: &str, side: &Side, peer: Option<&ConnectionStatus>) -> Self {
         let id = peer.map(|peer| peer.peer_node_id);
         let history = side.state.history.as_ref();
@@ -129,12 +129,12 @@ impl Alone {
             since,
             primary: terms.filter(meanwhile).cloned().collect(),
             volumes: changed
-                .map(|changed| Changed {
+                .map(|changed| VolumeChanges {
                     volume: changed.volume,
                     bytes: out_of_sync(changed.volume) * 1024,
                     runs: changed.runs.clone(),
-                    remark: changed.is_cut.then(|| "there are more changes than can be listed".to_owned()),
-                    ..Changed::default()
+                    remark: changed.is_cut.then(|| "too many changes to list".to_owned()),
+                    ..VolumeChanges::default()
                 })
                 .collect(),
         }
@@ -143,7 +143,7 @@ impl Alone {
 
 /// All nodes of a resource, as the configuration of this one names them.
 fn hosts(name: &str) -> Outcome<BTreeSet<String>> {
-    let none = || vec![format!("there is no resource '{name}' in the configuration of this node")];
+    let none = || vec![format!("resource '{name}' is not configured on this node")];
     let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(none)?;
     let config = Config::load(&file, &FileSource).map_err(|e| vec![e.to_string()])?;
     let resource = config.resource(name).ok_or_else(none)?;
@@ -153,7 +153,7 @@ fn hosts(name: &str) -> Outcome<BTreeSet<String>> {
     });
     let names: BTreeSet<String> = names.collect();
     let unnamed =
-        || vec![format!("'{name}' does not name its nodes by 'on': resolve it by hand (operate.md)")];
+        || vec![format!("'{name}' has fewer than two 'on' sections; resolve the split brain manually (see operate.md)")];
     if names.len() > 1 { Ok(names) } else { Err(unnamed()) }
 }
 
@@ -198,18 +198,18 @@ mod tests {
         };
         let sides = |split| Sides {
             nodes: Nodes(Vec::new()),
-            told: vec![("alice".into(), side("bob", 1, split)), ("bob".into(), side("alice", 0, false))],
-            silent: Vec::new(),
+            reports: vec![("alice".into(), side("bob", 1, split)), ("bob".into(), side("alice", 0, false))],
+            errors: Vec::new(),
         };
-        assert_eq!(sides(false).divisions(), []);
-        let [division] = &sides(true).divisions()[..] else { panic!() };
-        let alice = &division.sides[0];
+        assert_eq!(sides(false).divergences(), []);
+        let [divergence] = &sides(true).divergences()[..] else { panic!() };
+        let alice = &divergence.sides[0];
         assert_eq!((alice.since, alice.primary.len()), (Some(100), 2));
         assert_eq!((alice.volumes[0].bytes, alice.volumes[0].both), (8192, 8192));
 
         let mut alone = sides(true);
-        alone.told.pop();
-        let [division] = &alone.divisions()[..] else { panic!() };
-        assert_eq!((division.sides[1].node.as_str(), division.sides[1].volumes.len()), ("bob", 0));
+        alone.reports.pop();
+        let [divergence] = &alone.divergences()[..] else { panic!() };
+        assert_eq!((divergence.sides[1].node.as_str(), divergence.sides[1].volumes.len()), ("bob", 0));
     }
 }

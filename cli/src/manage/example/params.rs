@@ -14,9 +14,9 @@ pub struct Address {
     pub prefix: Option<u8>,
 }
 
-/// What the command line says about names that are not in `drbd.conf`.
+/// Values from the command line that `drbd.conf` does not provide.
 #[derive(Debug, Clone, Default)]
-pub struct Given {
+pub struct Overrides {
     pub mount: Option<String>,
     pub fstype: Option<String>,
     pub ip: Option<Address>,
@@ -24,13 +24,13 @@ pub struct Given {
     pub postgresql: Option<String>,
 }
 
-/// Names for one example. It remembers which of the options the example asked for, so that the others are refused and
-/// not ignored.
+/// The parameters of one example. It remembers which of the options the example asked for, so that the others are
+/// refused and not ignored.
 #[derive(Debug)]
-pub struct Site {
+pub struct Params {
     pub volume: Volume,
     pub roles: RoleNames,
-    given: Given,
+    given: Overrides,
     asked: RefCell<Vec<&'static str>>,
 }
 
@@ -38,8 +38,8 @@ const MOUNT: &str = "/srv/data";
 const FSTYPE: &str = "ext4";
 const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 100));
 
-impl Site {
-    pub fn new(volume: Volume, given: Given, roles: RoleNames) -> Self {
+impl Params {
+    pub fn new(volume: Volume, given: Overrides, roles: RoleNames) -> Self {
         Self { volume, roles, given, asked: RefCell::default() }
     }
 
@@ -104,14 +104,14 @@ impl Address {
     /// Reads `ADDRESS` or `ADDRESS/BITS`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (ip, prefix) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
-        let ip: IpAddr = ip.parse().map_err(|_| format!("'{text}' is no IP address"))?;
+        let ip: IpAddr = ip.parse().map_err(|_| format!("invalid IP address '{text}'"))?;
         if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() {
-            return Err(format!("{ip} cannot move between nodes"));
+            return Err(format!("{ip} cannot be used as a virtual IP address"));
         }
         let bits_max = if ip.is_ipv4() { 32 } else { 128 };
         let prefix = prefix.map(|bits| {
             let bits = bits.parse().ok().filter(|bits| (1..=bits_max).contains(bits));
-            bits.ok_or_else(|| format!("'{text}' has no network of 1 to {bits_max} bits"))
+            bits.ok_or_else(|| format!("invalid prefix length in '{text}'; use 1 to {bits_max}"))
         });
         Ok(Self { ip, prefix: prefix.transpose()? })
     }
@@ -152,7 +152,7 @@ mod tests {
             assert!(Address::parse(bad).is_err(), "{bad}");
         }
         for fixed in ["0.0.0.0", "127.0.0.1", "::1", "224.0.0.1"] {
-            assert!(Address::parse(fixed).unwrap_err().contains("cannot move"), "{fixed}");
+            assert!(Address::parse(fixed).unwrap_err().contains("cannot be used as a virtual IP"), "{fixed}");
         }
     }
 }
