@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::{getsockopt, sockopt};
 use palisade_control::{Client, ClientError, EngineRecord, Kernel, ResourceStatus, runtime_dir};
 
-use crate::inspect::trouble::{self, Trouble};
+use crate::inspect::problem::{self, Problem};
 
 /// What came of asking for a resource.
 pub enum Answer {
     Runs(Box<ResourceStatus>),
     /// An engine is there, and says nothing that can be understood.
-    Silent(Trouble),
+    Silent(Problem),
     /// No engine is there.
     None,
     /// Only root may ask.
@@ -37,7 +37,7 @@ pub fn of_kernel(wanted: Option<&str>, timeout: Duration) -> Result<Vec<Resource
 #[derive(Clone)]
 pub struct Engines {
     folder: PathBuf,
-    answer_max: Duration,
+    timeout: Duration,
     /// How many threads wait for each engine.
     waiting: Arc<Mutex<BTreeMap<String, usize>>>,
 }
@@ -46,9 +46,9 @@ pub struct Engines {
 const WAITING_MAX: usize = 16;
 
 impl Engines {
-    /// The engines of this node, each of which has `answer_max` to answer.
-    pub fn new(answer_max: Duration) -> Self {
-        Self { folder: runtime_dir(), answer_max, waiting: Arc::default() }
+    /// The engines of this node, each of which has `timeout` to answer.
+    pub fn new(timeout: Duration) -> Self {
+        Self { folder: runtime_dir(), timeout, waiting: Arc::default() }
     }
 
     /// Whether an engine was killed or has crashed, for a resource that has none.
@@ -82,12 +82,12 @@ impl Engines {
         drop(waiting);
         drop(sender);
         // The threads themselves give up a little earlier.
-        let deadline = Instant::now() + self.answer_max + Duration::from_secs(1);
+        let deadline = Instant::now() + self.timeout + Duration::from_secs(1);
         let next = || receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok();
         let mut answers: BTreeMap<String, Answer> = std::iter::from_fn(next).collect();
         for name in names {
             answers.entry(name).or_insert_with_key(|name| {
-                Answer::Silent(trouble::silent(name, "it takes no connection", None))
+                Answer::Silent(problem::silent(name, "it is not accepting connections", None))
             });
         }
         answers
@@ -95,21 +95,21 @@ impl Engines {
 
     fn ask(&self, name: &str) -> Answer {
         let (socket, begun) = (self.socket(name), Instant::now());
-        let asked = Client::connect_path(name, &socket, self.answer_max)
-            .and_then(|mut engine| engine.status(self.answer_max.saturating_sub(begun.elapsed())));
+        let asked = Client::connect_path(name, &socket, self.timeout)
+            .and_then(|mut engine| engine.status(self.timeout.saturating_sub(begun.elapsed())));
         match asked {
             Ok(Some(status)) => Answer::Runs(Box::new(status)),
             // It ends, or begins.
             Ok(None) | Err(ClientError::NotRunning { .. } | ClientError::Closed { .. }) => Answer::None,
             Err(error @ ClientError::Denied { .. }) => Answer::Denied(error),
             Err(ClientError::Incompatible { version, .. }) => {
-                Answer::Silent(trouble::other_version(name, &version, process(&socket)))
+                Answer::Silent(problem::other_version(name, &version, process(&socket)))
             }
             Err(ClientError::Timeout { .. }) => {
-                let why = format!("it has not answered for {} s", self.answer_max.as_secs());
-                Answer::Silent(trouble::silent(name, &why, process(&socket)))
+                let why = format!("timed out after {} s", self.timeout.as_secs());
+                Answer::Silent(problem::silent(name, &why, process(&socket)))
             }
-            Err(error) => Answer::Silent(trouble::silent(name, &error.to_string(), process(&socket))),
+            Err(error) => Answer::Silent(problem::silent(name, &error.to_string(), process(&socket))),
         }
     }
 }
@@ -158,12 +158,12 @@ mod tests {
         }
         let me = std::process::id();
         for (name, text, first) in [
-            ("hangs", "it has not answered for 1 s", format!("kill -KILL {me}   # only if it stays so")),
-            ("other", "of version 9.9", format!("kill {me}")),
+            ("hangs", "timed out after 1 s", format!("kill -KILL {me}   # only if it stays hung")),
+            ("other", "(version 9.9)", format!("kill {me}")),
         ] {
-            let Some(Answer::Silent(trouble)) = answers.remove(name) else { panic!("{name}") };
-            assert!(trouble.text.contains(text), "{trouble:?}");
-            assert_eq!(trouble.remedy, [first, format!("palisade drbdadm up {name}")]);
+            let Some(Answer::Silent(problem)) = answers.remove(name) else { panic!("{name}") };
+            assert!(problem.text.contains(text), "{problem:?}");
+            assert_eq!(problem.remedy, [first, format!("palisade drbdadm up {name}")]);
         }
     }
 }

@@ -8,17 +8,17 @@ use serde::Serialize;
 
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::guarantee::{self, Missing};
-use crate::inspect::trouble::{self, Trouble};
+use crate::inspect::problem::{self, Problem};
 
 /// An engine answers at once, unless it hangs or the machine is very busy.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Says in sentences what is wrong with resources, why, and which commands end it
+/// Explain what is wrong with a resource, why, and how to fix it
 ///
-/// It ends with 0 if nothing is wrong, with 1 if something is, and with 10 if the resource does not run here.
+/// Exit status: 0 no problems, 1 problems found, 10 the resource is not running on this node.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The resource; all, if not given
+    /// Resource to explain (default: all)
     resource: Option<String>,
     /// Print JSON
     #[arg(long)]
@@ -32,7 +32,8 @@ const EXIT_UNKNOWN: i32 = 10;
 struct Explained {
     name: String,
     role: Role,
-    troubles: Vec<Trouble>,
+    #[serde(rename = "troubles")]
+    problems: Vec<Problem>,
     /// The roster of every volume is in force.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     guaranteed: bool,
@@ -43,11 +44,11 @@ struct Explained {
 }
 
 /// Runs the command; prints, and gives the exit status. `configured` are the resources that this host is to have, or why
-/// that is not known. `interrupted` are the troubles made by [`trouble::interrupted`].
+/// that is not known. `interrupted` are the problems made by [`problem::interrupted`].
 #[must_use]
-pub fn run(args: &Args, configured: Result<Vec<String>, String>, interrupted: Vec<Trouble>) -> i32 {
+pub fn run(args: &Args, configured: Result<Vec<String>, String>, interrupted: Vec<Problem>) -> i32 {
     let configured = configured.unwrap_or_else(|why| {
-        eprintln!("palisade explain: it is not known what is to run here: {why}");
+        eprintln!("palisade explain: cannot determine which resources are configured for this node: {why}");
         Vec::new()
     });
     let explained = match explain(args.resource.as_deref(), &configured, interrupted) {
@@ -58,7 +59,7 @@ pub fn run(args: &Args, configured: Result<Vec<String>, String>, interrupted: Ve
         }
     };
     if let Some(name) = args.resource.as_ref().filter(|_| explained.is_empty()) {
-        eprintln!("palisade explain: '{name}' does not run here, and is not configured for this host.");
+        eprintln!("palisade explain: '{name}' is neither running nor configured on this node.");
         return EXIT_UNKNOWN;
     }
     if args.json {
@@ -70,63 +71,63 @@ pub fn run(args: &Args, configured: Result<Vec<String>, String>, interrupted: Ve
     if args.resource.is_some() && explained.iter().all(|one| !one.runs) {
         return EXIT_UNKNOWN;
     }
-    i32::from(explained.iter().any(|one| !one.troubles.is_empty()))
+    i32::from(explained.iter().any(|one| !one.problems.is_empty()))
 }
 
 fn explain(
     wanted: Option<&str>,
     configured: &[String],
-    interrupted: Vec<Trouble>,
+    interrupted: Vec<Problem>,
 ) -> Result<Vec<Explained>, String> {
     let runs = |status: &ResourceStatus| Explained {
         name: status.name.clone(),
         role: status.role,
-        troubles: trouble::of(status),
+        problems: problem::of(status),
         guaranteed: status.is_guaranteed(),
         unguaranteed: guarantee::missing(status),
         runs: true,
     };
-    let broken = |name: &str, trouble, runs| Explained {
+    let broken = |name: &str, problem, runs| Explained {
         name: name.to_owned(),
         role: Role::Unknown,
-        troubles: vec![trouble],
+        problems: vec![problem],
         guaranteed: false,
         unguaranteed: Vec::new(),
         runs,
     };
     let is_wanted = |name: &str| wanted.is_none_or(|wanted| wanted == name);
-    let of_kernel = of_kernel(wanted, ANSWER_MAX)?;
+    let of_kernel = of_kernel(wanted, STATUS_TIMEOUT)?;
     let mut explained: Vec<Explained> = of_kernel.iter().map(runs).collect();
 
-    let engines = Engines::new(ANSWER_MAX);
-    let with_engine = running_resources().map_err(|e| format!("the engines cannot be listed: {e}"))?;
+    let engines = Engines::new(STATUS_TIMEOUT);
+    let with_engine = running_resources().map_err(|e| format!("cannot list the running engines: {e}"))?;
     let mut names: BTreeSet<String> = with_engine.into_iter().chain(configured.iter().cloned()).collect();
     names.retain(|name| is_wanted(name) && !of_kernel.iter().any(|known| known.name == *name));
     let voted = tiebreaker::resources();
     for (name, answer) in engines.answers(names) {
         explained.push(match answer {
             Answer::Runs(status) => runs(&status),
-            Answer::Silent(trouble) => broken(&name, trouble, true),
+            Answer::Silent(problem) => broken(&name, problem, true),
             Answer::None => {
                 if let Some(status) = voted.iter().find(|status| status.name == name) {
-                    explained.push(Explained { troubles: trouble::of_tiebreaker(status), ..runs(status) });
+                    explained.push(Explained { problems: problem::of_tiebreaker(status), ..runs(status) });
                     continue;
                 }
                 let died = engines.has_died(&name);
-                // What was never to run here, and has ended meanwhile, is no trouble.
+                // What was never to run here, and has ended meanwhile, is no problem.
                 if !died && !configured.contains(&name) {
                     continue;
                 }
-                broken(&name, trouble::down(&name, died), false)
+                broken(&name, problem::down(&name, died), false)
             }
             Answer::Denied(error) => return Err(error.to_string()),
         });
     }
-    for trouble in interrupted.into_iter().filter(|trouble| is_wanted(&trouble.about)) {
-        match explained.iter_mut().find(|one| one.name == trouble.about) {
-            Some(one) => one.troubles.insert(0, trouble),
+    for problem in interrupted.into_iter().filter(|problem| is_wanted(&problem.about)) {
+        match explained.iter_mut().find(|one| one.name == problem.about) {
+            Some(one) => one.problems.insert(0, problem),
             // The command may not have come as far as the configuration.
-            None => explained.push(broken(&trouble.about.clone(), trouble, false)),
+            None => explained.push(broken(&problem.about.clone(), problem, false)),
         }
     }
     explained.sort_by(|a, b| a.name.cmp(&b.name));
@@ -134,18 +135,18 @@ fn explain(
 }
 
 fn text(one: &Explained) -> String {
-    let Explained { name, role, troubles, .. } = one;
+    let Explained { name, role, problems, .. } = one;
     let mut text = String::new();
-    if troubles.is_empty() {
+    if problems.is_empty() {
         let guarantee = if one.guaranteed { " It has the guarantee." } else { "" };
-        text = format!("{name}: it is {role}, connected to all its nodes, and current.{guarantee}\n");
+        text = format!("{name}: {role}, connected to all peers, and UpToDate.{guarantee}\n");
     }
-    for trouble in troubles {
+    for problem in problems {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let lasts = trouble.since.map(|since| now.saturating_sub(Duration::from_secs(since)));
-        let lasts = lasts.map_or_else(String::new, |lasts| format!(" (for {})", trouble::time(lasts)));
-        text += &format!("{}: {}{lasts}\n", plain(&trouble.about), plain(&trouble.text));
-        trouble.remedy.iter().for_each(|line| text += &format!("    {}\n", plain(line)));
+        let lasts = problem.since.map(|since| now.saturating_sub(Duration::from_secs(since)));
+        let lasts = lasts.map_or_else(String::new, |lasts| format!(" (for {})", problem::time(lasts)));
+        text += &format!("{}: {}{lasts}\n", plain(&problem.about), plain(&problem.text));
+        problem.remedy.iter().for_each(|line| text += &format!("    {}\n", plain(line)));
     }
     for missing in &one.unguaranteed {
         text += &format!("{}: {}\n", plain(&missing.about), plain(&missing.text));

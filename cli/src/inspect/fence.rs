@@ -24,7 +24,7 @@ const SHOOTING_HANDLERS: [&str; 2] = ["stonith_admin-fence-peer.sh", "rhcs_fence
 const ONLY_84: [&str; 4] =
     ["crm-fence-peer.sh", "crm-unfence-peer.sh", "stonith_admin-fence-peer.sh", "rhcs_fence"];
 
-/// Whether fencing would work
+/// Check the fencing configuration
 #[derive(Debug, clap::Args)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
 pub struct Args {
@@ -34,20 +34,20 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum FenceCommand {
-    /// Tell for every peer that could be lost what would be done, without doing it: exit status 0 if fencing
-    /// would work for all of them
-    Test(Asked),
+    /// Simulate the loss of each peer and show how it would be fenced; exit status 0 if fencing would work
+    /// for every peer
+    Test(TestArgs),
 }
 
 #[derive(Debug, clap::Args)]
-struct Asked {
+struct TestArgs {
     /// Configuration file
     #[arg(short, long, value_name = "FILE")]
     config_file: Option<String>,
-    /// Only this peer
+    /// Test only this peer
     #[arg(long, value_name = "HOST")]
     peer: Option<String>,
-    /// Resources; all without any
+    /// Resources to test (default: all)
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
 }
@@ -59,7 +59,7 @@ pub fn run(args: &Args) -> i32 {
     test(asked).unwrap_or_else(|failure| failure.report())
 }
 
-fn test(asked: &Asked) -> Result<i32, Failure> {
+fn test(asked: &TestArgs) -> Result<i32, Failure> {
     let request = Request { config_file: asked.config_file.clone(), ..Request::default() };
     let site = Site::load(&request)?;
     let mut code = 0;
@@ -84,7 +84,7 @@ fn test(asked: &Asked) -> Result<i32, Failure> {
     Ok(code)
 }
 
-fn test_resource(view: &HostView, asked: &Asked) -> Result<i32, Failure> {
+fn test_resource(view: &HostView, asked: &TestArgs) -> Result<i32, Failure> {
     let peers = |peer: &&PeerView| asked.peer.as_ref().is_none_or(|name| peer.host_names.contains(name));
     let peers: Vec<&PeerView> = view.peers.iter().filter(peers).collect();
     if peers.is_empty() {
@@ -103,7 +103,7 @@ fn test_resource(view: &HostView, asked: &Asked) -> Result<i32, Failure> {
     let handler = words.first().map(|path| name_of(path)).unwrap_or_default();
     if !CONSTRAINT_HANDLERS.contains(&handler.as_str()) {
         if text.is_some() {
-            print(&format!("  {handler} is no constraint handler: what it would do cannot be tried\n"));
+            print(&format!("  {handler} is not a constraint-based handler; cannot do a dry run\n"));
         }
         return Ok(code);
     }
@@ -121,9 +121,9 @@ fn findings(view: &HostView, policies: &[&str]) -> Vec<String> {
     let freezes = policies.contains(&"resource-and-stonith");
     let fence = view.handlers.value("fence-peer");
     match (wanted, fence) {
-        (true, None) => found.push("fencing is wanted, but there is no fence-peer handler".to_owned()),
+        (true, None) => found.push("fencing is enabled, but there is no fence-peer handler".to_owned()),
         (false, Some(_)) => found
-            .push("there is a fence-peer handler, but with fencing dont-care it is never called".to_owned()),
+            .push("a fence-peer handler is configured, but it is never called with 'fencing dont-care'".to_owned()),
         _ => {}
     }
     let unfences = ["unfence-peer", "after-resync-target"]
@@ -138,20 +138,21 @@ fn findings(view: &HostView, policies: &[&str]) -> Vec<String> {
         let ours = real.as_deref().is_some_and(|path| path.ends_with("palisade-fence-peer"));
         match real.as_deref().map(executable) {
             None if program.starts_with('/') => found.push(format!("{handler}: {program} does not exist")),
-            Some(false) => found.push(format!("{handler}: {program} cannot be executed")),
+            Some(false) => found.push(format!("{handler}: {program} is not executable")),
             _ => {}
         }
         if !ours && ONLY_84.contains(&name.as_str()) {
-            found.push(format!("{handler}: {name} of drbd-utils is for DRBD 8.4 and fails with 9; use the .9 name, or Palisade's"));
+            found.push(format!("{handler}: {name} from drbd-utils is for DRBD 8.4 and fails with DRBD 9; use \
+                 the .9 variant or Palisade's handler"));
         }
         if handler == "fence-peer" && name.contains("unfence")
             || handler != "fence-peer" && name.starts_with("crm-fence")
         {
-            found.push(format!("{handler}: {name} does the opposite"));
+            found.push(format!("{handler}: {name} does the opposite of what this handler is for"));
         }
         if handler == "fence-peer" && SHOOTING_HANDLERS.contains(&name.as_str()) && !freezes {
             found.push(format!(
-                "{name} shoots the peer; that makes sense with fencing resource-and-stonith only"
+                "{name} powers off the peer; use it with fencing resource-and-stonith only"
             ));
         }
         if handler == "fence-peer" && CONSTRAINT_HANDLERS.contains(&name.as_str()) && !unfences {
@@ -176,9 +177,9 @@ fn name_of(program: &str) -> String {
     Path::new(program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-fn dry_run(view: &HostView, peer: &PeerView, options: &[String], asked: &Asked) -> Result<i32, Failure> {
+fn dry_run(view: &HostView, peer: &PeerView, options: &[String], asked: &TestArgs) -> Result<i32, Failure> {
     let program = handler_program().ok_or_else(|| {
-        Failure::new(1, "palisade-fence-peer is not installed beside this program or in lib/palisade.")
+        Failure::new(1, "Cannot find palisade-fence-peer next to this executable or in lib/palisade.")
     })?;
     let mut process = Command::new(&program);
     process.arg("test").args(options).stdin(Stdio::null());

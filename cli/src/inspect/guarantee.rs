@@ -1,4 +1,4 @@
-//! Why a volume does not have the guarantee. That is advice, not a trouble: the volume works as DRBD's would.
+//! Why a volume does not have the guarantee. That is advice, not a problem: the volume works as DRBD's would.
 
 use palisade_control::{DeviceStatus, Guarantee, ResourceStatus};
 use serde::Serialize;
@@ -29,14 +29,14 @@ fn why_not(resource: &ResourceStatus, guarantee: Guarantee) -> Option<String> {
     Some(match guarantee {
         Guarantee::InForce => return None,
         Guarantee::Disabled => {
-            "/etc/palisade/palisade.toml had 'roster = false' when the resource came up".to_owned()
+            "/etc/palisade/palisade.toml had 'roster = false' when the resource was started".to_owned()
         }
-        Guarantee::Waiting => "it begins when all nodes are connected and all replicas are equal".to_owned(),
+        Guarantee::Waiting => "it takes effect once all nodes are connected and all replicas are in sync".to_owned(),
         Guarantee::UnsuitableOptions => {
-            "the options rule it out. 'palisade lint' says which to change".to_owned()
+            "the resource's options are incompatible with it. Run 'palisade lint' to see which to change".to_owned()
         }
         Guarantee::UnsuitableMetadata => {
-            "the metadata is v08. Take the resource down here, and convert it with 'drbdadm create-md'"
+            "the metadata is v08. Take the resource down on this node and convert it with 'drbdadm create-md'"
                 .to_owned()
         }
         Guarantee::UnsuitablePeer(id) => format!(

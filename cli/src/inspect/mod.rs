@@ -7,7 +7,7 @@ pub mod fence;
 mod guarantee;
 pub mod lint;
 pub mod metrics;
+pub mod problem;
 mod requests;
 pub mod top;
-pub mod trouble;
 pub mod watch;

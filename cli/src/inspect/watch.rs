@@ -11,24 +11,24 @@ use palisade_control::{
 use crate::output::{Failure, print};
 use crate::progress::{Progress, Work, amount, resyncs};
 
-const STATUS_MAX: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two looks.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const EXIT_FAILED: i32 = 1;
 /// As drbdadm says that it knows no such resource.
 const EXIT_UNKNOWN: i32 = 10;
 
-/// Shows how far resyncs and verifies are, until none runs
+/// Show the progress of resyncs and online verifies until they finish
 ///
-/// How each ended is printed on standard output. The exit status is 0 if all went well, 1 if a verify found differences or
-/// something was cut off, and 10 if a resource does not run here.
+/// Each result is printed to standard output. Exit status: 0 success, 1 a verify found differences or an
+/// operation was interrupted, 10 a resource is not running on this node.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The resources; all that run without names
+    /// Resources to watch (default: all running resources)
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// Only wait, and print nothing
+    /// Wait without printing anything
     #[arg(long, short)]
     quiet: bool,
 }
@@ -60,7 +60,7 @@ pub fn run(args: &Args) -> i32 {
         };
         let running = running(&resources);
         if running.is_empty() && followed.is_empty() {
-            says("No resync or verify runs.");
+            says("No resync or verify is running.");
         }
         for (key, was_verify) in &followed {
             if running.iter().all(|(other, ..)| other != key) {
@@ -75,19 +75,19 @@ pub fn run(args: &Args) -> i32 {
         followed = running.iter().map(|(key, is_verify, _)| (key.clone(), *is_verify)).collect();
         let works = running.into_iter().map(|(.., work)| work).collect();
         *now.lock().unwrap_or_else(PoisonError::into_inner) = works;
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// The resources of these names; all without names. At first each has to run.
 fn look(names: &[String], is_first: bool) -> Result<Vec<ResourceStatus>, Failure> {
     let mut all =
-        all_status(STATUS_MAX).map_err(|why| Failure::new(EXIT_FAILED, format!("palisade watch: {why}.")))?;
+        all_status(STATUS_TIMEOUT).map_err(|why| Failure::new(EXIT_FAILED, format!("palisade watch: {why}.")))?;
     if let Some(name) =
         names.iter().find(|name| is_first && all.iter().all(|resource| resource.name != **name))
     {
         let name = plain(name);
-        let text = format!("palisade watch: '{name}' does not run here. To start it: drbdadm up {name}");
+        let text = format!("palisade watch: '{name}' is not running on this node. Start it with: drbdadm up {name}");
         return Err(Failure::new(EXIT_UNKNOWN, text));
     }
     all.retain(|resource| names.is_empty() || names.contains(&resource.name));
@@ -120,20 +120,20 @@ fn ended(resources: &[ResourceStatus], (name, node_id, volume): &Key, was_verify
         Some((peer, device, resource.device(*volume)?.disk_state))
     };
     let Some((peer, device, own_disk)) = find() else {
-        return (false, format!("{name}/{volume}: the {what} was cut off: the volume or its peer is gone."));
+        return (false, format!("{name}/{volume}: the {what} was interrupted: the volume or its peer no longer exists."));
     };
     let about = format!("{name}/{volume} {}", peer.name);
     if peer.connection_state != ConnectionState::Connected {
-        return (false, format!("{about}: the {what} was cut off: the peer is {}.", peer.connection_state));
+        return (false, format!("{about}: the {what} was interrupted: the peer is {}.", peer.connection_state));
     }
     let differs = amount(device.out_of_sync as f64 * 1024.0);
     match (was_verify, device.out_of_sync) {
-        (true, 0) => (true, format!("{about}: verified, no difference.")),
-        (true, _) => (false, format!("{about}: verified, {differs} differ.")),
+        (true, 0) => (true, format!("{about}: verified, no differences.")),
+        (true, _) => (false, format!("{about}: verified, {differs} out of sync.")),
         (false, 0) => (true, format!("{about}: in sync.")),
         (false, _) => {
-            let disks = format!("{own_disk} here, {} there", device.peer_disk_state);
-            (false, format!("{about}: the resync was cut off, {differs} differ: {disks}."))
+            let disks = format!("local disk {own_disk}, peer disk {}", device.peer_disk_state);
+            (false, format!("{about}: the resync was interrupted with {differs} out of sync: {disks}."))
         }
     }
 }

@@ -41,11 +41,11 @@ fn agent() -> Option<Finding> {
         return Some(Finding::good(
             "cluster",
             "",
-            "Pacemaker is installed, and has an agent for the resources.",
+            "Pacemaker and the resource agent are installed.",
         ));
     }
-    let text = format!("Pacemaker is installed, and there is no agent ocf:palisade:drbd below {root}.");
-    Some(Finding::error("cluster", "", text).mend("install the package 'palisade-agents'"))
+    let text = format!("Pacemaker is installed, but the resource agent ocf:palisade:drbd is missing from {root}.");
+    Some(Finding::error("cluster", "", text).mend("install the 'palisade-agents' package"))
 }
 
 /// Without a cluster manager systemd brings the resources up.
@@ -54,9 +54,9 @@ fn boot() -> Option<Finding> {
         return None;
     }
     if ENABLED.iter().any(|unit| Path::new(WANTS).join(unit).symlink_metadata().is_ok()) {
-        return Some(Finding::good("cluster", "", "the resources come up at boot."));
+        return Some(Finding::good("cluster", "", "resources are started at boot."));
     }
-    let text = "there is no Pacemaker, and nothing brings the resources up at boot.";
+    let text = "Pacemaker is not installed, and nothing starts the resources at boot.";
     Some(Finding::warning("cluster", "", text).mend("systemctl enable palisade"))
 }
 
@@ -69,13 +69,13 @@ fn protection(view: &HostView, fences: bool) -> Finding {
         Some(quorum) => {
             Finding::good("quorum", name, format!("quorum {quorum} of {} nodes.", view.peers.len() + 1))
         }
-        None if replicas < 2 => Finding::good("quorum", name, "off; there is one replica only."),
-        None if fences => Finding::good("quorum", name, "off; fencing keeps a lost peer away."),
+        None if replicas < 2 => Finding::good("quorum", name, "off; there is only one replica."),
+        None if fences => Finding::good("quorum", name, "off; a lost peer is fenced instead."),
         None => {
-            let text = "it has neither quorum nor fencing. When the network breaks both sides can go on, and the \
-                        writes of one side are lost.";
+            let text = "neither quorum nor fencing is configured. A network partition can cause a split \
+                 brain, and one side's writes are then lost.";
             let remedy = "options { quorum majority; }   # with a third node, which needs no disk\n\
-                          net { fencing resource-and-stonith; }   # with two nodes, and a fence-peer handler";
+                          net { fencing resource-and-stonith; }   # with two nodes and a fence-peer handler";
             Finding::warning("quorum", name, text).mend(remedy)
         }
     }
@@ -94,11 +94,11 @@ fn fencing(resource: &str, file: &str) -> Option<Finding> {
         Ok(status) if status.success() => Finding::good(
             "fencing",
             resource,
-            "the fence handler would keep a lost peer from being promoted.",
+            "the fence handler would prevent a lost peer from being promoted.",
         ),
         _ => {
-            let text = "the fence handler could not keep a lost peer from being promoted.";
-            Finding::error("fencing", resource, text).mend(format!("{command}   # says why"))
+            let text = "the fence handler would fail to prevent a lost peer from being promoted.";
+            Finding::error("fencing", resource, text).mend(format!("{command}   # shows the cause"))
         }
     })
 }

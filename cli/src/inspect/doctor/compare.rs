@@ -1,6 +1,6 @@
 //! Whether the peers have the same configuration, the same time and the same version.
 //!
-//! The question goes to `palisade doctor --answer` on the peer, by ssh and on its standard input. It holds everything
+//! The request goes to `palisade doctor --answer` on the peer, by ssh and on its standard input. It holds everything
 //! that this node has configured, shared secrets included: the peer has the same. The answer holds no secret.
 
 use std::collections::BTreeMap;
@@ -22,16 +22,16 @@ use super::settings::{self, Settings};
 use crate::output::Failure;
 
 /// For one peer, logging in included.
-const PEER_LIMIT: Duration = Duration::from_secs(20);
-const QUESTION_BYTES_MAX: u64 = 64 << 20;
+const SSH_TIMEOUT: Duration = Duration::from_secs(20);
+const REQUEST_BYTES_MAX: u64 = 64 << 20;
 /// Logs of nodes further apart cannot be read side by side.
-const CLOCK_LIMIT: Duration = Duration::from_millis(500);
+const CLOCK_SKEW_MAX: Duration = Duration::from_millis(500);
 
 /// Root's path on the far side may lack the folder of `palisade`.
 const REMOTE: &str = r#"PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"; palisade doctor --answer"#;
 
 #[derive(Serialize, Deserialize)]
-struct Question {
+struct Request {
     /// The name and addresses of the asking host: they choose its section.
     host: String,
     addresses: Vec<IpAddr>,
@@ -39,7 +39,7 @@ struct Question {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Answer {
+struct Response {
     version: String,
     /// Milliseconds since 1970.
     time_ms: u64,
@@ -67,12 +67,12 @@ pub fn look(setup: &Setup, findings: &mut Vec<Finding>) {
         let asked: Vec<_> = peers
             .iter()
             .map(|(name, (address, views))| {
-                let question = Question {
+                let request = Request {
                     host: setup.host.name.clone(),
                     addresses: setup.host.addresses.clone(),
                     resources: views.iter().map(|view| (view.resource.clone(), settings::of(view))).collect(),
                 };
-                scope.spawn(move || ask(name, address, &question))
+                scope.spawn(move || ask(name, address, &request))
             })
             .collect();
         asked.into_iter().filter_map(|peer| peer.join().ok()).flatten().collect::<Vec<_>>()
@@ -80,15 +80,15 @@ pub fn look(setup: &Setup, findings: &mut Vec<Finding>) {
     findings.extend(found);
 }
 
-fn ask(peer: &str, address: &str, question: &Question) -> Vec<Finding> {
+fn ask(peer: &str, address: &str, request: &Request) -> Vec<Finding> {
     let begun = now_ms();
-    let answer = send(&login(peer, address), question);
+    let answer = send(&login(peer, address), request);
     let ended = now_ms();
     match answer {
-        Ok(answer) => judge(peer, &question.host, &answer, begun, ended),
+        Ok(answer) => judge(peer, &request.host, &answer, begun, ended),
         Err(why) => {
-            let text = format!("its configuration and clock were not compared: {why}.");
-            let remedy = format!("ssh-copy-id root@{peer}   # or run 'palisade doctor' there as well");
+            let text = format!("cannot compare configuration and clock: {why}.");
+            let remedy = format!("ssh-copy-id root@{peer}   # or run 'palisade doctor' on that node too");
             vec![Finding::advice("peers", peer, text).mend(remedy)]
         }
     }
@@ -101,15 +101,15 @@ fn login(peer: &str, address: &str) -> String {
     if known || address.parse::<IpAddr>().is_err() { peer.to_owned() } else { address.to_owned() }
 }
 
-fn send(to: &str, question: &Question) -> Result<Answer, String> {
-    let text = serde_json::to_vec(question).map_err(|e| e.to_string())?;
+fn send(to: &str, request: &Request) -> Result<Response, String> {
+    let text = serde_json::to_vec(request).map_err(|e| e.to_string())?;
     let mut child = Command::new("ssh")
         .args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "--", to, REMOTE])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|e| format!("ssh cannot be run: {e}"))?;
+        .map_err(|e| format!("cannot run ssh: {e}"))?;
     let process = Pid::from_raw(i32::try_from(child.id()).map_err(|e| e.to_string())?);
     if let Some(mut input) = child.stdin.take() {
         // A peer that does not read says why on stderr.
@@ -117,37 +117,37 @@ fn send(to: &str, question: &Question) -> Result<Answer, String> {
     }
     let (done, end) = mpsc::channel();
     std::thread::spawn(move || done.send(child.wait_with_output()));
-    let output = match end.recv_timeout(PEER_LIMIT) {
+    let output = match end.recv_timeout(SSH_TIMEOUT) {
         Ok(output) => output.map_err(|e| e.to_string())?,
         Err(_) => {
             // The thread above collects it.
             let _ = kill(process, Signal::SIGKILL);
-            return Err(format!("ssh to {to} did not end within {} s", PEER_LIMIT.as_secs()));
+            return Err(format!("ssh to {to} timed out after {} s", SSH_TIMEOUT.as_secs()));
         }
     };
     read(&output, to)
 }
 
-fn read(output: &Output, to: &str) -> Result<Answer, String> {
+fn read(output: &Output, to: &str) -> Result<Response, String> {
     if output.status.success() {
         return serde_json::from_slice(&output.stdout)
-            .map_err(|e| format!("the answer of {to} cannot be read: {e}"));
+            .map_err(|e| format!("invalid response from {to}: {e}"));
     }
     let said = String::from_utf8_lossy(&output.stderr);
     let reason = said.lines().rev().map(str::trim).find(|line| !line.is_empty());
-    Err(format!("ssh to {to}: {}", reason.unwrap_or("it failed without a word").trim_end_matches('.')))
+    Err(format!("ssh to {to}: {}", reason.unwrap_or("failed with no error message").trim_end_matches('.')))
 }
 
-fn judge(peer: &str, host: &str, answer: &Answer, begun: u64, ended: u64) -> Vec<Finding> {
+fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
     let own = env!("CARGO_PKG_VERSION");
     if answer.version != own {
-        let text = format!("it has version {} of palisade, this node {own}.", answer.version);
+        let text = format!("version mismatch: the peer has palisade {}, this node has {own}.", answer.version);
         findings.push(Finding::advice("peers", peer, text).mend("install the same version on all nodes"));
     }
     let off = answer.time_ms.saturating_sub(ended).max(begun.saturating_sub(answer.time_ms));
-    if Duration::from_millis(off) > CLOCK_LIMIT {
-        let text = format!("its clock is {} s off.", Duration::from_millis(off).as_secs_f32());
+    if Duration::from_millis(off) > CLOCK_SKEW_MAX {
+        let text = format!("the peer's clock is off by {} s.", Duration::from_millis(off).as_secs_f32());
         findings.push(
             Finding::warning("clock", peer, text).mend("systemctl enable --now chrony   # on both nodes"),
         );
@@ -155,55 +155,56 @@ fn judge(peer: &str, host: &str, answer: &Answer, begun: u64, ended: u64) -> Vec
     for (resource, differences) in &answer.resources {
         let about = format!("{resource}:{peer}");
         let copy =
-            format!("write the same drbd.conf on both nodes, then there: palisade drbdadm adjust {resource}");
+            format!("use the same drbd.conf on both nodes, then run on the node you changed: palisade \
+                 drbdadm adjust {resource}");
         let Some(differences) = differences else {
-            let text = format!("{peer} does not have this resource with the host {host}.");
+            let text = format!("{peer} does not have this resource configured for host {host}.");
             findings.push(Finding::error("configuration", &about, text).mend(copy));
             continue;
         };
         for Difference { place, asking, answering } in differences {
-            let text = format!("'{place}' is {asking} on {host}, and {answering} on {peer}.");
+            let text = format!("'{place}' differs: {asking} on {host}, {answering} on {peer}.");
             findings.push(Finding::error("configuration", &about, text).mend(copy.clone()));
         }
     }
     if findings.is_empty() {
-        findings.push(Finding::good("peers", peer, "it has the same configuration, version and time."));
+        findings.push(Finding::good("peers", peer, "same configuration, version and time as this node."));
     }
     findings
 }
 
-/// Compares the question with the configuration of this host; gives the answer as JSON.
-pub fn answer(question: impl Read, file: Option<&str>) -> Result<String, Failure> {
+/// Compares the request with the configuration of this host; gives the answer as JSON.
+pub fn answer(request: impl Read, file: Option<&str>) -> Result<String, Failure> {
     let broken = |why: String| Failure::new(crate::EXIT_USAGE, format!("palisade doctor: {why}."));
-    let question: Question = serde_json::from_reader(question.take(QUESTION_BYTES_MAX))
-        .map_err(|e| broken(format!("the question cannot be read: {e}")))?;
+    let request: Request = serde_json::from_reader(request.take(REQUEST_BYTES_MAX))
+        .map_err(|e| broken(format!("invalid request: {e}")))?;
     let file = file
         .map(str::to_owned)
         .or_else(|| palisade_conf::default_file("/etc", &FileSource))
-        .ok_or_else(|| broken("there is no /etc/drbd.conf on this node".to_owned()))?;
+        .ok_or_else(|| broken("/etc/drbd.conf not found on this node".to_owned()))?;
     let config = Config::load(&file, &FileSource).map_err(|e| broken(e.to_string()))?;
-    let answer = Answer {
+    let answer = Response {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         time_ms: now_ms(),
-        resources: compared(&question, &config),
+        resources: compared(&request, &config),
     };
     serde_json::to_string(&answer).map_err(|e| broken(e.to_string()))
 }
 
-fn compared(question: &Question, config: &Config) -> BTreeMap<String, Option<Vec<Difference>>> {
-    let asking = HostIdentity { name: question.host.clone(), addresses: question.addresses.clone() };
+fn compared(request: &Request, config: &Config) -> BTreeMap<String, Option<Vec<Difference>>> {
+    let asking = HostIdentity { name: request.host.clone(), addresses: request.addresses.clone() };
     let of = |name: &String| config.resource(name).and_then(|resource| resource.view_as(&asking).ok());
     let compare = |(name, theirs): (&String, &Settings)| {
         let ours = of(name).map(|view| settings::of(&view));
         (name.clone(), ours.map(|ours| settings::differences(theirs, &ours).map(difference).collect()))
     };
-    question.resources.iter().map(compare).collect()
+    request.resources.iter().map(compare).collect()
 }
 
 fn difference((place, asking, answering): (&str, Option<&str>, Option<&str>)) -> Difference {
     let shown = |value: Option<&str>| match value {
         None => "not set".to_owned(),
-        Some(_) if settings::is_secret(place) => "another one".to_owned(),
+        Some(_) if settings::is_secret(place) => "(hidden)".to_owned(),
         Some(value) => value.to_owned(),
     };
     Difference { place: place.to_owned(), asking: shown(asking), answering: shown(answering) }
@@ -222,16 +223,16 @@ mod tests {
         "resource r0 { net { shared-secret GEHEIM-1; } device minor 0; disk /dev/sdb; meta-disk internal;
         on alice { node-id 0; address 127.0.0.1:7789; } on bob { node-id 1; address 127.0.0.2:7789; } }";
 
-    fn asked(question: &Question, conf: &str) -> Answer {
+    fn asked(request: &Request, conf: &str) -> Response {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("drbd.conf");
         std::fs::write(&file, conf).unwrap();
-        let text = answer(&*serde_json::to_vec(question).unwrap(), file.to_str()).unwrap();
+        let text = answer(&*serde_json::to_vec(request).unwrap(), file.to_str()).unwrap();
         assert!(!text.contains("GEHEIM"), "{text}");
         serde_json::from_str(&text).unwrap()
     }
 
-    fn question(conf: &str) -> Question {
+    fn request(conf: &str) -> Request {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("drbd.conf");
         std::fs::write(&file, conf).unwrap();
@@ -241,18 +242,18 @@ mod tests {
             .resources()
             .iter()
             .map(|resource| (resource.name.to_string(), settings::of(&resource.view_as(&host).unwrap())));
-        Question { resources: resources.collect(), host: host.name, addresses: host.addresses }
+        Request { resources: resources.collect(), host: host.name, addresses: host.addresses }
     }
 
     #[test]
     fn peers_that_agree_are_told_from_others() {
         let told = |conf: &str| {
-            let answer = asked(&question(CONF), conf);
+            let answer = asked(&request(CONF), conf);
             super::super::report::text(&judge("bob", "alice", &answer, answer.time_ms, answer.time_ms))
         };
         assert!(told(CONF).starts_with("ok "), "{}", told(CONF));
         let secret = told(&CONF.replace("GEHEIM-1", "GEHEIM-2"));
-        assert!(secret.contains("'net of bob: shared-secret' is another one on alice"), "{secret}");
+        assert!(secret.contains("'net of bob: shared-secret' differs: (hidden) on alice"), "{secret}");
         let port = told(&CONF.replace("127.0.0.2:7789", "127.0.0.2:7790"));
         assert!(port.contains("127.0.0.2:7789 on alice") && port.contains("127.0.0.2:7790 on bob"), "{port}");
         let missing = told(&CONF.replace("resource r0", "resource r1"));
@@ -261,14 +262,14 @@ mod tests {
 
     #[test]
     fn a_clock_counts_as_off_only_beyond_the_time_of_the_question() {
-        let answer = Answer {
+        let answer = Response {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             time_ms: 10_000,
             resources: BTreeMap::new(),
         };
         let told = |begun, ended| format!("{:?}", judge("bob", "alice", &answer, begun, ended));
         assert!(told(9_000, 12_000).contains("same configuration"));
-        assert!(told(12_000, 12_100).contains("its clock is 2 s off"));
-        assert!(told(7_000, 7_100).contains("its clock is 2.9 s off"));
+        assert!(told(12_000, 12_100).contains("clock is off by 2 s"));
+        assert!(told(7_000, 7_100).contains("clock is off by 2.9 s"));
     }
 }

@@ -9,7 +9,7 @@ use crate::drbd_tools::adm;
 use crate::inspect::lint;
 
 const AREA: &str = "configuration";
-const EXAMPLE: &str = "copy the file of another node, or begin with one of 'palisade example'";
+const EXAMPLE: &str = "copy the file from another node, or generate one with 'palisade example'";
 
 /// What the other looks ask about.
 pub struct Setup {
@@ -23,12 +23,12 @@ pub struct Setup {
 /// Reads the file that drbdadm reads, or another one.
 pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
     if let Err(e) = palisade_control::Settings::load() {
-        findings.push(Finding::error(AREA, "", format!("no resource can come up: {e}")));
+        findings.push(Finding::error(AREA, "", format!("cannot start any resource: {e}")));
     }
     let host = adm::this_host();
     let Some(file) = file.map(str::to_owned).or_else(|| palisade_conf::default_file("/etc", &FileSource))
     else {
-        findings.push(Finding::error(AREA, "", "there is no /etc/drbd.conf.").mend(EXAMPLE));
+        findings.push(Finding::error(AREA, "", "/etc/drbd.conf not found.").mend(EXAMPLE));
         return Setup { host, file: String::new(), views: Vec::new() };
     };
     let report = lint::of_this_host(&file);
@@ -46,7 +46,7 @@ pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
     let views = views(&config, &host, findings);
     let serious = report.findings.iter().any(|found| found.rule.severity == Severity::Error);
     if !serious && !views.is_empty() {
-        findings.push(Finding::good(AREA, "", format!("{file} has {} for this host.", count(views.len()))));
+        findings.push(Finding::good(AREA, "", format!("{file} defines {} for this host.", count(views.len()))));
     }
     Setup { host, file, views }
 }
@@ -65,14 +65,14 @@ fn views(config: &Config, host: &HostIdentity, findings: &mut Vec<Finding>) -> V
         names.sort_unstable();
         names.dedup();
         findings.push(if names.is_empty() {
-            Finding::error(AREA, "", format!("{} has no resource.", config.file())).mend(EXAMPLE)
+            Finding::error(AREA, "", format!("{} defines no resources.", config.file())).mend(EXAMPLE)
         } else {
             let names = names.join(", ");
             let text = format!(
-                "no resource is for this host, which is called '{}'. The file names {names}.",
+                "no resource is configured for this host ('{}'). Hosts in the configuration: {names}.",
                 host.name
             );
-            let remedy = "hostnamectl set-hostname NAME   # or name this host in an 'on' section";
+            let remedy = "hostnamectl set-hostname NAME   # or add this host to an 'on' section";
             Finding::error("names", "", text).mend(remedy)
         });
     }

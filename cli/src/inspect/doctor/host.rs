@@ -8,7 +8,7 @@ use nix::sys::socket::{getsockopt, sockopt};
 use nix::sys::stat::{major, minor};
 use palisade_control::{Client, ResourceStatus};
 
-use super::STATUS_LIMIT;
+use super::STATUS_TIMEOUT;
 use super::report::Finding;
 use crate::engines;
 use crate::old_engines;
@@ -26,7 +26,7 @@ pub fn look(running: &[ResourceStatus], findings: &mut Vec<Finding>) {
     let mut rings = false;
     for resource in running {
         rings |= engine(&resource.name, findings);
-        let is_bundled = Client::connect(&resource.name, STATUS_LIMIT).is_ok();
+        let is_bundled = Client::connect(&resource.name, STATUS_TIMEOUT).is_ok();
         for device in &resource.devices {
             carrier(&format!("{}/{}", resource.name, device.volume), device.minor, is_bundled, findings);
         }
@@ -48,19 +48,20 @@ fn program(findings: &mut Vec<Finding>) {
             Finding::good("engine", "", "the kernel's DRBD is loaded, and palisaded is not installed.")
         }
         None => {
-            let text = "the engine palisaded is neither beside this program nor in PATH.";
-            Finding::error("engine", "", text).mend("install the package 'palisade', or set PALISADED")
+            let text = "cannot find palisaded next to this executable or in PATH.";
+            Finding::error("engine", "", text).mend("install the 'palisade' package, or set PALISADED")
         }
     });
 }
 
 /// Looks at a running engine of our own; says whether it has an io_uring.
 fn engine(resource: &str, findings: &mut Vec<Finding>) -> bool {
-    let Ok(client) = Client::connect(resource, STATUS_LIMIT) else { return false };
+    let Ok(client) = Client::connect(resource, STATUS_TIMEOUT) else { return false };
     if old_engines::version_if_old(resource).is_some() {
-        let text = "its engine is an old one: another one was installed since it started.";
+        let text = "the running engine is out of date: a different palisaded was installed after it started.";
         let remedy = format!(
-            "palisade drbdadm down {resource} && palisade drbdadm up {resource}   # when the resource may pause"
+            "palisade drbdadm down {resource} && palisade drbdadm up {resource}   # when downtime is \
+             acceptable"
         );
         findings.push(Finding::advice("engine", resource, text).mend(remedy));
     }
@@ -69,7 +70,7 @@ fn engine(resource: &str, findings: &mut Vec<Finding>) -> bool {
     let is_ring = |path: &Path| path.to_string_lossy().contains("io_uring");
     let has = files.flatten().any(|file| fs::read_link(file.path()).is_ok_and(|to| is_ring(&to)));
     if !has {
-        let text = "its engine works without io_uring, which costs speed.";
+        let text = "the engine is not using io_uring, which reduces performance.";
         findings.push(Finding::advice("io_uring", resource, text).mend(ALLOW_RINGS));
     }
     has
@@ -78,7 +79,7 @@ fn engine(resource: &str, findings: &mut Vec<Finding>) -> bool {
 const ALLOW_RINGS: &str = "sysctl -w kernel.io_uring_disabled=0   # before the resource is started";
 
 fn ring_setting(value: &str) -> Option<Finding> {
-    let text = "io_uring is switched off on this node. Engines work without it, and are slower.";
+    let text = "io_uring is disabled on this node. Engines still work, but are slower.";
     (value == "2").then(|| Finding::advice("io_uring", "", text).mend(ALLOW_RINGS))
 }
 
@@ -92,20 +93,20 @@ fn carrier(volume: &str, minor: u32, is_bundled: bool, findings: &mut Vec<Findin
             Finding::good("device", volume, format!("{path} is a placeholder until this node is promoted."))
         }
         Some(MAJOR_DRBD) => Finding::good("device", volume, format!("{path} is the kernel's DRBD.")),
-        Some(MAJOR_NBD) => Finding::good("device", volume, format!("{path} is carried by the kernel's nbd.")),
+        Some(MAJOR_NBD) => Finding::good("device", volume, format!("{path} is backed by the nbd driver.")),
         Some(MAJOR_SHARED) if is_ublk(&path) => {
-            Finding::good("device", volume, format!("{path} is carried by the kernel's ublk."))
+            Finding::good("device", volume, format!("{path} is backed by the ublk driver."))
         }
         Some(MAJOR_LOOP) => {
             let text =
-                format!("{path} is carried by FUSE and a loop device, since the kernel's nbd was not there.");
+                format!("{path} is backed by FUSE and a loop device because nbd was not available.");
             Finding::advice("device", volume, text).mend("modprobe nbd   # before the resource is started")
         }
         Some(other) => {
-            Finding::error("device", volume, format!("{path} is a foreign device (major {other})."))
+            Finding::error("device", volume, format!("{path} belongs to another driver (major {other})."))
         }
         None => {
-            let text = format!("{path} is not there. It comes with the first connection to good data.");
+            let text = format!("{path} does not exist yet. It is created once UpToDate data is reachable.");
             Finding::advice("device", volume, text)
         }
     });
@@ -122,20 +123,20 @@ fn is_ublk(path: &str) -> bool {
 fn front_ends(root: &Path) -> Finding {
     let there = |path: &str| root.join(path).exists();
     if ["sys/module/ublk_drv", "sys/module/nbd", "sys/module/drbd"].into_iter().any(there) {
-        return Finding::good("device", "", "the kernel can carry /dev/drbdN.");
+        return Finding::good("device", "", "the kernel has a driver for /dev/drbdN.");
     }
     if there("dev/fuse") && there("dev/loop-control") {
         let text =
-            "nbd is not loaded. The engine loads it if it can, and takes FUSE and a loop device otherwise.";
+            "nbd is not loaded. The engine will try to load it, and falls back to FUSE and a loop device.";
         return Finding::good("device", "", text);
     }
-    let text = "this kernel has neither nbd, nor FUSE and loop devices: there will be no /dev/drbdN.";
+    let text = "this kernel supports neither nbd nor FUSE with loop devices; cannot create /dev/drbdN.";
     Finding::error("device", "", text).mend("modprobe nbd   # or: modprobe -a fuse loop")
 }
 
 fn clock(findings: &mut Vec<Finding>) {
     if system::clock_is_synchronised() == Some(false) {
-        let text = "the clock is not synchronised, so logs of the nodes cannot be compared.";
+        let text = "the clock is not synchronised, so logs cannot be correlated across nodes.";
         let remedy = "systemctl enable --now chrony   # or systemd-timesyncd";
         findings.push(Finding::advice("clock", "", text).mend(remedy));
     }
@@ -157,7 +158,7 @@ mod tests {
         assert!(format!("{fuse:?}").contains("FUSE and a loop device"), "{fuse:?}");
         make("sys/module/nbd");
         let nbd = front_ends(root.path());
-        assert!(format!("{nbd:?}").contains("the kernel can carry"), "{nbd:?}");
+        assert!(format!("{nbd:?}").contains("the kernel has a driver for"), "{nbd:?}");
     }
 
     #[test]

@@ -47,7 +47,8 @@ fn check(root: &Path, about: &str, number: &str, migrates: bool, is_scanned: boo
     // Without udev nothing is activated automatically.
     let properties = fs::read_to_string(root.join(format!("run/udev/data/b{number}")));
     if properties.is_ok_and(|text| !text.lines().any(|line| line == "E:PALISADE_DEVICE=1")) {
-        let text = "Palisade's udev rules were not applied to its device, so this node may activate a guest's volume group.";
+        let text = "Palisade's udev rules were not applied to the device, so this node may activate a \
+             guest's volume group.";
         let remedy = format!(
             "udevadm control --reload && udevadm trigger /sys/dev/block/{number}   # needs 60-palisade.rules and \
              61-palisade-contents.rules"
@@ -57,7 +58,8 @@ fn check(root: &Path, about: &str, number: &str, migrates: bool, is_scanned: boo
     let mut entries = fs::read_dir(root.join("sys/dev/block").join(number)).into_iter().flatten().flatten();
     let has_partitions = entries.any(|entry| entry.path().join("partition").exists());
     (is_scanned && (migrates || has_partitions)).then(|| {
-        let text = "it seems to be a guest's disk, and LVM commands of this node scan it: they find the guest's volume groups.";
+        let text = "this looks like a guest's disk, but LVM on this node scans it and will find the guest's \
+             volume groups.";
         Finding::advice(AREA, about, text).mend(r#"add "r|/dev/drbd.*|" to global_filter in /etc/lvm/lvm.conf"#)
     })
 }

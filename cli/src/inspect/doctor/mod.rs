@@ -25,27 +25,27 @@ const EXIT_WARNINGS: i32 = 1;
 const EXIT_ERRORS: i32 = 2;
 
 /// An engine or the kernel answers at once unless it is stuck.
-const STATUS_LIMIT: Duration = Duration::from_secs(10);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Say what is missing or wrong on this node and with its peers
+/// Check this node and its peers for problems
 ///
-/// Looks at the configuration, the engine, io_uring, devices, the clock, the cluster, fencing and quorum, and at every
-/// peer: whether it answers, and whether it has the same configuration. The latter is asked by ssh.
+/// Checks the configuration, engine, io_uring, devices, clock, cluster, fencing and quorum. Also checks that
+/// each peer is reachable and, over ssh, that it has the same configuration.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Exit status: 0 nothing to correct, 1 warnings, 2 errors, 20 the check could not be made."
+    after_help = "Exit status: 0 no problems, 1 warnings, 2 errors, 20 the check could not be run."
 )]
 pub struct Args {
-    /// Configuration file; the one drbdadm reads if none is given
+    /// Configuration file (default: the one drbdadm uses)
     #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     config_file: Option<String>,
     /// Print the findings as JSON
     #[arg(long)]
     json: bool,
-    /// Do not ask the peers by ssh
+    /// Skip the checks that need ssh to the peers
     #[arg(long)]
     no_ssh: bool,
-    /// Answer the question of another node's doctor, which comes as JSON on standard input
+    /// Respond to a JSON request from another node's doctor, read from standard input
     #[arg(long, hide = true)]
     answer: bool,
 }
@@ -80,9 +80,9 @@ fn check(args: &Args) -> Result<i32, Failure> {
 
 /// What both engines say. An engine that does not answer is a finding.
 fn running(findings: &mut Vec<Finding>) -> Vec<ResourceStatus> {
-    all_status(STATUS_LIMIT).unwrap_or_else(|error| {
-        let text = format!("the state of the resources cannot be read: {error}.");
-        let remedy = "journalctl -b -u 'palisaded@*'   # why the engine does not answer";
+    all_status(STATUS_TIMEOUT).unwrap_or_else(|error| {
+        let text = format!("cannot read resource status: {error}.");
+        let remedy = "journalctl -b -u 'palisaded@*'   # shows why the engine is not responding";
         findings.push(Finding::error("engine", "", text).mend(remedy));
         Vec::new()
     })

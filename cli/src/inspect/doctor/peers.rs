@@ -12,7 +12,7 @@ use super::report::Finding;
 const AREA: &str = "ports";
 
 /// A peer in reach answers much faster.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Tries every path of every connection that is not there, all at once.
 pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
@@ -52,17 +52,18 @@ fn try_path(resource: &str, peer: &str, path: &PathView) -> Finding {
     let about = format!("{resource}:{peer}");
     let shown = format!("{}:{}", path.peer.host, path.peer.port);
     let Some(address) = address(path) else {
-        return Finding::advice(AREA, &about, format!("{shown} is not tried: it is no plain IP address."));
+        return Finding::advice(AREA, &about, format!("skipped {shown}: not a plain IP address."));
     };
-    let answer = TcpStream::connect_timeout(&address, ANSWER_LIMIT);
+    let answer = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);
     if let Some(proxy) = &path.own_proxy {
         return through_proxy(&about, resource, &shown, &proxy.hosts.join(" or "), answer.err());
     }
     match answer {
         Ok(_) => {
-            let text = format!("{shown} answers, but the nodes are not connected.");
+            let text = format!("{shown} is reachable, but the nodes are not connected.");
             let remedy = format!(
-                "palisade drbdadm adjust {resource}   # on both nodes; the log says why a connection fails"
+                "palisade drbdadm adjust {resource}   # on both nodes; see the log for why the connection \
+                 fails"
             );
             Finding::advice(AREA, &about, text).mend(remedy)
         }
@@ -78,14 +79,14 @@ fn through_proxy(
     host: &str,
     error: Option<std::io::Error>,
 ) -> Finding {
-    let show = format!("{host}# drbd-proxy-ctl show hconnections   # why the other side is not there");
+    let show = format!("{host}# drbd-proxy-ctl show hconnections   # shows why the remote side is not connected");
     let Some(error) = error else {
-        let text = format!("the proxy of this node answers at {shown}, but the nodes are not connected.");
+        let text = format!("the local proxy is reachable at {shown}, but the nodes are not connected.");
         return Finding::advice(AREA, about, text).mend(show);
     };
     let text = format!(
-        "the proxy of this node does not answer at {shown} ({error}): it is stopped, lacks this resource, or has no \
-         connection to the other proxy."
+        "cannot connect to the local proxy at {shown} ({error}): it is stopped, is not configured for this \
+         resource, or is not connected to the remote proxy."
     );
     let start = format!("{host}# systemctl start palisade-proxy && palisade drbdadm proxy-up {resource}");
     Finding::warning(AREA, about, text).mend(format!("{start}\n{show}"))
@@ -106,10 +107,10 @@ fn refused(
         return Finding::warning(AREA, about, text)
             .mend(format!("{peer}# palisade drbdadm adjust {resource}"));
     }
-    let text = format!("{shown} does not answer ({error}): {peer} is away, or a firewall drops the packets.");
+    let text = format!("cannot connect to {shown} ({error}): {peer} is down, or a firewall is dropping the packets.");
     let remedy = format!(
         "{peer}# firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload\n\
-         {peer}# ufw allow {port}/tcp   # where ufw is used"
+         {peer}# ufw allow {port}/tcp   # if you use ufw"
     );
     Finding::error(AREA, about, text).mend(remedy)
 }

@@ -1,7 +1,7 @@
-//! The resources of this host as they run. What is wrong with them is said by [`crate::inspect::trouble`].
+//! The resources of this host as they run. What is wrong with them is said by [`crate::inspect::problem`].
 
 use crate::inspect::guarantee;
-use crate::inspect::trouble::{self, Level, Trouble};
+use crate::inspect::problem::{self, Level, Problem};
 use palisade_conf::view::HostView;
 use palisade_control::Guarantee;
 use palisade_control::ResourceStatus;
@@ -21,24 +21,24 @@ pub fn look(
     for view in views {
         let name = view.resource.as_str();
         if let Some(status) = voted.iter().find(|status| status.name == name) {
-            findings.push(Finding::good(AREA, name, "palisade-tiebreaker votes for it."));
-            findings.extend(trouble::of_tiebreaker(status).into_iter().map(finding));
+            findings.push(Finding::good(AREA, name, "served by palisade-tiebreaker."));
+            findings.extend(problem::of_tiebreaker(status).into_iter().map(finding));
             continue;
         }
         let Some(status) = running.iter().find(|status| status.name == name) else {
-            let remedy = format!("palisade drbdadm up {name}   # under Pacemaker the cluster does that");
-            findings.push(Finding::warning(AREA, name, "it is down.").mend(remedy));
+            let remedy = format!("palisade drbdadm up {name}   # unless Pacemaker manages the resource");
+            findings.push(Finding::warning(AREA, name, "the resource is down.").mend(remedy));
             continue;
         };
-        let troubles = trouble::of(status);
-        if troubles.is_empty() {
-            let text = format!("it is up, {}, and its disks are current.", status.role);
+        let problems = problem::of(status);
+        if problems.is_empty() {
+            let text = format!("up, {}, and UpToDate.", status.role);
             findings.push(Finding::good(AREA, name, text));
         }
         if status.is_guaranteed() {
             findings.push(Finding::good(AREA, name, "it has the guarantee."));
         }
-        findings.extend(troubles.into_iter().map(finding));
+        findings.extend(problems.into_iter().map(finding));
         // Lint's finding names the option.
         let missing =
             guarantee::missing(status).into_iter().filter(|m| m.cause != Guarantee::UnsuitableOptions);
@@ -46,8 +46,8 @@ pub fn look(
     }
 }
 
-fn finding(trouble: Trouble) -> Finding {
-    let Trouble { level, about, text, remedy, .. } = trouble;
+fn finding(problem: Problem) -> Finding {
+    let Problem { level, about, text, remedy, .. } = problem;
     let area = if about.contains(':') {
         "connection"
     } else if about.contains('/') {
@@ -68,12 +68,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trouble_is_a_finding_of_its_area() {
+    fn a_problem_is_a_finding_of_its_area() {
         let all = r#"[{"name": "r0", "node-id": 0, "role": "Secondary", "devices": [{"volume": 0, "minor": 0, "disk-state":
             "Diskless"}], "connections": [{"peer-node-id": 1, "name": "bob", "connection-state": "StandAlone", "peer-role":
             "Unknown"}]}]"#;
         let status = ResourceStatus::read_all(all).unwrap().remove(0);
-        let findings: Vec<Finding> = trouble::of(&status).into_iter().map(finding).collect();
+        let findings: Vec<Finding> = problem::of(&status).into_iter().map(finding).collect();
         let text = super::super::report::text(&findings);
         for line in [
             "error    connection: r0:bob: ",

@@ -13,44 +13,44 @@ use palisade_conf::FileSource;
 use palisade_conf::lint::{Facts, NoFacts, RULES, Report, Rule, Severity, lint};
 
 use crate::output::{Failure, print, suggestion};
-use system::Here;
+use system::HostFacts;
 
 /// Exit statuses: errors were found; warnings were found and are denied; the check itself failed.
 const EXIT_WARNINGS: i32 = 1;
 const EXIT_ERRORS: i32 = 2;
 const EXIT_USAGE: i32 = crate::EXIT_USAGE;
 
-/// Say what is wrong or dangerous in a configuration
+/// Check a configuration for errors and risky settings
 #[derive(Debug, Parser)]
 #[command(
     name = "lint",
-    after_help = "Exit status: 0 nothing to correct, 1 warnings and --deny warnings, 2 errors, 20 the check \
-                  could not be made."
+    after_help = "Exit status: 0 no problems, 1 warnings (with --deny warnings), 2 errors, 20 the check \
+         could not be run."
 )]
 pub struct Args {
-    /// Files to check; the configuration drbdadm reads if none is given, - for standard input
+    /// Files to check, or - for standard input (default: the configuration drbdadm uses)
     #[arg(value_hint = clap::ValueHint::FilePath)]
     files: Vec<String>,
-    /// Leave a rule out
+    /// Disable a rule
     #[arg(long, value_name = "RULE")]
     allow: Vec<String>,
-    /// Exit with 1 if there are warnings and no errors
+    /// Exit with status 1 if there are warnings and no errors
     #[arg(long, value_name = "WHAT")]
     deny: Option<Deny>,
     /// Print the findings as JSON
     #[arg(long)]
     json: bool,
-    /// Judge the text only, not this host's files, disks, addresses and links
+    /// Check only the configuration text, not this host's files, disks, addresses and links
     #[arg(long)]
     elsewhere: bool,
-    /// Print the rules and why each matters
+    /// List the rules and the reason for each
     #[arg(long)]
     list_rules: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Deny {
-    /// Warnings, and advice stays free
+    /// Fail on warnings, but not on advice
     Warnings,
 }
 
@@ -61,14 +61,14 @@ pub fn run(args: &Args) -> i32 {
 
 /// The findings about one file, with this host's files, disks, addresses and links in mind.
 pub fn of_this_host(file: &str) -> Report {
-    lint(file, &FileSource, &Here::new())
+    lint(file, &FileSource, &HostFacts::new())
 }
 
 fn check(args: &Args) -> Result<i32, Failure> {
     for name in &args.allow {
         if !RULES.iter().any(|rule| rule.name == name) {
             let hint = suggestion(name, RULES.iter().map(|rule| rule.name));
-            let text = format!("palisade lint: there is no rule '{name}'.{hint} --list-rules names all.");
+            let text = format!("palisade lint: unknown rule '{name}'.{hint} Use --list-rules to list all rules.");
             return Err(Failure::new(EXIT_USAGE, text));
         }
     }
@@ -78,13 +78,13 @@ fn check(args: &Args) -> Result<i32, Failure> {
     }
     let files = if args.files.is_empty() {
         let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(|| {
-            Failure::new(EXIT_USAGE, "palisade lint: there is no /etc/drbd.conf; name the file to check.")
+            Failure::new(EXIT_USAGE, "palisade lint: /etc/drbd.conf not found; specify a file to check.")
         })?;
         vec![file]
     } else {
         args.files.clone()
     };
-    let here = Here::new();
+    let here = HostFacts::new();
     let facts: &dyn Facts = if args.elsewhere { &NoFacts } else { &here };
     let mut reports = Vec::new();
     for file in &files {

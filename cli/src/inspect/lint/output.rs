@@ -10,7 +10,7 @@ use palisade_conf::lint::{Found, Report, Rule, Severity, Spot};
 use serde::Serialize;
 
 /// A finding as the renderer wants it.
-struct Shown<'a> {
+struct FindingDiagnostic<'a> {
     found: &'a Found,
     source: Option<Excerpt<'a>>,
 }
@@ -58,21 +58,21 @@ impl SourceCode for Excerpt<'_> {
     }
 }
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for FindingDiagnostic<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.found.message)
     }
 }
 
-impl fmt::Debug for Shown<'_> {
+impl fmt::Debug for FindingDiagnostic<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl std::error::Error for Shown<'_> {}
+impl std::error::Error for FindingDiagnostic<'_> {}
 
-impl Diagnostic for Shown<'_> {
+impl Diagnostic for FindingDiagnostic<'_> {
     fn code<'a>(&'a self) -> Option<Box<dyn fmt::Display + 'a>> {
         Some(Box::new(format!("{}[{}]", self.found.rule.severity.word(), self.found.rule.name)))
     }
@@ -116,7 +116,7 @@ pub fn text(reports: &[Report], colours: bool) -> String {
         for found in &report.findings {
             let source =
                 found.place.as_ref().and_then(|place| Excerpt::around(place, report.files.get(&place.file)?));
-            if renderer.render_report(&mut text, &Shown { found, source }).is_err() {
+            if renderer.render_report(&mut text, &FindingDiagnostic { found, source }).is_err() {
                 text.push_str(&found.message);
             }
             text.push('\n');

@@ -15,18 +15,18 @@ const COROSYNC_CONF: &str = "/etc/corosync/corosync.conf";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// This host.
-pub struct Here {
+pub struct HostFacts {
     host: HostIdentity,
     lvm: Option<Lvm>,
 }
 
-impl Here {
+impl HostFacts {
     pub fn new() -> Self {
         Self { host: adm::this_host(), lvm: Lvm::load(lvm::FOLDER) }
     }
 }
 
-impl Facts for Here {
+impl Facts for HostFacts {
     fn host(&self) -> Option<&HostIdentity> {
         Some(&self.host)
     }
@@ -135,7 +135,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("lvm.conf");
         std::fs::write(&file, "").unwrap();
-        let here = Here { host: adm::this_host(), lvm: Lvm::load(folder.path().to_str().unwrap()) };
+        let here = HostFacts { host: adm::this_host(), lvm: Lvm::load(folder.path().to_str().unwrap()) };
         assert!(here.lvm.is_some());
         assert_eq!([here.lvm_scans(file.to_str().unwrap()), here.lvm_scans("/dev/none")], [Some(false); 2]);
     }

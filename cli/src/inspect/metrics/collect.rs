@@ -134,11 +134,11 @@ pub fn text(
         gauge.set(value);
         registry.register(Box::new(gauge))
     };
-    single("drbdreactor_up", "Whether the metrics are served.", 1.0)?;
-    single("drbd_resource_resources", "Resources of this node.", all.len() as f64)?;
+    single("drbdreactor_up", "Whether the exporter is running.", 1.0)?;
+    single("drbd_resource_resources", "Number of resources on this node.", all.len() as f64)?;
     let engines: Vec<_> = up.iter().map(|(name, is_up)| (vec![name.clone()], is_up)).collect();
     let of = Family { registry: &registry, labels: RESOURCE };
-    of.is("palisade_engine_up", "Whether the engine of the resource answers.", &engines, |is_up| *is_up)?;
+    of.is("palisade_engine_up", "Whether the resource's engine is responding.", &engines, |is_up| *is_up)?;
     resources(&registry, all, since, now)?;
     devices(&registry, all, since, now)?;
     times(&registry, all, requests)?;
@@ -152,18 +152,18 @@ fn resources(registry: &Registry, all: &[ResourceStatus], since: &Since, now: In
     let objects: Vec<_> = all.iter().map(|resource| (vec![resource.name.clone()], resource)).collect();
     let of = Family { registry, labels: RESOURCE };
     of.state("drbd_resource_role", "Role of this node.", &objects, &ROLES, |r| r.role)?;
-    of.is("drbd_resource_suspended", "I/O is held.", &objects, ResourceStatus::suspended)?;
+    of.is("drbd_resource_suspended", "Whether I/O is suspended.", &objects, ResourceStatus::suspended)?;
     of.is(
         "drbd_resource_maypromote",
-        "The node could become Primary.",
+        "Whether this node can be promoted to Primary.",
         &objects,
         ResourceStatus::may_promote,
     )?;
-    of.gauge("drbd_resource_promotionscore", "How good a Primary it would be.", &objects, |r| {
+    of.gauge("drbd_resource_promotionscore", "Promotion score; higher is better.", &objects, |r| {
         f64::from(r.promotion_score())
     })?;
-    of.is("drbd_resource_forceiofailures", "I/O fails by force.", &objects, |r| r.force_io_failures)?;
-    of.gauge("palisade_resource_role_seconds", "How long it has this role.", &objects, |r| {
+    of.is("drbd_resource_forceiofailures", "Whether I/O is forced to fail.", &objects, |r| r.force_io_failures)?;
+    of.gauge("palisade_resource_role_seconds", "Seconds in the current role.", &objects, |r| {
         since.lasts(&(r.name.clone(), None, None), now).as_secs_f64()
     })
 }
@@ -179,30 +179,30 @@ fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Inst
         .collect();
     let of = Family { registry, labels: DEVICE };
     let is_lost = |d: &DeviceStatus| d.disk_state == DiskState::Diskless && !d.client;
-    of.state("drbd_device_state", "State of the disk.", &objects, &DISKS, |d| d.disk_state)?;
-    of.is("drbd_device_client", "It has no disk on purpose.", &objects, |d| d.client)?;
-    of.is("drbd_device_unintentionaldiskless", "It has lost its disk.", &objects, is_lost)?;
-    of.is("drbd_device_quorum", "It has quorum.", &objects, |d| d.quorum)?;
-    of.is("palisade_device_guaranteed", "Its roster is in force.", &objects, DeviceStatus::is_guaranteed)?;
-    of.is("drbd_device_open", "Somebody has it open.", &objects, |d| d.open == Some(true))?;
+    of.state("drbd_device_state", "State of the local disk.", &objects, &DISKS, |d| d.disk_state)?;
+    of.is("drbd_device_client", "Whether the device is intentionally diskless.", &objects, |d| d.client)?;
+    of.is("drbd_device_unintentionaldiskless", "Whether the device is unintentionally diskless.", &objects, is_lost)?;
+    of.is("drbd_device_quorum", "Whether the device has quorum.", &objects, |d| d.quorum)?;
+    of.is("palisade_device_guaranteed", "Whether the guarantee applies (the roster is active).", &objects, DeviceStatus::is_guaranteed)?;
+    of.is("drbd_device_open", "Whether the device is open.", &objects, |d| d.open == Some(true))?;
     let number = |value: Number| move |d: &DeviceStatus| d.statistics.as_ref().map_or(0, value);
-    of.is("drbd_device_alsuspended", "The activity log waits.", &objects, |d| {
+    of.is("drbd_device_alsuspended", "Whether activity log updates are suspended.", &objects, |d| {
         d.statistics.is_some_and(|s| s.al_suspended)
     })?;
     let gauges: [(&str, &str, Number); 3] = [
-        ("drbd_device_size_bytes", "Size.", |s| s.size * 1024),
-        ("drbd_device_upperpending", "Requests of applications in flight.", |s| s.upper_pending),
-        ("drbd_device_lowerpending", "Requests to the disk in flight.", |s| s.lower_pending),
+        ("drbd_device_size_bytes", "Device size in bytes.", |s| s.size * 1024),
+        ("drbd_device_upperpending", "Application requests in flight.", |s| s.upper_pending),
+        ("drbd_device_lowerpending", "Requests in flight to the backing disk.", |s| s.lower_pending),
     ];
     for (name, help, value) in gauges {
         let value = number(value);
         of.gauge(name, help, &objects, |d| value(d) as f64)?;
     }
     let counters: [(&str, &str, Number); 4] = [
-        ("drbd_device_read_bytes_total", "Read from the disk.", |s| s.read * 1024),
-        ("drbd_device_written_bytes_total", "Written to the disk.", |s| s.written * 1024),
-        ("drbd_device_alwrites_total", "Writes of the activity log.", |s| s.al_writes),
-        ("drbd_device_bmwrites_total", "Writes of the bitmap.", |s| s.bm_writes),
+        ("drbd_device_read_bytes_total", "Bytes read from the backing disk.", |s| s.read * 1024),
+        ("drbd_device_written_bytes_total", "Bytes written to the backing disk.", |s| s.written * 1024),
+        ("drbd_device_alwrites_total", "Number of activity log writes.", |s| s.al_writes),
+        ("drbd_device_bmwrites_total", "Number of bitmap writes.", |s| s.bm_writes),
     ];
     for (name, help, value) in counters {
         let value = number(value);
@@ -214,7 +214,7 @@ fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Inst
         .map(|(labels, d)| (labels.clone(), since.lasts(&place(labels, d), now).as_secs_f64()))
         .collect();
     let lasts: Vec<_> = lasts.iter().map(|(labels, seconds)| (labels.clone(), seconds)).collect();
-    of.gauge("palisade_device_state_seconds", "How long the disk has this state.", &lasts, |seconds| *seconds)
+    of.gauge("palisade_device_state_seconds", "Seconds in the current disk state.", &lasts, |seconds| *seconds)
 }
 
 /// What programs wait for. Divide the seconds by the number for the latency.
@@ -225,13 +225,13 @@ fn times(registry: &Registry, all: &[ResourceStatus], requests: &HashMap<u32, Re
     let devices = all.iter().flat_map(|r| r.devices.iter().map(move |d| (r, d)));
     let objects: Vec<_> = devices.filter_map(|(r, d)| Some((label(r, d), requests.get(&d.minor)?))).collect();
     let of = Family { registry, labels: DEVICE };
-    of.counter("palisade_device_reads_total", "Reads of programs.", &objects, |r| r.reads as f64)?;
-    of.counter("palisade_device_writes_total", "Writes of programs.", &objects, |r| r.writes as f64)?;
+    of.counter("palisade_device_reads_total", "Completed application reads.", &objects, |r| r.reads as f64)?;
+    of.counter("palisade_device_writes_total", "Completed application writes.", &objects, |r| r.writes as f64)?;
     let seconds = |ms: u64| ms as f64 / 1000.0;
-    of.counter("palisade_device_read_seconds_total", "Time that reads took, all together.", &objects, |r| {
+    of.counter("palisade_device_read_seconds_total", "Total seconds spent on reads.", &objects, |r| {
         seconds(r.read_ms)
     })?;
-    of.counter("palisade_device_write_seconds_total", "Time that writes took, all together.", &objects, |r| {
+    of.counter("palisade_device_write_seconds_total", "Total seconds spent on writes.", &objects, |r| {
         seconds(r.write_ms)
     })
 }
@@ -246,14 +246,14 @@ fn connections(registry: &Registry, all: &[ResourceStatus], since: &Since, now: 
     of.state("drbd_connection_state", "State of the connection.", &objects, &CONNECTIONS, |c| {
         c.connection_state
     })?;
-    of.is("palisade_connection_split_brain", "Both sides went on alone.", &objects, |c| c.split_brain)?;
-    of.is("drbd_connection_congested", "The line is full.", &objects, |c| c.congested)?;
+    of.is("palisade_connection_split_brain", "Whether a split brain was detected.", &objects, |c| c.split_brain)?;
+    of.is("drbd_connection_congested", "Whether the connection is congested.", &objects, |c| c.congested)?;
     // The state counts sectors.
     let bytes = |sectors: Option<u64>| sectors.unwrap_or(0) as f64 * 512.0;
-    of.gauge("drbd_connection_apinflight_bytes", "Writes on their way.", &objects, |c| {
+    of.gauge("drbd_connection_apinflight_bytes", "Bytes of application writes in flight.", &objects, |c| {
         bytes(c.ap_in_flight)
     })?;
-    of.gauge("drbd_connection_rsinflight_bytes", "Resync on its way.", &objects, |c| bytes(c.rs_in_flight))?;
+    of.gauge("drbd_connection_rsinflight_bytes", "Bytes of resync data in flight.", &objects, |c| bytes(c.rs_in_flight))?;
     let lasts: Vec<_> = objects
         .iter()
         .map(|(labels, c)| {
@@ -262,7 +262,7 @@ fn connections(registry: &Registry, all: &[ResourceStatus], since: &Since, now: 
         })
         .collect();
     let lasts: Vec<_> = lasts.iter().map(|(labels, seconds)| (labels.clone(), seconds)).collect();
-    of.gauge("palisade_connection_state_seconds", "How long the connection has this state.", &lasts, |s| *s)
+    of.gauge("palisade_connection_state_seconds", "Seconds in the current connection state.", &lasts, |s| *s)
 }
 
 fn peer_devices(registry: &Registry, all: &[ResourceStatus]) -> Result {
@@ -278,11 +278,11 @@ fn peer_devices(registry: &Registry, all: &[ResourceStatus]) -> Result {
         .collect();
     let of = Family { registry, labels: PEER_DEVICE };
     let bytes = |kib: u64| kib as f64 * 1024.0;
-    of.gauge("drbd_peerdevice_outofsync_bytes", "What the peer lacks, or has more.", &objects, |d| {
+    of.gauge("drbd_peerdevice_outofsync_bytes", "Bytes out of sync with the peer.", &objects, |d| {
         bytes(d.out_of_sync)
     })?;
-    of.counter("drbd_peerdevice_sent_bytes", "Sent to the peer.", &objects, |d| bytes(d.sent))?;
-    of.counter("drbd_peerdevice_received_bytes", "Received from the peer.", &objects, |d| bytes(d.received))?;
+    of.counter("drbd_peerdevice_sent_bytes", "Bytes sent to the peer.", &objects, |d| bytes(d.sent))?;
+    of.counter("drbd_peerdevice_received_bytes", "Bytes received from the peer.", &objects, |d| bytes(d.received))?;
     of.state("palisade_peerdevice_disk_state", "State of the peer's disk.", &objects, &DISKS, |d| {
         d.peer_disk_state
     })?;
@@ -290,11 +290,11 @@ fn peer_devices(registry: &Registry, all: &[ResourceStatus]) -> Result {
         use ReplicationState::{PausedSyncS, PausedSyncT, SyncSource, SyncTarget};
         matches!(d.replication_state, SyncSource | SyncTarget | PausedSyncS | PausedSyncT)
     };
-    of.is("palisade_peerdevice_resync", "A resync runs or is paused.", &objects, resyncs)?;
+    of.is("palisade_peerdevice_resync", "Whether a resync is running or paused.", &objects, resyncs)?;
     let running: Vec<_> = objects.iter().filter(|(_, d)| d.sync.is_some()).cloned().collect();
     of.gauge(
         "palisade_peerdevice_sync_left_seconds",
-        "Time that a resync or verify will still take.",
+        "Estimated seconds until the resync or verify finishes.",
         &running,
         left_seconds,
     )
@@ -316,12 +316,12 @@ fn verifies(registry: &Registry, all: &[ResourceStatus]) -> Result {
     let of = Family { registry, labels: PEER_DEVICE };
     of.gauge(
         "palisade_peerdevice_verify_timestamp_seconds",
-        "When the last verify ended, since 1970.",
+        "Unix time at which the last verify ended.",
         &objects,
         |v| v.at as f64,
     )?;
-    of.is("palisade_peerdevice_verify_complete", "It was not interrupted.", &objects, |v| v.complete)?;
-    of.gauge("palisade_peerdevice_verify_differed_bytes", "What it found to differ.", &objects, |v| {
+    of.is("palisade_peerdevice_verify_complete", "Whether the last verify ran to completion.", &objects, |v| v.complete)?;
+    of.gauge("palisade_peerdevice_verify_differed_bytes", "Bytes found out of sync by the last verify.", &objects, |v| {
         v.differed as f64 * 1024.0
     })
 }

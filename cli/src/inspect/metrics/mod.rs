@@ -16,20 +16,20 @@ use crate::inspect::requests::Requests;
 use since::Since;
 
 /// An engine that does not answer within this time is reported as down. Prometheus waits 10 s by default.
-const STATUS_MAX: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where drbd-reactor has its metrics, so that dashboards find them.
 const PORT: u16 = 9942;
 
-/// Serves the state of all resources as metrics for Prometheus
+/// Export the state of all resources as Prometheus metrics
 ///
-/// The names are those of drbd-reactor, and more. It needs no root.
+/// Uses drbd-reactor's metric names, and adds more metrics. Does not require root.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Where to serve them; a port alone is one of this host only
+    /// Address to listen on; a bare port listens on localhost only
     #[arg(long, value_name = "[ADDRESS:]PORT", value_parser = address, default_value_t = own(PORT))]
     listen: SocketAddr,
-    /// Print them once instead, for the textfile collector of node_exporter
+    /// Print the metrics once and exit, for node_exporter's textfile collector
     #[arg(long)]
     once: bool,
 }
@@ -40,14 +40,14 @@ fn own(port: u16) -> SocketAddr {
 
 fn address(text: &str) -> Result<SocketAddr, String> {
     let alone = text.parse().map(own);
-    alone.or_else(|_| text.parse()).map_err(|_| "write PORT, or ADDRESS:PORT with an IP address".to_owned())
+    alone.or_else(|_| text.parse()).map_err(|_| "expected PORT or ADDRESS:PORT, where ADDRESS is an IP address".to_owned())
 }
 
 /// Runs the command; prints, and gives the exit status.
 #[must_use]
 pub fn run(args: &Args) -> i32 {
     let ended = if args.once {
-        collect(&Engines::new(STATUS_MAX), &mut Since::default()).map(|text| print!("{text}"))
+        collect(&Engines::new(STATUS_TIMEOUT), &mut Since::default()).map(|text| print!("{text}"))
     } else {
         serve(args.listen)
     };
@@ -64,7 +64,7 @@ fn serve(at: SocketAddr) -> Result<(), String> {
     let given = listenfd::ListenFd::from_env().take_tcp_listener(0).map_err(|e| e.to_string())?;
     let listener = given.map_or_else(|| TcpListener::bind(at), Ok);
     let listener = listener.map_err(|e| format!("cannot listen on {at}: {e}"))?;
-    let engines = Engines::new(STATUS_MAX);
+    let engines = Engines::new(STATUS_TIMEOUT);
     let shared = Mutex::new((Since::default(), None::<(Instant, Result<String, String>)>));
     http::serve(&listener, || {
         let asked = Instant::now();
@@ -85,8 +85,8 @@ fn serve(at: SocketAddr) -> Result<(), String> {
 
 fn collect(engines: &Engines, since: &mut Since) -> Result<String, String> {
     let began = Instant::now();
-    let mut all = of_kernel(None, STATUS_MAX)?;
-    let names = running_resources().map_err(|e| format!("the engines cannot be listed: {e}"))?;
+    let mut all = of_kernel(None, STATUS_TIMEOUT)?;
+    let names = running_resources().map_err(|e| format!("cannot list the running engines: {e}"))?;
     let names: BTreeSet<String> =
         names.into_iter().filter(|name| all.iter().all(|known| known.name != *name)).collect();
     let mut up = BTreeMap::new();

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use palisade_control::ResourceStatus;
 
-/// What has a state: a resource, and in it nothing (its role), a volume, a peer, or both.
-pub type Place = (String, Option<u16>, Option<i32>);
+/// Identifies a state by resource, volume and peer. With neither volume nor peer, it is the role.
+pub type StateKey = (String, Option<u16>, Option<i32>);
 
 /// The states of the last look, and when each was first seen.
 #[derive(Default)]
 pub struct Since {
-    seen: HashMap<Place, (String, Instant)>,
+    seen: HashMap<StateKey, (String, Instant)>,
 }
 
 impl Since {
@@ -19,22 +19,22 @@ impl Since {
     pub fn look(&mut self, all: &[ResourceStatus], now: Instant) {
         let mut before = std::mem::take(&mut self.seen);
         for resource in all {
-            for (place, state) in states(resource) {
-                let seen = before.remove(&place).filter(|(old, _)| *old == state);
-                let since = seen.map_or_else(|| began(resource, &place, now), |(_, since)| since);
-                self.seen.insert(place, (state, since));
+            for (key, state) in states(resource) {
+                let seen = before.remove(&key).filter(|(old, _)| *old == state);
+                let since = seen.map_or_else(|| began(resource, &key, now), |(_, since)| since);
+                self.seen.insert(key, (state, since));
             }
         }
     }
 
     /// How long a state lasts.
-    pub fn lasts(&self, place: &Place, now: Instant) -> Duration {
-        self.seen.get(place).map_or(Duration::ZERO, |(_, since)| now.saturating_duration_since(*since))
+    pub fn lasts(&self, key: &StateKey, now: Instant) -> Duration {
+        self.seen.get(key).map_or(Duration::ZERO, |(_, since)| now.saturating_duration_since(*since))
     }
 }
 
 /// When the engine says that a state began; without its word, now.
-fn began(resource: &ResourceStatus, (_, volume, peer): &Place, now: Instant) -> Instant {
+fn began(resource: &ResourceStatus, (_, volume, peer): &StateKey, now: Instant) -> Instant {
     let remembered = resource.history.as_ref().and_then(|history| match (volume, peer) {
         (None, None) => Some(history.role_since),
         (Some(volume), None) => history.disks.get(volume).map(|(_, since)| *since),
@@ -47,7 +47,7 @@ fn began(resource: &ResourceStatus, (_, volume, peer): &Place, now: Instant) -> 
     now.checked_sub(Duration::from_secs(lasts)).unwrap_or(now)
 }
 
-fn states(resource: &ResourceStatus) -> Vec<(Place, String)> {
+fn states(resource: &ResourceStatus) -> Vec<(StateKey, String)> {
     let name = || resource.name.clone();
     let mut found = vec![((name(), None, None), resource.role.to_string())];
     found.extend(

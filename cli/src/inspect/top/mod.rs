@@ -23,27 +23,28 @@ use model::Sample;
 use view::View;
 
 /// An engine that does not answer holds up the picture for this long at most.
-const STATUS_MAX: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the screen waits for a key before it looks for news.
 const KEY_WAIT: Duration = Duration::from_millis(100);
 
-/// Shows all resources of this node, live
+/// Show a live view of all resources on this node
 ///
-/// Keys: up and down, Enter for one resource, / to filter, s to sort, p for problems only, h for help, q to leave.
+/// Keys: up and down to select, Enter for details, / to filter, s to sort, p for problems only, h for help,
+/// q to quit.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Seconds between two looks
+    /// Refresh interval in seconds
     #[arg(long, short = 'd', default_value_t = 1.0, value_parser = seconds)]
     delay: f64,
 }
 
 fn seconds(text: &str) -> Result<f64, String> {
-    let seconds: f64 = text.parse().map_err(|_| "write seconds, such as 0.5".to_owned())?;
+    let seconds: f64 = text.parse().map_err(|_| "expected a number of seconds, such as 0.5".to_owned())?;
     if (0.1..=3600.0).contains(&seconds) {
         Ok(seconds)
     } else {
-        Err("it is from 0.1 to 3600 seconds".to_owned())
+        Err("must be between 0.1 and 3600 seconds".to_owned())
     }
 }
 
@@ -51,26 +52,26 @@ fn seconds(text: &str) -> Result<f64, String> {
 #[must_use]
 pub fn run(args: &Args) -> i32 {
     if !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
-        eprintln!("palisade top: it needs a terminal; programs read 'drbdsetup status --json'.");
+        eprintln!("palisade top: requires a terminal; in scripts, use 'drbdsetup status --json'.");
         return 1;
     }
     match ratatui::run(|terminal| live(terminal, &looks(Duration::from_secs_f64(args.delay)))) {
         Ok(()) => 0,
         Err(why) => {
-            eprintln!("palisade top: the terminal cannot be used: {why}.");
+            eprintln!("palisade top: cannot use the terminal: {why}.");
             1
         }
     }
 }
 
-type Look = Result<(Vec<ResourceStatus>, HashMap<u32, Requests>), String>;
+type Update = Result<(Vec<ResourceStatus>, HashMap<u32, Requests>), String>;
 
 /// Looks at the state again and again, beside the screen.
-fn looks(delay: Duration) -> Receiver<Look> {
+fn looks(delay: Duration) -> Receiver<Update> {
     let (told, looks) = mpsc::sync_channel(1);
     std::thread::spawn(move || {
         let look = || {
-            let all = all_status(STATUS_MAX).map_err(|e| e.to_string())?;
+            let all = all_status(STATUS_TIMEOUT).map_err(|e| e.to_string())?;
             let requests = Requests::of_all(&all);
             Ok((all, requests))
         };
@@ -81,16 +82,16 @@ fn looks(delay: Duration) -> Receiver<Look> {
     looks
 }
 
-fn live(terminal: &mut ratatui::DefaultTerminal, looks: &Receiver<Look>) -> std::io::Result<()> {
+fn live(terminal: &mut ratatui::DefaultTerminal, looks: &Receiver<Update>) -> std::io::Result<()> {
     let (mut view, mut sample) = (View::default(), Sample::default());
     loop {
         match looks.try_recv() {
             Ok(Ok((all, requests))) => {
                 sample = Sample::new(all, requests, &sample);
                 view.rows(&sample);
-                view.trouble = None;
+                view.error = None;
             }
-            Ok(Err(why)) => view.trouble = Some(why),
+            Ok(Err(why)) => view.error = Some(why),
             Err(_) => {}
         }
         terminal.draw(|frame| screen::draw(frame, &mut view, &sample))?;

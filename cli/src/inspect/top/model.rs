@@ -6,7 +6,7 @@ use std::time::Instant;
 use palisade_control::{ConnectionState, ConnectionStatus, DiskState, ResourceStatus, Role};
 
 use crate::inspect::requests::Requests;
-use crate::inspect::trouble::{self, Level};
+use crate::inspect::problem::{self, Level};
 
 /// One resource.
 #[derive(Clone, Debug)]
@@ -85,9 +85,9 @@ impl Row {
         let worst = disks
             .min_by_key(|device| (device.disk_state == DiskState::UpToDate, device.disk_state.to_string()));
         let connected = |peer: &&ConnectionStatus| peer.connection_state == ConnectionState::Connected;
-        let worst_trouble = trouble::of(resource).into_iter().next();
+        let worst_problem = problem::of(resource).into_iter().next();
         let (says, level) =
-            worst_trouble.map_or((String::new(), Level::Good), |worst| (worst.short, worst.level));
+            worst_problem.map_or((String::new(), Level::Good), |worst| (worst.short, worst.level));
         Self {
             name: resource.name.clone(),
             role: resource.role,

@@ -9,18 +9,18 @@ use ratatui::widgets::{Block, Cell, Paragraph, Row as TableRow, Table, Wrap};
 
 use super::model::{Row, Sample};
 use super::view::View;
-use crate::inspect::trouble::{Level, bytes, progress};
+use crate::inspect::problem::{Level, bytes, progress};
 
 const HELP: &str = "\
- up, down, j, k     choose a resource
- Enter              show it alone; q goes back
- /                  filter by name or trouble; Esc ends that
- s                  sort by trouble, name, writes, reads
- p                  problems only
- q                  leave
+ up, down, j, k     select a resource
+ Enter              show details; q goes back
+ /                  filter by name or problem; Esc clears the filter
+ s                  sort by severity, name, writes, reads
+ p                  show problems only
+ q                  quit
 
- PEERS is how many are connected, of all. Rates are those of the own disk.
- WAIT is how long a write of a program takes in the mean.";
+ PEERS is connected/total. Rates are for the local disk.
+ WAIT is the average latency of application writes.";
 
 fn colour(level: Level) -> Style {
     match level {
@@ -43,10 +43,10 @@ pub fn draw(frame: &mut Frame<'_>, view: &mut View, sample: &Sample) {
     } else {
         table(frame, view, body);
     }
-    let foot_text = match (&view.trouble, view.types) {
+    let foot_text = match (&view.error, view.types) {
         (Some(why), _) => Line::styled(plain(why), colour(Level::Bad)),
         (None, true) => Line::raw(format!("/{}_", plain(&view.filter))),
-        (None, false) => Line::raw("q leave  Enter one  / filter  s sort  p problems  h help"),
+        (None, false) => Line::raw("q quit  Enter details  / filter  s sort  p problems  h help"),
     };
     frame.render_widget(foot_text, foot);
 }
@@ -57,7 +57,7 @@ fn title(view: &View, sample: &Sample) -> Line<'static> {
     let filter = if view.filter.is_empty() { String::new() } else { format!("  /{}", plain(&view.filter)) };
     Line::styled(
         format!(
-            "{} resources, {primary} Primary, {} bad, {} weak  by {}{filter}",
+            "{} resources, {primary} Primary, {} critical, {} degraded  sorted by {}{filter}",
             sample.rows.len(),
             count(Level::Bad),
             count(Level::Weak),
@@ -69,7 +69,7 @@ fn title(view: &View, sample: &Sample) -> Line<'static> {
 
 const HEAD: [&str; 8] = ["NAME", "ROLE", "DISK", "PEERS", "WRITE/s", "WAIT", "READ/s", ""];
 
-/// The columns that give way to name and trouble on a narrow terminal, in this order.
+/// The columns that give way to name and problem on a narrow terminal, in this order.
 const OPTIONAL: [usize; 6] = [6, 5, 4, 3, 2, 1];
 
 const NAME_WIDTH_MAX: usize = 32;
@@ -135,7 +135,7 @@ fn wait(ms: f64) -> String {
 
 fn alone(frame: &mut Frame<'_>, view: &View, sample: &Sample, area: Rect) {
     let name = plain(view.one.as_deref().unwrap_or_default());
-    let text = view.alone(sample).map_or_else(|| Text::raw("It does not run here any more."), described);
+    let text = view.alone(sample).map_or_else(|| Text::raw("The resource is no longer running on this node."), described);
     let block = Block::bordered().title(format!(" {name} "));
     let paragraph = Paragraph::new(text).wrap(Wrap { trim: false }).scroll((view.scroll, 0));
     frame.render_widget(paragraph.block(block), area);
@@ -145,7 +145,7 @@ fn alone(frame: &mut Frame<'_>, view: &View, sample: &Sample, area: Rect) {
 fn described(resource: &ResourceStatus) -> Text<'static> {
     let mut lines = vec![Line::raw(format!("role {}", resource.role))];
     if resource.suspended() {
-        lines.push(Line::styled(format!("I/O is frozen: {}", resource.suspended_text()), colour(Level::Bad)));
+        lines.push(Line::styled(format!("I/O is suspended: {}", resource.suspended_text()), colour(Level::Bad)));
     }
     for device in &resource.devices {
         let size = device.statistics.map_or_else(String::new, |s| bytes(s.size as f64 * 1024.0));
@@ -158,7 +158,7 @@ fn described(resource: &ResourceStatus) -> Text<'static> {
     }
     for peer in &resource.connections {
         lines.push(Line::raw(""));
-        let waits = peer.waits_for.as_ref().map_or_else(String::new, |what| format!(", waits for {what}"));
+        let waits = peer.waits_for.as_ref().map_or_else(String::new, |what| format!(", waiting for {what}"));
         let split = if peer.split_brain { ", split brain" } else { "" };
         lines.push(Line::raw(plain(&format!(
             "{}: {}, {}{waits}{split}",
@@ -167,7 +167,7 @@ fn described(resource: &ResourceStatus) -> Text<'static> {
         for device in &peer.peer_devices {
             let differs = match device.out_of_sync {
                 0 => String::new(),
-                kib => format!(", differs in {}", bytes(kib as f64 * 1024.0)),
+                kib => format!(", {} out of sync", bytes(kib as f64 * 1024.0)),
             };
             let sync = device.sync.map_or_else(String::new, |_| format!(", {}", progress(peer, device)));
             lines.push(Line::raw(plain(&format!(
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn the_worst_comes_first_on_any_terminal() {
         let wide = shown(80, &[]);
-        assert!(wide.contains("2 resources, 1 Primary, 1 bad, 0 weak"), "{wide}");
+        assert!(wide.contains("2 resources, 1 Primary, 1 critical, 0 degraded"), "{wide}");
         let places = ["log ", "no quorum", "web "].map(|word| wide.find(word).unwrap());
         assert!(places.is_sorted(), "{wide}");
         assert!(shown(40, &[]).contains("web"));
@@ -224,16 +224,16 @@ mod tests {
         assert!(filtered.contains("web") && !filtered.contains("log "), "{filtered}");
         let one = shown(80, &[KeyCode::Enter]);
         assert!(one.contains("b\u{fffd}[2Job: Connecting") && !one.contains('\u{1b}'), "{one}");
-        assert!(shown(80, &[KeyCode::Char('h')]).contains("sort by trouble"));
+        assert!(shown(80, &[KeyCode::Char('h')]).contains("sort by severity"));
     }
 
     #[test]
-    fn numbers_give_way_to_names_and_troubles() {
+    fn numbers_give_way_to_names_and_problems() {
         let all = ALL.replace("\"web\"", "\"postgres-production-01\"").replace(", \"quorum\": false", "");
         let all = all.replace(r"b\u001b[2Job", "charlie");
         for (width, last, hidden) in [(100, "READ/s", "?"), (80, "WRITE/s", "READ"), (40, "NAME", "ROLE")] {
             let screen = drawn(&all, width, &[]);
-            for whole in ["postgres-production-01", "charlie away", last] {
+            for whole in ["postgres-production-01", "charlie offline", last] {
                 assert!(screen.contains(whole) && !screen.contains(hidden), "{screen}");
             }
         }

@@ -5,14 +5,14 @@ use ratatui::crossterm::event::{KeyCode, KeyModifiers};
 use ratatui::widgets::TableState;
 
 use super::model::{Row, Sample};
-use crate::inspect::trouble::Level;
+use crate::inspect::problem::Level;
 
 /// The order of the rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
     /// The worst first.
     #[default]
-    Trouble,
+    Severity,
     Name,
     Written,
     Read,
@@ -21,16 +21,16 @@ pub enum Order {
 impl Order {
     fn next(self) -> Self {
         match self {
-            Self::Trouble => Self::Name,
+            Self::Severity => Self::Name,
             Self::Name => Self::Written,
             Self::Written => Self::Read,
-            Self::Read => Self::Trouble,
+            Self::Read => Self::Severity,
         }
     }
 
     pub fn name(self) -> &'static str {
         match self {
-            Self::Trouble => "trouble",
+            Self::Severity => "severity",
             Self::Name => "name",
             Self::Written => "writes",
             Self::Read => "reads",
@@ -53,7 +53,7 @@ pub struct View {
     pub one: Option<String>,
     pub scroll: u16,
     /// Why there is no new picture.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }
 
 impl View {
@@ -70,7 +70,7 @@ impl View {
         rows.sort_by(|a, b| {
             let by_name = || a.name.cmp(&b.name);
             match self.order {
-                Order::Trouble => b.level.cmp(&a.level).then_with(by_name),
+                Order::Severity => b.level.cmp(&a.level).then_with(by_name),
                 Order::Name => by_name(),
                 Order::Written => b.written.total_cmp(&a.written).then_with(by_name),
                 Order::Read => b.read.total_cmp(&a.read).then_with(by_name),

@@ -2,26 +2,26 @@
 
 use palisade_control::{ConnectionStatus, DeviceStatus, DiskState, Role, RosterStatus};
 
-use super::{Level, Look, Trouble, is_connected, names, trouble};
+use super::{Diagnosis, Level, Problem, is_connected, names, problem};
 
 /// A volume with a roster.
 struct Volume<'l, 'r> {
-    look: &'l Look<'r>,
+    diagnosis: &'l Diagnosis<'r>,
     device: &'r DeviceStatus,
     roster: &'r RosterStatus,
 }
 
-impl<'r> Look<'r> {
+impl<'r> Diagnosis<'r> {
     fn with_rosters(&self) -> impl Iterator<Item = Volume<'_, 'r>> {
         let rosters = &self.0.obstacles.rosters;
         self.0
             .devices
             .iter()
-            .filter_map(|device| Some(Volume { look: self, device, roster: rosters.get(&device.volume)? }))
+            .filter_map(|device| Some(Volume { diagnosis: self, device, roster: rosters.get(&device.volume)? }))
     }
 
     /// Why volumes cannot be used, where the states alone would suggest the wrong remedy.
-    pub(super) fn blocked_by_roster(&self) -> Vec<Trouble> {
+    pub(super) fn blocked_by_roster(&self) -> Vec<Problem> {
         let blocked = |v: Volume<'_, '_>| {
             v.deposed().or_else(|| v.no_holder()).or_else(|| v.no_quorum()).or_else(|| v.needs_fence())
         };
@@ -29,10 +29,10 @@ impl<'r> Look<'r> {
     }
 
     /// The connected nodes that do not vote.
-    pub(super) fn abstentions(&self) -> Vec<Trouble> {
+    pub(super) fn abstentions(&self) -> Vec<Problem> {
         let each = |v: Volume<'_, '_>| {
-            let text = format!("There is one vote less: {}.", v.abstentions()?);
-            Some(trouble(Level::Weak, &v.about(), "a node does not vote", text, Vec::new()))
+            let text = format!("One vote is missing: {}.", v.abstentions()?);
+            Some(problem(Level::Weak, &v.about(), "a node is not voting", text, Vec::new()))
         };
         self.with_rosters().filter_map(each).collect()
     }
@@ -40,28 +40,28 @@ impl<'r> Look<'r> {
 
 impl<'r> Volume<'_, 'r> {
     fn about(&self) -> String {
-        format!("{}/{}", self.look.0.name, self.device.volume)
+        format!("{}/{}", self.diagnosis.0.name, self.device.volume)
     }
 
     fn name(&self, id: i32) -> String {
-        match self.look.peer(id) {
+        match self.diagnosis.peer(id) {
             Some(peer) => peer.name.clone(),
-            None if id == self.look.0.node_id => "this node".to_owned(),
+            None if id == self.diagnosis.0.node_id => "this node".to_owned(),
             None => format!("node {id}"),
         }
     }
 
     /// The prompt for a command on that node.
     fn on(&self, id: i32) -> String {
-        self.look.peer(id).map_or_else(String::new, |peer| format!("{}# ", peer.name))
+        self.diagnosis.peer(id).map_or_else(String::new, |peer| format!("{}# ", peer.name))
     }
 
     /// `None` if the node is away.
     fn disk(&self, id: i32) -> Option<DiskState> {
-        if id == self.look.0.node_id {
+        if id == self.diagnosis.0.node_id {
             return Some(self.device.disk_state);
         }
-        let replica = self.look.replicas(self.device.volume).find(|(peer, _)| peer.peer_node_id == id);
+        let replica = self.diagnosis.replicas(self.device.volume).find(|(peer, _)| peer.peer_node_id == id);
         replica.map(|(_, replica)| replica.peer_disk_state)
     }
 
@@ -70,22 +70,22 @@ impl<'r> Volume<'_, 'r> {
     }
 
     fn is_client(&self, id: i32) -> bool {
-        let mut peers = self.look.replicas(self.device.volume);
-        id == self.look.0.node_id && self.device.client
+        let mut peers = self.diagnosis.replicas(self.device.volume);
+        id == self.diagnosis.0.node_id && self.device.client
             || peers.any(|(peer, d)| peer.peer_node_id == id && d.peer_client)
     }
 
     fn away(&self, ids: &[i32]) -> Vec<&'r ConnectionStatus> {
-        self.look.peers(|peer| !is_connected(peer) && ids.contains(&peer.peer_node_id))
+        self.diagnosis.peers(|peer| !is_connected(peer) && ids.contains(&peer.peer_node_id))
     }
 
-    fn bad(&self, short: &str, text: String, remedy: Vec<String>) -> Trouble {
-        trouble(Level::Bad, &self.about(), short, text, remedy)
+    fn bad(&self, short: &str, text: String, remedy: Vec<String>) -> Problem {
+        problem(Level::Bad, &self.about(), short, text, remedy)
     }
 
     /// The way out that gives up writes: on the connected replica with the newest data.
     fn force(&self, when: &str) -> Vec<String> {
-        let resource = self.look.0;
+        let resource = self.diagnosis.0;
         let incomplete = (self.device.disk_state == DiskState::Inconsistent).then_some(resource.node_id);
         let Some(newest) = self.roster.newest.or(incomplete) else { return Vec::new() };
         let roles = resource.connections.iter().map(|peer| (peer.peer_node_id, peer.peer_role));
@@ -94,55 +94,55 @@ impl<'r> Volume<'_, 'r> {
         let command = |id, verb| {
             format!("{}palisade drbdadm {verb} --force {}   # only {when}", self.on(id), resource.name)
         };
-        let promote = command(newest, "primary") + ": writes that it lacks are lost";
+        let promote = command(newest, "primary") + ": discards writes that this replica is missing";
         primaries.map(|(id, _)| command(id, "secondary")).chain([promote]).collect()
     }
 
-    fn deposed(&self) -> Option<Trouble> {
-        if !self.roster.deposed || self.look.cut_off().is_some() {
+    fn deposed(&self) -> Option<Problem> {
+        if !self.roster.deposed || self.diagnosis.cut_off().is_some() {
             return None;
         }
-        let text = "Another node has led the volume, or unflushed writes of this Primary may be lost, so it serves no I/O. Stop \
-                    what uses it here, and demote it.";
-        let name = &self.look.0.name;
+        let text = "This Primary no longer serves I/O: another node has taken over the volume, or unflushed \
+             writes may have been lost. Stop everything that uses the volume on this node and demote it.";
+        let name = &self.diagnosis.0.name;
         let remedy = vec![
             format!("palisade drbdadm secondary {name}"),
-            self.look.give_up_use("if it is still in use"),
+            self.diagnosis.give_up_use("if it is still in use"),
         ];
-        Some(self.bad("has to be demoted", text.to_owned(), remedy))
+        Some(self.bad("must be demoted", text.to_owned(), remedy))
     }
 
-    fn no_holder(&self) -> Option<Trouble> {
+    fn no_holder(&self) -> Option<Problem> {
         let RosterStatus { holders, usable, restored, .. } = self.roster;
         let away = self.away(holders);
         // The states tell that as well.
         let plain =
-            away.len() == holders.len() && (self.look.newer_data().is_some() || !self.look.has_quorum());
+            away.len() == holders.len() && (self.diagnosis.newer_data().is_some() || !self.diagnosis.has_quorum());
         if !usable.is_empty() || holders.is_empty() || plain || self.roster.deposed {
             return None;
         }
         let why = |id: &i32| {
             let why = match self.disk(*id) {
-                None => "is away",
-                _ if self.lacks_disk(*id) => "is without its disk",
+                None => "is unreachable",
+                _ if self.lacks_disk(*id) => "has no disk attached",
                 _ if restored.contains(id) => "was restored from an older copy",
-                Some(DiskState::Inconsistent) => "has a new or incomplete disk",
-                Some(_) => "has lost its record",
+                Some(DiskState::Inconsistent) => "has a new or Inconsistent disk",
+                Some(_) => "has lost its roster record",
             };
             format!("{} {why}", self.name(*id))
         };
         let text = format!(
-            "It cannot be used, because no replica with every write is available: {}.",
+            "The volume is unavailable because no replica with all writes is accessible: {}.",
             holders.iter().map(why).collect::<Vec<_>>().join("; ")
         );
-        let name = &self.look.0.name;
+        let name = &self.diagnosis.0.name;
         let attach = holders.iter().filter(|id| self.lacks_disk(**id));
-        let mut remedy = self.look.meet(&away);
+        let mut remedy = self.diagnosis.meet(&away);
         remedy.extend(
             attach.map(|id| format!("{}palisade drbdadm adjust {name}   # with its old disk", self.on(*id))),
         );
-        remedy.extend(self.force("if that data is lost for good"));
-        Some(self.bad("no current data", text, remedy))
+        remedy.extend(self.force("if that data is permanently lost"));
+        Some(self.bad("no UpToDate data", text, remedy))
     }
 
     /// A node that has lost its disk is named for that.
@@ -150,12 +150,14 @@ impl<'r> Volume<'_, 'r> {
         let RosterStatus { abstaining, restored, unwritable, unconfigured, .. } = self.roster;
         let why = |id: &i32| {
             let why = match id {
-                _ if unconfigured.contains(id) => "it was removed from the configuration, but still counts",
+                _ if unconfigured.contains(id) => {
+                    "it was removed from the configuration but still counts towards quorum"
+                }
                 _ if restored.contains(id) => "it was restored from an older copy",
-                _ if unwritable.contains(id) => "it cannot write its state file (its log says why)",
-                _ => "it has no record, and is not readmitted yet",
+                _ if unwritable.contains(id) => "it cannot write its state file (see its log)",
+                _ => "it has no roster record and has not been readmitted yet",
             };
-            format!("{} does not vote, because {why}", self.name(*id))
+            format!("{} is not voting because {why}", self.name(*id))
         };
         let named = abstaining.iter().filter(|id| self.is_client(**id) || !self.lacks_disk(**id));
         // With quorum, such a voter is about to be removed.
@@ -163,29 +165,29 @@ impl<'r> Volume<'_, 'r> {
         Some(named.map(why).collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
     }
 
-    fn no_quorum(&self) -> Option<Trouble> {
+    fn no_quorum(&self) -> Option<Problem> {
         let abstentions = self.abstentions().filter(|_| !self.device.quorum && !self.roster.deposed)?;
-        let away = self.look.away();
+        let away = self.diagnosis.away();
         let missing = if away.is_empty() { String::new() } else { format!(" Missing: {}.", names(&away)) };
-        let mut remedy = self.look.meet(&away);
+        let mut remedy = self.diagnosis.meet(&away);
         remedy.extend(self.force("if no other node can come back"));
-        Some(self.bad("no quorum", format!("It has no quorum: {abstentions}.{missing}"), remedy))
+        Some(self.bad("no quorum", format!("No quorum: {abstentions}.{missing}"), remedy))
     }
 
-    fn needs_fence(&self) -> Option<Trouble> {
-        let peer = self.look.0.connections.first()?;
+    fn needs_fence(&self) -> Option<Problem> {
+        let peer = self.diagnosis.0.connections.first()?;
         if !self.roster.needs_fence || self.device.disk_state == DiskState::UpToDate {
             return None;
         }
-        let (name, who) = (&self.look.0.name, &peer.name);
+        let (name, who) = (&self.diagnosis.0.name, &peer.name);
         let text = format!(
-            "It is not known whether {who} has gone on alone. A promotion fences {who} first, and is refused if this node is \
-             fenced itself."
+            "Cannot determine whether {who} has continued without this node. Promotion fences {who} first, \
+             and is refused if this node has itself been fenced."
         );
-        let mut remedy = self.look.meet(&self.look.away());
+        let mut remedy = self.diagnosis.meet(&self.diagnosis.away());
         remedy.push(format!("palisade drbdadm primary {name}   # only to continue without {who}"));
-        remedy.extend(self.force(&format!("if that is refused, and the data of {who} is lost for good")));
-        Some(self.bad(&format!("waits for {who}"), text, remedy))
+        remedy.extend(self.force(&format!("if that is refused and the data on {who} is permanently lost")));
+        Some(self.bad(&format!("waiting for {who}"), text, remedy))
     }
 }
 
@@ -195,7 +197,7 @@ mod tests {
     use palisade_control::ResourceStatus;
 
     /// This node, 0, and bob, who is connected.
-    fn troubles(disks: [&str; 2], quorum: bool, roster: RosterStatus) -> Vec<Trouble> {
+    fn problems(disks: [&str; 2], quorum: bool, roster: RosterStatus) -> Vec<Problem> {
         let [own, theirs] = disks;
         let json = format!(
             r#"[{{"name": "r0", "node-id": 0, "role": "Secondary", "devices": [{{"volume": 0, "minor": 0, "disk-state": "{own}",
@@ -205,14 +207,14 @@ mod tests {
         );
         let mut resource = ResourceStatus::read_all(&json).unwrap().remove(0);
         resource.obstacles.rosters.insert(0, roster);
-        crate::inspect::trouble::of(&resource)
+        crate::inspect::problem::of(&resource)
     }
 
     #[test]
-    fn a_lost_holder_is_the_only_trouble_and_the_newest_replica_is_to_be_forced() {
+    fn a_lost_holder_is_the_only_problem_and_the_newest_replica_is_to_be_forced() {
         let roster = RosterStatus { holders: vec![0], newest: Some(1), ..RosterStatus::default() };
-        let [found] = &troubles(["Inconsistent", "Outdated"], true, roster)[..] else { unreachable!() };
-        assert!(found.text.ends_with("this node has a new or incomplete disk."), "{found:?}");
+        let [found] = &problems(["Inconsistent", "Outdated"], true, roster)[..] else { unreachable!() };
+        assert!(found.text.ends_with("this node has a new or Inconsistent disk."), "{found:?}");
         assert!(found.remedy[0].starts_with("bob# palisade drbdadm primary --force r0"), "{found:?}");
     }
 
@@ -225,8 +227,8 @@ mod tests {
             newest: Some(0),
             ..RosterStatus::default()
         };
-        let [found] = &troubles(["UpToDate"; 2], false, roster)[..] else { unreachable!() };
-        assert!(found.text.contains("node 2 does not vote, because it was removed"), "{found:?}");
+        let [found] = &problems(["UpToDate"; 2], false, roster)[..] else { unreachable!() };
+        assert!(found.text.contains("node 2 is not voting because it was removed"), "{found:?}");
         assert!(found.remedy[0].starts_with("palisade drbdadm primary --force r0"), "{found:?}");
     }
 
@@ -241,9 +243,9 @@ mod tests {
             ..RosterStatus::default()
         };
         for (quorum, level) in [(true, Level::Weak), (false, Level::Bad)] {
-            let [found] = &troubles(["UpToDate"; 2], quorum, roster.clone())[..] else { unreachable!() };
+            let [found] = &problems(["UpToDate"; 2], quorum, roster.clone())[..] else { unreachable!() };
             assert!(
-                found.level == level && found.text.contains("bob does not vote, because it cannot write"),
+                found.level == level && found.text.contains("bob is not voting because it cannot write"),
                 "{found:?}"
             );
         }

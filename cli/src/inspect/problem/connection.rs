@@ -1,0 +1,206 @@
+//! Problems with one peer: its connection, its replicas, resyncs and verify results.
+
+use palisade_control::{
+    ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState, Role,
+};
+
+use super::display::{bytes, progress, progress_short};
+use super::{Diagnosis, Level, Problem, is_connected, is_given_up, is_paused, problem};
+
+impl Diagnosis<'_> {
+    /// Whether a problem of the whole resource names this peer.
+    fn is_told(&self, peer: &ConnectionStatus) -> bool {
+        let waits = matches!(peer.waits_for.as_deref(), Some("own-demotion" | "peer-data"));
+        let all_are = || self.0.suspended_fencing || self.quorum().is_some() || self.no_data().is_some();
+        let is_split = || is_given_up(peer) && self.split_brain().is_some();
+        let is_split_at_attach =
+            self.0.obstacles.split_brain_at_attach.values().any(|id| *id == peer.peer_node_id);
+        waits || !is_connected(peer) && (all_are() || is_split() || is_split_at_attach)
+    }
+
+    pub(super) fn connection(&self, peer: &ConnectionStatus) -> Vec<Problem> {
+        let (name, who) = (&self.0.name, &peer.name);
+        let about = format!("{name}:{who}");
+        if let Some(why) = &peer.tls_trouble {
+            let text = format!("No encrypted connection: {why}.");
+            let remedy = if is_connected(peer) {
+                ["disconnect", "connect"].map(|verb| format!("palisade drbdadm {verb} {about}")).to_vec()
+            } else {
+                let show = "palisade tls show   # shows when the certificates expire".to_owned();
+                vec![show, format!("{who}# palisade tls show")]
+            };
+            return vec![problem(Level::Bad, &about, &format!("no TLS with {who}"), text, remedy)];
+        }
+        if self.is_told(peer) {
+            return Vec::new();
+        }
+        match (peer.waits_for.as_deref(), peer.connection_state) {
+            (Some("peer-demotion"), _) => {
+                let text = format!(
+                    "{who} was cut off as Primary. Stop everything that uses the resource on that node and \
+                     demote it; it will then resync."
+                );
+                let remedy = vec![format!("{who}# palisade drbdadm secondary {name}")];
+                vec![problem(Level::Weak, &about, &format!("{who} must be demoted"), text, remedy)]
+            }
+            (_, ConnectionState::Connected) => {
+                peer.peer_devices.iter().filter_map(|device| self.replica(peer, device)).collect()
+            }
+            (_, ConnectionState::StandAlone) => {
+                let text = format!(
+                    "The connection to {who} is StandAlone: it was disconnected manually, or one node \
+                     rejected the other's version, shared secret or options. Check the log for the reason, \
+                     or run 'palisade doctor' to compare the nodes."
+                );
+                let short = format!("{who} is disconnected");
+                vec![problem(Level::Bad, &about, &short, text, self.meet(&[peer]))]
+            }
+            _ => {
+                let behind = |device: &DeviceStatus| {
+                    matches!(device.disk_state, DiskState::Outdated | DiskState::Consistent)
+                        && !self.is_current_somewhere(device)
+                };
+                let then = if self.0.devices.iter().any(behind) {
+                    "It may have newer data; this node will resync when it reconnects."
+                } else {
+                    "One replica or vote is missing until it reconnects."
+                };
+                let mut remedy = self.meet(&[peer]);
+                remedy.push("palisade doctor   # only if the resource is up there: checks the network".to_owned());
+                let text = format!("{who} is unreachable. {then}");
+                vec![problem(Level::Weak, &about, &format!("{who} offline"), text, remedy)]
+            }
+        }
+    }
+
+    /// A volume and its copy on a connected peer.
+    fn replica(&self, peer: &ConnectionStatus, device: &PeerDeviceStatus) -> Option<Problem> {
+        let (name, who) = (&self.0.name, &peer.name);
+        let about = format!("{name}:{who}");
+        let own = self.0.device(device.volume)?;
+        if matches!(device.peer_disk_state, DiskState::Diskless | DiskState::Failed) && !device.peer_client {
+            let text =
+                format!("The disk on {who} has failed, was detached or is new. One replica is missing.");
+            let remedy = self.attach(device.volume, &format!("{who}# "));
+            return Some(problem(Level::Weak, &about, &format!("{who} lost its disk"), text, remedy));
+        }
+        // The disk says what is missing.
+        if is_paused(device) && !self.is_current_somewhere(own) {
+            return None;
+        }
+        if device.resync_suspended.any() {
+            return self.pause(peer, device);
+        }
+        if device.sync.is_some() {
+            let then = if device.replication_state == ReplicationState::SyncTarget {
+                " The local disk is not UpToDate until it finishes."
+            } else {
+                ""
+            };
+            let text = format!("Volume {}: {}.{then}", device.volume, progress(peer, device));
+            return Some(problem(Level::Busy, &about, &progress_short(peer, device), text, Vec::new()));
+        }
+        self.difference(peer, device)
+    }
+
+    /// What a verify has found. A reconnect copies the Primary's blocks, good or bad, so it is advised without a condition
+    /// only where a third replica confirms them.
+    fn difference(&self, peer: &ConnectionStatus, device: &PeerDeviceStatus) -> Option<Problem> {
+        let (name, who, volume) = (&self.0.name, &peer.name, device.volume);
+        let is_comparable = |replica: &PeerDeviceStatus| {
+            replica.replication_state == ReplicationState::Established
+                && replica.peer_disk_state == DiskState::UpToDate
+        };
+        // A verify with another peer may still show which side is bad.
+        let verifies =
+            self.replicas(volume).any(|(_, other)| other.sync.is_some_and(|sync| sync.verify.is_some()));
+        let is_current = self.0.device(volume)?.disk_state == DiskState::UpToDate;
+        if device.out_of_sync == 0 || !is_comparable(device) || !is_current || verifies {
+            return None;
+        }
+        let others: Vec<_> = self
+            .replicas(volume)
+            .filter(|(other, replica)| other.name != *who && is_comparable(replica))
+            .collect();
+        let is_outvoted =
+            !others.is_empty() && others.iter().all(|(_, other)| other.out_of_sync == device.out_of_sync);
+        let is_confirmed = others.iter().any(|(other, replica)| {
+            replica.out_of_sync == 0 && self.was_verified_beside(other, peer, volume)
+        });
+        let (about, size) = (format!("{name}:{who}"), bytes(device.out_of_sync as f64 * 1024.0));
+        let found = format!("Online verify found {size} of volume {volume} out of sync with {who}.");
+        // A Primary refuses `invalidate`.
+        let overwrite = |on: &str, role: Role, condition: &str| {
+            let demote = if role == Role::Primary {
+                format!("palisade drbdadm secondary {name} && ")
+            } else {
+                String::new()
+            };
+            format!(
+                "{on}{demote}palisade drbdadm invalidate {name}/{volume}   # only if {condition}: overwrites it"
+            )
+        };
+        let here = overwrite("", self.0.role, "the local replica is the bad one");
+        let there =
+            overwrite(&format!("{who}# "), peer.peer_role, &format!("the replica on {who} is the bad one"));
+        let (text, remedy) = if is_confirmed && self.0.role == Role::Primary {
+            let remedy = ["disconnect", "connect"].map(|verb| format!("palisade drbdadm {verb} {about}"));
+            (format!("{found} Reconnect to resync those blocks from the Primary."), remedy.into())
+        } else if is_outvoted {
+            let text = format!(
+                "{found} The same amount differs from every other replica, so the local disk is probably the \
+                 bad one. Do not reconnect: that may copy its blocks over the good ones. Stop everything \
+                 that uses the resource on this node, then resync from the peers."
+            );
+            (text, vec![here])
+        } else {
+            let text = format!(
+                "{found} The log lists the blocks; check which replica is correct. Reconnecting overwrites \
+                 one replica with the other, correct or not: the Primary wins, or else the lower node-id."
+            );
+            (text, vec![there, here])
+        };
+        Some(problem(Level::Bad, &about, &format!("{size} out of sync with {who}"), text, remedy))
+    }
+
+    /// Whether `witness` was verified completely, and at about the same time as `peer` or later.
+    fn was_verified_beside(&self, witness: &ConnectionStatus, peer: &ConnectionStatus, volume: u16) -> bool {
+        const SAME_RUN_SECONDS: u64 = 3600;
+        let last = |peer: &ConnectionStatus| {
+            self.0.history.as_ref()?.peers.get(&peer.peer_node_id)?.verified.get(&volume)
+        };
+        last(witness).zip(last(peer)).is_some_and(|(witness, peer)| {
+            witness.complete
+                && witness.differed == 0
+                && witness.at.saturating_add(SAME_RUN_SECONDS) >= peer.at
+        })
+    }
+
+    /// A resync that does not go on.
+    fn pause(&self, peer: &ConnectionStatus, device: &PeerDeviceStatus) -> Option<Problem> {
+        let (name, who) = (&self.0.name, &peer.name);
+        let about = format!("{name}:{who}");
+        let short = format!("resync with {who} paused");
+        let why = device.resync_suspended;
+        if why.user {
+            let text = format!("The resync with {who} was paused manually.");
+            let remedy = vec![format!("palisade drbdadm resume-sync {about}")];
+            Some(problem(Level::Weak, &about, &short, text, remedy))
+        } else if why.peer {
+            let text = format!(
+                "The resync with {who} is paused on that node, either manually or until another resync \
+                 finishes."
+            );
+            let remedy =
+                vec![format!("{who}# palisade drbdadm resume-sync {name}   # only if it was paused manually")];
+            Some(problem(Level::Busy, &about, &short, text, remedy))
+        } else {
+            // The one that runs first is told.
+            let runs =
+                |(_, other): (_, &PeerDeviceStatus)| other.sync.is_some() && !other.resync_suspended.any();
+            let text = format!("The resync with {who} will start when another resync finishes.");
+            (!self.replicas(device.volume).any(runs))
+                .then(|| problem(Level::Busy, &about, &short, text, Vec::new()))
+        }
+    }
+}

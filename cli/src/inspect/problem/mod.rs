@@ -1,0 +1,225 @@
+//! What is wrong with a resource, why, and which commands end it. [`of`] is the one place that judges a state for people:
+//! `palisade explain`, `palisade top` and `palisade doctor` say what it says.
+
+mod connection;
+mod disk;
+mod display;
+mod resource;
+mod roster;
+#[cfg(test)]
+mod tests;
+
+use palisade_control::{
+    ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState, ResourceStatus,
+};
+use serde::Serialize;
+
+pub use display::{bytes, progress, time};
+
+/// How bad it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// Nothing to do.
+    Good,
+    /// It passes by itself.
+    Busy,
+    /// A copy or a vote is missing.
+    Weak,
+    /// Somebody has to do something.
+    Bad,
+}
+
+/// One problem.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Problem {
+    /// How bad it is.
+    pub level: Level,
+    /// The resource, `r0/0` for a volume, or `r0:bob` for a peer.
+    pub about: String,
+    /// In a few words, which fit into the last column of `palisade top`.
+    pub short: String,
+    /// In sentences.
+    pub text: String,
+    /// When it began, in seconds since 1970, if the engine remembers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
+    /// Commands that end it, in this order. Those for another node begin with its name, as in `bob# …`. One that ends in
+    /// `# only …` is for that case alone.
+    pub remedy: Vec<String>,
+}
+
+/// All problems of a resource, the worst first. What has one cause is told once.
+#[must_use]
+pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
+    let diagnosis = Diagnosis(resource);
+    let causes = [diagnosis.by_hand(), diagnosis.fencing(), diagnosis.split_brain()];
+    let mut found: Vec<Problem> = causes.into_iter().flatten().collect();
+    let blocked = diagnosis.blocked_by_roster();
+    if blocked.is_empty() {
+        found.extend(
+            [diagnosis.cut_off(), diagnosis.newer_data(), diagnosis.quorum(), diagnosis.no_data(), diagnosis.declined_promotion()]
+                .into_iter()
+                .flatten(),
+        );
+        found.extend(resource.connections.iter().flat_map(|peer| diagnosis.connection(peer)));
+        found.extend(resource.devices.iter().filter_map(|device| diagnosis.disk(device)));
+        found.extend(diagnosis.abstentions());
+    }
+    found.extend(blocked);
+    found.sort_by_key(|problem| std::cmp::Reverse(problem.level));
+    found.iter_mut().for_each(|problem| problem.since = began(resource, &problem.about));
+    // Not before: the age of a disk's state is not the age of these. They matter least.
+    found.extend(diagnosis.readers());
+    found
+}
+
+/// When the state began that a problem is about. One of the whole resource began when its first peer was lost.
+fn began(resource: &ResourceStatus, about: &str) -> Option<u64> {
+    let history = resource.history.as_ref()?;
+    let away = |peer: &ConnectionStatus| {
+        history.peers.get(&peer.peer_node_id).filter(|known| !known.together).map(|known| known.since)
+    };
+    match about.strip_prefix(&resource.name)?.split_at_checked(1) {
+        Some((":", name)) => away(resource.connections.iter().find(|peer| peer.name == name)?),
+        Some(("/", volume)) => history.disks.get(&volume.parse().ok()?).map(|(_, since)| *since),
+        _ if resource.suspended_user => None,
+        _ => resource.connections.iter().filter_map(away).min(),
+    }
+}
+
+/// A resource that is configured for this host, and has no engine. `was_killed`: it had one, which did not end as it
+/// should.
+#[must_use]
+pub fn down(name: &str, was_killed: bool) -> Problem {
+    let (short, text) = if was_killed {
+        let text = "The engine was killed or has crashed. I/O on its devices blocks or fails.";
+        ("engine died", text)
+    } else {
+        ("down", "The resource is configured for this node but is not running.")
+    };
+    let remedy = vec![format!("palisade drbdadm up {name}")];
+    problem(Level::Bad, name, short, text.to_owned(), remedy)
+}
+
+/// The problems of a resource that `palisade-tiebreaker` serves on this host. It has no disk, no device and no engine, so
+/// the remedies of [`of`] do not apply.
+#[must_use]
+pub fn of_tiebreaker(resource: &ResourceStatus) -> Vec<Problem> {
+    let name = &resource.name;
+    let lost = resource.connections.iter().filter(|peer| peer.connection_state != ConnectionState::Connected);
+    lost.map(|ConnectionStatus { name: peer, .. }| {
+        let text = format!("palisade-tiebreaker is running on this node but is not connected to {peer}.");
+        let remedy = vec![format!("{peer}# palisade explain {name}")];
+        problem(Level::Weak, &format!("{name}:{peer}"), "not connected", text, remedy)
+    })
+    .chain(Diagnosis(resource).abstentions())
+    .collect()
+}
+
+/// A `palisade volume` command that was interrupted. `what` names it as the subject of a sentence.
+#[must_use]
+pub fn interrupted(name: &str, what: &str, remedy: Vec<String>) -> Problem {
+    let text = format!("{what} was interrupted. Run the command again before you change anything else.");
+    problem(Level::Bad, name, "command interrupted", text, remedy)
+}
+
+/// An engine that cannot be asked, and why: the words of whoever tried. `process` is its number, if that is known.
+#[must_use]
+pub fn silent(name: &str, why: &str, process: Option<i32>) -> Problem {
+    let text = format!("Cannot query the engine: {why}. I/O on its devices blocks while it hangs.");
+    let ends = process.map(|process| format!("kill -KILL {process}   # only if it stays hung"));
+    let remedy = ends.into_iter().chain([format!("palisade drbdadm up {name}")]).collect();
+    problem(Level::Bad, name, "engine not responding", text, remedy)
+}
+
+/// An engine whose language this program does not speak.
+#[must_use]
+pub fn other_version(name: &str, version: &str, process: Option<i32>) -> Problem {
+    let text = format!(
+        "The running engine (version {version}) is incompatible with this command. Stop everything that uses \
+         its devices on this node, then restart it."
+    );
+    let ends = process.map(|process| format!("kill {process}"));
+    let remedy = ends.into_iter().chain([format!("palisade drbdadm up {name}")]).collect();
+    problem(Level::Bad, name, "engine version mismatch", text, remedy)
+}
+
+fn problem(level: Level, about: &str, short: &str, text: String, remedy: Vec<String>) -> Problem {
+    Problem { level, about: about.to_owned(), short: short.to_owned(), text, since: None, remedy }
+}
+
+fn names(peers: &[&ConnectionStatus]) -> String {
+    peers.iter().map(|peer| peer.name.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+fn is_connected(peer: &ConnectionStatus) -> bool {
+    peer.connection_state == ConnectionState::Connected
+}
+
+fn is_given_up(peer: &ConnectionStatus) -> bool {
+    peer.connection_state == ConnectionState::StandAlone
+}
+
+/// Both sides of a resync that does not run.
+fn is_paused(device: &PeerDeviceStatus) -> bool {
+    matches!(device.replication_state, ReplicationState::PausedSyncS | ReplicationState::PausedSyncT)
+}
+
+/// Finds the problems of one resource. The checks are in the submodules; the helpers they share are here.
+struct Diagnosis<'r>(&'r ResourceStatus);
+
+impl<'r> Diagnosis<'r> {
+    fn peers(&self, which: impl Fn(&ConnectionStatus) -> bool) -> Vec<&'r ConnectionStatus> {
+        self.0.connections.iter().filter(|peer| which(peer)).collect()
+    }
+
+    fn away(&self) -> Vec<&'r ConnectionStatus> {
+        self.peers(|peer| !is_connected(peer))
+    }
+
+    fn waiting_for(&self, what: &str) -> Vec<&'r ConnectionStatus> {
+        self.peers(|peer| peer.waits_for.as_deref() == Some(what))
+    }
+
+    /// A volume as the connected peers have it.
+    fn replicas(&self, volume: u16) -> impl Iterator<Item = (&'r ConnectionStatus, &'r PeerDeviceStatus)> {
+        let peers = self.0.connections.iter().filter(|peer| is_connected(peer));
+        peers
+            .flat_map(|peer| peer.peer_devices.iter().map(move |device| (peer, device)))
+            .filter(move |(_, device)| device.volume == volume)
+    }
+
+    fn is_current_somewhere(&self, device: &DeviceStatus) -> bool {
+        let current = DiskState::UpToDate;
+        device.disk_state == current
+            || self.replicas(device.volume).any(|(_, replica)| replica.peer_disk_state == current)
+    }
+
+    /// What connects this node with some others again.
+    fn meet(&self, peers: &[&ConnectionStatus]) -> Vec<String> {
+        let name = &self.0.name;
+        let here = peers.iter().filter(|peer| is_given_up(peer));
+        let there = peers.iter().map(|peer| format!("{}# palisade drbdadm adjust {name}", peer.name));
+        here.map(|peer| format!("palisade drbdadm connect {name}:{}", peer.name)).chain(there).collect()
+    }
+
+    /// A way out that costs data: what no other node has.
+    fn take_this_data(&self, lost: &[&ConnectionStatus]) -> String {
+        let name = &self.0.name;
+        let lost = names(lost);
+        format!(
+            "palisade drbdadm primary --force {name}   # only if permanently lost, along with data that only \
+             it had: {lost}"
+        )
+    }
+
+    /// What still waits gets errors instead.
+    fn give_up_use(&self, when: &str) -> String {
+        format!("palisade drbdadm secondary --force {}   # only {when}: fails pending I/O", self.0.name)
+    }
+
+    fn peer(&self, node_id: i32) -> Option<&'r ConnectionStatus> {
+        self.0.connections.iter().find(|peer| peer.peer_node_id == node_id)
+    }
+}

@@ -1,0 +1,375 @@
+use palisade_control::Role;
+
+use super::*;
+
+/// The problems of a healthy Primary after a change.
+fn told(edit: impl Fn(&mut ResourceStatus)) -> Vec<Problem> {
+    let healthy = r#"[{"name": "r0", "node-id": 0, "role": "Primary", "devices": [
+        {"volume": 0, "minor": 0, "disk-state": "UpToDate"}], "connections": [{"peer-node-id": 1, "name": "bob",
+        "connection-state": "Connected", "peer-role": "Secondary", "peer_devices": [{"volume": 0,
+        "replication-state": "Established", "peer-disk-state": "UpToDate"}]}]}]"#;
+    let mut resource = ResourceStatus::read_all(healthy).unwrap().remove(0);
+    edit(&mut resource);
+    of(&resource)
+}
+
+#[test]
+fn a_healthy_resource_has_no_problem() {
+    assert_eq!(told(|_| ()), []);
+}
+
+#[test]
+fn the_engine_remembers_when_a_problem_began() {
+    let lost = |r: &mut ResourceStatus| {
+        r.connections[0].connection_state = ConnectionState::Connecting;
+        r.devices[0].quorum = false;
+        r.history =
+            serde_json::from_str(r#"{"peers": {"1": {"since": 7}}, "disks": {"0": ["UpToDate", 9]}}"#)
+                .unwrap();
+    };
+    let found = told(lost);
+    assert!(!found.is_empty() && found.iter().all(|problem| problem.since == Some(7)), "{found:?}");
+}
+
+#[test]
+fn each_problem_names_what_ends_it() {
+    type Case = (fn(&mut ResourceStatus), Level, &'static str, &'static [&'static str]);
+    let cases: [Case; 25] = [
+        (
+            |r| {
+                r.devices[0].statistics =
+                    serde_json::from_str(r#"{"size": 8, "blocked-lower": true}"#).unwrap();
+            },
+            Level::Bad,
+            "The local disk has not completed",
+            &["palisade drbdadm detach --force r0/0   # only if it stays hung"],
+        ),
+        (|r| r.suspended_user = true, Level::Bad, "suspended manually", &["palisade drbdadm resume-io r0"]),
+        (
+            |r| {
+                r.suspended_fencing = true;
+                r.connections[0].connection_state = ConnectionState::Connecting;
+            },
+            Level::Bad,
+            "is fenced or reconnects: bob",
+            &[
+                "bob# palisade drbdadm adjust r0",
+                "palisade drbdadm resume-io r0   # only if it is powered off: bob",
+            ],
+        ),
+        (
+            |r| {
+                r.suspended_quorum = true;
+                r.connections[0].connection_state = ConnectionState::Connecting;
+            },
+            Level::Bad,
+            "I/O is suspended until enough",
+            &[
+                "bob# palisade drbdadm adjust r0",
+                "palisade drbdadm secondary --force r0   # only to stop",
+            ],
+        ),
+        (
+            |r| {
+                r.devices[0].quorum = false;
+                r.connections[0].connection_state = ConnectionState::Connecting;
+            },
+            Level::Bad,
+            "I/O fails until enough",
+            &[
+                "bob# palisade drbdadm adjust r0",
+                "palisade drbdadm secondary --force r0   # only to stop",
+            ],
+        ),
+        (
+            |r| {
+                (r.devices[0].quorum, r.role) = (false, Role::Secondary);
+                r.connections[0].connection_state = ConnectionState::StandAlone;
+            },
+            Level::Bad,
+            "This node cannot be promoted until enough",
+            &["palisade drbdadm connect r0:bob", "bob# palisade drbdadm adjust r0"],
+        ),
+        (
+            |r| {
+                r.suspended_quorum = true;
+                r.connections[0].connection_state = ConnectionState::StandAlone;
+            },
+            Level::Bad,
+            "the peers continued without this Primary",
+            &[
+                "palisade drbdadm secondary --force r0   # only if the peers took over",
+                "palisade drbdadm connect r0:bob",
+                "bob# palisade drbdadm adjust r0",
+            ],
+        ),
+        (
+            |r| {
+                (r.suspended_no_data, r.devices[0].disk_state) = (true, DiskState::Diskless);
+                r.connections[0].connection_state = ConnectionState::Connecting;
+            },
+            Level::Bad,
+            "I/O is suspended because no UpToDate disk",
+            &[
+                "bob# palisade drbdadm adjust r0",
+                "palisade drbdadm adjust r0   # only if the local disk",
+                "palisade drbdadm resume-io r0   # only to fail the pending",
+            ],
+        ),
+        (
+            |r| {
+                (r.devices[0].disk_state, r.devices[0].client) = (DiskState::Diskless, true);
+                r.connections[0].connection_state = ConnectionState::Connecting;
+            },
+            Level::Bad,
+            "I/O fails because no UpToDate disk",
+            &["bob# palisade drbdadm adjust r0"],
+        ),
+        (
+            |r| {
+                r.connections[0].connection_state = ConnectionState::StandAlone;
+                r.connections[0].split_brain = true;
+            },
+            Level::Bad,
+            "have diverged",
+            &[
+                "bob# palisade drbdadm secondary r0 && palisade drbdadm connect --discard-my-data r0",
+                "palisade drbdadm connect r0:bob",
+            ],
+        ),
+        (
+            |r| {
+                r.devices[0].quorum = false;
+                r.connections[0].connection_state = ConnectionState::Connecting;
+                r.connections[0].waits_for = Some("own-demotion".into());
+            },
+            Level::Bad,
+            "was cut off",
+            &["palisade drbdadm secondary r0"],
+        ),
+        (
+            |r| {
+                r.devices[0].disk_state = DiskState::Diskless;
+                r.connections[0].peer_devices[0].peer_disk_state = DiskState::Outdated;
+                r.connections[0].waits_for = Some("own-demotion".into());
+            },
+            Level::Bad,
+            "have older data: bob",
+            &["palisade drbdadm adjust r0", "palisade drbdadm secondary r0   # only if the disk is permanently lost"],
+        ),
+        (
+            |r| {
+                r.connections[0].connection_state = ConnectionState::Connecting;
+                r.connections[0].waits_for = Some("peer-demotion".into());
+            },
+            Level::Weak,
+            "bob was cut off as Primary",
+            &["bob# palisade drbdadm secondary r0"],
+        ),
+        (
+            |r| {
+                (r.role, r.devices[0].disk_state) = (Role::Secondary, DiskState::Outdated);
+                r.connections[0].connection_state = ConnectionState::Connecting;
+                r.connections[0].waits_for = Some("peer-data".into());
+            },
+            Level::Bad,
+            "newer data than this node: bob",
+            &[
+                "bob# palisade drbdadm adjust r0",
+                "palisade drbdadm primary --force r0   # only if permanently lost",
+            ],
+        ),
+        (
+            |r| r.connections[0].connection_state = ConnectionState::StandAlone,
+            Level::Bad,
+            "is StandAlone",
+            &["palisade drbdadm connect r0:bob", "bob# palisade drbdadm adjust r0"],
+        ),
+        (
+            |r| {
+                r.connections[0].connection_state = ConnectionState::Connecting;
+                r.connections[0].tls_trouble =
+                    Some("the certificate of bob is refused: it has expired".into());
+            },
+            Level::Bad,
+            "No encrypted connection: the certificate of bob is refused: it has expired.",
+            &["palisade tls show", "bob# palisade tls show"],
+        ),
+        (
+            |r| r.connections[0].tls_trouble = Some("it is older than that".into()),
+            Level::Bad,
+            "it is older than that.",
+            &["palisade drbdadm disconnect r0:bob", "palisade drbdadm connect r0:bob"],
+        ),
+        (
+            |r| r.connections[0].connection_state = ConnectionState::Connecting,
+            Level::Weak,
+            "is unreachable",
+            &["bob# palisade drbdadm adjust r0", "palisade doctor   # only if the resource is up there"],
+        ),
+        (
+            |r| r.connections[0].peer_devices[0].out_of_sync = 8,
+            Level::Bad,
+            "8.0 K of volume 0 out of sync with bob",
+            &[
+                "bob# palisade drbdadm invalidate r0/0   # only if the replica on bob is the bad one",
+                "palisade drbdadm secondary r0 && palisade drbdadm invalidate r0/0   # only if",
+            ],
+        ),
+        (
+            |r| r.connections[0].peer_devices[0].peer_disk_state = DiskState::Diskless,
+            Level::Weak,
+            "The disk on bob",
+            &[
+                "bob# palisade drbdadm create-md r0/0   # only if the disk is new",
+                "bob# palisade drbdadm adjust r0",
+            ],
+        ),
+        (
+            |r| r.devices[0].disk_state = DiskState::Diskless,
+            Level::Bad,
+            "I/O continues",
+            &[
+                "palisade drbdadm create-md r0/0   # only if the disk is new",
+                "palisade drbdadm adjust r0",
+            ],
+        ),
+        (
+            |r| {
+                r.role = Role::Secondary;
+                r.devices[0].disk_state = DiskState::Inconsistent;
+                r.connections[0].peer_devices[0].peer_disk_state = DiskState::Inconsistent;
+            },
+            Level::Bad,
+            "no data yet",
+            &["palisade drbdadm primary --force r0   # on one node"],
+        ),
+        (
+            |r| {
+                (r.role, r.devices[0].disk_state) = (Role::Secondary, DiskState::Inconsistent);
+                let replica = &mut r.connections[0].peer_devices[0];
+                replica.peer_disk_state = DiskState::Inconsistent;
+                replica.replication_state = ReplicationState::PausedSyncS;
+                replica.resync_suspended.dependency = true;
+            },
+            Level::Bad,
+            "An older replica is consistent",
+            &["bob# palisade drbdadm primary --force r0"],
+        ),
+        (
+            |r| r.devices[0].disk_state = DiskState::Outdated,
+            Level::Weak,
+            "The local disk is Outdated and no resync is running",
+            &[
+                "palisade drbdadm disconnect r0",
+                "palisade drbdadm connect r0",
+                "palisade drbdadm invalidate r0/0   # only if that did not help",
+            ],
+        ),
+        (
+            |r| r.connections[0].peer_devices[0].resync_suspended.user = true,
+            Level::Weak,
+            "was paused manually",
+            &["palisade drbdadm resume-sync r0:bob"],
+        ),
+    ];
+    for (edit, level, text, remedy) in cases {
+        let told = told(edit);
+        let [problem] = &told[..] else { panic!("{text}: {told:?}") };
+        assert_eq!(problem.level, level, "{problem:?}");
+        assert!(problem.text.contains(text), "{problem:?}");
+        let begin = problem.remedy.iter().zip(remedy).all(|(line, begin)| line.starts_with(begin));
+        assert!(begin && problem.remedy.len() == remedy.len(), "{problem:?}");
+    }
+}
+
+#[test]
+fn what_needs_nobody_is_no_problem() {
+    let client = |r: &mut ResourceStatus| {
+        (r.devices[0].disk_state, r.devices[0].client) = (DiskState::Diskless, true);
+    };
+    assert_eq!(told(client), [], "without a disk on purpose");
+    let peer = |r: &mut ResourceStatus| {
+        let replica = &mut r.connections[0].peer_devices[0];
+        (replica.peer_disk_state, replica.peer_client) = (DiskState::Diskless, true);
+    };
+    assert_eq!(told(peer), [], "a peer without a disk on purpose");
+    // Two resyncs: one runs, and the other waits for it.
+    let resyncs = |r: &mut ResourceStatus| {
+        r.devices[0].disk_state = DiskState::Inconsistent;
+        let mut second = r.connections[0].clone();
+        let waits = &mut second.peer_devices[0];
+        waits.replication_state = ReplicationState::PausedSyncT;
+        waits.resync_suspended.dependency = true;
+        second.name = "charlie".to_owned();
+        let runs = &mut r.connections[0].peer_devices[0];
+        (runs.replication_state, runs.out_of_sync) = (ReplicationState::SyncTarget, 25);
+        let sync = r#"{"rs-total": 100, "rs-dt-start-ms": 1, "rs-paused-ms": 0, "rs-dt0-ms": 1, "rs-db0-sectors": 50,
+            "rs-dt1-ms": 1, "rs-db1-sectors": 50}"#;
+        runs.sync = Some(serde_json::from_str(sync).unwrap());
+        r.connections.push(second);
+    };
+    let told = told(resyncs);
+    let [runs] = &told[..] else { panic!("{told:?}") };
+    assert_eq!(runs.short, "bob: resync 50 %, 0 s");
+    assert_eq!((runs.level, &runs.remedy[..]), (Level::Busy, &[][..]));
+    assert_eq!(
+        runs.text,
+        "Volume 0: resync with bob: 50 %, 0 s left. The local disk is not UpToDate until it finishes."
+    );
+}
+
+#[test]
+fn a_reconnect_is_advised_only_if_a_third_replica_confirms_the_primary() {
+    let remedies = |charlie_differs: u64, charlie_verified_at: u64| {
+        let found = told(|r| {
+            let mut charlie =
+                ConnectionStatus { name: "charlie".into(), peer_node_id: 2, ..r.connections[0].clone() };
+            charlie.peer_devices[0].out_of_sync = charlie_differs;
+            r.connections[0].peer_devices[0].out_of_sync = 4;
+            r.connections.push(charlie);
+            let verified = |at, differed| serde_json::json!({"verified": {"0": {"at": at, "complete": true, "differed": differed}}});
+            let peers = serde_json::json!({"1": verified(100_000, 4), "2": verified(charlie_verified_at, charlie_differs)});
+            r.history = serde_json::from_value(serde_json::json!({ "peers": peers })).unwrap();
+        });
+        (found[0].text.clone(), found.into_iter().flat_map(|problem| problem.remedy).collect::<Vec<_>>())
+    };
+    assert_eq!(
+        remedies(0, 99_990).1,
+        ["palisade drbdadm disconnect r0:bob", "palisade drbdadm connect r0:bob"]
+    );
+    assert!(remedies(4, 99_990).0.contains("the local disk is probably the bad one"));
+    for (differs, at) in [(4, 99_990), (8, 99_990), (0, 7)] {
+        let (_, lines) = remedies(differs, at);
+        assert!(!lines.is_empty() && lines.iter().all(|line| line.contains("# only if")), "{lines:?}");
+    }
+}
+
+#[test]
+fn an_inconsistent_disk_is_not_forced_beside_a_peer_that_is_not_lost() {
+    for (role, state, waits_for) in [
+        (Role::Secondary, ConnectionState::StandAlone, None),
+        (Role::Secondary, ConnectionState::StandAlone, Some("peer-data")),
+        (Role::Primary, ConnectionState::Connecting, None),
+        (Role::Primary, ConnectionState::Connecting, Some("own-demotion")),
+    ] {
+        let found = told(|r| {
+            (r.role, r.devices[0].disk_state) = (role, DiskState::Inconsistent);
+            r.connections[0].connection_state = state;
+            r.connections[0].waits_for = waits_for.map(str::to_owned);
+        });
+        assert!(found.iter().any(|problem| problem.text.contains("Inconsistent")), "{found:?}");
+        assert!(!format!("{found:?}").contains("primary --force"), "{found:?}");
+    }
+}
+
+#[test]
+fn a_detached_disk_is_tried_before_an_inconsistent_one_is_forced() {
+    let found = told(|r| {
+        (r.role, r.devices[0].disk_state) = (Role::Secondary, DiskState::Inconsistent);
+        r.connections[0].peer_devices[0].peer_disk_state = DiskState::Diskless;
+    });
+    assert!(found[0].text.contains("may be on a detached disk on bob"), "{found:?}");
+    assert_eq!(found[0].remedy[0], "bob# palisade drbdadm adjust r0");
+    assert!(found[0].remedy[1].contains("--force r0   # only if"), "{found:?}");
+}
