@@ -53,10 +53,10 @@ completions = for name in $(1); do \
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 14
 
-build:  ## build every program (release)
+build:  ## build all programs (release)
 	$(CARGO) build --profile $(PROFILE) --locked $(addprefix -p ,$(BINARIES))
 
-install: build install-units  ## install below $(DESTDIR)$(PREFIX)
+install: build install-units  ## install under $(DESTDIR)$(PREFIX)
 	install -D -m 755 -t $(ROOT)/sbin $(addprefix $(RELEASE)/,$(SERVERS))
 	install -D -m 755 -t $(ROOT)/lib/palisade $(addprefix $(RELEASE)/,$(HELPERS))
 	install -d $(ROOT)/lib/palisade/compat $(ROOT)/lib/ocf/resource.d/palisade
@@ -130,7 +130,7 @@ install-linstor:
 install-proxmox:
 	install -D -m 644 -t $(SHARE)/perl5/PVE/Storage/Custom packaging/proxmox/PalisadePlugin.pm
 
-uninstall:  ## remove what install put there
+uninstall:  ## remove the installed files
 	rm -f $(addprefix $(ROOT)/sbin/,$(SERVERS)) $(addprefix $(ROOT)/lib/systemd/system/,$(UNITS))
 	rm -f $(addprefix $(ROOT)/,$(UDEV_RULES)) $(ROOT)/lib/tmpfiles.d/palisade.conf $(ROOT)/lib/sysctl.d/60-palisade.conf
 	rm -rf $(ROOT)/lib/palisade $(SHARE)/doc/palisade $(SHARE)/doc/palisade-agents $(SHARE)/doc/palisade-tiebreaker \
@@ -142,39 +142,39 @@ uninstall:  ## remove what install put there
 	rm -f $(TOOLS:%=$(SHARE)/fish/vendor_completions.d/%.fish)
 
 # The folder holds nothing but debian/ (packaging/debian/rules).
-deb:  ## build the packages for Debian, into target/packages/deb
+deb:  ## build the Debian packages in target/packages/deb
 	rm -rf $(PACKAGES)/deb
 	install -d $(PACKAGES)/deb/palisade
 	cp -r packaging/debian $(PACKAGES)/deb/palisade/
 	cd $(PACKAGES)/deb/palisade && PALISADE_SOURCES=$(CURDIR) dpkg-buildpackage -b -us -uc
 	rm -rf $(PACKAGES)/deb/palisade
 
-rpm:  ## build the packages for rpm, into target/packages/rpm
+rpm:  ## build the RPM packages in target/packages/rpm
 	rm -rf $(PACKAGES)/rpm
 	rpmbuild -bb --build-in-place --nodeps --define '_topdir $(PACKAGES)/rpm' packaging/palisade.spec
 
-setup:  ## install what building, testing and the demonstration need (Debian 12)
+setup:  ## install the build, test and demo dependencies (Debian 12)
 	packaging/setup
 
-demo: setup  ## a replicated volume survives its primary under Pacemaker (as root)
+demo: setup  ## run the demo: Pacemaker fails over a replicated volume (as root)
 	demo/demo run $(DEMO_ARGS)
 
-demo-down:  ## remove everything the demonstration made
+demo-down:  ## remove everything the demo created
 	demo/demo down
 
-test: setup  ## every test that guards a change (as root)
+test: setup  ## run the regression tests (as root)
 	ocf-tests/test-all $(TEST_ARGS)
 
-bench: setup  ## throughput and latency beside the raw disk and a peer system (as root)
+bench: setup  ## benchmark throughput and latency against the raw disk and a comparable system (as root)
 	bench/bench $(BENCH_ARGS)
 
-soak: setup  ## what takes long: `ocf-tests/soak --list` names the parts, SOAK_ARGS chooses some
+soak: setup  ## run the long tests; list them with `ocf-tests/soak --list`, select with SOAK_ARGS
 	ocf-tests/soak $(SOAK_ARGS)
 
 fmt:  ## format the sources
 	$(CARGO) fmt --all
 
-lint: lint-sources  ## formatting, clippy, scripts, Python, citations, licences and advisories
+lint: lint-sources  ## check formatting, clippy, scripts, Python, citations, licences and advisories
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
 # `make test` has clippy look while it builds.
@@ -186,5 +186,5 @@ lint-sources:
 	ocf-tests/check-citations
 	packaging/lint-dependencies
 
-clean:  ## remove what was built
+clean:  ## remove build artifacts
 	$(CARGO) clean

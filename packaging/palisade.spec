@@ -23,7 +23,7 @@ Palisade replicates block devices between servers. Its engine is an ordinary
 process that speaks DRBD's wire protocol and on-disk format, so that a node may
 also run the kernel's DRBD.
 
-This package holds the engine, its tools, units for systemd and the
+This package contains the engine, its tools, systemd units and the
 documentation. The tools read drbd.conf.
 
 %package agents
@@ -32,33 +32,33 @@ Group:          System Environment/Daemons
 Recommends:     (palisade or drbd-utils)
 
 %description agents
-The agent ocf:palisade:drbd runs a replicated resource as a promotable clone.
-Handlers fence lost peers, send notifications and make snapshots before a
+The ocf:palisade:drbd agent runs a replicated resource as a promotable clone.
+Handlers fence lost peers, send notifications and take snapshots before a
 resync.
 
-They work with Palisade's engine, and with the kernel's DRBD without it.
+They work with either Palisade's engine or the DRBD kernel module.
 
 %package tiebreaker
-Summary:        Vote without a disk for Palisade and DRBD 9
+Summary:        Diskless quorum tiebreaker for Palisade and DRBD 9
 Group:          System Environment/Daemons
 
 %description tiebreaker
-Two servers keep the data. This program on a third host decides which of them
-goes on when they lose each other. One small process serves many resources.
+Two servers store the data. This daemon runs on a third host and decides which
+one keeps quorum if they lose contact. One small process serves many resources.
 
 %package proxy
-Summary:        Replication over slow lines for Palisade and DRBD
+Summary:        Replication over WAN links for Palisade and DRBD
 Group:          System Environment/Daemons
 Recommends:     (palisade or drbd-utils)
 Conflicts:      drbd-proxy
 
 %description proxy
-A relay on each end of the line to a second site. It buffers, compresses and
-encrypts what DRBD sends, in the place of DRBD Proxy. drbdadm proxy-up sets it
+A proxy for each end of the WAN link to a second site. It buffers, compresses
+and encrypts DRBD traffic, replacing DRBD Proxy. drbdadm proxy-up sets it
 up from drbd.conf.
 
 %package drbd-utils
-Summary:        Palisade under the names of drbd-utils
+Summary:        drbd-utils compatibility links for Palisade
 Group:          System Environment/Daemons
 BuildArch:      noarch
 Requires:       palisade >= %{version}
@@ -71,11 +71,11 @@ Conflicts:      drbd-pacemaker
 Conflicts:      drbd-bash-completion
 
 %description drbd-utils
-Links with which scripts, guides and cluster configurations for DRBD find
-Palisade: drbdadm, drbdsetup and drbdmeta, the handlers below /usr/lib/drbd,
+Symlinks that let DRBD scripts, guides and cluster configurations work with
+Palisade: drbdadm, drbdsetup and drbdmeta, the handlers in /usr/lib/drbd,
 the agents ocf:linbit:drbd and drbd-attr, and units such as drbd.service.
 
-Keep drbd-utils instead where the kernel's DRBD serves a resource.
+Keep drbd-utils instead on hosts that still use the DRBD kernel module.
 
 %package linstor
 Summary:        LINSTOR on Palisade
@@ -85,9 +85,9 @@ Requires:       palisade >= %{version}
 Requires:       palisade-drbd-utils >= %{version}
 
 %description linstor
-LINSTOR makes replicated volumes on demand, also for Proxmox VE, Kubernetes,
+LINSTOR provisions replicated volumes, including for Proxmox VE, Kubernetes,
 Incus, CloudStack and OpenNebula. With this package its satellite runs on
-Palisade, and no node needs the kernel's DRBD.
+Palisade, and no node needs the DRBD kernel module.
 
 %prep
 %autosetup
@@ -159,4 +159,4 @@ done
 
 %changelog
 * Sun Dec 20 2026 Palisade maintainers <maintainers@palisade.example> - 0.1.0-1
-- First packages. CHANGELOG.md says what they bring.
+- Initial release. See CHANGELOG.md for details.

@@ -1,4 +1,4 @@
-# promtool test rules: each alert comes with its trouble, and none without.
+# promtool test rules: each alert fires on its problem, and none on a healthy resource.
 rule_files: [palisade.rules.yml]
 evaluation_interval: 1m
 tests:
@@ -25,7 +25,7 @@ tests:
       - {eval_time: 2h, alertname: PalisadePeerAway}
       - {eval_time: 2h, alertname: PalisadeDiffers}
       - {eval_time: 2h, alertname: PalisadeMetricsGone}
-  - name: each trouble
+  - name: each problem
     interval: 1m
     input_series:
       - {series: 'palisade_connection_split_brain{instance="alice", name="web", conn_name="bob"}', values: 1x120}
@@ -45,61 +45,61 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: alice, name: web, conn_name: bob}
             exp_annotations:
-              summary: Split brain of web with bob
-              description: "Both nodes wrote alone, and the changes of one will be lost. See 'Split brain' in operate.md."
+              summary: Split brain on web with bob
+              description: "The nodes have diverged, and one side's changes will be lost. See 'Split brain' in operate.md."
       - eval_time: 2h
         alertname: PalisadeNoQuorum
         exp_alerts:
           - exp_labels: {severity: critical, instance: alice, name: web, volume: "0"}
             exp_annotations:
               summary: web has no quorum on alice
-              description: Too few of its nodes are connected. This one must not write.
+              description: Too few nodes are connected, so this node cannot write.
       - eval_time: 2h
         alertname: PalisadeFrozen
         exp_alerts:
           - exp_labels: {severity: critical, instance: alice, name: web}
             exp_annotations:
-              summary: The I/O of web is frozen on alice
-              description: "'palisade doctor' on that node says for what it waits."
+              summary: I/O for web is suspended on alice
+              description: "Run 'palisade doctor' on that node to find the cause."
       - eval_time: 2h
         alertname: PalisadeDiskLost
         exp_alerts:
           - exp_labels: {severity: critical, instance: alice, name: web, volume: "0"}
             exp_annotations:
               summary: web has lost its disk on alice
-              description: The service goes on through the peers, without this copy.
+              description: I/O continues through the peers, without this replica.
       - eval_time: 2h
         alertname: PalisadeNotCurrent
         exp_alerts:
           - exp_labels: {severity: warning, instance: alice, name: web, volume: "0", drbd_device_state: Outdated}
             exp_annotations:
               summary: web is Outdated on alice
-              description: For an hour this node has had no current copy.
+              description: The local disk has not been UpToDate for an hour.
       - eval_time: 2h
         alertname: PalisadePeerAway
         exp_alerts:
           - exp_labels: {severity: warning, instance: alice, name: web, conn_name: bob, drbd_connection_state: Connected}
             exp_annotations:
-              summary: bob is not connected to web on alice
-              description: There is one copy, or one vote, less.
+              summary: web on alice is not connected to bob
+              description: One replica or vote is missing.
       - eval_time: 2h
         alertname: PalisadeDiffers
         exp_alerts:
           - exp_labels: {severity: warning, instance: alice, name: log, conn_name: bob, volume: "0"}
             exp_annotations:
-              summary: log differs from bob in 8kiB
-              description: A verify found differences, or a resync did not begin. Disconnect and connect the peer to resync it.
+              summary: log is out of sync with bob by 8kiB
+              description: Online verify found differences, or a resync did not start. Reconnecting the peer resyncs it, but may overwrite the good replica. Run 'palisade explain' first.
       - eval_time: 2h
         alertname: PalisadeMetricsGone
         exp_alerts:
           - exp_labels: {severity: warning, job: drbd, instance: alice}
             exp_annotations:
-              summary: alice gives no metrics
-              description: The node is away, or 'palisade-metrics' does not run there.
+              summary: Cannot scrape metrics from alice
+              description: The node is unreachable, or 'palisade-metrics' is not running on it.
       - eval_time: 2m
         alertname: PalisadeEngineDown
         exp_alerts:
           - exp_labels: {severity: critical, instance: alice, name: db}
             exp_annotations:
-              summary: The engine of db is dead or hangs on alice
-              description: "The resource has no other metrics there. Run 'palisade explain' on that node."
+              summary: The engine for db is down or hung on alice
+              description: "No other metrics are available for this resource. Run 'palisade explain' on that node."
