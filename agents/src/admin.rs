@@ -2,15 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use palisade_pacemaker::child;
-
 /// `$PALISADE_ADMIN`, else the program installed with this agent, else the one in `$PATH`.
 pub fn find() -> Option<PathBuf> {
     std::env::var("PALISADE_ADMIN")
         .ok()
-        .and_then(|path| child::find_program(path).ok())
+        .and_then(|path| palisade_os::program::find(path).ok())
         .or_else(|| std::env::current_exe().ok().and_then(|agent| beside(&agent)))
-        .or_else(|| child::find_program("palisade").ok())
+        .or_else(|| palisade_os::program::find("palisade").ok())
 }
 
 /// The `palisade` program of the installation that an agent belongs to: `PREFIX/sbin/palisade` for an agent
@@ -24,7 +22,7 @@ fn beside(agent: &Path) -> Option<PathBuf> {
         .filter(|directory| directory.file_name().is_some_and(|name| name == "lib" || name == "libexec"))
         .filter_map(Path::parent)
         .map(|prefix| prefix.join("sbin/palisade"));
-    installed.chain([own]).find_map(|path| child::find_program(path).ok())
+    installed.chain([own]).find_map(|path| palisade_os::program::find(path).ok())
 }
 
 #[cfg(test)]

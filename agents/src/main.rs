@@ -5,7 +5,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use palisade_pacemaker::called;
+use palisade_os::multicall;
 
 mod admin;
 mod attr;
@@ -18,7 +18,7 @@ type Agent = fn(&[OsString]) -> ExitCode;
 const AGENTS: [(&str, Agent); 2] = [("drbd", drbd::main), ("drbd-attr", attr::main)];
 
 fn main() -> ExitCode {
-    if let Some((_, agent, args)) = called::by_name(&AGENTS) {
+    if let Some((_, agent, args)) = multicall::by_name(&AGENTS) {
         return agent(&args);
     }
     let known: Vec<&str> = AGENTS.iter().map(|(name, _)| *name).collect();

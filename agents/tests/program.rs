@@ -1,7 +1,7 @@
 //! The agent as Pacemaker runs it: a process with an environment, an engine behind a socket, and tools that are
 //! programs. Engine and tools are stand-ins that keep their state in files.
 // The exception of clippy.toml is for functions marked as tests, not for what they call.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;

@@ -4,7 +4,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use palisade_conf::{Config, FileSource};
 
 use crate::drbd_tools::{adm, client};
-use crate::inspect::trouble::{self, Trouble};
+use crate::inspect::problem::{self, Problem};
 use crate::inspect::{doctor, explain, fence, lint, metrics, top, watch};
 use crate::manage::{example, handlers, split_brain, tls, upgrade_engine, volume};
 use crate::output::{print, suggestion};
@@ -106,7 +106,7 @@ fn resources_here() -> Result<Vec<String>, String> {
 }
 
 /// The `palisade volume` commands that have to be repeated.
-pub fn interrupted_commands() -> Vec<Trouble> {
+pub fn interrupted_commands() -> Vec<Problem> {
     let found = volume::interrupted::interrupted().into_iter();
-    found.map(|one| trouble::interrupted(&one.name, one.what, one.remedy)).collect()
+    found.map(|one| problem::interrupted(&one.name, one.what, one.remedy)).collect()
 }

@@ -274,8 +274,7 @@ fn spawn_detached(program: &Path, resource: &str) -> std::io::Result<Child> {
 fn start_process(resource: &str, deadline: Instant) -> Result<(), Failure> {
     let failure = |text| Err(Failure::new(EXIT_COMMUNICATION, text));
     let Some(program) = daemon_program() else {
-        let text =
-            "Cannot find 'palisaded' next to this executable or in PATH; install it or set PALISADED.";
+        let text = "Cannot find 'palisaded' next to this executable or in PATH; install it or set PALISADED.";
         return failure(text.to_owned());
     };
     let shown = program.display();

@@ -1,4 +1,5 @@
 //! The tools against a fake engine: start, configuration, queries, events, refusals.
+#![allow(clippy::disallowed_methods)]
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic)]
 
 mod fake;
@@ -261,7 +262,10 @@ fn one_bad_disk_keeps_no_other_resource_from_its_peers() {
         let (code, _, err) = site.run(&format!("drbdadm {line}"));
         assert_eq!(code, 1, "{line}: {err}");
         let disk = site.path("second").display().to_string();
-        assert!(err.contains(&format!("bad: cannot attach {disk}; volume 0 remains diskless.")), "{line}: {err}");
+        assert!(
+            err.contains(&format!("bad: cannot attach {disk}; volume 0 remains diskless.")),
+            "{line}: {err}"
+        );
         assert_eq!(site.ok("drbdadm cstate r0"), "Connecting\n", "{line}");
         assert_eq!(site.ok("drbdadm dstate r0"), "Inconsistent/DUnknown\n", "{line}");
         assert_eq!(site.ok("drbdadm dstate bad"), "Diskless/DUnknown\n", "{line}");
@@ -283,7 +287,8 @@ fn what_cannot_be_brought_up_is_down_as_before() {
     let (code, _, err) = site.run("drbdadm up r0");
     assert_eq!(code, 1);
     assert!(
-        err.contains("r0: Failure: (173)") && err.ends_with("r0: failed to bring the resource up; it remains down.\n"),
+        err.contains("r0: Failure: (173)")
+            && err.ends_with("r0: failed to bring the resource up; it remains down.\n"),
         "{err}"
     );
     assert!(!site.path("run/r0.sock").exists());

@@ -1,5 +1,6 @@
 //! `/dev/drbdN` of a real engine under the tools: what scripts count on when a command has ended. Needs root, FUSE and
 //! loop devices.
+#![allow(clippy::disallowed_methods)]
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic)]
 
 use std::fs::File;

@@ -1,5 +1,5 @@
 //! `palisade example` as a program: what it says about names that it does not know, and exit statuses.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use std::fs;
 use std::process::{Command, Output};

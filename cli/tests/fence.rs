@@ -1,5 +1,5 @@
 //! `palisade fence test`: what it finds in a configuration, and how it asks the handler.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};

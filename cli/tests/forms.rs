@@ -1,5 +1,6 @@
 //! Every way to name what a command is about, and where options may stand, as recorded from the reference;
 //! and the least that `adjust` does about one difference.
+#![allow(clippy::disallowed_methods)]
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic)]
 
 use std::path::Path;

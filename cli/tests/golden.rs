@@ -1,5 +1,6 @@
 //! Every recorded command line of the reference's `drbdadm`: output, messages and exit status are the same,
 //! but for the deviations that `docs/deviations.md` lists.
+#![allow(clippy::disallowed_methods)]
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic)]
 
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! Help, manual pages and completions name what the tools accept, and nothing else: a word that a tool takes
 //! is in all of them.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,5 @@
 //! `palisade lint` as a program: what is underlined, exit statuses, JSON, permissions of files.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

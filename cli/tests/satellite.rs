@@ -1,5 +1,6 @@
 //! The tools as a program calls them that writes the files of resources and runs `drbdadm adjust` again and again, on real
 //! engines: two nodes of this machine that talk through loopback addresses. Needs root and qemu-io.
+#![allow(clippy::disallowed_methods)]
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic)]
 
 use std::fs::File;
@@ -307,7 +308,10 @@ fn a_connection_is_not_made_in_another_way_than_configured() {
         assert_eq!(site.ok("alpha", "drbdadm cstate r0"), "StandAlone\n", "{option}");
         assert_eq!(site.ok("alpha", "drbdadm dstate r0"), "UpToDate/DUnknown\n", "{option}");
         let (code, _, told) = site.run("alpha", "drbdadm adjust r0");
-        assert!(code == 1 && told.contains("r0: the connection to beta cannot be established: "), "{code} {told}");
+        assert!(
+            code == 1 && told.contains("r0: the connection to beta cannot be established: "),
+            "{code} {told}"
+        );
         site.is_adjusted("alpha");
 
         site.configure("");

@@ -1,4 +1,5 @@
 //! The systemd units: they verify, and say what a shutdown and a mail need.
+#![allow(clippy::disallowed_methods)]
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic)]
 
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use palisade_pacemaker::deadline::DURATION_MAX;
+use palisade_os::deadline::DURATION_MAX;
 
 /// The parsed command line.
 #[derive(Debug, Default, PartialEq, Eq)]

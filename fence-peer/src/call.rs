@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 use std::time::Instant;
 
+use palisade_os::log::HandlerLog;
 use palisade_pacemaker::Environment;
-use palisade_pacemaker::log::HandlerLog;
 
 use crate::outcome::Outcome;
 
@@ -39,7 +39,7 @@ impl Call {
             println!("{help}");
             return false;
         }
-        HandlerLog::new(tag, facility).with_words().install();
+        HandlerLog::new(tag, facility).prefixed().install();
         true
     }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use palisade_control::{BackendError, ResourceStatus, status_for_handler};
-use palisade_pacemaker::child::{self, ChildError, Output};
+use palisade_os::child::{self, ChildError, Output};
 use palisade_pacemaker::cib::tool::Copy;
 use palisade_pacemaker::cib::{Cib, CibError, CibTool};
 
@@ -51,10 +51,10 @@ impl Host {
     /// Runs a program by name and argument list, never through a shell, for at most `limit`.
     pub fn run(&self, program: &str, args: &[&str], limit: Duration) -> Result<Output, ChildError> {
         let path = match &self.programs {
-            None => child::find_program(program),
-            Some(directory) => child::find_program(directory.join(program)),
+            None => palisade_os::program::find(program),
+            Some(directory) => palisade_os::program::find(directory.join(program)),
         }?;
-        child::run(&path, args, &[], limit)
+        child::Command::new(&path, args).run(limit)
     }
 
     /// Whether that is a name of this machine; host names know no case.

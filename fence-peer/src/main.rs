@@ -9,7 +9,7 @@
 
 use std::process::ExitCode;
 
-use palisade_pacemaker::called;
+use palisade_os::multicall;
 
 mod args;
 mod call;
@@ -46,7 +46,7 @@ const HANDLERS: &[(&str, Handler)] = &[
 ];
 
 fn main() -> ExitCode {
-    if let Some((name, handler, args)) = called::by_name(HANDLERS) {
+    if let Some((name, handler, args)) = multicall::by_name(HANDLERS) {
         return handler(&Call::from_process(name, &args)).into();
     }
     let known: Vec<&str> = HANDLERS.iter().map(|(name, _)| *name).collect();

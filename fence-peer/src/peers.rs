@@ -30,9 +30,7 @@ pub enum PeersError {
     #[error("No host name for node ID {0}: DRBD_NODE_ID_{0} is not set. Run the handler through drbdadm.")]
     NoName(u8),
     /// The peer's bit is set.
-    #[error(
-        "Refusing to fence node {0}: UP_TO_DATE_NODES lists it as UpToDate."
-    )]
+    #[error("Refusing to fence node {0}: UP_TO_DATE_NODES lists it as UpToDate.")]
     PeerCounts(u8),
     /// The environment names this node.
     #[error("Refusing to fence {0}: it is the local node.")]

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use palisade_pacemaker::Deadline;
-use palisade_pacemaker::syslog::DAEMON;
+use palisade_os::Deadline;
+use palisade_os::log::syslog::DAEMON;
 use tracing::{error, info, warn};
 
 use crate::args::Args;
@@ -256,7 +256,8 @@ mod tests {
 
     fn shoot(machine: &Machine, vars: &[(&str, &str)]) -> Outcome {
         let short = Duration::from_millis(300);
-        let limits = Timeouts { victim: short, fenced: short * 5, pause: Duration::from_millis(10), ..TIMEOUTS };
+        let limits =
+            Timeouts { victim: short, fenced: short * 5, pause: Duration::from_millis(10), ..TIMEOUTS };
         let environment = Environment::from_vars(vars.iter().copied());
         fence(&call("rhcs_fence", &[], environment), &machine.host, limits, 0)
     }

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use palisade_pacemaker::Deadline;
-use palisade_pacemaker::syslog::LOCAL5;
+use palisade_os::Deadline;
+use palisade_os::log::syslog::LOCAL5;
 use tracing::{error, info};
 
 use crate::args::Args;

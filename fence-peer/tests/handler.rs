@@ -1,6 +1,6 @@
 //! What the yardstick does not show: two handlers at once, the lock beside the time for the peer, suicide, missing
 //! tools. The CIB is a file. The real `cibadmin` changes it, one call at a time as in a cluster.
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -312,9 +312,12 @@ fn one_line_tells_result_reason_and_time() {
     let log = log(&lab.handler("crm-fence-peer.9.sh", "alice", &[]).output().unwrap());
     let line = log.lines().find(|line| line.contains("exit 4")).unwrap_or_else(|| panic!("{log}"));
     assert!(line.starts_with("crm-fence-peer.9.sh["), "{line}");
-    for part in
-        ["r0", "placed constraint drbd-fence-by-handler-r0-ms", "bob is reachable", "ms for the lock, ran for"]
-    {
+    for part in [
+        "r0",
+        "placed constraint drbd-fence-by-handler-r0-ms",
+        "bob is reachable",
+        "ms for the lock, ran for",
+    ] {
         assert!(line.contains(part), "{part}: {line}");
     }
 }

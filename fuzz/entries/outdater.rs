@@ -5,7 +5,7 @@
 #[allow(dead_code)]
 mod frame;
 
-use frame::{Response, OutdateResult, Greeting, Nonce, Request, cut, length};
+use frame::{Greeting, Nonce, OutdateResult, Request, Response, cut, length};
 
 const SECRET: &[u8] = b"0123456789abcdef";
 
@@ -25,8 +25,7 @@ pub fn outdater_frame(input: &[u8]) {
     let text = cut(&String::from_utf8_lossy(input));
     let mut nonce = Nonce::default();
     nonce.iter_mut().zip(input).for_each(|(to, from)| *to = *from);
-    let question =
-        Request { nonce, left_ms: input.len() as u32, node: text.clone(), resource: text.clone() };
+    let question = Request { nonce, left_ms: input.len() as u32, node: text.clone(), resource: text.clone() };
     assert!(Request::decode(body, SECRET, &greeting).is_err(), "accepted without the secret");
     assert!(Response::decode(body, SECRET, &greeting, &question).is_err(), "accepted without the secret");
 

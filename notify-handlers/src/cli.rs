@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
+use palisade_os::log::syslog::one_line;
 use palisade_pacemaker::Environment;
-use palisade_pacemaker::syslog::one_line;
 
 use crate::config::{Config, Sink};
 use crate::deliver::{self, unix_now};

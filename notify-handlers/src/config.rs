@@ -239,9 +239,10 @@ impl Config {
             let table = TableSpan { text, span: raw.span(), at: &at };
             let sink = sink(raw.into_inner(), &config.mail, &table)?;
             if config.sinks.iter().any(|other| other.name == sink.name) || sink.name == ARGUMENT_SINK {
-                return Err(
-                    table.error("name", format!("Sink name \"{}\" is already in use; choose another.", sink.name))
-                );
+                return Err(table.error(
+                    "name",
+                    format!("Sink name \"{}\" is already in use; choose another.", sink.name),
+                ));
             }
             if config.sinks.len() == SINKS_MAX {
                 return Err(
@@ -363,11 +364,7 @@ fn mail_defaults(raw: RawSink, table: &TableSpan<'_>) -> Result<(Mail, Duration)
     let allowed = KEYS_OF[0].1;
     for key in raw.keys() {
         let fine = key == "timeout-s" || (key != "to" && allowed.contains(&key));
-        table.check(
-            fine,
-            key,
-            &format!("Key '{key}' is not valid in [mail]; it belongs in a [[sink]]."),
-        )?;
+        table.check(fine, key, &format!("Key '{key}' is not valid in [mail]; it belongs in a [[sink]]."))?;
     }
     let timeout = timeout(&raw, table)?;
     Ok((mail(raw, &Mail::default(), table)?, timeout))
@@ -407,7 +404,7 @@ fn sink(mut raw: RawSink, mail_defaults: &Mail, table: &TableSpan<'_>) -> Result
         "webhook" => Target::Webhook(webhook(raw, table)?),
         "syslog" => {
             let facility = raw.facility.take().unwrap_or_else(|| "local5".to_owned());
-            let known = palisade_pacemaker::syslog::facility(&facility).is_some();
+            let known = palisade_os::log::syslog::facility(&facility).is_some();
             table.check(
                 known,
                 "facility",

@@ -226,8 +226,15 @@ impl<'a> Deliverer<'a> {
                 let gone = self.broken.is_none() && !sinks.iter().any(|have| have.name == *sink);
                 if (late && delivery.attempts > 0) || gone {
                     delivery.done = true;
-                    let why = if gone { "the sink is not configured" } else { "the retry period (retry-for-s) expired" };
-                    self.log.error(&format!("Abandoning delivery of \"{}\" to sink {sink}: {why}.", entry.event.subject));
+                    let why = if gone {
+                        "the sink is not configured"
+                    } else {
+                        "the retry period (retry-for-s) expired"
+                    };
+                    self.log.error(&format!(
+                        "Abandoning delivery of \"{}\" to sink {sink}: {why}.",
+                        entry.event.subject
+                    ));
                     given_up.push(sink.clone());
                 }
             }
@@ -350,8 +357,9 @@ impl<'a> Deliverer<'a> {
             self.entries.values().any(open)
         };
         let backoffs = self.backoffs.iter().filter(|(sink, backoff)| !backoff.busy && waiting(sink));
-        let backoffs =
-            backoffs.filter_map(|(_, backoff)| backoff.until).map(|until| until.saturating_duration_since(now));
+        let backoffs = backoffs
+            .filter_map(|(_, backoff)| backoff.until)
+            .map(|until| until.saturating_duration_since(now));
         let window = State::load(self.spool).limiter.next_end();
         let window = window.map(|ends| Duration::from_secs(ends.saturating_sub(unix_now()).max(1)));
         let recheck = (claimed || self.broken.is_some() && !self.entries.is_empty()).then_some(RECHECK);
@@ -371,7 +379,9 @@ impl<'a> Deliverer<'a> {
 
 /// What the log and the mail say while the configuration is broken.
 pub fn broken_text(error: &ConfigError) -> String {
-    format!("{error} Until this is fixed, mail goes to the recipients in the handler's arguments, or to root.")
+    format!(
+        "{error} Until this is fixed, mail goes to the recipients in the handler's arguments, or to root."
+    )
 }
 
 /// The event, with a note that its sinks could not be found.

@@ -14,7 +14,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use nix::sys::reboot::{RebootMode, reboot};
-use palisade_pacemaker::child;
+use palisade_os::child;
 
 use crate::event::Kind;
 use crate::log::Log;
@@ -61,8 +61,8 @@ fn press(sysrq: &Path, key: &[u8]) -> std::io::Result<()> {
 fn sync_journal() {
     let (done, synced) = channel();
     let spawned = std::thread::Builder::new().spawn(move || {
-        if let Ok(program) = child::find_program("journalctl") {
-            let _ = child::run(&program, &["--sync"], &[], JOURNAL_SYNC_TIMEOUT);
+        if let Ok(program) = palisade_os::program::find("journalctl") {
+            let _ = child::Command::new(&program, ["--sync"]).run(JOURNAL_SYNC_TIMEOUT);
         }
         let _ = done.send(());
     });

@@ -1,8 +1,8 @@
 //! What an event keeps of its handler's environment. It has to fit into the spool, and no value may forge a header or a
 //! line of a log.
 
+use palisade_os::log::syslog::one_line;
 use palisade_pacemaker::Environment;
-use palisade_pacemaker::syslog::one_line;
 
 /// Most variables: 32 nodes and 32 volumes of several variables each fit.
 const VARIABLES_MAX: usize = 512;

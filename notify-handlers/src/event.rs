@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+use palisade_os::log::syslog::{Severity, one_line};
 use palisade_pacemaker::Environment;
-use palisade_pacemaker::syslog::{Severity, one_line};
 use serde::{Deserialize, Serialize};
 
 use crate::environment::sanitized;

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use palisade_pacemaker::syslog::ROOT_VARIABLE;
+use palisade_os::log::syslog::ROOT_VARIABLE;
 
 use crate::config::Config;
 use crate::deliver::{self, CLAIM_S, broken_text, unix_now, with_config_error};
@@ -31,8 +31,7 @@ const DELIVERED: &str = "delivered";
 pub fn hand_over(event: &Event, paths: &Paths, budget: Duration) -> Result<(), String> {
     let give_up = Instant::now() + budget;
     let wanted = if event.event.is_emergency() { DELIVERED } else { SAFE };
-    let bytes =
-        serde_json::to_vec(event).map_err(|error| format!("Cannot serialize the event: {error}."))?;
+    let bytes = serde_json::to_vec(event).map_err(|error| format!("Cannot serialize the event: {error}."))?;
     let (heard, answers) = channel();
     let command = command(paths);
     // On a thread: the program is read from a disk, which may not answer.
@@ -59,7 +58,10 @@ pub fn hand_over(event: &Event, paths: &Paths, budget: Duration) -> Result<(), S
             Err(RecvTimeoutError::Timeout) => {
                 let state =
                     if safe { "is spooled but not yet delivered to all sinks" } else { "is not yet on disk" };
-                return Err(format!("After {} ms the event {state}; delivery continues in the background.", budget.as_millis()));
+                return Err(format!(
+                    "After {} ms the event {state}; delivery continues in the background.",
+                    budget.as_millis()
+                ));
             }
         }
     }
@@ -86,7 +88,8 @@ fn converse(mut command: Command, event: &[u8], mut hear: impl FnMut(String)) ->
     if let Some(mut input) = child.stdin.take() {
         input.write_all(event).map_err(failed)?;
     }
-    let output = child.stdout.take().ok_or_else(|| failed(std::io::Error::other("its stdout is not available")))?;
+    let output =
+        child.stdout.take().ok_or_else(|| failed(std::io::Error::other("its stdout is not available")))?;
     for line in std::io::BufRead::lines(std::io::BufReader::new(output.take(ENTRY_BYTES_MAX))) {
         hear(line.map_err(failed)?);
     }

@@ -3,7 +3,7 @@
 
 use std::io::Write;
 
-use palisade_pacemaker::syslog::{self, LOCAL5, Severity};
+use palisade_os::log::syslog::{self, LOCAL5, Severity};
 
 /// Name of the usual facility.
 pub const FACILITY: &str = "local5";

@@ -134,7 +134,7 @@ impl Options {
     }
 
     fn facility(&mut self, name: String) {
-        if palisade_pacemaker::syslog::facility(&name).is_some() {
+        if palisade_os::log::syslog::facility(&name).is_some() {
             self.facility = Some(name);
         } else {
             self.mistakes.push(format!("Unknown syslog facility \"{name}\"; using {FACILITY}."));

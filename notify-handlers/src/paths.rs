@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use palisade_pacemaker::syslog::ROOT_VARIABLE;
+use palisade_os::log::syslog::ROOT_VARIABLE;
 
 /// The places this program uses.
 #[derive(Debug, Clone)]

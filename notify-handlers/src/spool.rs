@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use palisade_pacemaker::lock::{Lock, LockError};
+use palisade_os::lock::{Lock, LockError};
 use serde::{Deserialize, Serialize};
 
 use crate::event::Event;

@@ -2,6 +2,7 @@
 //!
 //! The tests themselves are in `tests/cluster/`; they need root, Debian 12 with the packages of
 //! `make setup`, and take minutes. Labs run side by side; a test that measures the machine has it alone.
+#![allow(clippy::disallowed_methods)]
 #![forbid(unsafe_code)]
 
 pub mod cib;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use palisade_control::DiskState;
-use palisade_pacemaker::log::HandlerLog;
-use palisade_pacemaker::syslog::LOCAL5;
+use palisade_os::log::HandlerLog;
+use palisade_os::log::syslog::LOCAL5;
 
 use crate::decide::AfterVerdict;
 use crate::report::{SnapshotRow, describe, metrics, table};
@@ -171,7 +171,8 @@ fn remove(name: &str, force: bool) -> Result<()> {
     let inconsistent = resource.volumes.values().any(|v| v.now.disk <= DiskState::Inconsistent);
     let unknown = resource.volumes.is_empty() && !group.is_empty();
     if (inconsistent || unknown) && !force {
-        let why = if unknown { "in an unknown state (the resource is down or diskless)" } else { "Inconsistent" };
+        let why =
+            if unknown { "in an unknown state (the resource is down or diskless)" } else { "Inconsistent" };
         return Err(Error::refused(format!(
             "The data of resource {name} is {why}: these snapshots may be the only consistent copy on this \
              node. Use 'revert' to restore them, or --force to remove them anyway"

@@ -11,13 +11,13 @@ pub enum Error {
     Backend(#[from] palisade_control::BackendError),
     /// A tool could not be run or did not end.
     #[error(transparent)]
-    Child(#[from] palisade_pacemaker::ChildError),
+    Child(#[from] palisade_os::child::ChildError),
     /// LVM cannot be used.
     #[error(transparent)]
     Lvm(#[from] palisade_pacemaker::lvm::LvmError),
     /// Another handler of the resource runs, or the lock cannot be used.
     #[error(transparent)]
-    Lock(#[from] palisade_pacemaker::lock::LockError),
+    Lock(#[from] palisade_os::lock::LockError),
     /// A tool failed.
     #[error("'{command}' failed with exit code {code}: {reason}")]
     Tool {

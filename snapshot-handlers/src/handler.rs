@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use palisade_control::DiskState;
+use palisade_os::log::HandlerLog;
+use palisade_os::log::syslog::LOCAL5;
 use palisade_pacemaker::Environment;
-use palisade_pacemaker::log::HandlerLog;
-use palisade_pacemaker::syslog::LOCAL5;
 
 use crate::decide::{self, AfterVerdict, Before, BeforeVerdict};
 use crate::group::{Mark, Marks, Snapshot, Tags};
@@ -269,12 +269,17 @@ impl Maker<'_> {
     fn granted(&self, requests: &[Request]) -> Result<Vec<u64>> {
         let short = size::short(requests);
         if !short.is_empty() {
-            let text =
-                format!("Not enough free space for snapshots of {}: {}", self.invocation.resource, short.join("; "));
+            let text = format!(
+                "Not enough free space for snapshots of {}: {}",
+                self.invocation.resource,
+                short.join("; ")
+            );
             if self.options.low_space == LowSpace::Refuse {
                 return Err(Error::refused(text));
             }
-            tracing::warn!("{text}. Using the available space (--low-space=warn); the snapshots may overflow");
+            tracing::warn!(
+                "{text}. Using the available space (--low-space=warn); the snapshots may overflow"
+            );
         }
         Ok(size::shares(requests))
     }
@@ -344,10 +349,12 @@ fn settle_later(resource: &str) {
         .spawn();
     match started {
         // It outlives this process. Then init waits for its end.
-        Ok(child) => tracing::debug!("Started cleanup process {}, which polls for up to {} s", child.id(), SETTLE.as_secs()),
-        Err(e) => tracing::warn!(
-            "Cannot start the cleanup process: {e}; snapshots may be left behind"
+        Ok(child) => tracing::debug!(
+            "Started cleanup process {}, which polls for up to {} s",
+            child.id(),
+            SETTLE.as_secs()
         ),
+        Err(e) => tracing::warn!("Cannot start the cleanup process: {e}; snapshots may be left behind"),
     }
 }
 

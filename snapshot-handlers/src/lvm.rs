@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use palisade_pacemaker::child;
+use palisade_os::child;
 use serde::Deserialize;
 
 use crate::group::{Snapshot, Tags};

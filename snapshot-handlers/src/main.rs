@@ -35,7 +35,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use palisade_pacemaker::{Deadline, lock::Lock};
+use palisade_os::{Deadline, lock::Lock};
 
 use error::{Error, Result};
 

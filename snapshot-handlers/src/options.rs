@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use palisade_pacemaker::syslog::{self, LOCAL5};
+use palisade_os::log::syslog::{self, LOCAL5};
 
 const DEFAULTS_FILE: &str = "/etc/default/drbd-snapshot";
 const PERCENT_DEFAULT: u64 = 10;
@@ -168,8 +168,9 @@ impl Defaults {
         if line.is_empty() || line.starts_with('#') {
             return Ok(());
         }
-        let (name, value) =
-            line.split_once('=').ok_or_else(|| format!("'{line}' is not an assignment; this file is parsed, not executed"))?;
+        let (name, value) = line
+            .split_once('=')
+            .ok_or_else(|| format!("'{line}' is not an assignment; this file is parsed, not executed"))?;
         let value = unquote(value)?;
         let number =
             || value.parse::<u64>().map_err(|_| format!("invalid number '{value}' for {name}")).map(Some);

@@ -137,9 +137,7 @@ pub fn metrics(lines: &[SnapshotRow]) -> String {
         }
     };
     #[allow(clippy::cast_precision_loss)]
-    family("age_seconds", "Age of the pre-resync snapshot in seconds.", &|l| {
-        Some(l.age_seconds as f64)
-    });
+    family("age_seconds", "Age of the pre-resync snapshot in seconds.", &|l| Some(l.age_seconds as f64));
     family(
         "fill_ratio",
         "Used fraction of the snapshot's copy-on-write space, or of the pool for a thin snapshot.",

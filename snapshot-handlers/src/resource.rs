@@ -103,7 +103,12 @@ impl Resource {
     }
 
     /// The device below a volume, and whether that is the device of another resource (a stacked one).
-    pub fn backing(&self, volume: u16, invocation: &Invocation, deadline: Deadline) -> Result<(PathBuf, bool)> {
+    pub fn backing(
+        &self,
+        volume: u16,
+        invocation: &Invocation,
+        deadline: Deadline,
+    ) -> Result<(PathBuf, bool)> {
         let told = self.volumes.get(&volume).and_then(|v| v.told.clone());
         let device = match invocation.disk_of(volume).map(str::to_owned).or(told) {
             Some(device) => device,

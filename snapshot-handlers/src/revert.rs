@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use palisade_control::{Backend, DiskState, Role, ToolOutput};
+use palisade_control::{Backend, DiskState, Role};
 
 use crate::group::Snapshot;
 use crate::metadata::{Data, mark_all};
@@ -124,7 +124,12 @@ fn check(name: &str, group: &[Snapshot], resource: &Resource, force: bool) -> Re
 }
 
 /// Marks the metadata in an LVM snapshot, which can be written like any volume.
-fn mark_inside(tool: &Tool<'_>, stores: &Stores, snapshot: &Snapshot, place: &MetadataLocation) -> Result<()> {
+fn mark_inside(
+    tool: &Tool<'_>,
+    stores: &Stores,
+    snapshot: &Snapshot,
+    place: &MetadataLocation,
+) -> Result<()> {
     let Location::Lvm { vg, name, thin, .. } = &snapshot.location else { return Ok(()) };
     let (volume, lvm) = (snapshot.location.to_string(), stores.lvm()?);
     if *thin {
@@ -141,8 +146,13 @@ fn mark_inside(tool: &Tool<'_>, stores: &Stores, snapshot: &Snapshot, place: &Me
 
 fn merge(name: &str, stores: &mut Stores, deadline: Deadline) -> Result<()> {
     let in_lvm = |s: &&Snapshot| matches!(s.location, Location::Lvm { .. });
-    let names: Vec<String> =
-        stores.group(name).iter().filter(in_lvm).filter(|s| !s.merging).map(|s| s.location.to_string()).collect();
+    let names: Vec<String> = stores
+        .group(name)
+        .iter()
+        .filter(in_lvm)
+        .filter(|s| !s.merging)
+        .map(|s| s.location.to_string())
+        .collect();
     if !names.is_empty() {
         stores.lvm()?.merge(&names)?;
     }
@@ -196,9 +206,9 @@ impl Tool<'_> {
             [_, _, format, device, index, "dump-md", ..] => {
                 Ok(MetadataLocation { format: format.into(), device: device.into(), index: index.into() })
             }
-            _ => Err(Error::refused(format!(
-                "Unexpected output from 'drbdadm -d dump-md {target}': '{text}'"
-            ))),
+            _ => {
+                Err(Error::refused(format!("Unexpected output from 'drbdadm -d dump-md {target}': '{text}'")))
+            }
         }
     }
 
@@ -212,8 +222,9 @@ impl Tool<'_> {
         };
         run(&["apply-al"])?;
         let marked = mark_all(&run(&["dump-md"])?, data)?;
-        let refused =
-            |e: std::io::Error| Error::refused(format!("Cannot write or remove the temporary metadata file: {e}"));
+        let refused = |e: std::io::Error| {
+            Error::refused(format!("Cannot write or remove the temporary metadata file: {e}"))
+        };
         let directory = palisade_control::runtime_dir().join("snapshot");
         let path = directory.join(format!("metadata-{}", std::process::id()));
         std::fs::write(&path, marked).map_err(refused)?;
@@ -222,7 +233,7 @@ impl Tool<'_> {
         restored.map(drop)
     }
 
-    fn ok(&self, output: ToolOutput, command: &str) -> Result<String> {
+    fn ok(&self, output: palisade_os::child::Output, command: &str) -> Result<String> {
         if output.code == 0 {
             return Ok(output.stdout);
         }

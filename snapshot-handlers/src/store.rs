@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::group::{Mark, Snapshot, Tags};
 use crate::lvm::{Lv, Lvm};
 use crate::size::Request;
-use crate::zfs::{self, ZvolSpace, Zfs, dataset_of};
+use crate::zfs::{self, Zfs, ZvolSpace, dataset_of};
 use crate::{Deadline, Error, Result};
 
 /// With more of its metadata used a thin pool is about to stop, so it counts as full.
@@ -171,9 +171,7 @@ impl Stores {
             return Ok(Origin::Zfs { space: zfs.space(&dataset)?, dataset });
         }
         let numbers = std::fs::metadata(device)
-            .map_err(|e| {
-                Error::refused(format!("Cannot stat backing device {}: {e}", device.display()))
-            })?
+            .map_err(|e| Error::refused(format!("Cannot stat backing device {}: {e}", device.display())))?
             .rdev();
         let (major, minor) = (nix::sys::stat::major(numbers), nix::sys::stat::minor(numbers));
         let lv = self.lvs.iter().find(|lv| lv.is_device(major, minor));

@@ -6,7 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use palisade_pacemaker::child::{find_program, run_logged};
+use palisade_os::program::find as find_program;
+use palisade_pacemaker::lvm::run_logged;
 
 use crate::group::{Snapshot, Tags};
 use crate::lvm::failed;
@@ -78,7 +79,9 @@ impl Zfs {
         let numbers: Vec<u64> = output.lines().filter_map(|l| l.trim().parse().ok()).collect();
         match numbers[..] {
             [size, available] => Ok(ZvolSpace { volume_kib: size / 1024, available_kib: available / 1024 }),
-            _ => Err(Error::refused(format!("Cannot get the size and available space of ZFS volume {dataset}"))),
+            _ => Err(Error::refused(format!(
+                "Cannot get the size and available space of ZFS volume {dataset}"
+            ))),
         }
     }
 
@@ -116,7 +119,7 @@ impl Zfs {
     }
 
     fn run(&self, args: &[&str]) -> Result<String> {
-        let output = run_logged(&self.program, args, self.deadline.step(COMMAND_TIMEOUT))?;
+        let output = run_logged(&self.program.to_string_lossy(), args, self.deadline.step(COMMAND_TIMEOUT))?;
         if output.success() { Ok(output.stdout) } else { Err(failed("zfs", args, &output)) }
     }
 }

@@ -1,6 +1,6 @@
 //! The snapshot handlers as whole programs, with stubs in place of LVM, ZFS and drbdsetup.
 //! `ocf-tests/vmlab/test-snapshot` shows them with real LVM and real resyncs.
-#![allow(clippy::unwrap_used, clippy::type_complexity, missing_docs)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::type_complexity, missing_docs)]
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::unistd::Pid;
+use palisade_os::lock::{Lock, LockError};
 use palisade_pacemaker::Environment;
-use palisade_pacemaker::lock::{Lock, LockError};
 
 /// Where resource agents keep state, unless `HA_RSCTMP` says otherwise.
 const DIRECTORY: &str = "/run/resource-agents";

@@ -9,8 +9,9 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
+use palisade_os::Deadline;
 use palisade_pacemaker::log::OcfLog;
-use palisade_pacemaker::{Deadline, Environment, ExitCode as Ocf, Pacemaker, ocf};
+use palisade_pacemaker::{Environment, ExitCode as Ocf, Pacemaker, ocf};
 
 use crate::print;
 

@@ -486,7 +486,10 @@ impl<'a> Agent<'a> {
             PeerPrimaryRule::RemoveIfUnexpected => {
                 let unexpected = self.unexpected_primary(facts);
                 if unexpected {
-                    tracing::info!("A peer of {} is unexpectedly Primary; removing the score.", self.params.resource);
+                    tracing::info!(
+                        "A peer of {} is unexpectedly Primary; removing the score.",
+                        self.params.resource
+                    );
                 }
                 unexpected
             }

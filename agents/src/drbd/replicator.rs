@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use palisade_control::{Backend, BackendError, ClientError, Engine, Kernel, ResourceStatus, Settings};
-use palisade_pacemaker::child::{self, ChildError, Output};
+use palisade_os::child::{self, ChildError, Output};
 
 use super::parameters::Version;
 
@@ -199,10 +199,10 @@ impl Tools {
             (_, None) => return Err(ReplicatorError::NoTools),
         };
         tracing::debug!("Calling {} {}", program.display(), args.join(" "));
-        let output = child::run(program, &args, env, limit)?;
+        let output = child::Command::new(program, &args).envs(env.iter().copied()).run(limit)?;
         let words = args.strip_prefix(&[tool]).unwrap_or(&args);
         let command = format!("{tool} {}", words.join(" "));
-        let message = output.complaint();
+        let message = output.stderr_line();
         if output.success() {
             // For example a configuration that could not be read and was not needed.
             if !message.is_empty() {
@@ -292,8 +292,8 @@ impl Replicator for Tools {
             return Ok(Some(version));
         }
         // The module may be installed and not loaded yet.
-        let Ok(modinfo) = child::find_program("modinfo") else { return Ok(None) };
-        let output = child::run(&modinfo, &["-F", "version", "drbd"], &[], limit)?;
+        let Ok(modinfo) = palisade_os::program::find("modinfo") else { return Ok(None) };
+        let output = child::Command::new(&modinfo, ["-F", "version", "drbd"]).run(limit)?;
         Ok(Version::parse(output.stdout.trim()))
     }
 

@@ -142,9 +142,9 @@ fn engine_version(
     let version = replicator.version(limit).map_err(|error| Problem::installed(error.to_string()))?;
     match version {
         None if !replicator.bundled() => Err(Problem::installed("DRBD kernel (module) not available?")),
-        None if !params.any_version() => {
-            Err(Problem::installed("Cannot determine the engine version to check it against the required range."))
-        }
+        None if !params.any_version() => Err(Problem::installed(
+            "Cannot determine the engine version to check it against the required range.",
+        )),
         version => Ok(version),
     }
 }

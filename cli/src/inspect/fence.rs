@@ -9,9 +9,9 @@ use std::process::{Command, Stdio};
 
 use palisade_conf::view::{HostView, PeerView};
 
+use crate::drbd_tools::adm::loaded_config::LoadedConfig;
 use crate::drbd_tools::adm::request::Request;
 use crate::drbd_tools::adm::sh::set_environment;
-use crate::drbd_tools::adm::site::Site;
 use crate::output::{Failure, print};
 
 /// Programs of the fence handlers' family by what they are good for.
@@ -61,7 +61,7 @@ pub fn run(args: &Args) -> i32 {
 
 fn test(asked: &TestArgs) -> Result<i32, Failure> {
     let request = Request { config_file: asked.config_file.clone(), ..Request::default() };
-    let site = Site::load(&request)?;
+    let site = LoadedConfig::load(&request)?;
     let mut code = 0;
     let mut tested = 0;
     for resource in site.config.resources() {
@@ -122,8 +122,9 @@ fn findings(view: &HostView, policies: &[&str]) -> Vec<String> {
     let fence = view.handlers.value("fence-peer");
     match (wanted, fence) {
         (true, None) => found.push("fencing is enabled, but there is no fence-peer handler".to_owned()),
-        (false, Some(_)) => found
-            .push("a fence-peer handler is configured, but it is never called with 'fencing dont-care'".to_owned()),
+        (false, Some(_)) => found.push(
+            "a fence-peer handler is configured, but it is never called with 'fencing dont-care'".to_owned(),
+        ),
         _ => {}
     }
     let unfences = ["unfence-peer", "after-resync-target"]
@@ -142,8 +143,10 @@ fn findings(view: &HostView, policies: &[&str]) -> Vec<String> {
             _ => {}
         }
         if !ours && ONLY_84.contains(&name.as_str()) {
-            found.push(format!("{handler}: {name} from drbd-utils is for DRBD 8.4 and fails with DRBD 9; use \
-                 the .9 variant or Palisade's handler"));
+            found.push(format!(
+                "{handler}: {name} from drbd-utils is for DRBD 8.4 and fails with DRBD 9; use \
+                 the .9 variant or Palisade's handler"
+            ));
         }
         if handler == "fence-peer" && name.contains("unfence")
             || handler != "fence-peer" && name.starts_with("crm-fence")
@@ -151,9 +154,7 @@ fn findings(view: &HostView, policies: &[&str]) -> Vec<String> {
             found.push(format!("{handler}: {name} does the opposite of what this handler is for"));
         }
         if handler == "fence-peer" && SHOOTING_HANDLERS.contains(&name.as_str()) && !freezes {
-            found.push(format!(
-                "{name} powers off the peer; use it with fencing resource-and-stonith only"
-            ));
+            found.push(format!("{name} powers off the peer; use it with fencing resource-and-stonith only"));
         }
         if handler == "fence-peer" && CONSTRAINT_HANDLERS.contains(&name.as_str()) && !unfences {
             found.push(format!("{name} leaves a constraint that no unfence-peer handler removes"));

@@ -31,9 +31,12 @@ fn why_not(resource: &ResourceStatus, guarantee: Guarantee) -> Option<String> {
         Guarantee::Disabled => {
             "/etc/palisade/palisade.toml had 'roster = false' when the resource was started".to_owned()
         }
-        Guarantee::Waiting => "it takes effect once all nodes are connected and all replicas are in sync".to_owned(),
+        Guarantee::Waiting => {
+            "it takes effect once all nodes are connected and all replicas are in sync".to_owned()
+        }
         Guarantee::UnsuitableOptions => {
-            "the resource's options are incompatible with it. Run 'palisade lint' to see which to change".to_owned()
+            "the resource's options are incompatible with it. Run 'palisade lint' to see which to change"
+                .to_owned()
         }
         Guarantee::UnsuitableMetadata => {
             "the metadata is v08. Take the resource down on this node and convert it with 'drbdadm create-md'"

@@ -81,13 +81,14 @@ pub fn run(args: &Args) -> i32 {
 
 /// The resources of these names; all without names. At first each has to run.
 fn look(names: &[String], is_first: bool) -> Result<Vec<ResourceStatus>, Failure> {
-    let mut all =
-        all_status(STATUS_TIMEOUT).map_err(|why| Failure::new(EXIT_FAILED, format!("palisade watch: {why}.")))?;
+    let mut all = all_status(STATUS_TIMEOUT)
+        .map_err(|why| Failure::new(EXIT_FAILED, format!("palisade watch: {why}.")))?;
     if let Some(name) =
         names.iter().find(|name| is_first && all.iter().all(|resource| resource.name != **name))
     {
         let name = plain(name);
-        let text = format!("palisade watch: '{name}' is not running on this node. Start it with: drbdadm up {name}");
+        let text =
+            format!("palisade watch: '{name}' is not running on this node. Start it with: drbdadm up {name}");
         return Err(Failure::new(EXIT_UNKNOWN, text));
     }
     all.retain(|resource| names.is_empty() || names.contains(&resource.name));
@@ -120,11 +121,17 @@ fn ended(resources: &[ResourceStatus], (name, node_id, volume): &Key, was_verify
         Some((peer, device, resource.device(*volume)?.disk_state))
     };
     let Some((peer, device, own_disk)) = find() else {
-        return (false, format!("{name}/{volume}: the {what} was interrupted: the volume or its peer no longer exists."));
+        return (
+            false,
+            format!("{name}/{volume}: the {what} was interrupted: the volume or its peer no longer exists."),
+        );
     };
     let about = format!("{name}/{volume} {}", peer.name);
     if peer.connection_state != ConnectionState::Connected {
-        return (false, format!("{about}: the {what} was interrupted: the peer is {}.", peer.connection_state));
+        return (
+            false,
+            format!("{about}: the {what} was interrupted: the peer is {}.", peer.connection_state),
+        );
     }
     let differs = amount(device.out_of_sync as f64 * 1024.0);
     match (was_verify, device.out_of_sync) {

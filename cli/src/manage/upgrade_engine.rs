@@ -128,8 +128,7 @@ fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
         Ok(Reply::Refused(refused)) => return Err(UpgradeError::Skipped(refused.info.join(" "))),
         // An engine that does not know the command closes the connection.
         Ok(Reply::Unsupported { .. }) | Err(ClientError::Closed { .. }) => {
-            let why =
-                format!("version {old} does not support live upgrades; restart the resource instead.");
+            let why = format!("version {old} does not support live upgrades; restart the resource instead.");
             return Err(UpgradeError::Skipped(why));
         }
         Err(e) => return Err(skipped(e)),

@@ -466,7 +466,9 @@ const KNOWN_DIFFERENCES: &[(Why, &[Occurrence])] = &[
 
 /// The places of a scenario. Those of a recording apply to its variants as well.
 fn places(scenario: &str) -> impl Iterator<Item = (&'static Why, &'static str)> {
-    let all = KNOWN_DIFFERENCES.iter().flat_map(|(why, places)| places.iter().map(move |(at, part)| (why, *at, *part)));
+    let all = KNOWN_DIFFERENCES
+        .iter()
+        .flat_map(|(why, places)| places.iter().map(move |(at, part)| (why, *at, *part)));
     all.filter(move |(_, at, _)| scenario.starts_with(at)).map(|(why, _, part)| (why, part))
 }
 

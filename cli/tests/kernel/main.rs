@@ -1,6 +1,7 @@
 //! The same words as the kernel: each scenario that was recorded with DRBD 9.2.18 is done again with our engines,
 //! `drbdadm` and `drbdsetup`, and what they print is compared field by field: outputs and exit statuses of all
 //! commands, `status`, `status --json`, `show-gi`, `show`, and the states that `events2` told.
+#![allow(clippy::disallowed_methods)]
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic)]
 
 mod compare;

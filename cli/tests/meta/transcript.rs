@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use super::common::{MIB, Workdir, Said, plain, recorded};
+use super::common::{MIB, Said, Workdir, plain, recorded};
 
 /// One recorded command.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::Site;
+use super::Fixture;
 
 /// Long enough for a busy machine.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -15,7 +15,7 @@ struct Terminal {
 }
 
 impl Terminal {
-    fn new(site: &Site, columns: u32, rows: u32) -> Self {
+    fn new(site: &Fixture, columns: u32, rows: u32) -> Self {
         let socket = site.path("tmux");
         let mut tmux = Command::new("tmux");
         for (name, value) in site.command("drbdsetup").get_envs() {
@@ -87,7 +87,7 @@ const IN_SYNC: &str = r#""replication-state": "Established", "peer-disk-state": 
 const DIFFERS: &str =
     r#""replication-state": "Established", "peer-disk-state": "UpToDate", "out-of-sync": 12"#;
 
-impl Site {
+impl Fixture {
     /// Gives the engine a state, which those who wait are told.
     fn state(&self, state: &str) {
         std::fs::write(self.path("run/new.json"), state).unwrap();
@@ -98,7 +98,7 @@ impl Site {
 
 #[test]
 fn who_waits_for_a_resync_sees_it() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     site.state(&peer("be\\u001b[2Jta", RESYNC));
     let terminal = Terminal::new(&site, 40, 10);
@@ -113,7 +113,7 @@ fn who_waits_for_a_resync_sees_it() {
 
 #[test]
 fn an_interrupted_command_leaves_a_clean_terminal() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     site.state(&peer("beta", RESYNC));
     let terminal = Terminal::new(&site, 80, 10);
@@ -128,7 +128,7 @@ fn an_interrupted_command_leaves_a_clean_terminal() {
 fn metadata_of_a_large_disk_takes_time_and_shows_it() {
     // Reading a bitmap of 15 GiB takes more than a second anywhere.
     let large = |quiet: &str| {
-        let site = Site::new();
+        let site = Fixture::new();
         std::fs::File::create(site.path("large")).unwrap().set_len(15 << 40).unwrap();
         let terminal = Terminal::new(&site, 80, 10);
         terminal.types(&format!("p drbdmeta --force {quiet}- v09 large internal create-md 31"));
@@ -148,7 +148,7 @@ fn metadata_of_a_large_disk_takes_time_and_shows_it() {
 
 #[test]
 fn an_upgrade_says_whose_turn_it_is() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     site.ok("drbdadm primary --force r0");
     let terminal = Terminal::new(&site, 80, 10);
@@ -163,7 +163,7 @@ fn an_upgrade_says_whose_turn_it_is() {
 /// Scripts read what they have always read: nothing.
 #[test]
 fn without_a_terminal_only_the_command_for_watching_tells() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     site.state(&peer("beta", RESYNC));
     let start =
@@ -190,7 +190,7 @@ fn without_a_terminal_only_the_command_for_watching_tells() {
 
 #[test]
 fn watching_ends_with_what_was_found() {
-    let site = Site::new();
+    let site = Fixture::new();
     assert_eq!(site.run("watch"), (0, "No resync or verify runs.\n".into(), String::new()));
     let (code, out, err) = site.run("watch r0");
     assert_eq!((code, out.as_str()), (10, ""), "{err}");
@@ -219,7 +219,7 @@ fn watching_ends_with_what_was_found() {
 
 #[test]
 fn who_waits_for_a_peer_sees_it_unless_there_is_a_question() {
-    let site = Site::new();
+    let site = Fixture::new();
     site.up();
     let terminal = Terminal::new(&site, 80, 20);
     terminal.types("p drbdsetup wait-connect-resource r0");

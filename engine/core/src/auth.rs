@@ -53,9 +53,7 @@ pub enum AuthError {
         supported: &'static str,
     },
     /// The peer sent back our own challenge.
-    #[error(
-        "The peer sent back this node's authentication challenge; possible reflection attack."
-    )]
+    #[error("The peer sent back this node's authentication challenge; possible reflection attack.")]
     Reflected,
     /// The challenge has a length that the protocol does not allow.
     #[error("The peer's authentication challenge is {len} bytes long; expected {expected}.")]

@@ -241,7 +241,10 @@ impl Core {
 
     /// The peer is UpToDate, and the own disk is not.
     pub(crate) fn compare_again(&mut self, n: NodeId, v: VolumeNr) {
-        self.info((n, v), format!("local disk is {} but the peer is UpToDate; comparing UUIDs again", self.st.disk(v)));
+        self.info(
+            (n, v),
+            format!("local disk is {} but the peer is UpToDate; comparing UUIDs again", self.st.disk(v)),
+        );
         self.stable_peer = Some((n, v));
         self.recalc("compare-again");
         self.stable_peer = None;
@@ -254,7 +257,7 @@ impl Core {
 
     /// What the two nodes could not settle is left to a new handshake.
     pub(crate) fn connect_anew(&mut self, n: NodeId, why: &str) {
-        self.drop_link(n, ConnState::NetworkFailure, &format!("{why}; connecting anew"));
+        self.drop_link(n, ConnState::NetworkFailure, &format!("{why}; reconnecting"));
     }
 
     fn move_on(&mut self, n: NodeId, v: VolumeNr, p: Passing, again: bool) {
@@ -273,7 +276,8 @@ impl Core {
             Passing::Postponed => self.connect_anew(n, "replication of a volume has not started"),
             Passing::Behind(_) => self.compare_again(n, v),
             Passing::Bits(mine, theirs) => {
-                let text = format!("{mine} bits set locally and {theirs} on the peer, but no resync is running");
+                let text =
+                    format!("{mine} bits set locally and {theirs} on the peer, but no resync is running");
                 self.info((n, v), text);
                 match self.equal_generation(n, v) {
                     // A kernel reports some of its bits only in a handshake.
@@ -291,7 +295,9 @@ impl Core {
                         self.settle_bits(n, v);
                         self.ask_for_data(n, v);
                     }
-                    false if again => self.connect_anew(n, "the peer has older data but did not repeat the UUID comparison"),
+                    false if again => {
+                        self.connect_anew(n, "the peer has older data but did not repeat the UUID comparison")
+                    }
                     // They met while one of them depended on a Primary, and were left alone. A stable peer answers with
                     // its identifiers: both compare what is true now.
                     false => self.send_uuids(n, v, UuidFlags::GOT_STABLE, 0),

@@ -120,7 +120,11 @@ impl Core {
     /// Packets of the data path that name a volume.
     fn data_packet(&mut self, n: NodeId, v: VolumeNr, packet: Packet, tail: Tail) {
         if !self.st.connected(n) && !matches!(packet, Packet::OutOfSync(_)) {
-            return self.drop_link(n, ConnState::ProtocolError, "data packet received before the connection was established");
+            return self.drop_link(
+                n,
+                ConnState::ProtocolError,
+                "data packet received before the connection was established",
+            );
         }
         self.note_sequence(n, v, &packet);
         let Tail { digest, data } = tail;

@@ -202,7 +202,8 @@ impl Core {
         let Some(c) = self.conns.get_mut(&n) else { return };
         if c.link.phase != Phase::Protocol {
             if c.net.auth.is_some() {
-                let why = "the peer did not authenticate; configure cram-hmac-alg and shared-secret on both nodes";
+                let why =
+                    "the peer did not authenticate; configure cram-hmac-alg and shared-secret on both nodes";
                 self.give_up(n, why);
             } else {
                 self.drop_link(n, ConnState::ProtocolError, "unexpected P_PROTOCOL");

@@ -151,7 +151,10 @@ impl Core {
             Some(Err(LayoutError::DeviceTooSmall { .. }) | Ok(_)) if other_log => ConfigError::AlDoesNotFit,
             _ => ConfigError::DiskTooSmall,
         };
-        self.error(v, format!("Not enough space for the data at the current size of the backing devices: {refused}"));
+        self.error(
+            v,
+            format!("Not enough space for the data at the current size of the backing devices: {refused}"),
+        );
         self.looked(v, Err(refused));
     }
 
@@ -493,7 +496,7 @@ impl Core {
         // While the handler ran the cluster may have gone on from this disk, without the peer that was to be the
         // source.
         if self.st.pdsk(n, v) < self.st.disk(v) || self.older_generation(n, v) {
-            let why = "the sync source for the area added by the resize now has older data; connecting anew";
+            let why = "the sync source for the area added by the resize now has older data; reconnecting";
             return self.drop_link(n, ConnState::NetworkFailure, why);
         }
         self.resync_target_starts(n, v);

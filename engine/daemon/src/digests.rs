@@ -78,7 +78,9 @@ impl Engine {
                     self.digests.worker = Some(worker);
                 }
                 Err(e) => tracing::warn!(
-                    "{}: cannot start the digest thread; computing digests in the event loop: {e}", self.name),
+                    "{}: cannot start the digest thread; computing digests in the event loop: {e}",
+                    self.name
+                ),
             }
         }
         let batch = std::mem::take(&mut self.digests.queued);

@@ -124,7 +124,11 @@ impl Engine {
     /// Kills what runs too long; its end is reported like any other.
     pub(crate) fn handler_timers(&mut self, now: Time) {
         for run in self.handlers.running.values_mut().filter(|r| r.until <= now) {
-            tracing::error!("handler {} timed out after {} s; killing it", run.name, HANDLER_TIMEOUT.as_secs());
+            tracing::error!(
+                "handler {} timed out after {} s; killing it",
+                run.name,
+                HANDLER_TIMEOUT.as_secs()
+            );
             sys::kill_group(run.child.id());
             run.until = now + Duration::from_secs(60);
         }

@@ -82,7 +82,11 @@ impl Engine {
         self.record.busy = false;
         if let Reply::Refused(refused) = reply {
             tracing::error!(
-                "{}: cannot restore part of the configuration: {} {}", self.name, refused.text, refused.info.join(" "));
+                "{}: cannot restore part of the configuration: {} {}",
+                self.name,
+                refused.text,
+                refused.info.join(" ")
+            );
         }
     }
 
@@ -93,7 +97,9 @@ impl Engine {
         }
         if let Err(e) = self.write_record(false) {
             tracing::warn!(
-                "{}: cannot write the state file that a new engine needs to resume this resource: {e}", self.name);
+                "{}: cannot write the state file that a new engine needs to resume this resource: {e}",
+                self.name
+            );
         }
     }
 

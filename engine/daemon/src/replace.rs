@@ -57,7 +57,10 @@ impl Engine {
             return;
         }
         if let Err(e) = self.write_record(self.is_primary()) {
-            tracing::warn!("{}: cannot update the state file, so the new engine may read stale state: {e}", self.name);
+            tracing::warn!(
+                "{}: cannot update the state file, so the new engine may read stale state: {e}",
+                self.name
+            );
         }
         tracing::info!("{}: replacing this engine with {program}", self.name);
         self.reply(to, Reply::done());
@@ -152,7 +155,10 @@ pub(crate) fn go_on_as(program: &str, resource: &str) -> ! {
             // The next engine has to know where it may run without the option.
             let _ = processors::run_on(&[]);
             let error = Command::new(program).args([RESUME, &resource]).exec();
-            tracing::error!("{resource}: cannot execute {} to replace the engine: {error}", program.display());
+            tracing::error!(
+                "{resource}: cannot execute {} to replace the engine: {error}",
+                program.display()
+            );
         }
         // Whoever starts engines that crash starts the next one.
         std::process::abort();

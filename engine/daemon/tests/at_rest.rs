@@ -1,5 +1,5 @@
 //! The state for programs that ask many engines: from a file while nothing happens, and never an old one.
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 

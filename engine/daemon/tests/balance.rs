@@ -1,6 +1,6 @@
 //! `load-balance-paths` between two engines: paths join, leave and are refused while data travel over them.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 

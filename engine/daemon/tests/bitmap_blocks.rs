@@ -1,5 +1,5 @@
 //! Replicas whose bitmaps have blocks of different sizes.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod support;
 

@@ -1,7 +1,7 @@
 //! Disks with blocks of 4096 bytes, and disks that do not discard. They are loop devices, so this needs root and
 //! `/dev/loop-control`; without them there is nothing to test.
 
-#![allow(clippy::unwrap_used, unsafe_code)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, unsafe_code)]
 
 mod support;
 

@@ -1,6 +1,6 @@
 //! What changes while a resource runs: peers, node ids that move, addresses, and the end.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 

@@ -1,6 +1,6 @@
 //! Fencing with real processes: what the handler is told, what is frozen meanwhile, what its exit code does.
 
-#![allow(clippy::unwrap_used)] // A test: what cannot be had fails it.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test: what cannot be had fails it.
 
 mod support;
 

@@ -1,6 +1,6 @@
 //! What an engine remembers outlives it, also when it is killed.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod support;
 

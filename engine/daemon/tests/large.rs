@@ -1,7 +1,7 @@
 //! Large disks: attaching one and taking it down must not hold up anything else. `PALISADE_TEST_TIB` gives the size;
 //! the disk is a sparse file.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod support;
 

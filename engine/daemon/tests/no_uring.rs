@@ -1,6 +1,6 @@
 //! Engines on machines where io_uring is switched off.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod support;
 

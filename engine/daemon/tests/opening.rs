@@ -1,6 +1,6 @@
 //! `auto-promote`: who opens `/dev/drbdN` decides who is Primary.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 

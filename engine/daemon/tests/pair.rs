@@ -1,4 +1,5 @@
 //! Engines as processes: what an administrator and a client see.
+#![allow(clippy::disallowed_methods)]
 
 mod support;
 

@@ -1,6 +1,6 @@
 //! A Primary that lost its quorum can be demoted and ended while nobody uses its device.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod support;
 

@@ -1,6 +1,6 @@
 //! Who reads the state: what followers are told and when, and what others than root may do.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 

@@ -1,7 +1,7 @@
 //! The number and the text of a refusal, by situation (`spec/cli.md` §16). Those of a resize are in `resize.rs` and in
 //! the core's tests; `docs/deviations.md` lists the numbers that an engine in user space never meets.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 

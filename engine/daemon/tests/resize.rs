@@ -1,11 +1,11 @@
 //! Backing devices that grow under running engines, and what their users see of it.
 
-#![allow(clippy::unwrap_used)] // A test: a thread that panicked fails it.
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // A test: a thread that panicked fails it.
 
 mod support;
 
 use palisade_control::{Command, code};
-use palisade_metadata::note::Note;
+use palisade_metadata::note::LocationHint;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use support::{Cluster, Leftovers, Nbd, Setup, until};
@@ -94,7 +94,7 @@ fn files_grow_under_a_writer_and_a_crash_loses_nothing() {
     drop(survivor);
     cluster.end_equal(1);
     for node in &cluster.nodes {
-        let note = Note::of(node.dir.to_str(), Some(node.minor)).read().unwrap();
+        let note = LocationHint::of(node.dir.to_str(), Some(node.minor)).read().unwrap();
         assert_eq!(note.bytes, LARGE, "where the metadata is");
     }
 }

@@ -1,5 +1,5 @@
 //! `resync-after`: engines of a host let each other's resyncs go first.
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 

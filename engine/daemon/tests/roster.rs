@@ -1,6 +1,6 @@
 //! The roster between real engines: where its records are kept, and what becomes of damaged and restored ones.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod support;
 
@@ -131,7 +131,7 @@ fn a_node_whose_disk_fails_votes_from_its_state_file() {
 #[test]
 fn a_node_that_cannot_write_its_state_file_does_not_vote_until_it_can() {
     let mut cluster = guaranteed(&setup());
-    let obstacle = cluster.nodes[2].dir.join("r0.votes.new");
+    let obstacle = cluster.nodes[2].dir.join(".r0.votes.new");
     until("the last write", || std::fs::create_dir(&obstacle).ok());
     write(&mut cluster.nodes[0], 0, 1);
     await_log(&cluster.nodes[2], "does not vote until that succeeds");

@@ -5,7 +5,7 @@
 //! may take at most. `PALISADE_OTHER` names the engine of another release, which takes every device over once in a while
 //! and leaves it to this one again.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 

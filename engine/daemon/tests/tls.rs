@@ -1,6 +1,6 @@
 //! `tls yes` between two engines: what an administrator sees, and what becomes of the data.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 

@@ -1,4 +1,5 @@
 //! Engines as processes: verify, checksum-based resync and a fixed resync rate on real files.
+#![allow(clippy::disallowed_methods)]
 
 mod support;
 

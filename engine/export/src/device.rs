@@ -106,7 +106,10 @@ impl DeviceParams {
     /// Refuses what no block device can be.
     pub(crate) fn check(&self) -> Result<(), DeviceError> {
         let reason = if !matches!(self.logical_block, 512 | 1024 | 2048 | 4096) {
-            format!("unsupported logical block size of {} bytes (must be 512, 1024, 2048 or 4096)", self.logical_block)
+            format!(
+                "unsupported logical block size of {} bytes (must be 512, 1024, 2048 or 4096)",
+                self.logical_block
+            )
         } else if self.size == 0 || !self.size.is_multiple_of(u64::from(self.logical_block)) {
             format!("a size of {} bytes is not a multiple of {} bytes", self.size, self.logical_block)
         } else if self.minor >= 1 << 20 {

@@ -290,7 +290,10 @@ impl Node {
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         while !released() {
             if Instant::now() >= deadline {
-                keep().map_err(system(format!("cancelling the release of device {}", self.dev), "force the detach"))?;
+                keep().map_err(system(
+                    format!("cancelling the release of device {}", self.dev),
+                    "force the detach",
+                ))?;
                 self.make()?;
                 return Err(self.in_use(self.users().unwrap_or_default()));
             }

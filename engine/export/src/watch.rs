@@ -49,7 +49,11 @@ impl Watch {
     ///
     /// A device that is `new` counts as unused until somebody opens it, or a request comes: hundreds of them are made at a
     /// time, and each look goes through all processes.
-    pub fn start<A: Send + 'static>(node: Node, new: bool, notes: &Sender<Notification<A>>) -> io::Result<Self> {
+    pub fn start<A: Send + 'static>(
+        node: Node,
+        new: bool,
+        notes: &Sender<Notification<A>>,
+    ) -> io::Result<Self> {
         let wake = EventFd::new()?;
         let shared = Arc::new(Shared { wake, asked: AtomicU64::new(0), ended: AtomicBool::new(false) });
         let (of_thread, sender) = (Arc::clone(&shared), notes.clone());

@@ -85,10 +85,7 @@ impl Sender {
             }
         }
         if self.lost > 0 {
-            let text = format!(
-                "WARN dropped {} log lines: the syslog daemon did not accept them",
-                self.lost
-            );
+            let text = format!("WARN dropped {} log lines: the syslog daemon did not accept them", self.lost);
             if self.send(text.as_bytes()) {
                 self.lost = 0;
             }
@@ -185,9 +182,7 @@ mod tests {
             taken += 1;
         }
         syslog.write_all(b"INFO at last\n").unwrap();
-        assert!(
-            received(&receiver).contains(&format!("WARN dropped {} log lines", 2000 - taken))
-        );
+        assert!(received(&receiver).contains(&format!("WARN dropped {} log lines", 2000 - taken)));
         assert!(received(&receiver).ends_with("INFO at last"));
     }
 }

@@ -137,10 +137,10 @@ pub fn processors(options: &Options) -> Result<Vec<usize>, Refusal> {
     for (group, digits) in text.rsplit(',').enumerate().filter(|_| !text.is_empty()) {
         let bits = u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'));
         let bits = bits.ok_or_else(|| {
-            let why =
-                format!(
-                    "Invalid value '{text}' for 'cpu-mask': expected hexadecimal, with a comma after \
-                     every 8 digits.");
+            let why = format!(
+                "Invalid value '{text}' for 'cpu-mask': expected hexadecimal, with a comma after \
+                     every 8 digits."
+            );
             Refusal::new(code::INVALID_REQUEST).with_info(why)
         })?;
         processors.extend((0..32).filter(|bit| bits >> bit & 1 == 1).map(|bit| group * 32 + bit));

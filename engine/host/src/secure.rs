@@ -44,9 +44,7 @@ pub fn is_tls(bytes: &[u8]) -> bool {
 #[must_use]
 pub fn late(peer: &str, limit: Duration) -> Failure {
     let limit = limit.as_secs_f32();
-    Failure::passing(format!(
-        "the TLS handshake with {peer} timed out after {limit} s (option 'timeout')"
-    ))
+    Failure::passing(format!("the TLS handshake with {peer} timed out after {limit} s (option 'timeout')"))
 }
 
 /// A socket, and what this node is on it.
@@ -179,12 +177,9 @@ mod tests {
     fn a_peer_that_goes_on_sending_is_left_in_time() {
         let (near, mut far) = UnixStream::pair().unwrap();
         let begun = Instant::now();
-        let sender =
-            std::thread::spawn(
-                move || {
-                    while begun.elapsed() < ALERT_TIMEOUT * 10 && far.write_all(&[0; 4096]).is_ok() {}
-                },
-            );
+        let sender = std::thread::spawn(move || {
+            while begun.elapsed() < ALERT_TIMEOUT * 10 && far.write_all(&[0; 4096]).is_ok() {}
+        });
         farewell(&[near.into()]);
         assert!(begun.elapsed() < ALERT_TIMEOUT * 5, "{:?}", begun.elapsed());
         sender.join().unwrap();

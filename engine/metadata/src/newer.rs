@@ -1,6 +1,8 @@
 //! The note of newer data that a disk lacks and another node has. An engine writes it, so that the next one knows.
 
-use crate::note::{remove, replace, state_directory};
+use palisade_os::file;
+
+use crate::note::state_directory;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::PathBuf;
@@ -39,8 +41,8 @@ impl Newer {
     pub fn write(minor: u32, newer: Option<&Self>) -> std::io::Result<()> {
         let path = Self::path(minor);
         match newer {
-            Some(newer) => replace(&path, newer.text()),
-            None => remove(&path),
+            Some(newer) => Ok(file::replace(&path, newer.text(), file::PUBLIC)?),
+            None => Ok(file::remove(&path)?),
         }
     }
 

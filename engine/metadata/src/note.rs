@@ -2,8 +2,10 @@
 //! grown (`spec/metadata.md` §10.2). It is a help, never a proof: what it leads to is checked.
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
+
+use palisade_os::file;
 
 /// A note is two short lines.
 const NOTE_BYTES_MAX: u64 = 4096;
@@ -42,7 +44,7 @@ impl LocationHint {
         if let Some(uuid) = uuid {
             text.push_str(&format!("uuid:\t{uuid:016X}\n"));
         }
-        replace(&self.0, &text)
+        Ok(file::replace(&self.0, text, file::PUBLIC)?)
     }
 
     /// `None` if there is no note, or none that can be read.
@@ -63,7 +65,7 @@ impl LocationHint {
 
     /// Forgets where the metadata was.
     pub fn remove(&self) {
-        let _ = remove(&self.0);
+        let _ = file::remove(&self.0);
     }
 }
 
@@ -77,33 +79,6 @@ pub(crate) fn state_directory(directory: Option<&str>) -> PathBuf {
 #[must_use]
 pub fn history_of(resource: &str) -> PathBuf {
     state_directory(None).join(format!("{resource}.history"))
-}
-
-/// Replaces a note as a whole; the new one is on stable storage then.
-pub(crate) fn replace(path: &Path, contents: impl AsRef<[u8]>) -> std::io::Result<()> {
-    if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
-        std::fs::create_dir_all(directory)?;
-        sync_entry(directory)?;
-    }
-    let fresh = path.with_added_extension("new");
-    let mut file = File::create(&fresh)?;
-    file.write_all(contents.as_ref())?;
-    file.sync_all()?;
-    std::fs::rename(&fresh, path)?;
-    sync_entry(path)
-}
-
-/// Removes a note, if there is one, so that a power cut does not bring it back.
-pub(crate) fn remove(path: &Path) -> std::io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| sync_entry(path)),
-    }
-}
-
-/// Makes the creation, renaming or removal of `path` durable: syncing a file does not sync its directory entry.
-fn sync_entry(path: &Path) -> std::io::Result<()> {
-    File::open(path.with_file_name("."))?.sync_all()
 }
 
 /// Notes where the metadata of a minor is that an engine attached. Its UUID is kept: that does not change

@@ -15,7 +15,9 @@ const DRIVER_SECTORS_MIN: u64 = 2048;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ToolError {
     /// A count or an id out of its range.
-    #[error("The superblock's {what} is {found}, outside the range {low} to {high}; the metadata is damaged.")]
+    #[error(
+        "The superblock's {what} is {found}, outside the range {low} to {high}; the metadata is damaged."
+    )]
     OutOfRange {
         /// Field.
         what: &'static str,
@@ -193,11 +195,17 @@ impl Superblock {
         let (al, bm) = (i64::from(self.al_offset), i64::from(self.bm_offset));
         let md_size = i64::from(self.md_size_sectors);
         let (al_area, bm_area) = if al < 0 {
-            ensure(check.kind.is_internal(), "it describes internal metadata, but external metadata is configured")?;
+            ensure(
+                check.kind.is_internal(),
+                "it describes internal metadata, but external metadata is configured",
+            )?;
             ensure(bm <= al, "the bitmap overlaps the activity log")?;
             (-al, al - bm)
         } else {
-            ensure(!check.kind.is_internal(), "it describes external metadata, but internal metadata is configured")?;
+            ensure(
+                !check.kind.is_internal(),
+                "it describes external metadata, but internal metadata is configured",
+            )?;
             ensure(al == 8, "the activity log does not follow the superblock")?;
             ensure(bm >= 8 + al_expected, "the bitmap overlaps the activity log")?;
             (bm - 8, md_size - bm)

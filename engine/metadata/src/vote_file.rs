@@ -10,6 +10,7 @@
 //! | 4 | CRC-32C of the above |
 
 use crate::note;
+use palisade_os::file;
 use palisade_roster::{Encoded, Ledger};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -45,7 +46,7 @@ pub fn path_of(resource: &str) -> PathBuf {
 /// Of the file system.
 pub fn remove(path: &Path) -> io::Result<()> {
     match read(path) {
-        Ok(_) => note::remove(path),
+        Ok(_) => Ok(file::remove(path)?),
         Err(e) if is_missing(&e) || e.kind() == io::ErrorKind::InvalidData => Ok(()),
         Err(e) => Err(e),
     }
@@ -116,7 +117,7 @@ impl<Waiter> VoteFile<Waiter> {
         self.writing = Some(self.next.take()?);
         let (path, bytes) = (self.path.clone(), (!self.votes.is_empty()).then(|| encode(&self.votes)));
         Some(move || match bytes {
-            Some(bytes) => set_aside(&path).and_then(|()| note::replace(&path, bytes)),
+            Some(bytes) => set_aside(&path).and_then(|()| Ok(file::replace(&path, bytes, file::PUBLIC)?)),
             None => remove(&path),
         })
     }

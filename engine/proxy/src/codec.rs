@@ -118,13 +118,19 @@ impl Unpacker {
             decoder.window_log_max(HISTORY_LOG)?;
             self.0 = Some(decoder);
         }
-        let decoder =
-            self.0.as_mut().ok_or_else(|| damaged("compressed packet received before the start of its zstd stream"))?;
+        let decoder = self
+            .0
+            .as_mut()
+            .ok_or_else(|| damaged("compressed packet received before the start of its zstd stream"))?;
         *decoder.get_mut() = BoundedBuffer { bytes: Vec::with_capacity(size), size };
         decoder.write_all(packed)?;
         decoder.flush()?;
         let raw = std::mem::take(&mut decoder.get_mut().bytes);
-        if raw.len() == size { Ok(raw) } else { Err(damaged("packet decompresses to less than its declared size")) }
+        if raw.len() == size {
+            Ok(raw)
+        } else {
+            Err(damaged("packet decompresses to less than its declared size"))
+        }
     }
 }
 

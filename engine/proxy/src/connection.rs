@@ -187,7 +187,10 @@ impl Connection {
 
     /// The socket that listens on an address, if this connection has it.
     pub fn listener(&self, address: SocketAddr) -> Option<Arc<TcpListener>> {
-        let listeners = [(self.addresses.inside, &self.listeners.inside), (self.addresses.outside, &self.listeners.outside)];
+        let listeners = [
+            (self.addresses.inside, &self.listeners.inside),
+            (self.addresses.outside, &self.listeners.outside),
+        ];
         listeners.into_iter().find(|(own, _)| *own == address).map(|(_, listener)| Arc::clone(listener))
     }
 
@@ -234,7 +237,11 @@ impl Connection {
 
     fn warn_throttled(&self, text: String) {
         let mut throttle = locked(&self.throttle);
-        if throttle.problem.as_ref().is_none_or(|(last, at)| *last != text || at.elapsed() > LOG_REPEAT_INTERVAL) {
+        if throttle
+            .problem
+            .as_ref()
+            .is_none_or(|(last, at)| *last != text || at.elapsed() > LOG_REPEAT_INTERVAL)
+        {
             tracing::warn!("{}: {text}", self.name);
             throttle.problem = Some((text, Instant::now()));
         }
@@ -284,7 +291,8 @@ impl Connection {
                 Ok(Err(e)) => return e,
                 Ok(Ok(_)) => {}
             }
-            let before = std::mem::replace(&mut *locked(&self.peer_status), PeerStatus::Reachable(begun.elapsed()));
+            let before =
+                std::mem::replace(&mut *locked(&self.peer_status), PeerStatus::Reachable(begun.elapsed()));
             if let PeerStatus::Unreachable(_) = before {
                 tracing::info!("{}: connected to the peer proxy at {}", self.name, self.addresses.peer);
                 locked(&self.throttle).problem = None;
@@ -377,10 +385,7 @@ impl Connection {
                 continue;
             }
             let Ok(permit) = Arc::clone(&self.from_drbd).try_acquire_owned() else {
-                self.warn_of_client(&format!(
-                    "too many concurrent connections from DRBD at {}",
-                    from.ip()
-                ));
+                self.warn_of_client(&format!("too many concurrent connections from DRBD at {}", from.ip()));
                 continue;
             };
             let connection = Arc::clone(&self);

@@ -36,7 +36,9 @@ type Answer = Result<String, String>;
 /// Another process serves it, or the folder cannot be written.
 pub fn open(path: &Path) -> io::Result<UnixListener> {
     match UnixStream::connect(path) {
-        Ok(_) => return Err(io::Error::new(ErrorKind::AddrInUse, "already in use by another palisade-proxy")),
+        Ok(_) => {
+            return Err(io::Error::new(ErrorKind::AddrInUse, "already in use by another palisade-proxy"));
+        }
         Err(e) if e.kind() == ErrorKind::ConnectionRefused => std::fs::remove_file(path)?,
         Err(_) => {}
     }
@@ -60,7 +62,9 @@ pub async fn serve(listener: UnixListener, proxy: Arc<Proxy>) {
         let user = client.peer_cred().map(|user| user.uid());
         let is_guest = !user.is_ok_and(|user| user == 0 || user == nix::unistd::geteuid().as_raw());
         let [own, guests] = &permits;
-        let Ok(permit) = Arc::clone(if is_guest { guests } else { own }).try_acquire_owned() else { continue };
+        let Ok(permit) = Arc::clone(if is_guest { guests } else { own }).try_acquire_owned() else {
+            continue;
+        };
         let proxy = Arc::clone(&proxy);
         tokio::spawn(async move {
             // A client that goes away has its reasons.

@@ -97,8 +97,7 @@ pub enum LinkError {
 
 const SPEAKS_DRBD: &str = "the client is DRBD without a proxy; run 'drbdadm proxy-up' on that host too";
 const NO_PROXY: &str = "the client is not a palisade-proxy; nothing was forwarded";
-const ENCRYPTS: &str =
-    "the client uses TLS but this proxy does not; add the client's host to [tls] in proxy.toml and run \
+const ENCRYPTS: &str = "the client uses TLS but this proxy does not; add the client's host to [tls] in proxy.toml and run \
      'drbdadm proxy-up'";
 const IN_CLEAR: &str = "this proxy requires TLS but the client does not use it; add this host to [tls] in the client's \
      proxy.toml and run 'drbdadm proxy-up'";

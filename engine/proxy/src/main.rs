@@ -157,9 +157,7 @@ fn manual() -> Done {
     let mut out = std::io::stdout().lock();
     page.render_title(&mut out)?;
     page.render_name_section(&mut out)?;
-    for (heading, text) in
-        [("DESCRIPTION", usage.as_str()), ("DRBD\\-PROXY\\-CTL COMMANDS", command::HELP)]
-    {
+    for (heading, text) in [("DESCRIPTION", usage.as_str()), ("DRBD\\-PROXY\\-CTL COMMANDS", command::HELP)] {
         writeln!(out, ".SH {heading}\n.nf\n{}.fi", text.replace('-', "\\-"))?;
     }
     Ok(())

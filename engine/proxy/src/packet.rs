@@ -272,7 +272,9 @@ mod tests {
             (b"GET / HTTP/1.1\r\n", UnknownClient::Unknown),
             (b"PALISADE", UnknownClient::Unknown),
         ] {
-            let Err(NoGreeting::UnknownClient(found)) = greeting(&mut &*bytes).await else { panic!("{bytes:?}") };
+            let Err(NoGreeting::UnknownClient(found)) = greeting(&mut &*bytes).await else {
+                panic!("{bytes:?}")
+            };
             assert_eq!(found, who);
         }
         assert!(matches!(greeting(&mut &b"PALI"[..]).await, Err(NoGreeting::Lost(_))));

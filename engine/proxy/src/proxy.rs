@@ -2,7 +2,7 @@
 
 use crate::command::{Command, HELP};
 use crate::config;
-use crate::connection::{Connection, Listeners, Addresses};
+use crate::connection::{Addresses, Connection, Listeners};
 use crate::link::{self, Buffers};
 use crate::log::Level;
 use crate::settings::Settings;
@@ -51,7 +51,9 @@ impl Proxy {
                 .ok_or_else(|| format!("unknown connection '{name}'; run 'show' to list connections"))
         };
         match command {
-            Command::Add { name, addresses, options } => self.add(&mut connections, name, addresses, options).await,
+            Command::Add { name, addresses, options } => {
+                self.add(&mut connections, name, addresses, options).await
+            }
             Command::Delete(name) => {
                 if let Some(connection) = connections.remove(&name) {
                     connection.end().await;
@@ -117,10 +119,15 @@ impl Proxy {
         if addresses.peer.is_ipv4() != addresses.outside.is_ipv4()
             || addresses.drbd.is_ipv4() != addresses.inside.is_ipv4()
         {
-            return Err(wrong("both ends of a connection must use the same address family (IPv4 or IPv6)".to_owned()));
+            return Err(wrong(
+                "both ends of a connection must use the same address family (IPv4 or IPv6)".to_owned(),
+            ));
         }
         if addresses.inside == addresses.outside {
-            return Err(wrong(format!("cannot use {} as both the inside and the outside address", addresses.inside)));
+            return Err(wrong(format!(
+                "cannot use {} as both the inside and the outside address",
+                addresses.inside
+            )));
         }
         // Plugins are set behind this command, and those that are there would otherwise be lost in between.
         let mut settings = old.as_ref().map(|old| old.settings()).unwrap_or_default();

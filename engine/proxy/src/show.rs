@@ -105,18 +105,21 @@ const MEASURES: [Measure; 10] = [
             PeerStatus::Unreachable(_) => 0.0,
         }
     }),
-    ("behind_seconds", "gauge", "Age of the oldest byte in the send buffer.", |of| {
-        behind(of).as_secs_f64()
-    }),
+    ("behind_seconds", "gauge", "Age of the oldest byte in the send buffer.", |of| behind(of).as_secs_f64()),
     ("buffer_bytes", "gauge", "Memory used by the send buffer.", |of| of.budget.used() as f64),
-    ("buffer_limit_bytes", "gauge", "Size limit of the send buffer (memlimit).", |of| of.settings().memlimit() as f64),
+    ("buffer_limit_bytes", "gauge", "Size limit of the send buffer (memlimit).", |of| {
+        of.settings().memlimit() as f64
+    }),
     ("drbd_received_bytes_total", "counter", "Bytes read from DRBD.", |of| of.carried()[0] as f64),
     ("line_sent_bytes_total", "counter", "Bytes sent to the peer proxy, after compression.", |of| {
         of.carried()[1] as f64
     }),
-    ("line_received_bytes_total", "counter", "Bytes received from the peer proxy, before decompression.", |of| {
-        of.carried()[2] as f64
-    }),
+    (
+        "line_received_bytes_total",
+        "counter",
+        "Bytes received from the peer proxy, before decompression.",
+        |of| of.carried()[2] as f64,
+    ),
     ("drbd_sent_bytes_total", "counter", "Bytes written to DRBD.", |of| of.carried()[3] as f64),
 ];
 

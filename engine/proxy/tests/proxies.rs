@@ -1,8 +1,8 @@
 //! Two proxies as processes, with real sockets between them, and tests that play DRBD on both sides.
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 use palisade_tls::authority::{Authority, Pair, new_authority, new_key, public_key};
-use palisade_tls::places::VARIABLE;
+use palisade_tls::paths::VARIABLE;
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -496,7 +496,10 @@ fn a_wrong_certificate_and_a_side_without_tls_are_named() {
     let (mut a, mut b) = Host::two();
     encrypt(&a, &authority, "a", &b, "b");
     begin(&mut a, &mut b);
-    b.says_all(&["this proxy requires TLS but the client does not use it", "the client uses TLS but this proxy does not"]);
+    b.says_all(&[
+        "this proxy requires TLS but the client does not use it",
+        "the client uses TLS but this proxy does not",
+    ]);
 
     // The file is read again with each connection. What it leaves out is no reason to send in clear.
     a.write("proxy.toml", "[tls]\n'192.0.2.1' = 'b'");

@@ -96,7 +96,9 @@ impl ConfigSource {
     fn files(&self, notices: &mut Vec<String>) -> Result<Vec<File>, ConfigError> {
         let text = |path: &Path| {
             let text = path.to_str().map(str::to_owned);
-            text.ok_or_else(|| ConfigError::from(format!("File name {} is not valid UTF-8; rename it.", path.display())))
+            text.ok_or_else(|| {
+                ConfigError::from(format!("File name {} is not valid UTF-8; rename it.", path.display()))
+            })
         };
         let Some(path) = &self.path else {
             let usual = palisade_conf::default_file("/etc", &FileSource);
@@ -107,7 +109,8 @@ impl ConfigSource {
         if !path.is_dir() {
             return Ok(vec![(text(path)?, None)]);
         }
-        let unreadable = |e: std::io::Error| ConfigError::from(format!("Cannot read {}: {e}.", path.display()));
+        let unreadable =
+            |e: std::io::Error| ConfigError::from(format!("Cannot read {}: {e}.", path.display()));
         let mut files = Vec::new();
         for entry in std::fs::read_dir(path).map_err(unreadable)? {
             let file = entry.map_err(unreadable)?.path();
@@ -120,8 +123,9 @@ impl ConfigSource {
                 .filter(|_| file.extension().is_some_and(|e| e.eq_ignore_ascii_case(ENDING)))
             {
                 Some(cluster) => files.push((text(&file)?, Some(Arc::from(cluster.to_string_lossy())))),
-                None => notices
-                    .push(format!("Ignoring {}: its name does not end in .{ENDING}.", file.display())),
+                None => {
+                    notices.push(format!("Ignoring {}: its name does not end in .{ENDING}.", file.display()))
+                }
             }
         }
         files.sort();

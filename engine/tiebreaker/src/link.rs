@@ -8,7 +8,7 @@ use palisade_host::packets::head;
 use palisade_host::secure::{Sessions, is_tls};
 use palisade_host::sockets;
 use palisade_tls::{Failure, Session};
-use palisade_wire::chunks::{ChunkError, Incoming, Outgoing, Place};
+use palisade_wire::chunks::{ChunkError, Incoming, Outgoing, PathCursor};
 use palisade_wire::{DecodeCtx, Packet, Stream, WireError, encode};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -78,7 +78,7 @@ struct Half {
 struct Chunks {
     outgoing: Outgoing,
     incoming: Incoming,
-    place: Place,
+    place: PathCursor,
 }
 
 impl Chunks {

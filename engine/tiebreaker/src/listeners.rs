@@ -168,7 +168,9 @@ impl Listeners {
         expected: impl Fn((VoterId, NodeId)) -> bool,
         io: &mut Loop<'_>,
     ) {
-        let Some(listener) = self.listeners.get(&address).and_then(|slot| slot.listener.as_ref()) else { return };
+        let Some(listener) = self.listeners.get(&address).and_then(|slot| slot.listener.as_ref()) else {
+            return;
+        };
         loop {
             let (socket, remote) = match listener.accept() {
                 Ok(accepted) => accepted,
@@ -253,7 +255,9 @@ impl Listeners {
                     tracing::warn!("{}", other_paths(&remote.to_string(), balanced));
                 }
                 Greeting::OtherPaths | Greeting::Chunk => {}
-                Greeting::Unknown => tracing::warn!("rejected connection from {remote}: not the DRBD protocol"),
+                Greeting::Unknown => {
+                    tracing::warn!("rejected connection from {remote}: not the DRBD protocol")
+                }
             }
             return None;
         }

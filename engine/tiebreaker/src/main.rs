@@ -7,8 +7,8 @@
 #![forbid(unsafe_code)]
 
 mod config;
-mod listeners;
 mod link;
+mod listeners;
 mod metrics;
 mod needed;
 mod plan;

@@ -40,10 +40,20 @@ pub fn text<'a>(voters: impl Iterator<Item = &'a Voter> + Clone, counts: Counts)
         let name = format!("palisade_tiebreaker_{name}");
         let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
     };
-    single("resources", "gauge", "Number of resources this tiebreaker serves.", voters.clone().count() as u64);
+    single(
+        "resources",
+        "gauge",
+        "Number of resources this tiebreaker serves.",
+        voters.clone().count() as u64,
+    );
     single("reloads_total", "counter", "Successful configuration reloads.", counts.reloads);
     single("reloads_refused_total", "counter", "Failed configuration reloads.", counts.refused);
-    single("configuration_outdated", "gauge", "1 if the last configuration reload failed.", counts.outdated.into());
+    single(
+        "configuration_outdated",
+        "gauge",
+        "1 if the last configuration reload failed.",
+        counts.outdated.into(),
+    );
     let mut lines = MEASURES.map(|_| String::new());
     for voter in voters {
         let (status, needed) = (voter.status(), voter.needed_by());

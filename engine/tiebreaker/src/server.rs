@@ -4,7 +4,7 @@ use crate::config::{ConfigSource, LoadedConfig};
 use crate::listeners::Listeners;
 use crate::metrics::{self, Counts};
 use crate::plan::{Name, Plan};
-use crate::sessions::{Sessions, ClientRequest};
+use crate::sessions::{ClientRequest, Sessions};
 use crate::sources::{Loop, Source, Sources, VoterId};
 use crate::voter::Voter;
 use crate::votes::Votes;
@@ -246,7 +246,8 @@ impl Server {
 
     fn deadline(&self) -> Option<Time> {
         let first = self.timers.first().map(|(at, _)| *at);
-        let others = [self.listeners.deadline(), self.sessions.deadline(), self.notifier.deadline(), self.ending];
+        let others =
+            [self.listeners.deadline(), self.sessions.deadline(), self.notifier.deadline(), self.ending];
         let start = Some(self.start_at).filter(|_| !self.queue.is_empty());
         others.into_iter().chain([first, start]).flatten().min()
     }

@@ -197,7 +197,8 @@ impl Session {
             Protocol::Frames(decoder) => {
                 decoder.push(bytes);
                 let request = decoder.next_message::<Request>();
-                let request = request.inspect_err(|e| tracing::warn!("disconnecting a client after an invalid request: {e}"));
+                let request = request
+                    .inspect_err(|e| tracing::warn!("disconnecting a client after an invalid request: {e}"));
                 Ok(request.map_err(drop)?.map(ClientRequest::Control))
             }
             Protocol::Http(head) => {

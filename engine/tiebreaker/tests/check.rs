@@ -1,5 +1,5 @@
 //! What is said about configurations, good and bad: `palisade-tiebreaker check` alone, without any peer.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -101,7 +101,10 @@ fn files_are_taken_however_they_were_saved() {
     for text in [GOOD.as_bytes().to_vec(), marked, utf16, GOOD.replace('\n', "\r").into_bytes()] {
         assert_eq!(taken(&ConfigDir::new(text).file(), "charlie"), "r0: tiebreaker for alice and bob\n");
     }
-    assert_eq!(taken(&ConfigDir::new(GOOD).file(), "CHARLIE.example.com"), "r0: tiebreaker for alice and bob\n");
+    assert_eq!(
+        taken(&ConfigDir::new(GOOD).file(), "CHARLIE.example.com"),
+        "r0: tiebreaker for alice and bob\n"
+    );
 }
 
 #[test]

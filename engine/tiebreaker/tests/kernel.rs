@@ -1,6 +1,6 @@
 //! The kernel's DRBD 9.2.18 talks to this program as it did to a kernel without a disk when it was recorded: two servers
 //! connect, get their data, one of them becomes Primary, writes and stops. The answers have to be the kernel's.
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 #[path = "../../wire/tests/common/mod.rs"]
 #[allow(dead_code)]

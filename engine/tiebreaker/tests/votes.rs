@@ -1,5 +1,5 @@
 //! Two real engines on this machine and the tiebreaker between them.
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 #[path = "../../daemon/tests/support/mod.rs"]
 mod support;
@@ -268,7 +268,9 @@ fn the_roster_survives_a_restart_and_a_damaged_state_file_is_rewritten() {
     tiebreaker.run(&[]);
     cluster.nodes[1].apply_al();
     cluster.up(1);
-    until("the need for the vote", || (!tiebreaker.ok(&["status"]).contains("No peer currently depends")).then_some(()));
+    until("the need for the vote", || {
+        (!tiebreaker.ok(&["status"]).contains("No peer currently depends")).then_some(())
+    });
     cluster.nodes[1].promote_when_possible();
     assert_eq!(cluster.nodes[1].nbd().read(0, 4096).unwrap(), [1; 4096]);
 }
@@ -281,8 +283,9 @@ fn a_restart_of_the_tiebreaker_freezes_nobody() {
     lost(&mut cluster, 0, 1);
     until("the decision", || {
         let status = tiebreaker.ok(&["status"]);
-        (status.contains("n1 connection:Connecting") && status.contains("No peer currently depends on this vote."))
-            .then_some(())
+        (status.contains("n1 connection:Connecting")
+            && status.contains("No peer currently depends on this vote."))
+        .then_some(())
     });
     let mut device = cluster.nodes[0].nbd();
     device.write(0, &[1; 4096]).unwrap();
@@ -403,7 +406,10 @@ fn the_next_process_can_begin_as_soon_as_the_old_one_was_stopped() {
 fn a_second_process_learns_who_is_first() {
     let (_cluster, tiebreaker) = voting("second");
     let why = tiebreaker.refused(&["run"]);
-    assert!(why.contains("Another palisade-tiebreaker is already running") && why.contains("reload"), "{why}");
+    assert!(
+        why.contains("Another palisade-tiebreaker is already running") && why.contains("reload"),
+        "{why}"
+    );
     let other = Tiebreaker::new(&std::fs::read_to_string(tiebreaker.path("drbd.conf")).unwrap());
     let why = other.refused(&["run"]);
     assert!(why.contains("is in use") && why.contains("drbdadm down second"), "{why}");

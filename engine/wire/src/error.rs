@@ -47,7 +47,9 @@ pub enum WireError {
         apv: u32,
     },
     /// The command was not agreed on.
-    #[error("{cmd} is not allowed with the negotiated protocol version {apv} and feature flags {features:#x}.")]
+    #[error(
+        "{cmd} is not allowed with the negotiated protocol version {apv} and feature flags {features:#x}."
+    )]
     NotAgreed {
         /// The command.
         cmd: Cmd,

@@ -10,7 +10,7 @@ use palisade_pacemaker::handler::{NODE_ID_MAX, UpToDateNodes};
 use super::decision::{Facts, PeerCheck, PeerState, decide, when_time_is_over};
 use super::disks::{Disks, Peer};
 use super::fence::{Existing, Fence, OUTSIDER_LOST};
-use super::{HandlerError, Context, Verdict};
+use super::{Context, HandlerError, Verdict};
 use crate::outcome::Outcome;
 
 /// Prints the report. The outcome is `Done` if fencing would let I/O go on.
@@ -97,8 +97,11 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), HandlerError> {
             None
         }
     };
-    let _ =
-        writeln!(text, "  local data: {}", data.map_or("not configured".to_owned(), |(l, _)| format!("{l:?}")));
+    let _ = writeln!(
+        text,
+        "  local data: {}",
+        data.map_or("not configured".to_owned(), |(l, _)| format!("{l:?}"))
+    );
     let options = context.options;
     let decision = decide(&Facts {
         data,
@@ -113,7 +116,10 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), HandlerError> {
             Outcome::PeerFenced
         }
         Existing::Rejects | Existing::Foreign => {
-            let _ = writeln!(text, "  constraint: {id} exists, but bans this node or is not a fencing constraint");
+            let _ = writeln!(
+                text,
+                "  constraint: {id} exists, but bans this node or is not a fencing constraint"
+            );
             Outcome::Undecided
         }
         _ if !quorum => {

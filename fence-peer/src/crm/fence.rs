@@ -4,14 +4,16 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use palisade_pacemaker::Deadline;
+use palisade_os::Deadline;
 use palisade_pacemaker::cib::tool::{ControllerQuery, QuorumQuery, Writer};
 use palisade_pacemaker::cib::{Cib, CibError, Location};
 
-use super::decision::{self, Decision, Facts, Fencing, PeerCheck, PeerState, decide, look, when_time_is_over};
+use super::decision::{
+    self, Decision, Facts, Fencing, PeerCheck, PeerState, decide, look, when_time_is_over,
+};
 use super::disks::Disks;
 use super::members::{Members, desired};
-use super::{HandlerError, Context, Read, Reader, Verdict, has_quorum};
+use super::{Context, HandlerError, Read, Reader, Verdict, has_quorum};
 use crate::outcome::Outcome;
 
 /// Interval between checks of a peer.
@@ -30,8 +32,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(40);
 
 /// Why no constraint is needed.
-pub(super) const OUTSIDER_LOST: &str =
-    "the lost peer is diskless and not a cluster node: nothing to fence";
+pub(super) const OUTSIDER_LOST: &str = "the lost peer is diskless and not a cluster node: nothing to fence";
 
 /// Fences and says how it ended.
 pub(super) fn run(context: &Context<'_>) -> Verdict {
@@ -280,7 +281,9 @@ impl<'a> Fence<'a> {
         let state = |(name, look): &(String, PeerCheck)| match look {
             PeerCheck::Is(state) => Some(*state),
             PeerCheck::Ask if answers.contains(name) => Some(PeerState::Reachable),
-            PeerCheck::Ask | PeerCheck::Wait if over => Some(when_time_is_over(plan.cib.node_state(name).as_ref())),
+            PeerCheck::Ask | PeerCheck::Wait if over => {
+                Some(when_time_is_over(plan.cib.node_state(name).as_ref()))
+            }
             PeerCheck::Ask | PeerCheck::Wait => None,
         };
         let peers: Option<Vec<PeerState>> = looks.iter().map(state).collect();
@@ -316,14 +319,21 @@ impl<'a> Fence<'a> {
         let questions: Vec<(String, ControllerQuery)> = nodes.map(question).collect();
         let disks = self.context.disks();
         let quorum = has_quorum(&plan.cib, &quorum);
-        let deadline = Deadline::after(self.node_deadline.left().clamp(Duration::from_secs(1), CONTROLLER_TIMEOUT));
-        let answered =
-            |(name, question): (String, ControllerQuery)| question.is_answered(deadline.left()).then_some(name);
+        let deadline =
+            Deadline::after(self.node_deadline.left().clamp(Duration::from_secs(1), CONTROLLER_TIMEOUT));
+        let answered = |(name, question): (String, ControllerQuery)| {
+            question.is_answered(deadline.left()).then_some(name)
+        };
         (questions.into_iter().filter_map(answered).collect(), quorum, disks)
     }
 
     /// Quorum, table §3.3, and the constraint.
-    fn conclude(&mut self, plan: Plan, known: &Observation, data: Option<(decision::LocalData, bool)>) -> Verdict {
+    fn conclude(
+        &mut self,
+        plan: Plan,
+        known: &Observation,
+        data: Option<(decision::LocalData, bool)>,
+    ) -> Verdict {
         let options = self.context.options;
         let decision = decide(&Facts {
             data,
@@ -433,7 +443,9 @@ impl<'a> Fence<'a> {
                 return Err("this partition has no quorum".to_owned());
             }
             match self.context.tool.patch(&patch, deadline.step(Duration::from_secs(10))) {
-                Err(error) if error.may_pass() && !deadline.is_over() => deadline.sleep(RETRY_DELAY + jitter()),
+                Err(error) if error.may_pass() && !deadline.is_over() => {
+                    deadline.sleep(RETRY_DELAY + jitter())
+                }
                 done => return done.map_err(|error| error.to_string()),
             }
         }

@@ -16,12 +16,13 @@ use std::cell::OnceCell;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use palisade_os::Deadline;
+use palisade_os::lock::Lock;
+use palisade_os::log::HandlerLog;
+use palisade_pacemaker::Environment;
 use palisade_pacemaker::cib::tool::{Copy, QuorumQuery};
 use palisade_pacemaker::cib::{Cib, CibError, CibTool};
 use palisade_pacemaker::handler::Generation;
-use palisade_pacemaker::lock::Lock;
-use palisade_pacemaker::log::HandlerLog;
-use palisade_pacemaker::{Deadline, Environment};
 
 use crate::call::Call;
 use crate::outcome::Outcome;
@@ -140,7 +141,7 @@ fn context<'a>(options: &'a Options, environment: &'a Environment, resource: &'a
 fn run(call: &Call, work: impl FnOnce(&Context<'_>) -> Verdict) -> Outcome {
     let Parsed { options, complaints } =
         Parsed::new(&call.args, &call.environment, std::io::stdin().is_terminal());
-    HandlerLog::new(&call.name, options.facility).with_words().install();
+    HandlerLog::new(&call.name, options.facility).prefixed().install();
     if !options.quiet {
         tracing::info!("{} {}", call.environment.to_log(), call.name);
     }

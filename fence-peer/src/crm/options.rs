@@ -4,7 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use palisade_pacemaker::{Environment, syslog};
+use palisade_os::log::syslog;
+use palisade_pacemaker::Environment;
 
 const LOCK_DIR: &str = "/var/run/drbd/lock";
 const ID_PREFIX: &str = "drbd-fence-by-handler";
@@ -137,9 +138,7 @@ impl Parsed {
             REQUIRE_CONFIRMED => self.options.require_confirmed = true,
             // The last one of the table.
             _ if terminal => self.options.unreachable_is_outdated = true,
-            _ => self
-                .complaints
-                .push(format!("Ignoring option '{long}': standard input is not a terminal.")),
+            _ => self.complaints.push(format!("Ignoring option '{long}': standard input is not a terminal.")),
         }
     }
 
@@ -179,7 +178,7 @@ impl Parsed {
             self.complaints.push(format!("Ignoring invalid {long} '{value}': expected a number of seconds."));
             return;
         };
-        let bound = Duration::from_secs(seconds.into()).min(palisade_pacemaker::deadline::DURATION_MAX);
+        let bound = Duration::from_secs(seconds.into()).min(palisade_os::deadline::DURATION_MAX);
         match long {
             "--timeout" => self.options.timeout = bound,
             "--dc-timeout" => self.options.dc_timeout = bound,
@@ -240,7 +239,8 @@ impl LockLocation {
         let directory = if directory.starts_with('/') {
             directory
         } else {
-            complaints.push(format!("Lock directory '{directory}' is not an absolute path; using {LOCK_DIR}."));
+            complaints
+                .push(format!("Lock directory '{directory}' is not an absolute path; using {LOCK_DIR}."));
             LOCK_DIR.to_owned()
         };
         let file = self.file.filter(|value| !value.is_empty());

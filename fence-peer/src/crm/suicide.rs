@@ -8,7 +8,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use palisade_pacemaker::{Deadline, child};
+use palisade_os::{Deadline, child};
 
 use super::Context;
 
@@ -121,7 +121,9 @@ impl Actions {
         if self.noted(step.trim_end()) {
             return;
         }
-        if let Err(error) = child::find_program(program).and_then(|path| child::run(&path, args, &[], STEP_TIMEOUT)) {
+        if let Err(error) = palisade_os::program::find(program)
+            .and_then(|path| child::Command::new(&path, args).run(STEP_TIMEOUT))
+        {
             tracing::error!("{error}");
         }
     }

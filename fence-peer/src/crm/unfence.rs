@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use palisade_pacemaker::Deadline;
+use palisade_os::Deadline;
 use palisade_pacemaker::cib::{Cib, Location, Node};
 use palisade_pacemaker::handler::UpToDateNodes;
 
@@ -12,7 +12,7 @@ use super::decision::LocalData;
 use super::disks::{Disks, Peer, PeerData};
 use super::fence::jitter;
 use super::members::{Member, Members, expressions};
-use super::{HandlerError, Context, ENGINE_TIMEOUT, QUORUM_TIMEOUT, Read, Reader, Verdict};
+use super::{Context, ENGINE_TIMEOUT, HandlerError, QUORUM_TIMEOUT, Read, Reader, Verdict};
 use crate::outcome::Outcome;
 
 /// Limit of all writes together. No I/O waits for them, and a constraint that stays only keeps nodes from being
@@ -164,7 +164,8 @@ fn attempt(context: &Context<'_>) -> Result<Verdict, HandlerError> {
         if !cib.have_quorum() || quorum.answer_of_library(QUORUM_TIMEOUT) == Some(false) {
             return Ok(kept(context, "this partition has no quorum"));
         }
-        match context.tool.patch(&patch, deadline.left().clamp(WRITE_TIMEOUT_RANGE.0, WRITE_TIMEOUT_RANGE.1)) {
+        match context.tool.patch(&patch, deadline.left().clamp(WRITE_TIMEOUT_RANGE.0, WRITE_TIMEOUT_RANGE.1))
+        {
             Ok(()) => return Ok(Verdict::good(Outcome::Done, done)),
             Err(error) if error.may_pass() && !deadline.is_over() => {
                 deadline.sleep(Duration::from_millis(40) + jitter());

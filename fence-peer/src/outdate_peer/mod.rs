@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use palisade_pacemaker::syslog::LOCAL5;
+use palisade_os::log::syslog::LOCAL5;
 use tracing::{error, info, warn};
 
 pub mod sections;
@@ -22,7 +22,7 @@ use crate::outcome::Outcome;
 use crate::outdater::client;
 use crate::outdater::config::{Config, PATH, PORT_DEFAULT, Secret};
 use crate::peers::{PeersError, lost_peers};
-use palisade_pacemaker::Deadline;
+use palisade_os::Deadline;
 use sections::Section;
 use verdict::Answer;
 
@@ -181,7 +181,9 @@ fn ask(plan: &Plan, host: &Host, section: &Section, address: &str, deadline: Dea
                 .or_else(|_| address.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT_DEFAULT)));
             match parsed {
                 Ok(to) => client::ask(to, &section.host, &plan.resource, secret, deadline),
-                Err(_) => Answer::Undecided("not an IP address; the outdater transport requires one".to_owned()),
+                Err(_) => {
+                    Answer::Undecided("not an IP address; the outdater transport requires one".to_owned())
+                }
             }
         }
     }

@@ -6,8 +6,8 @@
 //! ssh ends with 255 both if no host answers and if one refuses. The peer counts as unreachable only if ssh itself says
 //! that it could not connect, for a reason that means that no host answered. Any other text means that a host answered.
 
-use palisade_pacemaker::Deadline;
-use palisade_pacemaker::child::{ChildError, Output};
+use palisade_os::Deadline;
+use palisade_os::child::{ChildError, Output};
 
 use super::verdict::{Answer, Definite};
 use crate::host::Host;

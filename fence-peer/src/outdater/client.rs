@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 
-use palisade_pacemaker::Deadline;
+use palisade_os::Deadline;
 
 use super::config::Secret;
-use super::frame::{self, OutdateResult, Greeting, Request};
+use super::frame::{self, Greeting, OutdateResult, Request};
 use super::wire::{Wire, WireError, nonce};
 use crate::outdate_peer::verdict::{Answer, Definite};
 
@@ -34,7 +34,8 @@ fn not_connected(error: &std::io::Error) -> Answer {
             Answer::Unreachable(error.to_string())
         }
         ErrorKind::ConnectionRefused => Answer::Undecided(
-            "connection refused: no outdater is listening; start palisade-outdater.service on the peer".to_owned(),
+            "connection refused: no outdater is listening; start palisade-outdater.service on the peer"
+                .to_owned(),
         ),
         _ => Answer::Undecided(error.to_string()),
     }

@@ -101,9 +101,9 @@ impl TryFrom<String> for Address {
             }
             _ => text.clone(),
         };
-        let address: SocketAddr = number
-            .parse()
-            .map_err(|_| format!("invalid address '{text}': expected an IP address and port, such as 10.9.0.1:7794"))?;
+        let address: SocketAddr = number.parse().map_err(|_| {
+            format!("invalid address '{text}': expected an IP address and port, such as 10.9.0.1:7794")
+        })?;
         match address {
             SocketAddr::V6(v6) if v6.ip().is_unicast_link_local() && v6.scope_id() == 0 => Err(format!(
                 "link-local address '{text}' requires an interface, such as [{}%eth1]:{}",

@@ -16,7 +16,7 @@
 use std::net::TcpListener;
 use std::path::PathBuf;
 
-use palisade_pacemaker::syslog::DAEMON;
+use palisade_os::log::syslog::DAEMON;
 use tracing::{error, info};
 
 pub mod client;

@@ -8,11 +8,11 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use palisade_pacemaker::Deadline;
+use palisade_os::Deadline;
 use tracing::{info, warn};
 
 use super::config::Secret;
-use super::frame::{Response, OutdateResult, Greeting, Request, cut};
+use super::frame::{Greeting, OutdateResult, Request, Response, cut};
 use super::wire::{Wire, WireError, nonce};
 
 /// How long a client may take for its question, from the greeting on. A question can be held back on its way for that

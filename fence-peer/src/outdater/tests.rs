@@ -5,10 +5,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use palisade_pacemaker::Deadline;
+use palisade_os::Deadline;
 
 use super::config::Secret;
-use super::frame::{self, Response, FRAME_BYTES_MAX, OutdateResult, Greeting, Request};
+use super::frame::{self, FRAME_BYTES_MAX, Greeting, OutdateResult, Request, Response};
 use super::*;
 use crate::outdate_peer::verdict::{Answer, Definite};
 
@@ -152,7 +152,10 @@ fn a_recorded_question_is_worth_nothing() {
     let recorded = question.encode(SECRET, &greeting).unwrap();
     first.write_all(&recorded).unwrap();
     let answer = read_frame(&mut first).unwrap();
-    assert_eq!(Response::decode(&answer, SECRET, &greeting, &question).unwrap().found, OutdateResult::Outdated);
+    assert_eq!(
+        Response::decode(&answer, SECRET, &greeting, &question).unwrap().found,
+        OutdateResult::Outdated
+    );
     // A second time on the same connection, and on another one.
     let _ = first.write_all(&recorded);
     assert_eq!(read_frame(&mut first), None);

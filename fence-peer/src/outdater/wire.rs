@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use palisade_pacemaker::Deadline;
+use palisade_os::Deadline;
 
 use super::frame::{self, FrameError, Nonce};
 

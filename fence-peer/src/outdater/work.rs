@@ -4,9 +4,9 @@
 //! The answer is "outdated" only if every volume is, because the peer goes on writing then.
 
 use palisade_control::{Backend, BackendError, DiskState, ResourceStatus, Role};
-use palisade_pacemaker::Deadline;
+use palisade_os::Deadline;
 
-use super::frame::{Response, OutdateResult};
+use super::frame::{OutdateResult, Response};
 use crate::outdate_peer::verdict::Definite;
 
 /// Outdates `resource` on this node.

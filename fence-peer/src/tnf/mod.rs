@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use palisade_control::{ConnectionState, ResourceStatus};
-use palisade_pacemaker::Deadline;
-use palisade_pacemaker::lock::Lock;
-use palisade_pacemaker::syslog::DAEMON;
+use palisade_os::Deadline;
+use palisade_os::lock::Lock;
+use palisade_os::log::syslog::DAEMON;
 use tracing::{info, warn};
 
 mod config;
@@ -128,7 +128,7 @@ impl Search<'_> {
         let path = self.config.lock_file.clone().unwrap_or_else(|| self.host.run.join(LOCK_FILE));
         let lock = match Lock::take(&path, self.deadline.left()) {
             Ok(lock) => Some(lock),
-            Err(error @ palisade_pacemaker::lock::LockError::Held { .. }) => {
+            Err(error @ palisade_os::lock::LockError::Held { .. }) => {
                 return (Outcome::Undecided, error.to_string());
             }
             // Sharing only saves work.

@@ -82,9 +82,9 @@ fn bytes_within(path: &Path, bytes_max: u64, timeout: Duration) -> io::Result<Ve
         // This fails if the caller has given up.
         let _ = sender.send(read(&pipe, bytes_max, 0));
     })?;
-    answer
-        .recv_timeout(timeout)
-        .unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, "timed out waiting for a process to write to the pipe")))
+    answer.recv_timeout(timeout).unwrap_or_else(|_| {
+        Err(io::Error::new(ErrorKind::TimedOut, "timed out waiting for a process to write to the pipe"))
+    })
 }
 
 fn read(path: &Path, bytes_max: u64, expected: u64) -> io::Result<Vec<u8>> {
@@ -103,7 +103,10 @@ fn read(path: &Path, bytes_max: u64, expected: u64) -> io::Result<Vec<u8>> {
 pub fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let bytes = bytes(path, bytes_max)?;
     if bytes.len() as u64 > bytes_max {
-        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("file is larger than {bytes_max} bytes")));
+        return Err(io::Error::new(
+            ErrorKind::FileTooLarge,
+            format!("file is larger than {bytes_max} bytes"),
+        ));
     }
     utf8(bytes)
 }

@@ -3,6 +3,8 @@
 //! `template` is opened and never closed, a host without address shows `(null)`.
 
 use std::borrow::Cow;
+
+use quick_xml::escape::escape;
 use std::fmt::Write as _;
 
 use crate::dump::{DumpOptions, Writer};
@@ -19,7 +21,7 @@ impl Config {
     /// As for [`Config::dump`].
     pub fn dump_xml(&self, host: &HostIdentity, options: DumpOptions) -> Result<String, Error> {
         let mut out = Xml::default();
-        out.open("config", &format!("file=\"{}\"", escaped(self.file())));
+        out.open("config", &format!("file=\"{}\"", escape(self.file())));
         if let Some(global) = &self.global {
             out.global(global);
         }
@@ -57,28 +59,13 @@ struct Xml {
     tags: Vec<&'static str>,
 }
 
-fn escaped(text: &str) -> Cow<'_, str> {
-    if !text.contains(['\'', '"', '<', '>', '&']) {
-        return Cow::Borrowed(text);
-    }
-    let entity = |c: char| match c {
-        '\'' => "&apos;".to_owned(),
-        '"' => "&quot;".to_owned(),
-        '<' => "&lt;".to_owned(),
-        '>' => "&gt;".to_owned(),
-        '&' => "&amp;".to_owned(),
-        c => c.to_string(),
-    };
-    Cow::Owned(text.chars().map(entity).collect())
-}
-
 /// `<TAG family="F" port="P">ADDRESS</TAG>`
 fn located(tag: &str, address: Option<&Address>) -> String {
     let (family, port, host) = match address {
         Some(address) => (address.family.to_string(), address.port.to_string(), address.host.as_str()),
         None => ("(null)".to_owned(), "(null)".to_owned(), "(null)"),
     };
-    format!("<{tag} family=\"{family}\" port=\"{port}\">{}</{tag}>", escaped(host))
+    format!("<{tag} family=\"{family}\" port=\"{port}\">{}</{tag}>", escape(host))
 }
 
 impl Xml {
@@ -117,10 +104,10 @@ impl Xml {
         } else {
             Cow::Owned(resource.connections())
         };
-        let (name, place) = (escaped(&resource.name), resource.at.resolved().to_string());
-        self.open("resource", &format!("name=\"{name}\" conf-file-line=\"{}\"", escaped(&place)));
+        let (name, place) = (escape(resource.name.as_str()), resource.at.resolved().to_string());
+        self.open("resource", &format!("name=\"{name}\" conf-file-line=\"{}\"", escape(&place)));
         if let Some(file) = &body.template_file {
-            self.line(&format!("<template file=\"{}\">", escaped(file)));
+            self.line(&format!("<template file=\"{}\">", escape(file.as_str())));
         }
         for host in &body.hosts {
             self.host(host, resource);
@@ -135,7 +122,7 @@ impl Xml {
     fn host(&mut self, host: &Host, resource: &Resource) {
         match &host.kind {
             HostKind::Floating(_) => self.open("host", "floating=\"1\""),
-            _ => self.open("host", &format!("name=\"{}\"", escaped(&host.joined(" ")))),
+            _ => self.open("host", &format!("name=\"{}\"", escape(&host.joined(" ")))),
         }
         self.section("options", &host.options);
         for volume in host.volumes.iter() {
@@ -151,7 +138,7 @@ impl Xml {
     fn volume(&mut self, volume: &Volume, host: &Host, resource: &Resource) {
         if let Some(minor) = volume.minor {
             let device = volume.device.as_deref().unwrap_or_default();
-            self.line(&format!("<device minor=\"{minor}\">{}</device>", escaped(device)));
+            self.line(&format!("<device minor=\"{minor}\">{}</device>", escape(device)));
         }
         let below = match &host.kind {
             HostKind::Stacked { lower, .. } => resource.lower_device(lower, volume.vnr),
@@ -159,14 +146,14 @@ impl Xml {
         };
         let disk = below.or(volume.disk.as_deref());
         if let Some(disk) = disk {
-            self.line(&format!("<disk>{}</disk>", escaped(disk)));
+            self.line(&format!("<disk>{}</disk>", escape(disk)));
         }
         match &volume.meta_disk {
             Some(MetaDisk::Indexed { device, index }) => {
-                self.line(&format!("<meta-disk index=\"{index}\">{}</meta-disk>", escaped(device)));
+                self.line(&format!("<meta-disk index=\"{index}\">{}</meta-disk>", escape(device.as_str())));
             }
             Some(meta_disk) => {
-                self.line(&format!("<meta-disk>{}</meta-disk>", escaped(&meta_disk.to_string())));
+                self.line(&format!("<meta-disk>{}</meta-disk>", escape(&meta_disk.to_string())));
             }
             None if disk.is_some_and(|disk| disk != "none") => {
                 self.line("<meta-disk>internal</meta-disk>");
@@ -176,7 +163,7 @@ impl Xml {
     }
 
     fn proxy(&mut self, proxy: &Proxy) {
-        self.open("proxy", &format!("hostname=\"{}\"", escaped(&proxy.hosts.join(" "))));
+        self.open("proxy", &format!("hostname=\"{}\"", escape(&proxy.hosts.join(" "))));
         self.line(&located("inside", Some(&proxy.inside)));
         self.line(&located("outside", Some(&proxy.outside)));
         if !proxy.options.is_empty() {
@@ -209,11 +196,11 @@ impl Writer for Xml {
     }
 
     fn option(&mut self, name: &str, value: &str) {
-        self.line(&format!("<option name=\"{name}\" value=\"{}\"/>", escaped(value)));
+        self.line(&format!("<option name=\"{name}\" value=\"{}\"/>", escape(value)));
     }
 
     fn word(&mut self, word: &str) {
-        self.line(&format!("<option name=\"{}\"/>", escaped(word)));
+        self.line(&format!("<option name=\"{}\"/>", escape(word)));
     }
 
     fn endpoint(&mut self, endpoint: &Endpoint, body: &Body) {
@@ -223,7 +210,7 @@ impl Writer for Xml {
             (_, Some(host)) => host.joined("_"),
             (_, None) => String::new(),
         };
-        let name = format!("name=\"{}\"", escaped(&name));
+        let name = format!("name=\"{}\"", escape(&name));
         let address = located("address", endpoint.address.as_ref());
         match &endpoint.proxy {
             None => self.line(&format!("<host {name}>{address}</host>")),

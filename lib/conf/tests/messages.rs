@@ -213,10 +213,7 @@ fn files() {
     }
     let error =
         Config::load("c", &MemorySource::new().with("c", b"resource \"\xff\" { }".to_vec())).unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "c:1: invalid UTF-8 in a quoted string; save the file as UTF-8."
-    );
+    assert_eq!(error.to_string(), "c:1: invalid UTF-8 in a quoted string; save the file as UTF-8.");
     assert_eq!(load("resource \"\" { }").unwrap_err().exit_code(), 1);
     assert_eq!(load("x").unwrap_err().exit_code(), 10);
     let missing = Config::load("absent", &MemorySource::new()).unwrap_err();
@@ -402,7 +399,10 @@ fn a_command_on_one_resource_needs_its_files_alone() {
     ] {
         let config = load(broken).unwrap();
         let notices: String = config.notices.iter().map(ToString::to_string).collect();
-        assert!(notices.contains("a.res:") && notices.contains("a.res because this command applies to other"), "{broken}: {notices}");
+        assert!(
+            notices.contains("a.res:") && notices.contains("a.res because this command applies to other"),
+            "{broken}: {notices}"
+        );
     }
     for needed in ["common { net {", "resource x { foo", "resource a {\n include \"b\""] {
         assert!(load(needed).unwrap_err().to_string().starts_with("a.res:"), "{needed}");

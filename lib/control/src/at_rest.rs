@@ -5,13 +5,14 @@
 //! on the file: what a killed engine left does not count. The file of an engine that hangs counts for [`SHOWN_MAX`] at
 //! most; after that, the engine itself has to answer.
 
-use std::fs::{File, OpenOptions, TryLockError, remove_file, rename};
-use std::io::{self, ErrorKind, Read, Write};
+use std::fs::{File, TryLockError, remove_file};
+use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use palisade_os::file;
 use serde::{Deserialize, Serialize};
 
 use crate::{PROTOCOL_VERSION, ResourceStatus};
@@ -64,19 +65,9 @@ impl StateAtRest {
     fn show_at(at: u64, control_socket: &Path, status: &ResourceStatus) -> io::Result<Self> {
         let text = serde_json::to_string(&Shown { protocol: PROTOCOL_VERSION, at, status })?;
         let time = text.find(BEFORE_TIME).ok_or(ErrorKind::InvalidData)? + BEFORE_TIME.len();
-        // Nobody sees it before it is whole and locked.
-        let (unseen, path) = (control_socket.with_extension("state-new"), path_beside(control_socket));
-        let mut file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unseen)?;
-        let made = file
-            .try_lock()
-            .map_err(io::Error::from)
-            .and_then(|()| file.write_all(text.as_bytes()))
-            .and_then(|()| rename(&unseen, &path));
-        if let Err(e) = made {
-            let _ = remove_file(&unseen);
-            return Err(e);
-        }
+        let path = path_beside(control_socket);
+        // Readers take an unlocked file for that of a dead engine.
+        let file = file::replace_with(&path, text.as_bytes(), file::PRIVATE, |file| Ok(file.try_lock()?))?;
         Ok(Self { path, file, time: time..time + at.to_string().len() })
     }
 

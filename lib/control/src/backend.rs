@@ -1,16 +1,17 @@
 //! One view of a resource, whichever engine serves it. What agents and handlers use.
 
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use palisade_os::child::Output;
+use palisade_os::program;
 use thiserror::Error;
 
 use crate::client::{present, running_resources};
 use crate::kernel::{Nested, run_tool};
 use crate::{
     Client, ClientError, Command, Engine, Kernel, KernelError, ResourceStatus, Settings, SettingsError,
-    ToolOutput, runtime_dir,
+    runtime_dir,
 };
 
 /// Why a resource could not be asked or driven.
@@ -25,9 +26,7 @@ pub enum BackendError {
     Settings(#[from] SettingsError),
     #[error("cannot list the engines in the runtime directory: {0}")]
     List(std::io::Error),
-    #[error(
-        "cannot find 'palisade' next to this executable or in PATH; install it or set PALISADE_ADMIN"
-    )]
+    #[error("cannot find 'palisade' next to this executable or in PATH; install it or set PALISADE_ADMIN")]
     NoAdmin,
 }
 
@@ -75,7 +74,7 @@ impl Backend {
     ///
     /// # Errors
     /// If it is not installed or does not end within `limit`. A non-zero exit code is no error here.
-    pub fn drbdadm<S: AsRef<OsStr>>(&self, args: &[S], limit: Duration) -> Result<ToolOutput, BackendError> {
+    pub fn drbdadm<S: AsRef<OsStr>>(&self, args: &[S], limit: Duration) -> Result<Output, BackendError> {
         match self {
             Self::Kernel(kernel) => Ok(kernel.run_drbdadm(args, limit)?),
             Self::Bundled => Ok(run_admin("drbdadm", args, limit)?),
@@ -86,11 +85,7 @@ impl Backend {
     ///
     /// # Errors
     /// If it is not installed or does not end within `limit`. A non-zero exit code is no error here.
-    pub fn drbdsetup<S: AsRef<OsStr>>(
-        &self,
-        args: &[S],
-        limit: Duration,
-    ) -> Result<ToolOutput, BackendError> {
+    pub fn drbdsetup<S: AsRef<OsStr>>(&self, args: &[S], limit: Duration) -> Result<Output, BackendError> {
         match self {
             Self::Kernel(kernel) => Ok(kernel.run_drbdsetup(args, limit)?),
             Self::Bundled => Ok(run_admin("drbdsetup", args, limit)?),
@@ -101,7 +96,7 @@ impl Backend {
     ///
     /// # Errors
     /// If it is not installed or does not end within `limit`. A non-zero exit code is no error here.
-    pub fn drbdmeta<S: AsRef<OsStr>>(&self, args: &[S], limit: Duration) -> Result<ToolOutput, BackendError> {
+    pub fn drbdmeta<S: AsRef<OsStr>>(&self, args: &[S], limit: Duration) -> Result<Output, BackendError> {
         match self {
             Self::Kernel(kernel) => Ok(kernel.run_drbdmeta(args, limit)?),
             Self::Bundled => Ok(run_admin("drbdmeta", args, limit)?),
@@ -181,23 +176,9 @@ fn loaded_kernel() -> Option<Kernel> {
 }
 
 /// Runs our own multicall program as `tool`.
-fn run_admin<S: AsRef<OsStr>>(tool: &str, args: &[S], limit: Duration) -> Result<ToolOutput, BackendError> {
-    let admin = admin_program().ok_or(BackendError::NoAdmin)?;
+fn run_admin<S: AsRef<OsStr>>(tool: &str, args: &[S], limit: Duration) -> Result<Output, BackendError> {
+    let admin = program::CLI.find().map_err(|_| BackendError::NoAdmin)?;
     let mut all: Vec<&OsStr> = vec![OsStr::new(tool)];
     all.extend(args.iter().map(AsRef::as_ref));
     Ok(run_tool(&admin, &all, Nested::No, limit)?)
-}
-
-/// `$PALISADE_ADMIN`, else `palisade` beside this program, in the usual places or in PATH.
-fn admin_program() -> Option<PathBuf> {
-    if let Some(path) = std::env::var_os("PALISADE_ADMIN").filter(|v| !v.is_empty()) {
-        return Some(PathBuf::from(path));
-    }
-    let beside = std::env::current_exe().ok().and_then(|e| e.parent().map(|d| d.join("palisade")));
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    beside
-        .into_iter()
-        .chain(["/usr/sbin", "/usr/local/sbin"].iter().map(|d| Path::new(d).join("palisade")))
-        .chain(std::env::split_paths(&path).map(|d| d.join("palisade")))
-        .find(|p| p.is_file())
 }

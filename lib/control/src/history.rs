@@ -2,10 +2,11 @@
 //! verify found. The kernel's DRBD remembers none of it.
 
 use std::collections::BTreeMap;
-use std::fs::{File, create_dir_all, rename};
-use std::io::{self, Read as _, Write as _};
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
 
+use palisade_os::file;
 use serde::{Deserialize, Serialize};
 
 use crate::{ConnectionState, ConnectionStatus, DiskState, ReplicationState, ResourceStatus, Role};
@@ -93,18 +94,12 @@ impl History {
     /// # Errors
     /// Of the file system.
     pub fn write(&self, path: &Path, lasts: bool) -> io::Result<()> {
-        if let Some(directory) = path.parent() {
-            create_dir_all(directory)?;
-        }
-        let fresh = path.with_added_extension("new");
-        let mut file = File::create(&fresh)?;
-        file.write_all(serde_json::to_string(self)?.as_bytes())?;
+        let text = serde_json::to_string(self)?;
         if lasts {
-            file.sync_all()?;
+            return Ok(file::replace(path, text, file::PUBLIC)?);
         }
-        rename(fresh, path)?;
-        // The rename is durable only once the directory is synced.
-        if lasts { File::open(path.with_file_name("."))?.sync_all() } else { Ok(()) }
+        path.parent().map_or(Ok(()), file::create_dirs)?;
+        Ok(file::replace_unsynced(path, text, file::PUBLIC)?)
     }
 
     /// What a new engine goes on with: states of the past engine are over.

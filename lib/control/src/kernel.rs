@@ -4,13 +4,11 @@
 //! from here, so that nothing calls itself in a circle.
 
 use std::ffi::OsStr;
-use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use palisade_os::child::{ChildError, Command, Output};
 use thiserror::Error;
 
 use crate::ResourceStatus;
@@ -23,7 +21,7 @@ pub const NESTED_ENV: &str = "PALISADE_KERNEL_TOOL";
 /// Marks the `/proc/drbd` that clients of the bundled engine are shown, and tells it from the kernel's.
 pub const BUNDLED_TAG: &str = "GIT-hash: palisade-";
 
-const OUTPUT_BYTES_MAX: u64 = 16 << 20;
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const SEARCH_ALSO: &[&str] = &["/usr/sbin", "/sbin", "/usr/bin"];
 
 /// Why the kernel could not be asked.
@@ -35,22 +33,9 @@ pub enum KernelError {
         /// Its name.
         tool: &'static str,
     },
-    /// The tool did not start.
-    #[error("cannot run {}: {source}", path.display())]
-    Spawn {
-        /// The tool.
-        path: PathBuf,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// The tool did not end in time and was killed.
-    #[error("'{command}' timed out after {} ms and was killed", limit.as_millis())]
-    Timeout {
-        /// What was run.
-        command: String,
-        /// How long was waited.
-        limit: Duration,
-    },
+    /// The tool did not start, or timed out.
+    #[error(transparent)]
+    Child(#[from] ChildError),
     /// The tool failed.
     #[error("'{command}' failed with exit code {code}: {stderr}")]
     Failed {
@@ -69,17 +54,6 @@ pub enum KernelError {
         /// What is wrong with it.
         what: String,
     },
-}
-
-/// What a tool left behind.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ToolOutput {
-    /// Exit code, or 128 plus the signal.
-    pub code: i32,
-    /// Standard output.
-    pub stdout: String,
-    /// Standard error.
-    pub stderr: String,
 }
 
 /// The kernel's engine.
@@ -192,11 +166,7 @@ impl Kernel {
     ///
     /// # Errors
     /// If it does not start or end. A non-zero exit code is no error here.
-    pub fn run_drbdsetup<S: AsRef<OsStr>>(
-        &self,
-        args: &[S],
-        limit: Duration,
-    ) -> Result<ToolOutput, KernelError> {
+    pub fn run_drbdsetup<S: AsRef<OsStr>>(&self, args: &[S], limit: Duration) -> Result<Output, KernelError> {
         run_tool(&self.drbdsetup, args, Nested::Yes, limit)
     }
 
@@ -204,11 +174,7 @@ impl Kernel {
     ///
     /// # Errors
     /// If none is installed, or it does not start or end. A non-zero exit code is no error here.
-    pub fn run_drbdadm<S: AsRef<OsStr>>(
-        &self,
-        args: &[S],
-        limit: Duration,
-    ) -> Result<ToolOutput, KernelError> {
+    pub fn run_drbdadm<S: AsRef<OsStr>>(&self, args: &[S], limit: Duration) -> Result<Output, KernelError> {
         run_tool(self.drbdadm()?, args, Nested::Yes, limit)
     }
 
@@ -216,11 +182,7 @@ impl Kernel {
     ///
     /// # Errors
     /// If it does not start or end. A non-zero exit code is no error here.
-    pub fn run_drbdmeta<S: AsRef<OsStr>>(
-        &self,
-        args: &[S],
-        limit: Duration,
-    ) -> Result<ToolOutput, KernelError> {
+    pub fn run_drbdmeta<S: AsRef<OsStr>>(&self, args: &[S], limit: Duration) -> Result<Output, KernelError> {
         run_tool(&self.drbdsetup.with_file_name("drbdmeta"), args, Nested::Yes, limit)
     }
 
@@ -240,7 +202,7 @@ fn is_foreign_tool(path: &Path) -> bool {
     if real.file_name().is_some_and(|n| n.to_string_lossy().starts_with("palisade")) {
         return false;
     }
-    let own = std::env::current_exe().and_then(std::fs::metadata);
+    let own = palisade_os::program::current().and_then(std::fs::metadata);
     !own.is_ok_and(|own| own.dev() == meta.dev() && own.ino() == meta.ino())
 }
 
@@ -266,54 +228,9 @@ pub(crate) fn run_tool<S: AsRef<OsStr>>(
     args: &[S],
     nested: Nested,
     limit: Duration,
-) -> Result<ToolOutput, KernelError> {
-    let deadline = Instant::now() + limit;
-    let mut command = Command::new(tool);
-    if nested == Nested::Yes {
-        command.env(NESTED_ENV, "1");
-    }
-    let mut child = command
-        .args(args)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|source| KernelError::Spawn { path: tool.to_owned(), source })?;
-    let stdout = collect(child.stdout.take());
-    let stderr = collect(child.stderr.take());
-    let timeout = |mut child: Child| {
-        let _ = child.kill();
-        let _ = child.wait();
-        KernelError::Timeout { command: command_line(tool, args), limit }
-    };
-    let left = || deadline.saturating_duration_since(Instant::now());
-    let Ok(stdout) = stdout.recv_timeout(left()) else { return Err(timeout(child)) };
-    let Ok(stderr) = stderr.recv_timeout(left()) else { return Err(timeout(child)) };
-    // Both pipes are closed, so the child is about to end.
-    let status = loop {
-        match child.try_wait() {
-            Ok(Some(status)) => break status,
-            Ok(None) if left().is_zero() => return Err(timeout(child)),
-            Ok(None) => std::thread::sleep(Duration::from_millis(2)),
-            Err(source) => return Err(KernelError::Spawn { path: tool.to_owned(), source }),
-        }
-    };
-    let signal = std::os::unix::process::ExitStatusExt::signal(&status);
-    let code = status.code().unwrap_or_else(|| 128 + signal.unwrap_or(0));
-    Ok(ToolOutput { code, stdout, stderr })
-}
-
-fn collect<R: Read + Send + 'static>(pipe: Option<R>) -> mpsc::Receiver<String> {
-    let (sender, receiver) = mpsc::channel();
-    std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        if let Some(pipe) = pipe {
-            // A tool that says more than this is cut; parsing then reports it.
-            let _ = pipe.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes);
-        }
-        let _ = sender.send(String::from_utf8_lossy(&bytes).into_owned());
-    });
-    receiver
+) -> Result<Output, KernelError> {
+    let nested = (nested == Nested::Yes).then_some((NESTED_ENV, "1"));
+    Ok(Command::new(tool, args).envs(nested).output_bytes_max(OUTPUT_BYTES_MAX).in_foreground().run(limit)?)
 }
 
 #[cfg(test)]
@@ -342,7 +259,7 @@ mod tests {
         // Under its own inode too, whatever it is called.
         let copy = dir.path().join("copy");
         std::fs::create_dir(&copy).unwrap();
-        symlink(std::env::current_exe().unwrap(), copy.join("drbdsetup")).unwrap();
+        symlink(palisade_os::program::current().unwrap(), copy.join("drbdsetup")).unwrap();
         assert!(Kernel::find_in([copy.clone()].into_iter()).is_err());
         let real = dir.path().join("real");
         std::fs::create_dir(&real).unwrap();
@@ -366,9 +283,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         script(dir.path(), "drbdsetup", "exec sleep 60");
         let kernel = Kernel::find_in(std::iter::once(dir.path().to_owned())).unwrap();
-        let start = Instant::now();
+        let start = std::time::Instant::now();
         let error = kernel.run_drbdsetup(&["status"], Duration::from_millis(100)).unwrap_err();
-        assert!(matches!(error, KernelError::Timeout { .. }), "{error}");
+        assert!(matches!(error, KernelError::Child(ChildError::TimedOut { .. })), "{error}");
         assert!(start.elapsed() < TIMEOUT);
     }
 

@@ -68,8 +68,10 @@ impl Object<'_> {
         }
         let resource = out.last_mut().ok_or("unexpected object before the first resource")?;
         if self.indent == 4 {
-            let connection =
-                resource.connections.last_mut().ok_or("unexpected peer device before the first connection")?;
+            let connection = resource
+                .connections
+                .last_mut()
+                .ok_or("unexpected peer device before the first connection")?;
             connection.peer_devices.push(self.peer_device()?);
         } else if self.name.is_none() {
             resource.devices.push(self.device()?);
@@ -87,7 +89,8 @@ impl Object<'_> {
     }
 
     fn need<T: FromStr>(&self, key: &str) -> Result<T, String> {
-        self.get(key)?.ok_or_else(|| format!("missing '{key}' in the line for {}", self.name.unwrap_or("a volume")))
+        self.get(key)?
+            .ok_or_else(|| format!("missing '{key}' in the line for {}", self.name.unwrap_or("a volume")))
     }
 
     fn count(&self, key: &str) -> Result<u64, String> {

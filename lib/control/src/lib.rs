@@ -45,7 +45,7 @@ pub use event::{Action, Event, HelperPhase, diff, resource_event};
 pub use frame::{FRAME_BYTES_MAX, FrameDecoder, FrameError, encode};
 pub use gi::GenerationInfo;
 pub use history::{History, PeerHistory, Term, Urgency, Verified};
-pub use kernel::{BUNDLED_TAG, Kernel, KernelError, NESTED_ENV, ToolOutput};
+pub use kernel::{BUNDLED_TAG, Kernel, KernelError, NESTED_ENV};
 pub use options::Options;
 pub use protocol::{
     ClientMessage, Differences, ENGINE_TAKEN, EventBatch, PROTOCOL_VERSION, Payload, Reply, ServerMessage,

@@ -4,11 +4,11 @@
 //! it ends as it should, so that what is there was left by one that was killed or replaced. It counts until the next
 //! boot.
 
-use std::fs::{OpenOptions, read_to_string, remove_file, rename};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{read_to_string, remove_file};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use palisade_os::file;
 use serde::{Deserialize, Serialize};
 
 use crate::{Command, PROTOCOL_VERSION};
@@ -52,11 +52,7 @@ impl EngineRecord {
     /// # Errors
     /// It cannot be written; the old one stays.
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        let unseen = path.with_extension("record-new");
-        let mut file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unseen)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        rename(unseen, path)
+        Ok(file::replace_unsynced(path, serde_json::to_vec(self)?, file::PRIVATE)?)
     }
 
     /// Reads the file; none if there is no file of this boot.
@@ -70,7 +66,8 @@ impl EngineRecord {
         };
         let record: Self = serde_json::from_str(&text)?;
         if record.protocol != PROTOCOL_VERSION {
-            let why = format!("written for control protocol {}, expected {PROTOCOL_VERSION}", record.protocol);
+            let why =
+                format!("written for control protocol {}, expected {PROTOCOL_VERSION}", record.protocol);
             return Err(io::Error::new(ErrorKind::InvalidData, why));
         }
         Ok(Some(record).filter(|record| record.boot == boot()))
@@ -81,7 +78,7 @@ impl EngineRecord {
     /// # Errors
     /// It is there and cannot be renamed.
     pub fn set_aside(path: &Path) -> io::Result<()> {
-        match rename(path, Self::aside(path)) {
+        match std::fs::rename(path, Self::aside(path)) {
             Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
             _ => Ok(()),
         }

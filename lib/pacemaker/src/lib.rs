@@ -3,40 +3,27 @@
 //!
 //! | module | what it holds |
 //! | --- | --- |
-//! | [`called`] | which job the name of the program stands for |
 //! | [`environment`] | the variables of the caller |
 //! | [`ocf`] | exit codes, what Pacemaker says in the environment, the exit reason |
 //! | [`notify`] | the clone notification lists |
 //! | [`handler`] | what the replication engine says in the environment |
-//! | [`log`] | `tracing` events as the log of resource agents and of handlers |
+//! | [`log`] | the log of resource agents |
 //! | [`cib`] | the cluster information base: read, compared, changed against its version |
-//! | [`child`] | running another program with a time limit |
-//! | [`deadline`] | the time one phase of the work has |
-//! | [`lock`] | files that one process at a time holds |
-//! | [`lvm`] | LVM's programs, kept away from DRBD devices |
-//! | [`syslog`] | lines to the system's log |
 //! | `quorum` | the membership layer's word on quorum |
 //! | [`pacemaker`] | promotion score, location of promoted instances |
 //!
 //! Nothing here goes through a shell or waits without a limit. Source of the rules: `spec/ocf-agents.md` §1.
 
-pub mod called;
-pub mod child;
 pub mod cib;
-pub mod deadline;
 pub mod environment;
 pub mod handler;
-pub mod lock;
 pub mod log;
 pub mod lvm;
 pub mod notify;
 pub mod ocf;
 pub mod pacemaker;
 mod quorum;
-pub mod syslog;
 
-pub use child::{ChildError, Output};
-pub use deadline::Deadline;
 pub use environment::Environment;
 pub use notify::{Notification, NotifyOperation, NotifyPhase};
 pub use ocf::ExitCode;

@@ -12,8 +12,9 @@ use std::time::Duration;
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
-use crate::child::{self, ChildError, Output};
-use crate::{Deadline, Environment};
+use crate::Environment;
+use palisade_os::Deadline;
+use palisade_os::child::{self, ChildError, Output};
 
 const SCORE_TOOL: &str = "attrd_updater";
 const LOCATE_TOOL: &str = "crm_resource";
@@ -90,7 +91,7 @@ impl Pacemaker {
 
     /// Names of the nodes where the cluster knows a promoted instance of this resource.
     pub fn promoted_nodes(&self, limit: Duration) -> Result<Vec<String>, PacemakerError> {
-        promoted_by(&child::find_program(LOCATE_TOOL)?, &self.instance, limit)
+        promoted_by(&palisade_os::program::find(LOCATE_TOOL)?, &self.instance, limit)
     }
 
     /// Name of the node attribute that holds the promotion score; the same in all versions
@@ -111,7 +112,7 @@ impl Pacemaker {
 }
 
 fn call(tool: &'static str, args: &[&str], limit: Duration) -> Result<Output, PacemakerError> {
-    call_program(tool, &child::find_program(tool)?, args, limit)
+    call_program(tool, &palisade_os::program::find(tool)?, args, limit)
 }
 
 /// Exit codes of Pacemaker's tools for an option they do not know, of all releases.
@@ -153,11 +154,11 @@ fn call_program(
     args: &[&str],
     limit: Duration,
 ) -> Result<Output, PacemakerError> {
-    let output = child::run(program, args, &[], limit)?;
+    let output = child::Command::new(program, args).run(limit)?;
     if output.success() {
         return Ok(output);
     }
-    Err(PacemakerError::Refused { tool, code: output.code, message: output.complaint() })
+    Err(PacemakerError::Refused { tool, code: output.code, message: output.stderr_line() })
 }
 
 /// Reads `<nodes><node state="promoted">NAME</node>…</nodes>`. The document must be complete, so that a

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use nix::time::{ClockId, clock_gettime};
 use palisade_tls::authority::{Authority, new_authority, new_key, public_key};
 use palisade_tls::paths::Files;
-use palisade_tls::{Handshake, Keys, CertPaths, Role, Session, Step, now};
+use palisade_tls::{CertPaths, Handshake, Keys, Role, Session, Step, now};
 use std::os::unix::net::UnixStream;
 
 const BYTES: usize = 1 << 30;

@@ -82,12 +82,9 @@ impl Authority {
         let key = KeyPair::from_pem(&pair.key)
             .map_err(|e| Fault(format!("cannot parse the CA private key: {e}")))?;
         let told = read(&pair.certificate);
-        let told =
-            told.ok_or_else(|| Fault("cannot parse the CA certificate".to_owned()))?;
+        let told = told.ok_or_else(|| Fault("cannot parse the CA certificate".to_owned()))?;
         if told.key != key.subject_public_key_info() {
-            return Err(Fault(
-                "the CA private key does not match the CA certificate".to_owned(),
-            ));
+            return Err(Fault("the CA private key does not match the CA certificate".to_owned()));
         }
         let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key).map_err(|e| failed(&e))?;
         Ok(Self { issuer, ends: told.ends })

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::certificate::Certificate;
 use crate::date;
 use crate::identity::Identity;
-use crate::paths::{Fault, Files, Keys, CertPaths};
+use crate::paths::{CertPaths, Fault, Files, Keys};
 use crate::trust::{CertError, Trust};
 
 /// How long before its end a certificate is worth a word, in seconds. One that lives shortly is worth it in the last quarter

@@ -17,9 +17,9 @@ use rustls::{
 };
 
 use crate::identity::Identity;
-use crate::paths::{Fault, Keys, CertPaths};
+use crate::paths::{CertPaths, Fault, Keys};
 use crate::records::{HEADER_LEN, Session, record_len};
-use crate::trust::{Verifier, Trust};
+use crate::trust::{Trust, Verifier};
 
 /// Who begins: the node that made the TCP connection is the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,8 +74,7 @@ pub(crate) fn refusal(peer: &str, alert: AlertDescription) -> Failure {
             "hostname mismatch or otherwise invalid certificate; see the peer's log"
         }
         other => {
-            let text =
-                format!("{peer} rejected the TLS connection ({other:?}); see the peer's log");
+            let text = format!("{peer} rejected the TLS connection ({other:?}); see the peer's log");
             return Failure::lasting(text);
         }
     };
@@ -188,8 +187,12 @@ impl Handshake {
 
     fn finish_for(self, socket: Option<BorrowedFd<'_>>) -> Result<Session, Failure> {
         let Self { connection, verifier, .. } = self;
-        let unfit = |why: String| Failure::lasting(format!("{}: cannot use the TLS session keys: {why}", verifier.name));
-        let suite = connection.negotiated_cipher_suite().ok_or_else(|| unfit("no cipher suite was negotiated".to_owned()))?;
+        let unfit = |why: String| {
+            Failure::lasting(format!("{}: cannot use the TLS session keys: {why}", verifier.name))
+        };
+        let suite = connection
+            .negotiated_cipher_suite()
+            .ok_or_else(|| unfit("no cipher suite was negotiated".to_owned()))?;
         let secrets = connection.dangerous_extract_secrets().map_err(|e| unfit(e.to_string()))?;
         Session::new(&verifier.name, socket, suite, secrets.tx, secrets.rx)
             .ok_or_else(|| unfit(format!("{suite:?} is not supported")))

@@ -63,9 +63,7 @@ impl Identity {
             Certificate::read(der).is_some_and(|read| own.as_ref().is_none_or(|own| own.as_ref() == read.key))
         };
         let Some(first) = chain.iter().position(fits) else {
-            return Err(Fault(format!(
-                "the private key in {key_at} does not match the certificate in {at}"
-            )));
+            return Err(Fault(format!("the private key in {key_at} does not match the certificate in {at}")));
         };
         chain.swap(0, first);
         Ok(Self { chain, key })

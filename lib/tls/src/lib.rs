@@ -29,7 +29,7 @@ pub mod records;
 pub mod trust;
 
 pub use handshake::{Failure, Handshake, Role, Step};
-pub use paths::{Keys, CertPaths};
+pub use paths::{CertPaths, Keys};
 pub use records::{Opener, Sealer, Session};
 
 /// A moment for people: date and time of day in UTC.

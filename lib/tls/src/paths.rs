@@ -110,8 +110,7 @@ impl CertPaths {
 /// hide the file that was filled in.
 fn in_effect(paths: [&Path; 2]) -> Option<&Path> {
     let is_filled = |path: &&Path| {
-        CertPaths::read(path)
-            .is_ok_and(|read| read.client.certificate.or(read.server.certificate).is_some())
+        CertPaths::read(path).is_ok_and(|read| read.client.certificate.or(read.server.certificate).is_some())
     };
     paths.into_iter().find(is_filled).or_else(|| paths.into_iter().find(|path| path.exists()))
 }

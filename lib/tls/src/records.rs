@@ -165,14 +165,18 @@ impl Opener {
         let Some(sealed) = bytes.get_mut(HEADER_LEN..len) else { return Ok(None) };
         let message =
             InboundOpaqueMessage::new(ContentType::ApplicationData, ProtocolVersion::TLSv1_2, sealed);
-        let plain =
-            self.cipher.decrypt(message, self.next).map_err(|_| wrong("TLS record failed authentication (bad_record_mac)"))?;
+        let plain = self
+            .cipher
+            .decrypt(message, self.next)
+            .map_err(|_| wrong("TLS record failed authentication (bad_record_mac)"))?;
         self.next += 1;
         let end = match (plain.typ, plain.payload) {
             (ContentType::ApplicationData, data) => HEADER_LEN + data.len(),
             // GnuTLS offers to resume sessions unless it is told not to. Nobody will.
             (ContentType::Handshake, [NEW_SESSION_TICKET, ..]) => HEADER_LEN,
-            (ContentType::Handshake, _) => return Err(wrong("unsupported TLS post-handshake message, such as KeyUpdate")),
+            (ContentType::Handshake, _) => {
+                return Err(wrong("unsupported TLS post-handshake message, such as KeyUpdate"));
+            }
             (ContentType::Alert, [_, alert]) => {
                 return Err(refusal(&self.peer, AlertDescription::from(*alert)));
             }

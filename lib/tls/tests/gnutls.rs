@@ -1,11 +1,11 @@
 //! GnuTLS at the other end: `tlshd` is built on it, and has no other way to speak.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 
 use bytes::Bytes;
-use palisade_tls::{Handshake, CertPaths, Role, Session, Step};
+use palisade_tls::{CertPaths, Handshake, Role, Session, Step};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, ChildStdin, Command, Stdio};

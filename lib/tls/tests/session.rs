@@ -1,13 +1,13 @@
 //! Two ends of this crate: who is let in, who is not, and what goes through.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod support;
 
 use bytes::Bytes;
 use palisade_tls::identity::Identity;
 use palisade_tls::trust::{CertError, Trust};
-use palisade_tls::{Failure, Handshake, Keys, CertPaths, Role, Session, Step, now};
+use palisade_tls::{CertPaths, Failure, Handshake, Keys, Role, Session, Step, now};
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;

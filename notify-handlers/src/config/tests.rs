@@ -32,7 +32,10 @@ fn errors_name_file_and_line() {
             "[[sink]]\nname='a'\ntype='syslog'\n[[sink]]\ntype='syslog'\nname='a'\n",
             "n.toml:6: Sink name \"a\" is already in use",
         ),
-        ("[[sink]]\nname='arguments'\ntype='syslog'\n", "n.toml:2: Sink name \"arguments\" is already in use"),
+        (
+            "[[sink]]\nname='arguments'\ntype='syslog'\n",
+            "n.toml:2: Sink name \"arguments\" is already in use",
+        ),
         (
             "[[sink]]\nname='a'\ntype='syslog'\nevents=['splitbrain']\n",
             "n.toml:4: Unknown event \"splitbrain\"",
@@ -46,10 +49,7 @@ fn errors_name_file_and_line() {
             "n.toml:5: A bearer token requires HTTPS",
         ),
         ("[mail]\nuser='u'\n", "n.toml:2: user and password-file must be set together."),
-        (
-            "[mail]\nuser='u'\npassword-file='/p'\n",
-            "n.toml:2: Password authentication requires TLS",
-        ),
+        ("[mail]\nuser='u'\npassword-file='/p'\n", "n.toml:2: Password authentication requires TLS"),
         ("[mail]\nto=['a']\n", "n.toml:2: Key 'to' is not valid in [mail]"),
         ("[[sink]]\nname='a'\ntype='syslog'\ntimeout-s=0\n", "n.toml:4: timeout-s must be 1 to 300."),
         ("[[sink]]\nname='a'\ntype='syslog'\nfacility='x'\n", "n.toml:4: facility must be a syslog facility"),
@@ -80,11 +80,14 @@ fn filters_choose_the_sinks() {
 #[test]
 fn without_a_configuration_root_gets_mail_as_ever() {
     let config = Config::load(Path::new("/nonexistent/notify.toml")).unwrap();
-    let to =
-        |recipients: &[&str]| match config.sinks_for(&event(Kind::IoError, "r0", recipients)).remove(0).target {
-            Target::Mail { to, .. } => to,
-            other => panic!("{other:?}"),
-        };
+    let to = |recipients: &[&str]| match config
+        .sinks_for(&event(Kind::IoError, "r0", recipients))
+        .remove(0)
+        .target
+    {
+        Target::Mail { to, .. } => to,
+        other => panic!("{other:?}"),
+    };
     assert_eq!(to(&[]), ["root"]);
     assert_eq!(to(&["a", "b"]), ["a", "b"]);
 }

@@ -6,15 +6,14 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use palisade_pacemaker::child;
+use palisade_os::child;
 
 use super::Delivered;
 use crate::event::Event;
 
 pub fn deliver(argv: &[String], event: &Event, limit: Duration) -> Delivered {
     let Some((program, args)) = argv.split_first() else { return Err("The command is empty.".to_owned()) };
-    let input =
-        serde_json::to_vec(event).map_err(|error| format!("Cannot serialize the event: {error}."))?;
+    let input = serde_json::to_vec(event).map_err(|error| format!("Cannot serialize the event: {error}."))?;
     let suppressed = event.suppressed.to_string();
     let mut env = vec![
         ("PALISADE_EVENT", event.event.name()),
@@ -35,8 +34,11 @@ pub fn run(
     input: &[u8],
     limit: Duration,
 ) -> Result<(), String> {
-    let output =
-        child::run_with_input(program, args, env, stdin(input)?, limit).map_err(|error| error.to_string())?;
+    let output = child::Command::new(program, args)
+        .envs(env.iter().copied())
+        .stdin(stdin(input)?)
+        .run(limit)
+        .map_err(|error| error.to_string())?;
     if output.success() {
         return Ok(());
     }

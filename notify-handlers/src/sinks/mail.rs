@@ -12,8 +12,7 @@ use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, SmtpTransport, Transport as _};
-use palisade_pacemaker::child;
-use palisade_pacemaker::syslog::one_line;
+use palisade_os::log::syslog::one_line;
 
 use super::{Delivered, command, pem, secret};
 use crate::config::{Mail, Security, Transport, is_recipient};
@@ -34,8 +33,8 @@ pub fn deliver(mail: &Mail, to: &[String], event: &Event, limit: Duration) -> De
 
 fn sendmail_program(mail: &Mail) -> Option<PathBuf> {
     match &mail.sendmail {
-        Some(path) => child::find_program(path).ok(),
-        None => SENDMAIL.iter().find_map(|name| child::find_program(name).ok()),
+        Some(path) => palisade_os::program::find(path).ok(),
+        None => SENDMAIL.iter().find_map(|name| palisade_os::program::find(name).ok()),
     }
 }
 
@@ -109,9 +108,7 @@ fn tls(mail: &Mail, server: &str) -> Result<TlsParameters, String> {
 fn message(mail: &Mail, to: &[String], event: &Event) -> Result<(Message, Option<String>), String> {
     let domain = mail.domain.as_deref().unwrap_or(&event.host);
     let from = match &mail.from {
-        Some(from) => {
-            from.parse().map_err(|error| format!("Invalid sender address {from}: {error}."))?
-        }
+        Some(from) => from.parse().map_err(|error| format!("Invalid sender address {from}: {error}."))?,
         None => Mailbox::new(Some(format!("DRBD on {}", event.host)), qualified("root", domain)?),
     };
     let mut builder = Message::builder()
@@ -128,8 +125,9 @@ fn message(mail: &Mail, to: &[String], event: &Event) -> Result<(Message, Option
     for address in addresses.into_iter().flatten() {
         builder = builder.to(Mailbox::new(None, address));
     }
-    let mut message =
-        builder.body(event.mail_body()).map_err(|error| format!("Cannot build the mail message: {error}."))?;
+    let mut message = builder
+        .body(event.mail_body())
+        .map_err(|error| format!("Cannot build the mail message: {error}."))?;
     // Keeps vacation programs from answering (RFC 3834).
     let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
     message.headers_mut().insert_raw(HeaderValue::new(automatic, "auto-generated".to_owned()));

@@ -94,8 +94,7 @@ fn read(file: File, path: &Path) -> Result<String, String> {
 
 /// The text of a certificate file.
 fn pem(path: &Path) -> Result<String, String> {
-    let file = File::open(path)
-        .map_err(|error| format!("Cannot open {}: {error}.", path.display()))?;
+    let file = File::open(path).map_err(|error| format!("Cannot open {}: {error}.", path.display()))?;
     read(file, path)
 }
 

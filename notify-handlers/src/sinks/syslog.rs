@@ -1,7 +1,7 @@
 //! The system's log: a line, or where the journal runs an entry with fields (`journalctl PALISADE_EVENT=split-brain`,
 //! `journalctl DRBD_RESOURCE=r0`).
 
-use palisade_pacemaker::syslog::{self, Severity};
+use palisade_os::log::syslog::{self, Severity};
 
 use super::Delivered;
 use crate::event::Event;
@@ -18,9 +18,9 @@ pub fn deliver(facility: &str, event: &Event, paths: &Paths) -> Delivered {
     if journal.exists() && syslog::datagram(&journal, &entry(event, &text, number, severity)).is_ok() {
         return Ok(None);
     }
-    syslog::send(number, severity, &event.handler, &text).map(|()| None).map_err(|error| {
-        format!("Cannot write to syslog socket {}: {error}.", syslog::socket().display())
-    })
+    syslog::send(number, severity, &event.handler, &text)
+        .map(|()| None)
+        .map_err(|error| format!("Cannot write to syslog socket {}: {error}.", syslog::socket().display()))
 }
 
 /// The journal's native format: one `NAME=value` per line. No value holds a line end.

@@ -31,9 +31,7 @@ pub fn deliver(webhook: &Webhook, event: &Event, limit: Duration) -> Delivered {
         Ok(answer) if answer.status().is_success() => Ok(None),
         Ok(answer) => Err(format!("{host} returned HTTP status {}.", answer.status().as_u16())),
         // The library may quote the address, whose path can be a secret.
-        Err(error) => {
-            Err(format!("POST to {host} failed: {}.", error.to_string().replace(&url, "<URL>")))
-        }
+        Err(error) => Err(format!("POST to {host} failed: {}.", error.to_string().replace(&url, "<URL>"))),
     }
 }
 

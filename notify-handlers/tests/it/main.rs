@@ -1,5 +1,5 @@
 //! The program as the engine calls it, with real servers for SMTP and HTTP and real log sockets.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic, clippy::expect_used)]
 
 mod emergency;
 mod node;

@@ -144,7 +144,10 @@ fn a_broken_configuration_is_reported_and_the_mail_goes_to_root() {
     node.logged("notify.toml:3: The sink \"x\" needs a type");
     node.until("no mail", |status| sink(status, "arguments")["sent"] == 1);
     let mail = std::fs::read_to_string(node.path("mail")).unwrap();
-    assert!(mail.contains("The notification configuration is invalid") && mail.contains("split brain"), "{mail}");
+    assert!(
+        mail.contains("The notification configuration is invalid") && mail.contains("split brain"),
+        "{mail}"
+    );
     assert!(node.status()["error"].as_str().unwrap().contains("notify.toml:3"));
     // With a repaired configuration the sinks get the event, too.
     let server = servers::http(&[200]);

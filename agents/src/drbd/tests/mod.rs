@@ -12,7 +12,7 @@ use palisade_control::{
     ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState,
     ResourceStatus, ResyncSuspended, Role, WriteOrdering,
 };
-use palisade_pacemaker::child::ChildError;
+use palisade_os::child::ChildError;
 use palisade_pacemaker::{Environment, ExitCode, PacemakerError};
 
 use super::Action;
@@ -127,7 +127,7 @@ pub fn no_data() -> ReplicatorError {
 }
 
 fn timed_out(limit: Duration) -> ChildError {
-    ChildError::TimedOut { command: "x".into(), limit }
+    ChildError::TimedOut { command: "x".into(), timeout: limit }
 }
 
 impl Replicator for Engine {

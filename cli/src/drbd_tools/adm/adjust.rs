@@ -11,12 +11,12 @@ use palisade_control::{
 
 use super::bring_up::{Outcome, Parts, Queue, Stage, Work, add_peer, attach, connect, everything};
 use super::exec::{Exec, Invocation};
+use super::loaded_config::LoadedConfig;
 use super::objects::{Resolved, Scope, resolve};
 use super::request::Request;
-use super::running::{canonical, endpoint, is_recorded, running, value};
-use super::loaded_config::LoadedConfig;
-use super::unapplied::{self, UnappliedChange};
 use super::resource_lock::ResourceLock;
+use super::running::{canonical, endpoint, is_recorded, running, value};
+use super::unapplied::{self, UnappliedChange};
 use super::{lines, proxy, verbs};
 use crate::output::{Failure, print};
 
@@ -31,7 +31,12 @@ struct Plan {
     stays: Vec<UnappliedChange>,
 }
 
-pub fn adjust(loaded: &LoadedConfig, found: &Resolved, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+pub fn adjust(
+    loaded: &LoadedConfig,
+    found: &Resolved,
+    exec: &Exec<'_>,
+    request: &Request,
+) -> Result<i32, Failure> {
     let _lock = ResourceLock::acquire(&Scope::of(&found.targets), exec);
     adjust_locked(loaded, found, exec, request)
 }
@@ -74,7 +79,12 @@ pub fn list(loaded: &LoadedConfig, exec: &Exec<'_>, request: &Request) -> Result
     Ok(found.code.max(plan.code))
 }
 
-fn plan(loaded: &LoadedConfig, found: &Resolved, exec: &Exec<'_>, request: &Request) -> Result<Plan, Failure> {
+fn plan(
+    loaded: &LoadedConfig,
+    found: &Resolved,
+    exec: &Exec<'_>,
+    request: &Request,
+) -> Result<Plan, Failure> {
     let parts =
         Parts { disk: !request.scanned.is_set("skip-disk"), net: !request.scanned.is_set("skip-net") };
     let proxies = |name: &str| match loaded.config.resource(name) {
@@ -272,7 +282,8 @@ impl Adjuster<'_> {
         if differ(Class::Attach, options, &backing.options, &["size"]) {
             let mut rest = options.clone();
             rest.remove("size");
-            let line = Invocation::setup(["disk-options", &minor, "--set-defaults"]).with(lines::options(&rest));
+            let line =
+                Invocation::setup(["disk-options", &minor, "--set-defaults"]).with(lines::options(&rest));
             // The disk must have its bitmap before the peers that use it are made.
             let gets_bitmap = differ_in(Class::Attach, "bitmap", options, &backing.options)
                 && options.value("bitmap") != Some("no");
@@ -294,7 +305,8 @@ impl Adjuster<'_> {
             match self.running.connections.iter().find(|c| u32::from(c.peer_node_id) == peer.node_id) {
                 None => add_peer(queue, self.scope, peer, self.request),
                 Some(runs) => {
-                    let stay = if self.bundled { unapplied::connection(name, peer, runs) } else { Vec::new() };
+                    let stay =
+                        if self.bundled { unapplied::connection(name, peer, runs) } else { Vec::new() };
                     let is_left_alone = stay.iter().any(|stays| stays.is_failure);
                     stays.extend(stay);
                     if is_left_alone {

@@ -11,12 +11,12 @@ use palisade_control::Command;
 
 use super::adjust::adjust_locked;
 use super::exec::{Exec, Invocation};
-use super::objects::{Resolved, Scope};
-use super::request::Request;
-use super::running::running;
-use super::parallel::parallel_map;
 use super::loaded_config::LoadedConfig;
+use super::objects::{Resolved, Scope};
+use super::parallel::parallel_map;
+use super::request::Request;
 use super::resource_lock::ResourceLock;
+use super::running::running;
 use super::{EXIT_USAGE, lines};
 use crate::output::{Failure, print};
 
@@ -284,7 +284,12 @@ pub fn chain(resource: &str, lines: &[Invocation], exec: &Exec<'_>) -> i32 {
     lines.iter().map(|line| exec.run(resource, line)).find(|code| *code != 0).unwrap_or(0)
 }
 
-pub fn up(loaded: &LoadedConfig, found: &Resolved, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+pub fn up(
+    loaded: &LoadedConfig,
+    found: &Resolved,
+    exec: &Exec<'_>,
+    request: &Request,
+) -> Result<i32, Failure> {
     let scopes = Scope::of(&found.targets);
     let _lock = ResourceLock::acquire(&scopes, exec);
     // Guides start the service, make the metadata, and bring up what runs without its disk.

@@ -45,11 +45,13 @@ pub fn drbdmeta_node(volume: &VolumeView, node_id: u32, command: &str) -> Invoca
 }
 
 pub fn new_resource(view: &HostView) -> Invocation {
-    Invocation::setup(["new-resource", &view.resource, &view.node_id.to_string()]).with(options(&view.options))
+    Invocation::setup(["new-resource", &view.resource, &view.node_id.to_string()])
+        .with(options(&view.options))
 }
 
 pub fn new_minor(view: &HostView, volume: &VolumeView) -> Invocation {
-    let line = Invocation::setup(["new-minor", &view.resource, &volume.minor.to_string(), &volume.vnr.to_string()]);
+    let line =
+        Invocation::setup(["new-minor", &view.resource, &volume.minor.to_string(), &volume.vnr.to_string()]);
     let diskless = volume.disk.is_none().then_some("--diskless");
     line.with(diskless).with(options(&volume.device_options))
 }

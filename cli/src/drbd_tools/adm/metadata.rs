@@ -61,7 +61,13 @@ fn identify(
 }
 
 /// Runs `first`; if that fails, `second`. A dry run shows both.
-fn or_else(exec: &Exec<'_>, resource: &str, first: &Invocation, second: Option<&Invocation>, final_codes: &[i32]) -> i32 {
+fn or_else(
+    exec: &Exec<'_>,
+    resource: &str,
+    first: &Invocation,
+    second: Option<&Invocation>,
+    final_codes: &[i32],
+) -> i32 {
     let code = exec.run_quietly(resource, first);
     let Some(second) = second else { return code };
     if exec.dry_run() || (code != 0 && !final_codes.contains(&code)) {

@@ -6,18 +6,18 @@ mod bring_up;
 mod by_name;
 mod exec;
 mod lines;
+pub mod loaded_config;
 mod metadata;
 mod objects;
+mod parallel;
 mod plain;
 mod proxy;
 pub mod request;
 mod resize;
+mod resource_lock;
 mod running;
 pub mod sh;
-mod parallel;
-pub mod loaded_config;
 mod unapplied;
-mod resource_lock;
 pub mod usage;
 mod verbs;
 mod waiting;
@@ -33,12 +33,12 @@ use crate::output::{Failure, print};
 use crate::progress::Progress;
 use crate::progress::resyncs::{Wanted, awaited};
 use exec::Exec;
-use objects::Target;
-pub use request::GENERAL_OPTIONS;
-use request::{Request, unknown_command};
-use parallel::parallel_map;
 use loaded_config::LoadedConfig;
 pub use loaded_config::host as this_host;
+use objects::Target;
+use parallel::parallel_map;
+pub use request::GENERAL_OPTIONS;
+use request::{Request, unknown_command};
 use verbs::{EachFn, Runs, Verb};
 pub use verbs::{Group, VERBS};
 
@@ -105,7 +105,12 @@ fn told(verb: &Verb, code: i32, about_everything: bool) -> i32 {
     code
 }
 
-fn run_on_objects(verb: &Verb, loaded: &LoadedConfig, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+fn run_on_objects(
+    verb: &Verb,
+    loaded: &LoadedConfig,
+    exec: &Exec<'_>,
+    request: &Request,
+) -> Result<i32, Failure> {
     let mut found = objects::resolve(verb, loaded, request)?;
     if must_find_address(verb, loaded, request) {
         let mut wrong: BTreeMap<String, i32> = BTreeMap::new();

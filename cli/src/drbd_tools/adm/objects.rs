@@ -9,8 +9,8 @@ use palisade_conf::view::{HostView, PathView, PeerView, VolumeView};
 use palisade_conf::{Problem, Resource, hostnames_equal};
 
 use super::by_name;
-use super::request::Request;
 use super::loaded_config::LoadedConfig;
+use super::request::Request;
 use super::verbs::{Iterates, Verb};
 use super::{EXIT_FATAL, EXIT_INVALID, EXIT_USAGE};
 use crate::output::{Failure, suggestion};
@@ -213,7 +213,12 @@ fn mismatch(text: &str, why: &str) -> Failure {
     Failure::new(EXIT_USAGE, format!("{why}\n'{text}' unexpected ctx_by_* result r=-2"))
 }
 
-pub fn add_named(verb: &Verb, loaded: &LoadedConfig, text: &str, found: &mut Resolved) -> Result<(), Failure> {
+pub fn add_named(
+    verb: &Verb,
+    loaded: &LoadedConfig,
+    text: &str,
+    found: &mut Resolved,
+) -> Result<(), Failure> {
     let (resource, object) = match text.strip_prefix("minor-") {
         Some(minor) => {
             let (resource, vnr) = owner_of(loaded, number(minor)?).ok_or_else(|| unknown(loaded, text))?;

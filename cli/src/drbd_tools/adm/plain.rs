@@ -8,10 +8,10 @@ use palisade_conf::view::PeerView;
 use palisade_control::ConnectionState;
 
 use super::exec::{Exec, Invocation};
+use super::loaded_config::LoadedConfig;
 use super::objects::{Resolved, Target};
 use super::request::Request;
 use super::running::running;
-use super::loaded_config::LoadedConfig;
 use super::{bring_up, lines};
 use crate::old_engines;
 use crate::output::Failure;
@@ -82,7 +82,8 @@ pub fn attach(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
 
 pub fn disk_options(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
     let Some(v) = &t.volume else { return Ok(0) };
-    let line = Invocation::setup(["disk-options", &v.minor.to_string()]).with(lines::options(&v.attach_options));
+    let line =
+        Invocation::setup(["disk-options", &v.minor.to_string()]).with(lines::options(&v.attach_options));
     Ok(x.run(&t.view.resource, &with_extra(line, r)))
 }
 

@@ -7,15 +7,20 @@ use palisade_conf::{Address, Config, MemorySource, ProxyView, hostnames_equal};
 use super::EXIT_INVALID;
 use super::bring_up::chain;
 use super::exec::{Exec, Invocation};
+use super::loaded_config::LoadedConfig;
 use super::objects::{Object, no_resources, take_apart, unknown};
 use super::request::Request;
-use super::loaded_config::LoadedConfig;
 use crate::output::Failure;
 
 pub type ProxyFn = fn(&ProxyView) -> Vec<Invocation>;
 
 /// Runs lines about every proxied connection the objects name.
-pub fn run(lines: ProxyFn, loaded: &LoadedConfig, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
+pub fn run(
+    lines: ProxyFn,
+    loaded: &LoadedConfig,
+    exec: &Exec<'_>,
+    request: &Request,
+) -> Result<i32, Failure> {
     let mut code = 0;
     for object in &request.objects {
         let proxies = if object == "all" { all(loaded) } else { named(loaded, object) };

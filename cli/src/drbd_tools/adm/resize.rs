@@ -32,7 +32,8 @@ pub fn resize(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
     while !is_done(&t.view.resource, v.minor) {
         if Instant::now() >= end {
             let (minor, limit) = (v.minor, RESIZE_TIMEOUT.as_secs());
-            let why = format!("Timed out after {limit} s waiting for /dev/drbd{minor} to report its new size.");
+            let why =
+                format!("Timed out after {limit} s waiting for /dev/drbd{minor} to report its new size.");
             return Err(Failure::new(EXIT_UNCHANGED, why));
         }
         std::thread::sleep(POLL);

@@ -8,9 +8,9 @@ use palisade_conf::view::HostView;
 use palisade_conf::{Config, HostIdentity};
 
 use super::exec::Exec;
+use super::loaded_config::LoadedConfig;
 use super::objects::{self, Resolved, Target};
 use super::request::Request;
-use super::loaded_config::LoadedConfig;
 use super::{EXIT_FATAL, EXIT_USAGE, lines, usage, verbs};
 use crate::drbd_tools::args::command_line;
 use crate::output::{Failure, print};
@@ -47,7 +47,8 @@ fn dump_as(all: DumpAll, one: DumpOne, loaded: &LoadedConfig, request: &Request)
         match resource_of(loaded, request, text) {
             Ok(name) => {
                 print(&one(&loaded.config, &name, &loaded.host, options).map_err(invalid)?);
-                let checked = loaded.config.resource(&name).filter(|_| !loaded.config.ip_verification_disabled());
+                let checked =
+                    loaded.config.resource(&name).filter(|_| !loaded.config.ip_verification_disabled());
                 if let Some(Err(remark)) = checked.map(|resource| resource.check_address(&loaded.host)) {
                     eprintln!("{remark}");
                 }

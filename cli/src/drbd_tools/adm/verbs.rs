@@ -4,9 +4,9 @@
 use palisade_conf::options::Class;
 
 use super::exec::Exec;
+use super::loaded_config::LoadedConfig;
 use super::objects::{Resolved, Target};
 use super::request::Request;
-use super::loaded_config::LoadedConfig;
 use super::{adjust, bring_up, metadata, plain, proxy, resize, sh, waiting};
 use crate::drbd_tools::args::{Accepts, Flag, Takes};
 use crate::output::Failure;

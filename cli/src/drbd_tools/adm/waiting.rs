@@ -11,9 +11,9 @@ use palisade_conf::Config;
 
 use super::exec::{Exec, Invocation, Tool, own_tool};
 use super::lines;
+use super::loaded_config::LoadedConfig;
 use super::objects::views;
 use super::request::Request;
-use super::loaded_config::LoadedConfig;
 use crate::output::{Failure, print};
 
 /// Nobody is asked before this.

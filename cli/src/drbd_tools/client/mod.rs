@@ -77,8 +77,9 @@ fn start(mut words: Vec<OsString>, sysfs: bool) -> Failure {
     if nix::unistd::geteuid().is_root()
         && let Err((what, e)) = prepare(sysfs)
     {
-        let text =
-            format!("palisade client: {what} failed: {e}. Mount privileges are required. The command was not run.");
+        let text = format!(
+            "palisade client: {what} failed: {e}. Mount privileges are required. The command was not run."
+        );
         return Failure::new(crate::EXIT_USAGE, text);
     }
     let program = words.remove(0);
@@ -101,7 +102,8 @@ fn prepare(sysfs: bool) -> Result<(), Failed> {
     let none: Option<&str> = None;
     unshare(CloneFlags::CLONE_NEWNS).map_err(os("creating a mount namespace"))?;
     // What is mounted outside later is seen here; what is mounted here is seen by nobody else.
-    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none).map_err(os("setting mount propagation"))?;
+    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
+        .map_err(os("setting mount propagation"))?;
     served.map_or(Ok(()), sysfs::mount).map_err(|e| ("mounting /sys/block", e))?;
     if version { show_version() } else { Ok(()) }
 }

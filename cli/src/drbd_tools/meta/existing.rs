@@ -59,7 +59,11 @@ pub fn recognise(head: &[u8]) -> Option<Signature> {
         return None;
     }
     Some(
-        swap(head).or_else(|| lvm(head)).or_else(|| ext(head)).or_else(|| others(head)).unwrap_or(Signature::Data),
+        swap(head)
+            .or_else(|| lvm(head))
+            .or_else(|| ext(head))
+            .or_else(|| others(head))
+            .unwrap_or(Signature::Data),
     )
 }
 
@@ -228,7 +232,10 @@ mod tests {
         assert_eq!(recognise(&head_with(&[(0x218, b"LVM2 001")])), Some(Signature::Lvm));
         assert_eq!(recognise(&head_with(&[(100, b"x")])), Some(Signature::Data));
         let xfs = head_with(&[(0, b"XFSB\0\0\x10\0\0\0\0\0\0\0\x10\0")]);
-        assert_eq!(recognise(&xfs), Some(Signature::Filesystem { name: "xfs filesystem", bytes: 4096 * 4096 }));
+        assert_eq!(
+            recognise(&xfs),
+            Some(Signature::Filesystem { name: "xfs filesystem", bytes: 4096 * 4096 })
+        );
     }
 
     #[test]

@@ -11,11 +11,11 @@ use super::{EXIT_ARGUMENT, EXIT_FAILED};
 use crate::drbd_tools::args::Scanned;
 use crate::output::{Failure, print};
 use crate::progress::{Progress, Work};
-use palisade_metadata::note::Note;
+use palisade_metadata::note::LocationHint;
 
 /// A command with its device.
 pub struct Job {
-    pub note: Note,
+    pub note: LocationHint,
     pub device: Device,
     pub kind: Kind,
     pub version: Version,
@@ -104,7 +104,7 @@ impl Job {
             .and_then(|()| {
                 self.device.file.flush().map_err(|source| ImageError::Io {
                     what: "superblock",
-                    action: "flushed",
+                    action: "flush",
                     pos: layout.md_offset,
                     source,
                 })

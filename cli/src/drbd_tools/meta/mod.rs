@@ -16,7 +16,7 @@ mod state;
 mod superblock;
 
 use palisade_metadata::image;
-use palisade_metadata::note::Note;
+use palisade_metadata::note::LocationHint;
 use palisade_metadata::{Kind, Version};
 
 use crate::drbd_tools::args::{Accepts, Scanned, Takes, scan};
@@ -235,7 +235,7 @@ fn run(args: &[String]) -> Result<i32, Failure> {
     let device = Device::open(path, kind, how, &question)?;
     let mut words = vec!["drbdmeta".to_owned()];
     words.extend(args.iter().cloned());
-    let note = Note::of(scanned.flag("var-lib-drbd"), minor);
+    let note = LocationHint::of(scanned.flag("var-lib-drbd"), minor);
     let mut job = Job { note, device, kind, version, scanned, command_line: words.join(" "), question };
     let done = work(&mut job);
     if let (true, Some(minor)) = (attached, minor) {

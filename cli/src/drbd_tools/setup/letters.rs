@@ -75,9 +75,7 @@ fn cluster(verb: &str, accepts: &Accepts, mut letters: &str, out: &mut Vec<Strin
     while let Some(letter) = letters.chars().next() {
         let known = self::letters(verb).iter().find(|(known, _)| *known == letter);
         let (_, option) = known.ok_or_else(|| {
-            format!(
-                "unrecognized option '-{letter}'; see 'drbdsetup help {verb}' for the valid options"
-            )
+            format!("unrecognized option '-{letter}'; see 'drbdsetup help {verb}' for the valid options")
         })?;
         letters = &letters[letter.len_utf8()..];
         let is_switch = accepts.flags.contains(&(option, Takes::Switch));

@@ -175,7 +175,8 @@ impl Waiter {
             if let Some(code) = self.verdict(Instant::now()) {
                 return Ok(code);
             }
-            let limit = self.next_deadline().map(|d| d.saturating_duration_since(Instant::now()).max(MIN_TIMEOUT));
+            let limit =
+                self.next_deadline().map(|d| d.saturating_duration_since(Instant::now()).max(MIN_TIMEOUT));
             match stream.next_batch(limit) {
                 Ok(batch) => self.learn(name, &batch)?,
                 Err(ClientError::Timeout { .. }) => {}

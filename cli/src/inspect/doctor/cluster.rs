@@ -38,13 +38,10 @@ pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>
 fn agent() -> Option<Finding> {
     let root = std::env::var("OCF_ROOT").unwrap_or_else(|_| OCF_ROOT.to_owned());
     if AGENTS.iter().any(|agent| Path::new(&root).join(agent).exists()) {
-        return Some(Finding::good(
-            "cluster",
-            "",
-            "Pacemaker and the resource agent are installed.",
-        ));
+        return Some(Finding::good("cluster", "", "Pacemaker and the resource agent are installed."));
     }
-    let text = format!("Pacemaker is installed, but the resource agent ocf:palisade:drbd is missing from {root}.");
+    let text =
+        format!("Pacemaker is installed, but the resource agent ocf:palisade:drbd is missing from {root}.");
     Some(Finding::error("cluster", "", text).mend("install the 'palisade-agents' package"))
 }
 

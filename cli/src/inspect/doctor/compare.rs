@@ -142,7 +142,8 @@ fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> V
     let mut findings = Vec::new();
     let own = env!("CARGO_PKG_VERSION");
     if answer.version != own {
-        let text = format!("version mismatch: the peer has palisade {}, this node has {own}.", answer.version);
+        let text =
+            format!("version mismatch: the peer has palisade {}, this node has {own}.", answer.version);
         findings.push(Finding::advice("peers", peer, text).mend("install the same version on all nodes"));
     }
     let off = answer.time_ms.saturating_sub(ended).max(begun.saturating_sub(answer.time_ms));
@@ -154,9 +155,10 @@ fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> V
     }
     for (resource, differences) in &answer.resources {
         let about = format!("{resource}:{peer}");
-        let copy =
-            format!("use the same drbd.conf on both nodes, then run on the node you changed: palisade \
-                 drbdadm adjust {resource}");
+        let copy = format!(
+            "use the same drbd.conf on both nodes, then run on the node you changed: palisade \
+                 drbdadm adjust {resource}"
+        );
         let Some(differences) = differences else {
             let text = format!("{peer} does not have this resource configured for host {host}.");
             findings.push(Finding::error("configuration", &about, text).mend(copy));

@@ -46,7 +46,11 @@ pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
     let views = views(&config, &host, findings);
     let serious = report.findings.iter().any(|found| found.rule.severity == Severity::Error);
     if !serious && !views.is_empty() {
-        findings.push(Finding::good(AREA, "", format!("{file} defines {} for this host.", count(views.len()))));
+        findings.push(Finding::good(
+            AREA,
+            "",
+            format!("{file} defines {} for this host.", count(views.len())),
+        ));
     }
     Setup { host, file, views }
 }

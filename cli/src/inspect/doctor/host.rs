@@ -98,8 +98,7 @@ fn carrier(volume: &str, minor: u32, is_bundled: bool, findings: &mut Vec<Findin
             Finding::good("device", volume, format!("{path} is backed by the ublk driver."))
         }
         Some(MAJOR_LOOP) => {
-            let text =
-                format!("{path} is backed by FUSE and a loop device because nbd was not available.");
+            let text = format!("{path} is backed by FUSE and a loop device because nbd was not available.");
             Finding::advice("device", volume, text).mend("modprobe nbd   # before the resource is started")
         }
         Some(other) => {

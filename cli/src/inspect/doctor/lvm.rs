@@ -60,7 +60,8 @@ fn check(root: &Path, about: &str, number: &str, migrates: bool, is_scanned: boo
     (is_scanned && (migrates || has_partitions)).then(|| {
         let text = "this looks like a guest's disk, but LVM on this node scans it and will find the guest's \
              volume groups.";
-        Finding::advice(AREA, about, text).mend(r#"add "r|/dev/drbd.*|" to global_filter in /etc/lvm/lvm.conf"#)
+        Finding::advice(AREA, about, text)
+            .mend(r#"add "r|/dev/drbd.*|" to global_filter in /etc/lvm/lvm.conf"#)
     })
 }
 

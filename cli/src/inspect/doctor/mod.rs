@@ -32,9 +32,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Checks the configuration, engine, io_uring, devices, clock, cluster, fencing and quorum. Also checks that
 /// each peer is reachable and, over ssh, that it has the same configuration.
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Exit status: 0 no problems, 1 warnings, 2 errors, 20 the check could not be run."
-)]
+#[command(after_help = "Exit status: 0 no problems, 1 warnings, 2 errors, 20 the check could not be run.")]
 pub struct Args {
     /// Configuration file (default: the one drbdadm uses)
     #[arg(short, long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]

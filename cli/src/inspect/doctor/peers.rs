@@ -79,7 +79,8 @@ fn through_proxy(
     host: &str,
     error: Option<std::io::Error>,
 ) -> Finding {
-    let show = format!("{host}# drbd-proxy-ctl show hconnections   # shows why the remote side is not connected");
+    let show =
+        format!("{host}# drbd-proxy-ctl show hconnections   # shows why the remote side is not connected");
     let Some(error) = error else {
         let text = format!("the local proxy is reachable at {shown}, but the nodes are not connected.");
         return Finding::advice(AREA, about, text).mend(show);
@@ -107,7 +108,9 @@ fn refused(
         return Finding::warning(AREA, about, text)
             .mend(format!("{peer}# palisade drbdadm adjust {resource}"));
     }
-    let text = format!("cannot connect to {shown} ({error}): {peer} is down, or a firewall is dropping the packets.");
+    let text = format!(
+        "cannot connect to {shown} ({error}): {peer} is down, or a firewall is dropping the packets."
+    );
     let remedy = format!(
         "{peer}# firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload\n\
          {peer}# ufw allow {port}/tcp   # if you use ufw"

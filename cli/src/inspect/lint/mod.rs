@@ -68,7 +68,8 @@ fn check(args: &Args) -> Result<i32, Failure> {
     for name in &args.allow {
         if !RULES.iter().any(|rule| rule.name == name) {
             let hint = suggestion(name, RULES.iter().map(|rule| rule.name));
-            let text = format!("palisade lint: unknown rule '{name}'.{hint} Use --list-rules to list all rules.");
+            let text =
+                format!("palisade lint: unknown rule '{name}'.{hint} Use --list-rules to list all rules.");
             return Err(Failure::new(EXIT_USAGE, text));
         }
     }

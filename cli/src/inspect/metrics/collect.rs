@@ -162,7 +162,9 @@ fn resources(registry: &Registry, all: &[ResourceStatus], since: &Since, now: In
     of.gauge("drbd_resource_promotionscore", "Promotion score; higher is better.", &objects, |r| {
         f64::from(r.promotion_score())
     })?;
-    of.is("drbd_resource_forceiofailures", "Whether I/O is forced to fail.", &objects, |r| r.force_io_failures)?;
+    of.is("drbd_resource_forceiofailures", "Whether I/O is forced to fail.", &objects, |r| {
+        r.force_io_failures
+    })?;
     of.gauge("palisade_resource_role_seconds", "Seconds in the current role.", &objects, |r| {
         since.lasts(&(r.name.clone(), None, None), now).as_secs_f64()
     })
@@ -181,9 +183,19 @@ fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Inst
     let is_lost = |d: &DeviceStatus| d.disk_state == DiskState::Diskless && !d.client;
     of.state("drbd_device_state", "State of the local disk.", &objects, &DISKS, |d| d.disk_state)?;
     of.is("drbd_device_client", "Whether the device is intentionally diskless.", &objects, |d| d.client)?;
-    of.is("drbd_device_unintentionaldiskless", "Whether the device is unintentionally diskless.", &objects, is_lost)?;
+    of.is(
+        "drbd_device_unintentionaldiskless",
+        "Whether the device is unintentionally diskless.",
+        &objects,
+        is_lost,
+    )?;
     of.is("drbd_device_quorum", "Whether the device has quorum.", &objects, |d| d.quorum)?;
-    of.is("palisade_device_guaranteed", "Whether the guarantee applies (the roster is active).", &objects, DeviceStatus::is_guaranteed)?;
+    of.is(
+        "palisade_device_guaranteed",
+        "Whether the guarantee applies (the roster is active).",
+        &objects,
+        DeviceStatus::is_guaranteed,
+    )?;
     of.is("drbd_device_open", "Whether the device is open.", &objects, |d| d.open == Some(true))?;
     let number = |value: Number| move |d: &DeviceStatus| d.statistics.as_ref().map_or(0, value);
     of.is("drbd_device_alsuspended", "Whether activity log updates are suspended.", &objects, |d| {
@@ -214,7 +226,9 @@ fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Inst
         .map(|(labels, d)| (labels.clone(), since.lasts(&place(labels, d), now).as_secs_f64()))
         .collect();
     let lasts: Vec<_> = lasts.iter().map(|(labels, seconds)| (labels.clone(), seconds)).collect();
-    of.gauge("palisade_device_state_seconds", "Seconds in the current disk state.", &lasts, |seconds| *seconds)
+    of.gauge("palisade_device_state_seconds", "Seconds in the current disk state.", &lasts, |seconds| {
+        *seconds
+    })
 }
 
 /// What programs wait for. Divide the seconds by the number for the latency.
@@ -226,7 +240,9 @@ fn times(registry: &Registry, all: &[ResourceStatus], requests: &HashMap<u32, Re
     let objects: Vec<_> = devices.filter_map(|(r, d)| Some((label(r, d), requests.get(&d.minor)?))).collect();
     let of = Family { registry, labels: DEVICE };
     of.counter("palisade_device_reads_total", "Completed application reads.", &objects, |r| r.reads as f64)?;
-    of.counter("palisade_device_writes_total", "Completed application writes.", &objects, |r| r.writes as f64)?;
+    of.counter("palisade_device_writes_total", "Completed application writes.", &objects, |r| {
+        r.writes as f64
+    })?;
     let seconds = |ms: u64| ms as f64 / 1000.0;
     of.counter("palisade_device_read_seconds_total", "Total seconds spent on reads.", &objects, |r| {
         seconds(r.read_ms)
@@ -246,14 +262,18 @@ fn connections(registry: &Registry, all: &[ResourceStatus], since: &Since, now: 
     of.state("drbd_connection_state", "State of the connection.", &objects, &CONNECTIONS, |c| {
         c.connection_state
     })?;
-    of.is("palisade_connection_split_brain", "Whether a split brain was detected.", &objects, |c| c.split_brain)?;
+    of.is("palisade_connection_split_brain", "Whether a split brain was detected.", &objects, |c| {
+        c.split_brain
+    })?;
     of.is("drbd_connection_congested", "Whether the connection is congested.", &objects, |c| c.congested)?;
     // The state counts sectors.
     let bytes = |sectors: Option<u64>| sectors.unwrap_or(0) as f64 * 512.0;
     of.gauge("drbd_connection_apinflight_bytes", "Bytes of application writes in flight.", &objects, |c| {
         bytes(c.ap_in_flight)
     })?;
-    of.gauge("drbd_connection_rsinflight_bytes", "Bytes of resync data in flight.", &objects, |c| bytes(c.rs_in_flight))?;
+    of.gauge("drbd_connection_rsinflight_bytes", "Bytes of resync data in flight.", &objects, |c| {
+        bytes(c.rs_in_flight)
+    })?;
     let lasts: Vec<_> = objects
         .iter()
         .map(|(labels, c)| {
@@ -282,7 +302,9 @@ fn peer_devices(registry: &Registry, all: &[ResourceStatus]) -> Result {
         bytes(d.out_of_sync)
     })?;
     of.counter("drbd_peerdevice_sent_bytes", "Bytes sent to the peer.", &objects, |d| bytes(d.sent))?;
-    of.counter("drbd_peerdevice_received_bytes", "Bytes received from the peer.", &objects, |d| bytes(d.received))?;
+    of.counter("drbd_peerdevice_received_bytes", "Bytes received from the peer.", &objects, |d| {
+        bytes(d.received)
+    })?;
     of.state("palisade_peerdevice_disk_state", "State of the peer's disk.", &objects, &DISKS, |d| {
         d.peer_disk_state
     })?;
@@ -320,10 +342,18 @@ fn verifies(registry: &Registry, all: &[ResourceStatus]) -> Result {
         &objects,
         |v| v.at as f64,
     )?;
-    of.is("palisade_peerdevice_verify_complete", "Whether the last verify ran to completion.", &objects, |v| v.complete)?;
-    of.gauge("palisade_peerdevice_verify_differed_bytes", "Bytes found out of sync by the last verify.", &objects, |v| {
-        v.differed as f64 * 1024.0
-    })
+    of.is(
+        "palisade_peerdevice_verify_complete",
+        "Whether the last verify ran to completion.",
+        &objects,
+        |v| v.complete,
+    )?;
+    of.gauge(
+        "palisade_peerdevice_verify_differed_bytes",
+        "Bytes found out of sync by the last verify.",
+        &objects,
+        |v| v.differed as f64 * 1024.0,
+    )
 }
 
 /// At the speed so far. Without any progress nobody can tell: that is infinite.

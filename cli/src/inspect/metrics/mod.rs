@@ -40,7 +40,9 @@ fn own(port: u16) -> SocketAddr {
 
 fn address(text: &str) -> Result<SocketAddr, String> {
     let alone = text.parse().map(own);
-    alone.or_else(|_| text.parse()).map_err(|_| "expected PORT or ADDRESS:PORT, where ADDRESS is an IP address".to_owned())
+    alone
+        .or_else(|_| text.parse())
+        .map_err(|_| "expected PORT or ADDRESS:PORT, where ADDRESS is an IP address".to_owned())
 }
 
 /// Runs the command; prints, and gives the exit status.

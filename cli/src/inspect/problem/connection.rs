@@ -66,7 +66,9 @@ impl Diagnosis<'_> {
                     "One replica or vote is missing until it reconnects."
                 };
                 let mut remedy = self.meet(&[peer]);
-                remedy.push("palisade doctor   # only if the resource is up there: checks the network".to_owned());
+                remedy.push(
+                    "palisade doctor   # only if the resource is up there: checks the network".to_owned(),
+                );
                 let text = format!("{who} is unreachable. {then}");
                 vec![problem(Level::Weak, &about, &format!("{who} offline"), text, remedy)]
             }
@@ -191,8 +193,9 @@ impl Diagnosis<'_> {
                 "The resync with {who} is paused on that node, either manually or until another resync \
                  finishes."
             );
-            let remedy =
-                vec![format!("{who}# palisade drbdadm resume-sync {name}   # only if it was paused manually")];
+            let remedy = vec![format!(
+                "{who}# palisade drbdadm resume-sync {name}   # only if it was paused manually"
+            )];
             Some(problem(Level::Busy, &about, &short, text, remedy))
         } else {
             // The one that runs first is told.

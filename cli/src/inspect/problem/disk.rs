@@ -54,8 +54,10 @@ impl Diagnosis<'_> {
                 let has_copy =
                     self.replicas(volume).any(|(_, replica)| replica.peer_disk_state == DiskState::UpToDate);
                 let detach = has_copy.then(|| {
-                    format!("palisade drbdadm detach --force {about}   # only if it stays hung: I/O \
-                         continues on the peers")
+                    format!(
+                        "palisade drbdadm detach --force {about}   # only if it stays hung: I/O \
+                         continues on the peers"
+                    )
                 });
                 Some(problem(
                     Level::Bad,
@@ -146,8 +148,10 @@ impl Diagnosis<'_> {
             remedy
                 .extend(detached.iter().map(|peer| format!("{}# palisade drbdadm adjust {name}", peer.name)));
             let lost = names(&[detached, away].concat());
-            remedy.push(format!("{on}palisade drbdadm primary --force {name}   # only if the disk on {lost} \
-                 is new or permanently lost"));
+            remedy.push(format!(
+                "{on}palisade drbdadm primary --force {name}   # only if the disk on {lost} \
+                 is new or permanently lost"
+            ));
             return (text, remedy);
         }
         let (text, when) = match (away.is_empty(), theirs.is_some() || own) {
@@ -166,7 +170,10 @@ impl Diagnosis<'_> {
                      may have the data: {}.",
                     names(&away)
                 );
-                (text, format!("only if permanently lost, along with data that only it had: {}", names(&away)))
+                (
+                    text,
+                    format!("only if permanently lost, along with data that only it had: {}", names(&away)),
+                )
             }
         };
         remedy.push(format!("{on}palisade drbdadm primary --force {name}   # {when}"));

@@ -10,7 +10,8 @@ mod roster;
 mod tests;
 
 use palisade_control::{
-    ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState, ResourceStatus,
+    ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState,
+    ResourceStatus,
 };
 use serde::Serialize;
 
@@ -58,9 +59,15 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
     let blocked = diagnosis.blocked_by_roster();
     if blocked.is_empty() {
         found.extend(
-            [diagnosis.cut_off(), diagnosis.newer_data(), diagnosis.quorum(), diagnosis.no_data(), diagnosis.declined_promotion()]
-                .into_iter()
-                .flatten(),
+            [
+                diagnosis.cut_off(),
+                diagnosis.newer_data(),
+                diagnosis.quorum(),
+                diagnosis.no_data(),
+                diagnosis.declined_promotion(),
+            ]
+            .into_iter()
+            .flatten(),
         );
         found.extend(resource.connections.iter().flat_map(|peer| diagnosis.connection(peer)));
         found.extend(resource.devices.iter().filter_map(|device| diagnosis.disk(device)));

@@ -174,7 +174,9 @@ impl Diagnosis<'_> {
         let then = if self.0.suspended_no_data { "is suspended" } else { "fails" };
         let mut remedy = self.meet(&self.away());
         if devices.iter().any(|device| device.disk_state == DiskState::Diskless && !device.client) {
-            remedy.push(format!("palisade drbdadm adjust {name}   # only if the local disk was the last UpToDate one"));
+            remedy.push(format!(
+                "palisade drbdadm adjust {name}   # only if the local disk was the last UpToDate one"
+            ));
         }
         if self.0.suspended_no_data {
             let resume = format!("palisade drbdadm resume-io {name}");

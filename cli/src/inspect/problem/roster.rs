@@ -14,10 +14,9 @@ struct Volume<'l, 'r> {
 impl<'r> Diagnosis<'r> {
     fn with_rosters(&self) -> impl Iterator<Item = Volume<'_, 'r>> {
         let rosters = &self.0.obstacles.rosters;
-        self.0
-            .devices
-            .iter()
-            .filter_map(|device| Some(Volume { diagnosis: self, device, roster: rosters.get(&device.volume)? }))
+        self.0.devices.iter().filter_map(|device| {
+            Some(Volume { diagnosis: self, device, roster: rosters.get(&device.volume)? })
+        })
     }
 
     /// Why volumes cannot be used, where the states alone would suggest the wrong remedy.
@@ -116,8 +115,8 @@ impl<'r> Volume<'_, 'r> {
         let RosterStatus { holders, usable, restored, .. } = self.roster;
         let away = self.away(holders);
         // The states tell that as well.
-        let plain =
-            away.len() == holders.len() && (self.diagnosis.newer_data().is_some() || !self.diagnosis.has_quorum());
+        let plain = away.len() == holders.len()
+            && (self.diagnosis.newer_data().is_some() || !self.diagnosis.has_quorum());
         if !usable.is_empty() || holders.is_empty() || plain || self.roster.deposed {
             return None;
         }

@@ -64,10 +64,7 @@ fn each_problem_names_what_ends_it() {
             },
             Level::Bad,
             "I/O is suspended until enough",
-            &[
-                "bob# palisade drbdadm adjust r0",
-                "palisade drbdadm secondary --force r0   # only to stop",
-            ],
+            &["bob# palisade drbdadm adjust r0", "palisade drbdadm secondary --force r0   # only to stop"],
         ),
         (
             |r| {
@@ -76,10 +73,7 @@ fn each_problem_names_what_ends_it() {
             },
             Level::Bad,
             "I/O fails until enough",
-            &[
-                "bob# palisade drbdadm adjust r0",
-                "palisade drbdadm secondary --force r0   # only to stop",
-            ],
+            &["bob# palisade drbdadm adjust r0", "palisade drbdadm secondary --force r0   # only to stop"],
         ),
         (
             |r| {
@@ -155,7 +149,10 @@ fn each_problem_names_what_ends_it() {
             },
             Level::Bad,
             "have older data: bob",
-            &["palisade drbdadm adjust r0", "palisade drbdadm secondary r0   # only if the disk is permanently lost"],
+            &[
+                "palisade drbdadm adjust r0",
+                "palisade drbdadm secondary r0   # only if the disk is permanently lost",
+            ],
         ),
         (
             |r| {
@@ -229,10 +226,7 @@ fn each_problem_names_what_ends_it() {
             |r| r.devices[0].disk_state = DiskState::Diskless,
             Level::Bad,
             "I/O continues",
-            &[
-                "palisade drbdadm create-md r0/0   # only if the disk is new",
-                "palisade drbdadm adjust r0",
-            ],
+            &["palisade drbdadm create-md r0/0   # only if the disk is new", "palisade drbdadm adjust r0"],
         ),
         (
             |r| {

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use palisade_control::{ConnectionState, ConnectionStatus, DiskState, ResourceStatus, Role};
 
-use crate::inspect::requests::Requests;
 use crate::inspect::problem::{self, Level};
+use crate::inspect::requests::Requests;
 
 /// One resource.
 #[derive(Clone, Debug)]

@@ -135,7 +135,9 @@ fn wait(ms: f64) -> String {
 
 fn alone(frame: &mut Frame<'_>, view: &View, sample: &Sample, area: Rect) {
     let name = plain(view.one.as_deref().unwrap_or_default());
-    let text = view.alone(sample).map_or_else(|| Text::raw("The resource is no longer running on this node."), described);
+    let text = view
+        .alone(sample)
+        .map_or_else(|| Text::raw("The resource is no longer running on this node."), described);
     let block = Block::bordered().title(format!(" {name} "));
     let paragraph = Paragraph::new(text).wrap(Wrap { trim: false }).scroll((view.scroll, 0));
     frame.render_widget(paragraph.block(block), area);
@@ -145,7 +147,10 @@ fn alone(frame: &mut Frame<'_>, view: &View, sample: &Sample, area: Rect) {
 fn described(resource: &ResourceStatus) -> Text<'static> {
     let mut lines = vec![Line::raw(format!("role {}", resource.role))];
     if resource.suspended() {
-        lines.push(Line::styled(format!("I/O is suspended: {}", resource.suspended_text()), colour(Level::Bad)));
+        lines.push(Line::styled(
+            format!("I/O is suspended: {}", resource.suspended_text()),
+            colour(Level::Bad),
+        ));
     }
     for device in &resource.devices {
         let size = device.statistics.map_or_else(String::new, |s| bytes(s.size as f64 * 1024.0));

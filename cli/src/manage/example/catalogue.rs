@@ -3,8 +3,8 @@
 use super::cluster::{Action, Cluster, Constraint, Primitive, Resource, Role, Setting};
 use super::guest;
 use super::needs::Need;
-use super::shell_word;
 use super::params::{Address, Params};
+use super::shell_word;
 use super::volume::{Shape, Volume};
 use crate::engines::systemd_escape;
 
@@ -388,8 +388,12 @@ fn postgresql(params: &Params) -> Result<Filled, String> {
             "On the node that has the volume mounted, as root: install -d -o postgres -g postgres -m 700 {}",
             shell_word(&data)
         ),
-        format!("On the node that has the volume mounted, as postgres: {programs}/initdb {}", shell_word(&data)),
-        "pgctl must exist on every node. With --resource, palisade example detects its path on this host.".to_owned(),
+        format!(
+            "On the node that has the volume mounted, as postgres: {programs}/initdb {}",
+            shell_word(&data)
+        ),
+        "pgctl must exist on every node. With --resource, palisade example detects its path on this host."
+            .to_owned(),
     ];
     Ok(filled)
 }
@@ -557,12 +561,8 @@ fn lvm(params: &Params, mode: &str) -> Result<Filled, String> {
     };
     let device = shell_word(&params.volume.device);
     filled.before = vec![
-        format!(
-            "In lvm.conf on every node: {setting}, and a global_filter that hides the backing disk"
-        ),
-        format!(
-            "On the Primary: vgcreate {group} {device}; lvcreate -n data -l 100%FREE {group}"
-        ),
+        format!("In lvm.conf on every node: {setting}, and a global_filter that hides the backing disk"),
+        format!("On the Primary: vgcreate {group} {device}; lvcreate -n data -l 100%FREE {group}"),
     ];
     Ok(filled)
 }

@@ -8,8 +8,8 @@ mod cluster;
 mod crmsh;
 mod guest;
 mod needs;
-mod pcs;
 mod params;
+mod pcs;
 #[cfg(test)]
 mod tests;
 mod volume;
@@ -130,17 +130,25 @@ fn example(name: &str, args: &Args) -> Result<i32, String> {
         return Ok(0);
     }
     if params.invents_ip() && !matches!(params.volume.shape, volume::Shape::Floating) {
-        eprintln!("palisade example: {} is a placeholder. Use --ip to set the address that clients connect to.", params.ip().ip);
+        eprintln!(
+            "palisade example: {} is a placeholder. Use --ip to set the address that clients connect to.",
+            params.ip().ip
+        );
     }
     let mut code = 0;
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-%+./:=@_".contains(c);
     if !params.volume.resource.chars().all(is_allowed) {
         let name = &params.volume.resource;
-        eprintln!("palisade example: ocf:palisade:drbd does not accept the name \"{name}\"; rename the resource.");
+        eprintln!(
+            "palisade example: ocf:palisade:drbd does not accept the name \"{name}\"; rename the resource."
+        );
         code = EXIT_INCOMPLETE;
     }
     for line in printed.needs.iter().filter(|line| !line.is_present) {
-        eprintln!("palisade example: resource '{}' in drbd.conf is missing: {}", params.volume.resource, line.text);
+        eprintln!(
+            "palisade example: resource '{}' in drbd.conf is missing: {}",
+            params.volume.resource, line.text
+        );
         code = EXIT_INCOMPLETE;
     }
     Ok(code)
@@ -190,9 +198,8 @@ fn postgresql_programs(usr: &Path) -> Option<String> {
 fn roles(version: Option<&str>) -> Result<RoleNames, String> {
     const TODAY: (u32, u32) = (3, 0);
     let (major, minor) = match version {
-        Some(text) => {
-            release(text).ok_or_else(|| format!("invalid Pacemaker version '{text}'; use a version such as 2.1"))?
-        }
+        Some(text) => release(text)
+            .ok_or_else(|| format!("invalid Pacemaker version '{text}'; use a version such as 2.1"))?,
         None => installed().unwrap_or(TODAY),
     };
     if major < 2 {

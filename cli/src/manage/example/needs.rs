@@ -25,7 +25,10 @@ pub struct ConfLine {
 }
 
 fn option(volume: &Volume, section: &str, name: &str, value: &str) -> ConfLine {
-    ConfLine { text: format!("{section} {{ {name} {value}; }}"), is_present: volume.has(section, name, value) }
+    ConfLine {
+        text: format!("{section} {{ {name} {value}; }}"),
+        is_present: volume.has(section, name, value),
+    }
 }
 
 fn handler(volume: &Volume, name: &str, program: &str) -> ConfLine {

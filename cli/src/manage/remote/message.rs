@@ -262,7 +262,10 @@ pub enum Task {
 impl Task {
     /// Whether its time grows with the volume, so that no timeout fits. ssh still notices a node that is gone.
     pub fn is_unbounded(&self) -> bool {
-        matches!(self, Self::Format { .. } | Self::GrowFilesystem { .. } | Self::CopyDisks { .. } | Self::Freeze { .. })
+        matches!(
+            self,
+            Self::Format { .. } | Self::GrowFilesystem { .. } | Self::CopyDisks { .. } | Self::Freeze { .. }
+        )
     }
 }
 
@@ -387,7 +390,16 @@ pub struct IntentRecord {
 impl IntentRecord {
     /// A change of which nothing is done yet.
     pub fn new(change: Change, layout: Layout, text: String, disk: Option<Disk>) -> Self {
-        Self { change, layout, text, disk, claim: None, replaces: None, has_metadata: false, is_committed: false }
+        Self {
+            change,
+            layout,
+            text,
+            disk,
+            claim: None,
+            replaces: None,
+            has_metadata: false,
+            is_committed: false,
+        }
     }
 
     /// Whether the name of the disk was taken by something else before the disk was created.

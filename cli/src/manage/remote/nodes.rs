@@ -44,7 +44,8 @@ struct Session {
 impl Node {
     fn connect(name: &str, is_local: bool) -> Result<Self, String> {
         let mut command = if is_local {
-            let own = std::env::current_exe().map_err(|e| format!("cannot locate the palisade executable: {e}"))?;
+            let own =
+                std::env::current_exe().map_err(|e| format!("cannot locate the palisade executable: {e}"))?;
             let mut command = Command::new(own);
             // Ctrl-C must not kill it: it thaws and resumes the volume when its input ends.
             command.args(["volume", "serve"]).process_group(0);
@@ -64,7 +65,10 @@ impl Node {
         let (answer_sender, answers) = mpsc::channel();
         if let Some(output) = child.stdout.take() {
             std::thread::spawn(move || {
-                BufReader::new(output).lines().map_while(Result::ok).all(|line| answer_sender.send(line).is_ok())
+                BufReader::new(output)
+                    .lines()
+                    .map_while(Result::ok)
+                    .all(|line| answer_sender.send(line).is_ok())
             });
         }
         let (stderr_sender, stderr) = mpsc::channel();

@@ -152,8 +152,11 @@ fn hosts(name: &str) -> Outcome<BTreeSet<String>> {
         _ => None,
     });
     let names: BTreeSet<String> = names.collect();
-    let unnamed =
-        || vec![format!("'{name}' has fewer than two 'on' sections; resolve the split brain manually (see operate.md)")];
+    let unnamed = || {
+        vec![format!(
+            "'{name}' has fewer than two 'on' sections; resolve the split brain manually (see operate.md)"
+        )]
+    };
     if names.len() > 1 { Ok(names) } else { Err(unnamed()) }
 }
 

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use palisade_pacemaker::child;
+use palisade_os::child;
 
 use super::side::Run;
 use crate::manage::remote::node::tool;
@@ -70,13 +70,14 @@ pub fn at(disk: &Path, sectors: &[u64]) -> Result<Vec<String>, String> {
 
 /// Runs a tool. Its own error text is not passed on: it can fill a screen, and that of xfs_db advises destroying the log.
 fn run_tool(program: &str, args: &[&str]) -> Result<String, String> {
-    let path = child::find_program(program).map_err(|e| e.to_string())?;
-    let output = child::run(&path, args, &[], SCAN_TIMEOUT).map_err(|e| e.to_string())?;
+    let path = palisade_os::program::find(program).map_err(|e| e.to_string())?;
+    let output = child::Command::new(&path, args).run(SCAN_TIMEOUT).map_err(|e| e.to_string())?;
     if output.success() {
         Ok(output.stdout)
     } else if output.reason().contains("log which needs to be replayed") {
         Err("cannot list the files of an XFS file system that is mounted or was not unmounted cleanly; \
-             unmount it (after a crash, mount it first) and repeat the command".to_owned())
+             unmount it (after a crash, mount it first) and repeat the command"
+            .to_owned())
     } else {
         Err(format!("{program} cannot read the file system, which may be damaged"))
     }

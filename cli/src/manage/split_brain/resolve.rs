@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use palisade_conf::hostnames_equal;
 use palisade_control::{ConnectionState, DiskState};
 
-use super::divergence::{SideChanges, Divergence, Sides};
+use super::divergence::{Divergence, SideChanges, Sides};
 use super::show;
 use crate::manage::remote::message::Task;
-use crate::manage::volume::{POLL_INTERVAL, Outcome};
+use crate::manage::volume::{Outcome, POLL_INTERVAL};
 
 /// How long the nodes may take to find each other.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,7 +40,8 @@ pub fn run(args: &Args) -> Outcome {
     divergences.retain(|divergence| divergence.sides.iter().any(|side| hostnames_equal(&side.node, keep)));
     if divergences.is_empty() {
         let mut reasons = sides.errors;
-        reasons.push(format!("{name}: {keep} is not in a split brain; see 'palisade split-brain show {name}'"));
+        reasons
+            .push(format!("{name}: {keep} is not in a split brain; see 'palisade split-brain show {name}'"));
         return Err(reasons);
     }
     check(&sides, &divergences, args)?;
@@ -95,7 +96,9 @@ fn check(sides: &Sides, divergences: &[Divergence], args: &Args) -> Outcome {
 fn confirm(name: &str, keep: &str, divergences: &[Divergence]) -> Outcome {
     let refused = |why: &str| Err(vec![format!("{why}; nothing was changed")]);
     if !std::io::stdin().is_terminal() {
-        return refused("cannot ask for confirmation: standard input is not a terminal (use --yes in scripts)");
+        return refused(
+            "cannot ask for confirmation: standard input is not a terminal (use --yes in scripts)",
+        );
     }
     let mut losers = Vec::new();
     for divergence in divergences {
@@ -129,20 +132,27 @@ fn discard_my_data(sides: &Sides, divergence: &Divergence, args: &Args, label: &
         }
         Err(why) if args.no_copy => eprintln!("palisade split-brain: no copy was saved: {why}."),
         Err(why) => {
-            return Err(vec![why, "nothing was discarded; use --no-copy to continue without a copy".to_owned()]);
+            return Err(vec![
+                why,
+                "nothing was discarded; use --no-copy to continue without a copy".to_owned(),
+            ]);
         }
     }
-    there.request::<()>(&Task::DiscardMyData { name: name.clone(), peer: keeper.node.clone() }).map_err(reasons)?;
+    there
+        .request::<()>(&Task::DiscardMyData { name: name.clone(), peer: keeper.node.clone() })
+        .map_err(reasons)?;
     here.request::<()>(&Task::Reconnect { name: name.clone(), peer: loser.node.clone() }).map_err(reasons)?;
     let end = Instant::now() + CONNECT_TIMEOUT;
     loop {
-        let side: super::side::Side = there.request(&Task::SplitBrainInfo { name: name.clone() }).map_err(reasons)?;
+        let side: super::side::Side =
+            there.request(&Task::SplitBrainInfo { name: name.clone() }).map_err(reasons)?;
         match side.towards(&keeper.node).map(|peer| peer.connection_state) {
             Some(ConnectionState::Connected) => break,
             _ if Instant::now() < end => std::thread::sleep(POLL_INTERVAL),
             state => {
                 let state = state.map_or_else(String::new, |state| format!(" ({state})"));
-                let why = format!("timed out waiting for {} to connect to {}{state}", loser.node, keeper.node);
+                let why =
+                    format!("timed out waiting for {} to connect to {}{state}", loser.node, keeper.node);
                 return Err(vec![format!("{why}; see 'palisade explain {name}'")]);
             }
         }

@@ -2,7 +2,7 @@
 
 use palisade_control::{Term, render::plain};
 
-use super::divergence::{SideChanges, VolumeChanges, Divergence, Sides};
+use super::divergence::{Divergence, SideChanges, Sides, VolumeChanges};
 use super::files;
 use crate::manage::remote::message::Task;
 use crate::manage::volume::Outcome;

@@ -104,7 +104,9 @@ fn used(state: &ResourceStatus) -> Result<Vec<String>, String> {
         let path = PathBuf::from(format!("/dev/drbd{}", device.minor));
         used.push(match filesystem::mounts(&path)?.first() {
             Some(Mount { at, .. }) => format!("{} is mounted at {at}; run 'umount {at}'", path.display()),
-            None => format!("{} is in use; stop the processes that use it (see 'fuser -v {0}')", path.display()),
+            None => {
+                format!("{} is in use; stop the processes that use it (see 'fuser -v {0}')", path.display())
+            }
         });
     }
     Ok(used)

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
-use palisade_pacemaker::child;
+use palisade_os::child;
 
 use super::{Disk, Pool, Space};
 use crate::manage::durable::{self, with_path};
@@ -71,12 +71,14 @@ pub fn snapshot(path: &Path, label: &str) -> Result<String, String> {
 }
 
 fn cp(path: &Path, label: &str, how: &str, timeout: Duration) -> Result<String, String> {
-    let program = child::find_program("cp").map_err(|e| e.to_string())?;
+    let program = palisade_os::program::find("cp").map_err(|e| e.to_string())?;
     let copy = path.with_added_extension(label);
     // cp overwrites. Creating the file first makes sure that it is ours to fill, and to remove after a failure.
-    let file = File::options().create_new(true).write(true).mode(0o600).open(&copy).map_err(with_path(&copy))?;
+    let file =
+        File::options().create_new(true).write(true).mode(0o600).open(&copy).map_err(with_path(&copy))?;
     let name = copy.to_string_lossy().into_owned();
-    let copied = match child::run(&program, &[how, "--", &path.to_string_lossy(), &name], &[], timeout) {
+    let copied = match child::Command::new(&program, [how, "--", &path.to_string_lossy(), &name]).run(timeout)
+    {
         Ok(output) if output.success() => {
             file.sync_all().and_then(|()| durable::sync_parent(&copy)).map_err(with_path(&copy))
         }

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use palisade_pacemaker::{Deadline, Output, lvm::Lvm};
+use palisade_os::{Deadline, child::Output};
+use palisade_pacemaker::lvm::Lvm;
 use serde_json::Value;
 
 use super::{Disk, Pool, Space};
@@ -83,9 +84,8 @@ pub fn is_zeroed(group: &str, thin: &str) -> Result<bool, String> {
 }
 
 pub fn disk(path: &Path) -> Result<Disk, String> {
-    let about = |e: String| {
-        format!("{} is not a logical volume, a zvol or a regular file: {e}", path.display())
-    };
+    let about =
+        |e: String| format!("{} is not a logical volume, a zvol or a regular file: {e}", path.display());
     let found = rows("lvs", "vg_name,lv_name,pool_lv,lv_path,lv_dm_path", &[&path.to_string_lossy()])
         .map_err(about)?;
     // lvs takes /dev/md0 for the volume group md0, and lists all that is in it.

@@ -93,8 +93,7 @@ impl Disk {
             return files::disk(path).ok_or_else(|| format!("{} has no parent directory", path.display()));
         }
         // An inactive logical volume has no path either, but LVM knows it.
-        let missing =
-            || format!("disk {} is missing; create or activate it, then attach it", path.display());
+        let missing = || format!("disk {} is missing; create or activate it, then attach it", path.display());
         lvm::disk(path).map_err(|why| if path.exists() { why } else { missing() })
     }
 
@@ -186,7 +185,8 @@ impl Disk {
     pub fn copy(&self, label: &str, changes: u64, options: &str) -> Result<String, String> {
         match &self.pool {
             Pool::Lvm { group, thin } => {
-                let size = if thin.is_some() { None } else { Some(lvm::snapshot_size(group, &self.name, changes)?) };
+                let size =
+                    if thin.is_some() { None } else { Some(lvm::snapshot_size(group, &self.name, changes)?) };
                 let copy = lvm::snapshot(group, size.as_deref(), &self.name, label)?;
                 // A snapshot in a thin pool is left out when its group is activated.
                 let shown =

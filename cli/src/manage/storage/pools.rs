@@ -105,10 +105,9 @@ fn pick(
     if pools.len() > 1 {
         return Err(format!("found several pools ({}); choose one with --pool", list(&pools)));
     }
-    pools
-        .into_values()
-        .next()
-        .ok_or_else(|| format!("no pool found; create a volume group or a ZFS pool, or define a pool in {FILE}"))
+    pools.into_values().next().ok_or_else(|| {
+        format!("no pool found; create a volume group or a ZFS pool, or define a pool in {FILE}")
+    })
 }
 
 #[cfg(test)]

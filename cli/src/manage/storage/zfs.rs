@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use palisade_pacemaker::child::{self, Output};
+use palisade_os::child::Output;
 
 use super::{Disk, Pool, Space};
 
@@ -16,8 +16,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const CLAIM: &str = "palisade:volume";
 
 fn run(args: &[&str]) -> Result<Output, String> {
-    let program = child::find_program("zfs").map_err(|e| e.to_string())?;
-    child::run_logged(&program, args, COMMAND_TIMEOUT).map_err(|e| e.to_string())
+    let program = palisade_os::program::find("zfs").map_err(|e| e.to_string())?;
+    palisade_pacemaker::lvm::run_logged(&program.to_string_lossy(), args, COMMAND_TIMEOUT)
+        .map_err(|e| e.to_string())
 }
 
 fn run_checked(args: &[&str]) -> Result<String, String> {
@@ -98,7 +99,8 @@ pub fn has_claim(dataset: &str, name: &str, claim: &str) -> Result<bool, String>
 /// A clone or a hold of one of its snapshots keeps a volume from being destroyed.
 pub fn check_remove(dataset: &str, name: &str) -> Result<(), String> {
     let full = format!("{dataset}/{name}");
-    let snapshots = run_checked(&["list", "-Hp", "-t", "snapshot", "-d", "1", "-o", "name,userrefs,clones", &full])?;
+    let snapshots =
+        run_checked(&["list", "-Hp", "-t", "snapshot", "-d", "1", "-o", "name,userrefs,clones", &full])?;
     for line in snapshots.lines() {
         match line.split('\t').collect::<Vec<_>>()[..] {
             [_, "0", "" | "-"] => {}

@@ -204,7 +204,8 @@ impl NodeKeys {
                 continue;
             }
             let directory = ca::staging_dir(node);
-            let files = [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &node_files::configuration())];
+            let files =
+                [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &node_files::configuration())];
             for (file, text) in files {
                 durable::write(&directory.join(file), text, PUBLIC).map_err(|why| vec![why])?;
             }
@@ -216,7 +217,9 @@ impl NodeKeys {
                      node. The certificate is valid until {until}"
                 );
             } else {
-                println!("{node}: copy ca.crt and tls.crt from {from} to {to} on that node (valid until {until})");
+                println!(
+                    "{node}: copy ca.crt and tls.crt from {from} to {to} on that node (valid until {until})"
+                );
             }
         }
         Ok(())

@@ -11,8 +11,8 @@
 
 mod ca;
 mod issue;
-mod show;
 pub mod node_files;
+mod show;
 
 use clap::{Args as ClapArgs, Subcommand};
 

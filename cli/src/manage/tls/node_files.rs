@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use palisade_tls::authority::{new_key, public_key, read};
-use palisade_tls::places::{CONFIGURATIONS, section_name};
-use palisade_tls::{Keys, Places, check};
+use palisade_tls::paths::{CONFIGURATIONS, section_name};
+use palisade_tls::{CertPaths, Keys, check};
 
 use crate::manage::durable::{self, PRIVATE, PUBLIC, with_path};
 use crate::manage::remote::message::Replace;
@@ -44,7 +44,7 @@ fn configured_at() -> &'static Path {
 
 /// The public half of this node's private key, which is made if there is none, or if all gives way.
 pub fn key(replace_what: &Replace) -> Result<Vec<u8>, String> {
-    for configuration in [Some(configured_at()), Places::path()].into_iter().flatten() {
+    for configuration in [Some(configured_at()), CertPaths::path()].into_iter().flatten() {
         if let Some((what, path)) = conflicting_file(Path::new(DIRECTORY), configuration, replace_what)? {
             return Err(format!(
                 "another {what} already exists at {}. Keep using it, or replace it with --force",
@@ -56,7 +56,10 @@ pub fn key(replace_what: &Replace) -> Result<Vec<u8>, String> {
     let next = path_of(KEY_NEXT);
     let is_key = fs::read_to_string(&next).is_ok_and(|text| public_key(&text).is_ok());
     if durable::exists(&next) && !is_key && !matches!(replace_what, Replace::All) {
-        return Err(format!("{} exists and is not a valid private key. Move it aside, or replace it with --force", next.display()));
+        return Err(format!(
+            "{} exists and is not a valid private key. Move it aside, or replace it with --force",
+            next.display()
+        ));
     }
     let mut path = path_of(KEY);
     if matches!(replace_what, Replace::All) || !path.exists() {
@@ -80,10 +83,13 @@ fn conflicting_file(
     };
     let mut files = Vec::new();
     if !is_ours {
-        files.extend([("certificate", directory.join(CERTIFICATE)), ("trust store", directory.join(AUTHORITY))]);
+        files.extend([
+            ("certificate", directory.join(CERTIFICATE)),
+            ("trust store", directory.join(AUTHORITY)),
+        ]);
     }
     if configuration.exists() {
-        let places = Places::read(configuration).map_err(|e| e.to_string())?;
+        let places = CertPaths::read(configuration).map_err(|e| e.to_string())?;
         for role in [places.client, places.server] {
             let named = [
                 ("certificate", role.certificate, CERTIFICATE),

@@ -7,17 +7,19 @@ use std::net::SocketAddr;
 use palisade_control::{ResourceStatus, Role};
 
 use super::placement::{self, Network};
-use super::size::{parse, format_size};
-use super::{CONNECT_TIMEOUT, Outcome, fail_if_any, edit, all_up_to_date, notice, state, wait, wait_connected, lock_holder};
-use crate::manage::remote::message::{Change, Facts, IntentRecord, Task, DiskRequest};
+use super::size::{format_size, parse};
+use super::{
+    CONNECT_TIMEOUT, Outcome, all_up_to_date, edit, fail_if_any, lock_holder, notice, state, wait,
+    wait_connected,
+};
+use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Node, Nodes, is_local};
 use crate::manage::volume::layout::{Layout, Member, check_name};
 
 /// File systems that it can make.
 pub const KINDS: [&str; 2] = ["ext4", "xfs"];
 
-const UNFINISHED: &str =
-    "Repeat the command to continue, or run 'palisade volume delete' to clean up.";
+const UNFINISHED: &str = "Repeat the command to continue, or run 'palisade volume delete' to clean up.";
 
 /// Create a replicated volume on two or more nodes
 ///
@@ -111,7 +113,9 @@ pub fn run(args: &Args) -> Outcome {
     }
     let layout = match begun {
         Some(begun) => resumed(args, begun).and_then(|layout| {
-            fail_if_any([placement::taken_since(&facts), placement::other_volumes(&layout, &facts)].concat())?;
+            fail_if_any(
+                [placement::taken_since(&facts), placement::other_volumes(&layout, &facts)].concat(),
+            )?;
             Ok(layout)
         }),
         None => new_layout(args, &facts),
@@ -307,12 +311,15 @@ fn provision(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outco
 
     // From here on it may hold data.
     nodes.each::<()>(one(|name| Task::Commit { name }))?;
-    let assume_clean =
-        facts.iter().filter_map(|(_, facts)| facts.disk.as_ref()?.as_ref().ok()).all(|planned| planned.is_zeroed);
+    let assume_clean = facts
+        .iter()
+        .filter_map(|(_, facts)| facts.disk.as_ref()?.as_ref().ok())
+        .all(|planned| planned.is_zeroed);
     let reason = |why: String| vec![why];
     first.request::<()>(&Task::InitialSync { name: name.clone(), assume_clean }).map_err(reason)?;
     if assume_clean {
-        wait(first, name, "all disks to become UpToDate", Some(CONNECT_TIMEOUT), all_up_to_date).map_err(reason)?;
+        wait(first, name, "all disks to become UpToDate", Some(CONNECT_TIMEOUT), all_up_to_date)
+            .map_err(reason)?;
     }
     Ok(assume_clean)
 }
@@ -321,7 +328,8 @@ fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Outcome {
     let (name, reason) = (&args.name, |why: String| vec![why]);
     if let Some(kind) = &args.mkfs {
         notice(&format!("{}: creating a file system ({kind})", user.name));
-        user.request::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new }).map_err(reason)?;
+        user.request::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new })
+            .map_err(reason)?;
     }
     if let Some(at) = &args.mount {
         user.request::<()>(&Task::Mount { name: name.clone(), at: at.clone() }).map_err(reason)?;

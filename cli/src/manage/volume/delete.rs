@@ -7,9 +7,11 @@ use std::time::Instant;
 
 use palisade_control::{ResourceStatus, Role};
 
-use super::{DEMOTE_TIMEOUT, POLL_INTERVAL, Outcome, fail_if_any, placement, load_layout, notice, lock_holder};
+use super::{
+    DEMOTE_TIMEOUT, Outcome, POLL_INTERVAL, fail_if_any, load_layout, lock_holder, notice, placement,
+};
 use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::node::{interrupted_layout, holders};
+use crate::manage::remote::node::{holders, interrupted_layout};
 use crate::manage::remote::nodes::{Nodes, is_local, local_hostname};
 use crate::manage::volume::layout::Layout;
 
@@ -49,9 +51,11 @@ pub fn run(args: &Args) -> Outcome {
     let mut names: BTreeSet<String> = match &layout {
         Ok(layout) => layout.members.iter().map(|member| member.host.clone()).collect(),
         Err(why) if args.on.is_empty() => {
-            return Err(
-                [why.clone(), vec!["if it exists on other nodes, specify them with --on".to_owned()]].concat()
-            );
+            return Err([
+                why.clone(),
+                vec!["if it exists on other nodes, specify them with --on".to_owned()],
+            ]
+            .concat());
         }
         Err(_) => args.on.iter().cloned().collect(),
     };
@@ -90,7 +94,8 @@ pub fn run(args: &Args) -> Outcome {
     let began = Instant::now();
     let mut states: Vec<(String, Option<ResourceStatus>)>;
     loop {
-        states = nodes.each(|node| names.contains(&node.name).then(|| Task::Status { name: name.clone() }))?;
+        states =
+            nodes.each(|node| names.contains(&node.name).then(|| Task::Status { name: name.clone() }))?;
         let is_free = states.iter().all(|(_, state)| !state.as_ref().is_some_and(uses));
         if is_free || began.elapsed() >= DEMOTE_TIMEOUT {
             break;

@@ -110,14 +110,21 @@ fn closing(tokens: &[Token], open: usize) -> Option<usize> {
 /// From the token `resource` to its closing brace.
 fn resource(name: &str, tokens: &[Token]) -> Result<Range<usize>, String> {
     let opens = |three: &[Token]| three.iter().map(|(word, _)| word).eq(["resource", name, "{"]);
-    let begin =
-        tokens.windows(3).position(opens).ok_or_else(|| format!("resource '{name}' not found in its configuration file"))?;
+    let begin = tokens
+        .windows(3)
+        .position(opens)
+        .ok_or_else(|| format!("resource '{name}' not found in its configuration file"))?;
     Ok(begin..closing(tokens, begin + 2).ok_or("missing closing brace")?)
 }
 
 fn checked(name: &str, text: String, is_right: impl Fn(&Layout) -> bool) -> Result<String, String> {
-    let found = read(name, &text).map_err(|why| format!("the edited configuration would be invalid: {why}"))?;
-    if is_right(&found) { Ok(text) } else { Err(format!("cannot update the configuration file of '{name}'; edit it manually")) }
+    let found =
+        read(name, &text).map_err(|why| format!("the edited configuration would be invalid: {why}"))?;
+    if is_right(&found) {
+        Ok(text)
+    } else {
+        Err(format!("cannot update the configuration file of '{name}'; edit it manually"))
+    }
 }
 
 /// Places in the text of a resource.
@@ -154,7 +161,9 @@ impl Parts {
             (Some((_, last)), Some((_, from)), Some((_, to))) => {
                 Ok(Self { hosts_end: last.end, mesh: from.start..to.end, sections, named })
             }
-            _ => Err(format!("'{name}' has no connection-mesh that lists its hosts; edit its configuration file manually")),
+            _ => Err(format!(
+                "'{name}' has no connection-mesh that lists its hosts; edit its configuration file manually"
+            )),
         }
     }
 }

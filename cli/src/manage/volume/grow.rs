@@ -2,9 +2,9 @@
 
 use palisade_control::{DeviceStatus, DiskState};
 
-use super::size::{parse, format_size};
-use super::{Outcome, all_connected, edit, load_layout, replica_states, notice, sessions};
-use crate::manage::remote::message::{Facts, DiskSpace, Task};
+use super::size::{format_size, parse};
+use super::{Outcome, all_connected, edit, load_layout, notice, replica_states, sessions};
+use crate::manage::remote::message::{DiskSpace, Facts, Task};
 use crate::manage::remote::node::tasks;
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::layout::disk_bytes;
@@ -28,7 +28,8 @@ pub fn run(args: &Args) -> Outcome {
     let (name, bytes) = (&args.name, args.size);
     let layout = load_layout(name)?;
     let nodes = sessions(&layout, &format!("grow {name}"))?;
-    let facts: Vec<(String, Facts)> = nodes.each(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
+    let facts: Vec<(String, Facts)> =
+        nodes.each(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
     if let Some((node, _)) = facts.iter().find(|(_, facts)| facts.unfinished.is_some()) {
         return Err(vec![format!(
             "{node}: another operation on '{name}' was interrupted; repeat that command first"
@@ -46,23 +47,27 @@ pub fn run(args: &Args) -> Outcome {
     let spaces: Vec<(String, DiskSpace)> =
         nodes.each(|node| replicas(&node.name).then(|| Task::PoolSpace { name: name.clone() }))?;
     let need = disk_bytes(bytes);
-    let short =
-        spaces.iter().filter(|(_, space)| need.saturating_sub(space.bytes) > space.free).map(|(node, space)| {
+    let short = spaces.iter().filter(|(_, space)| need.saturating_sub(space.bytes) > space.free).map(
+        |(node, space)| {
             let (free, more) = (format_size(space.free), format_size(need - space.bytes));
             format!("{node}: not enough space: pool {} has {free} free, {more} needed", space.pool)
-        });
+        },
+    );
     let mut reasons: Vec<String> = short.collect();
     // Pools have steps of their own: a volume without the option `size` may be a little larger than it was asked for.
     let is_exact = edit::has_size(name, &tasks::file(name).map_err(|why| vec![why])?.1);
-    let is_rounded = |space: &DiskSpace| !is_exact && space.volume_bytes > bytes && space.bytes < need + STEP_MAX;
+    let is_rounded =
+        |space: &DiskSpace| !is_exact && space.volume_bytes > bytes && space.bytes < need + STEP_MAX;
     if spaces.iter().all(|(_, space)| space.volume_bytes == bytes || is_rounded(space)) {
         println!("{name}: size is already {}", format_size(spaces[0].1.volume_bytes));
         // An interrupted command may not have come to the file system.
         return grow_filesystem(&nodes, name);
     }
     if spaces.iter().any(|(_, space)| space.volume_bytes > bytes) {
-        reasons
-            .push(format!("'{name}' is already {}; shrinking is not supported", format_size(spaces[0].1.volume_bytes)));
+        reasons.push(format!(
+            "'{name}' is already {}; shrinking is not supported",
+            format_size(spaces[0].1.volume_bytes)
+        ));
     }
     if !reasons.is_empty() {
         return Err(reasons);
@@ -86,9 +91,10 @@ pub fn run(args: &Args) -> Outcome {
 }
 
 fn grow_filesystem(nodes: &Nodes, name: &str) -> Outcome {
-    let stretched: Vec<(String, Option<String>)> = nodes
-        .each(|_| Some(Task::GrowFilesystem { name: name.to_owned() }))
-        .map_err(|why| [why, vec!["the volume was grown, but its file system was not".to_owned()]].concat())?;
+    let stretched: Vec<(String, Option<String>)> =
+        nodes.each(|_| Some(Task::GrowFilesystem { name: name.to_owned() })).map_err(|why| {
+            [why, vec!["the volume was grown, but its file system was not".to_owned()]].concat()
+        })?;
     if let Some((node, at)) = stretched.into_iter().find_map(|(node, at)| Some((node, at?))) {
         println!("{name}: the file system at {at} on {node} now fills the volume");
     } else {

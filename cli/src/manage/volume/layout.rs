@@ -135,7 +135,10 @@ impl Layout {
             members.push(Member {
                 host: called.to_string(),
                 id,
-                address: address.host.parse().map_err(|_| other("has a replication address that is not a plain IP address"))?,
+                address: address
+                    .host
+                    .parse()
+                    .map_err(|_| other("has a replication address that is not a plain IP address"))?,
                 port: address.port,
                 disk: volume.disk.as_deref().filter(|disk| *disk != "none").map(PathBuf::from),
             });

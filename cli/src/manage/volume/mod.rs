@@ -3,7 +3,6 @@
 //! **All or nothing.** Every node records a change before it begins. A failure is rolled back as long as the volume holds
 //! no data. After a power cut the same command resumes from those records.
 
-pub mod placement;
 pub mod create;
 pub mod delete;
 pub mod edit;
@@ -11,6 +10,7 @@ pub mod grow;
 pub mod interrupted;
 pub mod layout;
 pub mod list;
+pub mod placement;
 mod plugin;
 pub mod pools;
 pub mod relocate;
@@ -95,8 +95,7 @@ fn lock_holder(what: &str) -> String {
 /// A volume, as the configuration of this node has it.
 pub fn load_layout(name: &str) -> Outcome<Layout> {
     let reasons = |why: String| vec![why];
-    let none =
-        || vec![format!("volume '{name}' not found on this node; see 'palisade volume list'")];
+    let none = || vec![format!("volume '{name}' not found on this node; see 'palisade volume list'")];
     let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(none)?;
     let config = Config::load(&file, &FileSource).map_err(|e| reasons(e.to_string()))?;
     Layout::of(config.resource(name).ok_or_else(none)?).map_err(reasons)
@@ -175,7 +174,11 @@ fn wait(
             return Ok(());
         }
         if limit.is_some_and(|limit| began.elapsed() >= limit) {
-            return Err(format!("{}: timed out after {} s waiting for {what}", node.name, began.elapsed().as_secs()));
+            return Err(format!(
+                "{}: timed out after {} s waiting for {what}",
+                node.name,
+                began.elapsed().as_secs()
+            ));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -66,7 +66,10 @@ pub fn node_errors(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64
     }
     let off = facts.time_ms.saturating_sub(asked_ms.end).max(asked_ms.start.saturating_sub(facts.time_ms));
     if off > CLOCK_MS_MAX {
-        reasons.push(format!("{name}: clock is off by {} s; synchronize both clocks, for example with chrony", off / 1000));
+        reasons.push(format!(
+            "{name}: clock is off by {} s; synchronize both clocks, for example with chrony",
+            off / 1000
+        ));
     }
     reasons.extend(facts.config_error.iter().chain(&facts.name_conflict).map(|why| format!("{name}: {why}")));
     reasons
@@ -83,7 +86,10 @@ pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f PlannedD
     }
     if planned.free < need {
         let (free, need) = (format_size(planned.free), format_size(need));
-        return Err(named(&format!("not enough space: pool {} has {free} free, {need} needed", planned.disk.pool)));
+        return Err(named(&format!(
+            "not enough space: pool {} has {free} free, {need} needed",
+            planned.disk.pool
+        )));
     }
     Ok(planned)
 }
@@ -105,7 +111,9 @@ pub fn other_volumes(layout: &Layout, nodes: &[(String, Facts)]) -> Vec<String> 
     let is_other = |found: &Result<Layout, String>| !found.as_ref().is_ok_and(|found| layout.is_same(found));
     let others = nodes.iter().filter(|(_, facts)| facts.volume.as_ref().is_some_and(is_other));
     others
-        .map(|(node, _)| format!("{node}: '{}' is a different volume on that node; refusing to modify it", layout.name))
+        .map(|(node, _)| {
+            format!("{node}: '{}' is a different volume on that node; refusing to modify it", layout.name)
+        })
         .collect()
 }
 
@@ -115,7 +123,9 @@ pub fn free_numbers<'f>(nodes: impl Iterator<Item = &'f Facts> + Clone) -> Outco
     let ports: BTreeSet<u16> = nodes.flat_map(|facts| &facts.ports).copied().collect();
     let minor = (MINORS_FROM..1 << 20).find(|minor| !minors.contains(minor));
     let port = (PORTS_FROM..u16::MAX).find(|port| !ports.contains(port));
-    minor.zip(port).ok_or_else(|| vec!["cannot find a minor number and a port that are free on all nodes".to_owned()])
+    minor
+        .zip(port)
+        .ok_or_else(|| vec!["cannot find a minor number and a port that are free on all nodes".to_owned()])
 }
 
 /// Where each node replicates: in that network, or where the others reach it.
@@ -135,7 +145,9 @@ pub fn addresses(nodes: &[(String, Facts)], network: Option<Network>) -> Outcome
             .or(asking)
             .filter(|address| !address.is_loopback())
             .ok_or_else(|| {
-                format!("{name}: cannot determine its address; specify the replication network with --network")
+                format!(
+                    "{name}: cannot determine its address; specify the replication network with --network"
+                )
             }),
     };
     let (found, reasons): (Vec<_>, Vec<_>) = nodes.iter().map(of).partition(Result::is_ok);
@@ -192,7 +204,10 @@ mod tests {
         let known = Facts { volume: Some(Err("it has it".to_owned())), ..taken.clone() };
         let nodes = [("alice", known), ("bob", taken), ("dave", facts("dave"))];
         let found = taken_since(&nodes.map(|(name, facts)| (name.to_owned(), facts)));
-        assert!(matches!(&found[..], [why] if why.starts_with("bob: /dev/vg0/web already exists")), "{found:?}");
+        assert!(
+            matches!(&found[..], [why] if why.starts_with("bob: /dev/vg0/web already exists")),
+            "{found:?}"
+        );
     }
 
     #[test]

@@ -19,9 +19,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tiny_http::{Header, Request, Response, Server};
 
-use crate::manage::remote::node::{interrupted_layout, filesystem, holders, tool, tasks};
+use crate::manage::remote::node::{filesystem, holders, interrupted_layout, tasks, tool};
 use crate::manage::volume::layout::{CONTAINER_MARK, check_name};
-use crate::manage::volume::{DEMOTE_TIMEOUT, POLL_INTERVAL, Outcome, create, delete, load_layout, list, size::parse};
+use crate::manage::volume::{
+    DEMOTE_TIMEOUT, Outcome, POLL_INTERVAL, create, delete, list, load_layout, size::parse,
+};
 
 /// Requests that are answered at a time: making a volume takes seconds.
 const THREADS: usize = 4;
@@ -169,7 +171,9 @@ impl Plugin {
 
     /// Makes a volume. One that is there is the same one: each node is told of it.
     fn create(&self, params: &PluginRequest) -> Result<(), String> {
-        if load_layout(&params.name).is_ok() && interrupted_layout(&params.name).is_none_or(|begun| !begun.for_containers) {
+        if load_layout(&params.name).is_ok()
+            && interrupted_layout(&params.name).is_none_or(|begun| !begun.for_containers)
+        {
             return Ok(());
         }
         let mut given = params.opts.clone().unwrap_or_default();
@@ -180,7 +184,9 @@ impl Plugin {
         let (tiebreaker, pool, kind) =
             (option("tiebreaker", tiebreaker), option("pool", pool), option("mkfs", &None));
         if let Some(other) = given.keys().next() {
-            return Err(format!("unknown option '{other}'; valid options are size, on, tiebreaker, pool and mkfs"));
+            return Err(format!(
+                "unknown option '{other}'; valid options are size, on, tiebreaker, pool and mkfs"
+            ));
         }
         if let Some(other) = kind.as_ref().filter(|kind| !create::KINDS.contains(&kind.as_str())) {
             return Err(format!(

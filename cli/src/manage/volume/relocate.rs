@@ -7,10 +7,10 @@ use palisade_control::{DiskState, ResourceStatus, Role};
 
 use super::create::random_hex;
 use super::{
-    Outcome, all_connected, check_same, placement, delete, edit, all_up_to_date, load_layout, replica_states, notice, state,
-    wait, wait_connected, lock_holder,
+    Outcome, all_connected, all_up_to_date, check_same, delete, edit, load_layout, lock_holder, notice,
+    placement, replica_states, state, wait, wait_connected,
 };
-use crate::manage::remote::message::{Change, Facts, IntentRecord, DiskSpace, Task, DiskRequest};
+use crate::manage::remote::message::{Change, DiskRequest, DiskSpace, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::layout::{Layout, Member, THIN_RESYNC_BYTES};
 
@@ -120,7 +120,10 @@ fn same_text(nodes: &Nodes, name: &str, has_file: impl Fn(&str) -> bool + Sync) 
     let others = files.iter().filter(|(_, (_, other))| other != text);
     let reasons: Vec<String> = others
         .map(|(node, _)| {
-            format!("{node}: {} differs from the file on {first}; copy the correct version to all nodes", path.display())
+            format!(
+                "{node}: {} differs from the file on {first}; copy the correct version to all nodes",
+                path.display()
+            )
         })
         .collect();
     if reasons.is_empty() { Ok(text.clone()) } else { Err(reasons) }
@@ -132,7 +135,8 @@ fn is_current(nodes: &Nodes, args: &Args, layout: &Layout, noted: &str) -> Outco
     let Args { name, from, to, .. } = args;
     let stages = [Ok(noted.to_owned()), edit::without(name, noted, to), edit::without(name, noted, from)];
     let files: Vec<(String, (std::path::PathBuf, String))> = nodes.each(|node| {
-        (layout.member(&node.name).is_some() && node.name != *to).then(|| Task::ReadConfig { name: name.clone() })
+        (layout.member(&node.name).is_some() && node.name != *to)
+            .then(|| Task::ReadConfig { name: name.clone() })
     })?;
     Ok(files
         .iter()
@@ -149,7 +153,9 @@ fn discard(nodes: &Nodes, args: &Args, layout: &Layout, begun: &IntentRecord, te
     let reason = |why: String| vec![why];
     // Other nodes may be moving a volume of the same name there.
     if !begun.layout.members.iter().all(|member| layout.member(&member.host).is_some()) {
-        return Err(vec![format!("{to}: '{name}' is a different volume on that node; refusing to modify it")]);
+        return Err(vec![format!(
+            "{to}: '{name}' is a different volume on that node; refusing to modify it"
+        )]);
     }
     notice(&format!("{name}: the configuration has changed since the move was interrupted; starting over"));
     nodes.get(to)?.request::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason)?;
@@ -171,7 +177,8 @@ fn begin(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Outcome<Str
     let asked = asked..placement::now_ms();
     let reason = |why: String| vec![why];
     all_connected(name, &replica_states(nodes, layout)?)?;
-    let space: DiskSpace = nodes.get(from)?.request(&Task::PoolSpace { name: name.clone() }).map_err(reason)?;
+    let space: DiskSpace =
+        nodes.get(from)?.request(&Task::PoolSpace { name: name.clone() }).map_err(reason)?;
     let member = member(args, layout, &facts, asked, space.volume_bytes)?;
     let text = with_thin_resync(name, text).map_err(reason)?;
     let text = edit::with(name, &text, layout.minor, &member).map_err(reason)?;
@@ -213,7 +220,9 @@ fn join(nodes: &Nodes, args: &Args, text: &str) -> Outcome {
         let id = layout.member(to).map(|member| member.id);
         let removed = restored
             .and_then(|_| nodes.each::<()>(|node| id.filter(|_| node.name != *to).map(forget)))
-            .and_then(|_| new.request::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason));
+            .and_then(|_| {
+                new.request::<()>(&Task::Remove { name: name.clone(), data: false }).map_err(reason)
+            });
         reasons.extend(removed.err().into_iter().flatten().map(|why| format!("rollback failed: {why}")));
         return Err(reasons);
     }
@@ -239,14 +248,18 @@ fn member(args: &Args, layout: &Layout, facts: &Facts, asked_ms: Range<u64>, byt
         reasons.push(format!("{to}: resource '{}' already exists", args.name));
     }
     if facts.minors.contains(&layout.minor) {
-        reasons
-            .push(format!("{to}: /dev/drbd{} is in use, and a move cannot change the minor number", layout.minor));
+        reasons.push(format!(
+            "{to}: /dev/drbd{} is in use, and a move cannot change the minor number",
+            layout.minor
+        ));
     }
     if facts.ports.contains(&port) {
         reasons.push(format!("{to}: port {port} is in use; free it, or choose another node"));
     }
-    let disk =
-        placement::disk(to, facts, bytes).map_err(|why| reasons.push(why)).ok().map(|planned| planned.disk.path());
+    let disk = placement::disk(to, facts, bytes)
+        .map_err(|why| reasons.push(why))
+        .ok()
+        .map(|planned| planned.disk.path());
     let same_network = |address: &std::net::IpAddr| {
         let first = layout.members.first().map(|member| member.address);
         facts.addresses.contains(address) && first.is_some_and(|first| first.is_ipv4() == address.is_ipv4())

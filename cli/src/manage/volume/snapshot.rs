@@ -60,8 +60,14 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
         // With protocols A and B a write completes before the peers have it.
         let has_arrived =
             |state: &ResourceStatus| state.connections.iter().all(|peer| peer.ap_in_flight.unwrap_or(0) == 0);
-        wait(nodes.get(node)?, name, "in-flight writes to reach all replicas", Some(CONNECT_TIMEOUT), has_arrived)
-            .map_err(|why| vec![why])?;
+        wait(
+            nodes.get(node)?,
+            name,
+            "in-flight writes to reach all replicas",
+            Some(CONNECT_TIMEOUT),
+            has_arrived,
+        )
+        .map_err(|why| vec![why])?;
     }
     let states = states(nodes, name)?;
     let (good, stale): (Vec<&str>, Vec<&str>) =

@@ -191,7 +191,7 @@ impl Core {
     pub(crate) fn retries_with_new_link(&mut self, n: NodeId, why: Refusal) -> bool {
         let old = self.speaks_84(n);
         if old {
-            self.drop_link(n, ConnState::NetworkFailure, &format!("connect failed: {why}; connecting anew"));
+            self.drop_link(n, ConnState::NetworkFailure, &format!("connect failed: {why}; reconnecting"));
         }
         old
     }

@@ -38,10 +38,11 @@ impl Core {
     pub(crate) fn told_as(&self, objection: Objection) -> (LogLevel, String) {
         use LogLevel::{Error, Info, Warn};
         let (level, text) = match objection {
-            Objection::BehindWhatIsServed => {
-                (Info, "The peer has older data than this Primary; delaying the connection until the local \
-                    disk is UpToDate")
-            }
+            Objection::BehindWhatIsServed => (
+                Info,
+                "The peer has older data than this Primary; delaying the connection until the local \
+                    disk is UpToDate",
+            ),
             Objection::ServedDataAway => (
                 Error,
                 "This Primary has served newer data than the peer has; waiting for a replica with that data",

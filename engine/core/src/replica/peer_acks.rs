@@ -18,7 +18,11 @@ impl Core {
     pub(crate) fn got_peer_ack(&mut self, n: NodeId, mask: NodeMask, dagtag: u64) {
         let Some(c) = self.conns.get_mut(&n) else { return };
         let Some(acked) = c.received.acked(dagtag) else {
-            return self.drop_link(n, ConnState::ProtocolError, "P_PEER_ACK does not match any pending write");
+            return self.drop_link(
+                n,
+                ConnState::ProtocolError,
+                "P_PEER_ACK does not match any pending write",
+            );
         };
         for u in acked {
             self.peer_acked(n, mask, &u);
@@ -153,8 +157,9 @@ impl Core {
 
     pub(crate) fn apply_out_of_sync(&mut self, n: NodeId) {
         while let Some(note) = self.conns.get_mut(&n).and_then(|c| {
-            let earlier =
-                |note: &OutOfSyncRange| self.peer_writes.from(n).any(|(id, r)| id <= note.after && r.vnr == note.vnr);
+            let earlier = |note: &OutOfSyncRange| {
+                self.peer_writes.from(n).any(|(id, r)| id <= note.after && r.vnr == note.vnr)
+            };
             c.received.next_note(|note| !earlier(note))
         }) {
             self.mark_out_of_sync(n, note.vnr, note.sector, note.len);

@@ -173,7 +173,10 @@ impl Core {
             self.error(v, format!("{why}: I/O on this Primary will fail until it is demoted"));
             self.recalc("roster");
             self.demote_if_frozen(v);
-            self.st.connected_mask().iter().for_each(|n| self.connect_anew(n, "this Primary has been deposed"));
+            self.st
+                .connected_mask()
+                .iter()
+                .for_each(|n| self.connect_anew(n, "this Primary has been deposed"));
         }
     }
 

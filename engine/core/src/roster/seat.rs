@@ -217,7 +217,11 @@ impl Core {
     fn has_agreed_to_roster(&mut self, n: NodeId) -> bool {
         let agreed = self.conns.get(&n).is_some_and(|c| c.link.roster);
         if !agreed {
-            self.drop_link(n, ConnState::ProtocolError, "roster packet received, but the roster was not negotiated");
+            self.drop_link(
+                n,
+                ConnState::ProtocolError,
+                "roster packet received, but the roster was not negotiated",
+            );
         }
         agreed
     }

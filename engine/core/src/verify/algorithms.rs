@@ -67,7 +67,10 @@ impl Core {
             let why = "incompatible csums-alg settings; they must match on both nodes";
             self.veto_all(n, Veto::Disconnect, why);
         } else if changed && verify.ok() != Some(c.net.verify_alg) {
-            self.warn(n, "Different verify-alg settings: online verify requires the same algorithm on both nodes");
+            self.warn(
+                n,
+                "Different verify-alg settings: online verify requires the same algorithm on both nodes",
+            );
         }
     }
 

@@ -147,7 +147,9 @@ impl Core {
         if let Some(start) = start {
             if start >= size {
                 let mut refused = AdminError::from(ConfigError::InvalidRequest);
-                refused.info.push(format!("The start sector is beyond the end of the device ({size} sectors)."));
+                refused
+                    .info
+                    .push(format!("The start sector is beyond the end of the device ({size} sectors)."));
                 return Some(Err(refused));
             }
             verify.next = start / block * block;

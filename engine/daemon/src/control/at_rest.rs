@@ -94,7 +94,9 @@ impl Engine {
         }
         if let Err(e) = self.write_state() {
             tracing::debug!(
-                "{}: cannot write the state file, so clients must connect to read the state: {e}", self.name);
+                "{}: cannot write the state file, so clients must connect to read the state: {e}",
+                self.name
+            );
         }
     }
 

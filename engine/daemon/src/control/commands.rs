@@ -71,7 +71,10 @@ impl Engine {
                 | Command::Subscribe
         );
         let result = if self.core.is_none() && !before_resource {
-            Err(refuse(code::RES_NOT_KNOWN, "The resource has not been created yet; run 'new-resource' first."))
+            Err(refuse(
+                code::RES_NOT_KNOWN,
+                "The resource has not been created yet; run 'new-resource' first.",
+            ))
         } else {
             self.dispatch(to, command)
         };
@@ -412,8 +415,9 @@ impl Engine {
         }
         let resource = options::resource(&options)?;
         use_processors(&options)?;
-        let seed = crate::sys::random_bytes()
-            .map_err(|e| refuse(code::NO_MEMORY, format!("Cannot get random numbers from the system: {e}.")))?;
+        let seed = crate::sys::random_bytes().map_err(|e| {
+            refuse(code::NO_MEMORY, format!("Cannot get random numbers from the system: {e}."))
+        })?;
         let config = CoreConfig { name: name.to_owned(), node_id: node(node_id)?, resource, seed };
         self.open_votes()?;
         let core = Core::new(config);
@@ -438,10 +442,16 @@ impl Engine {
         let client = options::device(options)?.diskless;
         let options: Options = options.iter().filter(|(name, _)| *name != "diskless").collect();
         if minor >= 1 << 20 {
-            return Err(refuse(code::INVALID_REQUEST, format!("Invalid minor number {minor} (must be 0 to 1048575).")));
+            return Err(refuse(
+                code::INVALID_REQUEST,
+                format!("Invalid minor number {minor} (must be 0 to 1048575)."),
+            ));
         }
         if volume == u16::MAX {
-            return Err(refuse(code::INVALID_REQUEST, format!("Invalid volume number {volume} (must be 0 to 65534).")));
+            return Err(refuse(
+                code::INVALID_REQUEST,
+                format!("Invalid volume number {volume} (must be 0 to 65534)."),
+            ));
         }
         if self.local.volume_of(minor).is_some() || self.local.volumes.contains_key(&volume) {
             return Err(Refusal::new(code::MINOR_OR_VOLUME_EXISTS));
@@ -566,8 +576,7 @@ impl Engine {
             warnings.push("'tls' takes effect the next time the peer connects.".to_owned());
         }
         if link.is_some_and(|peer| buffers(&peer.transport) != buffers(&transport)) {
-            let later =
-                "'sndbuf-size' and 'rcvbuf-size' take effect the next time the peer connects.";
+            let later = "'sndbuf-size' and 'rcvbuf-size' take effect the next time the peer connects.";
             warnings.push(later.to_owned());
         }
         let command = CoreCommand::SetNet { peer: node(id)?, net: Box::new(net) };
@@ -668,7 +677,8 @@ impl Engine {
     /// the kernel releases those of a killed engine some time after its process is gone.
     pub(crate) fn opened(&mut self, claim: Claim) {
         let opened = claim.opening.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let opened = opened.unwrap_or_else(|| Err(refuse(code::OPEN_DISK, "Cannot start a thread to open the disk.")));
+        let opened =
+            opened.unwrap_or_else(|| Err(refuse(code::OPEN_DISK, "Cannot start a thread to open the disk.")));
         let claimed = |e: &Refusal| matches!(e.code, code::DISK_CLAIMED | code::MD_DISK_CLAIMED);
         let now = self.now();
         if opened.as_ref().is_err_and(claimed) && now < claim.until {

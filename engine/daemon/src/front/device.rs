@@ -188,7 +188,10 @@ impl Engine {
     fn node_reserve(&mut self, vnr: VolumeNr) {
         let Some(volume) = self.local.volumes.get(&vnr.0).filter(|_| !is_unwanted()) else { return };
         if let Err(e) = reserve_node(&DeviceParams::new(volume.minor, 0)) {
-            tracing::warn!("{}/{vnr}: cannot create the placeholder device node while Secondary: {e}", self.name);
+            tracing::warn!(
+                "{}/{vnr}: cannot create the placeholder device node while Secondary: {e}",
+                self.name
+            );
         }
     }
 
@@ -555,7 +558,10 @@ impl Engine {
                 DeviceEvent::Resized(result) => self.node_resized(vnr, result),
                 DeviceEvent::Detached(Ok(())) => self.node_makes_room(vnr),
                 DeviceEvent::Detached(Err(e)) if node.state == NodeState::CleaningUp => {
-                    tracing::warn!("{}/{vnr}: cannot check for stale devices of a previous engine: {e}", self.name);
+                    tracing::warn!(
+                        "{}/{vnr}: cannot check for stale devices of a previous engine: {e}",
+                        self.name
+                    );
                     self.node_gone(vnr);
                     if self.front.present {
                         self.volume_appears(vnr);
@@ -632,7 +638,10 @@ impl Engine {
         let (Some(kind), true, true) = (kind.filter(|kind| !kind.is_last()), refused, wanted) else {
             return self.node_failed(vnr, &error.to_string());
         };
-        tracing::warn!("{}/{vnr}: cannot create the device with {kind}: {error}; trying the next backend", self.name);
+        tracing::warn!(
+            "{}/{vnr}: cannot create the device with {kind}: {error}; trying the next backend",
+            self.name
+        );
         if self.front.carrier == Carrier::Known(kind) {
             self.choose_carrier(Some(kind));
         }

@@ -173,10 +173,7 @@ impl Engine {
         let now = Time(crate::sys::now_ns());
         waiting.found = now;
         self.front.takeover.ask_at = Some(now);
-        tracing::info!(
-            "{}/{vnr}: found a device of the previous engine waiting for takeover",
-            self.name
-        );
+        tracing::info!("{}/{vnr}: found a device of the previous engine waiting for takeover", self.name);
         self.ring.push(Token::OrphanUsed(vnr), Op::call(move || Ok(orphan.is_used().into())));
         if self.front.present {
             self.volume_appears(vnr);
@@ -363,9 +360,7 @@ impl Engine {
         let why = match verdict {
             Verdict::GoesOn => return Some(orphan),
             Verdict::Fails(why) => why,
-            Verdict::Unknown(_) => {
-                "this node was promoted before it could rule out another Primary".into()
-            }
+            Verdict::Unknown(_) => "this node was promoted before it could rule out another Primary".into(),
         };
         self.tell_orphan_fails(vnr, &why);
         None
@@ -414,8 +409,12 @@ mod tests {
     #[test]
     fn only_data_as_old_as_the_device_goes_on() {
         let id = |n| NodeId::new(n).unwrap();
-        let left =
-            AttachState { primary: true, same_disk: true, generation: 0x10, rivals: NodeMask::EMPTY.with(id(1)) };
+        let left = AttachState {
+            primary: true,
+            same_disk: true,
+            generation: 0x10,
+            rivals: NodeMask::EMPTY.with(id(1)),
+        };
         let peer = Peer { id: id(1), established: true, went_on: false, takes_back: false };
         let fails = |verdict| matches!(verdict, Verdict::Fails(_));
         // The lowest bit of a generation only says that it began on a Primary.

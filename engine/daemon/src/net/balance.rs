@@ -88,7 +88,7 @@ impl Engine {
         };
         let Some(path) = link.listen(now, limit) else { return false };
         tracing::warn!(
-            "{}: the path {} - {} to node {} is not responding; connecting anew over the remaining paths",
+            "{}: the path {} - {} to node {} is not responding; reconnecting over the remaining paths",
             self.name,
             path.local,
             path.remote,

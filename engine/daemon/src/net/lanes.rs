@@ -9,7 +9,7 @@ use crate::core_api::{Stream, Time};
 use crate::ring::{Buf, Fd, Op, SEND_CHUNKS_MAX, unsent};
 use bytes::Bytes;
 use palisade_export::{AlignedBuf, BufferPool};
-use palisade_wire::chunks::{ChunkError, Incoming, Outgoing, Place};
+use palisade_wire::chunks::{ChunkError, Incoming, Outgoing, PathCursor};
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
@@ -34,7 +34,7 @@ struct Lane {
     sending: usize,
     /// Since when the socket takes nothing although it should.
     blocked_since: Option<Time>,
-    place: Place,
+    place: PathCursor,
     /// What came and was not taken by the stream.
     early: VecDeque<Bytes>,
     early_bytes: usize,
@@ -111,7 +111,7 @@ impl Lanes {
             unsent: Vec::new(),
             sending: 0,
             blocked_since: None,
-            place: Place::default(),
+            place: PathCursor::default(),
             early: VecDeque::new(),
             early_bytes: 0,
             receiving: false,

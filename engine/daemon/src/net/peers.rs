@@ -275,7 +275,9 @@ impl Engine {
         let Some(p) = self.net.peers.get_mut(&peer) else { return };
         match greeting(&bytes, p.transport.balanced, incoming.has_begun) {
             Greeting::Chunk => self.greets(Incoming { has_begun: true, ..incoming }),
-            Greeting::Unknown => tracing::warn!("closed a connection that did not start with a valid initial packet"),
+            Greeting::Unknown => {
+                tracing::warn!("closed a connection that did not start with a valid initial packet")
+            }
             Greeting::OtherPaths => {
                 if !std::mem::replace(&mut p.told_of_paths, true) {
                     tracing::warn!("{}: {}", self.name, other_paths(&name, p.transport.balanced));

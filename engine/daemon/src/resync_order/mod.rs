@@ -82,8 +82,7 @@ impl Engine {
         match self.order_file().and_then(|file| file.set_before(minor, before)) {
             Ok(true) => Ok(()),
             Ok(false) => {
-                let why =
-                    "'resync-after' would create a dependency cycle among this host's volumes, so none of \
+                let why = "'resync-after' would create a dependency cycle among this host's volumes, so none of \
                      them would ever resync.";
                 Err(Refusal::new(code::RESYNC_AFTER_CYCLE).with_info(why))
             }

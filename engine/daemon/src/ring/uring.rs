@@ -1,7 +1,7 @@
 //! Operations through io_uring.
 
-use super::busy::Busy;
 use super::buffer_slots::{self, BufferSlots};
+use super::busy::Busy;
 use super::{BELL, Ended, Fd, Op, len32};
 use io_uring::{IoUring, opcode, squeue, types};
 use palisade_export::Pages;

@@ -132,9 +132,7 @@ impl Loop {
             // SAFETY: the layout is that of `struct loop_config` (checked above); only read.
             match unsafe { sys::ioctl_struct(device.as_fd(), LOOP_CONFIGURE, &mut config) } {
                 Ok(_) => return Ok(found),
-                Err(error)
-                    if error.raw_os_error() == Some(libc::EBUSY) && began.elapsed() < BIND_TIMEOUT =>
-                {
+                Err(error) if error.raw_os_error() == Some(libc::EBUSY) && began.elapsed() < BIND_TIMEOUT => {
                     // All who lost wait for different times, so that they do not meet again.
                     let chance = RandomState::new().build_hasher().finish();
                     std::thread::sleep(Duration::from_micros(chance % (1 << pause_log2)));

@@ -38,7 +38,11 @@ impl Carrier for Fuse {
     const KIND: BackendKind = BackendKind::FuseLoop;
     type Attachment = Attachment;
 
-    fn start(params: &DeviceParams, pool: &BufferPool, notes: &Sender<Notification>) -> Result<Self, DeviceError> {
+    fn start(
+        params: &DeviceParams,
+        pool: &BufferPool,
+        notes: &Sender<Notification>,
+    ) -> Result<Self, DeviceError> {
         let hint = "give the engine access to /dev/fuse (module fuse) and permission to mount";
         let fuse = OpenOptions::new()
             .read(true)

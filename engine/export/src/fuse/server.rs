@@ -219,7 +219,13 @@ impl Connection {
         }
     }
 
-    fn write(&self, header: Header, head: &[u8; proto::HEAD_LEN], data: Bytes, requests: &Sender<Notification>) {
+    fn write(
+        &self,
+        header: Header,
+        head: &[u8; proto::HEAD_LEN],
+        data: Bytes,
+        requests: &Sender<Notification>,
+    ) {
         let mut r = Reader(head.get(proto::HEADER_LEN..).unwrap_or_default());
         let (Some(_handle), Some(offset), Some(len)) = (r.u64(), r.u64(), r.u32()) else { return };
         let result = if data.len() != len as usize || !self.is_inside(offset, u64::from(len)) {

@@ -47,7 +47,11 @@ impl Carrier for Nbd {
     const KIND: BackendKind = BackendKind::KernelNbd;
     type Attachment = Attachment;
 
-    fn start(params: &DeviceParams, pool: &BufferPool, notes: &Sender<Notification>) -> Result<Self, DeviceError> {
+    fn start(
+        params: &DeviceParams,
+        pool: &BufferPool,
+        notes: &Sender<Notification>,
+    ) -> Result<Self, DeviceError> {
         let owner = Owner::current().map_err(system("reading /proc/self", "mount /proc"))?;
         let hint = "raise the process's resource limits";
         let (ours, kernel_end) = sys::socket_pair().map_err(system("creating a socket pair", hint))?;

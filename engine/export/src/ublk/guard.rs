@@ -28,7 +28,11 @@ pub(super) fn start(device: u32, engine: OwnedFd) -> io::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status()?;
-    if status.success() { Ok(()) } else { Err(io::Error::other(format!("the guard process failed ({status})"))) }
+    if status.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("the guard process failed ({status})")))
+    }
 }
 
 /// Does the work of a guard for a device. Only for a process with one thread: it goes on as a child of init.

@@ -94,7 +94,12 @@ pub(crate) struct Ublk {
 }
 
 impl Ublk {
-    fn open(device: u32, line: &mut ControlHandle, params: &DeviceParams, pool: &BufferPool) -> io::Result<Self> {
+    fn open(
+        device: u32,
+        line: &mut ControlHandle,
+        params: &DeviceParams,
+        pool: &BufferPool,
+    ) -> io::Result<Self> {
         let numbers = line.params(device)?;
         let number = DevNumber { major: numbers.char_major, minor: numbers.char_minor };
         let usual = PathBuf::from(format!("/dev/ublkc{device}"));
@@ -111,7 +116,11 @@ impl Carrier for Ublk {
     const KIND: BackendKind = BackendKind::Ublk;
     type Attachment = Attachment;
 
-    fn start(params: &DeviceParams, pool: &BufferPool, _: &Sender<Notification>) -> Result<Self, DeviceError> {
+    fn start(
+        params: &DeviceParams,
+        pool: &BufferPool,
+        _: &Sender<Notification>,
+    ) -> Result<Self, DeviceError> {
         let fail = |error| system("creating a ublk device", HINT)(error);
         let mut line = ControlHandle::open().map_err(fail)?;
         if let Some(orphan) = &params.orphan {

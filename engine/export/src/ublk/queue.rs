@@ -147,7 +147,9 @@ impl Queue {
     /// Answers a request, and fetches the next one of its tag.
     pub fn complete(&mut self, id: u64, reply: Reply) {
         let Ok(tag) = u16::try_from(id) else { return };
-        let Some(TagState::Engine { payload }) = self.tag_states.get(usize::from(tag)).copied() else { return };
+        let Some(TagState::Engine { payload }) = self.tag_states.get(usize::from(tag)).copied() else {
+            return;
+        };
         if self.is_lent(tag) {
             // What the disk brings late must not replace the answer.
             self.early.insert(tag, reply);

@@ -1,6 +1,6 @@
 //! The tests over real clients and real devices.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod device;
 mod nbd_clients;

@@ -1,6 +1,6 @@
 //! The tests over whole images: recorded ones, arbitrary ones, and those of the packaged tool.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, clippy::panic)]
 
 mod common;
 mod golden_kernel;

@@ -346,17 +346,16 @@ fn congestion(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
             );
             let help = match buffer {
                 0 => "set 'congestion-fill 16M', or use a proxy".to_owned(),
-                _ => format!(
-                    "set it to 90% of 'memlimit': 'congestion-fill {}M'",
-                    (buffer * 9 / 10) >> 20
-                ),
+                _ => format!("set it to 90% of 'memlimit': 'congestion-fill {}M'", (buffer * 9 / 10) >> 20),
             };
             seen.add(lint, rules::CONGESTION_UNREACHED, "congestion-fill", &message, &help);
         }
         let extents = number(net, "congestion-extents");
         if extents.unwrap_or(1237) > slots && (extents.is_some() || fill == 0) {
-            let message =
-                format!("'congestion-extents' is {}, but 'al-extents' is only {slots}", extents.unwrap_or(1237));
+            let message = format!(
+                "'congestion-extents' is {}, but 'al-extents' is only {slots}",
+                extents.unwrap_or(1237)
+            );
             let help = format!("set 'congestion-extents {}'", slots * 9 / 10);
             seen.add(lint, rules::CONGESTION_UNREACHED, "congestion-extents", &message, &help);
         }

@@ -109,7 +109,11 @@ fn disks(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
                 add(rules::DISK_MISSING, message, "create it, or correct the path");
             } else if let Some(size) = size.filter(|size| *size < needed) {
                 let message = format!("device is too small for the metadata: {size} bytes, need {needed}");
-                add(rules::DISK_TOO_SMALL, message, "use a larger device, or put the metadata on another one");
+                add(
+                    rules::DISK_TOO_SMALL,
+                    message,
+                    "use a larger device, or put the metadata on another one",
+                );
             }
             if facts.lvm_scans(disk) == Some(true) {
                 let message = format!("LVM scans the backing device {disk}");

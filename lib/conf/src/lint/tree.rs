@@ -228,12 +228,7 @@ fn statements(tokens: &mut Tokens<'_>, depth: usize) -> Vec<Statement> {
     }
 }
 
-fn push(
-    done: &mut Vec<Statement>,
-    words: &mut Vec<Word>,
-    block: Option<Vec<Statement>>,
-    last: Option<Span>,
-) {
+fn push(done: &mut Vec<Statement>, words: &mut Vec<Word>, block: Option<Vec<Statement>>, last: Option<Span>) {
     let Some(mut place) = words.first().map(|word| word.place.clone()).or_else(|| {
         // A semicolon of its own says nothing.
         last.clone().filter(|_| block.is_some())

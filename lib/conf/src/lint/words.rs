@@ -224,13 +224,24 @@ fn old(statement: &Statement, lint: &mut Lint<'_>) {
             .help("rename it to 'fence-peer'".to_owned()),
         ),
         "become-primary-on" => lint.add(
-            Finding::new(rules::IGNORED, &word.place, "'become-primary-on' has no effect under Pacemaker".to_owned())
-                .help("it only applies when palisade.service starts the resource; remove it if Pacemaker \
-                    manages promotion".to_owned()),
+            Finding::new(
+                rules::IGNORED,
+                &word.place,
+                "'become-primary-on' has no effect under Pacemaker".to_owned(),
+            )
+            .help(
+                "it only applies when palisade.service starts the resource; remove it if Pacemaker \
+                    manages promotion"
+                    .to_owned(),
+            ),
         ),
         "syncer" => lint.add(
-            Finding::new(rules::EIGHT_THREE, &word.place, "the 'syncer' section is DRBD 8.3 syntax".to_owned())
-                .help("run 'drbdadm dump' to see where its options belong now".to_owned()),
+            Finding::new(
+                rules::EIGHT_THREE,
+                &word.place,
+                "the 'syncer' section is DRBD 8.3 syntax".to_owned(),
+            )
+            .help("run 'drbdadm dump' to see where its options belong now".to_owned()),
         ),
         _ => {}
     }

@@ -5,8 +5,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use super::{Cib, Patch};
-use crate::child::{self, ChildError, Output, Running};
 use crate::quorum;
+use palisade_os::child::{self, ChildError, Output, Running};
 
 /// Largest CIB that is read.
 const CIB_BYTES_MAX: usize = 64 << 20;
@@ -164,7 +164,7 @@ impl Writer {
     /// # Errors
     /// As [`CibTool::patch`].
     pub fn patch(mut self, patch: &Patch, limit: Duration) -> Result<(), CibError> {
-        self.0.give(&patch.to_xml());
+        self.0.input(patch.to_xml());
         let output = self.0.finish(limit + GRACE)?;
         match output.code {
             0 => Ok(()),
@@ -241,11 +241,11 @@ fn run(tool: &'static str, args: &[&str], limit: Duration) -> Result<Output, Chi
 }
 
 fn start(tool: &'static str, args: &[&str], input: Stdio) -> Result<Running, ChildError> {
-    child::start(&child::find_program(tool)?, args, &[], input, CIB_BYTES_MAX)
+    child::Command::new(tool, args).stdin(input).output_bytes_max(CIB_BYTES_MAX).start()
 }
 
 fn refused(tool: &'static str, output: &Output) -> CibError {
-    let message = output.complaint().trim_end_matches('.').to_owned();
+    let message = output.stderr_line().trim_end_matches('.').to_owned();
     if EXIT_UNREACHABLE.contains(&output.code) {
         CibError::Unreachable { tool, code: output.code, message }
     } else {

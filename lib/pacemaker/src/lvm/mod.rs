@@ -5,8 +5,8 @@ mod devices;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::child::{self, ChildError, Output, find_program};
-use crate::deadline::Deadline;
+use palisade_os::child::{self, ChildError, Output};
+use palisade_os::deadline::Deadline;
 
 /// Longest time for a question about LVM's own settings.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ impl Lvm {
     /// # Errors
     /// If it does not tell which devices it may read.
     pub fn find(deadline: Deadline) -> Result<Option<Self>, LvmError> {
-        if find_program("lvs").is_err() {
+        if palisade_os::program::find("lvs").is_err() {
             return Ok(None);
         }
         let mut lvm = Self { config: String::new() };
@@ -72,11 +72,24 @@ impl Lvm {
     /// # Errors
     /// If it is not installed or does not end within `limit`. A non-zero exit code is no error here.
     pub fn run(&self, program: &str, args: &[&str], limit: Duration) -> Result<Output, ChildError> {
-        let path = find_program(program)?;
         let mut all = args.to_vec();
         if !self.config.is_empty() {
             all.extend(["--config", &self.config]);
         }
-        child::run_logged(&path, &all, limit)
+        run_logged(program, &all, limit)
     }
+}
+
+/// Runs a storage tool; `--verbose` shows the command and its result.
+///
+/// # Errors
+/// It cannot be started, or times out.
+pub fn run_logged(program: &str, args: &[&str], timeout: Duration) -> Result<Output, ChildError> {
+    let output = child::Command::new(program, args).envs([("LVM_SUPPRESS_FD_WARNINGS", "1")]).run(timeout);
+    let command = format!("{program} {}", args.join(" "));
+    match &output {
+        Ok(output) => tracing::debug!("{command}: exit code {} {}", output.code, output.stderr_line()),
+        Err(error) => tracing::debug!("{command}: {error}"),
+    }
+    output
 }

@@ -4,7 +4,7 @@
 
 use palisade_tls::authority::{Authority, Pair, new_authority, new_key, public_key};
 use palisade_tls::paths::Files;
-use palisade_tls::{Keys, CertPaths, now};
+use palisade_tls::{CertPaths, Keys, now};
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use palisade_pacemaker::child;
+use palisade_os::child;
 
 use super::tool;
 use crate::manage::durable::{self, with_path};
@@ -34,7 +34,7 @@ fn device(name: &str) -> Result<PathBuf, String> {
 
 /// Fails if there is no `mkfs` for the kind, or if a mount would hide something.
 pub fn check(name: &str, kind: &str, at: Option<&str>) -> Result<(), String> {
-    child::find_program(format!("mkfs.{kind}")).map_err(|e| e.to_string())?;
+    palisade_os::program::find(format!("mkfs.{kind}")).map_err(|e| e.to_string())?;
     let Some(at) = at.map(Path::new).filter(|at| durable::exists(at)) else { return Ok(()) };
     // An interrupted command may have mounted it.
     if let Some(device) = find_device(name)?
@@ -67,11 +67,13 @@ pub fn format(name: &str, kind: &str, is_new: bool) -> Result<(), String> {
     let mut start = Vec::new();
     (&open).take(PROBED_BYTES).read_to_end(&mut start).map_err(unreadable)?;
     let is_blank = start.get(..BLANK_BYTES).is_some_and(|start| start.iter().all(|byte| *byte == 0));
-    let blkid = child::find_program("blkid").map_err(|e| e.to_string())?;
-    let found = child::run(&blkid, &["-p", "-o", "value", "-s", "TYPE", &device], &[], BLKID_TIMEOUT);
+    let blkid = palisade_os::program::find("blkid").map_err(|e| e.to_string())?;
+    let found = child::Command::new(&blkid, ["-p", "-o", "value", "-s", "TYPE", &device]).run(BLKID_TIMEOUT);
     match found.map_err(|e| e.to_string())? {
         found if found.success() && found.stdout.trim() == kind => Ok(()),
-        found if found.success() => Err(format!("refusing to format {device}: it contains data ({})", found.stdout.trim())),
+        found if found.success() => {
+            Err(format!("refusing to format {device}: it contains data ({})", found.stdout.trim()))
+        }
         found if found.code == BLKID_NOTHING && !is_new && !is_blank => {
             Err(format!("refusing to format {device}: it contains data"))
         }
@@ -137,7 +139,8 @@ fn unescape(field: &str) -> String {
 pub fn mounts(device: &Path) -> Result<Vec<Mount>, String> {
     let Ok(rdev) = fs::metadata(device).map(|node| node.rdev()) else { return Ok(Vec::new()) };
     let number = |dev| format!("{}:{}", nix::sys::stat::major(dev), nix::sys::stat::minor(dev));
-    let table = fs::read("/proc/self/mountinfo").map_err(|e| format!("cannot read /proc/self/mountinfo: {e}"))?;
+    let table =
+        fs::read("/proc/self/mountinfo").map_err(|e| format!("cannot read /proc/self/mountinfo: {e}"))?;
     let is_on_device = |mount: &Mount| match &*mount.kind {
         // Its files have an anonymous device number.
         "btrfs" => fs::metadata(&mount.source).is_ok_and(|source| source.rdev() == rdev),

@@ -9,7 +9,7 @@ use palisade_conf::{Config, FileSource, MetaDisk, Resource};
 
 use super::{holders, intent, tool};
 use crate::manage::durable;
-use crate::manage::remote::message::{Facts, PlannedDisk, DiskRequest};
+use crate::manage::remote::message::{DiskRequest, Facts, PlannedDisk};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::storage::{self, Disk};
 use crate::manage::volume::layout::Layout;

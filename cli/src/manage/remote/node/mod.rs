@@ -5,11 +5,11 @@
 
 pub mod filesystem;
 pub mod holders;
-mod inventory;
 mod intent;
+mod inventory;
 mod remove;
-pub mod tool;
 pub mod tasks;
+pub mod tool;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -17,7 +17,7 @@ use std::net::TcpListener;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use palisade_pacemaker::lock::{Lock, LockError};
+use palisade_os::lock::{Lock, LockError};
 use serde_json::Value;
 
 use crate::manage::remote::message::{IntentRecord, Task};
@@ -84,7 +84,9 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Resul
         let line = match inbox.recv_timeout(HEARTBEAT_TIMEOUT) {
             Ok(line) => line,
             Err(RecvTimeoutError::Disconnected) => break Ok(()),
-            Err(RecvTimeoutError::Timeout) => break Err("timed out waiting for a heartbeat from the requesting node".to_owned()),
+            Err(RecvTimeoutError::Timeout) => {
+                break Err("timed out waiting for a heartbeat from the requesting node".to_owned());
+            }
         };
         if line.trim_ascii().is_empty() {
             continue;
@@ -136,7 +138,9 @@ impl Session {
             Task::ChangedFiles { name, volume, sectors } => {
                 serde_json::to_value(side::files(&name, volume, &sectors)?)
             }
-            Task::CopyDisks { name, label, changes } => serde_json::to_value(side::copy(&name, &label, changes)?),
+            Task::CopyDisks { name, label, changes } => {
+                serde_json::to_value(side::copy(&name, &label, changes)?)
+            }
             Task::TlsKey { replace } => serde_json::to_value(tls::node_files::key(&replace)?),
             Task::TlsShow { name } => serde_json::to_value(tls::node_files::report(&name)),
             Task::GrowFilesystem { name } => serde_json::to_value(filesystem::grow(&name)?),
@@ -189,6 +193,10 @@ mod tests {
         let mut output = Vec::new();
         serve(&b"\n\nno JSON\n{\"Fly\":{}}\n"[..], &mut output).unwrap();
         let output = String::from_utf8(output).unwrap();
-        assert_eq!(output.lines().filter(|line| line.contains("cannot parse the request")).count(), 2, "{output}");
+        assert_eq!(
+            output.lines().filter(|line| line.contains("cannot parse the request")).count(),
+            2,
+            "{output}"
+        );
     }
 }

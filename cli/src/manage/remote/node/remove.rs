@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use palisade_conf::{Config, HostIdentity, HostKind, MetaDisk, Resource};
 
-use super::{holders, inventory, intent, tool, tasks};
+use super::{holders, intent, inventory, tasks, tool};
 use crate::manage::durable;
 use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::storage::Disk;
@@ -117,9 +117,11 @@ fn check_others(record: &IntentRecord, config: Option<&Config>) -> Result<(), St
     }
     let mut others = config.into_iter().flat_map(Config::resources).filter(|other| other.name != *name);
     match others.find(|other| refers_to(other, &record.layout)) {
-        Some(other) => {
-            Err(format!("'{}' refers to '{name}' in {}; remove that reference first", other.name, other.at.file()))
-        }
+        Some(other) => Err(format!(
+            "'{}' refers to '{name}' in {}; remove that reference first",
+            other.name,
+            other.at.file()
+        )),
         None => Ok(()),
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use palisade_control::{DeviceStatus, DiskState};
 
-use super::{filesystem, inventory, intent, remove, tool};
+use super::{filesystem, intent, inventory, remove, tool};
 use crate::manage::durable::{self, PRIVATE};
 use crate::manage::remote::message::{DiskSpace, Task};
 use crate::manage::remote::nodes::is_local;
@@ -135,7 +135,8 @@ fn initial_sync(name: &str, assume_clean: bool) -> Result<(), String> {
 pub fn file(name: &str) -> Result<(PathBuf, String), String> {
     let config = inventory::configuration()?;
     let resource = config.as_ref().and_then(|config| config.resource(name));
-    let path = PathBuf::from(resource.ok_or_else(|| format!("resource '{name}' is not configured"))?.at.file());
+    let path =
+        PathBuf::from(resource.ok_or_else(|| format!("resource '{name}' is not configured"))?.at.file());
     let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
     Ok((path, text))
 }
@@ -181,11 +182,10 @@ pub fn resume(name: &str) -> Result<(), String> {
 /// Fails if anything has the name of the snapshot, or if a resource is configured to use it as a disk.
 fn check_snapshot(name: &str, label: &str) -> Result<(), String> {
     let snapshot = own_disk(name)?.snapshot_of(label);
-    if snapshot.exists()? || !inventory::users(inventory::configuration()?.as_ref(), &snapshot.path()).is_empty() {
-        return Err(format!(
-            "{} already exists; choose another label",
-            snapshot.path().display()
-        ));
+    if snapshot.exists()?
+        || !inventory::users(inventory::configuration()?.as_ref(), &snapshot.path()).is_empty()
+    {
+        return Err(format!("{} already exists; choose another label", snapshot.path().display()));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use palisade_control::ResourceStatus;
-use palisade_pacemaker::child;
+use palisade_os::child;
 
 use crate::manage::durable::with_path;
 
@@ -14,18 +14,18 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a program; gives what it printed.
 pub fn run(program: &str, args: &[&str]) -> Result<String, String> {
-    let path = child::find_program(program).map_err(|e| e.to_string())?;
+    let path = palisade_os::program::find(program).map_err(|e| e.to_string())?;
     run_at(&path, program, args, COMMAND_TIMEOUT)
 }
 
 /// Runs a program whose time grows with the size of the volume, and which must not be killed halfway.
 pub fn run_to_end(program: &str, args: &[&str]) -> Result<String, String> {
-    let path = child::find_program(program).map_err(|e| e.to_string())?;
+    let path = palisade_os::program::find(program).map_err(|e| e.to_string())?;
     run_at(&path, program, args, Duration::MAX)
 }
 
 fn run_at(path: &Path, called: &str, args: &[&str], timeout: Duration) -> Result<String, String> {
-    let output = child::run(path, args, &[], timeout).map_err(|e| e.to_string())?;
+    let output = child::Command::new(path, args).run(timeout).map_err(|e| e.to_string())?;
     if output.success() { Ok(output.stdout) } else { Err(format!("{called}: {}", output.reason())) }
 }
 
@@ -65,7 +65,8 @@ pub fn systemctl(verb: &str, name: &str) -> Result<(), String> {
     let units = Path::new("/etc/systemd/system");
     let entries = fs::read_dir(units).map_err(with_path(units))?.flatten().map(|entry| entry.path());
     let mut directories = entries.filter(|path| path.is_dir()).chain([units.to_owned()]);
-    directories.try_for_each(|path| File::open(&path).and_then(|dir| dir.sync_all()).map_err(with_path(&path)))
+    directories
+        .try_for_each(|path| File::open(&path).and_then(|dir| dir.sync_all()).map_err(with_path(&path)))
 }
 
 /// Has `palisade-tiebreaker` read the configuration again. Returns false if it does not run on this node.

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use tracing::Level;
 
-use super::Log;
 use crate::Environment;
-use crate::syslog::{self, Severity, facility, one_line};
+use palisade_os::log::syslog::{self, Severity, facility, one_line};
+use palisade_os::log::{self, Sink};
 
 /// Longest message that is logged, in bytes; the rest is cut.
 const MESSAGE_BYTES_MAX: usize = 4096;
@@ -24,7 +24,7 @@ const fn word(severity: Severity) -> &'static str {
         Severity::Emergency | Severity::Critical => "CRIT",
         Severity::Error => "ERROR",
         Severity::Warning => "WARNING",
-        Severity::Info => "INFO",
+        Severity::Notice | Severity::Info => "INFO",
         Severity::Debug => "DEBUG",
     }
 }
@@ -54,7 +54,7 @@ impl OcfLog {
 
     /// Makes this the log of the process; a log that is already there stays.
     pub fn install(self) {
-        super::install(self);
+        log::install(self);
     }
 
     fn with_terminal(environment: &Environment, agent: &str, terminal: bool) -> Self {
@@ -75,7 +75,7 @@ impl OcfLog {
     }
 }
 
-impl Log for OcfLog {
+impl Sink for OcfLog {
     fn level_max(&self) -> Level {
         if self.debug { Level::DEBUG } else { Level::INFO }
     }
@@ -103,7 +103,7 @@ impl Log for OcfLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::Events;
+    use palisade_os::log::subscriber;
 
     fn log(vars: &[(&str, &str)], terminal: bool) -> OcfLog {
         OcfLog::with_terminal(&Environment::from_vars(vars.iter().copied()), "drbd", terminal)
@@ -125,7 +125,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let vars = [("HA_LOGFILE", path.to_str().unwrap()), ("OCF_RESOURCE_INSTANCE", "p_r0")];
-        tracing::subscriber::with_default(Events(log(&vars, false)), || {
+        tracing::subscriber::with_default(subscriber(log(&vars, false)), || {
             tracing::error!(crit = true, "split {}", "brain");
             tracing::error!("error");
             tracing::warn!(volume = 3, "war\nning");

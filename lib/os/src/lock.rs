@@ -1,6 +1,6 @@
 //! An exclusive lock on an empty file: one process at a time.
 //!
-//! The descriptor is closed on exec, so no child keeps the lock after its owner ended.
+//! The descriptor is closed on exec, so no child keeps the lock after its owner has exited.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -12,49 +12,49 @@ use nix::fcntl::{Flock, FlockArg};
 
 use crate::deadline::Deadline;
 
-/// Pauses between two attempts; they double. The kernel cannot wait for a file lock with a limit.
+/// Pauses between two attempts; they double. The kernel cannot wait for a file lock with a timeout.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Why the lock was not taken.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// The file cannot be made or opened.
-    #[error("The lock file {} cannot be opened: {source}.", path.display())]
+    /// The file cannot be created or opened.
+    #[error("cannot open lock file {}: {source}", path.display())]
     Open {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
     /// Another process has it.
-    #[error("Another process held the lock {} for {} seconds.", path.display(), waited.as_secs())]
+    #[error("timed out after {} s waiting for lock {}", waited.as_secs(), path.display())]
     Held {
         /// The file.
         path: PathBuf,
-        /// How long was waited.
+        /// The timeout.
         waited: Duration,
     },
 }
 
-/// The lock, given back when dropped.
+/// The lock, released when dropped.
 #[derive(Debug)]
 pub struct Lock {
     _file: Flock<std::fs::File>,
 }
 
 impl Lock {
-    /// Takes the lock on `path` within `limit`; makes the directory (0700) and the file (0600) where missing.
-    /// With a `limit` of zero it is tried once.
+    /// Takes the lock on `path` within `timeout`; creates the directory (0700) and the file (0600) where missing.
+    /// With a `timeout` of zero it is tried once.
     ///
     /// # Errors
     /// If the file cannot be used, or the lock is held all the time.
-    pub fn take(path: &Path, limit: Duration) -> Result<Self, LockError> {
+    pub fn take(path: &Path, timeout: Duration) -> Result<Self, LockError> {
         let open_error = |source| LockError::Open { path: path.to_owned(), source };
         if let Some(directory) = path.parent() {
             DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(open_error)?;
         }
-        let deadline = Deadline::after(limit);
+        let deadline = Deadline::after(timeout);
         let mut pause = PAUSE_MIN;
         let mut file = OpenOptions::new()
             .create(true)
@@ -71,7 +71,7 @@ impl Lock {
                 Err((_, errno)) => return Err(open_error(errno.into())),
             };
             if deadline.is_over() {
-                return Err(LockError::Held { path: path.to_owned(), waited: limit });
+                return Err(LockError::Held { path: path.to_owned(), waited: timeout });
             }
             deadline.sleep(pause);
             pause = PAUSE_MAX.min(pause * 2);
@@ -85,7 +85,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn one_at_a_time_and_given_back() {
+    fn one_at_a_time_and_released() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock/fence.r0");
         let first = Lock::take(&path, Duration::ZERO).unwrap();
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_not_followed_and_a_bad_place_is_an_error() {
+    fn a_link_is_not_followed_and_a_bad_path_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let link = dir.path().join("link");
         std::os::unix::fs::symlink(dir.path().join("target"), &link).unwrap();

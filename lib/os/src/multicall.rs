@@ -1,9 +1,9 @@
-//! One program under many names: the name says what it is to do.
+//! Dispatches on the name by which the program was called.
 
 use std::ffi::OsString;
 use std::path::Path;
 
-/// Finds by which of the `known` names this process was called: that of a link, or its first argument. Gives the name,
+/// Finds by which of the `known` names this process was called: that of a link, or its first argument. Returns the name,
 /// what belongs to it, and the arguments after it.
 pub fn by_name<T: Copy>(known: &[(&'static str, T)]) -> Option<(&'static str, T, Vec<OsString>)> {
     in_words(known, std::env::args_os().collect())

@@ -1,4 +1,4 @@
-//! Lines to the system's log, without a child process and without ever waiting for it.
+//! Sends lines to syslog, without a child process and without blocking.
 
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
@@ -15,8 +15,8 @@ pub const LOCAL5: u8 = 21;
 /// Longest text of a line, in bytes; the rest is cut.
 const TEXT_BYTES_MAX: usize = 8192;
 
-/// How serious a line is (RFC 5424 §6.2.1).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The severity of a line (RFC 5424 §6.2.1). The most severe sorts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Severity {
     /// The node is about to go down.
@@ -27,9 +27,11 @@ pub enum Severity {
     Error = 3,
     /// An administrator may have to look at it.
     Warning = 4,
-    /// What happened as it should.
+    /// Normal, but significant.
+    Notice = 5,
+    /// Normal operation.
     Info = 6,
-    /// Only wanted in the search for a fault.
+    /// For debugging only.
     Debug = 7,
 }
 
@@ -48,8 +50,12 @@ pub fn tag(name: &str) -> String {
 
 /// Sends the line `tag: text`. The time stamp is left to the daemon, which knows the local time zone.
 pub fn send(facility: u8, severity: Severity, tag: &str, text: &str) -> std::io::Result<()> {
-    let value = u16::from(facility) * 8 + severity as u16;
-    datagram(&socket(), format!("<{value}>{tag}: {}", one_line(text, TEXT_BYTES_MAX)).as_bytes())
+    datagram(&socket(), format(facility, severity, tag, text).as_bytes())
+}
+
+pub(super) fn format(facility: u8, severity: Severity, tag: &str, text: &str) -> String {
+    let priority = u16::from(facility) * 8 + severity as u16;
+    format!("<{priority}>{tag}: {}", one_line(text, TEXT_BYTES_MAX))
 }
 
 /// Sends to a socket of the log daemon or the journal. A full one is an error: a stuck daemon costs lines, not the

@@ -1,5 +1,4 @@
-//! Time limits. Each phase of a handler (lock, answer of the cluster, state of the peer, write) has a limit of its own,
-//! which begins with the phase. So a long wait in one phase does not shorten the next.
+//! A timeout that several steps share.
 
 use std::time::{Duration, Instant};
 

@@ -1,0 +1,55 @@
+//! What every program needs from the operating system, in one way each. `clippy.toml` forbids the other ways.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`child`] | run a child process with a timeout |
+//! | [`deadline`] | share a timeout among several steps |
+//! | [`error`] | print an error with its causes |
+//! | [`mod@file`] | replace or remove a file atomically |
+//! | [`human`] | print sizes and durations |
+//! | [`lock`] | lock a file |
+//! | `log` | send `tracing` events to syslog or standard error |
+//! | `metrics` | write the Prometheus text format |
+//! | [`mounts`] | read the mount table |
+//! | [`multicall`] | dispatch on the name of the program |
+//! | [`program`] | find a program: the system's, or one of ours |
+//! | [`ssh`] | run a command on another node |
+//!
+//! Nothing here knows about DRBD or Pacemaker.
+
+pub mod child;
+pub mod deadline;
+pub mod error;
+pub mod file;
+pub mod human;
+pub mod lock;
+#[cfg(feature = "log")]
+pub mod log;
+#[cfg(feature = "metrics")]
+pub mod metrics;
+pub mod mounts;
+pub mod multicall;
+pub mod program;
+pub mod ssh;
+
+pub use deadline::Deadline;
+
+/// The name of this host, as `uname -n` prints it.
+#[must_use]
+#[expect(clippy::disallowed_methods, reason = "the one place")]
+pub fn hostname() -> String {
+    // It fails only if the buffer is too small, and nix sizes that for the longest name.
+    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Random bytes from the kernel, fit for secrets.
+///
+/// # Errors
+/// The kernel has no random number generator.
+#[expect(clippy::disallowed_methods, reason = "the one place")]
+pub fn random_bytes<const N: usize>() -> std::io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes)
+        .map_err(|e| std::io::Error::other(format!("cannot get random bytes: {e}")))?;
+    Ok(bytes)
+}

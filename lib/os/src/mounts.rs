@@ -1,0 +1,113 @@
+//! Reads the mount table (`proc_pid_mountinfo(5)`).
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use nix::sys::stat::makedev;
+
+use crate::file::{FileError, failed};
+
+/// One line of the table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mount {
+    /// Where it is mounted.
+    pub mount_point: PathBuf,
+    /// The type of file system.
+    pub fs_type: String,
+    /// What was mounted, usually a device node.
+    pub source: PathBuf,
+    /// Whether the file system, not just this mount of it, is read-write.
+    pub writable: bool,
+    device: u64,
+}
+
+impl Mount {
+    /// Whether the file system is on this block device. Btrfs shows an anonymous device number, so the source counts too.
+    #[must_use]
+    pub fn is_on(&self, device: u64) -> bool {
+        let is_device = |node: std::fs::Metadata| node.file_type().is_block_device() && node.rdev() == device;
+        // Any other source may be a path on a network file system that hangs.
+        self.device == device
+            || (self.source.starts_with("/dev") && self.source.metadata().is_ok_and(is_device))
+    }
+
+    fn parse(line: &[u8]) -> Option<Self> {
+        let mut fields = line.split(|byte| *byte == b' ');
+        let (major, minor) = str::from_utf8(fields.nth(2)?).ok()?.split_once(':')?;
+        let mount_point = unescape(fields.nth(1)?);
+        fields.find(|field| *field == b"-")?;
+        Some(Self {
+            mount_point,
+            fs_type: String::from_utf8_lossy(fields.next()?).into_owned(),
+            source: unescape(fields.next()?),
+            writable: fields.next()?.split(|byte| *byte == b',').any(|option| option == b"rw"),
+            device: makedev(major.parse().ok()?, minor.parse().ok()?),
+        })
+    }
+}
+
+/// The mounts that this process sees.
+///
+/// # Errors
+/// `/proc` is not mounted.
+pub fn current() -> Result<Vec<Mount>, FileError> {
+    of_process(Path::new("/proc/self"))
+}
+
+/// The mounts that the process with this directory in `/proc` sees.
+///
+/// # Errors
+/// The process has exited.
+pub fn of_process(directory: &Path) -> Result<Vec<Mount>, FileError> {
+    let path = directory.join("mountinfo");
+    let table = std::fs::read(&path).map_err(failed("read", &path))?;
+    Ok(table.split(|byte| *byte == b'\n').filter_map(Mount::parse).collect())
+}
+
+/// Decodes the octal escapes of a path in `mountinfo` or `/proc/swaps`.
+#[must_use]
+pub fn unescape(mut field: &[u8]) -> PathBuf {
+    let mut path = Vec::with_capacity(field.len());
+    while let Some((&first, rest)) = field.split_first() {
+        let escaped = rest.split_at_checked(3).filter(|_| first == b'\\').and_then(|(digits, rest)| {
+            Some((u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok()?, rest))
+        });
+        let (byte, rest) = escaped.unwrap_or((first, rest));
+        path.push(byte);
+        field = rest;
+    }
+    OsString::from_vec(path).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_parsed_and_unescaped() {
+        let line =
+            br"36 35 7:5 / /srv/my\040d\134ata ro,noatime master:1 - ext4 /dev/drbd100 rw,errors=continue";
+        let mount = Mount::parse(line).unwrap();
+        assert_eq!(mount.mount_point, Path::new(r"/srv/my d\ata"));
+        assert_eq!((&*mount.fs_type, &*mount.source), ("ext4", Path::new("/dev/drbd100")));
+        assert!(mount.writable);
+        assert!(mount.is_on(makedev(7, 5)) && !mount.is_on(makedev(4000, 4)));
+        assert_eq!(Mount::parse(b"36 35"), None);
+    }
+
+    #[test]
+    fn a_backslash_without_three_digits_is_kept() {
+        assert_eq!(unescape(br"/a\011b\9xyz\04"), Path::new("/a\tb\\9xyz\\04"));
+    }
+
+    #[test]
+    fn btrfs_is_found_by_its_source() {
+        let nodes = std::fs::read_dir("/dev").unwrap().flatten();
+        let node = nodes.into_iter().find(|node| node.file_type().unwrap().is_block_device()).unwrap();
+        let line = format!("40 22 0:51 /@ /srv rw shared:1 - btrfs {} ro,subvol=/@", node.path().display());
+        let mount = Mount::parse(line.as_bytes()).unwrap();
+        assert!(mount.is_on(node.metadata().unwrap().rdev()) && !mount.writable);
+    }
+}
