@@ -17,30 +17,27 @@ fn the_doctor_tells_healthy_nodes_from_others() {
     let _turn = Turn::take().unwrap();
     let lab = replicated();
     let (_, alone) = doctor(&lab);
-    assert!(alone.contains("advice   peers: bob: its configuration and clock were not compared"), "{alone}");
+    assert!(alone.contains("advice   peers: bob: cannot compare configuration and clock"), "{alone}");
 
     sshd_on_bob(&lab);
     know_bob(&lab);
     let (code, healthy) = doctor(&lab);
     assert!(
-        healthy.contains("ok       peers: bob: it has the same configuration, version and time."),
+        healthy.contains("ok       peers: bob: same configuration, version and time as this node."),
         "{healthy}"
     );
     assert!(healthy.contains("ok       ports: all peers are connected (1)."), "{healthy}");
-    assert!(
-        healthy.contains("ok       resource: r0: it is up, Primary, and its disks are current."),
-        "{healthy}"
-    );
+    assert!(healthy.contains("ok       resource: r0: up, Primary, and UpToDate."), "{healthy}");
     // Two nodes without quorum and without fencing: that is worth a warning, and no more is.
-    assert!(healthy.contains("it has neither quorum nor fencing"), "{healthy}");
+    assert!(healthy.contains("neither quorum nor fencing is configured"), "{healthy}");
     assert_eq!(code, Some(1), "{healthy}");
 
     let other =
         CONFIGURATION.replace("of this test", "of this test too").replace("net {", "net { ping-int 3;");
     lab.write("bob", "/etc/drbd.conf", &other).unwrap();
     let (code, differs) = doctor(&lab);
-    assert!(differs.contains("'net of bob: ping-int' is not set on alice, and 3 on bob."), "{differs}");
-    assert!(differs.contains("'net of bob: shared-secret' is another one on alice"), "{differs}");
+    assert!(differs.contains("'net of bob: ping-int' differs: not set on alice, 3 on bob."), "{differs}");
+    assert!(differs.contains("'net of bob: shared-secret' differs: (hidden) on alice"), "{differs}");
     assert_eq!(code, Some(2), "{differs}");
 
     lab.write("bob", "/etc/drbd.conf", CONFIGURATION).unwrap();

@@ -49,7 +49,7 @@ fn a_volume_is_encrypted_from_fresh_servers_on() {
     done(&lab, "charlie", "mkdir -p /etc/tlshd.d && echo mine >/etc/tlshd.d/tls.crt");
     let refused = shell(&lab, "alice", "palisade tls init --ssh");
     assert!(
-        !refused.success && refused.err.contains("charlie: it has another certificate"),
+        !refused.success && refused.err.contains("charlie: another certificate already exists"),
         "{}",
         refused.err
     );
@@ -57,7 +57,7 @@ fn a_volume_is_encrypted_from_fresh_servers_on() {
 
     let said = done(&lab, "alice", "palisade tls init --ssh");
     for node in ["alice", "bob", "charlie"] {
-        assert!(said.contains(&format!("{node}: has its certificate, which holds until")), "{said}");
+        assert!(said.contains(&format!("{node}: certificate installed, valid until")), "{said}");
         let open = done(
             &lab,
             node,
@@ -67,14 +67,14 @@ fn a_volume_is_encrypted_from_fresh_servers_on() {
     }
     assert!(!shell(&lab, "alice", "palisade tls init --ssh").success, "there is an authority");
     let shown = done(&lab, "bob", "palisade tls show");
-    assert!(shown.contains("certificate of bob holds until"), "{shown}");
+    assert!(shown.contains("certificate for bob is valid until"), "{shown}");
 
     for node in ["alice", "bob", "charlie"] {
         done(&lab, node, set);
         done(&lab, node, "palisade drbdadm adjust web");
     }
     let told = shell(&lab, "alice", "palisade explain web").out;
-    assert!(told.contains("There is no encrypted connection: it was made before"), "{told}");
+    assert!(told.contains("No encrypted connection: the connection was established before"), "{told}");
     // One node after the other: the service goes on.
     for node in ["bob", "charlie"] {
         done(&lab, node, "palisade drbdadm disconnect web && palisade drbdadm connect web");

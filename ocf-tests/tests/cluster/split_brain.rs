@@ -30,9 +30,14 @@ fn one_side_gives_way_and_keeps_a_copy() {
     until("the split brain", || ["alice", "bob"].iter().all(|node| explained(node).contains("Split brain")));
 
     let shown = must(&lab, "bob", "palisade split-brain show web");
-    for part in
-        ["alice: alone since", "bob: alone since", "Primary since", "/of alice", "/of bob", "--keep alice"]
-    {
+    for part in [
+        "alice: disconnected since",
+        "bob: disconnected since",
+        "Primary since",
+        "/of alice",
+        "/of bob",
+        "--keep alice",
+    ] {
         assert!(shown.contains(part), "'{part}' is not in\n{shown}");
     }
     let resolve = "palisade split-brain resolve web --keep alice";
@@ -40,11 +45,11 @@ fn one_side_gives_way_and_keeps_a_copy() {
         let ran = shell(&lab, "alice", line);
         assert!(!ran.success && ran.err.contains(why), "{line}: {}{}", ran.out, ran.err);
     };
-    refused(&format!("{resolve} --yes"), "bob: /dev/drbd100 is mounted at /mnt: umount /mnt");
+    refused(&format!("{resolve} --yes"), "bob: /dev/drbd100 is mounted at /mnt; run 'umount /mnt'");
     must(&lab, "bob", "umount /mnt");
     until("the end of its use", || shell(&lab, "bob", "palisade drbdadm status web").out.contains("open:no"));
     refused(&format!("{resolve} </dev/null"), "nothing was changed");
-    refused("palisade split-brain resolve web --keep charlie --yes", "charlie is in no split brain");
+    refused("palisade split-brain resolve web --keep charlie --yes", "charlie is not in a split brain");
     assert!(explained("bob").contains("Split brain"));
 
     // In a real terminal, with the answer of somebody who has read what will be lost.
@@ -54,7 +59,9 @@ fn one_side_gives_way_and_keeps_a_copy() {
         "alice",
         &format!("tmux new-session -d -x 120 -y 40 -s ask \"{resolve}; echo ended; sleep 600\""),
     );
-    until("the question", || shell(&lab, "alice", screen).out.contains("Type 'bob' to give that up"));
+    until("the question", || {
+        shell(&lab, "alice", screen).out.contains("Type 'bob' to discard these changes")
+    });
     assert!(shell(&lab, "alice", screen).out.contains("/of bob"));
     must(&lab, "alice", "tmux send-keys -t ask bob Enter");
     until("the end", || shell(&lab, "alice", screen).out.contains("\nended"));
@@ -72,8 +79,5 @@ fn one_side_gives_way_and_keeps_a_copy() {
     must(&lab, "alice", "umount /srv/web");
     until("the data of alice on bob", || shell(&lab, "bob", "mount /dev/drbd100 /mnt").success);
     assert_eq!(must(&lab, "bob", "cat /mnt/common '/mnt/of alice'; ls /mnt | wc -l"), "first\nalice\n3\n");
-    assert_eq!(
-        must(&lab, "bob", "palisade split-brain show web"),
-        "web: no two of its nodes are in a split brain.\n"
-    );
+    assert_eq!(must(&lab, "bob", "palisade split-brain show web"), "web: no split brain detected.\n");
 }

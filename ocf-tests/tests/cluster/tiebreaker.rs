@@ -136,7 +136,8 @@ fn the_small_program_keeps_one_of_two_servers_writing() {
     assert!(site.writes("alice"), "{}", site.status("alice"));
     until("the decision", || {
         let status = site.status("charlie");
-        status.contains("bob connection:Connecting") && status.contains("Nobody needs this vote now.")
+        status.contains("bob connection:Connecting")
+            && status.contains("No peer currently depends on this vote.")
     });
     site.0.must_on("charlie", &["palisade-tiebreaker", "stop"]).unwrap();
     until("the loss of charlie", || site.status("alice").matches("connection:Connected").count() == 0);

@@ -101,7 +101,7 @@ fn an_interrupted_move_does_not_undo_later_changes() {
     until("the advice to repeat the move", || {
         shell(&site.0, "dave", "palisade explain web").out.contains("palisade volume move web bob dave\n")
     });
-    site.refused("volume grow web 12M", "dave: another change of 'web' was interrupted");
+    site.refused("volume grow web 12M", "dave: another operation on 'web' was interrupted");
 
     site.run("dave", "rm /etc/drbd.d/a.res");
     for node in ["alice", "bob"] {
@@ -111,7 +111,7 @@ fn an_interrupted_move_does_not_undo_later_changes() {
     for node in ["alice", "dave"] {
         site.run(node, "grep -x '# edited' /etc/drbd.d/web.res");
     }
-    site.refused("volume grow web 4M", "has 8 MiB already");
+    site.refused("volume grow web 4M", "is already 8 MiB");
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn a_repeated_create_formats_no_volume_that_has_data() {
     assert_eq!(site.run("bob", "cat /mnt/file && umount /mnt"), "kept");
     site.run("bob", "yes | head -c 8192 | dd of=/dev/drbd100 conv=fsync status=none");
     until("a refusal", || {
-        shell(&site.0, "alice", &format!("palisade {create}")).err.contains("there is data on")
+        shell(&site.0, "alice", &format!("palisade {create}")).err.contains("it contains data")
     });
     assert_eq!(site.run("bob", "head -c 2 /var/lib/volumes/web"), "y");
 }
@@ -171,10 +171,11 @@ fn a_deposed_primary_and_a_detached_disk_are_left_alone() {
     until("the resync", || shell(&site.0, "alice", "palisade explain web").success);
 
     site.run("bob", "palisade drbdadm detach web && cd /var/lib/volumes && rm web && echo mine >web");
-    site.refused("volume grow web 12M", "bob: its disk of 'web' is not attached");
+    site.refused("volume grow web 12M", "bob: the disk of 'web' is not attached");
     site.run("alice", "palisade drbdadm down web");
     assert!(
-        site.volume("delete web --yes").contains("bob: /var/lib/volumes/web is missing or is not a disk")
+        site.volume("delete web --yes")
+            .contains("bob: /var/lib/volumes/web is missing or does not belong to")
     );
     assert_eq!(site.files("web"), ["bob:/var/lib/volumes/web"]);
     assert_eq!(site.run("bob", "cat /var/lib/volumes/web"), "mine");
@@ -188,7 +189,7 @@ fn create(site: &Site) {
     site.keeps("alice", "/srv/x/file", &format!("{create} --mkfs ext4 --mount /srv/x"));
     site.refused(&format!("{create} --mkfs ext4 --mount /srv/other"), "another file system is mounted");
     site.run("bob", "ln -s /root/elsewhere /var/lib/volumes/x");
-    site.refused(&create, "bob: /var/lib/volumes/x is there already");
+    site.refused(&create, "bob: /var/lib/volumes/x already exists");
     site.run("bob", "rm /var/lib/volumes/x && test ! -e /root/elsewhere");
 
     let firewall = |verb: &str| {
@@ -197,10 +198,10 @@ fn create(site: &Site) {
         }
     };
     firewall("-A");
-    site.refused(&create, "does a firewall block TCP port 7790?");
+    site.refused(&create, "is a firewall blocking TCP port 7790?");
     firewall("-D");
     // XFS needs 300 MB.
-    site.refused(&format!("{create} --mkfs xfs"), "Nothing of the volume is left");
+    site.refused(&format!("{create} --mkfs xfs"), "Rolled back; the volume was not created");
     assert_eq!(site.files("x"), [""; 0]);
 
     for node in ["alice", "bob"] {
@@ -209,7 +210,7 @@ fn create(site: &Site) {
         site.run(node, "cp /etc/palisade/pools.toml /root");
         site.0.write(node, "/etc/palisade/pools.toml", pools).unwrap();
     }
-    site.refused(&format!("{create} --pool break"), "cannot be written into drbd.conf");
+    site.refused(&format!("{create} --pool break"), "is not valid in drbd.conf");
     site.volume(&format!("create x {THREE} --pool quote"));
     assert_eq!(site.run("alice", "blockdev --getsize64 /dev/drbd100"), "8388608");
     site.volume("delete x --yes");
@@ -225,7 +226,7 @@ fn snapshot(site: &Site) {
     site.volume("snapshot web old");
     site.run("alice", "echo second >/srv/web/file");
     site.refused("volume snapshot web old", "choose another label");
-    site.refused(&format!("volume create web.old {THREE}"), "is there already");
+    site.refused(&format!("volume create web.old {THREE}"), "already exists");
     assert_eq!(read("old"), "first");
 
     // What the administrator has frozen stays frozen.
@@ -246,7 +247,7 @@ fn snapshot(site: &Site) {
 fn relocate(site: &Site) {
     let before = site.files("web");
     for (to, why) in
-        [("alice", "has a replica"), ("charlie", "diskless"), ("bob", "both the old and the new")]
+        [("alice", "has a replica"), ("charlie", "diskless"), ("bob", "both the source and the destination")]
     {
         site.refused(&format!("volume move web bob {to}"), why);
     }
@@ -278,10 +279,7 @@ fn small_tiebreaker(site: &Site) {
     until("its own view", || shell(&site.0, "charlie", "palisade explain web").success);
     assert!(site.run("charlie", "palisade volume list").ends_with("Diskless"));
     let doctor = shell(&site.0, "charlie", "palisade doctor --no-ssh").out;
-    assert!(
-        doctor.contains("palisade-tiebreaker votes for it") && !doctor.contains("drbdadm up"),
-        "{doctor}"
-    );
+    assert!(doctor.contains("served by palisade-tiebreaker") && !doctor.contains("drbdadm up"), "{doctor}");
     site.volume("snapshot web beside");
     // An online resize2fs needs a capability that the lab may lack.
     site.run("alice", "umount /srv/web");
@@ -302,7 +300,7 @@ fn delete(site: &Site) {
         )
     };
     for (disk, why) in [
-        ("disk /var/lib/volumes/web;", "is also a disk of 'other'"),
+        ("disk /var/lib/volumes/web;", "is also used by resource 'other'"),
         ("disk /root/other; disk { resync-after web/0; }", "'other' refers to 'web'"),
     ] {
         site.0.write("bob", "/etc/drbd.d/other.res", &resource("other", disk)).unwrap();
@@ -311,7 +309,7 @@ fn delete(site: &Site) {
     site.run("bob", "rm /etc/drbd.d/other.res && mv /etc/drbd.d/web.res /root");
     site.0.write("bob", "/etc/drbd.d/web.res", &resource("web", "disk /var/lib/volumes/web.old;")).unwrap();
     for words in ["delete web --yes", "grow web 16M", "snapshot web s", "move web bob dave"] {
-        site.refused(&format!("volume {words}"), "bob: its 'web' is another volume");
+        site.refused(&format!("volume {words}"), "bob: 'web' is a different volume");
     }
     site.run("bob", "{ echo 'global { usage-count no; }'; cat /root/web.res; } >/etc/drbd.d/web.res");
     assert_eq!(site.files("web"), before);
@@ -353,7 +351,7 @@ fn certificates(site: &Site) {
     site.0.write("bob", "/etc/tlshd.conf", nfs).unwrap();
     site.keeps("bob", "/root/nfs.pem", init);
     site.run("alice", "mkdir -p /etc/palisade/tls && echo mine >/etc/palisade/tls/ca.crt");
-    site.refused(init, "ca.crt exists already");
+    site.refused(init, "ca.crt already exists");
     site.run("alice", "rm /etc/palisade/tls/ca.crt && palisade tls init --ssh");
     site.run("bob", "echo '# another authority' >>/etc/tlshd.d/ca.crt");
     for name in ["../x", ".", "''"] {
@@ -369,7 +367,7 @@ fn the_remains_of_a_move_do_no_harm() {
     let _turn = Turn::take().unwrap();
     let site = Site::new();
     site.volume(&format!("create web {THREE}"));
-    site.refused("volume create minor-100 --size 8M --on alice,bob", "as the number of a device");
+    site.refused("volume create minor-100 --size 8M --on alice,bob", "as a minor number");
     assert!(site.volume("delete typo --yes --on alice,bob").contains("nothing was removed"));
 
     site.run("bob", "palisade drbdadm disconnect web:alice");
@@ -394,5 +392,5 @@ fn the_remains_of_a_move_do_no_harm() {
     site.run("alice", "palisade explain web && test -f /var/lib/volumes/web");
 
     site.run("bob", "palisade drbdadm detach web && rm /var/lib/volumes/web");
-    site.refused("volume move web bob dave", "bob: the disk /var/lib/volumes/web is missing");
+    site.refused("volume move web bob dave", "bob: disk /var/lib/volumes/web is missing");
 }

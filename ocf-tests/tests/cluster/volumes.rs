@@ -30,7 +30,9 @@ fn one_command_makes_a_volume_and_others_change_it() {
     let lab = servers();
     // Everything that is in the way is told at once, and nothing is changed.
     let refused = volume(&lab, "alice", "create web --size 900T --on alice,bob,nobody");
-    for why in ["alice: its pool /var/lib/volumes has", "bob: its pool", "nobody: ssh:"] {
+    for why in
+        ["alice: not enough space: pool /var/lib/volumes has", "bob: not enough space: pool", "nobody: ssh:"]
+    {
         assert!(refused.err.contains(why), "{}", refused.err);
     }
     assert!(is_clean(&lab, "alice") && is_clean(&lab, "bob"));
@@ -55,7 +57,7 @@ fn one_command_makes_a_volume_and_others_change_it() {
         volume 0 { device minor 7; disk /var/lib/volumes/other; meta-disk internal; } } }";
     lab.write("bob", "/etc/drbd.d/web.res", other).unwrap();
     let refused = volume(&lab, "charlie", "move web bob dave");
-    assert!(refused.err.contains("bob: its 'web' is another volume"), "{}", refused.err);
+    assert!(refused.err.contains("bob: 'web' is a different volume"), "{}", refused.err);
     lab.must_on("bob", &["rm", "/etc/drbd.d/web.res"]).unwrap();
     assert!(!volume(&lab, "dave", "delete web --yes").success, "it is mounted on alice");
     lab.must_on("alice", &["umount", "/srv/web"]).unwrap();
@@ -135,7 +137,7 @@ fn interrupt(lab: &Lab, victim: &str, at: &str, words: &str) {
         let ran = volume(lab, "alice", words);
         let last = format!("{said:?}\n{}{}", ran.out, ran.err);
         // It may have ended before the power was gone.
-        let ended = ["already", "is not on", "there is no volume"];
+        let ended = ["already", "has no replica on", "not found on this node"];
         if ran.success || ended.iter().any(|why| ran.err.contains(why)) {
             break last;
         }
@@ -155,7 +157,7 @@ fn a_command_goes_on_after_a_power_cut() {
     let mount = "mount /dev/drbd100 /mnt && echo kept >/mnt/file && umount /mnt";
     until("a volume that can be written", || shell(&lab, "alice", mount).success);
     interrupt(&lab, "dave", "a new replica", "move web bob dave");
-    interrupt(&lab, "alice", "enlarging", "grow web 150M");
+    interrupt(&lab, "alice", "growing the backing disks", "grow web 150M");
     until("the data", || {
         shell(&lab, "dave", "mount /dev/drbd100 /mnt && cat /mnt/file; umount /mnt").out == "kept\n"
     });
