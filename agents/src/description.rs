@@ -4,6 +4,7 @@
 use std::fmt::Write;
 
 use palisade_pacemaker::Environment;
+use quick_xml::escape::escape;
 
 /// Type of a parameter in the meta-data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,7 +115,7 @@ impl Description<'_> {
             element(&mut xml, "    ", "shortdesc", definition.short);
             let _ = write!(xml, "    <content type=\"{}\"", definition.kind.word());
             if let Some(default) = definition.default {
-                let _ = write!(xml, " default=\"{}\"", escaped(default));
+                let _ = write!(xml, " default=\"{}\"", escape(default));
             }
             xml.push_str("/>\n  </parameter>\n");
         }
@@ -135,19 +136,5 @@ impl Description<'_> {
 }
 
 fn element(xml: &mut String, indent: &str, name: &str, text: &str) {
-    let _ = writeln!(xml, "{indent}<{name} lang=\"en\">{}</{name}>", escaped(text));
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_is_escaped() {
-        assert_eq!(escaped("a<b & \"c\">"), "a&lt;b &amp; &quot;c&quot;&gt;");
-    }
+    let _ = writeln!(xml, "{indent}<{name} lang=\"en\">{}</{name}>", escape(text));
 }

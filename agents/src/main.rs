@@ -7,7 +7,6 @@ use std::process::ExitCode;
 
 use palisade_os::multicall;
 
-mod admin;
 mod attr;
 mod description;
 mod drbd;

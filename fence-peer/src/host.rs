@@ -37,9 +37,8 @@ impl Host {
     /// This machine.
     #[must_use]
     pub fn this() -> Self {
-        let name = nix::unistd::gethostname().unwrap_or_default();
         Self {
-            name: name.to_string_lossy().into_owned(),
+            name: palisade_os::hostname(),
             status: status_for_handler,
             cib: |_, limit| CibTool.query(Copy::Local, limit),
             programs: None,
@@ -50,11 +49,7 @@ impl Host {
 
     /// Runs a program by name and argument list, never through a shell, for at most `limit`.
     pub fn run(&self, program: &str, args: &[&str], limit: Duration) -> Result<Output, ChildError> {
-        let path = match &self.programs {
-            None => palisade_os::program::find(program),
-            Some(directory) => palisade_os::program::find(directory.join(program)),
-        }?;
-        child::Command::new(&path, args).run(limit)
+        child::Command::new(self.programs.clone().unwrap_or_default().join(program), args).run(limit)
     }
 
     /// Whether that is a name of this machine; host names know no case.

@@ -5,6 +5,7 @@
 
 use palisade_control::{ConnectionState, ResourceStatus};
 use palisade_pacemaker::Environment;
+use palisade_pacemaker::handler::InvalidNodeId;
 use palisade_pacemaker::handler::{NODE_ID_MAX, UpToDateNodes};
 
 use crate::host::Host;
@@ -74,11 +75,11 @@ fn by_name(environment: &Environment) -> Option<Vec<String>> {
 }
 
 fn by_node_id(environment: &Environment, status: Option<&ResourceStatus>) -> Result<Vec<String>, PeersError> {
-    let malformed = |variable| move |text| PeersError::Malformed { variable, text };
+    let malformed = |variable| move |InvalidNodeId(text)| PeersError::Malformed { variable, text };
     let me = environment.my_node_id().map_err(malformed("DRBD_MY_NODE_ID"))?;
     let peer = environment.peer_node_id().map_err(malformed("DRBD_PEER_NODE_ID"))?;
     let mask = match environment.up_to_date_nodes() {
-        UpToDateNodes::Malformed(text) => return Err(malformed("UP_TO_DATE_NODES")(text)),
+        UpToDateNodes::Malformed(text) => return Err(malformed("UP_TO_DATE_NODES")(InvalidNodeId(text))),
         UpToDateNodes::Absent => None,
         UpToDateNodes::Mask(mask) => Some(mask),
     };

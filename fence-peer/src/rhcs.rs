@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use palisade_os::Deadline;
 use palisade_os::log::syslog::DAEMON;
 use tracing::{error, info, warn};
@@ -61,17 +62,17 @@ fn fence(call: &Call, host: &Host, limits: Timeouts, debug: u8) -> Outcome {
     let cluster = Cluster { host, limits, deadline, debug };
     match fence_all(call, &cluster) {
         Ok(()) => Outcome::PeerShot,
-        Err(text) => {
-            error!("{text}");
+        Err(error) => {
+            error!("{error}");
             Outcome::Undecided
         }
     }
 }
 
-fn fence_all(call: &Call, cluster: &Cluster<'_>) -> Result<(), String> {
+fn fence_all(call: &Call, cluster: &Cluster<'_>) -> anyhow::Result<()> {
     let limit = cluster.deadline.step(cluster.limits.tool);
-    let status = all_up_to_date(&call.environment, cluster.host, limit).map_err(|e| e.to_string())?;
-    let peers = lost_peers(&call.environment, Some(&status), cluster.host).map_err(|e| e.to_string())?;
+    let status = all_up_to_date(&call.environment, cluster.host, limit)?;
+    let peers = lost_peers(&call.environment, Some(&status), cluster.host)?;
     for peer in &peers {
         cluster.fence(peer)?;
         warn!("{peer} was fenced.");
@@ -103,7 +104,7 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    fn fence(&self, peer: &str) -> Result<(), String> {
+    fn fence(&self, peer: &str) -> anyhow::Result<()> {
         let node = self.resolve(peer)?;
         if self.by_daemon(&node) {
             return Ok(());
@@ -116,8 +117,8 @@ impl Cluster<'_> {
     fn by_daemon(&self, node: &Node) -> bool {
         if node.is_member {
             let killed = self.tool("cman_tool", &["kill", "-n", &node.name], self.limits.tool);
-            if let Err(text) = killed {
-                warn!("{text}");
+            if let Err(error) = killed {
+                warn!("{error}");
             }
             if !self.domain().is_some_and(|domain| domain.members.contains(&node.id)) {
                 return false;
@@ -149,7 +150,7 @@ impl Cluster<'_> {
     }
 
     /// By its name, else by the part before the first dot.
-    fn resolve(&self, peer: &str) -> Result<Node, String> {
+    fn resolve(&self, peer: &str) -> anyhow::Result<Node> {
         let short = peer.split('.').next().unwrap_or(peer);
         for name in if short == peer { vec![peer] } else { vec![peer, short] } {
             let args = ["nodes", "-F", "id,type", "-n", name];
@@ -159,22 +160,22 @@ impl Cluster<'_> {
                 return Ok(Node { name: name.to_owned(), id, is_member });
             }
         }
-        Err(format!("Cannot fence {peer}: node not found in this cluster."))
+        Err(anyhow!("Cannot fence {peer}: node not found in this cluster."))
     }
 
     fn domain(&self) -> Option<Domain> {
         match self.tool("fence_tool", &["ls"], self.limits.tool) {
             Ok(text) => Some(domain_in(&text)),
-            Err(text) => {
-                warn!("{text}");
+            Err(error) => {
+                warn!("{error}");
                 None
             }
         }
     }
 
     /// Standard output of a tool that ended well.
-    fn tool(&self, program: &str, args: &[&str], limit: Duration) -> Result<String, String> {
-        let output = self.host.run(program, args, self.deadline.step(limit)).map_err(|e| e.to_string())?;
+    fn tool(&self, program: &str, args: &[&str], limit: Duration) -> anyhow::Result<String> {
+        let output = self.host.run(program, args, self.deadline.step(limit))?;
         if self.debug > 1 {
             info!("{program} {}: exit code {}, {}", args.join(" "), output.code, output.reason());
         }
@@ -182,7 +183,7 @@ impl Cluster<'_> {
             return Ok(output.stdout);
         }
         let args = args.join(" ");
-        Err(format!("'{program} {args}' failed with exit code {}: {}", output.code, output.reason()))
+        Err(anyhow!("'{program} {args}' failed with exit code {}: {}", output.code, output.reason()))
     }
 
     fn step(&self, text: &str) {

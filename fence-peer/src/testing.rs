@@ -34,9 +34,7 @@ impl Machine {
     /// What its cluster says from now on.
     pub fn cib(&self, text: &str) {
         // Whole or not at all, as a reader may be at it.
-        let new = self.host.run.join("cib.new");
-        std::fs::write(&new, text).unwrap();
-        std::fs::rename(new, self.host.run.join("cib.xml")).unwrap();
+        palisade_os::file::replace_unsynced(&self.host.run.join("cib.xml"), text, 0o644).unwrap();
     }
 
     /// Puts a program there that notes its call and then runs `script`.

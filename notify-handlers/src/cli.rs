@@ -2,19 +2,22 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use clap::{Parser, Subcommand};
-use palisade_os::log::syslog::one_line;
+use palisade_os::error::sentence;
+use palisade_os::human;
+use palisade_os::log::syslog::{LOCAL5, one_line};
+use palisade_os::log::{HandlerLog, Stderr};
 use palisade_pacemaker::Environment;
 
+use crate::OWN_NAME;
 use crate::config::{Config, Sink};
 use crate::deliver::{self, unix_now};
 use crate::event::{Event, Kind};
-use crate::log::Log;
 use crate::paths::Paths;
 use crate::sinks;
 use crate::spool::Spool;
 use crate::state::State;
-use crate::{OWN_NAME, notify};
 
 #[derive(Parser)]
 #[command(
@@ -69,24 +72,26 @@ pub fn main(args: &[std::ffi::OsString]) -> u8 {
             print!("{}", State::load(&spool).metrics(&spool.usage()));
             Ok(true)
         }
-        Verb::Deliver => Spool::open(paths.spool()).map_err(|error| error.to_string()).map(|spool| {
-            deliver::drain(&paths, &spool, &Log::new(OWN_NAME, true));
+        Verb::Deliver => Spool::open(paths.spool()).map_err(Into::into).map(|spool| {
+            HandlerLog::new(OWN_NAME, LOCAL5).stderr(Stderr::Problems).install();
+            deliver::drain(&paths, &spool);
             true
         }),
     };
     match result {
         Ok(fine) => u8::from(!fine),
         Err(error) => {
-            eprintln!("{OWN_NAME}: {error}");
+            eprintln!("{OWN_NAME}: {}", sentence(&*error));
             1
         }
     }
 }
 
 /// Sends past the spool and the rate limit, so that each line tells how the sink works now.
-fn test(only: Option<&str>, to: &[String], paths: &Paths) -> Result<bool, String> {
-    let config = Config::load(&paths.config()).map_err(|error| error.to_string())?;
-    let mut event = Event::new(Kind::Test, "palisade-notify", &Environment::default(), &notify::host());
+fn test(only: Option<&str>, to: &[String], paths: &Paths) -> anyhow::Result<bool> {
+    let config = Config::load(&paths.config())?;
+    let mut event =
+        Event::new(Kind::Test, "palisade-notify", &Environment::default(), &palisade_os::hostname());
     to.iter().for_each(|recipient| event.add_recipients(recipient));
     let sinks: Vec<Sink> = config
         .sinks_for(&event)
@@ -95,14 +100,14 @@ fn test(only: Option<&str>, to: &[String], paths: &Paths) -> Result<bool, String
         .collect();
     if sinks.is_empty() {
         let names: Vec<&str> = config.sinks.iter().map(|sink| sink.name.as_str()).collect();
-        return Err(format!(
+        bail!(
             "Sink \"{}\" not found in {}; configured sinks: {}.",
             only.unwrap_or_default(),
             paths.config().display(),
             if names.is_empty() { "none".to_owned() } else { names.join(", ") }
-        ));
+        );
     }
-    let spool = Spool::open(paths.spool()).map_err(|error| error.to_string())?;
+    let spool = Spool::open(paths.spool())?;
     let mut fine = true;
     for sink in sinks {
         let begun = Instant::now();
@@ -112,11 +117,10 @@ fn test(only: Option<&str>, to: &[String], paths: &Paths) -> Result<bool, String
         match &result {
             Ok(None) => println!("{label}: ok, {took_ms} ms"),
             Ok(Some(note)) => println!("{label}: partially delivered, {took_ms} ms: {note}"),
-            Err(error) => println!("{label}: FAILED: {error}"),
+            Err(error) => println!("{label}: FAILED: {}", sentence(&**error)),
         }
         fine &= matches!(result, Ok(None));
-        State::update(&spool, |state| state.attempted(&sink.name, &result, took_ms, unix_now()))
-            .map_err(|error| error.to_string())?;
+        State::update(&spool, |state| state.attempted(&sink.name, &result, took_ms, unix_now()))?;
     }
     Ok(fine)
 }
@@ -132,7 +136,7 @@ struct SinkStatus {
     state: crate::state::SinkState,
 }
 
-fn status(json: bool, paths: &Paths) -> Result<bool, String> {
+fn status(json: bool, paths: &Paths) -> anyhow::Result<bool> {
     let loaded = Config::load(&paths.config());
     let broken = loaded.as_ref().err().map(ToString::to_string);
     let config = loaded.unwrap_or_default();
@@ -224,11 +228,5 @@ fn print_sink(sink: &SinkStatus) {
 }
 
 fn ago(time: u64) -> String {
-    let age = Duration::from_secs(unix_now().saturating_sub(time)).as_secs();
-    match age {
-        0..120 => format!("{age} s ago"),
-        120..7200 => format!("{} min ago", age / 60),
-        7200..172_800 => format!("{} h ago", age / 3600),
-        _ => format!("{} days ago", age / 86_400),
-    }
+    format!("{} ago", human::duration(Duration::from_secs(unix_now().saturating_sub(time))))
 }

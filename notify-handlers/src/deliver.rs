@@ -10,13 +10,14 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
+use palisade_os::error::sentence;
+use palisade_os::file;
 
 use crate::config::{Config, ConfigError, Sink};
 use crate::event::Event;
-use crate::log::Log;
 use crate::paths::Paths;
 use crate::sinks::{self, Delivered};
-use crate::spool::{Delivery, Entry, Spool, write_atomically};
+use crate::spool::{Delivery, Entry, Spool};
 use crate::state::State;
 
 /// Pause after the first failure of a sink; doubled with each further one.
@@ -37,12 +38,12 @@ pub fn unix_now() -> u64 {
 }
 
 /// Empties the spool, unless another process does.
-pub fn drain(paths: &Paths, spool: &Spool, log: &Log) {
+pub fn drain(paths: &Paths, spool: &Spool) {
     loop {
         // After it gives back the lock, this process looks at the spool once more. So an event that comes while the
         // lock is held is seen here, and a later one by the process of its own handler.
         let Some(right) = spool.deliverer() else { return };
-        Deliverer::new(paths, spool, log).run();
+        Deliverer::new(paths, spool).run();
         drop(right);
         if spool.list().is_empty() {
             return;
@@ -69,7 +70,6 @@ struct SinkBackoff {
 struct Deliverer<'a> {
     paths: &'a Paths,
     spool: &'a Spool,
-    log: &'a Log,
     config: Config,
     broken: Option<String>,
     entries: BTreeMap<String, Entry>,
@@ -79,12 +79,11 @@ struct Deliverer<'a> {
 }
 
 impl<'a> Deliverer<'a> {
-    fn new(paths: &'a Paths, spool: &'a Spool, log: &'a Log) -> Self {
+    fn new(paths: &'a Paths, spool: &'a Spool) -> Self {
         let (wake, woken) = channel();
         Self {
             paths,
             spool,
-            log,
             config: Config::default(),
             broken: None,
             entries: BTreeMap::new(),
@@ -126,7 +125,7 @@ impl<'a> Deliverer<'a> {
             Err(error) => {
                 let text = broken_text(&error);
                 if self.broken.as_ref() != Some(&text) {
-                    self.log.error(&text);
+                    tracing::error!("{text}");
                 }
                 (self.config, self.broken) = (Config::default(), Some(text));
             }
@@ -140,20 +139,15 @@ impl<'a> Deliverer<'a> {
             return;
         }
         let told = State::update(self.spool, |state| state.limiter.closed(now));
-        for (sink, event) in told.unwrap_or_else(|error| self.failed(&error)) {
+        for (sink, event) in told.inspect_err(|error| tracing::error!("{error}")).unwrap_or_default() {
             let mut entry = Entry::new(event);
             entry.event.time = now;
             entry.routed = true;
             entry.deliveries.insert(sink, Delivery::default());
             if let Err(error) = self.spool.put(&entry, usize::MAX) {
-                self.log.error(&error.to_string());
+                tracing::error!("{error}");
             }
         }
-    }
-
-    fn failed<T: Default>(&self, error: &dyn std::error::Error) -> T {
-        self.log.error(&error.to_string());
-        T::default()
     }
 
     /// Reads new entries. Says whether an emergency handler is delivering one itself.
@@ -169,7 +163,7 @@ impl<'a> Deliverer<'a> {
                 Ok(entry) if (now..=now + CLAIM_S).contains(&entry.claimed_until) => claimed = true,
                 Ok(entry) => _ = self.entries.insert(name, entry),
                 Err(error) => {
-                    self.log.error(&error.to_string());
+                    tracing::error!("{error}");
                     self.spool.set_aside(&name);
                 }
             }
@@ -202,15 +196,15 @@ impl<'a> Deliverer<'a> {
                 }
             });
             if let Err(error) = routed {
-                self.log.error(&error.to_string());
+                tracing::error!("{error}");
                 continue;
             }
             if sinks.is_empty() {
-                self.log.warning(&format!("No sink matches this event: {}", entry.event.subject));
+                tracing::warn!("No sink matches this event: {}", entry.event.subject);
             }
             entry.routed = self.broken.is_none();
             if let Err(error) = self.spool.update(name, entry) {
-                self.log.error(&error.to_string());
+                tracing::error!("{error}");
             }
         }
     }
@@ -231,10 +225,10 @@ impl<'a> Deliverer<'a> {
                     } else {
                         "the retry period (retry-for-s) expired"
                     };
-                    self.log.error(&format!(
+                    tracing::error!(
                         "Abandoning delivery of \"{}\" to sink {sink}: {why}.",
                         entry.event.subject
-                    ));
+                    );
                     given_up.push(sink.clone());
                 }
             }
@@ -246,20 +240,20 @@ impl<'a> Deliverer<'a> {
                 given_up.iter().for_each(|sink| state.sink(sink).given_up += 1);
             });
             if let Err(error) = noted.and_then(|()| self.spool.update(name, entry)) {
-                self.log.error(&error.to_string());
+                tracing::error!("{error}");
             }
         }
     }
 
     fn remove_finished(&mut self) {
-        let (spool, log) = (self.spool, self.log);
+        let spool = self.spool;
         self.entries.retain(|name, entry| {
             if !entry.finished() {
                 return true;
             }
             if let Err(error) = spool.remove(name) {
                 // It stays in memory as finished. Otherwise it would be read and delivered again.
-                log.error(&error.to_string());
+                tracing::error!("{error}");
                 return true;
             }
             false
@@ -304,7 +298,7 @@ impl<'a> Deliverer<'a> {
             let _ = wake.send(Wake::Done { name, sink: sink.name, result, took: begun.elapsed() });
         });
         if let Err(error) = spawned {
-            let result = Err(format!("Cannot start a thread: {error}."));
+            let result = Err(anyhow::Error::new(error).context("Cannot start a thread"));
             let _ = self.wake.send(Wake::Done { name: entry, sink: sink_name, result, took: Duration::ZERO });
         }
     }
@@ -317,9 +311,9 @@ impl<'a> Deliverer<'a> {
         match result {
             Ok(note) => {
                 (backoff.failures, backoff.until) = (0, None);
-                self.log.info(&format!("Delivered \"{subject}\" to sink {sink} in {took_ms} ms."));
+                tracing::info!("Delivered \"{subject}\" to sink {sink} in {took_ms} ms.");
                 if let Some(note) = note {
-                    self.log.warning(&format!("Partially delivered \"{subject}\" to sink {sink}: {note}"));
+                    tracing::warn!("Partially delivered \"{subject}\" to sink {sink}: {note}");
                 }
             }
             Err(error) => {
@@ -327,13 +321,13 @@ impl<'a> Deliverer<'a> {
                 backoff.failures = backoff.failures.saturating_add(1);
                 backoff.until = Some(Instant::now() + pause);
                 let again = pause.as_secs();
-                self.log.error(&format!("Sink {sink} failed, next attempt in {again} s: {error}"));
+                tracing::error!("Sink {sink} failed, next attempt in {again} s: {}", sentence(&**error));
             }
         }
         if let Err(error) =
             State::update(self.spool, |state| state.attempted(sink, result, took_ms, unix_now()))
         {
-            self.log.error(&error.to_string());
+            tracing::error!("{error}");
         }
         let Some(entry) = self.entries.get_mut(name) else { return };
         let Some(delivery) = entry.deliveries.get_mut(sink) else { return };
@@ -345,7 +339,7 @@ impl<'a> Deliverer<'a> {
         if !entry.finished()
             && let Err(error) = self.spool.update(name, entry)
         {
-            self.log.error(&error.to_string());
+            tracing::error!("{error}");
         }
     }
 
@@ -370,8 +364,8 @@ impl<'a> Deliverer<'a> {
     fn write_metrics(&self) {
         if let Some(path) = &self.config.textfile {
             let text = State::load(self.spool).metrics(&self.spool.usage());
-            if let Err(error) = write_atomically(path, text.as_bytes(), 0o644, false) {
-                self.log.error(&format!("Cannot write metrics file {}: {error}.", path.display()));
+            if let Err(error) = file::replace_unsynced(path, text, file::PUBLIC) {
+                tracing::error!("Cannot update the metrics: {error}.");
             }
         }
     }

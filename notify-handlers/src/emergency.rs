@@ -17,7 +17,6 @@ use nix::sys::reboot::{RebootMode, reboot};
 use palisade_os::child;
 
 use crate::event::Kind;
-use crate::log::Log;
 use crate::paths::Paths;
 
 /// Time for the journal to write down the reason.
@@ -27,30 +26,30 @@ const JOURNAL_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 const SYSRQ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reboots or powers off, unless disarmed. Returns only if it was disarmed or nothing worked.
-pub fn act(kind: Kind, paths: &Paths, log: &Log) {
+pub fn act(kind: Kind, paths: &Paths) {
     let (key, what, mode) = match kind {
         Kind::EmergencyShutdown => (b"o", "shutdown", RebootMode::RB_POWER_OFF),
         _ => (b"b", "reboot", RebootMode::RB_AUTOBOOT),
     };
     let disarmed = paths.disarmed();
     if disarmed.exists() {
-        log.warning(&format!("The emergency {what} is disarmed by {}; skipping it.", disarmed.display()));
+        tracing::warn!("The emergency {what} is disarmed by {}; skipping it.", disarmed.display());
         return;
     }
-    log.error(&format!("Starting emergency {what} of this node."));
+    tracing::error!("Starting emergency {what} of this node.");
     if !paths.relocated() {
         sync_journal();
     }
     let sysrq = paths.sysrq();
     if let Err(error) = press(&sysrq, key) {
-        log.error(&format!("Cannot write to {}: {error}.", sysrq.display()));
+        tracing::error!("Cannot write to {}: {error}.", sysrq.display());
     }
     if paths.relocated() {
         return;
     }
     std::thread::sleep(SYSRQ_TIMEOUT);
     let Err(error) = reboot(mode);
-    log.error(&format!("The emergency {what} failed and this node is still running: {error}."));
+    tracing::error!("The emergency {what} failed and this node is still running: {error}.");
 }
 
 fn press(sysrq: &Path, key: &[u8]) -> std::io::Result<()> {
@@ -61,9 +60,7 @@ fn press(sysrq: &Path, key: &[u8]) -> std::io::Result<()> {
 fn sync_journal() {
     let (done, synced) = channel();
     let spawned = std::thread::Builder::new().spawn(move || {
-        if let Ok(program) = palisade_os::program::find("journalctl") {
-            let _ = child::Command::new(&program, ["--sync"]).run(JOURNAL_SYNC_TIMEOUT);
-        }
+        let _ = child::Command::new("journalctl", ["--sync"]).run(JOURNAL_SYNC_TIMEOUT);
         let _ = done.send(());
     });
     if spawned.is_ok() {

@@ -4,18 +4,20 @@
 //! So the handler itself touches no disk. It gives the event to the deliverer through a pipe. Then it waits within its
 //! time limit until the event is safe or, in an emergency, delivered.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-use palisade_os::log::syslog::ROOT_VARIABLE;
+use anyhow::{Context as _, bail};
+use palisade_os::error::sentence;
+use palisade_os::log::syslog::{LOCAL5, ROOT_VARIABLE};
+use palisade_os::log::{HandlerLog, Stderr};
 
 use crate::config::Config;
 use crate::deliver::{self, CLAIM_S, broken_text, unix_now, with_config_error};
 use crate::event::Event;
-use crate::log::Log;
 use crate::paths::Paths;
 use crate::sinks;
 use crate::spool::{Delivery, ENTRY_BYTES_MAX, Entry, Spool, SpoolError};
@@ -27,11 +29,11 @@ pub const ARGUMENT: &str = "--take-event";
 const SAFE: &str = "safe";
 const DELIVERED: &str = "delivered";
 
-/// Sends the event over and waits for the answer. An error is a sentence.
-pub fn hand_over(event: &Event, paths: &Paths, budget: Duration) -> Result<(), String> {
+/// Sends the event over and waits for the answer.
+pub fn hand_over(event: &Event, paths: &Paths, budget: Duration) -> anyhow::Result<()> {
     let give_up = Instant::now() + budget;
     let wanted = if event.event.is_emergency() { DELIVERED } else { SAFE };
-    let bytes = serde_json::to_vec(event).map_err(|error| format!("Cannot serialize the event: {error}."))?;
+    let bytes = serde_json::to_vec(event).context("Cannot serialize the event")?;
     let (heard, answers) = channel();
     let command = command(paths);
     // On a thread: the program is read from a disk, which may not answer.
@@ -39,29 +41,29 @@ pub fn hand_over(event: &Event, paths: &Paths, budget: Duration) -> Result<(), S
         .spawn(move || {
             // The handler may have stopped waiting.
             let ended = converse(command, &bytes, |line| _ = heard.send(Ok(line)));
-            let _ = heard.send(ended.map(|()| String::new()));
+            let _ = heard.send(ended.map(|()| String::new()).context("Cannot start the delivery process"));
         })
-        .map_err(|error| format!("Cannot start a thread: {error}."))?;
+        .context("Cannot start a thread")?;
     let mut safe = false;
     loop {
         match answers.recv_timeout(give_up.saturating_duration_since(Instant::now())) {
             Ok(Ok(line)) if line == wanted => return Ok(()),
             Ok(Ok(line)) if line == SAFE => safe = true,
             Ok(Ok(line)) if line.is_empty() => {
-                return Err("The delivery process exited without responding.".to_owned());
+                bail!("The delivery process exited without responding.");
             }
-            Ok(Ok(line)) => return Err(line),
+            Ok(Ok(line)) => bail!(line),
             Ok(Err(error)) => return Err(error),
             Err(RecvTimeoutError::Disconnected) => {
-                return Err("The delivery process exited without responding.".to_owned());
+                bail!("The delivery process exited without responding.");
             }
             Err(RecvTimeoutError::Timeout) => {
                 let state =
                     if safe { "is spooled but not yet delivered to all sinks" } else { "is not yet on disk" };
-                return Err(format!(
+                bail!(
                     "After {} ms the event {state}; delivery continues in the background.",
                     budget.as_millis()
-                ));
+                );
             }
         }
     }
@@ -82,16 +84,14 @@ fn command(paths: &Paths) -> Command {
 }
 
 /// Gives the event over, and passes on each line that the other side answers.
-fn converse(mut command: Command, event: &[u8], mut hear: impl FnMut(String)) -> Result<(), String> {
-    let failed = |error: std::io::Error| format!("Cannot start the delivery process: {error}.");
-    let mut child = command.spawn().map_err(failed)?;
+fn converse(mut command: Command, event: &[u8], mut hear: impl FnMut(String)) -> anyhow::Result<()> {
+    let mut child = command.spawn()?;
     if let Some(mut input) = child.stdin.take() {
-        input.write_all(event).map_err(failed)?;
+        input.write_all(event)?;
     }
-    let output =
-        child.stdout.take().ok_or_else(|| failed(std::io::Error::other("its stdout is not available")))?;
-    for line in std::io::BufRead::lines(std::io::BufReader::new(output.take(ENTRY_BYTES_MAX))) {
-        hear(line.map_err(failed)?);
+    let output = child.stdout.take().context("its stdout is not available")?;
+    for line in BufReader::new(output.take(ENTRY_BYTES_MAX)).lines() {
+        hear(line?);
     }
     Ok(())
 }
@@ -100,25 +100,19 @@ fn converse(mut command: Command, event: &[u8], mut hear: impl FnMut(String)) ->
 pub fn take(paths: &Paths) -> u8 {
     // Fails only for the leader of a group, which has a group of its own already.
     let _ = nix::unistd::setsid();
-    let log = Log::new(crate::OWN_NAME, false);
-    let mut text = String::new();
-    let read = std::io::stdin().take(ENTRY_BYTES_MAX).read_to_string(&mut text);
-    let event: Event = match read
-        .map_err(|e| e.to_string())
-        .and_then(|_| serde_json::from_str(&text).map_err(|e| e.to_string()))
-    {
+    HandlerLog::new(crate::OWN_NAME, LOCAL5).stderr(Stderr::Nothing).install();
+    let event: Event = match serde_json::from_reader(BufReader::new(std::io::stdin().take(ENTRY_BYTES_MAX))) {
         Ok(event) => event,
         Err(error) => {
-            log.error(&format!("Cannot read the event from the handler: {error}."));
+            tracing::error!("Cannot read the event from the handler: {error}.");
             return 1;
         }
     };
-    let code =
-        if event.event.is_emergency() { emergency(&event, paths, &log) } else { accept(&event, paths, &log) };
+    let code = if event.event.is_emergency() { emergency(&event, paths) } else { accept(&event, paths) };
     quiet();
     match Spool::open(paths.spool()) {
-        Ok(spool) => deliver::drain(paths, &spool, &log),
-        Err(error) => log.error(&error.to_string()),
+        Ok(spool) => deliver::drain(paths, &spool),
+        Err(error) => tracing::error!("{error}"),
     }
     code
 }
@@ -136,7 +130,7 @@ fn quiet() {
     }
 }
 
-fn accept(event: &Event, paths: &Paths, log: &Log) -> u8 {
+fn accept(event: &Event, paths: &Paths) -> u8 {
     let events_max = Config::load(&paths.config()).unwrap_or_default().events_max;
     match Spool::open(paths.spool()).and_then(|spool| spool.put(&Entry::new(event.clone()), events_max)) {
         Ok(_) => {
@@ -144,7 +138,7 @@ fn accept(event: &Event, paths: &Paths, log: &Log) -> u8 {
             0
         }
         Err(error) => {
-            log.error(&format!("{error} Dropped event: {}", event.subject));
+            tracing::error!("{} Dropped event: {}", sentence(&error), event.subject);
             answer(&error.to_string());
             1
         }
@@ -153,7 +147,7 @@ fn accept(event: &Event, paths: &Paths, log: &Log) -> u8 {
 
 /// Delivers to all sinks at once, because the node may be about to end. Meanwhile the event goes into the spool, so
 /// that what did not get through is sent after the reboot.
-fn emergency(event: &Event, paths: &Paths, log: &Log) -> u8 {
+fn emergency(event: &Event, paths: &Paths) -> u8 {
     let (stored, store) = channel();
     let (entry, place) =
         (Entry { claimed_until: unix_now() + CLAIM_S, ..Entry::new(event.clone()) }, paths.spool());
@@ -174,7 +168,7 @@ fn emergency(event: &Event, paths: &Paths, log: &Log) -> u8 {
     let (config, broken) = match Config::load(&paths.config()) {
         Ok(config) => (config, None),
         Err(error) => {
-            log.error(&error.to_string());
+            tracing::error!("{error}");
             (Config::default(), Some(broken_text(&error)))
         }
     };
@@ -192,8 +186,8 @@ fn emergency(event: &Event, paths: &Paths, log: &Log) -> u8 {
     let results: Vec<_> = results.iter().collect();
     for (sink, result, _) in &results {
         match result {
-            Ok(_) => log.info(&format!("Delivered \"{}\" to sink {sink}.", event.subject)),
-            Err(error) => log.error(&format!("Sink {sink} failed: {error}")),
+            Ok(_) => tracing::info!("Delivered \"{}\" to sink {sink}.", event.subject),
+            Err(error) => tracing::error!("Sink {sink} failed: {}", sentence(&**error)),
         }
     }
     if results.iter().all(|(_, result, _)| result.is_ok()) {
@@ -214,12 +208,12 @@ fn emergency(event: &Event, paths: &Paths, log: &Log) -> u8 {
                 }
             });
             if let Err(error) = noted.and_then(|()| spool.update(&name, &entry)) {
-                log.error(&error.to_string());
+                tracing::error!("{error}");
             }
             0
         }
         Ok(Err(error)) => {
-            log.error(&error.to_string());
+            tracing::error!("{error}");
             1
         }
         Err(_) => 1,

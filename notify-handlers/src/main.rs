@@ -14,7 +14,6 @@ mod environment;
 mod event;
 mod handover;
 mod limit;
-mod log;
 mod notify;
 mod paths;
 mod sinks;
@@ -51,7 +50,7 @@ fn main() -> ExitCode {
                 return ExitCode::from(handover::take(&paths::Paths::of_process()));
             }
             Some(first) if first == snapshot::COMMAND => {
-                return ExitCode::from(snapshot::hand_over(snapshot::PROGRAM, &args[1..]));
+                return ExitCode::from(snapshot::hand_over(palisade_os::program::SNAPSHOT.name, &args[1..]));
             }
             Some(first) if first.ends_with(HANDLER_END) => {
                 name = first;

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use nix::unistd::gethostname;
+use palisade_os::error::sentence;
+use palisade_os::log::{HandlerLog, Stderr, syslog};
 use palisade_pacemaker::Environment;
 
 use crate::Call;
@@ -15,8 +16,10 @@ use crate::config::is_recipient;
 use crate::emergency;
 use crate::event::{Event, Kind, RECIPIENTS_MAX};
 use crate::handover::hand_over;
-use crate::log::{FACILITY, Log};
 use crate::paths::Paths;
+
+/// The default syslog facility (`spec/handlers.md` §1).
+const FACILITY: &str = "local5";
 
 /// How long a handler waits until its event is on disk.
 const BUDGET: Duration = Duration::from_secs(5);
@@ -55,19 +58,21 @@ pub fn main(call: &Call) -> u8 {
         println!("Usage: {} [OPTIONS] [RECIPIENT...]\n{HELP}", call.name);
         return 0;
     }
-    let mut log = Log::new(&call.name, true);
-    let facility = options.facility.as_deref().filter(|name| log.set_facility(name)).unwrap_or(FACILITY);
-    let mut event = Event::new(kind, &call.name, &env, &host());
+    let facility = options.facility.as_deref().unwrap_or(FACILITY);
+    HandlerLog::new(&call.name, syslog::facility(facility).unwrap_or(syslog::LOCAL5))
+        .stderr(Stderr::Problems)
+        .install();
+    let mut event = Event::new(kind, &call.name, &env, &palisade_os::hostname());
     facility.clone_into(&mut event.facility);
     options.recipients.iter().for_each(|recipient| event.add_recipients(recipient));
-    log.info(&format!("invoked for {}", event.pretty()));
-    options.mistakes.iter().for_each(|mistake| log.warning(mistake));
+    tracing::info!("invoked for {}", event.pretty());
+    options.mistakes.iter().for_each(|mistake| tracing::warn!("{mistake}"));
     if event.recipients.len() == RECIPIENTS_MAX {
-        log.warning(&format!("Only the first {RECIPIENTS_MAX} recipients are used."));
+        tracing::warn!("Only the first {RECIPIENTS_MAX} recipients are used.");
     }
     let named = env.resource().is_some();
     if !named {
-        log.error(
+        tracing::error!(
             "Environment variable DRBD_RESOURCE is not set (the replication engine passes it to handlers).",
         );
         if !kind.is_emergency() {
@@ -81,18 +86,13 @@ pub fn main(call: &Call) -> u8 {
     };
     let result = hand_over(&event, &paths, budget);
     if let Err(error) = &result {
-        log.error(&format!("{error} Event: {}", event.subject));
+        tracing::error!("{} Event: {}", sentence(&**error), event.subject);
     }
     if kind.is_emergency() && options.act {
-        emergency::act(kind, &paths, &log);
+        emergency::act(kind, &paths);
     }
     let failed = !named || (result.is_err() && !kind.is_emergency());
     u8::from(failed)
-}
-
-/// Name of this host.
-pub fn host() -> String {
-    gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_else(|| "localhost".to_owned())
 }
 
 impl Options {
@@ -134,7 +134,7 @@ impl Options {
     }
 
     fn facility(&mut self, name: String) {
-        if palisade_os::log::syslog::facility(&name).is_some() {
+        if syslog::facility(&name).is_some() {
             self.facility = Some(name);
         } else {
             self.mistakes.push(format!("Unknown syslog facility \"{name}\"; using {FACILITY}."));

@@ -5,10 +5,8 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::log::Log;
-
-/// Its name.
-pub const PROGRAM: &str = "palisade-snapshot";
+use palisade_os::log::{HandlerLog, Stderr, syslog};
+use palisade_os::program::SNAPSHOT;
 
 /// The first argument of `palisade-notify` that leads there.
 pub const COMMAND: &str = "snapshot";
@@ -26,9 +24,11 @@ pub fn is_handler(name: &str) -> bool {
 
 /// Becomes the program, which sees `name` as the name it is called by. Returns an exit code if it cannot be started.
 pub fn hand_over(name: &str, args: &[OsString]) -> u8 {
-    let own = std::fs::read_link("/proc/self/exe").unwrap_or_default();
-    let program = own.with_file_name(PROGRAM);
-    let error = Command::new(&program).arg0(name).args(args).exec();
-    Log::new(name, true).error(&format!("Cannot execute {}: {error}.", program.display()));
+    let error = match SNAPSHOT.find() {
+        Ok(program) => Command::new(program).arg0(name).args(args).exec(),
+        Err(missing) => std::io::Error::other(missing),
+    };
+    HandlerLog::new(name, syslog::LOCAL5).stderr(Stderr::Problems).install();
+    tracing::error!("Cannot execute {}: {error}", SNAPSHOT.name);
     EXIT_NOT_FOUND
 }

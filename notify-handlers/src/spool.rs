@@ -5,12 +5,13 @@
 //! can read the files.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use palisade_os::file::{self, FileError, failed};
 use palisade_os::lock::{Lock, LockError};
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +34,6 @@ const STALE: Duration = Duration::from_secs(3600);
 
 const ENTRY_SUFFIX: &str = ".event";
 const DAMAGED_SUFFIX: &str = ".damaged";
-const UNFINISHED_SUFFIX: &str = ".new";
 const REFUSED_FILE: &str = "refused";
 const DELIVERER_FILE: &str = "deliver.lock";
 
@@ -88,26 +88,19 @@ pub enum SpoolError {
         /// Their size.
         bytes: u64,
     },
-    /// The system refuses.
-    #[error("Cannot {doing} spool path {}: {source}.", path.display())]
-    System {
-        /// The file or directory.
-        path: PathBuf,
-        /// The verb for the operation.
-        doing: &'static str,
-        /// The system's reason.
-        source: std::io::Error,
-    },
+    /// The file system fails.
+    #[error(transparent)]
+    File(#[from] FileError),
     /// The lock is held all the time, or cannot be taken.
     #[error(transparent)]
     Lock(#[from] LockError),
     /// An entry is not what was written.
-    #[error("Spool file {} is corrupt: {what}.", path.display())]
+    #[error("Spool file {} is corrupt: {source}.", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
         /// What the reader says.
-        what: String,
+        source: serde_json::Error,
     },
 }
 
@@ -134,11 +127,11 @@ impl Spool {
     /// Makes the directory if it is not there.
     pub fn open(directory: PathBuf) -> Result<Self, SpoolError> {
         if let Some(parent) = directory.parent() {
-            fs::create_dir_all(parent).map_err(system(parent, "create"))?;
+            fs::create_dir_all(parent).map_err(failed("create", parent))?;
         }
         match fs::DirBuilder::new().mode(0o700).create(&directory) {
             Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-                Err(system(&directory, "create")(error))
+                Err(failed("create", &directory)(error).into())
             }
             _ => Ok(Self { directory }),
         }
@@ -174,19 +167,20 @@ impl Spool {
             }
             name = format!("{}.{number}{ENTRY_SUFFIX}", entry.event.id);
         }
-        self.write(&name, entry, true)?;
+        file::replace(
+            &self.directory.join(&name),
+            serde_json::to_vec(entry).unwrap_or_default(),
+            file::PRIVATE,
+        )?;
         Ok(name)
     }
 
     /// Notes how far an entry got. This is not durable: after a crash a sink may get an event twice, but it gets it.
     pub fn update(&self, name: &str, entry: &Entry) -> Result<(), SpoolError> {
-        self.write(name, entry, false)
-    }
-
-    fn write(&self, name: &str, entry: &Entry, durable: bool) -> Result<(), SpoolError> {
+        // An emergency handler whose claim has expired may still update the same entry.
+        let _turn = self.turn("update.lock")?;
         let bytes = serde_json::to_vec(entry).unwrap_or_default();
-        write_atomically(&self.directory.join(name), &bytes, 0o600, durable)
-            .map_err(system(&self.directory.join(name), "write"))
+        Ok(file::replace_unsynced(&self.directory.join(name), bytes, file::PRIVATE)?)
     }
 
     /// Names of the entries, oldest first.
@@ -204,13 +198,14 @@ impl Spool {
     /// Reads an entry.
     pub fn load(&self, name: &str) -> Result<Entry, SpoolError> {
         let path = self.directory.join(name);
-        let file = File::open(&path).map_err(system(&path, "open"))?;
+        let file = File::open(&path).map_err(failed("open", &path))?;
         let mut bytes = Vec::new();
-        file.take(ENTRY_BYTES_MAX).read_to_end(&mut bytes).map_err(system(&path, "read"))?;
-        serde_json::from_slice(&bytes).map_err(|error| SpoolError::Damaged { path, what: error.to_string() })
+        file.take(ENTRY_BYTES_MAX).read_to_end(&mut bytes).map_err(failed("read", &path))?;
+        serde_json::from_slice(&bytes).map_err(|source| SpoolError::Damaged { path, source })
     }
 
     /// Renames an entry that cannot be read, so that it is not read again.
+    #[expect(clippy::disallowed_methods, reason = "a rename, not a replacement")]
     pub fn set_aside(&self, name: &str) {
         let from = self.directory.join(name);
         // If it cannot be renamed, `status` shows it among the waiting ones.
@@ -220,7 +215,7 @@ impl Spool {
     /// Removes a finished entry.
     pub fn remove(&self, name: &str) -> Result<(), SpoolError> {
         let path = self.directory.join(name);
-        fs::remove_file(&path).map_err(system(&path, "remove"))
+        Ok(fs::remove_file(&path).map_err(failed("remove", &path))?)
     }
 
     /// What lies in the spool.
@@ -253,7 +248,7 @@ impl Spool {
 
     /// Removes what crashed handlers left unfinished.
     pub fn sweep(&self) {
-        for name in self.names().filter(|name| name.ends_with(UNFINISHED_SUFFIX)) {
+        for name in self.names().filter(|name| name.ends_with(file::TEMPORARY_SUFFIX)) {
             let path = self.directory.join(name);
             let modified = fs::metadata(&path).and_then(|meta| meta.modified());
             let age = modified.ok().and_then(|at| SystemTime::now().duration_since(at).ok());
@@ -293,31 +288,12 @@ fn holder(locks: &str, inode: u64) -> Option<u32> {
     })
 }
 
-fn system<'a>(path: &'a Path, doing: &'static str) -> impl FnOnce(std::io::Error) -> SpoolError + 'a {
-    move |source| SpoolError::System { path: path.to_owned(), doing, source }
-}
-
-/// Replaces a file in one step; with `durable` it is on the disk when this returns.
-pub fn write_atomically(path: &Path, bytes: &[u8], mode: u32, durable: bool) -> std::io::Result<()> {
-    let directory = path.parent().unwrap_or(Path::new("."));
-    let mut file = tempfile::Builder::new()
-        .prefix(".")
-        .suffix(UNFINISHED_SUFFIX)
-        .permissions(Permissions::from_mode(mode))
-        .tempfile_in(directory)?;
-    file.write_all(bytes)?;
-    if durable {
-        file.as_file().sync_all()?;
-    }
-    file.persist(path)?;
-    if durable { File::open(directory)?.sync_all() } else { Ok(()) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::event::Kind;
     use palisade_pacemaker::Environment;
+    use std::os::unix::fs::PermissionsExt;
 
     fn entry() -> Entry {
         Entry::new(Event::new(Kind::IoError, "x", &Environment::default(), "alpha"))

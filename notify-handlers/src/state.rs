@@ -2,12 +2,16 @@
 //! beside the spool. Every change reads the file, and replaces it under a lock.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
+use palisade_os::error::sentence;
+use palisade_os::file;
+use palisade_os::metrics::Kind::{Counter, Gauge};
+use palisade_os::metrics::Metrics;
 use serde::{Deserialize, Serialize};
 
 use crate::limit::Limiter;
-use crate::spool::{Spool, SpoolError, Usage, write_atomically};
+use crate::sinks::Delivered;
+use crate::spool::{Spool, SpoolError, Usage};
 
 /// Most sinks that are remembered, those of earlier configurations included.
 const SINKS_MAX: usize = 128;
@@ -64,11 +68,7 @@ impl State {
         let result = change(&mut state);
         let path = spool.directory().join(FILE);
         let bytes = serde_json::to_vec(&state).unwrap_or_default();
-        write_atomically(&path, &bytes, 0o600, false).map_err(|source| SpoolError::System {
-            path,
-            doing: "write",
-            source,
-        })?;
+        file::replace_unsynced(&path, bytes, file::PRIVATE)?;
         Ok(result)
     }
 
@@ -85,7 +85,7 @@ impl State {
     }
 
     /// Notes how an attempt ended.
-    pub fn attempted(&mut self, sink: &str, result: &Result<Option<String>, String>, took_ms: u64, now: u64) {
+    pub fn attempted(&mut self, sink: &str, result: &Delivered, took_ms: u64, now: u64) {
         let sink = self.sink(sink);
         match result {
             Ok(note) => {
@@ -99,24 +99,16 @@ impl State {
             Err(error) => {
                 sink.failed += 1;
                 sink.last_failure = now;
-                sink.last_error.clone_from(error);
+                sink.last_error = sentence(&**error);
             }
         }
     }
 
     /// The text format of Prometheus, for the textfile collector of the node exporter.
     pub fn metrics(&self, usage: &Usage) -> String {
-        let mut text = String::new();
-        let mut metric = |name: &str, kind: &str, help: &str, lines: Vec<(String, u64)>| {
-            // Writing to a string cannot fail.
-            let _ =
-                writeln!(text, "# HELP palisade_notify_{name} {help}\n# TYPE palisade_notify_{name} {kind}");
-            for (labels, value) in lines {
-                let _ = writeln!(text, "palisade_notify_{name}{labels} {value}");
-            }
-        };
-        let events = self.events.iter().map(|(kind, count)| (format!("{{event=\"{kind}\"}}"), *count));
-        metric("events_total", "counter", "Events accepted from handlers.", events.collect());
+        let mut metrics = Metrics::new("palisade_notify_");
+        let events = self.events.iter().map(|(kind, count)| (vec![("event", kind.clone())], *count as f64));
+        metrics.add(Counter, "events_total", "Events accepted from handlers.", events);
         let deliveries = self.sinks.iter().flat_map(|(name, sink)| {
             [
                 ("sent", sink.sent),
@@ -124,46 +116,28 @@ impl State {
                 ("given_up", sink.given_up),
                 ("suppressed", sink.suppressed),
             ]
-            .map(|(result, count)| (format!("{{sink=\"{name}\",result=\"{result}\"}}"), count))
+            .map(|(result, count)| {
+                (vec![("sink", name.clone()), ("result", result.to_owned())], count as f64)
+            })
         });
-        metric("deliveries_total", "counter", "Deliveries by sink and result.", deliveries.collect());
-        let of_sinks = |value: fn(&SinkState) -> u64| -> Vec<(String, u64)> {
-            self.sinks.iter().map(|(name, sink)| (format!("{{sink=\"{name}\"}}"), value(sink))).collect()
+        metrics.add(Counter, "deliveries_total", "Deliveries by sink and result.", deliveries);
+        let by_sink = |value: fn(&SinkState) -> u64| {
+            self.sinks.iter().map(move |(name, sink)| (vec![("sink", name.clone())], value(sink) as f64))
         };
-        metric(
-            "last_success_timestamp_seconds",
-            "gauge",
-            "Unix time of the last successful delivery to the sink; 0 if never.",
-            of_sinks(|sink| sink.last_success),
-        );
-        metric(
-            "last_failure_timestamp_seconds",
-            "gauge",
-            "Unix time of the last failed delivery to the sink; 0 if never.",
-            of_sinks(|sink| sink.last_failure),
-        );
-        let plain = |value: u64| vec![(String::new(), value)];
-        metric(
-            "spool_events",
-            "gauge",
-            "Events pending in the spool.",
-            plain(u64::try_from(usage.events).unwrap_or(u64::MAX)),
-        );
-        metric("spool_bytes", "gauge", "Total size of the events pending in the spool.", plain(usage.bytes));
-        metric(
-            "spool_damaged",
-            "gauge",
-            "Spool entries that could not be read.",
-            plain(u64::try_from(usage.damaged).unwrap_or(u64::MAX)),
-        );
-        metric(
-            "refused_total",
-            "counter",
-            "Events refused because the spool was full.",
-            plain(usage.refused),
-        );
-        metric("unrouted_total", "counter", "Events that matched no sink.", plain(self.unrouted));
-        text
+        let help = "Unix time of the last successful delivery to the sink; 0 if never.";
+        metrics.add(Gauge, "last_success_timestamp_seconds", help, by_sink(|sink| sink.last_success));
+        let help = "Unix time of the last failed delivery to the sink; 0 if never.";
+        metrics.add(Gauge, "last_failure_timestamp_seconds", help, by_sink(|sink| sink.last_failure));
+        for (kind, name, help, value) in [
+            (Gauge, "spool_events", "Events pending in the spool.", usage.events as f64),
+            (Gauge, "spool_bytes", "Total size of the events pending in the spool.", usage.bytes as f64),
+            (Gauge, "spool_damaged", "Spool entries that could not be read.", usage.damaged as f64),
+            (Counter, "refused_total", "Events refused because the spool was full.", usage.refused as f64),
+            (Counter, "unrouted_total", "Events that matched no sink.", self.unrouted as f64),
+        ] {
+            metrics.add_one(kind, name, help, value);
+        }
+        metrics.into_text()
     }
 }
 
@@ -176,12 +150,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let spool = Spool::open(dir.path().join("s")).unwrap();
         for n in 1..=3 {
-            let result = if n == 2 { Err("refused".to_owned()) } else { Ok(None) };
+            let result = if n == 2 { Err(anyhow::anyhow!("refused")) } else { Ok(None) };
             State::update(&spool, |state| state.attempted("a", &result, 7, n)).unwrap();
         }
         let sink = State::load(&spool).sinks["a"].clone();
         assert_eq!((sink.sent, sink.failed, sink.last_success, sink.last_failure), (2, 1, 3, 2));
-        assert_eq!((sink.last_error.as_str(), sink.last_took_ms), ("refused", 7));
+        assert_eq!((sink.last_error.as_str(), sink.last_took_ms), ("refused.", 7));
         std::fs::write(spool.directory().join(FILE), "{").unwrap();
         assert_eq!(State::load(&spool), State::default());
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::unistd::Pid;
+use palisade_os::file;
 use palisade_os::lock::{Lock, LockError};
 use palisade_pacemaker::Environment;
 
@@ -113,10 +114,7 @@ impl Files {
 
     /// Replaces the file atomically: the follower may be killed at any moment.
     fn write(&self, name: &str, text: &str) -> io::Result<()> {
-        let temporary = self.0.join("new");
-        std::fs::write(&temporary, text)
-            .and_then(|()| std::fs::rename(&temporary, self.0.join(name)))
-            .map_err(|error| self.context(name, &error))
+        Ok(file::replace_unsynced(&self.0.join(name), text, file::PUBLIC)?)
     }
 
     fn context(&self, name: &str, error: &io::Error) -> io::Error {

@@ -28,7 +28,7 @@ const INITIAL_END: &str = "exists -";
 
 /// `drbdsetup events2` for all resources. That of `palisade` includes the kernel's.
 pub fn events_command() -> Result<Command, Failure> {
-    let mut command = match crate::admin::find() {
+    let mut command = match palisade_os::program::CLI.find().ok() {
         Some(palisade) => {
             let mut command = Command::new(palisade);
             command.arg("drbdsetup");

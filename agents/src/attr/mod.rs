@@ -60,7 +60,7 @@ fn run(action: &str, env: &Environment) -> Result<Ocf, Failure> {
     let files = Files::of(env);
     // Leaves time to report a failure before Pacemaker kills the action.
     let deadline = Deadline::after(env.timeout().mul_f32(0.9));
-    let parameters = || Parameters::read(env).map_err(|reason| (Ocf::Configured, reason));
+    let parameters = || Parameters::read(env).map_err(|error| (Ocf::Configured, error.to_string()));
     match action {
         "meta-data" => print(&parameters::DESCRIPTION.render(env)),
         "usage" | "--help" | "-h" | "help" => print(&format!("{USAGE}\n")),
@@ -108,7 +108,7 @@ fn start(env: &Environment, files: &Files, deadline: &Deadline) -> Result<(), Fa
             .stderr(Stdio::null())
             .spawn()
     };
-    let mut follower = std::env::current_exe()
+    let mut follower = palisade_os::program::current()
         .and_then(spawn)
         .map_err(|error| generic(format!("cannot start the event follower: {error}")))?;
     while !files.is_ready() {

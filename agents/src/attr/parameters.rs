@@ -1,5 +1,6 @@
 //! The parameters and the meta-data of the agent (`spec/ocf-agents.md` §3).
 
+use anyhow::bail;
 use palisade_pacemaker::Environment;
 use palisade_pacemaker::ocf::is_true;
 
@@ -58,7 +59,7 @@ pub struct Parameters {
 
 impl Parameters {
     /// Reads them. The error names the invalid one.
-    pub fn read(env: &Environment) -> Result<Self, String> {
+    pub fn read(env: &Environment) -> anyhow::Result<Self> {
         let value = |definition: &Definition| {
             let given = env.parameter(definition.name).filter(|text| !text.is_empty());
             given.or(definition.default).unwrap_or_default()
@@ -67,13 +68,13 @@ impl Parameters {
         let number = delay.trim_end_matches(|c: char| c.is_ascii_alphabetic());
         let unit = delay.strip_prefix(number).unwrap_or_default();
         if number.parse::<u32>().is_err() || !["", "s", "sec", "ms", "msec", "m", "min"].contains(&unit) {
-            return Err(format!("dampening_delay must be a number of seconds, got \"{delay}\"."));
+            bail!("dampening_delay must be a number of seconds, got \"{delay}\".");
         }
         let plain = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
         if prefix.starts_with('-') || !prefix.chars().all(plain) {
-            return Err(format!(
+            bail!(
                 "attr_name_prefix must consist of letters, digits and -_.: and not start with '-', got \"{prefix}\"."
-            ));
+            );
         }
         Ok(Self { delay: delay.to_owned(), prefix: prefix.to_owned(), details: is_true(value(&DETAILS)) })
     }
@@ -96,7 +97,7 @@ mod tests {
             ("attr_name_prefix", "a b"),
             ("attr_name_prefix", "-a"),
         ] {
-            assert!(read(name, value).unwrap_err().starts_with(name), "{name}={value}");
+            assert!(read(name, value).unwrap_err().to_string().starts_with(name), "{name}={value}");
         }
     }
 }

@@ -128,7 +128,6 @@ pub fn main(args: &[OsString]) -> ExitCode {
     let replicator = Tools::find(&params.resource, &params.config);
     let pacemaker = Pacemaker::new(&env);
     let clock = SystemClock::new(began, env.timeout());
-    let host_name = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
-    let own_names = host_name.into_iter().chain(env.node().map(str::to_owned)).collect();
+    let own_names = std::iter::once(palisade_os::hostname()).chain(env.node().map(str::to_owned)).collect();
     Agent::new(&env, &params, &replicator, &pacemaker, &clock, own_names).run(action).into()
 }

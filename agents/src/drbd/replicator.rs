@@ -164,7 +164,7 @@ impl Tools {
         Self {
             resource: resource.to_owned(),
             config: config.to_owned(),
-            palisade: crate::admin::find(),
+            palisade: palisade_os::program::CLI.find().ok(),
             drbd_utils,
             kernel: Cell::new(engine == Some(Engine::Kernel)),
             stacked: Cell::new(false),
@@ -367,7 +367,7 @@ fn version_code(assignments: &str) -> Option<Version> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::tests::executable;
+    use std::os::unix::fs::PermissionsExt;
 
     fn tools(root: &Path, palisade: bool, script: &str) -> Tools {
         let path = |name: &str| root.join(name);
@@ -549,5 +549,11 @@ mod tests {
         assert_eq!(version_code(text).unwrap().to_string(), "9.2.18");
         assert_eq!(version_code("DRBD_KERNEL_VERSION_CODE=0x000000\n"), None);
         assert_eq!(version_code(""), None);
+    }
+
+    fn executable(path: &Path, text: &str) {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
     }
 }

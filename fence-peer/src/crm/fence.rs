@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use palisade_os::Deadline;
 use palisade_pacemaker::cib::tool::{ControllerQuery, QuorumQuery, Writer};
 use palisade_pacemaker::cib::{Cib, CibError, Location};
@@ -431,22 +432,21 @@ impl<'a> Fence<'a> {
         }
     }
 
-    /// The error is a clause without a full stop.
-    fn retract(&self, id: &str) -> Result<(), String> {
+    fn retract(&self, id: &str) -> anyhow::Result<()> {
         let deadline = Deadline::after(self.context.options.dc_timeout.max(Duration::from_secs(5)));
         let mut reader = Reader::new(self.context);
         loop {
             let quorum = self.context.tool.ask_quorum();
-            let (Read::Cluster(cib) | Read::Local(cib)) = reader.read().map_err(|error| error.to_string())?;
+            let (Read::Cluster(cib) | Read::Local(cib)) = reader.read()?;
             let Some(patch) = cib.patch_without(id) else { return Ok(()) };
             if !has_quorum(&cib, &quorum) {
-                return Err("this partition has no quorum".to_owned());
+                bail!("this partition has no quorum");
             }
             match self.context.tool.patch(&patch, deadline.step(Duration::from_secs(10))) {
                 Err(error) if error.may_pass() && !deadline.is_over() => {
-                    deadline.sleep(RETRY_DELAY + jitter())
+                    deadline.sleep(RETRY_DELAY + jitter());
                 }
-                done => return done.map_err(|error| error.to_string()),
+                done => return Ok(done?),
             }
         }
     }

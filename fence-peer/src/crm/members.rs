@@ -84,7 +84,7 @@ impl Members {
         outsiders: u32,
         own_name: impl FnOnce() -> Option<String>,
     ) -> Result<Self, MembersError> {
-        let own_id = environment.my_node_id().map_err(MembersError::NodeId)?;
+        let own_id = environment.my_node_id().map_err(|invalid| MembersError::NodeId(invalid.0))?;
         match environment.up_to_date_nodes() {
             UpToDateNodes::Malformed(text) => Err(MembersError::Mask(text)),
             UpToDateNodes::Mask(mask) => {
@@ -92,7 +92,7 @@ impl Members {
                 if mask & (1 << own_id) == 0 {
                     return Err(MembersError::NotUpToDate);
                 }
-                let lost = environment.peer_node_id().map_err(MembersError::NodeId)?;
+                let lost = environment.peer_node_id().map_err(|invalid| MembersError::NodeId(invalid.0))?;
                 // A peer was lost. If the mask does not tell which one, its node id does.
                 let full = environment.nodes().keys().all(|id| (mask | outsiders) & (1 << id) != 0);
                 let mask = lost.filter(|id| full && *id != own_id).map_or(mask, |id| mask & !(1 << id));
@@ -143,7 +143,7 @@ impl Members {
         let own_names = own_id.and_then(|id| nodes.get(&id)).map_or(host, String::as_str);
         let own = own_member(cib, own_id, own_names, own_name);
         let is_own = |name: &str| own.iter().any(|own| own.name == name);
-        let lost = environment.peer_node_id().map_err(MembersError::NodeId)?;
+        let lost = environment.peer_node_id().map_err(|invalid| MembersError::NodeId(invalid.0))?;
         let mut excluded: Vec<Member> =
             environment.peers().iter().flat_map(|peer| resolve(cib, None, peer)).collect();
         if excluded.is_empty()

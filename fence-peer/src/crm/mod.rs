@@ -127,13 +127,12 @@ pub fn test(call: &Call) -> Outcome {
 }
 
 fn context<'a>(options: &'a Options, environment: &'a Environment, resource: &'a str) -> Context<'a> {
-    let host = nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned());
     Context {
         options,
         environment,
         resource,
         tool: CibTool,
-        host: host.unwrap_or_default(),
+        host: palisade_os::hostname(),
         clients: OnceCell::new(),
     }
 }
@@ -159,10 +158,10 @@ fn run(call: &Call, work: impl FnOnce(&Context<'_>) -> Verdict) -> Outcome {
     let waited = call.begun.elapsed();
     if let Some(Err(error)) = &lock {
         if options.flock_required {
-            tracing::error!("{error} Aborting because of --flock-required.");
+            tracing::error!("{} Aborting because of --flock-required.", palisade_os::error::sentence(error));
             return Outcome::Undecided;
         }
-        tracing::warn!("{error} Continuing without the lock.");
+        tracing::warn!("{} Continuing without the lock.", palisade_os::error::sentence(error));
     }
     let context = context(&options, &call.environment, resource);
     let begun = Instant::now();
@@ -310,7 +309,11 @@ impl Reader {
             };
             self.attempt += 1;
             if deadline.is_over() {
-                tracing::warn!("{error} Timed out after {} s (--dc-timeout).", self.dc_timeout.as_secs());
+                tracing::warn!(
+                    "{} Timed out after {} s (--dc-timeout).",
+                    palisade_os::error::sentence(&error),
+                    self.dc_timeout.as_secs()
+                );
                 return self.tool.query(Copy::Local, Duration::from_secs(5)).map(Read::Local);
             }
             // A tool that fails at once is not asked more than twice a second.

@@ -37,7 +37,7 @@ pub(super) fn if_primary(context: &Context<'_>) {
         Ok(disks) => disks.is_some_and(|disks| disks.primary),
         Err(error) => {
             // This node may be a healthy Secondary.
-            tracing::error!("{error} Skipping self-fencing.");
+            tracing::error!("{} Skipping self-fencing.", palisade_os::error::sentence(&error));
             false
         }
     };
@@ -121,9 +121,7 @@ impl Actions {
         if self.noted(step.trim_end()) {
             return;
         }
-        if let Err(error) = palisade_os::program::find(program)
-            .and_then(|path| child::Command::new(&path, args).run(STEP_TIMEOUT))
-        {
+        if let Err(error) = child::Command::new(program, args).run(STEP_TIMEOUT) {
             tracing::error!("{error}");
         }
     }

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::bail;
 use palisade_os::log::syslog::LOCAL5;
 use tracing::{error, info, warn};
 
@@ -110,7 +111,9 @@ fn plan(call: &Call, host: &Host, words: &Args) -> Result<Plan, (Outcome, String
         Err(error) => return Err(undecided(error.to_string())),
     };
     let peers = match config {
-        Some(config) if words.plain.is_empty() => configured(&config, &lost).map_err(undecided)?,
+        Some(config) if words.plain.is_empty() => {
+            configured(&config, &lost).map_err(|error| undecided(error.to_string()))?
+        }
         _ => sections::parse(&words.plain)
             .and_then(|all| sections::of_peers(all, &lost, host))
             .map_err(|error| usage(format!("{error} See --help for usage.")))?,
@@ -119,7 +122,7 @@ fn plan(call: &Call, host: &Host, words: &Args) -> Result<Plan, (Outcome, String
 }
 
 /// The lost peers, as the configuration has them. If no peer was named, the only one of the configuration.
-fn configured(config: &Config, lost: &[String]) -> Result<Vec<Section>, String> {
+fn configured(config: &Config, lost: &[String]) -> anyhow::Result<Vec<Section>> {
     let all: Vec<Section> = config
         .peers
         .iter()
@@ -132,7 +135,7 @@ fn configured(config: &Config, lost: &[String]) -> Result<Vec<Section>, String> 
     let chosen: Vec<Section> =
         if lost.is_empty() && all.len() == 1 { all } else { all.into_iter().filter(is_lost).collect() };
     if chosen.is_empty() {
-        return Err(format!("The configuration has no peer '{}' in [peers].", lost.join(" ")));
+        bail!("The configuration has no peer '{}' in [peers].", lost.join(" "));
     }
     Ok(chosen)
 }

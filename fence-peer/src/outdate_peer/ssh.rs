@@ -8,12 +8,10 @@
 
 use palisade_os::Deadline;
 use palisade_os::child::{ChildError, Output};
+use palisade_os::ssh;
 
 use super::verdict::{Answer, Definite};
 use crate::host::Host;
-
-/// ssh's own failures.
-const SSH_FAILED: i32 = 255;
 
 /// Reasons that mean that no host answers. "Network is unreachable" is not among them: it means that this node has no
 /// network. Nor is "Connection refused": a host refused.
@@ -24,11 +22,11 @@ pub fn ask(host: &Host, address: &str, resource: &str, deadline: Deadline) -> An
     let left = deadline.left();
     // The connection gets half of the time. So a host that cannot be reached is told from one that is connected and
     // silent.
-    let half = left.as_millis().div_ceil(1000).div_ceil(2).max(1);
-    let connect = format!("ConnectTimeout={half}");
-    let command = format!("drbdadm outdate {}", quoted(resource));
-    let args = ["-o", "BatchMode=yes", "-o", &connect, "--", address, &command];
-    match host.run("ssh", &args, left) {
+    let Ok(resource) = shlex::try_quote(resource) else {
+        return Answer::Undecided("invalid resource name".to_owned());
+    };
+    let args = ssh::args(address, &format!("drbdadm outdate {resource}"), left / 2);
+    match host.run("ssh", &args.each_ref().map(String::as_str), left) {
         Ok(output) => judge(&output),
         Err(ChildError::TimedOut { .. }) => Answer::Undecided(format!(
             "ssh connected, but 'drbdadm outdate' timed out after {} ms",
@@ -47,22 +45,16 @@ fn judge(output: &Output) -> Answer {
         let line = line.trim_end();
         line.starts_with("ssh: connect to host ") && NOBODY.iter().any(|reason| line.ends_with(reason))
     };
-    if output.code == SSH_FAILED && output.stderr.lines().any(nobody) {
+    if output.code == ssh::EXIT_FAILED && output.stderr.lines().any(nobody) {
         Answer::Unreachable(text)
     } else {
         Answer::Undecided(text)
     }
 }
 
-/// `word` as the far side's shell reads it back as one word.
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     fn judged(code: i32, stderr: &str) -> Answer {
         judge(&Output { code, stdout: String::new(), stderr: stderr.to_owned() })
@@ -101,16 +93,6 @@ mod tests {
         assert_eq!(judged(17, ""), Answer::Definite(Definite::Primary));
         for code in [1, 10, 11, 20, 127, 137] {
             assert!(matches!(judged(code, ""), Answer::Undecided(_)), "{code}");
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(50))]
-        #[test]
-        fn a_shell_reads_the_name_back(word in "[^\0\r\n]{1,12}") {
-            let script = format!("printf %s {}", quoted(&word));
-            let ran = std::process::Command::new("/bin/sh").args(["-c", &script]).output().unwrap();
-            prop_assert_eq!(String::from_utf8(ran.stdout).unwrap(), word);
         }
     }
 }

@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use anyhow::anyhow;
 use serde::{Deserialize, Deserializer};
 
 use super::frame::SECRET_BYTES_MIN;
@@ -89,23 +90,23 @@ pub struct Config {
 struct Address(SocketAddr);
 
 impl TryFrom<String> for Address {
-    type Error = String;
+    type Error = anyhow::Error;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> anyhow::Result<Self> {
         let interface = text.split_once('%').and_then(|(_, rest)| rest.split_once(']')).map(|(name, _)| name);
         let number = match interface {
             Some(name) if name.parse::<u32>().is_err() => {
                 let number = nix::net::if_::if_nametoindex(name)
-                    .map_err(|_| format!("unknown interface '{name}' in address '{text}'"))?;
+                    .map_err(|_| anyhow!("unknown interface '{name}' in address '{text}'"))?;
                 text.replacen(name, &number.to_string(), 1)
             }
             _ => text.clone(),
         };
         let address: SocketAddr = number.parse().map_err(|_| {
-            format!("invalid address '{text}': expected an IP address and port, such as 10.9.0.1:7794")
+            anyhow!("invalid address '{text}': expected an IP address and port, such as 10.9.0.1:7794")
         })?;
         match address {
-            SocketAddr::V6(v6) if v6.ip().is_unicast_link_local() && v6.scope_id() == 0 => Err(format!(
+            SocketAddr::V6(v6) if v6.ip().is_unicast_link_local() && v6.scope_id() == 0 => Err(anyhow!(
                 "link-local address '{text}' requires an interface, such as [{}%eth1]:{}",
                 v6.ip(),
                 v6.port()

@@ -16,6 +16,7 @@
 use std::net::TcpListener;
 use std::path::PathBuf;
 
+use anyhow::{Context as _, bail};
 use palisade_os::log::syslog::DAEMON;
 use tracing::{error, info};
 
@@ -47,24 +48,23 @@ pub fn handler(call: &Call) -> Outcome {
     words.report();
     match start(&words) {
         Ok((server, listeners)) => server.serve(listeners),
-        Err(text) => error!("{text}"),
+        Err(error) => error!("{}", palisade_os::error::sentence(&*error)),
     }
     Outcome::Undecided
 }
 
-fn start(words: &Args) -> Result<(Server, Vec<TcpListener>), String> {
+fn start(words: &Args) -> anyhow::Result<(Server, Vec<TcpListener>)> {
     let path = words.get("config").map_or_else(|| PathBuf::from(PATH), PathBuf::from);
-    let config = Config::load(&path)
-        .map_err(|error| error.to_string())?
-        .ok_or_else(|| format!("{} does not exist; see docs/fencing.md for an example.", path.display()))?;
-    let secret = config.secret().map_err(|error| error.to_string())?;
+    let config = Config::load(&path)?
+        .with_context(|| format!("{} does not exist; see docs/fencing.md for an example.", path.display()))?;
+    let secret = config.secret()?;
     if config.listen.is_empty() {
-        return Err(format!("No 'listen' address in {}.", path.display()));
+        bail!("No 'listen' address in {}.", path.display());
     }
     let mut listeners = Vec::new();
     for address in &config.listen {
-        let listener = TcpListener::bind(address).map_err(|error| {
-            format!("Cannot listen on {address}: {error}. Is the address configured on this node?")
+        let listener = TcpListener::bind(address).with_context(|| {
+            format!("Cannot listen on {address} (is the address configured on this node?)")
         })?;
         let bound = listener.local_addr().map_or_else(|_| address.to_string(), |a| a.to_string());
         info!("listening on {bound}");

@@ -22,7 +22,7 @@ pub enum WireError {
     Frame(#[from] FrameError),
     /// The system gives no random numbers.
     #[error("cannot generate a random nonce: {0}")]
-    Random(String),
+    Random(#[source] std::io::Error),
 }
 
 /// One conversation.
@@ -96,7 +96,5 @@ fn wait_or_fail(error: std::io::Error) -> Result<(), WireError> {
 
 /// A random number that is used once.
 pub fn nonce() -> Result<Nonce, WireError> {
-    let mut nonce = Nonce::default();
-    getrandom::fill(&mut nonce).map_err(|error| WireError::Random(error.to_string()))?;
-    Ok(nonce)
+    palisade_os::random_bytes().map_err(WireError::Random)
 }

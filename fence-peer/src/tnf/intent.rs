@@ -1,5 +1,6 @@
 //! What the cluster intends with the peer, from one reading of the CIB (`spec/fence-peer.md` §12).
 
+use anyhow::{Context as _, anyhow};
 use palisade_pacemaker::cib::{Cib, Node};
 
 /// What the cluster did or will do.
@@ -15,19 +16,19 @@ pub enum Intent {
 
 /// The peer as a node of this cluster. `names` are those that DRBD has for it. If no node has one of them, the only
 /// other node is the peer. Remote nodes, and nodes that only answer pings, do not count.
-pub fn peer_node<'a>(cib: &'a Cib, names: &[String], me: &str) -> Result<Node<'a>, String> {
+pub fn peer_node<'a>(cib: &'a Cib, names: &[String], me: &str) -> anyhow::Result<Node<'a>> {
     if let Some(node) = names.iter().find_map(|name| cib.node(name)) {
         return match cib.node(me) {
-            Some(own) if own.id == node.id => Err(format!("{} is this node, not the peer", node.name)),
+            Some(own) if own.id == node.id => Err(anyhow!("{} is this node, not the peer", node.name)),
             _ => Ok(node),
         };
     }
-    let own = cib.node(me).ok_or_else(|| format!("this node ({me}) is not in the cluster"))?;
+    let own = cib.node(me).with_context(|| format!("this node ({me}) is not in the cluster"))?;
     let is_remote = |name: &str| cib.node_state(name).is_some_and(|state| state.remote);
     let mut others = cib.nodes().filter(|node| node.id != own.id && !node.is_ping() && !is_remote(node.name));
     match (others.next(), others.next()) {
         (Some(node), None) => Ok(node),
-        _ => Err(format!("cannot match peer '{}' to a cluster node", names.join(" "))),
+        _ => Err(anyhow!("cannot match peer '{}' to a cluster node", names.join(" "))),
     }
 }
 

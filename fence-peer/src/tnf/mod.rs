@@ -4,6 +4,7 @@
 //! It fences nobody: it waits for what the cluster does with the peer. Every event but `fence-peer` ends with 0. If
 //! several resources lose the same peer, one instance finds the verdict and the others take it over.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -105,7 +106,7 @@ fn fence_peer(call: &Call, resource: &str, host: &Host) -> Verdict {
     let peer = match call.environment.peer_node_id() {
         Ok(Some(peer)) => peer,
         Ok(None) => return (Outcome::Undecided, "DRBD_PEER_NODE_ID is not set".to_owned()),
-        Err(text) => return (Outcome::Undecided, format!("invalid node ID in DRBD_PEER_NODE_ID={text}")),
+        Err(error) => return (Outcome::Undecided, format!("{error} in DRBD_PEER_NODE_ID")),
     };
     let (config, complaints) = Config::load(&host.defaults.join(DEFAULTS));
     complaints.iter().for_each(|complaint| warn!("{complaint}"));
@@ -171,9 +172,9 @@ impl Search<'_> {
     /// Looks until there is a verdict or the time is over.
     fn search(&self) -> Verdict {
         loop {
-            let why = match self.look() {
-                Ok(verdict) => return verdict,
-                Err(why) => why,
+            let why = match self.check() {
+                Break(verdict) => return verdict,
+                Continue(why) => why,
             };
             if self.config.debug {
                 info!("{}: {why}", self.resource);
@@ -186,30 +187,32 @@ impl Search<'_> {
         }
     }
 
-    /// One look; an error says what is waited for.
-    fn look(&self) -> Result<Verdict, String> {
+    /// Returns the verdict, or what to keep waiting for.
+    fn check(&self) -> ControlFlow<Verdict, String> {
         let limit = || self.deadline.step(QUERY_TIMEOUT).max(Duration::from_millis(100));
         let status = (self.host.status)(self.resource, &self.minors, limit()).unwrap_or_else(|error| {
             warn!("{error}");
             None
         });
         if is_connected(status.as_ref(), self.peer) {
-            return Ok((Outcome::Done, "the peer is connected".to_owned()));
+            return Break((Outcome::Done, "the peer is connected".to_owned()));
         }
-        let cib = (self.host.cib)(self.host, limit())
-            .map_err(|error| format!("waiting for the cluster to respond ({error})"))?;
+        let cib = match (self.host.cib)(self.host, limit()) {
+            Ok(cib) => cib,
+            Err(error) => return Continue(format!("waiting for the cluster to respond ({error})")),
+        };
         let names = self.names_of_peer(status.as_ref());
         let node = match intent::peer_node(&cib, &names, &self.host.name) {
             Ok(node) => node,
-            Err(why) => return Ok((Outcome::Undecided, why)),
+            Err(error) => return Break((Outcome::Undecided, error.to_string())),
         };
         match intent::of_node(&cib, &node) {
-            Intent::None(why) => Ok((Outcome::Undecided, why)),
-            Intent::WillFence => Err(format!("waiting for {} to be fenced", node.name)),
+            Intent::None(why) => Break((Outcome::Undecided, why)),
+            Intent::WillFence => Continue(format!("waiting for {} to be fenced", node.name)),
             Intent::IsDown => {
                 let lately = history::fenced_lately(self.host, node.name, self.config.window, limit());
                 let how = if lately { "was fenced" } else { "is down, as expected by the cluster" };
-                Ok((Outcome::PeerShot, format!("{} {how}", node.name)))
+                Break((Outcome::PeerShot, format!("{} {how}", node.name)))
             }
         }
     }

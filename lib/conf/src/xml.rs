@@ -122,7 +122,7 @@ impl Xml {
     fn host(&mut self, host: &Host, resource: &Resource) {
         match &host.kind {
             HostKind::Floating(_) => self.open("host", "floating=\"1\""),
-            _ => self.open("host", &format!("name=\"{}\"", escape(&host.joined(" ")))),
+            _ => self.open("host", &format!("name=\"{}\"", escape(host.joined(" ")))),
         }
         self.section("options", &host.options);
         for volume in host.volumes.iter() {
@@ -153,7 +153,7 @@ impl Xml {
                 self.line(&format!("<meta-disk index=\"{index}\">{}</meta-disk>", escape(device.as_str())));
             }
             Some(meta_disk) => {
-                self.line(&format!("<meta-disk>{}</meta-disk>", escape(&meta_disk.to_string())));
+                self.line(&format!("<meta-disk>{}</meta-disk>", escape(meta_disk.to_string())));
             }
             None if disk.is_some_and(|disk| disk != "none") => {
                 self.line("<meta-disk>internal</meta-disk>");
@@ -163,7 +163,7 @@ impl Xml {
     }
 
     fn proxy(&mut self, proxy: &Proxy) {
-        self.open("proxy", &format!("hostname=\"{}\"", escape(&proxy.hosts.join(" "))));
+        self.open("proxy", &format!("hostname=\"{}\"", escape(proxy.hosts.join(" "))));
         self.line(&located("inside", Some(&proxy.inside)));
         self.line(&located("outside", Some(&proxy.outside)));
         if !proxy.options.is_empty() {

@@ -35,16 +35,18 @@ impl fmt::Display for MetaIndex {
     }
 }
 
+/// A word that is not a [`MetaIndex`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid metadata index '{0}'; expected internal, flexible or 0..255")]
+pub struct InvalidMetaIndex(String);
+
 impl FromStr for MetaIndex {
-    type Err = String;
-    fn from_str(word: &str) -> Result<Self, String> {
+    type Err = InvalidMetaIndex;
+    fn from_str(word: &str) -> Result<Self, InvalidMetaIndex> {
         match word {
             "internal" | "flex-internal" => Ok(Self::Internal),
             "flexible" | "flex-external" => Ok(Self::FlexExternal),
-            n => n
-                .parse()
-                .map(Self::Index)
-                .map_err(|_| format!("invalid metadata index '{n}'; expected internal, flexible or 0..255")),
+            n => n.parse().map(Self::Index).map_err(|_| InvalidMetaIndex(n.to_owned())),
         }
     }
 }

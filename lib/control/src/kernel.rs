@@ -12,7 +12,7 @@ use palisade_os::child::{ChildError, Command, Output};
 use thiserror::Error;
 
 use crate::ResourceStatus;
-use crate::kernel_text::parse_status_text;
+use crate::kernel_text::{ParseError, parse_status_text};
 use crate::proc_drbd;
 
 /// Set for every kernel tool started here. Our own multicall program refuses to act as a kernel tool when it is set.
@@ -47,12 +47,12 @@ pub enum KernelError {
         stderr: String,
     },
     /// The output is not understood.
-    #[error("cannot parse the output of '{command}': {what}")]
+    #[error("cannot parse the output of '{command}': {source}")]
     Output {
         /// What was run.
         command: String,
         /// What is wrong with it.
-        what: String,
+        source: ParseError,
     },
 }
 
@@ -139,10 +139,11 @@ impl Kernel {
             });
         }
         let mut all = if old {
-            parse_status_text(&out.stdout).map_err(|what| KernelError::Output { command: command(), what })?
+            parse_status_text(&out.stdout)
+                .map_err(|source| KernelError::Output { command: command(), source })?
         } else {
             ResourceStatus::read_all(&out.stdout)
-                .map_err(|e| KernelError::Output { command: command(), what: e.to_string() })?
+                .map_err(|e| KernelError::Output { command: command(), source: e.into() })?
         };
         for resource in &mut all {
             resource.sort();
@@ -158,7 +159,7 @@ impl Kernel {
     ) -> Option<Result<Option<ResourceStatus>, KernelError>> {
         let path = proc_drbd::path();
         let text = proc_drbd::read(&path).filter(|text| proc_drbd::is_84(text) && !minors.is_empty())?;
-        let unreadable = |what| KernelError::Output { command: format!("cat {}", path.display()), what };
+        let unreadable = |source| KernelError::Output { command: format!("cat {}", path.display()), source };
         Some(proc_drbd::parse(&text, resource, minors).map_err(unreadable))
     }
 

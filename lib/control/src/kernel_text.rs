@@ -8,10 +8,33 @@ use crate::{
     ReplicationState, ResourceStatus, ResyncSuspended, Role, SyncDetails, WriteOrdering,
 };
 
+/// What is wrong with the status that the kernel's DRBD reports.
+#[derive(Debug, thiserror::Error)]
+pub enum ParseError {
+    /// The JSON of `drbdsetup status --json` is invalid.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The first object appears before the one that it belongs to.
+    #[error("unexpected {0} before the first {1}")]
+    Misplaced(&'static str, &'static str),
+    /// A `key:value` pair has an unknown value.
+    #[error("invalid value in '{0}'")]
+    Value(String),
+    /// A key is missing from the line of an object.
+    #[error("missing '{0}' in the line for {1}")]
+    Missing(String, String),
+    /// A resource has no name.
+    #[error("missing resource name")]
+    Unnamed,
+    /// A line of `/proc/drbd` is invalid.
+    #[error("invalid line '{0}'")]
+    Line(String),
+}
+
 type Fields<'a> = HashMap<&'a str, &'a str>;
 
 /// The resources in that text; the error names what was not understood.
-pub(crate) fn parse_status_text(text: &str) -> Result<Vec<ResourceStatus>, String> {
+pub(crate) fn parse_status_text(text: &str) -> Result<Vec<ResourceStatus>, ParseError> {
     let mut out: Vec<ResourceStatus> = Vec::new();
     for object in objects(text) {
         object.add_to(&mut out)?;
@@ -61,17 +84,15 @@ fn is_peer_device_word(word: &str) -> bool {
 }
 
 impl Object<'_> {
-    fn add_to(&self, out: &mut Vec<ResourceStatus>) -> Result<(), String> {
+    fn add_to(&self, out: &mut Vec<ResourceStatus>) -> Result<(), ParseError> {
         if self.indent == 0 {
             out.push(self.resource()?);
             return Ok(());
         }
-        let resource = out.last_mut().ok_or("unexpected object before the first resource")?;
+        let resource = out.last_mut().ok_or(ParseError::Misplaced("object", "resource"))?;
         if self.indent == 4 {
-            let connection = resource
-                .connections
-                .last_mut()
-                .ok_or("unexpected peer device before the first connection")?;
+            let connection =
+                resource.connections.last_mut().ok_or(ParseError::Misplaced("peer device", "connection"))?;
             connection.peer_devices.push(self.peer_device()?);
         } else if self.name.is_none() {
             resource.devices.push(self.device()?);
@@ -81,19 +102,19 @@ impl Object<'_> {
         Ok(())
     }
 
-    fn get<T: FromStr>(&self, key: &str) -> Result<Option<T>, String> {
+    fn get<T: FromStr>(&self, key: &str) -> Result<Option<T>, ParseError> {
         match self.fields.get(key) {
             None => Ok(None),
-            Some(text) => text.parse().map(Some).map_err(|_| format!("invalid value in '{key}:{text}'")),
+            Some(text) => text.parse().map(Some).map_err(|_| ParseError::Value(format!("{key}:{text}"))),
         }
     }
 
-    fn need<T: FromStr>(&self, key: &str) -> Result<T, String> {
+    fn need<T: FromStr>(&self, key: &str) -> Result<T, ParseError> {
         self.get(key)?
-            .ok_or_else(|| format!("missing '{key}' in the line for {}", self.name.unwrap_or("a volume")))
+            .ok_or_else(|| ParseError::Missing(key.to_owned(), self.name.unwrap_or("a volume").to_owned()))
     }
 
-    fn count(&self, key: &str) -> Result<u64, String> {
+    fn count(&self, key: &str) -> Result<u64, ParseError> {
         Ok(self.get(key)?.unwrap_or(0))
     }
 
@@ -105,9 +126,9 @@ impl Object<'_> {
         self.fields.get(key).is_some_and(|list| list.split(',').any(|w| w == word))
     }
 
-    fn resource(&self) -> Result<ResourceStatus, String> {
+    fn resource(&self) -> Result<ResourceStatus, ParseError> {
         Ok(ResourceStatus {
-            name: self.name.ok_or("missing resource name")?.to_owned(),
+            name: self.name.ok_or(ParseError::Unnamed)?.to_owned(),
             node_id: self.get("node-id")?.unwrap_or(-1),
             role: self.need::<Role>("role")?,
             suspended_user: self.listed("suspended", "user"),
@@ -124,7 +145,7 @@ impl Object<'_> {
         })
     }
 
-    fn device(&self) -> Result<DeviceStatus, String> {
+    fn device(&self) -> Result<DeviceStatus, ParseError> {
         let statistics = if self.fields.contains_key("size") {
             Some(DeviceStatistics {
                 size: self.count("size")?,
@@ -158,7 +179,7 @@ impl Object<'_> {
         })
     }
 
-    fn connection(&self) -> Result<ConnectionStatus, String> {
+    fn connection(&self) -> Result<ConnectionStatus, ParseError> {
         Ok(ConnectionStatus {
             peer_node_id: self.get("node-id")?.unwrap_or(-1),
             name: self.name.unwrap_or_default().to_owned(),
@@ -176,7 +197,7 @@ impl Object<'_> {
         })
     }
 
-    fn peer_device(&self) -> Result<PeerDeviceStatus, String> {
+    fn peer_device(&self) -> Result<PeerDeviceStatus, ParseError> {
         Ok(PeerDeviceStatus {
             volume: self.get("volume")?.unwrap_or(0),
             replication_state: self.get::<ReplicationState>("replication")?.unwrap_or(ReplicationState::Off),

@@ -40,12 +40,13 @@ pub use address::{AddressError, AddressFamily, Endpoint};
 pub use at_rest::{SHOWN_MAX, StateAtRest};
 pub use backend::{Backend, BackendError, all_status, ask_peers, bundled_status, status_for_handler};
 pub use client::{Client, ClientError, EventStream, running_resources};
-pub use command::{Command, MetaIndex, PLAIN_LINK};
+pub use command::{Command, InvalidMetaIndex, MetaIndex, PLAIN_LINK};
 pub use event::{Action, Event, HelperPhase, diff, resource_event};
 pub use frame::{FRAME_BYTES_MAX, FrameDecoder, FrameError, encode};
 pub use gi::GenerationInfo;
 pub use history::{History, PeerHistory, Term, Urgency, Verified};
 pub use kernel::{BUNDLED_TAG, Kernel, KernelError, NESTED_ENV};
+pub use kernel_text::ParseError;
 pub use options::Options;
 pub use protocol::{
     ClientMessage, Differences, ENGINE_TAKEN, EventBatch, PROTOCOL_VERSION, Payload, Reply, ServerMessage,

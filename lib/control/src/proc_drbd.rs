@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use crate::kernel_text::ParseError;
 use crate::{
     ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState,
     ResourceStatus, ResyncSuspended, Role, WriteOrdering,
@@ -33,15 +34,21 @@ pub(crate) fn is_84(text: &str) -> bool {
 
 /// State of the resource whose volumes have these minors, in this order; `None` if one of them is not configured. The
 /// error names the line that is not understood.
-pub(crate) fn parse(text: &str, resource: &str, minors: &[u32]) -> Result<Option<ResourceStatus>, String> {
+pub(crate) fn parse(
+    text: &str,
+    resource: &str,
+    minors: &[u32],
+) -> Result<Option<ResourceStatus>, ParseError> {
     let mut found = Vec::new();
     for (volume, minor) in (0u16..).zip(minors) {
         let prefix = format!("{minor}:");
         let mut lines = text.lines().map(str::trim).skip_while(|line| !line.starts_with(&prefix));
         if let Some(line) = lines.next().filter(|line| !line.contains("cs:Unconfigured")) {
             let counters = lines.next().filter(|line| line.starts_with("ns:")).unwrap_or_default();
-            found
-                .push(volume_of(line, counters, volume, *minor).ok_or_else(|| format!("the line '{line}'"))?);
+            found.push(
+                volume_of(line, counters, volume, *minor)
+                    .ok_or_else(|| ParseError::Line(line.to_string()))?,
+            );
         }
     }
     // Without one volume the state would look as if all disks of the resource were good.

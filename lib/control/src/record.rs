@@ -77,6 +77,7 @@ impl EngineRecord {
     ///
     /// # Errors
     /// It is there and cannot be renamed.
+    #[expect(clippy::disallowed_methods, reason = "a rename, not a replacement")]
     pub fn set_aside(path: &Path) -> io::Result<()> {
         match std::fs::rename(path, Self::aside(path)) {
             Err(e) if e.kind() != ErrorKind::NotFound => Err(e),

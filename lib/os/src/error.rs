@@ -17,6 +17,13 @@ pub fn report(error: &(dyn Error + 'static)) -> String {
     text
 }
 
+/// As [`report`], with a final period, for a log line in which another sentence may follow.
+#[must_use]
+pub fn sentence(error: &(dyn Error + 'static)) -> String {
+    let text = report(error);
+    if text.ends_with(['.', '?']) { text } else { text + "." }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -31,5 +38,10 @@ mod tests {
         let quoting = Layer("cannot write /a: No space left on device", Some(root.into()));
         let context = Layer("cannot create volume 'web'.", Some(quoting.into()));
         assert_eq!(report(&context), "cannot create volume 'web': cannot write /a: No space left on device");
+    }
+
+    #[test]
+    fn a_sentence_ends_once() {
+        assert_eq!(["a", "a.", "a?"].map(|text| sentence(&Layer(text, None))), ["a.", "a.", "a?"]);
     }
 }

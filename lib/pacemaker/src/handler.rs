@@ -45,6 +45,11 @@ impl UpToDateNodes {
 }
 
 /// What the engine told a handler.
+/// A variable holds this text instead of a node ID.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid node ID '{0}'")]
+pub struct InvalidNodeId(pub String);
+
 impl Environment {
     /// A variable of the engine.
     #[must_use]
@@ -121,19 +126,24 @@ impl Environment {
         UpToDateNodes::parse(self.engine_variable("UP_TO_DATE_NODES"))
     }
 
-    /// `DRBD_MY_NODE_ID`. The error is a text that is no node id.
-    pub fn my_node_id(&self) -> Result<Option<u8>, String> {
+    /// `DRBD_MY_NODE_ID`.
+    pub fn my_node_id(&self) -> Result<Option<u8>, InvalidNodeId> {
         self.node_id("DRBD_MY_NODE_ID")
     }
 
-    /// `DRBD_PEER_NODE_ID`. The error is a text that is no node id.
-    pub fn peer_node_id(&self) -> Result<Option<u8>, String> {
+    /// `DRBD_PEER_NODE_ID`.
+    pub fn peer_node_id(&self) -> Result<Option<u8>, InvalidNodeId> {
         self.node_id("DRBD_PEER_NODE_ID")
     }
 
-    fn node_id(&self, name: &str) -> Result<Option<u8>, String> {
+    fn node_id(&self, name: &str) -> Result<Option<u8>, InvalidNodeId> {
         self.engine_variable(name).map_or(Ok(None), |text| {
-            text.trim().parse().ok().filter(|id| *id <= NODE_ID_MAX).map(Some).ok_or_else(|| text.to_owned())
+            text.trim()
+                .parse()
+                .ok()
+                .filter(|id| *id <= NODE_ID_MAX)
+                .map(Some)
+                .ok_or_else(|| InvalidNodeId(text.to_owned()))
         })
     }
 
@@ -214,7 +224,7 @@ mod tests {
         let environment = of(&[("DRBD_NODE_ID_0", &huge), ("DRBD_RESOURCE", "r0")]);
         assert_eq!(environment.too_long().collect::<Vec<_>>(), ["DRBD_NODE_ID_0"]);
         assert_eq!((environment.resource(), environment.nodes().len()), (Some("r0"), 0));
-        assert_eq!(of(&[("DRBD_MY_NODE_ID", "32")]).my_node_id(), Err("32".to_owned()));
+        assert_eq!(of(&[("DRBD_MY_NODE_ID", "32")]).my_node_id(), Err(InvalidNodeId("32".to_owned())));
     }
 
     #[test]

@@ -22,9 +22,11 @@ pub mod lvm;
 pub mod notify;
 pub mod ocf;
 pub mod pacemaker;
+mod parse;
 mod quorum;
 
 pub use environment::Environment;
 pub use notify::{Notification, NotifyOperation, NotifyPhase};
 pub use ocf::ExitCode;
 pub use pacemaker::{Pacemaker, PacemakerError};
+pub use parse::ParseError;

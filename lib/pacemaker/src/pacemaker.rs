@@ -13,6 +13,7 @@ use quick_xml::Reader;
 use quick_xml::events::Event;
 
 use crate::Environment;
+use crate::ParseError;
 use palisade_os::Deadline;
 use palisade_os::child::{self, ChildError, Output};
 
@@ -39,12 +40,12 @@ pub enum PacemakerError {
         message: String,
     },
     /// The tool's answer is not what is documented.
-    #[error("Cannot parse the output of {tool}: {detail}.")]
+    #[error("Cannot parse the output of {tool}: {source}.")]
     Unreadable {
         /// The tool.
         tool: &'static str,
         /// What is wrong with the answer.
-        detail: String,
+        source: ParseError,
     },
 }
 
@@ -129,11 +130,11 @@ fn promoted_by(program: &Path, instance: &str, limit: Duration) -> Result<Vec<St
         }
         output => promoted_in(&output?.stdout),
     };
-    promoted.map_err(|detail| PacemakerError::Unreadable { tool: LOCATE_TOOL, detail })
+    promoted.map_err(|source| PacemakerError::Unreadable { tool: LOCATE_TOOL, source })
 }
 
 /// Reads `resource p_r0 is running on: alice Master`, a line per node, and `resource p_r0 is NOT running`.
-fn promoted_in_text(stdout: &str, stderr: &str) -> Result<Vec<String>, String> {
+fn promoted_in_text(stdout: &str, stderr: &str) -> Result<Vec<String>, ParseError> {
     let mut promoted = Vec::new();
     let mut understood = false;
     for line in stdout.lines().chain(stderr.lines()) {
@@ -145,7 +146,7 @@ fn promoted_in_text(stdout: &str, stderr: &str) -> Result<Vec<String>, String> {
             promoted.push(node.to_owned());
         }
     }
-    if understood { Ok(promoted) } else { Err("no resource location found".to_owned()) }
+    if understood { Ok(promoted) } else { Err(ParseError::Structure("no resource location found")) }
 }
 
 fn call_program(
@@ -163,24 +164,22 @@ fn call_program(
 
 /// Reads `<nodes><node state="promoted">NAME</node>…</nodes>`. The document must be complete, so that a
 /// cut answer is never taken for "promoted nowhere".
-fn promoted_in(xml: &str) -> Result<Vec<String>, String> {
+fn promoted_in(xml: &str) -> Result<Vec<String>, ParseError> {
     let mut reader = Reader::from_str(xml);
     let mut promoted = Vec::new();
     let mut in_promoted = false;
     let mut name = String::new();
     let mut complete = false;
     loop {
-        match reader.read_event().map_err(|error| error.to_string())? {
+        match reader.read_event()? {
             Event::Start(element) if element.name().as_ref() == b"node" => {
-                let state = element
-                    .try_get_attribute("state")
-                    .map_err(|error| error.to_string())?
-                    .map(|attribute| attribute.value.to_ascii_lowercase());
+                let state =
+                    element.try_get_attribute("state")?.map(|attribute| attribute.value.to_ascii_lowercase());
                 in_promoted = state.as_deref().is_some_and(|s| s == b"promoted" || s == b"master");
                 name.clear();
             }
             Event::Text(text) if in_promoted => {
-                name.push_str(&text.decode().map_err(|error| error.to_string())?);
+                name.push_str(&text.decode()?);
             }
             Event::End(element) if element.name().as_ref() == b"node" && in_promoted => {
                 in_promoted = false;
@@ -190,7 +189,7 @@ fn promoted_in(xml: &str) -> Result<Vec<String>, String> {
             }
             Event::End(element) if element.name().as_ref() == b"pacemaker-result" => complete = true,
             Event::Eof if complete => return Ok(promoted),
-            Event::Eof => return Err("unexpected end of output".to_owned()),
+            Event::Eof => return Err(ParseError::Structure("unexpected end of output")),
             _ => {}
         }
     }

@@ -106,7 +106,7 @@ fn the_file_is_read_however_it_was_saved() {
     }
     std::fs::write(&path, b"# caf\xe9\n").unwrap();
     let error = Config::load(&path).unwrap_err().to_string();
-    assert!(error.contains("not in UTF-8 (line 1)"), "{error}");
+    assert!(error.contains("invalid UTF-8 (line 1)"), "{error}");
 }
 
 #[test]

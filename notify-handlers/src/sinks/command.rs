@@ -1,19 +1,19 @@
 //! A program of the administrator's. It gets the event as JSON on its input, and in its environment the handler's
 //! variables and a few more. There is no shell, and nothing of the event is in the arguments.
 
-use std::io::{Seek, Write};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use palisade_os::child;
 
 use super::Delivered;
 use crate::event::Event;
 
 pub fn deliver(argv: &[String], event: &Event, limit: Duration) -> Delivered {
-    let Some((program, args)) = argv.split_first() else { return Err("The command is empty.".to_owned()) };
-    let input = serde_json::to_vec(event).map_err(|error| format!("Cannot serialize the event: {error}."))?;
+    let Some((program, args)) = argv.split_first() else { bail!("The command is empty.") };
+    let input = serde_json::to_vec(event).context("Cannot serialize the event")?;
     let suppressed = event.suppressed.to_string();
     let mut env = vec![
         ("PALISADE_EVENT", event.event.name()),
@@ -33,28 +33,15 @@ pub fn run(
     env: &[(&str, &str)],
     input: &[u8],
     limit: Duration,
-) -> Result<(), String> {
-    let output = child::Command::new(program, args)
-        .envs(env.iter().copied())
-        .stdin(stdin(input)?)
-        .run(limit)
-        .map_err(|error| error.to_string())?;
+) -> anyhow::Result<()> {
+    let mut running =
+        child::Command::new(program, args).envs(env.iter().copied()).stdin(Stdio::piped()).start()?;
+    running.input(input);
+    let output = running.finish(limit)?;
     if output.success() {
         return Ok(());
     }
     let reason = output.reason();
     let reason = if reason.is_empty() { reason } else { format!(": {}", reason.trim_end_matches('.')) };
-    Err(format!("{} exited with status {}{reason}.", program.display(), output.code))
-}
-
-/// An input in memory, so that nothing has to fill a pipe while the program runs.
-fn stdin(bytes: &[u8]) -> Result<Stdio, String> {
-    let make = || -> std::io::Result<Stdio> {
-        let flags = nix::sys::memfd::MFdFlags::MFD_CLOEXEC;
-        let mut file = std::fs::File::from(nix::sys::memfd::memfd_create(c"event", flags)?);
-        file.write_all(bytes)?;
-        file.rewind()?;
-        Ok(file.into())
-    };
-    make().map_err(|error| format!("Cannot prepare the command's standard input: {error}."))
+    Err(anyhow!("{} exited with status {}{reason}.", program.display(), output.code))
 }

@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context as _, anyhow, bail};
 use lettre::address::Envelope;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::message::{Mailbox, Message};
@@ -25,7 +26,7 @@ pub fn deliver(mail: &Mail, to: &[String], event: &Event, limit: Duration) -> De
     match (mail.transport, sendmail_program(mail)) {
         (Transport::Sendmail | Transport::Auto, Some(program)) => sendmail(mail, &program, to, event, limit),
         (Transport::Sendmail, None) => {
-            Err("Cannot find sendmail; install it or set transport = \"smtp\".".to_owned())
+            Err(anyhow!("Cannot find sendmail; install it or set transport = \"smtp\"."))
         }
         (Transport::Smtp, _) | (Transport::Auto, None) => smtp(mail, to, event, limit),
     }
@@ -53,31 +54,27 @@ fn smtp(mail: &Mail, to: &[String], event: &Event, limit: Duration) -> Delivered
     let (envelope, bytes) = (message.envelope(), message.formatted());
     let Err(error) = transport.send_raw(envelope, &bytes) else { return Ok(note) };
     if !error.is_permanent() || envelope.to().len() < 2 {
-        return Err(format!("Cannot send mail via {server}: {}.", told(&error)));
+        bail!("Cannot send mail via {server}: {}.", reason(&error));
     }
     // The server refuses the whole mail for one recipient, so each gets a mail of its own.
     let (mut taken, mut refused) = (0, Vec::new());
     for recipient in envelope.to() {
-        let single = Envelope::new(envelope.from().cloned(), vec![recipient.clone()]);
-        match single
-            .map_err(|error| error.to_string())
-            .and_then(|single| transport.send_raw(&single, &bytes).map_err(|error| told(&error)))
-        {
+        let single = Envelope::new(envelope.from().cloned(), vec![recipient.clone()])?;
+        match transport.send_raw(&single, &bytes) {
             Ok(_) => taken += 1,
-            Err(error) => refused.push(format!("{recipient} ({error})")),
+            Err(error) => refused.push(format!("{recipient} ({})", reason(&error))),
         }
     }
     let refused = format!("Mail server {server} rejected {}.", refused.join(", "));
-    if taken > 0 { Ok(Some(refused)) } else { Err(refused) }
+    if taken > 0 { Ok(Some(refused)) } else { Err(anyhow!(refused)) }
 }
 
-fn told(error: &lettre::transport::smtp::Error) -> String {
-    use std::error::Error as _;
-    let source = error.source().map(|source| format!(": {source}")).unwrap_or_default();
-    one_line(&format!("{error}{source}"), 300)
+/// A server's reply may be long, and have several lines.
+fn reason(error: &lettre::transport::smtp::Error) -> String {
+    one_line(&palisade_os::error::report(error), 300)
 }
 
-fn transport(mail: &Mail, server: &str, limit: Duration, host: &str) -> Result<SmtpTransport, String> {
+fn transport(mail: &Mail, server: &str, limit: Duration, host: &str) -> anyhow::Result<SmtpTransport> {
     let (tls, port) = match mail.security {
         Security::None => (Tls::None, 25),
         Security::Starttls => (Tls::Required(tls(mail, server)?), 587),
@@ -94,21 +91,21 @@ fn transport(mail: &Mail, server: &str, limit: Duration, host: &str) -> Result<S
     Ok(builder.build())
 }
 
-fn tls(mail: &Mail, server: &str) -> Result<TlsParameters, String> {
+fn tls(mail: &Mail, server: &str) -> anyhow::Result<TlsParameters> {
     let mut builder = TlsParameters::builder(server.to_owned());
     if let Some(path) = &mail.ca_file {
         let certificate = Certificate::from_pem(pem(path)?.as_bytes())
-            .map_err(|error| format!("No valid certificate in {}: {error}.", path.display()))?;
+            .with_context(|| format!("No valid certificate in {}", path.display()))?;
         builder = builder.certificate_store(CertificateStore::None).add_root_certificate(certificate);
     }
-    builder.build().map_err(|error| format!("Cannot set up TLS for {server}: {error}."))
+    builder.build().with_context(|| format!("Cannot set up TLS for {server}"))
 }
 
 /// The mail, and a note on recipients that are no addresses, if others are.
-fn message(mail: &Mail, to: &[String], event: &Event) -> Result<(Message, Option<String>), String> {
+fn message(mail: &Mail, to: &[String], event: &Event) -> anyhow::Result<(Message, Option<String>)> {
     let domain = mail.domain.as_deref().unwrap_or(&event.host);
     let from = match &mail.from {
-        Some(from) => from.parse().map_err(|error| format!("Invalid sender address {from}: {error}."))?,
+        Some(from) => from.parse().with_context(|| format!("Invalid sender address {from}"))?,
         None => Mailbox::new(Some(format!("DRBD on {}", event.host)), qualified("root", domain)?),
     };
     let mut builder = Message::builder()
@@ -118,16 +115,14 @@ fn message(mail: &Mail, to: &[String], event: &Event) -> Result<(Message, Option
         .header(ContentType::TEXT_PLAIN);
     let (addresses, errors): (Vec<_>, Vec<_>) =
         to.iter().map(|recipient| qualified(recipient, domain)).partition(Result::is_ok);
-    let note = errors.into_iter().find_map(Result::err);
+    let note = errors.into_iter().find_map(Result::err).map(|error| palisade_os::error::sentence(&*error));
     if addresses.is_empty() {
-        return Err(note.unwrap_or_else(|| "No recipients.".to_owned()));
+        bail!(note.unwrap_or_else(|| "No recipients.".to_owned()));
     }
     for address in addresses.into_iter().flatten() {
         builder = builder.to(Mailbox::new(None, address));
     }
-    let mut message = builder
-        .body(event.mail_body())
-        .map_err(|error| format!("Cannot build the mail message: {error}."))?;
+    let mut message = builder.body(event.mail_body()).context("Cannot build the mail message")?;
     // Keeps vacation programs from answering (RFC 3834).
     let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
     message.headers_mut().insert_raw(HeaderValue::new(automatic, "auto-generated".to_owned()));
@@ -135,9 +130,9 @@ fn message(mail: &Mail, to: &[String], event: &Event) -> Result<(Message, Option
 }
 
 /// An address. A local name gets the domain, or localhost if that is no domain.
-fn qualified(recipient: &str, domain: &str) -> Result<Address, String> {
+fn qualified(recipient: &str, domain: &str) -> anyhow::Result<Address> {
     let (user, domain) = recipient.rsplit_once('@').unwrap_or((recipient, domain));
     Address::new(user, domain)
         .or_else(|error| if recipient.contains('@') { Err(error) } else { Address::new(user, "localhost") })
-        .map_err(|error| format!("Invalid recipient address {recipient}: {error}."))
+        .with_context(|| format!("Invalid recipient address {recipient}"))
 }

@@ -1,6 +1,6 @@
 //! Delivers one event to one sink, within a time limit.
 //!
-//! Errors are sentences for the log and for `status`. They never hold a password or a token, nor the path of an
+//! Errors go to the log and to `status`. They never hold a password or a token, nor the path of an
 //! address, which may be a secret.
 
 mod command;
@@ -19,9 +19,10 @@ use std::time::Duration;
 use crate::config::{Sink, Target};
 use crate::event::Event;
 use crate::paths::Paths;
+use anyhow::{Context as _, anyhow, bail};
 
 /// `Ok` may carry a note on what did not work.
-pub type Delivered = Result<Option<String>, String>;
+pub type Delivered = anyhow::Result<Option<String>>;
 
 /// Most deliveries that are left behind because a library or the resolver does not return.
 const LEFT_BEHIND_MAX: usize = 64;
@@ -35,7 +36,7 @@ static LEFT_BEHIND: AtomicUsize = AtomicUsize::new(0);
 pub fn deliver(sink: &Sink, event: &Event, paths: &Paths, limit: Duration) -> Delivered {
     let limit = sink.timeout.min(limit);
     if LEFT_BEHIND.load(Ordering::Relaxed) >= LEFT_BEHIND_MAX {
-        return Err("Too many earlier deliveries are still hung; this one was not attempted.".to_owned());
+        bail!("Too many earlier deliveries are still hung; this one was not attempted.");
     }
     let (done, result) = channel();
     let (target, event, paths) = (sink.target.clone(), event.clone(), paths.clone());
@@ -53,48 +54,48 @@ pub fn deliver(sink: &Sink, event: &Event, paths: &Paths, limit: Duration) -> De
     });
     if let Err(error) = spawned {
         LEFT_BEHIND.fetch_sub(1, Ordering::Relaxed);
-        return Err(format!("Cannot start a thread: {error}."));
+        return Err(error).context("Cannot start a thread");
     }
     // Each way keeps the limit itself, and says more about it. This limit is for libraries that do not return.
     result
         .recv_timeout(limit + Duration::from_millis(500))
-        .unwrap_or_else(|_| Err(format!("Delivery timed out after {} ms.", limit.as_millis())))
+        .unwrap_or_else(|_| Err(anyhow!("Delivery timed out after {} ms.", limit.as_millis())))
 }
 
 /// A secret: the first line of a file that belongs to root or to the user of this process, and that only its owner can
 /// read.
-fn secret(path: &Path) -> Result<String, String> {
+fn secret(path: &Path) -> anyhow::Result<String> {
     let at = path.display();
     let file = std::fs::OpenOptions::new()
         .read(true)
         .custom_flags(nix::fcntl::OFlag::O_NONBLOCK.bits())
         .open(path)
-        .map_err(|error| format!("Cannot open {at}: {error}."))?;
-    let meta = file.metadata().map_err(|error| format!("Cannot stat {at}: {error}."))?;
+        .with_context(|| format!("Cannot open {at}"))?;
+    let meta = file.metadata().with_context(|| format!("Cannot stat {at}"))?;
     if !meta.is_file() {
-        return Err(format!("{at} is not a regular file."));
+        bail!("{at} is not a regular file.");
     }
     if meta.uid() != 0 && meta.uid() != nix::unistd::geteuid().as_raw() {
-        return Err(format!("{at} is owned by UID {}; it must be owned by root.", meta.uid()));
+        bail!("{at} is owned by UID {}; it must be owned by root.", meta.uid());
     }
     if meta.mode() & 0o077 != 0 {
-        return Err(format!("{at} is accessible by group or others; run: chmod 600 {at}"));
+        bail!("{at} is accessible by group or others; run 'chmod 600 {at}'.");
     }
     let text = read(file, path)?;
     let line = text.lines().next().unwrap_or_default().trim().to_owned();
-    if line.is_empty() { Err(format!("{at} is empty.")) } else { Ok(line) }
+    if line.is_empty() { Err(anyhow!("{at} is empty.")) } else { Ok(line) }
 }
 
-fn read(file: File, path: &Path) -> Result<String, String> {
+fn read(file: File, path: &Path) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     let text =
         file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).and_then(|_| palisade_control::text::utf8(bytes));
-    text.map_err(|error| format!("Cannot read {}: {error}.", path.display()))
+    text.with_context(|| format!("Cannot read {}", path.display()))
 }
 
 /// The text of a certificate file.
-fn pem(path: &Path) -> Result<String, String> {
-    let file = File::open(path).map_err(|error| format!("Cannot open {}: {error}.", path.display()))?;
+fn pem(path: &Path) -> anyhow::Result<String> {
+    let file = File::open(path).with_context(|| format!("Cannot open {}", path.display()))?;
     read(file, path)
 }
 
@@ -107,15 +108,15 @@ mod tests {
     fn secrets_come_from_private_files_only() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("p");
-        assert!(secret(&path).unwrap_err().contains("Cannot open"));
+        assert!(secret(&path).unwrap_err().to_string().contains("Cannot open"));
         std::fs::write(&path, "s3cret\nmore\n").unwrap();
         for (mode, fine) in [(0o644, false), (0o640, false), (0o604, false), (0o600, true), (0o400, true)] {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
             let read = secret(&path);
             assert_eq!(read.is_ok(), fine, "{mode:o} {read:?}");
-            assert!(fine || !read.unwrap_err().contains("s3cret"));
+            assert!(fine || !read.unwrap_err().chain().any(|cause| cause.to_string().contains("s3cret")));
         }
         assert_eq!(secret(&path).unwrap(), "s3cret");
-        assert!(secret(dir.path()).unwrap_err().contains("not a regular file"));
+        assert!(secret(dir.path()).unwrap_err().to_string().contains("not a regular file"));
     }
 }

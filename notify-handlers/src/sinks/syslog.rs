@@ -1,6 +1,7 @@
 //! The system's log: a line, or where the journal runs an entry with fields (`journalctl PALISADE_EVENT=split-brain`,
 //! `journalctl DRBD_RESOURCE=r0`).
 
+use anyhow::Context as _;
 use palisade_os::log::syslog::{self, Severity};
 
 use super::Delivered;
@@ -20,7 +21,7 @@ pub fn deliver(facility: &str, event: &Event, paths: &Paths) -> Delivered {
     }
     syslog::send(number, severity, &event.handler, &text)
         .map(|()| None)
-        .map_err(|error| format!("Cannot write to syslog socket {}: {error}.", syslog::socket().display()))
+        .with_context(|| format!("Cannot write to syslog socket {}", syslog::socket().display()))
 }
 
 /// The journal's native format: one `NAME=value` per line. No value holds a line end.

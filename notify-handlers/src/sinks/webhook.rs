@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 
 use super::{Delivered, pem, secret};
@@ -16,10 +17,10 @@ pub fn deliver(webhook: &Webhook, event: &Event, limit: Duration) -> Delivered {
         UrlSource::File(path) => secret(path)?,
     };
     if !is_url(&url) {
-        return Err("url-file does not contain an http:// or https:// URL.".to_owned());
+        bail!("url-file does not contain an http:// or https:// URL.");
     }
     if webhook.token_file.is_some() && !url.starts_with("https://") {
-        return Err("A bearer token requires HTTPS: change the url or remove token-file.".to_owned());
+        bail!("A bearer token requires HTTPS: change the url or remove token-file.");
     }
     let agent = agent(webhook, limit)?;
     let mut request = agent.post(&url).header("Content-Type", "application/json");
@@ -29,13 +30,13 @@ pub fn deliver(webhook: &Webhook, event: &Event, limit: Duration) -> Delivered {
     let host = host(&url);
     match request.send(&payload(webhook.format, event)?) {
         Ok(answer) if answer.status().is_success() => Ok(None),
-        Ok(answer) => Err(format!("{host} returned HTTP status {}.", answer.status().as_u16())),
+        Ok(answer) => Err(anyhow!("{host} returned HTTP status {}.", answer.status().as_u16())),
         // The library may quote the address, whose path can be a secret.
-        Err(error) => Err(format!("POST to {host} failed: {}.", error.to_string().replace(&url, "<URL>"))),
+        Err(error) => Err(anyhow!("POST to {host} failed: {}.", error.to_string().replace(&url, "<URL>"))),
     }
 }
 
-fn agent(webhook: &Webhook, limit: Duration) -> Result<ureq::Agent, String> {
+fn agent(webhook: &Webhook, limit: Duration) -> anyhow::Result<ureq::Agent> {
     let roots = match &webhook.ca_file {
         None => RootCerts::PlatformVerifier,
         Some(path) => {
@@ -47,7 +48,7 @@ fn agent(webhook: &Webhook, limit: Duration) -> Result<ureq::Agent, String> {
                 })
                 .collect();
             if certificates.is_empty() {
-                return Err(format!("No certificate found in {}.", path.display()));
+                bail!("No certificate found in {}.", path.display());
             }
             RootCerts::new_with_certs(&certificates)
         }
@@ -68,12 +69,12 @@ fn agent(webhook: &Webhook, limit: Duration) -> Result<ureq::Agent, String> {
         .into())
 }
 
-fn payload(format: Format, event: &Event) -> Result<String, String> {
+fn payload(format: Format, event: &Event) -> anyhow::Result<String> {
     let text = format!("{}\n{}", event.subject, event.mail_body().trim());
     let value = match format {
         Format::Slack => serde_json::json!({ "text": text }),
         Format::Event => {
-            let mut value = serde_json::to_value(event).map_err(|error| error.to_string())?;
+            let mut value = serde_json::to_value(event)?;
             if let Some(object) = value.as_object_mut() {
                 object.insert("text".to_owned(), text.into());
             }

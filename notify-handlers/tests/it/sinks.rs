@@ -91,7 +91,7 @@ fn mail_goes_over_starttls_with_a_password_from_a_private_file() {
     std::fs::set_permissions(node.path("password"), std::fs::Permissions::from_mode(0o644)).unwrap();
     node.configure_here(&config(server.port));
     let said = String::from_utf8_lossy(&node.own(&["test", "mail"]).stdout).into_owned();
-    assert!(said.contains("is accessible by group or others; run: chmod 600"), "{said}");
+    assert!(said.contains("is accessible by group or others; run 'chmod 600"), "{said}");
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_command_that_hangs_or_fails_is_reported() {
     let test = node.own(&["test"]);
     let said = String::from_utf8_lossy(&test.stdout).into_owned();
     assert!(!test.status.success());
-    assert!(said.contains("did not end within 1000 ms"), "{said}");
+    assert!(said.contains("timed out after 1000 ms"), "{said}");
     assert!(said.contains("exited with status 3: no modem"), "{said}");
     assert!(said.contains("absent (command): FAILED"), "{said}");
     assert_eq!(sink(&node.status(), "bad")["failed"], 1);

@@ -27,6 +27,8 @@ pub use node::{Node, NodeState};
 pub use patch::Patch;
 pub use tool::{CibError, CibTool};
 
+use crate::ParseError;
+
 /// `admin_epoch`, `epoch`, `num_updates`; a later one is greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
@@ -50,15 +52,13 @@ impl Cib {
     ///
     /// # Errors
     /// Says what is wrong if it is not well-formed, not a CIB or has no version.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ParseError> {
         let root = Element::parse(text)?;
         if root.name != "cib" {
-            return Err(format!("root element is <{}>, expected <cib>", root.name));
+            return Err(ParseError::Root(root.name));
         }
-        let number = |name: &str| {
-            root.get(name)
-                .and_then(|text| text.parse().ok())
-                .ok_or_else(|| format!("missing or invalid version attribute '{name}'"))
+        let number = |name: &'static str| {
+            root.get(name).and_then(|text| text.parse().ok()).ok_or(ParseError::Version(name))
         };
         let version = Version {
             admin_epoch: number("admin_epoch")?,
@@ -66,7 +66,7 @@ impl Cib {
             num_updates: number("num_updates")?,
         };
         if root.child("configuration").is_none() {
-            return Err("missing <configuration> element".to_owned());
+            return Err(ParseError::Structure("missing <configuration> element"));
         }
         Ok(Self { root, version })
     }

@@ -52,7 +52,7 @@ pub enum CibError {
     },
     /// What was read is no CIB.
     #[error("Cannot parse the output of cibadmin: {0}.")]
-    Unreadable(String),
+    Unreadable(#[source] crate::ParseError),
 }
 
 impl CibError {

@@ -7,6 +7,8 @@ use quick_xml::Reader;
 use quick_xml::escape::escape;
 use quick_xml::events::{BytesStart, Event};
 
+use crate::ParseError;
+
 /// Deepest nesting that is read.
 const DEPTH_MAX: usize = 64;
 
@@ -47,31 +49,31 @@ impl Element {
     ///
     /// # Errors
     /// If it is not well-formed, is cut, or exceeds the bounds.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ParseError> {
         let mut reader = Reader::from_str(text);
         let mut open: Vec<Self> = Vec::new();
         let mut root = None;
         let mut count = 0;
         loop {
-            let (element, closed) = match reader.read_event().map_err(|error| error.to_string())? {
+            let (element, closed) = match reader.read_event()? {
                 Event::Start(start) => (read_start(&start)?, false),
                 Event::Empty(start) => (read_start(&start)?, true),
-                Event::End(_) => (open.pop().ok_or("unmatched closing tag")?, true),
-                Event::Eof if open.is_empty() => return root.ok_or_else(|| "no root element".to_owned()),
-                Event::Eof => return Err("unexpected end of document".to_owned()),
-                Event::DocType(_) => return Err("unexpected DOCTYPE declaration".to_owned()),
+                Event::End(_) => (open.pop().ok_or(ParseError::Structure("unmatched closing tag"))?, true),
+                Event::Eof if open.is_empty() => return root.ok_or(ParseError::Structure("no root element")),
+                Event::Eof => return Err(ParseError::Structure("unexpected end of document")),
+                Event::DocType(_) => return Err(ParseError::Structure("unexpected DOCTYPE declaration")),
                 _ => continue,
             };
             count += 1;
             if open.len() >= DEPTH_MAX || count > 2 * ELEMENTS_MAX {
-                return Err("nesting too deep or too many elements".to_owned());
+                return Err(ParseError::Structure("nesting too deep or too many elements"));
             }
             if !closed {
                 open.push(element);
             } else if let Some(parent) = open.last_mut() {
                 parent.children.push(element);
             } else if root.replace(element).is_some() {
-                return Err("more than one root element".to_owned());
+                return Err(ParseError::Structure("more than one root element"));
             }
         }
     }
@@ -141,12 +143,12 @@ impl Element {
     }
 }
 
-fn read_start(start: &BytesStart<'_>) -> Result<Element, String> {
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|error| error.to_string());
+fn read_start(start: &BytesStart<'_>) -> Result<Element, ParseError> {
+    let text = |bytes: &[u8]| start.decoder().decode(bytes).map(std::borrow::Cow::into_owned);
     let mut element = Element { name: text(start.name().as_ref())?, ..Element::default() };
     for attribute in start.attributes() {
-        let attribute = attribute.map_err(|error| error.to_string())?;
-        let value = attribute.unescape_value().map_err(|error| error.to_string())?;
+        let attribute = attribute?;
+        let value = attribute.unescape_value()?;
         element.attributes.push((text(attribute.key.as_ref())?, value.into_owned()));
     }
     Ok(element)
