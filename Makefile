@@ -174,7 +174,7 @@ soak: setup  ## run the long tests; list them with `ocf-tests/soak --list`, sele
 fmt:  ## format the sources
 	$(CARGO) fmt --all
 
-lint: lint-sources  ## check formatting, clippy, scripts, Python, citations, licences and advisories
+lint: lint-sources  ## check formatting, clippy, scripts, Python, links, citations, licences and advisories
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
 # `make test` has clippy look while it builds.
@@ -183,6 +183,7 @@ lint-sources:
 	shellcheck $$(git ls-files | xargs awk 'FNR == 1 && /^#!\/bin\/(ba)?sh/ { print FILENAME }')
 	packaging/lint-python
 	cd packaging/prometheus && promtool test rules palisade.test.yml
+	packaging/pypi-tool lychee --offline --include-fragments --no-progress $$(git ls-files '*.md')
 	ocf-tests/check-citations
 	packaging/lint-dependencies
 
