@@ -1,5 +1,7 @@
 //! Why there is no snapshot, or none was removed or reverted.
 
+use palisade_storage::StorageError;
+
 /// What went wrong.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -9,16 +11,13 @@ pub enum Error {
     /// The state of the resource cannot be had.
     #[error(transparent)]
     Backend(#[from] palisade_control::BackendError),
-    /// A tool could not be run or did not end.
+    /// LVM or ZFS failed.
     #[error(transparent)]
-    Child(#[from] palisade_os::child::ChildError),
-    /// LVM cannot be used.
-    #[error(transparent)]
-    Lvm(#[from] palisade_pacemaker::lvm::LvmError),
+    Storage(#[from] StorageError),
     /// Another handler of the resource runs, or the lock cannot be used.
     #[error(transparent)]
     Lock(#[from] palisade_os::lock::LockError),
-    /// A tool failed.
+    /// drbdadm or drbdmeta failed.
     #[error("'{command}' failed with exit code {code}: {reason}")]
     Tool {
         /// What was run.
@@ -47,7 +46,9 @@ impl Error {
     /// The exit code for the engine; never 0.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Tool { code, .. } => u8::try_from(*code).ok().filter(|c| *c > 0).unwrap_or(1),
+            Self::Tool { code, .. } | Self::Storage(StorageError::Tool { code, .. }) => {
+                u8::try_from(*code).ok().filter(|c| *c > 0).unwrap_or(1)
+            }
             _ => 1,
         }
     }

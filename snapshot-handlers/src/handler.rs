@@ -154,7 +154,7 @@ impl Maker<'_> {
         let requests: Vec<Request> = growing.iter().map(|(_, request)| request.clone()).collect();
         for ((snapshot, _), kib) in growing.iter().zip(self.granted(&requests)?) {
             tracing::info!("Extending {} by {kib} KiB", describe(snapshot, now()));
-            stores.lvm()?.extend(&snapshot.location.to_string(), kib)?;
+            stores.lvm()?.extend_by(&snapshot.location.to_string(), kib)?;
         }
         Ok(())
     }

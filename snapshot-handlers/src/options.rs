@@ -7,7 +7,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::{Context, Result, anyhow, bail};
 use clap::{Parser, ValueEnum};
+use palisade_os::error::report;
 use palisade_os::log::syslog::{self, LOCAL5};
 
 const DEFAULTS_FILE: &str = "/etc/default/drbd-snapshot";
@@ -103,13 +105,11 @@ pub fn read(args: &[OsString]) -> Result<Options, OptionsError> {
 fn read_with(args: &[OsString], file: &Path) -> Result<Options, OptionsError> {
     let demanded = demands(args);
     let bad = |text: String, also: bool| OptionsError::Bad { text, demanded: demanded || also };
-    let defaults = match palisade_control::text::read_text(file, FILE_BYTES_MAX) {
-        Ok(text) => Defaults::parse(&text),
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Defaults::default()),
-        Err(e) => Err((e.to_string(), false)),
-    }
-    .map_err(|(e, also)| bad(format!("{}: {e}", file.display()), also))?;
+    let mut defaults = Defaults::default();
+    let loaded = defaults.load(file);
+    // A line before the wrong one may demand a snapshot.
     let file_demands = defaults.demanded.unwrap_or(false);
+    loaded.map_err(|e| bad(format!("{}: {}", file.display(), report(&*e)), file_demands))?;
     let args = Args::try_parse_from(args).map_err(|e| match e.kind() {
         clap::error::ErrorKind::DisplayHelp => OptionsError::Help(e.to_string()),
         _ => bad(e.to_string().lines().next().unwrap_or_default().to_owned(), file_demands),
@@ -152,17 +152,18 @@ struct Defaults {
 }
 
 impl Defaults {
-    /// The error tells what is wrong, and whether an earlier line demands a snapshot.
-    fn parse(text: &str) -> Result<Self, (String, bool)> {
-        let mut defaults = Self::default();
-        for (number, line) in text.lines().enumerate() {
-            let demanded = defaults.demanded.unwrap_or(false);
-            defaults.line(line).map_err(|e| (format!("line {}: {e}", number + 1), demanded))?;
-        }
-        Ok(defaults)
+    /// Applies the lines of the file, up to the first invalid one.
+    fn load(&mut self, file: &Path) -> Result<()> {
+        let text = match palisade_control::text::read_text(file, FILE_BYTES_MAX) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            text => text?,
+        };
+        text.lines()
+            .zip(1..)
+            .try_for_each(|(line, number)| self.line(line).with_context(|| format!("line {number}")))
     }
 
-    fn line(&mut self, line: &str) -> Result<(), String> {
+    fn line(&mut self, line: &str) -> Result<()> {
         let line = line.trim();
         let line = line.strip_prefix("export ").unwrap_or(line).trim_start();
         if line.is_empty() || line.starts_with('#') {
@@ -170,10 +171,10 @@ impl Defaults {
         }
         let (name, value) = line
             .split_once('=')
-            .ok_or_else(|| format!("'{line}' is not an assignment; this file is parsed, not executed"))?;
+            .with_context(|| format!("'{line}' is not an assignment; this file is parsed, not executed"))?;
         let value = unquote(value)?;
         let number =
-            || value.parse::<u64>().map_err(|_| format!("invalid number '{value}' for {name}")).map(Some);
+            || value.parse::<u64>().map_err(|_| anyhow!("invalid number '{value}' for {name}")).map(Some);
         match name {
             "SNAP_PERC" => self.percent = number()?.filter(|p| *p <= 1000),
             "SNAP_ADDITIONAL" => self.additional = number()?,
@@ -181,8 +182,10 @@ impl Defaults {
             "BE_VERBOSE" => self.verbose = Some(is_set(&value)),
             "SNAP_NAME" => self.snap_name = Some(value).filter(|v| !v.is_empty()),
             "LVC_OPTIONS" => self.lvcreate = value.split_whitespace().map(str::to_owned).collect(),
-            "SNAP_LOW_SPACE" => self.low_space = Some(LowSpace::from_str(&value, false)?),
-            _ => return Err(format!("unknown setting '{name}'")),
+            "SNAP_LOW_SPACE" => {
+                self.low_space = Some(LowSpace::from_str(&value, false).map_err(anyhow::Error::msg)?);
+            }
+            _ => bail!("unknown setting '{name}'"),
         }
         Ok(())
     }
@@ -193,8 +196,8 @@ fn is_set(value: &str) -> bool {
 }
 
 /// A value as a shell would read it, if it needs no shell.
-fn unquote(text: &str) -> Result<String, String> {
-    let needs_shell = || Err(format!("{text} requires shell evaluation; this file is parsed, not executed"));
+fn unquote(text: &str) -> Result<String> {
+    let needs_shell = || Err(anyhow!("{text} requires shell evaluation; this file is parsed, not executed"));
     for quote in ['\'', '"'] {
         if let Some(rest) = text.strip_prefix(quote) {
             let Some((value, tail)) = rest.split_once(quote) else { return needs_shell() };

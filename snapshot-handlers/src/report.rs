@@ -1,7 +1,10 @@
 //! Shows the snapshots: in words, as JSON and for Prometheus.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
+use palisade_os::human;
+use palisade_os::metrics::{Kind, Metrics};
 use serde::Serialize;
 
 use crate::group::Snapshot;
@@ -120,21 +123,16 @@ pub fn table(lines: &[SnapshotRow]) -> String {
 
 /// Metrics in the text format of Prometheus.
 pub fn metrics(lines: &[SnapshotRow]) -> String {
-    let mut out = String::new();
+    let mut metrics = Metrics::new("palisade_snapshot_");
     let mut family = |name: &str, help: &str, value: &dyn Fn(&SnapshotRow) -> Option<f64>| {
-        let _ =
-            writeln!(out, "# HELP palisade_snapshot_{name} {help}\n# TYPE palisade_snapshot_{name} gauge");
-        for line in lines {
-            if let Some(value) = value(line) {
-                let _ = writeln!(
-                    out,
-                    "palisade_snapshot_{name}{{resource=\"{}\",volume=\"{}\",snapshot=\"{}\"}} {value}",
-                    escape(&line.resource),
-                    line.volume,
-                    escape(&line.snapshot)
-                );
-            }
-        }
+        let labels = |l: &SnapshotRow| {
+            vec![
+                ("resource", l.resource.clone()),
+                ("volume", l.volume.to_string()),
+                ("snapshot", l.snapshot.clone()),
+            ]
+        };
+        metrics.add(Kind::Gauge, name, help, lines.iter().filter_map(|l| Some((labels(l), value(l)?))));
     };
     #[allow(clippy::cast_precision_loss)]
     family("age_seconds", "Age of the pre-resync snapshot in seconds.", &|l| Some(l.age_seconds as f64));
@@ -146,20 +144,11 @@ pub fn metrics(lines: &[SnapshotRow]) -> String {
     family("overflowed", "1 if the snapshot overflowed and its contents are lost.", &|l| {
         Some(f64::from(u8::from(l.state == "overflowed")))
     });
-    out
-}
-
-fn escape(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+    metrics.into_text()
 }
 
 fn age(seconds: u64) -> String {
-    match seconds {
-        0..=119 => format!("{seconds} s"),
-        120..=7199 => format!("{} min", seconds / 60),
-        7200..=172_799 => format!("{} h", seconds / 3600),
-        _ => format!("{} d", seconds / 86_400),
-    }
+    human::duration(Duration::from_secs(seconds))
 }
 
 #[cfg(test)]

@@ -5,11 +5,12 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use palisade_storage::lvm::{LogicalVolume, Lvm};
+use palisade_storage::zfs::{Zfs, dataset_of, pool_of};
+
 use crate::group::{Mark, Snapshot, Tags};
-use crate::lvm::{Lv, Lvm};
 use crate::size::Request;
-use crate::zfs::{self, Zfs, ZvolSpace, dataset_of};
-use crate::{Deadline, Error, Result};
+use crate::{Deadline, Error, Result, lvm, zfs};
 
 /// With more of its metadata used a thin pool is about to stop, so it counts as full.
 const POOL_METADATA_MAX_PERCENT: f64 = 95.0;
@@ -50,13 +51,15 @@ impl fmt::Display for Location {
 #[derive(Debug, Clone)]
 pub enum Origin {
     /// A logical volume.
-    Lvm(Box<Lv>),
+    Lvm(Box<LogicalVolume>),
     /// A ZFS volume.
     Zfs {
         /// Its name.
         dataset: String,
-        /// Its size and room.
-        space: ZvolSpace,
+        /// Its size.
+        kib: u64,
+        /// What may still be written.
+        available_kib: u64,
     },
 }
 
@@ -64,7 +67,7 @@ impl Origin {
     /// What the name of a snapshot starts with.
     pub fn base_name(&self) -> &str {
         match self {
-            Self::Lvm(lv) => lv.name(),
+            Self::Lvm(lv) => &lv.name,
             // The snapshot's full name starts with the volume's.
             Self::Zfs { .. } => "",
         }
@@ -73,14 +76,14 @@ impl Origin {
     /// Size in KiB.
     pub fn kib(&self) -> u64 {
         match self {
-            Self::Lvm(lv) => lv.kib(),
-            Self::Zfs { space, .. } => space.volume_kib,
+            Self::Lvm(lv) => lv.kib,
+            Self::Zfs { kib, .. } => *kib,
         }
     }
 
     /// Whether a snapshot of it has a size.
     pub fn is_thick(&self) -> bool {
-        matches!(self, Self::Lvm(lv) if !lv.is_thin())
+        matches!(self, Self::Lvm(lv) if !lv.is_thin)
     }
 }
 
@@ -102,7 +105,7 @@ pub struct Planned {
 pub struct Stores {
     lvm: Option<Lvm>,
     zfs: Option<Zfs>,
-    lvs: Vec<Lv>,
+    lvs: Vec<LogicalVolume>,
     snapshots: Vec<Snapshot>,
 }
 
@@ -111,7 +114,7 @@ impl Stores {
     pub fn open(deadline: Deadline) -> Result<Self> {
         let mut stores = Self {
             lvm: Lvm::find(deadline)?,
-            zfs: Zfs::find(deadline),
+            zfs: Zfs::find(deadline).ok(),
             lvs: Vec::new(),
             snapshots: Vec::new(),
         };
@@ -121,17 +124,17 @@ impl Stores {
 
     /// Looks again.
     pub fn refresh(&mut self) -> Result<()> {
-        self.lvs = self.lvm.as_ref().map(Lvm::report).transpose()?.unwrap_or_default();
-        let with_fill = |lv: &Lv| {
-            let mut snapshot = lv.snapshot()?;
-            if lv.is_thin() {
-                snapshot.fill_percent = self.pool(lv).and_then(Lv::data_percent);
+        self.lvs = self.lvm.as_ref().map(Lvm::volumes).transpose()?.unwrap_or_default();
+        let with_fill = |lv: &LogicalVolume| {
+            let mut snapshot = lvm::snapshot(lv)?;
+            if lv.is_thin {
+                snapshot.fill_percent = self.pool(lv).and_then(|pool| pool.data_percent);
             }
             Some(snapshot)
         };
         self.snapshots = self.lvs.iter().filter_map(with_fill).collect();
         if let Some(zfs) = &self.zfs {
-            match zfs.snapshots() {
+            match zfs::snapshots(zfs) {
                 Ok(found) => self.snapshots.extend(found),
                 // ZFS is installed but not loaded: it has no volumes either.
                 Err(e) => tracing::debug!("Cannot list ZFS snapshots: {e}"),
@@ -143,8 +146,8 @@ impl Stores {
     }
 
     /// The pool of a thin volume.
-    fn pool(&self, lv: &Lv) -> Option<&Lv> {
-        self.lvs.iter().find(|pool| pool.vg == lv.vg && pool.name() == lv.pool())
+    fn pool(&self, lv: &LogicalVolume) -> Option<&LogicalVolume> {
+        self.lvs.iter().find(|pool| pool.group == lv.group && pool.name == lv.pool)
     }
 
     /// The snapshots of a resource that this program made.
@@ -168,13 +171,14 @@ impl Stores {
                     device.display()
                 ))
             })?;
-            return Ok(Origin::Zfs { space: zfs.space(&dataset)?, dataset });
+            let [bytes, available] = zfs.numbers(&dataset, ["volsize", "available"])?;
+            return Ok(Origin::Zfs { dataset, kib: bytes / 1024, available_kib: available / 1024 });
         }
         let numbers = std::fs::metadata(device)
             .map_err(|e| Error::refused(format!("Cannot stat backing device {}: {e}", device.display())))?
             .rdev();
         let (major, minor) = (nix::sys::stat::major(numbers), nix::sys::stat::minor(numbers));
-        let lv = self.lvs.iter().find(|lv| lv.is_device(major, minor));
+        let lv = self.lvs.iter().find(|lv| lv.device == Some((major, minor)));
         lv.map(|lv| Origin::Lvm(Box::new(lv.clone()))).ok_or_else(|| {
             let tools = if self.lvm.is_none() { " (the LVM tools were not found)" } else { "" };
             Error::refused(format!(
@@ -187,18 +191,20 @@ impl Stores {
     /// The volume of a snapshot that has a size of its own.
     pub fn thick_origin(&self, snapshot: &Snapshot) -> Option<Origin> {
         let Location::Lvm { vg, origin, thin: false, .. } = &snapshot.location else { return None };
-        let lv = self.lvs.iter().find(|lv| lv.vg == *vg && lv.name() == origin)?;
+        let lv = self.lvs.iter().find(|lv| lv.group == *vg && lv.name == *origin)?;
         Some(Origin::Lvm(Box::new(lv.clone())))
     }
 
     /// The room that a snapshot of `kib` needs in its volume group or pool.
     pub fn request(&self, origin: &Origin, kib: u64) -> Request {
         match origin {
-            Origin::Lvm(lv) if lv.is_thin() => {
+            Origin::Lvm(lv) if lv.is_thin => {
                 let pool = self.pool(lv);
-                let size = pool.map_or(0, Lv::kib);
-                let used = pool.and_then(Lv::data_percent).unwrap_or(100.0).clamp(0.0, 100.0);
-                let full = pool.and_then(Lv::metadata_percent).is_some_and(|p| p > POOL_METADATA_MAX_PERCENT);
+                let size = pool.map_or(0, |pool| pool.kib);
+                let used = pool.and_then(|pool| pool.data_percent).unwrap_or(100.0).clamp(0.0, 100.0);
+                let full = pool
+                    .and_then(|pool| pool.metadata_percent)
+                    .is_some_and(|p| p > POOL_METADATA_MAX_PERCENT);
                 // Percent of the pool have two decimals; what is used is rounded up.
                 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
                 let used_hundredths = (used * 100.0).ceil() as u64;
@@ -206,23 +212,23 @@ impl Stores {
                     u64::try_from(u128::from(size) * u128::from(used_hundredths) / 10_000).unwrap_or(size),
                 );
                 Request {
-                    place: format!("thin pool {}/{}", lv.vg, lv.pool()),
+                    place: format!("thin pool {}/{}", lv.group, lv.pool),
                     kib,
                     unit_kib: 1,
                     free_kib: if full { 0 } else { free },
                 }
             }
             Origin::Lvm(lv) => Request {
-                place: format!("volume group {}", lv.vg),
+                place: format!("volume group {}", lv.group),
                 kib,
-                unit_kib: lv.extent_kib(),
-                free_kib: lv.vg_free_kib(),
+                unit_kib: lv.extent_kib,
+                free_kib: lv.group_free_kib,
             },
-            Origin::Zfs { dataset, space } => Request {
-                place: format!("ZFS pool {}", Zfs::pool(dataset)),
+            Origin::Zfs { dataset, available_kib, .. } => Request {
+                place: format!("ZFS pool {}", pool_of(dataset)),
                 kib,
                 unit_kib: 1,
-                free_kib: space.available_kib,
+                free_kib: *available_kib,
             },
         }
     }
@@ -230,8 +236,12 @@ impl Stores {
     /// Whether a snapshot's name is in use.
     pub fn is_taken(&self, origin: &Origin, name: &str) -> Result<bool> {
         match (origin, &self.zfs) {
-            (Origin::Lvm(origin), _) => Ok(self.lvs.iter().any(|lv| lv.vg == origin.vg && lv.name() == name)),
-            (Origin::Zfs { dataset, .. }, Some(zfs)) => zfs.exists(dataset, name),
+            (Origin::Lvm(origin), _) => {
+                Ok(self.lvs.iter().any(|lv| lv.group == origin.group && lv.name == name))
+            }
+            (Origin::Zfs { dataset, .. }, Some(zfs)) => {
+                Ok(zfs.snapshots(Some(dataset), ["name"])?.contains(&[format!("{dataset}@{name}")]))
+            }
             (Origin::Zfs { .. }, None) => Ok(false),
         }
     }
@@ -242,17 +252,18 @@ impl Stores {
         for plan in planned {
             match (&plan.origin, &self.lvm) {
                 (Origin::Lvm(lv), Some(lvm)) => {
-                    lvm.create(lv, &plan.name, plan.size_kib, &plan.tags.to_tags(), tail)?;
+                    let tags = plan.tags.to_tags();
+                    lvm.create_snapshot(&lvm::new_snapshot(lv, &plan.name, plan.size_kib, &tags, tail))?;
                 }
                 (Origin::Zfs { dataset, .. }, _) => {
-                    let entry = (dataset.clone(), plan.name.clone(), plan.tags.to_tags());
-                    pools.entry(Zfs::pool(dataset)).or_default().push(entry);
+                    let entry = (format!("{dataset}@{}", plan.name), plan.tags.to_tags());
+                    pools.entry(pool_of(dataset)).or_default().push(entry);
                 }
                 (Origin::Lvm(_), None) => {}
             }
         }
         match &self.zfs {
-            Some(zfs) => pools.values().try_for_each(|snapshots| zfs.create(snapshots)),
+            Some(zfs) => Ok(pools.values().try_for_each(|snapshots| zfs::create(zfs, snapshots))?),
             None => Ok(()),
         }
     }
@@ -263,10 +274,10 @@ impl Stores {
         if let (Some(lvm), false) = (&self.lvm, lvm_names.is_empty()) {
             lvm.add_tag(mark.tag(), &lvm_names)?;
         }
-        for (dataset, name, snapshot) in zfs {
+        for (_, _, snapshot) in zfs {
             let mut tags = snapshot.tags.to_tags();
             tags.push(mark.tag().to_owned());
-            self.zfs()?.set(dataset, name, &tags)?;
+            zfs::set_tags(self.zfs()?, &snapshot.location.to_string(), &tags)?;
         }
         Ok(())
     }
@@ -278,11 +289,11 @@ impl Stores {
         let mut result = Ok(());
         if let Some(lvm) = &self.lvm {
             for name in lvm_names {
-                result = result.and(lvm.remove(&[name]));
+                result = result.and(lvm.remove(&name).map_err(Error::from));
             }
         }
         for (dataset, name, _) in zfs {
-            result = result.and(self.zfs().and_then(|zfs| zfs.destroy(dataset, name)));
+            result = result.and(self.zfs().and_then(|zfs| Ok(zfs.destroy_snapshot(dataset, name)?)));
         }
         result
     }
