@@ -53,8 +53,8 @@ pub fn main(args: &[String]) -> i32 {
             Command::Doctor(args) => doctor::run(&args),
             Command::Lint(args) => lint::run(&args),
             Command::Fence(args) => fence::run(&args),
-            Command::Notify(args) => handlers::become_program("palisade-notify", &args.words),
-            Command::Snapshot(args) => handlers::become_program("palisade-snapshot", &args.words),
+            Command::Notify(args) => handlers::exec_program(palisade_os::program::NOTIFY, &args.words),
+            Command::Snapshot(args) => handlers::exec_program(palisade_os::program::SNAPSHOT, &args.words),
             Command::Client(args) => client::run(&args),
             Command::Explain(args) => explain::run(&args, resources_here(), interrupted_commands()),
             Command::SplitBrain(args) => split_brain::run(&args),
@@ -97,9 +97,9 @@ pub fn main(args: &[String]) -> i32 {
 }
 
 /// The resources that the configuration has for this host, or why it cannot be read.
-fn resources_here() -> Result<Vec<String>, String> {
+fn resources_here() -> anyhow::Result<Vec<String>> {
     let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(Vec::new()) };
-    let config = Config::load(&file, &FileSource).map_err(|error| error.to_string())?;
+    let config = Config::load(&file, &FileSource)?;
     let host = adm::this_host();
     let here = config.resources().iter().filter(|resource| resource.view_as(&host).is_ok());
     Ok(here.map(|resource| resource.name.to_string()).collect())

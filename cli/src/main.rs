@@ -13,8 +13,6 @@ mod engines;
 mod generate;
 mod inspect;
 mod manage;
-mod minors;
-mod old_engines;
 mod output;
 mod progress;
 mod system;

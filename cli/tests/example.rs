@@ -63,7 +63,10 @@ fn what_the_configuration_lacks_is_said() {
     let (code, out, err) = texts(&["gfs2", "--resource", "r0"]);
     assert_eq!(code, Some(1));
     assert!(out.contains("fstype=gfs2"), "{out}");
-    assert_eq!(err, "palisade example: 'r0' in drbd.conf lacks: net { allow-two-primaries yes; }\n");
+    assert_eq!(
+        err,
+        "palisade example: resource 'r0' in drbd.conf is missing: net { allow-two-primaries yes; }\n"
+    );
     let (code, _, err) = texts(&["lvm", "--resource", "archive", "--ip", "192.0.2.9"]);
     assert_eq!((code, err.lines().count()), (Some(1), 4), "{err}");
 }
@@ -73,24 +76,24 @@ fn what_makes_no_sense_is_refused_with_a_way_out() {
     let cases: &[(&[&str], &str)] = &[
         (
             &["mariadv"],
-            "there is no example 'mariadv'. Did you mean 'mariadb'? There are filesystem, mariadb,",
+            "unknown example 'mariadv'. Did you mean 'mariadb'? Available examples: filesystem, mariadb,",
         ),
         (
             &["nfs", "--resource", "r1"],
-            "there is no resource 'r1' in drbd.conf. Did you mean 'r0'? It has r0, archive.",
+            "resource 'r1' not found in drbd.conf. Did you mean 'r0'? Configured resources: r0, archive.",
         ),
         (&["nfs", "--resource", "r0/7"], "'r0' has no volume 7; its volumes are 0, 1."),
-        (&["nfs", "--resource", "r0/x"], "'x' is no number of a volume."),
-        (&["nfs", "--ip", "10.0.0.300"], "'10.0.0.300' is no IP address."),
-        (&["nfs", "--ip", "127.0.0.1"], "127.0.0.1 cannot move between nodes."),
+        (&["nfs", "--resource", "r0/x"], "invalid volume number 'x'."),
+        (&["nfs", "--ip", "10.0.0.300"], "invalid IP address '10.0.0.300'."),
+        (&["nfs", "--ip", "127.0.0.1"], "127.0.0.1 cannot be used as a virtual IP address."),
         (&["nfs", "--resource", "r0", "--ip", "192.0.2.2"], "192.0.2.2 is the address of south"),
-        (&["nfs", "--mount", "data"], "'data' is no mount point: it takes a path such as /srv/data."),
-        (&["nfs", "--mount", "/"], "'/' is no mount point"),
-        (&["nfs", "--mount", "/a\nb"], "has characters that cannot be printed."),
-        (&["nbd", "--mount", "/data"], "'nbd' has no use for --mount."),
+        (&["nfs", "--mount", "data"], "invalid mount point 'data'; use an absolute path such as /srv/data."),
+        (&["nfs", "--mount", "/"], "invalid mount point '/'"),
+        (&["nfs", "--mount", "/a\nb"], "contains control characters."),
+        (&["nbd", "--mount", "/data"], "--mount does not apply to example 'nbd'."),
         (&["nfs", "--format", "libvirt"], "'nfs' has no virtual machine."),
         (&["nfs", "--pacemaker", "1.1"], "the examples need 2.0 or later."),
-        (&["stacked", "--resource", "r0"], "'r0' does not lie on another resource"),
+        (&["stacked", "--resource", "r0"], "'r0' is not a stacked resource"),
         (&["floating-peers", "--resource", "r0"], "'r0' has no 'floating' addresses."),
     ];
     for (args, expected) in cases {

@@ -88,5 +88,5 @@ fn what_cannot_work_is_named() {
     );
     let plain = dir.path().join("plain");
     fs::write(&plain, "").unwrap();
-    says("fencing resource-only;", &format!("fence-peer {};", plain.display()), "cannot be executed");
+    says("fencing resource-only;", &format!("fence-peer {};", plain.display()), "is not executable");
 }

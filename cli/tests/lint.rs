@@ -31,7 +31,7 @@ fn offending_words_are_underlined() {
     let expected = "\
 error[unknown-word]
 
-  × 'use-rlie' is not known here
+  × unknown keyword 'use-rlie'
    ╭─[r.conf:2:11]
  1 │ resource r0 {
  2 │     net { use-rlie no; }
@@ -39,8 +39,7 @@ error[unknown-word]
  3 │     device minor 1; disk /dev/sda7;
    ╰────
   help: did you mean 'use-rle'?
-        why: no resource of the configuration can be used until it is
-        corrected
+        why: no resource in the configuration can be used until this is fixed
 
 files: 1, errors: 1, warnings: 0, advice: 0
 ";

@@ -270,7 +270,7 @@ fn encryption_begins_with_the_next_connection() {
     site.configure("net { tls yes; }");
     let (code, _, told) = site.run("alpha", "drbdadm adjust r0");
     assert!(
-        code == 0 && told.contains("'tls' takes effect when the peer is connected the next time"),
+        code == 0 && told.contains("'tls' takes effect the next time the peer connects"),
         "{code} {told}"
     );
     site.is_adjusted("alpha");

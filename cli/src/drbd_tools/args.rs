@@ -5,6 +5,23 @@ use palisade_control::Options;
 
 use crate::output::suggestion;
 
+/// A wrong option. The texts follow those of getopt and drbd-utils.
+#[derive(Debug, thiserror::Error)]
+pub enum ArgError {
+    #[error("unrecognized option '--{name}'.{hint}")]
+    Unrecognized { name: String, hint: String },
+    #[error("unrecognized option '-{letter}'; see 'drbdsetup help {verb}' for the valid options")]
+    UnrecognizedLetter { letter: char, verb: String },
+    #[error("option '--{name}' is ambiguous; possibilities: '--{}'", meant.join("' '--"))]
+    Ambiguous { name: String, meant: Vec<&'static str> },
+    #[error("option '--{0}' requires an argument")]
+    MissingValue(&'static str),
+    #[error("Option --{name}: invalid argument '{value}'")]
+    InvalidSwitch { name: &'static str, value: String },
+    #[error("Option --{name}: invalid argument '{value}': value is {source}")]
+    InvalidValue { name: &'static str, value: String, source: options::OptionError },
+}
+
 /// Shape of a verb's own option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Takes {
@@ -67,10 +84,7 @@ impl Accepts {
     }
 
     /// The option that a name, or the beginning of one, stands for.
-    ///
-    /// # Errors
-    /// The sentence that says what is wrong with it.
-    pub fn full_name(&self, name: &str) -> Result<&'static str, String> {
+    pub fn full_name(&self, name: &str) -> Result<&'static str, ArgError> {
         let real = |n: &'static str| self.aliases.iter().find(|(a, _)| *a == n).map_or(n, |(_, real)| *real);
         if let Some(exact) = self.names().find(|n| *n == name) {
             return Ok(real(exact));
@@ -81,7 +95,7 @@ impl Accepts {
         match meant[..] {
             [] => Err(self.unrecognized(name)),
             [one] => Ok(one),
-            _ => Err(ambiguous(name, &meant)),
+            _ => Err(ArgError::Ambiguous { name: name.to_owned(), meant }),
         }
     }
 
@@ -94,22 +108,13 @@ impl Accepts {
         spec.is_some_and(|spec| !spec.is_bool())
     }
 
-    fn unrecognized(&self, name: &str) -> String {
-        format!("unrecognized option '--{name}'.{}", suggestion(name, self.names()))
+    fn unrecognized(&self, name: &str) -> ArgError {
+        ArgError::Unrecognized { name: name.to_owned(), hint: suggestion(name, self.names()) }
     }
 }
 
-/// The sentence about the beginning of several options.
-pub fn ambiguous(name: &str, meant: &[&str]) -> String {
-    let list: Vec<_> = meant.iter().map(|m| format!("'--{m}'")).collect();
-    format!("option '--{name}' is ambiguous; possibilities: {}", list.join(" "))
-}
-
 /// Sorts arguments into words and options. Options may stand anywhere; `--` ends them.
-///
-/// # Errors
-/// The sentence that says which option is wrong.
-pub fn scan(args: &[String], accepts: &Accepts) -> Result<Scanned, String> {
+pub fn scan(args: &[String], accepts: &Accepts) -> Result<Scanned, ArgError> {
     let mut out = Scanned::default();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
@@ -130,12 +135,10 @@ pub fn scan(args: &[String], accepts: &Accepts) -> Result<Scanned, String> {
             let value = match (takes, given) {
                 (Takes::Switch, None) => "yes".to_owned(),
                 (Takes::Switch, Some(v)) if v == "yes" || v == "no" => v,
-                (Takes::Switch, Some(v)) => return Err(format!("Option --{flag}: invalid argument '{v}'")),
+                (Takes::Switch, Some(value)) => return Err(ArgError::InvalidSwitch { name, value }),
                 (Takes::Optional, v) => v.unwrap_or_default(),
                 (Takes::Value, Some(v)) => v,
-                (Takes::Value, None) => {
-                    rest.next().cloned().ok_or_else(|| format!("option '--{flag}' requires an argument"))?
-                }
+                (Takes::Value, None) => rest.next().cloned().ok_or(ArgError::MissingValue(name))?,
             };
             out.flags.push(((*flag).to_owned(), value));
             continue;
@@ -146,12 +149,14 @@ pub fn scan(args: &[String], accepts: &Accepts) -> Result<Scanned, String> {
         let text = match given {
             Some(text) => text,
             None if spec.is_bool() => "yes".to_owned(),
-            None => rest.next().cloned().ok_or_else(|| format!("option '--{name}' requires an argument"))?,
+            None => rest.next().cloned().ok_or(ArgError::MissingValue(name))?,
         };
         let shown = if spec.is_secret() { "(hidden)" } else { &text };
-        let value = spec
-            .validate(&text)
-            .map_err(|e| format!("Option --{name}: invalid argument '{shown}': value is {e}"))?;
+        let value = spec.validate(&text).map_err(|source| ArgError::InvalidValue {
+            name,
+            value: shown.to_owned(),
+            source,
+        })?;
         out.options.set(spec.name, value.to_string());
     }
     Ok(out)
@@ -208,7 +213,7 @@ mod tests {
         assert!(s.is_set("force"));
         assert_eq!((s.options.get("shared-secret"), s.options.get("protocol")), (Some("x"), Some("A")));
         assert_eq!(
-            scan(&strings(&["--fo", "--f"]), &accepts).unwrap_err(),
+            scan(&strings(&["--fo", "--f"]), &accepts).unwrap_err().to_string(),
             "option '--f' is ambiguous; possibilities: '--fencing' '--force'"
         );
         // The whole name of one is the beginning of another.
@@ -219,7 +224,7 @@ mod tests {
     fn a_wrong_secret_is_not_repeated_in_the_message() {
         let accepts = Accepts { flags: &[], classes: &[Class::Net], aliases: &[] };
         let secret = "x".repeat(200);
-        let text = scan(&[format!("--shared-secret={secret}")], &accepts).unwrap_err();
+        let text = scan(&[format!("--shared-secret={secret}")], &accepts).unwrap_err().to_string();
         assert!(!text.contains(&secret), "{text}");
     }
 

@@ -24,11 +24,11 @@ pub enum Answer {
 }
 
 /// What the kernel's DRBD serves.
-pub fn of_kernel(wanted: Option<&str>, timeout: Duration) -> Result<Vec<ResourceStatus>, String> {
+pub fn of_kernel(wanted: Option<&str>, timeout: Duration) -> anyhow::Result<Vec<ResourceStatus>> {
     let Some(kernel) = Kernel::loaded().then(Kernel::find).and_then(Result::ok) else {
         return Ok(Vec::new());
     };
-    let mut all = kernel.status(None, timeout).map_err(|e| e.to_string())?;
+    let mut all = kernel.status(None, timeout)?;
     all.retain(|status| wanted.is_none_or(|name| name == status.name));
     Ok(all)
 }

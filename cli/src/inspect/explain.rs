@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use anyhow::{Context, Result};
 use palisade_control::{ResourceStatus, Role, render::plain, running_resources, tiebreaker};
+use palisade_os::error::report;
+use palisade_os::human;
 use serde::Serialize;
 
 use crate::inspect::engines::{Answer, Engines, of_kernel};
@@ -46,15 +49,18 @@ struct Explained {
 /// Runs the command; prints, and gives the exit status. `configured` are the resources that this host is to have, or why
 /// that is not known. `interrupted` are the problems made by [`problem::interrupted`].
 #[must_use]
-pub fn run(args: &Args, configured: Result<Vec<String>, String>, interrupted: Vec<Problem>) -> i32 {
+pub fn run(args: &Args, configured: Result<Vec<String>>, interrupted: Vec<Problem>) -> i32 {
     let configured = configured.unwrap_or_else(|why| {
-        eprintln!("palisade explain: cannot determine which resources are configured for this node: {why}");
+        eprintln!(
+            "palisade explain: cannot determine which resources are configured for this node: {}",
+            report(&*why)
+        );
         Vec::new()
     });
     let explained = match explain(args.resource.as_deref(), &configured, interrupted) {
         Ok(explained) => explained,
         Err(why) => {
-            eprintln!("palisade explain: {why}.");
+            eprintln!("palisade explain: {}.", report(&*why));
             return 1;
         }
     };
@@ -74,11 +80,7 @@ pub fn run(args: &Args, configured: Result<Vec<String>, String>, interrupted: Ve
     i32::from(explained.iter().any(|one| !one.problems.is_empty()))
 }
 
-fn explain(
-    wanted: Option<&str>,
-    configured: &[String],
-    interrupted: Vec<Problem>,
-) -> Result<Vec<Explained>, String> {
+fn explain(wanted: Option<&str>, configured: &[String], interrupted: Vec<Problem>) -> Result<Vec<Explained>> {
     let runs = |status: &ResourceStatus| Explained {
         name: status.name.clone(),
         role: status.role,
@@ -100,7 +102,7 @@ fn explain(
     let mut explained: Vec<Explained> = of_kernel.iter().map(runs).collect();
 
     let engines = Engines::new(STATUS_TIMEOUT);
-    let with_engine = running_resources().map_err(|e| format!("cannot list the running engines: {e}"))?;
+    let with_engine = running_resources().context("cannot list the running engines")?;
     let mut names: BTreeSet<String> = with_engine.into_iter().chain(configured.iter().cloned()).collect();
     names.retain(|name| is_wanted(name) && !of_kernel.iter().any(|known| known.name == *name));
     let voted = tiebreaker::resources();
@@ -120,7 +122,7 @@ fn explain(
                 }
                 broken(&name, problem::down(&name, died), false)
             }
-            Answer::Denied(error) => return Err(error.to_string()),
+            Answer::Denied(error) => return Err(error.into()),
         });
     }
     for problem in interrupted.into_iter().filter(|problem| is_wanted(&problem.about)) {
@@ -144,7 +146,7 @@ fn text(one: &Explained) -> String {
     for problem in problems {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let lasts = problem.since.map(|since| now.saturating_sub(Duration::from_secs(since)));
-        let lasts = lasts.map_or_else(String::new, |lasts| format!(" (for {})", problem::time(lasts)));
+        let lasts = lasts.map_or_else(String::new, |lasts| format!(" (for {})", human::duration(lasts)));
         text += &format!("{}: {}{lasts}\n", plain(&problem.about), plain(&problem.text));
         problem.remedy.iter().for_each(|line| text += &format!("    {}\n", plain(line)));
     }

@@ -4,7 +4,7 @@
 //! What the handler would do is asked of `palisade-fence-peer test`, with the environment DRBD gives it.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use palisade_conf::view::{HostView, PeerView};
@@ -179,7 +179,7 @@ fn name_of(program: &str) -> String {
 }
 
 fn dry_run(view: &HostView, peer: &PeerView, options: &[String], asked: &TestArgs) -> Result<i32, Failure> {
-    let program = handler_program().ok_or_else(|| {
+    let program = palisade_os::program::FENCE_PEER.find().map_err(|_| {
         Failure::new(1, "Cannot find palisade-fence-peer next to this executable or in lib/palisade.")
     })?;
     let mut process = Command::new(&program);
@@ -191,21 +191,6 @@ fn dry_run(view: &HostView, peer: &PeerView, options: &[String], asked: &TestArg
         Ok(status) => Ok(status.code().unwrap_or(1)),
         Err(error) => Err(Failure::new(1, format!("Cannot run {}: {error}.", program.display()))),
     }
-}
-
-/// `$PALISADE_FENCE_PEER`, else beside this program, in its `lib/palisade`, or in the usual places.
-fn handler_program() -> Option<PathBuf> {
-    const NAME: &str = "palisade-fence-peer";
-    if let Some(path) = std::env::var_os("PALISADE_FENCE_PEER").filter(|path| !path.is_empty()) {
-        return Some(PathBuf::from(path));
-    }
-    let directory = std::env::current_exe().ok().and_then(|path| path.parent().map(Path::to_owned));
-    let beside = directory
-        .iter()
-        .flat_map(|directory| [directory.join(NAME), directory.join("../lib/palisade").join(NAME)]);
-    let usual =
-        ["/usr/lib/palisade", "/usr/local/lib/palisade"].map(|directory| Path::new(directory).join(NAME));
-    beside.chain(usual).find(|path| executable(path))
 }
 
 #[cfg(test)]

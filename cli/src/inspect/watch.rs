@@ -7,9 +7,10 @@ use std::time::Duration;
 use palisade_control::{
     ConnectionState, ConnectionStatus, DiskState, PeerDeviceStatus, ResourceStatus, all_status, render::plain,
 };
+use palisade_os::human;
 
 use crate::output::{Failure, print};
-use crate::progress::{Progress, Work, amount, resyncs};
+use crate::progress::{Progress, Work, resyncs};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two looks.
@@ -133,7 +134,7 @@ fn ended(resources: &[ResourceStatus], (name, node_id, volume): &Key, was_verify
             format!("{about}: the {what} was interrupted: the peer is {}.", peer.connection_state),
         );
     }
-    let differs = amount(device.out_of_sync as f64 * 1024.0);
+    let differs = human::size(device.out_of_sync.saturating_mul(1024));
     match (was_verify, device.out_of_sync) {
         (true, 0) => (true, format!("{about}: verified, no differences.")),
         (true, _) => (false, format!("{about}: verified, {differs} out of sync.")),

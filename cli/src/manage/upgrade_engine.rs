@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use palisade_control::{ClientError, Command, Reply, Role, render::plain, running_resources};
+use palisade_os::program::ENGINE;
 
 use crate::EXIT_USAGE;
-use crate::engines::{CHANGE_LIMIT, EXIT_COMMUNICATION, QUERY_LIMIT, connect, daemon_program};
+use crate::engines::{CHANGE_TIMEOUT, EXIT_COMMUNICATION, QUERY_TIMEOUT, connect};
 use crate::progress::{Progress, Work};
 
 /// How long the new engine may take to reach the old one's role.
@@ -33,7 +34,7 @@ pub struct Args {
 
 /// Runs the command; gives the exit status.
 pub fn run(args: &Args) -> i32 {
-    let Some(program) = args.program.clone().or_else(daemon_program) else {
+    let Some(program) = args.program.clone().or_else(|| ENGINE.find().ok()) else {
         eprintln!("palisade: cannot find 'palisaded'; install it, or specify its path with --program.");
         return EXIT_USAGE;
     };
@@ -110,7 +111,7 @@ enum UpgradeError {
 /// What of an engine has to be back.
 fn role(resource: &str) -> Result<(Option<Role>, String), ClientError> {
     let mut client = connect(resource)?;
-    let role = client.status(QUERY_LIMIT)?.map(|status| status.role);
+    let role = client.status(QUERY_TIMEOUT)?.map(|status| status.role);
     Ok((role, client.engine_version().to_owned()))
 }
 
@@ -123,7 +124,7 @@ fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
     let mut client = connect(resource).map_err(skipped)?;
     let program = program.to_string_lossy().into_owned();
     let began = Instant::now();
-    match client.call(Command::ReplaceEngine { program }, CHANGE_LIMIT) {
+    match client.call(Command::ReplaceEngine { program }, CHANGE_TIMEOUT) {
         Ok(Reply::Ok { .. }) => {}
         Ok(Reply::Refused(refused)) => return Err(UpgradeError::Skipped(refused.info.join(" "))),
         // An engine that does not know the command closes the connection.

@@ -26,7 +26,6 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{getpgrp, getpid, gettid, tcgetpgrp};
 
 pub use picture::Work;
-pub use picture::amount;
 use picture::{Picture, Size};
 
 /// What ends sooner shows nothing.

@@ -1,6 +1,7 @@
 //! What the lines say. Nothing here reads a clock or writes to a terminal.
 
 use palisade_control::render::plain;
+use palisade_os::human;
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
@@ -133,16 +134,17 @@ fn part((done, all): (u64, u64)) -> f64 {
     if all == 0 { 1.0 } else { done as f64 / all as f64 }
 }
 
-/// `42 % 110 M/s 3 min left`
+/// `42 % 110 MiB/s 3 min left`
 fn far(done: Option<(u64, u64)>, says: Option<&str>, rate: Option<f64>) -> String {
     let mut words = Vec::new();
     if let Some((done, all)) = done {
         let percent = (u128::from(done) * 100).checked_div(all.into()).unwrap_or(100);
         words.push(format!("{percent} %"));
         if let (Some(rate), None) = (rate, says) {
-            words.push(format!("{}/s", amount(rate)));
+            words.push(format!("{}/s", human::size(rate as u64)));
             if rate > 0.0 {
-                words.push(format!("{} left", time((all - done) as f64 / rate)));
+                let left = Duration::from_secs(((all - done) as f64 / rate).round() as u64);
+                words.push(format!("{} left", human::duration(left)));
             }
         }
     }
@@ -166,31 +168,6 @@ fn bar(part: f64, room: usize) -> String {
     format!("[{:room$}]", "=".repeat(done) + head)
 }
 
-/// Bytes in the unit that fits: `9.5 M`, `110 M`.
-pub fn amount(bytes: f64) -> String {
-    let mut value = bytes / 1024.0;
-    for unit in ["K", "M", "G"] {
-        if value < 9.95 {
-            return format!("{value:.1} {unit}");
-        }
-        if value < 999.5 {
-            return format!("{value:.0} {unit}");
-        }
-        value /= 1024.0;
-    }
-    format!("{value:.1} T")
-}
-
-/// A time in the unit that fits.
-fn time(seconds: f64) -> String {
-    match seconds {
-        s if s < 99.5 => format!("{s:.0} s"),
-        s if s < 5970.0 => format!("{:.0} min", s / 60.0),
-        s if s < 360_000.0 => format!("{:.0} h", s / 3600.0),
-        s => format!("{:.0} days", s / 86400.0),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -212,8 +189,8 @@ mod tests {
     #[test]
     fn a_line_says_how_far_how_fast_and_how_long() {
         let one = [("r0/0 bob", 14_080, 14_300, 34_100)];
-        assert_eq!(shown(&one, 40, 24), "r0/0 bob 41 % 110 M/s 3 min left");
-        assert_eq!(shown(&one, 60, 24), "r0/0 bob 41 % 110 M/s 3 min left [==========>             ]");
+        assert_eq!(shown(&one, 40, 24), "r0/0 bob 41 % 110 MiB/s 3 min left");
+        assert_eq!(shown(&one, 62, 24), "r0/0 bob 41 % 110 MiB/s 3 min left [==========>             ]");
         // Not even the numbers fit: nothing wraps.
         assert_eq!(shown(&one, 13, 24), "~ 41 % 110 M");
         assert_eq!(shown(&one, 0, 0).chars().count(), 1);
@@ -222,15 +199,15 @@ mod tests {
     #[test]
     fn a_long_name_is_cut_and_numbers_are_not() {
         let long = [("pm-6d3f2a1c/0 charlie.example.com", 0, 200, 400)];
-        assert_eq!(shown(&long, 40, 24), "pm-6d3f2a1c/0 ch~ 50 % 100 M/s 2 s left");
+        assert_eq!(shown(&long, 42, 24), "pm-6d3f2a1c/0 ch~ 50 % 100 MiB/s 2 s left");
     }
 
     #[test]
     fn several_have_a_line_each_or_one_together() {
         let two = [("r0/0 bob", 0, 200, 400), ("r0/1 charlie", 0, 20, 400)];
-        let lines = "r0/0 bob     50 % 100 M/s 2 s left\nr0/1 charlie 5 % 10 M/s 38 s left";
+        let lines = "r0/0 bob     50 % 100 MiB/s 2 s left\nr0/1 charlie 5 % 10 MiB/s 38 s left";
         assert_eq!(shown(&two, 45, 3), lines);
-        assert_eq!(shown(&two, 45, 2), "2 tasks 27 % 110 M/s 5 s left");
+        assert_eq!(shown(&two, 44, 2), "2 tasks 27 % 110 MiB/s 5 s left");
     }
 
     #[test]
@@ -245,15 +222,8 @@ mod tests {
 
     #[test]
     fn work_that_stands_or_goes_back_has_no_time_left() {
-        assert_eq!(shown(&[("r0", 5, 5, 10)], 20, 24), "r0 50 % 0.0 K/s");
+        assert_eq!(shown(&[("r0", 5, 5, 10)], 20, 24), "r0 50 % 0 B/s");
         assert_eq!(shown(&[("r0", 7, 5, 10)], 20, 24), "r0 50 %");
-        assert_eq!(shown(&[("r0", 0, 0, 0)], 20, 24), "r0 100 % 0.0 K/s");
-    }
-
-    #[test]
-    fn amounts_and_times_have_the_unit_that_fits() {
-        let amounts = [512.0, 9.96 * 1024.0, 1e6, 1.1e9, 4e9, 5e12].map(amount);
-        assert_eq!(amounts, ["0.5 K", "10 K", "977 K", "1.0 G", "3.7 G", "4.5 T"]);
-        assert_eq!([42.0, 180.0, 7200.0, 4e5].map(time), ["42 s", "3 min", "2 h", "5 days"]);
+        assert_eq!(shown(&[("r0", 0, 0, 0)], 20, 24), "r0 100 % 0 B/s");
     }
 }

@@ -153,11 +153,11 @@ fn an_upgrade_says_whose_turn_it_is() {
     site.ok("drbdadm primary --force r0");
     let terminal = Terminal::new(&site, 80, 10);
     terminal.types("p upgrade-engine r0 gone");
-    terminal.until(|screen| screen.contains("r0: being replaced, ") && screen.contains(" s, 1 left"));
+    terminal.until(|screen| screen.contains("r0: upgrading, ") && screen.contains(" s, 1 left"));
     site.ok("drbdadm primary r0");
     let screen = terminal.until(|screen| screen.contains("gone: "));
-    assert!(screen.contains("r0: version fake was replaced by fake in "), "{screen}");
-    assert!(screen.contains(" What uses it waited for ") && !screen.contains("being replaced"), "{screen}");
+    assert!(screen.contains("r0: upgraded from version fake to fake in "), "{screen}");
+    assert!(screen.contains(" I/O was paused for ") && !screen.contains("upgrading, "), "{screen}");
 }
 
 /// Scripts read what they have always read: nothing.
@@ -191,7 +191,7 @@ fn without_a_terminal_only_the_command_for_watching_tells() {
 #[test]
 fn watching_ends_with_what_was_found() {
     let site = Fixture::new();
-    assert_eq!(site.run("watch"), (0, "No resync or verify runs.\n".into(), String::new()));
+    assert_eq!(site.run("watch"), (0, "No resync or verify is running.\n".into(), String::new()));
     let (code, out, err) = site.run("watch r0");
     assert_eq!((code, out.as_str()), (10, ""), "{err}");
     site.up();
@@ -200,9 +200,9 @@ fn watching_ends_with_what_was_found() {
     let verify = format!("{}, {verify}", RESYNC.replace("SyncSource", "VerifyS"));
     let away = peer("beta", IN_SYNC).replace("\"Connected\"", "\"Connecting\"");
     for (state, code, text) in [
-        (peer("beta", DIFFERS), 1, "r0/0 beta: verified, 12 K differ.\n"),
-        (peer("beta", IN_SYNC), 0, "r0/0 beta: verified, no difference.\n"),
-        (away, 1, "r0/0 beta: the verify was cut off: the peer is Connecting.\n"),
+        (peer("beta", DIFFERS), 1, "r0/0 beta: verified, 12 KiB out of sync.\n"),
+        (peer("beta", IN_SYNC), 0, "r0/0 beta: verified, no differences.\n"),
+        (away, 1, "r0/0 beta: the verify was interrupted: the peer is Connecting.\n"),
     ] {
         site.state(&peer("beta", &verify));
         let mut watch =

@@ -18,7 +18,6 @@ pub mod cib;
 pub mod environment;
 pub mod handler;
 pub mod log;
-pub mod lvm;
 pub mod notify;
 pub mod ocf;
 pub mod pacemaker;

@@ -15,7 +15,7 @@ use super::request::Request;
 use super::verbs::{Group, Verb};
 use super::{EXIT_FATAL, loaded_config};
 use crate::drbd_tools::setup;
-use crate::engines::QUERY_LIMIT;
+use crate::engines::QUERY_TIMEOUT;
 use crate::output::Failure;
 
 /// What the objects of a command stand for, as the engines say. `why` tells what is wrong with the configuration: an
@@ -64,8 +64,8 @@ fn running(verb: &Verb, request: &Request, text: &str) -> Result<Vec<Target>, Fa
 /// known.
 fn view(name: &str, with_handlers: bool) -> Result<Option<HostView>, Failure> {
     let fail = |e: palisade_control::BackendError| Failure::new(EXIT_FATAL, format!("{name}: {e}."));
-    let backend = Backend::of(name, QUERY_LIMIT).map_err(fail)?;
-    let Some(status) = backend.status(name, QUERY_LIMIT).map_err(fail)? else { return Ok(None) };
+    let backend = Backend::of(name, QUERY_TIMEOUT).map_err(fail)?;
+    let Some(status) = backend.status(name, QUERY_TIMEOUT).map_err(fail)? else { return Ok(None) };
     let handlers = match (&backend, with_handlers) {
         (_, false) => OptionList::default(),
         (Backend::Bundled, true) => handlers(name)?,

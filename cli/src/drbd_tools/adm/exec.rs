@@ -1,9 +1,11 @@
 //! Runs or prints planned lines. What is printed is what would run: nothing is added or left out.
 
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Command as Process, Stdio};
 
 use palisade_control::{ClientError, Command, Options, Reply};
+use palisade_os::{child, program};
 
 use super::EXIT_FATAL;
 use super::request::Request;
@@ -115,7 +117,8 @@ impl<'a> Exec<'a> {
             (Some(program), _) => run_process(program, Process::new(program).args(&line.args)),
             (None, Tool::Drbdsetup) => setup::main(&line.args),
             (None, Tool::Drbdmeta) => meta::main(&line.args),
-            (None, Tool::ProxyCtl) => run_process(line.tool.name(), proxy_ctl().args(&line.args)),
+            (None, Tool::ProxyCtl) => own_tool(line.tool, &line.args)
+                .map_or(EXIT_FATAL, |mut process| run_process(line.tool.name(), &mut process)),
         }
     }
 
@@ -136,16 +139,11 @@ impl<'a> Exec<'a> {
 
     /// What a program prints; `None` if it cannot be run or fails.
     pub fn output(&self, line: &Invocation) -> Option<String> {
-        let mut process = match self.program(line.tool) {
-            Some(program) => {
-                let mut process = Process::new(program);
-                process.args(&line.args);
-                process
-            }
-            None => own_tool(line.tool, &line.args).ok()?,
+        let command = match self.program(line.tool) {
+            Some(program) => child::Command::new(program, &line.args),
+            None => child::Command::new(own_program(line.tool).ok()?, &line.args).arg0(line.tool.name()),
         };
-        let output = process.stderr(Stdio::null()).output().ok()?;
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        command.in_foreground().run(child::NO_TIMEOUT).ok()?.checked(line.tool.name()).ok()
     }
 
     /// The program that was given for a tool.
@@ -201,29 +199,21 @@ fn without_secrets(line: &Invocation) -> Invocation {
     Invocation { tool: line.tool, args: line.args.iter().map(hide).collect() }
 }
 
-/// `drbd-proxy-ctl` from PATH. Only a package may install that name, so without one `palisade-proxy` plays it.
-fn proxy_ctl() -> Process {
-    let name = Tool::ProxyCtl.name();
-    let own = "palisade-proxy";
-    if which::which(name).is_err() && which::which(own).is_ok() {
-        let mut process = Process::new(own);
-        process.arg0(name);
-        return process;
+/// The executable that plays a tool. Only a package may install `drbd-proxy-ctl`, so without one `palisade-proxy` plays it.
+fn own_program(tool: Tool) -> std::io::Result<PathBuf> {
+    match tool {
+        Tool::ProxyCtl => {
+            let found = program::find(tool.name()).or_else(|_| program::find("palisade-proxy"));
+            Ok(found.unwrap_or_else(|_| tool.name().into()))
+        }
+        Tool::Drbdsetup | Tool::Drbdmeta => program::current(),
     }
-    Process::new(name)
 }
 
 /// A command of a tool: this program under the name of the tool, or the client of the proxy.
 pub fn own_tool(tool: Tool, args: &[String]) -> std::io::Result<Process> {
-    let mut process = match tool {
-        Tool::ProxyCtl => proxy_ctl(),
-        Tool::Drbdsetup | Tool::Drbdmeta => {
-            let mut process = Process::new(std::env::current_exe()?);
-            process.arg0(tool.name());
-            process
-        }
-    };
-    process.args(args);
+    let mut process = Process::new(own_program(tool)?);
+    process.arg0(tool.name()).args(args);
     Ok(process)
 }
 

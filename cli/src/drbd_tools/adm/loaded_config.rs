@@ -187,8 +187,7 @@ pub fn host() -> HostIdentity {
 }
 
 fn name() -> String {
-    let real = || nix::unistd::gethostname().map(|h| h.to_string_lossy().into_owned()).unwrap_or_default();
-    pretended_name().unwrap_or_else(real)
+    pretended_name().unwrap_or_else(palisade_os::hostname)
 }
 
 /// `DRBD_DRIVER_VERSION_OVERRIDE=X.Y.Z`

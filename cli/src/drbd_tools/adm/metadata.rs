@@ -1,7 +1,5 @@
 //! Commands on metadata: `create-md` and those that fall back from the engine to the disk.
 
-use std::io::Read as _;
-
 use super::exec::{Exec, Invocation};
 use super::objects::Target;
 use super::request::Request;
@@ -51,10 +49,7 @@ fn identify(
     if meta::device_uuid(&read.args)?.is_some_and(|uuid| uuid != 0) {
         return Ok(());
     }
-    let mut bytes = [0; 8];
-    std::fs::File::open("/dev/urandom")
-        .and_then(|mut f| f.read_exact(&mut bytes))
-        .map_err(|e| Failure::new(EXIT_FATAL, format!("Cannot read /dev/urandom: {e}.")))?;
+    let bytes = palisade_os::random_bytes().map_err(|e| Failure::new(EXIT_FATAL, format!("{e}.")))?;
     let uuid = format!("{:016X}", u64::from_ne_bytes(bytes));
     exec.run(resource, &lines::drbdmeta(volume, "write-dev-uuid").with([uuid]));
     Ok(())

@@ -13,7 +13,7 @@ use super::objects::{Resolved, Target};
 use super::request::Request;
 use super::running::running;
 use super::{bring_up, lines};
-use crate::old_engines;
+use crate::engines;
 use crate::output::Failure;
 
 pub fn with_extra(line: Invocation, request: &Request) -> Invocation {
@@ -159,7 +159,7 @@ pub fn status(exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
     }
     if !exec.dry_run() && !exec.has_own_drbdsetup() && !request.scanned.is_set("json") {
         let all = request.objects.iter().any(|name| name == "all");
-        old_engines::tell(if all { &[] } else { &request.objects });
+        engines::old::tell(if all { &[] } else { &request.objects });
     }
     Ok(worst)
 }

@@ -166,15 +166,14 @@ impl Request {
 
     /// Checks the options for the back end against the command.
     fn back_end_options(&mut self, verb: &Verb) -> Result<(), Failure> {
-        let fail = |e: String| {
-            let Some(option) = e.strip_prefix("unrecognized option '--").and_then(|e| e.split('\'').next())
-            else {
+        let fail = |e: args::ArgError| {
+            let args::ArgError::Unrecognized { name: option, .. } = &e else {
                 return Failure::new(EXIT_USAGE, format!("drbdadm: {e}"));
             };
             let text = if VERBS.iter().any(|verb| verb.accepts.names().any(|n| n == option)) {
                 format!("drbdadm: unrecognized option '--{option}'\ntry 'drbdadm help {}'", verb.name)
             } else {
-                format!("drbdadm: {}\ntry 'drbdadm help'", e.trim_end_matches('.'))
+                format!("drbdadm: {}\ntry 'drbdadm help'", e.to_string().trim_end_matches('.'))
             };
             Failure::new(EXIT_USAGE, text)
         };
@@ -220,7 +219,7 @@ fn is_own(name: &str) -> bool {
 }
 
 /// Completes the beginning of one of drbdadm's own options, unless an option of a command begins like that too.
-fn own_name(name: String) -> Result<String, String> {
+fn own_name(name: String) -> Result<String, args::ArgError> {
     let Some(start) = name.strip_prefix("--").filter(|start| !is_own(start)) else {
         return Ok(name);
     };
@@ -233,7 +232,7 @@ fn own_name(name: String) -> Result<String, String> {
     match meant[..] {
         [] => Ok(name),
         [one] => Ok(format!("--{one}")),
-        _ => Err(args::ambiguous(start, &meant)),
+        _ => Err(args::ArgError::Ambiguous { name: start.to_owned(), meant }),
     }
 }
 

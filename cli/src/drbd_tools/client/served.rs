@@ -25,7 +25,7 @@ impl Served {
     /// input ends when the file system is mounted, before which nothing can be read from there.
     pub fn begin(option: &str) -> io::Result<Self> {
         let fuse = File::options().read(true).write(true).open("/dev/fuse")?;
-        let mut server = Command::new(std::env::current_exe()?);
+        let mut server = Command::new(palisade_os::program::current()?);
         server.args(["client", option]).current_dir("/").stdin(Stdio::piped()).stdout(fuse.try_clone()?);
         let mut server = server.spawn()?;
         let mounted = server.stdin.take();

@@ -141,7 +141,7 @@ fn device(drbd_minor: u32) -> Option<PathBuf> {
 /// The size of a volume; 0 if its engine does not answer.
 fn sectors(minor: u32) -> u64 {
     let devices =
-        crate::minors::holder(minor).ok().flatten().map(|status| status.devices).unwrap_or_default();
+        crate::engines::minors::holder(minor).ok().flatten().map(|status| status.devices).unwrap_or_default();
     devices
         .iter()
         .find(|device| device.minor == minor)

@@ -1,7 +1,5 @@
 //! What the options of `create-md` and `restore-md` say about the new metadata.
 
-use std::io::Read as _;
-
 use palisade_metadata::{DeviceFlags, Layout, PeerFlags, Superblock, UUID_JUST_CREATED};
 
 use super::gi::uuid;
@@ -163,9 +161,6 @@ fn node_ids(text: &str) -> Option<Vec<usize>> {
 
 /// A random UUID with bit 0 clear (nobody is Primary).
 fn random_uuid() -> Result<u64, Failure> {
-    let mut bytes = [0; 8];
-    std::fs::File::open("/dev/urandom")
-        .and_then(|mut f| f.read_exact(&mut bytes))
-        .map_err(|e| Failure::new(EXIT_ARGUMENT, format!("Cannot read /dev/urandom: {e}.")))?;
+    let bytes = palisade_os::random_bytes().map_err(|e| Failure::new(EXIT_ARGUMENT, format!("{e}.")))?;
     Ok(u64::from_ne_bytes(bytes) & !1)
 }

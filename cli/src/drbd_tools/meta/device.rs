@@ -15,8 +15,7 @@ use palisade_metadata::Kind;
 use palisade_metadata::image::BlockIo;
 
 use super::{EXIT_ARGUMENT, EXIT_USAGE};
-use crate::engines;
-use crate::minors;
+use crate::engines::{self, minors};
 use crate::output::{Failure, print};
 
 /// Nothing smaller holds metadata (`spec/metadata.md` §13.2).
@@ -214,7 +213,7 @@ impl Device {
 pub fn is_attached(minor: u32) -> Result<bool, Failure> {
     if let Some(kernel) = engines::loaded_kernel()? {
         let out = kernel
-            .run_drbdsetup(&["dstate", &minor.to_string()], engines::QUERY_LIMIT)
+            .run_drbdsetup(&["dstate", &minor.to_string()], engines::QUERY_TIMEOUT)
             .map_err(|e| Failure::new(EXIT_USAGE, format!("{e}.")))?;
         let own = out.stdout.trim().split('/').next().unwrap_or_default().to_owned();
         if out.code == 0 && !matches!(own.as_str(), "Diskless" | "Unconfigured") {

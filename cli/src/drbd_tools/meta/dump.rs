@@ -27,7 +27,7 @@ pub fn dump_md(job: &mut Job) -> Result<i32, Failure> {
     };
     report_clamp(md.clamped_from, &md.superblock);
     let date = ZonedDateTime::now().strftime("%Y-%m-%d %H:%M:%S %z [%s]").to_string();
-    let host = nix::unistd::gethostname().map(|h| h.to_string_lossy().into_owned()).unwrap_or_default();
+    let host = palisade_os::hostname();
     let header = DumpHeader {
         date: &date,
         host: &host,

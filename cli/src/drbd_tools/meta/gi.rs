@@ -1,5 +1,6 @@
 //! Generation identifiers on disk: `get-gi`, `show-gi`, `set-gi`.
 
+use anyhow::{Context, Result, bail};
 use palisade_metadata::gi::{self as show, V08_FLAGS, V09_FLAGS, V09_PEER_FLAGS};
 use palisade_metadata::{Superblock, Version};
 
@@ -25,7 +26,8 @@ pub fn set(job: &mut Job) -> Result<i32, Failure> {
     let node_id = job.node_id();
     let mut after = before.clone();
     for (index, element) in wanted.split(':').enumerate().filter(|(_, e)| !e.is_empty()) {
-        set_element(&mut after, node_id, index, element).map_err(|e| Failure::new(EXIT_ARGUMENT, e))?;
+        set_element(&mut after, node_id, index, element)
+            .map_err(|e| Failure::new(EXIT_ARGUMENT, palisade_os::error::report(&*e)))?;
     }
     print(&format!("previously {}\n", show::gi_line(&before, node_id)));
     print(&format!("set GI to  {}\n", show::gi_line(&after, node_id)));
@@ -43,11 +45,11 @@ pub fn uuid(text: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))
 }
 
-fn set_element(sb: &mut Superblock, node_id: usize, index: usize, element: &str) -> Result<(), String> {
+fn set_element(sb: &mut Superblock, node_id: usize, index: usize, element: &str) -> Result<()> {
     const UUIDS: usize = 4;
     let slot = if sb.version == Version::V08 { 0 } else { node_id };
     if index < UUIDS {
-        let value = uuid(element).ok_or_else(|| format!("'{element}' is not a number."))?;
+        let value = uuid(element).with_context(|| format!("'{element}' is not a number."))?;
         match index {
             0 => sb.current_uuid = value,
             1 => {
@@ -63,7 +65,7 @@ fn set_element(sb: &mut Superblock, node_id: usize, index: usize, element: &str)
     let on = match element {
         "0" => false,
         "1" => true,
-        other => return Err(format!("'{other}' is not 0 or 1.")),
+        other => bail!("'{other}' is not 0 or 1."),
     };
     let device = if sb.version == Version::V08 { &V08_FLAGS } else { &V09_FLAGS };
     let flag = index - UUIDS;
@@ -75,7 +77,7 @@ fn set_element(sb: &mut Superblock, node_id: usize, index: usize, element: &str)
     {
         peer.flags.set(*flag, on);
     } else {
-        return Err(format!("Too many fields: unexpected '{element}'."));
+        bail!("Too many fields: unexpected '{element}'.");
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use palisade_control::{ResourceStatus, bundled_status};
 
 use super::{EXIT_USAGE, device};
 use crate::drbd_tools::setup;
-use crate::engines::{self, QUERY_LIMIT};
+use crate::engines::{self, QUERY_TIMEOUT};
 use crate::output::Failure;
 
 /// Links to the devices of resources.
@@ -74,11 +74,11 @@ fn running_minor(name: &str) -> Result<Option<u32>, Failure> {
     };
     let failed = |e: &dyn std::fmt::Display| Failure::new(EXIT_USAGE, format!("{name}: {e}."));
     if let Some(kernel) = engines::loaded_kernel()? {
-        let all = kernel.status(Some(resource), QUERY_LIMIT).map_err(|e| failed(&e))?;
+        let all = kernel.status(Some(resource), QUERY_TIMEOUT).map_err(|e| failed(&e))?;
         if let Some(minor) = all.iter().find_map(minor_in) {
             return Ok(Some(minor));
         }
     }
-    let status = bundled_status(resource, QUERY_LIMIT).map_err(|e| failed(&e))?;
+    let status = bundled_status(resource, QUERY_TIMEOUT).map_err(|e| failed(&e))?;
     Ok(status.as_ref().and_then(minor_in))
 }

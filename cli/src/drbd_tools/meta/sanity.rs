@@ -1,10 +1,9 @@
 //! The check for data that new metadata would destroy, as it talks to the administrator (`spec/metadata.md`
 //! §13.6). What is there is recognised in `existing.rs`.
 
-use std::process::{Command as Process, Stdio};
-
 use palisade_metadata::image::BlockIo;
 use palisade_metadata::{Kind, Layout};
+use palisade_storage::lvm::physical_volume_bytes;
 
 use super::existing::{HEAD_BYTES, Signature, forget_half_made, recognise};
 use super::{EXIT_ARGUMENT, EXIT_FAILED, Job};
@@ -49,7 +48,7 @@ pub fn check_existing_data(job: &Job, layout: &Layout) -> Result<Option<i32>, Fa
     let usable = layout.usable_sectors * 512;
     let used = match what {
         Signature::Filesystem { bytes, .. } => Some(bytes),
-        Signature::Lvm => pv_bytes(&job.device.path),
+        Signature::Lvm => physical_volume_bytes(&job.device.path),
         Signature::Swap | Signature::Data => None,
     };
     if let Some(used) = used {
@@ -93,16 +92,4 @@ fn proceed(job: &Job) -> Option<i32> {
     }
     print("Operation canceled.\n");
     Some(EXIT_FAILED)
-}
-
-/// Size of an LVM physical volume.
-fn pv_bytes(path: &str) -> Option<u64> {
-    let out = Process::new("pvs")
-        .args(["--noheadings", "--nosuffix", "--units", "b", "-o", "pv_size", path])
-        .stdin(Stdio::null())
-        .stderr(Stdio::null())
-        .output()
-        .ok()
-        .filter(|o| o.status.success())?;
-    String::from_utf8_lossy(&out.stdout).trim().parse().ok()
 }

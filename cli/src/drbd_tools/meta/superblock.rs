@@ -42,13 +42,12 @@ pub fn dump_superblock(job: &mut Job) -> Result<i32, Failure> {
         }),
         "hex" => dump(job, hex),
         "json" => dump(job, |job, block, found| {
-            let host = nix::unistd::gethostname().map(|h| h.to_string_lossy().into_owned());
             print(&json(
                 block,
                 job.version,
                 &Remarks {
                     time: &Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
-                    host: &host.unwrap_or_default(),
+                    host: &palisade_os::hostname(),
                     device: &job.device.path,
                     offset: found.offset,
                     device_bytes: job.device.bytes,

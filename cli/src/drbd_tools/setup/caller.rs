@@ -4,17 +4,14 @@
 //! Nothing that it passes on tells its version, so it is asked. Every other reader gets the form of 9.34.
 
 use std::fs;
-use std::io::Read;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use palisade_os::child;
 
 /// The first version that reads `_cstate`.
 const CSTATE_SINCE: u32 = 0x09_20_00;
 const VERSION_TIMEOUT: Duration = Duration::from_secs(3);
-const POLL: Duration = Duration::from_millis(2);
-const VERSION_BYTES_MAX: u64 = 4096;
 
 /// The text of `drbdsetup show` as our caller reads it.
 pub fn adapted(text: String) -> String {
@@ -31,27 +28,8 @@ fn is_old_drbdadm() -> bool {
 }
 
 fn version(drbdadm: &Path) -> Option<u32> {
-    let mut process = Command::new(drbdadm);
-    process
-        .arg0("drbdadm")
-        .arg("--version")
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null());
-    let mut child = process.spawn().ok()?;
-    let give_up = Instant::now() + VERSION_TIMEOUT;
-    // What it prints fits into the pipe: it need not be read before it ends.
-    while child.try_wait().ok()?.is_none() {
-        if Instant::now() >= give_up {
-            let _ = child.kill();
-            let _ = child.wait();
-            return None;
-        }
-        std::thread::sleep(POLL);
-    }
-    let mut text = String::new();
-    child.stdout.take()?.take(VERSION_BYTES_MAX).read_to_string(&mut text).ok()?;
-    version_code(&text)
+    let version = child::Command::new(drbdadm, ["--version"]).arg0("drbdadm").in_foreground();
+    version_code(&version.run(VERSION_TIMEOUT).ok()?.stdout)
 }
 
 fn version_code(text: &str) -> Option<u32> {

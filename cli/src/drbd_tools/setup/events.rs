@@ -21,7 +21,7 @@ use palisade_control::{
 };
 
 use super::{Call, EXIT_USAGE, hand_over};
-use crate::engines::{self, QUERY_LIMIT, Server};
+use crate::engines::{self, QUERY_TIMEOUT, Server};
 use crate::output::{Failure, try_print};
 
 /// A socket appears in the directory a moment before its engine listens.
@@ -150,7 +150,7 @@ impl Follower {
             if !self.wants(&name) {
                 continue;
             }
-            let Ok((stream, first)) = subscribe(&name, QUERY_LIMIT) else { continue };
+            let Ok((stream, first)) = subscribe(&name, QUERY_TIMEOUT) else { continue };
             now = first.time_us;
             self.batch(&first, None, &mut out);
             self.add_stream(name, stream);
@@ -239,7 +239,7 @@ impl Follower {
     fn look(&mut self) {
         let mut out = String::new();
         for name in self.streams.keys().cloned().collect::<Vec<_>>() {
-            let Ok(Some(status)) = palisade_control::bundled_status(&name, QUERY_LIMIT) else { continue };
+            let Ok(Some(status)) = palisade_control::bundled_status(&name, QUERY_TIMEOUT) else { continue };
             let batch = EventBatch { time_us: now_us(), events: diff(None, Some(&status), true) };
             self.batch(&batch, Some(Action::Change), &mut out);
         }
@@ -367,7 +367,7 @@ fn subscribe(name: &str, limit: Duration) -> Result<(EventStream, EventBatch), C
 fn subscribe_when_listening(name: &str) -> Option<(EventStream, EventBatch)> {
     let give_up = Instant::now() + LISTEN_TIMEOUT;
     loop {
-        match subscribe(name, QUERY_LIMIT) {
+        match subscribe(name, QUERY_TIMEOUT) {
             Ok(both) => return Some(both),
             Err(ClientError::NotRunning { .. }) if Instant::now() < give_up => {
                 std::thread::sleep(LISTEN_POLL);

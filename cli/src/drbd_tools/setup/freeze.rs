@@ -4,15 +4,15 @@
 //! it, by `fsfreeze`, and leaves a note for whoever resumes the I/O.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command as Process, Stdio};
+use std::path::PathBuf;
 
-use nix::libc::dev_t;
-use nix::sys::stat::{major, minor};
+use anyhow::{Context, Result, ensure};
 use palisade_control::ResourceStatus;
+use palisade_os::error::report;
+use palisade_os::{child, mounts};
 
 use super::EXIT_USAGE;
-use crate::minors;
+use crate::engines::minors;
 use crate::output::Failure;
 
 fn note(minor: u32) -> PathBuf {
@@ -30,15 +30,11 @@ pub fn freeze(minor: u32) -> Result<(), Failure> {
 }
 
 fn freeze_volume(minor: u32, suspended: bool) -> Result<(), Failure> {
-    let number = |path: &str| std::fs::metadata(path).ok().map(|found| found.rdev());
-    let Some(device) = number(&format!("/dev/drbd{minor}")) else { return Ok(()) };
-    let mounts = std::fs::read("/proc/self/mountinfo")
-        .map_err(|e| Failure::new(EXIT_USAGE, format!("Cannot read /proc/self/mountinfo: {e}.")))?;
-    let is_source = |path: &str| path.starts_with("/dev/") && number(path) == Some(device);
+    let Ok(device) = std::fs::metadata(format!("/dev/drbd{minor}")) else { return Ok(()) };
+    let mounts = mounts::current().map_err(|e| Failure::new(EXIT_USAGE, format!("{e}.")))?;
     // One mount of each file system is enough.
-    let Some(place) = mounted_at(&String::from_utf8_lossy(&mounts), device, is_source) else {
-        return Ok(());
-    };
+    let Some(mount) = mounts.iter().find(|mount| mount.is_on(device.rdev())) else { return Ok(()) };
+    let place = mount.mount_point.display().to_string();
     let frozen =
         |why: &str| Failure::new(EXIT_USAGE, format!("{place}: cannot freeze the file system: {why}."));
     match (suspended, note(minor).exists()) {
@@ -48,9 +44,9 @@ fn freeze_volume(minor: u32, suspended: bool) -> Result<(), Failure> {
     }
     std::fs::write(note(minor), &place)
         .map_err(|e| Failure::new(EXIT_USAGE, format!("Cannot write {}: {e}.", note(minor).display())))?;
-    if let Err(why) = fsfreeze("--freeze", Path::new(&place)) {
+    if let Err(why) = fsfreeze("--freeze", &place) {
         let _ = std::fs::remove_file(note(minor));
-        return Err(frozen(&why));
+        return Err(frozen(&report(&*why)));
     }
     Ok(())
 }
@@ -70,53 +66,15 @@ pub fn thaw(minor: u32) -> Result<(), Failure> {
                 "I/O is still suspended ({reasons}); run resume-io again once that is resolved"
             )));
         }
-        fsfreeze("--unfreeze", Path::new(&place)).map_err(|why| stays(&why))?;
+        fsfreeze("--unfreeze", &place).map_err(|why| stays(&report(&*why)))?;
         let _ = std::fs::remove_file(note(minor));
     }
     Ok(())
 }
 
-/// Where a device is mounted, out of `/proc/PID/mountinfo` (`proc_pid_mountinfo(5)`). A btrfs has a number of its own
-/// there: only its source tells the device.
-fn mounted_at(mounts: &str, device: dev_t, is_source: impl Fn(&str) -> bool) -> Option<String> {
-    let number = format!("{}:{}", major(device), minor(device));
-    let place = mounts.lines().find_map(|line| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let mut words = mount.split(' ').skip(2);
-        let found = words.next()? == number || is_source(file_system.split(' ').nth(1)?);
-        found.then(|| words.nth(1))?
-    })?;
-    // Blanks and the like are octal there.
-    Some(place.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\"))
-}
-
-fn fsfreeze(how: &str, place: &Path) -> Result<(), String> {
-    let output = Process::new("fsfreeze").arg(how).arg(place).stdin(Stdio::null()).output();
-    match output {
-        Ok(o) if o.status.success() => Ok(()),
-        Ok(o) => Err(String::from_utf8_lossy(&o.stderr).trim().to_owned()),
-        Err(e) => Err(format!("cannot run fsfreeze (from util-linux): {e}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use nix::sys::stat::makedev;
-
-    use super::mounted_at;
-
-    #[test]
-    fn a_mount_is_found_by_the_number_of_its_device() {
-        let mounts =
-            "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n40 22 7:3 / /srv/my\\040data rw - ext4 /dev/drbd1 rw\n";
-        assert_eq!(mounted_at(mounts, makedev(7, 3), |_| false).as_deref(), Some("/srv/my data"));
-        assert_eq!(mounted_at(mounts, makedev(7, 4), |_| false), None);
-    }
-
-    #[test]
-    fn a_btrfs_is_found_by_its_source() {
-        let mounts = "40 22 0:51 /@ /srv rw shared:1 - btrfs /dev/drbd1 rw,subvol=/@\n";
-        let found = mounted_at(mounts, makedev(7, 3), |source| source == "/dev/drbd1");
-        assert_eq!(found.as_deref(), Some("/srv"));
-    }
+fn fsfreeze(how: &str, mount_point: &str) -> anyhow::Result<()> {
+    let output = child::Command::new("fsfreeze", [how, mount_point]).in_foreground().run(child::NO_TIMEOUT);
+    let output = output.context("cannot run fsfreeze (from util-linux)")?;
+    ensure!(output.success(), output.reason());
+    Ok(())
 }

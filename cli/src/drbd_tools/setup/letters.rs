@@ -1,6 +1,6 @@
 //! The options of `drbdsetup` that have a letter. They are those of drbd-utils 9.22, and `-f` of `primary`.
 
-use crate::drbd_tools::args::{Accepts, Takes};
+use crate::drbd_tools::args::{Accepts, ArgError, Takes};
 
 /// Letters and what they stand for, by the beginning of the command's name.
 const LETTERS: &[(&str, &[(char, &str)])] = &[
@@ -43,10 +43,7 @@ pub fn of(verb: &str, option: &str) -> Option<char> {
 
 /// Writes letters out: `-vv` is twice `--verbose`. What follows a letter that takes a value is the value. Values of other
 /// options may begin with a dash.
-///
-/// # Errors
-/// The sentence about a letter that the command does not have.
-pub fn written_out(verb: &str, accepts: &Accepts, args: &[String]) -> Result<Vec<String>, String> {
+pub fn written_out(verb: &str, accepts: &Accepts, args: &[String]) -> Result<Vec<String>, ArgError> {
     let mut out = Vec::with_capacity(args.len());
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
@@ -71,12 +68,11 @@ pub fn written_out(verb: &str, accepts: &Accepts, args: &[String]) -> Result<Vec
     Ok(out)
 }
 
-fn cluster(verb: &str, accepts: &Accepts, mut letters: &str, out: &mut Vec<String>) -> Result<(), String> {
+fn cluster(verb: &str, accepts: &Accepts, mut letters: &str, out: &mut Vec<String>) -> Result<(), ArgError> {
     while let Some(letter) = letters.chars().next() {
         let known = self::letters(verb).iter().find(|(known, _)| *known == letter);
-        let (_, option) = known.ok_or_else(|| {
-            format!("unrecognized option '-{letter}'; see 'drbdsetup help {verb}' for the valid options")
-        })?;
+        let (_, option) =
+            known.ok_or_else(|| ArgError::UnrecognizedLetter { letter, verb: verb.to_owned() })?;
         letters = &letters[letter.len_utf8()..];
         let is_switch = accepts.flags.contains(&(option, Takes::Switch));
         if !is_switch && !letters.is_empty() {
@@ -94,7 +90,7 @@ mod tests {
     use super::super::VERBS;
     use super::*;
 
-    fn long(verb: &str, args: &[&str]) -> Result<Vec<String>, String> {
+    fn long(verb: &str, args: &[&str]) -> Result<Vec<String>, ArgError> {
         let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
         let accepts = &VERBS.iter().find(|known| known.name == verb).unwrap().accepts;
         written_out(verb, accepts, &args)
@@ -118,7 +114,7 @@ mod tests {
     #[test]
     fn a_letter_that_a_command_lacks_is_refused_and_a_value_is_none() {
         for verb in VERBS {
-            assert!(long(verb.name, &["-Z"]).unwrap_err().contains("'-Z'"), "{}", verb.name);
+            assert!(long(verb.name, &["-Z"]).unwrap_err().to_string().contains("'-Z'"), "{}", verb.name);
         }
         for args in [["--shared-secret", "-x"], ["--shared-secret=-x", "-"]] {
             assert_eq!(long("net-options", &args).unwrap(), args);

@@ -118,7 +118,7 @@ fn run(args: &[String]) -> Result<i32, Failure> {
     }
     let scanned = letters::written_out(verb.name, &verb.accepts, rest);
     let scanned = scanned.and_then(|rest| scan(&rest, &verb.accepts));
-    let scanned = scanned.map_err(|e| Failure::new(EXIT_USAGE, e))?;
+    let scanned = scanned.map_err(|e| Failure::new(EXIT_USAGE, e.to_string()))?;
     if let Some(foreign) = verb.without.iter().find(|o| scanned.options.get(o).is_some()) {
         return Err(Failure::new(EXIT_USAGE, format!("unrecognized option '--{foreign}'.")));
     }

@@ -11,13 +11,13 @@ use palisade_metadata::{Version, gi::framed};
 
 use super::verbs::node_id;
 use super::{Call, EXIT_NOT_FOUND, EXIT_USAGE, ask, caller, hand_over, resource_of_minor};
-use crate::engines::{self, QUERY_LIMIT, Server};
+use crate::engines::{self, QUERY_TIMEOUT, Server};
 use crate::output::{Failure, print};
 use crate::system;
 
 /// The state of a named resource of ours, or the reference's "not found".
 fn status_of(name: &str, not_found: &str) -> Result<ResourceStatus, Failure> {
-    palisade_control::bundled_status(name, QUERY_LIMIT)
+    palisade_control::bundled_status(name, QUERY_TIMEOUT)
         .map_err(|e| Failure::new(EXIT_USAGE, format!("{e}.")))?
         .ok_or_else(|| Failure::new(EXIT_NOT_FOUND, format!("{name}: {not_found}")))
 }
@@ -174,11 +174,11 @@ pub fn status(c: &Call<'_>) -> Result<i32, Failure> {
     }
     engines::refuse_nesting()?;
     let all = match wanted {
-        Some(name) => palisade_control::bundled_status(name, QUERY_LIMIT)
+        Some(name) => palisade_control::bundled_status(name, QUERY_TIMEOUT)
             .map_err(|e| Failure::new(EXIT_USAGE, format!("{e}.")))?
             .into_iter()
             .collect(),
-        None => palisade_control::all_status(QUERY_LIMIT)
+        None => palisade_control::all_status(QUERY_TIMEOUT)
             .map_err(|e| Failure::new(EXIT_USAGE, format!("{e}.")))?,
     };
     // They are needed to the end, and freeing many takes time.

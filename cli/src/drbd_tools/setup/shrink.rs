@@ -10,7 +10,7 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use palisade_control::{code, exit_code};
 
 use crate::drbd_tools::meta::existing::{Occupant, occupant};
-use crate::minors;
+use crate::engines::minors;
 use crate::output::Failure;
 
 /// Covers the metadata area of LVM, which has 1 MiB by default.

@@ -6,8 +6,8 @@ use palisade_control::{Command, Endpoint, MetaIndex, Refusal, code};
 use super::shrink::Shrink;
 use super::{Call, EXIT_USAGE, events, freeze, hand_over, order, query, resource_of_minor, wait};
 use crate::drbd_tools::args::{Accepts, Flag, Takes};
+use crate::engines::minors;
 use crate::engines::{self, Server};
-use crate::minors;
 use crate::output::Failure;
 
 /// A verb: its words (optional ones in brackets) and options.

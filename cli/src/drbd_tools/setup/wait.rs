@@ -10,7 +10,7 @@ use palisade_control::{
 
 use super::verbs::node_id;
 use super::{Call, EXIT_USAGE, hand_over};
-use crate::engines::{self, QUERY_LIMIT, Server};
+use crate::engines::{self, QUERY_TIMEOUT, Server};
 use crate::output::Failure;
 use crate::progress::resyncs::{Wanted, awaited};
 
@@ -168,8 +168,8 @@ fn wait(c: &Call<'_>, in_sync: bool, done: Done) -> Result<i32, Failure> {
 
 impl Waiter {
     fn run(&mut self, name: &str) -> Result<i32, ClientError> {
-        let mut stream = Client::connect(name, QUERY_LIMIT)?.subscribe(QUERY_LIMIT)?;
-        let first = stream.next_batch(Some(QUERY_LIMIT))?;
+        let mut stream = Client::connect(name, QUERY_TIMEOUT)?.subscribe(QUERY_TIMEOUT)?;
+        let first = stream.next_batch(Some(QUERY_TIMEOUT))?;
         self.learn(name, &first)?;
         loop {
             if let Some(code) = self.verdict(Instant::now()) {
@@ -257,8 +257,8 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 fn timeout_type(name: &str, (peer, volume): (i32, u16)) -> Result<TimeoutType, ClientError> {
     let peer_node_id = u8::try_from(peer).unwrap_or(u8::MAX);
-    let reply = Client::connect(name, QUERY_LIMIT)?
-        .call(Command::TimeoutType { peer_node_id, volume }, QUERY_LIMIT)?;
+    let reply = Client::connect(name, QUERY_TIMEOUT)?
+        .call(Command::TimeoutType { peer_node_id, volume }, QUERY_TIMEOUT)?;
     Ok(match reply {
         Reply::Ok { payload: Payload::Timeout(kind), .. } => kind,
         _ => TimeoutType::Default,

@@ -24,7 +24,7 @@ pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>
     if views.is_empty() {
         return;
     }
-    findings.extend(if which::which("cibadmin").is_ok() { agent() } else { boot() });
+    findings.extend(if palisade_os::program::find("cibadmin").is_ok() { agent() } else { boot() });
     for view in views {
         let fences =
             view.peers.iter().any(|peer| peer.net.value("fencing").is_some_and(|value| value != "dont-care"));
@@ -80,7 +80,7 @@ fn protection(view: &HostView, fences: bool) -> Finding {
 
 /// Asks the handler of the configuration what it would do.
 fn fencing(resource: &str, file: &str) -> Option<Finding> {
-    let program = std::env::current_exe().ok()?;
+    let program = palisade_os::program::current().ok()?;
     let command = format!("palisade fence test {resource}");
     let mut test = Command::new(program);
     test.args(["fence", "test", "--config-file", file, resource])

@@ -4,16 +4,16 @@
 //! that this node has configured, shared secrets included: the peer has the same. The answer holds no secret.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::net::{IpAddr, ToSocketAddrs};
-use std::process::{Command, Output, Stdio};
-use std::sync::mpsc;
+use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use anyhow::{Context, Result, bail};
 use palisade_conf::view::HostView;
 use palisade_conf::{Config, FileSource, HostIdentity};
+use palisade_os::child::{self, ChildError};
+use palisade_os::ssh;
 use serde::{Deserialize, Serialize};
 
 use super::configuration::Setup;
@@ -23,12 +23,10 @@ use crate::output::Failure;
 
 /// For one peer, logging in included.
 const SSH_TIMEOUT: Duration = Duration::from_secs(20);
-const REQUEST_BYTES_MAX: u64 = 64 << 20;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Logs of nodes further apart cannot be read side by side.
 const CLOCK_SKEW_MAX: Duration = Duration::from_millis(500);
-
-/// Root's path on the far side may lack the folder of `palisade`.
-const REMOTE: &str = r#"PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"; palisade doctor --answer"#;
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -87,7 +85,8 @@ fn ask(peer: &str, address: &str, request: &Request) -> Vec<Finding> {
     match answer {
         Ok(answer) => judge(peer, &request.host, &answer, begun, ended),
         Err(why) => {
-            let text = format!("cannot compare configuration and clock: {why}.");
+            let text =
+                format!("cannot compare configuration and clock: {}.", palisade_os::error::report(&*why));
             let remedy = format!("ssh-copy-id root@{peer}   # or run 'palisade doctor' on that node too");
             vec![Finding::advice("peers", peer, text).mend(remedy)]
         }
@@ -101,41 +100,19 @@ fn login(peer: &str, address: &str) -> String {
     if known || address.parse::<IpAddr>().is_err() { peer.to_owned() } else { address.to_owned() }
 }
 
-fn send(to: &str, request: &Request) -> Result<Response, String> {
-    let text = serde_json::to_vec(request).map_err(|e| e.to_string())?;
-    let mut child = Command::new("ssh")
-        .args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=5", "--", to, REMOTE])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|e| format!("cannot run ssh: {e}"))?;
-    let process = Pid::from_raw(i32::try_from(child.id()).map_err(|e| e.to_string())?);
-    if let Some(mut input) = child.stdin.take() {
-        // A peer that does not read says why on stderr.
-        std::thread::spawn(move || input.write_all(&text));
-    }
-    let (done, end) = mpsc::channel();
-    std::thread::spawn(move || done.send(child.wait_with_output()));
-    let output = match end.recv_timeout(SSH_TIMEOUT) {
-        Ok(output) => output.map_err(|e| e.to_string())?,
-        Err(_) => {
-            // The thread above collects it.
-            let _ = kill(process, Signal::SIGKILL);
-            return Err(format!("ssh to {to} timed out after {} s", SSH_TIMEOUT.as_secs()));
-        }
+fn send(to: &str, request: &Request) -> Result<Response> {
+    let ssh = child::Command::new("ssh", ssh::args(to, &ssh::palisade("doctor --answer"), CONNECT_TIMEOUT));
+    let mut ssh = ssh.stdin(Stdio::piped()).output_bytes_max(MESSAGE_BYTES_MAX).in_foreground().start()?;
+    ssh.input(serde_json::to_vec(request)?);
+    let output = match ssh.finish(SSH_TIMEOUT) {
+        Err(ChildError::TimedOut { .. }) => bail!("ssh to {to} timed out after {} s", SSH_TIMEOUT.as_secs()),
+        output => output?,
     };
-    read(&output, to)
-}
-
-fn read(output: &Output, to: &str) -> Result<Response, String> {
-    if output.status.success() {
-        return serde_json::from_slice(&output.stdout)
-            .map_err(|e| format!("invalid response from {to}: {e}"));
+    if !output.success() {
+        let reason = ssh::reason(&output.stderr).unwrap_or("failed with no error message");
+        bail!("ssh to {to}: {}", reason.trim_end_matches('.'));
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    let reason = said.lines().rev().map(str::trim).find(|line| !line.is_empty());
-    Err(format!("ssh to {to}: {}", reason.unwrap_or("failed with no error message").trim_end_matches('.')))
+    serde_json::from_str(&output.stdout).with_context(|| format!("invalid response from {to}"))
 }
 
 fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> Vec<Finding> {
@@ -178,7 +155,7 @@ fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> V
 /// Compares the request with the configuration of this host; gives the answer as JSON.
 pub fn answer(request: impl Read, file: Option<&str>) -> Result<String, Failure> {
     let broken = |why: String| Failure::new(crate::EXIT_USAGE, format!("palisade doctor: {why}."));
-    let request: Request = serde_json::from_reader(request.take(REQUEST_BYTES_MAX))
+    let request: Request = serde_json::from_reader(request.take(MESSAGE_BYTES_MAX as u64))
         .map_err(|e| broken(format!("invalid request: {e}")))?;
     let file = file
         .map(str::to_owned)

@@ -11,7 +11,6 @@ use palisade_control::{Client, ResourceStatus};
 use super::STATUS_TIMEOUT;
 use super::report::Finding;
 use crate::engines;
-use crate::old_engines;
 use crate::system;
 
 /// Major numbers of the devices that can carry `/dev/drbdN`.
@@ -42,7 +41,7 @@ pub fn look(running: &[ResourceStatus], findings: &mut Vec<Finding>) {
 }
 
 fn program(findings: &mut Vec<Finding>) {
-    findings.push(match engines::daemon_program() {
+    findings.push(match palisade_os::program::ENGINE.find().ok() {
         Some(path) => Finding::good("engine", "", format!("{} is installed.", path.display())),
         None if palisade_control::Kernel::loaded() => {
             Finding::good("engine", "", "the kernel's DRBD is loaded, and palisaded is not installed.")
@@ -57,7 +56,7 @@ fn program(findings: &mut Vec<Finding>) {
 /// Looks at a running engine of our own; says whether it has an io_uring.
 fn engine(resource: &str, findings: &mut Vec<Finding>) -> bool {
     let Ok(client) = Client::connect(resource, STATUS_TIMEOUT) else { return false };
-    if old_engines::version_if_old(resource).is_some() {
+    if engines::old::version_if_old(resource).is_some() {
         let text = "the running engine is out of date: a different palisaded was installed after it started.";
         let remedy = format!(
             "palisade drbdadm down {resource} && palisade drbdadm up {resource}   # when downtime is \

@@ -8,13 +8,11 @@ use palisade_control::{
     ConnectionState, ConnectionStatus, DeviceStatistics, DeviceStatus, DiskState, PeerDeviceStatus,
     ReplicationState, ResourceStatus, Role,
 };
-use prometheus::{CounterVec, GaugeVec, Opts, Registry, TextEncoder};
+use palisade_os::metrics::{Kind, Labels, Metrics};
 
 use super::since::Since;
 use crate::inspect::requests::Requests;
 use palisade_control::render::{done_of_all, ms_left};
-
-type Result<T = ()> = prometheus::Result<T>;
 
 const RESOURCE: &[&str] = &["name"];
 const CONNECTION: &[&str] = &["name", "conn_name", "peer_node_id"];
@@ -54,70 +52,74 @@ const CONNECTIONS: [ConnectionState; 10] = [
 type Number = fn(&DeviceStatistics) -> u64;
 
 /// Metrics of one kind of object.
-struct Family<'r> {
-    registry: &'r Registry,
+struct Family<'m> {
+    metrics: &'m mut Metrics,
     labels: &'static [&'static str],
 }
 
+/// Objects, each with the values of its labels.
+type Objects<'s, 'o, O> = &'s [(Vec<String>, &'o O)];
+
 impl Family<'_> {
     /// A gauge, with a value for each object.
-    fn gauge<'o, O: 'o>(
-        &self,
+    fn gauge<'o, O>(
+        &mut self,
         name: &str,
         help: &str,
-        objects: &[(Vec<String>, &'o O)],
+        objects: Objects<'_, 'o, O>,
         value: impl Fn(&'o O) -> f64,
-    ) -> Result {
-        let gauge = GaugeVec::new(Opts::new(name, help), self.labels)?;
-        for (labels, object) in objects {
-            gauge.get_metric_with_label_values(labels)?.set(value(object));
-        }
-        self.registry.register(Box::new(gauge))
+    ) {
+        let samples = objects.iter().map(|(labels, object)| (named(self.labels, labels), value(object)));
+        self.metrics.add(Kind::Gauge, name, help, samples);
     }
 
-    fn is<'o, O: 'o>(
-        &self,
+    fn is<'o, O>(
+        &mut self,
         name: &str,
         help: &str,
-        objects: &[(Vec<String>, &'o O)],
+        objects: Objects<'_, 'o, O>,
         value: impl Fn(&'o O) -> bool,
-    ) -> Result {
-        self.gauge(name, help, objects, |object| f64::from(u8::from(value(object))))
+    ) {
+        self.gauge(name, help, objects, |object| f64::from(value(object)));
     }
 
-    fn counter<'o, O: 'o>(
-        &self,
+    fn counter<'o, O>(
+        &mut self,
         name: &str,
         help: &str,
-        objects: &[(Vec<String>, &'o O)],
+        objects: Objects<'_, 'o, O>,
         value: impl Fn(&'o O) -> f64,
-    ) -> Result {
-        let counter = CounterVec::new(Opts::new(name, help), self.labels)?;
-        for (labels, object) in objects {
-            counter.get_metric_with_label_values(labels)?.inc_by(value(object));
-        }
-        self.registry.register(Box::new(counter))
+    ) {
+        let samples = objects.iter().map(|(labels, object)| (named(self.labels, labels), value(object)));
+        self.metrics.add(Kind::Counter, name, help, samples);
     }
 
     /// One gauge for each state: 1 for the present one.
-    fn state<'o, O: 'o, S: ToString + PartialEq>(
-        &self,
-        name: &str,
+    fn state<'o, O, S: ToString + PartialEq>(
+        &mut self,
+        name: &'static str,
         help: &str,
-        objects: &[(Vec<String>, &'o O)],
+        objects: Objects<'_, 'o, O>,
         states: &[S],
         value: impl Fn(&'o O) -> S,
-    ) -> Result {
-        let gauge = GaugeVec::new(Opts::new(name, help), &[self.labels, &[name]].concat())?;
+    ) {
+        let names = [self.labels, &[name]].concat();
+        let mut samples = Vec::new();
         for (labels, object) in objects {
-            let present = value(object);
             for state in states {
-                let labels = [&labels[..], &[state.to_string()]].concat();
-                gauge.get_metric_with_label_values(&labels)?.set(f64::from(u8::from(*state == present)));
+                let labels = named(&names, &[&labels[..], &[state.to_string()]].concat());
+                samples.push((labels, f64::from(*state == value(object))));
             }
         }
-        self.registry.register(Box::new(gauge))
+        self.metrics.add(Kind::Gauge, name, help, samples);
     }
+}
+
+/// Pairs label names with their values, sorted by name.
+fn named(names: &[&'static str], values: &[String]) -> Labels {
+    let mut labels: Labels = names.iter().copied().zip(values.iter().cloned()).collect();
+    labels.sort();
+    labels
 }
 
 /// All metrics of these resources. `up` says for each bundled engine whether it answers.
@@ -127,50 +129,50 @@ pub fn text(
     requests: &HashMap<u32, Requests>,
     since: &Since,
     now: Instant,
-) -> Result<String> {
-    let registry = Registry::new();
-    let single = |name: &str, help: &str, value: f64| {
-        let gauge = prometheus::Gauge::new(name, help)?;
-        gauge.set(value);
-        registry.register(Box::new(gauge))
-    };
-    single("drbdreactor_up", "Whether the exporter is running.", 1.0)?;
-    single("drbd_resource_resources", "Number of resources on this node.", all.len() as f64)?;
+) -> String {
+    let mut metrics = Metrics::new("");
+    metrics.add_one(Kind::Gauge, "drbdreactor_up", "Whether the exporter is running.", 1.0);
+    metrics.add_one(
+        Kind::Gauge,
+        "drbd_resource_resources",
+        "Number of resources on this node.",
+        all.len() as f64,
+    );
     let engines: Vec<_> = up.iter().map(|(name, is_up)| (vec![name.clone()], is_up)).collect();
-    let of = Family { registry: &registry, labels: RESOURCE };
-    of.is("palisade_engine_up", "Whether the resource's engine is responding.", &engines, |is_up| *is_up)?;
-    resources(&registry, all, since, now)?;
-    devices(&registry, all, since, now)?;
-    times(&registry, all, requests)?;
-    connections(&registry, all, since, now)?;
-    peer_devices(&registry, all)?;
-    verifies(&registry, all)?;
-    TextEncoder::new().encode_to_string(&registry.gather())
+    let mut of = Family { metrics: &mut metrics, labels: RESOURCE };
+    of.is("palisade_engine_up", "Whether the resource's engine is responding.", &engines, |is_up| *is_up);
+    resources(&mut metrics, all, since, now);
+    devices(&mut metrics, all, since, now);
+    times(&mut metrics, all, requests);
+    connections(&mut metrics, all, since, now);
+    peer_devices(&mut metrics, all);
+    verifies(&mut metrics, all);
+    metrics.into_text()
 }
 
-fn resources(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Instant) -> Result {
+fn resources(metrics: &mut Metrics, all: &[ResourceStatus], since: &Since, now: Instant) {
     let objects: Vec<_> = all.iter().map(|resource| (vec![resource.name.clone()], resource)).collect();
-    let of = Family { registry, labels: RESOURCE };
-    of.state("drbd_resource_role", "Role of this node.", &objects, &ROLES, |r| r.role)?;
-    of.is("drbd_resource_suspended", "Whether I/O is suspended.", &objects, ResourceStatus::suspended)?;
+    let mut of = Family { metrics, labels: RESOURCE };
+    of.state("drbd_resource_role", "Role of this node.", &objects, &ROLES, |r| r.role);
+    of.is("drbd_resource_suspended", "Whether I/O is suspended.", &objects, ResourceStatus::suspended);
     of.is(
         "drbd_resource_maypromote",
         "Whether this node can be promoted to Primary.",
         &objects,
         ResourceStatus::may_promote,
-    )?;
+    );
     of.gauge("drbd_resource_promotionscore", "Promotion score; higher is better.", &objects, |r| {
         f64::from(r.promotion_score())
-    })?;
+    });
     of.is("drbd_resource_forceiofailures", "Whether I/O is forced to fail.", &objects, |r| {
         r.force_io_failures
-    })?;
+    });
     of.gauge("palisade_resource_role_seconds", "Seconds in the current role.", &objects, |r| {
         since.lasts(&(r.name.clone(), None, None), now).as_secs_f64()
-    })
+    });
 }
 
-fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Instant) -> Result {
+fn devices(metrics: &mut Metrics, all: &[ResourceStatus], since: &Since, now: Instant) {
     let objects: Vec<_> = all
         .iter()
         .flat_map(|r| {
@@ -179,28 +181,28 @@ fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Inst
                 .map(move |d| (vec![r.name.clone(), d.volume.to_string(), d.minor.to_string()], d))
         })
         .collect();
-    let of = Family { registry, labels: DEVICE };
+    let mut of = Family { metrics, labels: DEVICE };
     let is_lost = |d: &DeviceStatus| d.disk_state == DiskState::Diskless && !d.client;
-    of.state("drbd_device_state", "State of the local disk.", &objects, &DISKS, |d| d.disk_state)?;
-    of.is("drbd_device_client", "Whether the device is intentionally diskless.", &objects, |d| d.client)?;
+    of.state("drbd_device_state", "State of the local disk.", &objects, &DISKS, |d| d.disk_state);
+    of.is("drbd_device_client", "Whether the device is intentionally diskless.", &objects, |d| d.client);
     of.is(
         "drbd_device_unintentionaldiskless",
         "Whether the device is unintentionally diskless.",
         &objects,
         is_lost,
-    )?;
-    of.is("drbd_device_quorum", "Whether the device has quorum.", &objects, |d| d.quorum)?;
+    );
+    of.is("drbd_device_quorum", "Whether the device has quorum.", &objects, |d| d.quorum);
     of.is(
         "palisade_device_guaranteed",
         "Whether the guarantee applies (the roster is active).",
         &objects,
         DeviceStatus::is_guaranteed,
-    )?;
-    of.is("drbd_device_open", "Whether the device is open.", &objects, |d| d.open == Some(true))?;
+    );
+    of.is("drbd_device_open", "Whether the device is open.", &objects, |d| d.open == Some(true));
     let number = |value: Number| move |d: &DeviceStatus| d.statistics.as_ref().map_or(0, value);
     of.is("drbd_device_alsuspended", "Whether activity log updates are suspended.", &objects, |d| {
         d.statistics.is_some_and(|s| s.al_suspended)
-    })?;
+    });
     let gauges: [(&str, &str, Number); 3] = [
         ("drbd_device_size_bytes", "Device size in bytes.", |s| s.size * 1024),
         ("drbd_device_upperpending", "Application requests in flight.", |s| s.upper_pending),
@@ -208,7 +210,7 @@ fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Inst
     ];
     for (name, help, value) in gauges {
         let value = number(value);
-        of.gauge(name, help, &objects, |d| value(d) as f64)?;
+        of.gauge(name, help, &objects, |d| value(d) as f64);
     }
     let counters: [(&str, &str, Number); 4] = [
         ("drbd_device_read_bytes_total", "Bytes read from the backing disk.", |s| s.read * 1024),
@@ -218,7 +220,7 @@ fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Inst
     ];
     for (name, help, value) in counters {
         let value = number(value);
-        of.counter(name, help, &objects, |d| value(d) as f64)?;
+        of.counter(name, help, &objects, |d| value(d) as f64);
     }
     let place = |labels: &[String], d: &DeviceStatus| (labels[0].clone(), Some(d.volume), None);
     let lasts: Vec<_> = objects
@@ -228,52 +230,52 @@ fn devices(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Inst
     let lasts: Vec<_> = lasts.iter().map(|(labels, seconds)| (labels.clone(), seconds)).collect();
     of.gauge("palisade_device_state_seconds", "Seconds in the current disk state.", &lasts, |seconds| {
         *seconds
-    })
+    });
 }
 
 /// What programs wait for. Divide the seconds by the number for the latency.
-fn times(registry: &Registry, all: &[ResourceStatus], requests: &HashMap<u32, Requests>) -> Result {
+fn times(metrics: &mut Metrics, all: &[ResourceStatus], requests: &HashMap<u32, Requests>) {
     let label = |r: &ResourceStatus, d: &DeviceStatus| {
         vec![r.name.clone(), d.volume.to_string(), d.minor.to_string()]
     };
     let devices = all.iter().flat_map(|r| r.devices.iter().map(move |d| (r, d)));
     let objects: Vec<_> = devices.filter_map(|(r, d)| Some((label(r, d), requests.get(&d.minor)?))).collect();
-    let of = Family { registry, labels: DEVICE };
-    of.counter("palisade_device_reads_total", "Completed application reads.", &objects, |r| r.reads as f64)?;
+    let mut of = Family { metrics, labels: DEVICE };
+    of.counter("palisade_device_reads_total", "Completed application reads.", &objects, |r| r.reads as f64);
     of.counter("palisade_device_writes_total", "Completed application writes.", &objects, |r| {
         r.writes as f64
-    })?;
+    });
     let seconds = |ms: u64| ms as f64 / 1000.0;
     of.counter("palisade_device_read_seconds_total", "Total seconds spent on reads.", &objects, |r| {
         seconds(r.read_ms)
-    })?;
+    });
     of.counter("palisade_device_write_seconds_total", "Total seconds spent on writes.", &objects, |r| {
         seconds(r.write_ms)
-    })
+    });
 }
 
-fn connections(registry: &Registry, all: &[ResourceStatus], since: &Since, now: Instant) -> Result {
+fn connections(metrics: &mut Metrics, all: &[ResourceStatus], since: &Since, now: Instant) {
     let labels = |r: &ResourceStatus, c: &ConnectionStatus| {
         vec![r.name.clone(), c.name.clone(), c.peer_node_id.to_string()]
     };
     let objects: Vec<_> =
         all.iter().flat_map(|r| r.connections.iter().map(move |c| (labels(r, c), c))).collect();
-    let of = Family { registry, labels: CONNECTION };
+    let mut of = Family { metrics, labels: CONNECTION };
     of.state("drbd_connection_state", "State of the connection.", &objects, &CONNECTIONS, |c| {
         c.connection_state
-    })?;
+    });
     of.is("palisade_connection_split_brain", "Whether a split brain was detected.", &objects, |c| {
         c.split_brain
-    })?;
-    of.is("drbd_connection_congested", "Whether the connection is congested.", &objects, |c| c.congested)?;
+    });
+    of.is("drbd_connection_congested", "Whether the connection is congested.", &objects, |c| c.congested);
     // The state counts sectors.
     let bytes = |sectors: Option<u64>| sectors.unwrap_or(0) as f64 * 512.0;
     of.gauge("drbd_connection_apinflight_bytes", "Bytes of application writes in flight.", &objects, |c| {
         bytes(c.ap_in_flight)
-    })?;
+    });
     of.gauge("drbd_connection_rsinflight_bytes", "Bytes of resync data in flight.", &objects, |c| {
         bytes(c.rs_in_flight)
-    })?;
+    });
     let lasts: Vec<_> = objects
         .iter()
         .map(|(labels, c)| {
@@ -282,10 +284,10 @@ fn connections(registry: &Registry, all: &[ResourceStatus], since: &Since, now: 
         })
         .collect();
     let lasts: Vec<_> = lasts.iter().map(|(labels, seconds)| (labels.clone(), seconds)).collect();
-    of.gauge("palisade_connection_state_seconds", "Seconds in the current connection state.", &lasts, |s| *s)
+    of.gauge("palisade_connection_state_seconds", "Seconds in the current connection state.", &lasts, |s| *s);
 }
 
-fn peer_devices(registry: &Registry, all: &[ResourceStatus]) -> Result {
+fn peer_devices(metrics: &mut Metrics, all: &[ResourceStatus]) {
     let objects: Vec<_> = all
         .iter()
         .flat_map(|r| r.connections.iter().map(move |c| (r, c)))
@@ -296,34 +298,34 @@ fn peer_devices(registry: &Registry, all: &[ResourceStatus]) -> Result {
             c.peer_devices.iter().map(move |d| (labels(d), d))
         })
         .collect();
-    let of = Family { registry, labels: PEER_DEVICE };
+    let mut of = Family { metrics, labels: PEER_DEVICE };
     let bytes = |kib: u64| kib as f64 * 1024.0;
     of.gauge("drbd_peerdevice_outofsync_bytes", "Bytes out of sync with the peer.", &objects, |d| {
         bytes(d.out_of_sync)
-    })?;
-    of.counter("drbd_peerdevice_sent_bytes", "Bytes sent to the peer.", &objects, |d| bytes(d.sent))?;
+    });
+    of.counter("drbd_peerdevice_sent_bytes", "Bytes sent to the peer.", &objects, |d| bytes(d.sent));
     of.counter("drbd_peerdevice_received_bytes", "Bytes received from the peer.", &objects, |d| {
         bytes(d.received)
-    })?;
+    });
     of.state("palisade_peerdevice_disk_state", "State of the peer's disk.", &objects, &DISKS, |d| {
         d.peer_disk_state
-    })?;
+    });
     let resyncs = |d: &PeerDeviceStatus| {
         use ReplicationState::{PausedSyncS, PausedSyncT, SyncSource, SyncTarget};
         matches!(d.replication_state, SyncSource | SyncTarget | PausedSyncS | PausedSyncT)
     };
-    of.is("palisade_peerdevice_resync", "Whether a resync is running or paused.", &objects, resyncs)?;
+    of.is("palisade_peerdevice_resync", "Whether a resync is running or paused.", &objects, resyncs);
     let running: Vec<_> = objects.iter().filter(|(_, d)| d.sync.is_some()).cloned().collect();
     of.gauge(
         "palisade_peerdevice_sync_left_seconds",
         "Estimated seconds until the resync or verify finishes.",
         &running,
         left_seconds,
-    )
+    );
 }
 
 /// What the engine remembers of verifies that have ended.
-fn verifies(registry: &Registry, all: &[ResourceStatus]) -> Result {
+fn verifies(metrics: &mut Metrics, all: &[ResourceStatus]) {
     let mut objects = Vec::new();
     for resource in all {
         for peer in &resource.connections {
@@ -335,25 +337,25 @@ fn verifies(registry: &Registry, all: &[ResourceStatus]) -> Result {
             }
         }
     }
-    let of = Family { registry, labels: PEER_DEVICE };
+    let mut of = Family { metrics, labels: PEER_DEVICE };
     of.gauge(
         "palisade_peerdevice_verify_timestamp_seconds",
         "Unix time at which the last verify ended.",
         &objects,
         |v| v.at as f64,
-    )?;
+    );
     of.is(
         "palisade_peerdevice_verify_complete",
         "Whether the last verify ran to completion.",
         &objects,
         |v| v.complete,
-    )?;
+    );
     of.gauge(
         "palisade_peerdevice_verify_differed_bytes",
         "Bytes found out of sync by the last verify.",
         &objects,
         |v| v.differed as f64 * 1024.0,
-    )
+    );
 }
 
 /// At the speed so far. Without any progress nobody can tell: that is infinite.
@@ -382,7 +384,7 @@ mod tests {
         let all: Vec<ResourceStatus> = ResourceStatus::read_all(STATUS).unwrap();
         let requests = Requests { reads: 8, read_ms: 4, writes: 2, write_ms: 3000 };
         let up = BTreeMap::from([("r0".to_owned(), true), ("dead".to_owned(), false)]);
-        text(&all, &up, &HashMap::from([(7, requests)]), &Since::default(), Instant::now()).unwrap()
+        text(&all, &up, &HashMap::from([(7, requests)]), &Since::default(), Instant::now())
     }
 
     #[test]

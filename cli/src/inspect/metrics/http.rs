@@ -7,6 +7,9 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use palisade_os::error::report;
+use palisade_os::metrics::CONTENT_TYPE;
+
 /// With one more, the oldest connection is closed.
 const CONNECTIONS_MAX: usize = 64;
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -16,8 +19,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after `accept` has failed, for want of file descriptors or memory.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
+/// The metrics, or why there are none. Several scrapes may share one.
+pub type Page = Result<String, Arc<anyhow::Error>>;
+
 /// Answers GET and HEAD of any path with `page`, one request a connection. Never returns.
-pub fn serve(listener: &TcpListener, page: impl Fn() -> Result<String, String> + Sync) {
+pub fn serve(listener: &TcpListener, page: impl Fn() -> Page + Sync) {
     let mut open: VecDeque<Weak<TcpStream>> = VecDeque::new();
     let page = &page;
     std::thread::scope(|scope| {
@@ -40,18 +46,18 @@ pub fn serve(listener: &TcpListener, page: impl Fn() -> Result<String, String> +
     });
 }
 
-fn answer(mut stream: &TcpStream, page: impl Fn() -> Result<String, String>) -> io::Result<()> {
+fn answer(mut stream: &TcpStream, page: impl Fn() -> Page) -> io::Result<()> {
     let method = read_method(stream)?;
     let (status, body) = match method.as_deref() {
         None => ("400 Bad Request", String::new()),
         Some("GET" | "HEAD") => match page() {
             Ok(text) => ("200 OK", text),
-            Err(why) => ("500 Internal Server Error", format!("{why}\n")),
+            Err(why) => ("500 Internal Server Error", format!("{}\n", report(&**why))),
         },
         Some(_) => ("405 Method Not Allowed", String::new()),
     };
     let response = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\nContent-Length: {}\r\n\
+        "HTTP/1.1 {status}\r\nContent-Type: {CONTENT_TYPE}\r\nContent-Length: {}\r\n\
          Allow: GET, HEAD\r\nConnection: close\r\n\r\n{}",
         body.len(),
         if method.as_deref() == Some("HEAD") { "" } else { &body }

@@ -6,13 +6,16 @@ mod since;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, Result};
 use palisade_control::running_resources;
+use palisade_os::error::report;
 
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::requests::Requests;
+use http::Page;
 use since::Since;
 
 /// An engine that does not answer within this time is reported as down. Prometheus waits 10 s by default.
@@ -56,18 +59,18 @@ pub fn run(args: &Args) -> i32 {
     match ended {
         Ok(()) => 0,
         Err(why) => {
-            eprintln!("palisade metrics: {why}.");
+            eprintln!("palisade metrics: {}.", report(&*why));
             1
         }
     }
 }
 
-fn serve(at: SocketAddr) -> Result<(), String> {
-    let given = listenfd::ListenFd::from_env().take_tcp_listener(0).map_err(|e| e.to_string())?;
+fn serve(at: SocketAddr) -> Result<()> {
+    let given = listenfd::ListenFd::from_env().take_tcp_listener(0)?;
     let listener = given.map_or_else(|| TcpListener::bind(at), Ok);
-    let listener = listener.map_err(|e| format!("cannot listen on {at}: {e}"))?;
+    let listener = listener.with_context(|| format!("cannot listen on {at}"))?;
     let engines = Engines::new(STATUS_TIMEOUT);
-    let shared = Mutex::new((Since::default(), None::<(Instant, Result<String, String>)>));
+    let shared = Mutex::new((Since::default(), None::<(Instant, Page)>));
     http::serve(&listener, || {
         let asked = Instant::now();
         let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
@@ -76,7 +79,7 @@ fn serve(at: SocketAddr) -> Result<(), String> {
         match last.as_ref().filter(|(finished, _)| *finished > asked) {
             Some((_, page)) => page.clone(),
             None => {
-                let page = collect(&engines, since);
+                let page = collect(&engines, since).map_err(Arc::new);
                 *last = Some((Instant::now(), page.clone()));
                 page
             }
@@ -85,10 +88,10 @@ fn serve(at: SocketAddr) -> Result<(), String> {
     Ok(())
 }
 
-fn collect(engines: &Engines, since: &mut Since) -> Result<String, String> {
+fn collect(engines: &Engines, since: &mut Since) -> Result<String> {
     let began = Instant::now();
     let mut all = of_kernel(None, STATUS_TIMEOUT)?;
-    let names = running_resources().map_err(|e| format!("cannot list the running engines: {e}"))?;
+    let names = running_resources().context("cannot list the running engines")?;
     let names: BTreeSet<String> =
         names.into_iter().filter(|name| all.iter().all(|known| known.name != *name)).collect();
     let mut up = BTreeMap::new();
@@ -101,11 +104,11 @@ fn collect(engines: &Engines, since: &mut Since) -> Result<String, String> {
             // It is starting, or was taken down.
             Answer::None if !engines.has_died(&name) => {}
             Answer::None | Answer::Silent(_) => drop(up.insert(name, false)),
-            Answer::Denied(error) => return Err(error.to_string()),
+            Answer::Denied(error) => return Err(error.into()),
         }
     }
     since.look(&all, began);
-    collect::text(&all, &up, &Requests::of_all(&all), since, began).map_err(|e| e.to_string())
+    Ok(collect::text(&all, &up, &Requests::of_all(&all), since, began))
 }
 
 #[cfg(test)]

@@ -3,8 +3,9 @@
 use palisade_control::{
     ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState, Role,
 };
+use palisade_os::human;
 
-use super::display::{bytes, progress, progress_short};
+use super::display::{progress, progress_short};
 use super::{Diagnosis, Level, Problem, is_connected, is_given_up, is_paused, problem};
 
 impl Diagnosis<'_> {
@@ -129,7 +130,7 @@ impl Diagnosis<'_> {
         let is_confirmed = others.iter().any(|(other, replica)| {
             replica.out_of_sync == 0 && self.was_verified_beside(other, peer, volume)
         });
-        let (about, size) = (format!("{name}:{who}"), bytes(device.out_of_sync as f64 * 1024.0));
+        let (about, size) = (format!("{name}:{who}"), human::size(device.out_of_sync.saturating_mul(1024)));
         let found = format!("Online verify found {size} of volume {volume} out of sync with {who}.");
         // A Primary refuses `invalidate`.
         let overwrite = |on: &str, role: Role, condition: &str| {

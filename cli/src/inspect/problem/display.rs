@@ -1,15 +1,16 @@
-//! Formats progress, durations and sizes.
+//! Formats the progress of a resync or verify.
 
 use std::time::Duration;
 
 use palisade_control::render::{done_of_all, ms_left};
 use palisade_control::{ConnectionStatus, PeerDeviceStatus};
+use palisade_os::human;
 
 /// How far a resync or verify is, in per cent, and how long it will take at its speed so far.
 fn how_far(device: &PeerDeviceStatus) -> (u64, Option<String>) {
     let (done, all) = done_of_all(device).unwrap_or_default();
     let percent = (done * 100).checked_div(all).unwrap_or(100).min(100);
-    (percent, ms_left(device).map(|left| time(Duration::from_millis(left))))
+    (percent, ms_left(device).map(|left| human::duration(Duration::from_millis(left))))
 }
 
 fn what_runs(device: &PeerDeviceStatus) -> &'static str {
@@ -29,25 +30,4 @@ pub(super) fn progress_short(peer: &ConnectionStatus, device: &PeerDeviceStatus)
     let (percent, left) = how_far(device);
     let left = left.map_or_else(String::new, |left| format!(", {left}"));
     format!("{}: {} {percent} %{left}", peer.name, what_runs(device))
-}
-
-/// A time in its largest unit.
-#[must_use]
-pub fn time(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..100 => format!("{seconds} s"),
-        seconds @ 100..6000 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3600),
-    }
-}
-
-/// Bytes in the unit that fits.
-#[must_use]
-pub fn bytes(bytes: f64) -> String {
-    let (unit, power) = match bytes {
-        b if b < 1024.0 * 1024.0 => ("K", 10),
-        b if b < 1024.0 * 1024.0 * 1024.0 => ("M", 20),
-        _ => ("G", 30),
-    };
-    format!("{:.1} {unit}", bytes / f64::from(1u32 << power))
 }

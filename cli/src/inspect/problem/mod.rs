@@ -15,7 +15,7 @@ use palisade_control::{
 };
 use serde::Serialize;
 
-pub use display::{bytes, progress, time};
+pub use display::progress;
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

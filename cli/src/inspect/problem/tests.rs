@@ -186,10 +186,10 @@ fn each_problem_names_what_ends_it() {
             |r| {
                 r.connections[0].connection_state = ConnectionState::Connecting;
                 r.connections[0].tls_trouble =
-                    Some("the certificate of bob is refused: it has expired".into());
+                    Some("rejected the certificate of bob: certificate expired".into());
             },
             Level::Bad,
-            "No encrypted connection: the certificate of bob is refused: it has expired.",
+            "No encrypted connection: rejected the certificate of bob: certificate expired.",
             &["palisade tls show", "bob# palisade tls show"],
         ),
         (
@@ -207,7 +207,7 @@ fn each_problem_names_what_ends_it() {
         (
             |r| r.connections[0].peer_devices[0].out_of_sync = 8,
             Level::Bad,
-            "8.0 K of volume 0 out of sync with bob",
+            "8 KiB of volume 0 out of sync with bob",
             &[
                 "bob# palisade drbdadm invalidate r0/0   # only if the replica on bob is the bad one",
                 "palisade drbdadm secondary r0 && palisade drbdadm invalidate r0/0   # only if",

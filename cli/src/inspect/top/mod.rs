@@ -15,7 +15,7 @@ use std::io::IsTerminal;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
-use palisade_control::{ResourceStatus, all_status};
+use palisade_control::{BackendError, ResourceStatus, all_status};
 use ratatui::crossterm::event::{self, Event, KeyEventKind};
 
 use crate::inspect::requests::Requests;
@@ -64,14 +64,14 @@ pub fn run(args: &Args) -> i32 {
     }
 }
 
-type Update = Result<(Vec<ResourceStatus>, HashMap<u32, Requests>), String>;
+type Update = Result<(Vec<ResourceStatus>, HashMap<u32, Requests>), BackendError>;
 
 /// Looks at the state again and again, beside the screen.
 fn looks(delay: Duration) -> Receiver<Update> {
     let (told, looks) = mpsc::sync_channel(1);
     std::thread::spawn(move || {
         let look = || {
-            let all = all_status(STATUS_TIMEOUT).map_err(|e| e.to_string())?;
+            let all = all_status(STATUS_TIMEOUT)?;
             let requests = Requests::of_all(&all);
             Ok((all, requests))
         };
@@ -91,7 +91,7 @@ fn live(terminal: &mut ratatui::DefaultTerminal, looks: &Receiver<Update>) -> st
                 view.rows(&sample);
                 view.error = None;
             }
-            Ok(Err(why)) => view.error = Some(why),
+            Ok(Err(why)) => view.error = Some(why.to_string()),
             Err(_) => {}
         }
         terminal.draw(|frame| screen::draw(frame, &mut view, &sample))?;

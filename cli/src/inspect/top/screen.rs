@@ -1,6 +1,7 @@
 //! Draws the screen. Colours say how bad something is; the words say it as well.
 
 use palisade_control::{ResourceStatus, Role, render::plain};
+use palisade_os::human;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
@@ -9,7 +10,7 @@ use ratatui::widgets::{Block, Cell, Paragraph, Row as TableRow, Table, Wrap};
 
 use super::model::{Row, Sample};
 use super::view::View;
-use crate::inspect::problem::{Level, bytes, progress};
+use crate::inspect::problem::{Level, progress};
 
 const HELP: &str = "\
  up, down, j, k     select a resource
@@ -75,7 +76,7 @@ const OPTIONAL: [usize; 6] = [6, 5, 4, 3, 2, 1];
 const NAME_WIDTH_MAX: usize = 32;
 
 fn cells(row: &Row) -> [String; 8] {
-    let rate = |rate: f64| if rate > 0.0 { bytes(rate) } else { "-".to_owned() };
+    let rate = |rate: f64| if rate > 0.0 { human::size(rate as u64) } else { "-".to_owned() };
     [
         plain(&row.name),
         row.role.to_string(),
@@ -94,7 +95,7 @@ fn columns(rows: &[[String; 8]], room: usize) -> Vec<(usize, usize)> {
     let width = |at: usize| match at {
         0 => longest(at).min(NAME_WIDTH_MAX),
         // Numbers change with every sample, and the columns must not jump.
-        4 | 6 => 7,
+        4 | 6 => 9,
         5 => 6,
         _ => longest(at),
     };
@@ -153,7 +154,7 @@ fn described(resource: &ResourceStatus) -> Text<'static> {
         ));
     }
     for device in &resource.devices {
-        let size = device.statistics.map_or_else(String::new, |s| bytes(s.size as f64 * 1024.0));
+        let size = device.statistics.map_or_else(String::new, |s| human::size(s.size.saturating_mul(1024)));
         let quorum = if device.quorum { "" } else { ", no quorum" };
         let used = if device.open == Some(true) { ", in use" } else { "" };
         lines.push(Line::raw(format!(
@@ -172,7 +173,7 @@ fn described(resource: &ResourceStatus) -> Text<'static> {
         for device in &peer.peer_devices {
             let differs = match device.out_of_sync {
                 0 => String::new(),
-                kib => format!(", {} out of sync", bytes(kib as f64 * 1024.0)),
+                kib => format!(", {} out of sync", human::size(kib.saturating_mul(1024))),
             };
             let sync = device.sync.map_or_else(String::new, |_| format!(", {}", progress(peer, device)));
             lines.push(Line::raw(plain(&format!(

@@ -1,5 +1,7 @@
 //! The examples. Each is written once, here; every form and the files in `crm-examples/` follow from it.
 
+use anyhow::{Result, bail};
+
 use super::cluster::{Action, Cluster, Constraint, Primitive, Resource, Role, Setting};
 use super::guest;
 use super::needs::Need;
@@ -18,7 +20,7 @@ pub struct Example {
     /// The `drbd.conf` whose names it has as long as there is no other.
     pub sample: &'static Sample,
     pub needs: &'static [Need],
-    pub build: fn(&Params) -> Result<Filled, String>,
+    pub build: fn(&Params) -> Result<Filled>,
     /// The virtual machine of libvirt that belongs to it.
     pub guest: Option<fn(&Params) -> String>,
 }
@@ -69,7 +71,7 @@ const fn service(
     name: &'static str,
     about: &'static str,
     when: &'static str,
-    build: fn(&Params) -> Result<Filled, String>,
+    build: fn(&Params) -> Result<Filled>,
 ) -> Example {
     Example { name, about, when, sample: &TWO_NODES, needs: ONE_PRIMARY, build, guest: None }
 }
@@ -349,11 +351,11 @@ fn not_at_boot(unit: &str) -> String {
 
 // One function for each example, or for some that differ in a word.
 
-fn filesystem(params: &Params) -> Result<Filled, String> {
+fn filesystem(params: &Params) -> Result<Filled> {
     Ok(served(params, vec![mounted(params), address(params)]))
 }
 
-fn mariadb(params: &Params) -> Result<Filled, String> {
+fn mariadb(params: &Params) -> Result<Filled> {
     let data = params.below_mount("mysql");
     let listen = params.ip().any();
     let server = Primitive::new(params.volume.id("mariadb"), "ocf:heartbeat:mysql")
@@ -372,7 +374,7 @@ fn mariadb(params: &Params) -> Result<Filled, String> {
     Ok(filled)
 }
 
-fn postgresql(params: &Params) -> Result<Filled, String> {
+fn postgresql(params: &Params) -> Result<Filled> {
     let data = params.below_mount("postgresql");
     let programs = params.postgresql();
     let server = Primitive::new(params.volume.id("postgresql"), "ocf:heartbeat:pgsql")
@@ -398,7 +400,7 @@ fn postgresql(params: &Params) -> Result<Filled, String> {
     Ok(filled)
 }
 
-fn nfs(params: &Params) -> Result<Filled, String> {
+fn nfs(params: &Params) -> Result<Filled> {
     let volume = &params.volume;
     let (address, exported) = (params.ip(), params.below_mount("export"));
     // Locks and leases move with the data.
@@ -425,7 +427,7 @@ pub fn iqn(volume: &Volume) -> String {
     format!("iqn.2001-04.com.example:{}", plain(&volume.resource).replace('_', "-").to_lowercase())
 }
 
-fn iscsi(params: &Params, implementation: &str) -> Result<Filled, String> {
+fn iscsi(params: &Params, implementation: &str) -> Result<Filled> {
     let volume = &params.volume;
     let mut target = Primitive::new(volume.id("target"), "ocf:heartbeat:iSCSITarget")
         .with("implementation", implementation)
@@ -447,7 +449,7 @@ fn iscsi(params: &Params, implementation: &str) -> Result<Filled, String> {
     Ok(filled)
 }
 
-fn nbd(params: &Params) -> Result<Filled, String> {
+fn nbd(params: &Params) -> Result<Filled> {
     let volume = &params.volume;
     // The agent gives this line to a shell.
     let options = format!(
@@ -462,7 +464,7 @@ fn nbd(params: &Params) -> Result<Filled, String> {
     Ok(served(params, vec![server, address(params)]))
 }
 
-fn web(params: &Params) -> Result<Filled, String> {
+fn web(params: &Params) -> Result<Filled> {
     let server = Primitive::new(params.volume.id("web"), "ocf:heartbeat:nginx")
         .with("httpd", "/usr/sbin/nginx")
         .with("configfile", "/etc/nginx/nginx.conf");
@@ -478,7 +480,7 @@ fn in_quotes(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"")
 }
 
-fn virtual_machine(params: &Params, mut filled: Filled) -> Result<Filled, String> {
+fn virtual_machine(params: &Params, mut filled: Filled) -> Result<Filled> {
     let id = params.volume.id("guest");
     let file = format!("/etc/pacemaker/{id}.xml");
     let export = params.volume.id("service");
@@ -495,7 +497,7 @@ fn virtual_machine(params: &Params, mut filled: Filled) -> Result<Filled, String
     Ok(filled)
 }
 
-fn resource_fencing(params: &Params) -> Result<Filled, String> {
+fn resource_fencing(params: &Params) -> Result<Filled> {
     // Removes a constraint that was left behind, by a handler that was killed for one.
     let drbd = drbd(&params.volume).with("unfence_if_all_uptodate", "true");
     let mut filled = served_by(params, drbd, vec![mounted(params), address(params)]);
@@ -503,7 +505,7 @@ fn resource_fencing(params: &Params) -> Result<Filled, String> {
     Ok(filled)
 }
 
-fn stonith(params: &Params) -> Result<Filled, String> {
+fn stonith(params: &Params) -> Result<Filled> {
     let mut cluster =
         Cluster { properties: vec![("stonith-enabled", "true".to_owned())], ..Cluster::default() };
     for (index, node) in params.volume.nodes.iter().enumerate() {
@@ -530,7 +532,7 @@ fn stonith(params: &Params) -> Result<Filled, String> {
     Ok(Filled { before, cluster })
 }
 
-fn auto_promote(params: &Params) -> Result<Filled, String> {
+fn auto_promote(params: &Params) -> Result<Filled> {
     let group =
         Resource::Group { id: params.volume.id("service"), members: vec![mounted(params), address(params)] };
     let diskless = params.volume.nodes.iter().filter(|node| node.is_diskless);
@@ -548,7 +550,7 @@ fn auto_promote(params: &Params) -> Result<Filled, String> {
     Ok(Filled { before, cluster })
 }
 
-fn lvm(params: &Params, mode: &str) -> Result<Filled, String> {
+fn lvm(params: &Params, mode: &str) -> Result<Filled> {
     let group = params.volume.id("vg");
     let activated = Primitive::new(params.volume.id("lvm"), "ocf:heartbeat:LVM-activate")
         .with("vgname", &group)
@@ -567,11 +569,11 @@ fn lvm(params: &Params, mode: &str) -> Result<Filled, String> {
     Ok(filled)
 }
 
-fn shared_filesystem(params: &Params, kind: &str) -> Result<Filled, String> {
+fn shared_filesystem(params: &Params, kind: &str) -> Result<Filled> {
     let volume = &params.volume;
     if volume.nodes.len() != 2 {
         let (name, nodes) = (&volume.resource, volume.nodes.len());
-        return Err(format!("dual-Primary mode requires exactly two nodes, but '{name}' has {nodes}"));
+        bail!("dual-Primary mode requires exactly two nodes, but '{name}' has {nodes}");
     }
     let everywhere: Vec<Setting> = vec![("interleave", "true".to_owned())];
     let (dlm, files) = ("dlm-clone".to_owned(), format!("{}-clone", volume.id("fs")));
@@ -615,13 +617,10 @@ fn shared_filesystem(params: &Params, kind: &str) -> Result<Filled, String> {
     Ok(Filled { before, cluster: Cluster { properties, resources, constraints } })
 }
 
-fn stacked(params: &Params) -> Result<Filled, String> {
+fn stacked(params: &Params) -> Result<Filled> {
     let upper = &params.volume;
     let Shape::Stacked { lower, address } = &upper.shape else {
-        return Err(format!(
-            "'{}' is not a stacked resource; specify one that uses 'stacked-on-top-of'",
-            upper.resource
-        ));
+        bail!("'{}' is not a stacked resource; specify one that uses 'stacked-on-top-of'", upper.resource);
     };
     let link = upper.id("link");
     let mut filled = served(params, vec![mounted(params), self::address(params)]);
@@ -656,10 +655,10 @@ fn after_address(link: &str, clone: &str) -> [Constraint; 2] {
     ]
 }
 
-fn floating(params: &Params, serves: bool) -> Result<Filled, String> {
+fn floating(params: &Params, serves: bool) -> Result<Filled> {
     let volume = &params.volume;
     let Shape::Floating = volume.shape else {
-        return Err(format!("'{}' has no 'floating' addresses", volume.resource));
+        bail!("'{}' has no 'floating' addresses", volume.resource);
     };
     // Each cluster has one of the addresses; the serving one of the sample has the first.
     let own = match params.given_ip() {
@@ -667,7 +666,7 @@ fn floating(params: &Params, serves: bool) -> Result<Filled, String> {
         Some(address) => {
             let known: Vec<&str> = volume.nodes.iter().map(|node| node.address.as_str()).collect();
             let (ip, name, known) = (address.ip, &volume.resource, known.join(" or "));
-            return Err(format!("{ip} is not a floating address of '{name}'; --ip must be {known}"));
+            bail!("{ip} is not a floating address of '{name}'; --ip must be {known}");
         }
         None => {
             let node = volume.nodes.get(usize::from(!serves));

@@ -1,8 +1,9 @@
 //! The virtual machine of an example, as libvirt describes it.
 
+use quick_xml::escape::escape;
+
 use super::catalogue::iqn;
 use super::params::Params;
-use super::xml::escaped;
 
 /// Seconds for which QEMU retries the NBD connection before it fails I/O.
 const RECONNECT_TIMEOUT_S: u32 = 120;
@@ -15,7 +16,7 @@ pub fn nbd(params: &Params) -> String {
         <!-- libvirt 9.0 does not support this: a failover pauses the guest until you run virsh resume. -->
         <reconnect delay='{RECONNECT_TIMEOUT_S}'/>
       </source>",
-        escaped(&params.volume.resource),
+        escape(&params.volume.resource),
         params.ip().ip
     )
 }
@@ -26,7 +27,7 @@ pub fn iscsi(params: &Params) -> String {
         "<source protocol='iscsi' name='{}/1'>
         <host name='{}' port='3260'/>
       </source>",
-        escaped(&iqn(&params.volume)),
+        escape(iqn(&params.volume)),
         params.ip().ip
     )
 }

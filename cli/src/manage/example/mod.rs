@@ -17,10 +17,12 @@ mod xml;
 
 use std::fmt::Write;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
+use anyhow::{Context, Result, anyhow, bail};
 use clap::{Parser, ValueEnum};
 use palisade_conf::{BUNDLED_ENGINE, Config, FileSource, LoadOptions, MemorySource};
+use palisade_os::child;
+use palisade_os::error::report;
 
 use crate::output::{Failure, print, suggestion};
 use catalogue::{EXAMPLES, Example};
@@ -90,7 +92,9 @@ pub fn run(args: &Args) -> i32 {
         }
         Some(name) => example(name, args),
     };
-    result.unwrap_or_else(|text| Failure::new(EXIT_USAGE, format!("palisade example: {text}.")).report())
+    result.unwrap_or_else(|why| {
+        Failure::new(EXIT_USAGE, format!("palisade example: {}.", report(&*why))).report()
+    })
 }
 
 /// Every example with its purpose.
@@ -106,7 +110,7 @@ fn list() -> String {
     out
 }
 
-fn example(name: &str, args: &Args) -> Result<i32, String> {
+fn example(name: &str, args: &Args) -> Result<i32> {
     let example = find(name)?;
     let given = given(args)?;
     let roles = roles(args.pacemaker.as_deref())?;
@@ -118,12 +122,12 @@ fn example(name: &str, args: &Args) -> Result<i32, String> {
         && !matches!(volume.shape, volume::Shape::Floating)
         && let Some(node) = volume.owner_of(ip)
     {
-        return Err(format!("{ip} is the address of {node}; the service needs a separate address"));
+        bail!("{ip} is the address of {node}; the service needs a separate address");
     }
     let params = Params::new(volume, given, roles);
     let printed = printed(example, &params, args.format)?;
     if let Some(option) = params.unused() {
-        return Err(format!("{option} does not apply to example '{name}'"));
+        bail!("{option} does not apply to example '{name}'");
     }
     print(&printed.text);
     if args.resource.is_none() {
@@ -154,24 +158,24 @@ fn example(name: &str, args: &Args) -> Result<i32, String> {
     Ok(code)
 }
 
-fn find(name: &str) -> Result<&'static Example, String> {
-    EXAMPLES.iter().find(|example| example.name == name).ok_or_else(|| {
+fn find(name: &str) -> Result<&'static Example> {
+    EXAMPLES.iter().find(|example| example.name == name).with_context(|| {
         let names = || EXAMPLES.iter().map(|example| example.name);
         let known = names().collect::<Vec<_>>().join(", ");
         format!("unknown example '{name}'.{} Available examples: {known}", suggestion(name, names()))
     })
 }
 
-fn given(args: &Args) -> Result<Overrides, String> {
+fn given(args: &Args) -> Result<Overrides> {
     if let Some(mount) = &args.mount
         && (!mount.starts_with('/') || mount.trim_end_matches('/').is_empty())
     {
-        return Err(format!("invalid mount point '{mount}'; use an absolute path such as /srv/data"));
+        bail!("invalid mount point '{mount}'; use an absolute path such as /srv/data");
     }
     // A line break would end a statement, and other control characters are not allowed in XML.
     for text in [&args.mount, &args.fstype].into_iter().flatten() {
         if text.is_empty() || text.contains(char::is_control) {
-            return Err(format!("{text:?} is empty or contains control characters"));
+            bail!("{text:?} is empty or contains control characters");
         }
     }
     Ok(Overrides {
@@ -195,17 +199,15 @@ fn postgresql_programs(usr: &Path) -> Option<String> {
 }
 
 /// How the roles are called in the release that was named, else in the installed one, else today.
-fn roles(version: Option<&str>) -> Result<RoleNames, String> {
+fn roles(version: Option<&str>) -> Result<RoleNames> {
     const TODAY: (u32, u32) = (3, 0);
     let (major, minor) = match version {
         Some(text) => release(text)
-            .ok_or_else(|| format!("invalid Pacemaker version '{text}'; use a version such as 2.1"))?,
+            .with_context(|| format!("invalid Pacemaker version '{text}'; use a version such as 2.1"))?,
         None => installed().unwrap_or(TODAY),
     };
     if major < 2 {
-        return Err(format!(
-            "Pacemaker {major}.{minor} does not support promotable clones; the examples need 2.0 or later"
-        ));
+        bail!("Pacemaker {major}.{minor} does not support promotable clones; the examples need 2.0 or later");
     }
     Ok(RoleNames::of(major, minor))
 }
@@ -217,41 +219,35 @@ fn release(text: &str) -> Option<(u32, u32)> {
 }
 
 fn installed() -> Option<(u32, u32)> {
-    // It is in sbin, which not every user's PATH has.
-    let mut programs = ["pacemakerd", "/usr/sbin/pacemakerd"].into_iter();
-    let output = programs.find_map(|program| {
-        Command::new(program).arg("--version").stdin(Stdio::null()).stderr(Stdio::null()).output().ok()
-    })?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let version = child::Command::new("pacemakerd", ["--version"]).in_foreground();
+    let text = version.run(child::NO_TIMEOUT).ok()?.stdout;
     release(text.lines().next()?.strip_prefix("Pacemaker ")?.trim())
 }
 
 /// The volume of the example's own `drbd.conf`.
-fn sample(example: &Example) -> Result<Volume, String> {
+fn sample(example: &Example) -> Result<Volume> {
     let sample = example.sample;
     let source = MemorySource::new().with(sample.file, sample.text);
-    let config = Config::load(sample.file, &source).map_err(|error| error.to_string())?;
+    let config = Config::load(sample.file, &source)?;
     Volume::of(&config, sample.resource, None)
 }
 
 /// A volume of the reader's `drbd.conf`: `r0`, or `r0/1`.
-fn configured(wanted: &str, file: Option<&str>) -> Result<Volume, String> {
+fn configured(wanted: &str, file: Option<&str>) -> Result<Volume> {
     let (name, vnr) = match wanted.split_once('/') {
         Some((name, vnr)) => {
-            let vnr = vnr.parse().map_err(|_| format!("invalid volume number '{vnr}'"))?;
+            let vnr = vnr.parse().map_err(|_| anyhow!("invalid volume number '{vnr}'"))?;
             (name, Some(vnr))
         }
         None => (wanted, None),
     };
     let file = match file {
         Some(file) => file.to_owned(),
-        None => palisade_conf::default_file("/etc", &FileSource).ok_or_else(|| {
-            "/etc/drbd.conf does not exist. Configure the resource first, or omit --resource".to_owned()
-        })?,
+        None => palisade_conf::default_file("/etc", &FileSource)
+            .context("/etc/drbd.conf does not exist. Configure the resource first, or omit --resource")?,
     };
     let options = LoadOptions { module_version: Some(BUNDLED_ENGINE), ..LoadOptions::default() };
-    let config =
-        Config::load_for(&[name], &file, &FileSource, &options).map_err(|error| error.to_string())?;
+    let config = Config::load_for(&[name], &file, &FileSource, &options)?;
     if config.resource(name).is_none() {
         let names = || config.resources().iter().map(|resource| resource.name.as_str());
         let known = match names().collect::<Vec<_>>().join(", ") {
@@ -259,7 +255,7 @@ fn configured(wanted: &str, file: Option<&str>) -> Result<Volume, String> {
             known => format!("Configured resources: {known}"),
         };
         let hint = suggestion(name, names());
-        return Err(format!("resource '{name}' not found in {file}.{hint} {known}"));
+        bail!("resource '{name}' not found in {file}.{hint} {known}");
     }
     Volume::of(&config, name, vnr)
 }
@@ -270,7 +266,7 @@ struct Printed {
     needs: Vec<ConfLine>,
 }
 
-fn printed(example: &Example, params: &Params, form: Format) -> Result<Printed, String> {
+fn printed(example: &Example, params: &Params, form: Format) -> Result<Printed> {
     let filled = (example.build)(params)?;
     let needs: Vec<ConfLine> = example.needs.iter().flat_map(|need| need.lines(&params.volume)).collect();
     let body = match form {
@@ -278,7 +274,8 @@ fn printed(example: &Example, params: &Params, form: Format) -> Result<Printed, 
         Format::Pcs => pcs::text(&filled.cluster, params.roles),
         Format::Xml => xml::text(&filled.cluster, params.roles),
         Format::Libvirt => {
-            let guest = example.guest.ok_or_else(|| format!("'{}' has no virtual machine", example.name))?;
+            let guest =
+                example.guest.with_context(|| format!("'{}' has no virtual machine", example.name))?;
             guest(params)
         }
     };

@@ -3,6 +3,8 @@
 use std::cell::RefCell;
 use std::net::IpAddr;
 
+use anyhow::{Context, Result, anyhow, bail};
+
 use super::cluster::RoleNames;
 use super::volume::Volume;
 
@@ -102,16 +104,16 @@ impl Params {
 
 impl Address {
     /// Reads `ADDRESS` or `ADDRESS/BITS`.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self> {
         let (ip, prefix) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
-        let ip: IpAddr = ip.parse().map_err(|_| format!("invalid IP address '{text}'"))?;
+        let ip: IpAddr = ip.parse().map_err(|_| anyhow!("invalid IP address '{text}'"))?;
         if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() {
-            return Err(format!("{ip} cannot be used as a virtual IP address"));
+            bail!("{ip} cannot be used as a virtual IP address");
         }
         let bits_max = if ip.is_ipv4() { 32 } else { 128 };
         let prefix = prefix.map(|bits| {
             let bits = bits.parse().ok().filter(|bits| (1..=bits_max).contains(bits));
-            bits.ok_or_else(|| format!("invalid prefix length in '{text}'; use 1 to {bits_max}"))
+            bits.with_context(|| format!("invalid prefix length in '{text}'; use 1 to {bits_max}"))
         });
         Ok(Self { ip, prefix: prefix.transpose()? })
     }
@@ -152,7 +154,10 @@ mod tests {
             assert!(Address::parse(bad).is_err(), "{bad}");
         }
         for fixed in ["0.0.0.0", "127.0.0.1", "::1", "224.0.0.1"] {
-            assert!(Address::parse(fixed).unwrap_err().contains("cannot be used as a virtual IP"), "{fixed}");
+            assert!(
+                Address::parse(fixed).unwrap_err().to_string().contains("cannot be used as a virtual IP"),
+                "{fixed}"
+            );
         }
     }
 }

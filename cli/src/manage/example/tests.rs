@@ -127,7 +127,6 @@ fn each_form_keeps_odd_texts() {
     assert_eq!(shell_word("it's $HOME"), r"'it'\''s $HOME'");
     assert_eq!(shell_word("/srv/data"), "/srv/data");
     assert_eq!(shell_word(""), "''");
-    assert_eq!(xml::escaped("<a & 'b' \"c\">"), "&lt;a &amp; &apos;b&apos; &quot;c&quot;&gt;");
 }
 
 #[test]
@@ -140,11 +139,11 @@ fn a_comment_of_xml_has_no_two_dashes_in_it() {
 #[test]
 fn roles_are_called_as_the_release_calls_them() {
     let promoted = |version| roles(Some(version)).map(|roles| roles.name(cluster::Role::Promoted));
-    assert_eq!(promoted("2.0"), Ok("Master"));
-    assert_eq!(promoted("2.0.5"), Ok("Master"));
-    assert_eq!(promoted("2.1.0-8.el8"), Ok("Promoted"));
-    assert_eq!(promoted("3.0"), Ok("Promoted"));
-    assert!(promoted("1.1").unwrap_err().contains("2.0 or later"));
+    assert_eq!(promoted("2.0").unwrap(), "Master");
+    assert_eq!(promoted("2.0.5").unwrap(), "Master");
+    assert_eq!(promoted("2.1.0-8.el8").unwrap(), "Promoted");
+    assert_eq!(promoted("3.0").unwrap(), "Promoted");
+    assert!(promoted("1.1").unwrap_err().to_string().contains("2.0 or later"));
     assert!(promoted("new").is_err() && promoted("3").is_err());
 }
 

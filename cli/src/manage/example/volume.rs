@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use anyhow::{Context, Result, bail};
 use palisade_conf::model::Host;
 use palisade_conf::options::{Canonical, find};
 use palisade_conf::{Config, HostIdentity, HostKind, HostView, Resource};
@@ -42,15 +43,15 @@ pub enum Shape {
 }
 
 impl Volume {
-    /// Volume `vnr` of a resource, the first one without a number. The error is a sentence without its end.
-    pub fn of(config: &Config, name: &str, vnr: Option<u32>) -> Result<Self, String> {
-        let resource = config.resource(name).ok_or_else(|| format!("resource '{name}' not found"))?;
+    /// Volume `vnr` of a resource, the first one without a number.
+    pub fn of(config: &Config, name: &str, vnr: Option<u32>) -> Result<Self> {
+        let resource = config.resource(name).with_context(|| format!("resource '{name}' not found"))?;
         let views = resource.body.hosts.iter().map(|host| view(resource, host));
         let views = views.collect::<Result<Vec<_>, _>>()?;
         let hosts = || resource.body.hosts.iter().zip(&views);
         let is_diskless = |view: &HostView| view.volumes.iter().all(|volume| volume.disk.is_none());
         let Some(view) = views.iter().find(|view| !is_diskless(view)) else {
-            return Err(format!("no host of '{name}' has a disk"));
+            bail!("no host of '{name}' has a disk");
         };
         let nodes = hosts().flat_map(|(host, view)| {
             let is_diskless = is_diskless(view);
@@ -112,17 +113,17 @@ impl Volume {
 }
 
 /// A host section as its own host sees it.
-fn view(resource: &Resource, host: &Host) -> Result<HostView, String> {
+fn view(resource: &Resource, host: &Host) -> Result<HostView> {
     // A floating section is for whoever is called by its address.
     let name = match &host.kind {
         HostKind::Floating(address) => address.host.to_string(),
         kind => kind.names().first().map(ToString::to_string).unwrap_or_default(),
     };
-    resource.view_as(&HostIdentity { name, addresses: Vec::new() }).map_err(|error| error.to_string())
+    Ok(resource.view_as(&HostIdentity { name, addresses: Vec::new() })?)
 }
 
 /// The path that every host has for the volume: the link by name where the minors differ.
-fn device(views: &[HostView], resource: &str, vnr: Option<u32>) -> Result<String, String> {
+fn device(views: &[HostView], resource: &str, vnr: Option<u32>) -> Result<String> {
     let numbers: Vec<String> = views
         .first()
         .map(|view| view.volumes.iter().map(|volume| volume.vnr.to_string()).collect())
@@ -133,7 +134,7 @@ fn device(views: &[HostView], resource: &str, vnr: Option<u32>) -> Result<String
     });
     let Some(first) = devices.next() else {
         let wanted = vnr.map(|vnr| format!(" {vnr}")).unwrap_or_default();
-        return Err(format!("'{resource}' has no volume{wanted}; its volumes are {}", numbers.join(", ")));
+        bail!("'{resource}' has no volume{wanted}; its volumes are {}", numbers.join(", "));
     };
     if devices.all(|other| other.device == first.device) {
         return Ok(first.device.clone());
@@ -142,7 +143,7 @@ fn device(views: &[HostView], resource: &str, vnr: Option<u32>) -> Result<String
     Ok(format!("/dev/drbd/by-res/{resource}{volume}"))
 }
 
-fn shape(config: &Config, resource: &Resource) -> Result<Shape, String> {
+fn shape(config: &Config, resource: &Resource) -> Result<Shape> {
     for host in &resource.body.hosts {
         match (&host.kind, &host.address) {
             (HostKind::Stacked { lower, .. }, Some(address)) => {

@@ -1,5 +1,7 @@
 //! The form of the CIB: a `configuration` element for `cibadmin`.
 
+use quick_xml::escape::escape;
+
 use super::cluster::{Cluster, Constraint, Primitive, Resource, Role, RoleNames, Setting};
 
 /// Indents by the depth that an element has.
@@ -18,7 +20,7 @@ impl Writer {
     /// An element with attributes and content; without content it is closed at once.
     fn element(&mut self, name: &str, attributes: &[(&str, &str)], content: impl FnOnce(&mut Self)) {
         let attributes: String =
-            attributes.iter().map(|(name, value)| format!(" {name}=\"{}\"", escaped(value))).collect();
+            attributes.iter().map(|(name, value)| format!(" {name}=\"{}\"", escape(*value))).collect();
         let start = self.out.len();
         self.line(&format!("<{name}{attributes}>"));
         let inside = self.out.len();
@@ -149,20 +151,4 @@ pub fn text(cluster: &Cluster, roles: RoleNames) -> String {
         w.element("constraints", &[], |w| cluster.constraints.iter().for_each(|c| w.constraint(c, roles)));
     });
     writer.out
-}
-
-/// A text inside of an attribute or between tags.
-pub fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\'' => out.push_str("&apos;"),
-            c => out.push(c),
-        }
-    }
-    out
 }

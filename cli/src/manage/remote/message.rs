@@ -4,10 +4,16 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use crate::manage::storage::Disk;
 use crate::manage::volume::layout::Layout;
+
+/// Turns an error into the text that is sent to the other node.
+pub fn for_wire<T>(result: Result<T>) -> Result<T, String> {
+    result.map_err(|error| palisade_os::error::report(&*error))
+}
 
 /// What a node is to do.
 #[derive(Debug, Serialize, Deserialize)]
@@ -403,7 +409,7 @@ impl IntentRecord {
     }
 
     /// Whether the name of the disk was taken by something else before the disk was created.
-    pub fn has_foreign_disk(&self) -> Result<bool, String> {
+    pub fn has_foreign_disk(&self) -> Result<bool> {
         let (Some(disk), Some(claim)) = (&self.disk, &self.claim) else { return Ok(false) };
         Ok(disk.exists()? && !disk.has_claim(claim)?)
     }

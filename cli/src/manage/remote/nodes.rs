@@ -8,8 +8,11 @@ use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context, Result, anyhow};
+use palisade_os::ssh;
 use serde::de::DeserializeOwned;
 
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::HEARTBEAT_TIMEOUT;
 
@@ -19,8 +22,7 @@ const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long to wait for the standard error of a session that has exited.
 const STDERR_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Root's path on the far side may lack the folder of `palisade`.
-const REMOTE: &str = r#"PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"; exec palisade volume serve"#;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of bytes read from ssh's standard error.
 const STDERR_BYTES_MAX: u64 = 64 << 10;
@@ -42,25 +44,26 @@ struct Session {
 }
 
 impl Node {
-    fn connect(name: &str, is_local: bool) -> Result<Self, String> {
+    fn connect(name: &str, is_local: bool) -> Result<Self> {
         let mut command = if is_local {
-            let own =
-                std::env::current_exe().map_err(|e| format!("cannot locate the palisade executable: {e}"))?;
+            let own = palisade_os::program::current().context("cannot locate the palisade executable")?;
             let mut command = Command::new(own);
             // Ctrl-C must not kill it: it thaws and resumes the volume when its input ends.
             command.args(["volume", "serve"]).process_group(0);
             command
         } else {
             let mut command = Command::new("ssh");
-            let options =
-                ["BatchMode=yes", "ConnectTimeout=10", "ServerAliveInterval=3", "ServerAliveCountMax=3"];
-            command.args(options.iter().flat_map(|option| ["-o", option])).args(["--", name, REMOTE]);
+            command.args(ssh::KEEPALIVE).args(ssh::args(
+                name,
+                &ssh::palisade("volume serve"),
+                CONNECT_TIMEOUT,
+            ));
             command
         };
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command
             .spawn()
-            .map_err(|e| format!("{name}: cannot run {}: {e}", command.get_program().to_string_lossy()))?;
+            .with_context(|| format!("{name}: cannot run {}", command.get_program().to_string_lossy()))?;
         let input = Arc::new(Mutex::new(child.stdin.take()));
         let (answer_sender, answers) = mpsc::channel();
         if let Some(output) = child.stdout.take() {
@@ -95,10 +98,10 @@ impl Node {
     }
 
     /// Has the node carry out a task.
-    pub fn request<T: DeserializeOwned>(&self, task: &Task) -> Result<T, String> {
-        let named = |why: String| format!("{}: {}", self.name, why.trim_end_matches('.'));
+    pub fn request<T: DeserializeOwned>(&self, task: &Task) -> Result<T> {
+        let named = |why: &str| anyhow!("{}: {}", self.name, why.trim_end_matches('.'));
         let session = self.session.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut text = serde_json::to_vec(task).map_err(|e| named(e.to_string()))?;
+        let mut text = serde_json::to_vec(task).with_context(|| self.name.clone())?;
         text.push(b'\n');
         // A session that has ended says why on its standard error.
         if let Some(input) = self.input.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
@@ -113,11 +116,10 @@ impl Node {
         .find_map(|line| serde_json::from_str::<Result<serde_json::Value, String>>(&line).ok());
         let Some(answer) = answer else {
             let stderr = session.stderr.recv_timeout(STDERR_TIMEOUT).unwrap_or_default();
-            let last = stderr.lines().rev().map(str::trim).find(|line| !line.is_empty());
-            return Err(named(last.unwrap_or("node stopped responding").to_owned()));
+            return Err(named(ssh::reason(&stderr).unwrap_or("node stopped responding")));
         };
-        serde_json::from_value(answer.map_err(named)?)
-            .map_err(|e| named(format!("cannot parse the response: {e}")))
+        serde_json::from_value(answer.map_err(|why| named(&why))?)
+            .with_context(|| format!("{}: cannot parse the response", self.name))
     }
 }
 
@@ -133,68 +135,46 @@ impl Drop for Node {
 /// The nodes that a command is about.
 pub struct Nodes(pub Vec<Node>);
 
-/// The host name of this node.
-pub fn local_hostname() -> String {
-    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
-}
-
 /// Whether a name is this node's.
 pub fn is_local(name: &str) -> bool {
-    palisade_conf::hostnames_equal(name, &local_hostname())
+    palisade_conf::hostnames_equal(name, &palisade_os::hostname())
 }
 
 impl Nodes {
     /// Opens a session with each, and takes their locks.
-    pub fn connect(names: &BTreeSet<String>, holder: &str) -> Result<Self, Vec<String>> {
+    pub fn connect(names: &BTreeSet<String>, holder: &str) -> Result<Self> {
         let (nodes, reasons) = Self::reach(names, holder);
-        if reasons.is_empty() { Ok(nodes) } else { Err(reasons) }
+        reasons.check().map(|()| nodes)
     }
 
     /// As [`Self::connect`], but gives those that can be had, and why the others cannot.
-    pub fn reach(names: &BTreeSet<String>, holder: &str) -> (Self, Vec<String>) {
-        let nodes: Vec<Result<Node, String>> =
-            names.iter().map(|name| Node::connect(name, is_local(name))).collect();
-        let (nodes, mut reasons) = partition_results(nodes);
+    pub fn reach(names: &BTreeSet<String>, holder: &str) -> (Self, Errors) {
+        let mut reasons = Errors::default();
+        let mut nodes: Vec<Node> =
+            names.iter().filter_map(|name| reasons.ok(Node::connect(name, is_local(name)))).collect();
         // In the order of their names: two commands at once never wait for each other.
-        let mut there = Vec::new();
-        for node in nodes {
-            match node.request::<()>(&Task::Lock { holder: holder.to_owned() }) {
-                Ok(()) => there.push(node),
-                Err(why) => reasons.push(why),
-            }
-        }
-        (Self(there), reasons)
+        let lock = Task::Lock { holder: holder.to_owned() };
+        nodes.retain(|node| reasons.ok(node.request::<()>(&lock)).is_some());
+        (Self(nodes), reasons)
     }
 
     /// One of them.
-    pub fn get(&self, name: &str) -> Result<&Node, Vec<String>> {
+    pub fn get(&self, name: &str) -> Result<&Node> {
         let found = self.0.iter().find(|node| palisade_conf::hostnames_equal(&node.name, name));
-        found.ok_or_else(|| vec![format!("{name}: no session with this node")])
+        found.with_context(|| format!("{name}: no session with this node"))
     }
 
     /// Has several carry out a task each, all at once; gives the answers in the order of the nodes, or all reasons.
     pub fn each<T: DeserializeOwned + Send>(
         &self,
         task: impl Fn(&Node) -> Option<Task> + Sync,
-    ) -> Result<Vec<(String, T)>, Vec<String>> {
-        let answers: Vec<Result<(String, T), String>> = std::thread::scope(|scope| {
+    ) -> Result<Vec<(String, T)>> {
+        let answers: Vec<Result<(String, T)>> = std::thread::scope(|scope| {
             let task = &task;
             let ask = |node: &Node| task(node).map(|task| Ok((node.name.clone(), node.request(&task)?)));
             let asked: Vec<_> = self.0.iter().map(|node| scope.spawn(move || ask(node))).collect();
             asked.into_iter().filter_map(|asked| asked.join().ok().flatten()).collect()
         });
-        let (answers, reasons) = partition_results(answers);
-        if reasons.is_empty() { Ok(answers) } else { Err(reasons) }
+        Errors::try_collect(answers)
     }
-}
-
-fn partition_results<T>(results: Vec<Result<T, String>>) -> (Vec<T>, Vec<String>) {
-    let (mut good, mut bad) = (Vec::new(), Vec::new());
-    for result in results {
-        match result {
-            Ok(value) => good.push(value),
-            Err(why) => bad.push(why),
-        }
-    }
-    (good, bad)
 }

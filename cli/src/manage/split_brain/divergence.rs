@@ -2,21 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::{Result, anyhow, ensure};
 use palisade_conf::{Config, FileSource, HostKind, hostnames_equal};
 use palisade_control::{ConnectionStatus, Term};
 use serde::Serialize;
 
 use super::side::{Run, Side};
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Node, Nodes};
-use crate::manage::volume::Outcome;
 
 /// Sessions with the nodes of a resource, and their reports.
 pub struct Sides {
     pub nodes: Nodes,
     pub reports: Vec<(String, Side)>,
     /// The errors of the nodes that did not report.
-    pub errors: Vec<String>,
+    pub errors: Errors,
 }
 
 /// What one side of a split brain wrote while disconnected.
@@ -55,7 +56,7 @@ pub struct Divergence {
 
 impl Sides {
     /// Asks all nodes that the configuration of this one names.
-    pub fn collect(name: &str, what: &str) -> Outcome<Self> {
+    pub fn collect(name: &str, what: &str) -> Result<Self> {
         let hosts = hosts(name)?;
         let holder = format!("'palisade split-brain {what} {name}'");
         let (nodes, mut errors) = Nodes::reach(&hosts, &holder);
@@ -66,7 +67,7 @@ impl Sides {
                 Err(why) => errors.push(why),
             }
         }
-        if reports.is_empty() { Err(errors) } else { Ok(Self { nodes, reports, errors }) }
+        if reports.is_empty() { Err(errors.into()) } else { Ok(Self { nodes, reports, errors }) }
     }
 
     /// The pairs of nodes that are divided, as either of them says.
@@ -90,7 +91,7 @@ impl Sides {
         found
     }
 
-    pub fn node(&self, name: &str) -> Outcome<&Node> {
+    pub fn node(&self, name: &str) -> Result<&Node> {
         self.nodes.get(name)
     }
 }
@@ -142,22 +143,21 @@ impl SideChanges {
 }
 
 /// All nodes of a resource, as the configuration of this one names them.
-fn hosts(name: &str) -> Outcome<BTreeSet<String>> {
-    let none = || vec![format!("resource '{name}' is not configured on this node")];
+fn hosts(name: &str) -> Result<BTreeSet<String>> {
+    let none = || anyhow!("resource '{name}' is not configured on this node");
     let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(none)?;
-    let config = Config::load(&file, &FileSource).map_err(|e| vec![e.to_string()])?;
+    let config = Config::load(&file, &FileSource)?;
     let resource = config.resource(name).ok_or_else(none)?;
     let names = resource.body.hosts.iter().filter_map(|host| match &host.kind {
         HostKind::On(names) => names.first().map(ToString::to_string),
         _ => None,
     });
     let names: BTreeSet<String> = names.collect();
-    let unnamed = || {
-        vec![format!(
-            "'{name}' has fewer than two 'on' sections; resolve the split brain manually (see operate.md)"
-        )]
-    };
-    if names.len() > 1 { Ok(names) } else { Err(unnamed()) }
+    ensure!(
+        names.len() > 1,
+        "'{name}' has fewer than two 'on' sections; resolve the split brain manually (see operate.md)"
+    );
+    Ok(names)
 }
 
 /// Sectors that are in both.
@@ -202,7 +202,7 @@ mod tests {
         let sides = |split| Sides {
             nodes: Nodes(Vec::new()),
             reports: vec![("alice".into(), side("bob", 1, split)), ("bob".into(), side("alice", 0, false))],
-            errors: Vec::new(),
+            errors: Errors::default(),
         };
         assert_eq!(sides(false).divergences(), []);
         let [divergence] = &sides(true).divergences()[..] else { panic!() };

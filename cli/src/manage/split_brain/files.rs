@@ -6,6 +6,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::{Context, Result, anyhow};
 use palisade_os::child;
 
 use super::side::Run;
@@ -57,29 +58,29 @@ pub fn mount_options(disk: &Path) -> String {
 }
 
 /// The files at these sectors of a disk.
-pub fn at(disk: &Path, sectors: &[u64]) -> Result<Vec<String>, String> {
+pub fn at(disk: &Path, sectors: &[u64]) -> Result<Vec<String>> {
     let kind = kind(disk);
     let disk = disk.to_string_lossy();
     match &*kind {
         "ext2" | "ext3" | "ext4" => ext4(&disk, sectors),
         "xfs" => xfs(&disk, sectors),
-        "" => Err("no file system detected".to_owned()),
-        other => Err(format!("listing files is not supported for {other}")),
+        "" => Err(anyhow!("no file system detected")),
+        other => Err(anyhow!("listing files is not supported for {other}")),
     }
 }
 
 /// Runs a tool. Its own error text is not passed on: it can fill a screen, and that of xfs_db advises destroying the log.
-fn run_tool(program: &str, args: &[&str]) -> Result<String, String> {
-    let path = palisade_os::program::find(program).map_err(|e| e.to_string())?;
-    let output = child::Command::new(&path, args).run(SCAN_TIMEOUT).map_err(|e| e.to_string())?;
+fn run_tool(program: &str, args: &[&str]) -> Result<String> {
+    let output = child::Command::new(program, args).run(SCAN_TIMEOUT)?;
     if output.success() {
         Ok(output.stdout)
     } else if output.reason().contains("log which needs to be replayed") {
-        Err("cannot list the files of an XFS file system that is mounted or was not unmounted cleanly; \
+        Err(anyhow!(
+            "cannot list the files of an XFS file system that is mounted or was not unmounted cleanly; \
              unmount it (after a crash, mount it first) and repeat the command"
-            .to_owned())
+        ))
     } else {
-        Err(format!("{program} cannot read the file system, which may be damaged"))
+        Err(anyhow!("{program} cannot read the file system, which may be damaged"))
     }
 }
 
@@ -92,16 +93,16 @@ fn starts(sectors: &[u64], block_bytes: u64) -> BTreeSet<u64> {
 /// Words of one command: a line may be long, but not without end.
 const WORDS: usize = 500;
 
-fn ext4(disk: &str, sectors: &[u64]) -> Result<Vec<String>, String> {
+fn ext4(disk: &str, sectors: &[u64]) -> Result<Vec<String>> {
     let head = run_tool("dumpe2fs", &["-h", disk])?;
     let size = head.lines().find_map(|line| line.strip_prefix("Block size:")?.trim().parse::<u64>().ok());
-    let size = size.ok_or("dumpe2fs did not report the block size")?;
+    let size = size.context("dumpe2fs did not report the block size")?;
     let ask = |verb: &str, numbers: &BTreeSet<u64>| {
         let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
         let lines = numbers.chunks(WORDS).map(|some| format!("{verb} {}\n", some.join(" ")));
         // The journal and other metadata need not be whole while the file system is in use.
-        let mut file = tempfile::NamedTempFile::new().map_err(|e| e.to_string())?;
-        file.write_all(lines.collect::<String>().as_bytes()).map_err(|e| e.to_string())?;
+        let mut file = tempfile::NamedTempFile::new()?;
+        file.write_all(lines.collect::<String>().as_bytes())?;
         run_tool("debugfs", &["-c", "-D", "-f", &file.path().to_string_lossy(), disk])
     };
     let second = |line: &str| line.split_once('\t').map(|(_, second)| second.to_owned());
@@ -118,10 +119,10 @@ fn ext4(disk: &str, sectors: &[u64]) -> Result<Vec<String>, String> {
     Ok(paths.map(|path| path.replacen("//", "/", 1)).collect())
 }
 
-fn xfs(disk: &str, sectors: &[u64]) -> Result<Vec<String>, String> {
+fn xfs(disk: &str, sectors: &[u64]) -> Result<Vec<String>> {
     let size = run_tool("xfs_db", &["-r", "-c", "sb 0", "-c", "print blocksize", disk])?;
     let size = size.trim().strip_prefix("blocksize = ").and_then(|size| size.parse().ok());
-    let size = size.ok_or("xfs_db did not report the block size")?;
+    let size = size.context("xfs_db did not report the block size")?;
     let mut commands = vec!["blockget -n".to_owned()];
     starts(sectors, size)
         .iter()
@@ -147,9 +148,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name).display().to_string();
         std::fs::create_dir(path("tree")).unwrap();
-        std::fs::write(path("tree/large file"), vec![7; 4 << 20]).unwrap();
         // A list of files for mkfs.xfs takes no blanks.
-        std::fs::rename(path("tree/large file"), path("large")).unwrap();
+        std::fs::write(path("large"), vec![7; 4 << 20]).unwrap();
         std::fs::write(path("list"), format!("/\n0 0\nd--755 0 0\nlarge ---644 0 0 {}\n$\n", path("large")))
             .unwrap();
         std::fs::copy(path("large"), path("tree/large file")).unwrap();
@@ -184,19 +184,22 @@ mod tests {
         // Clears the flag that makes the only record of the log an unmount record.
         file.write_all_at(&[0], (log + 1) * 512 + 9).unwrap();
         assert_eq!(
-            at(&disk, &[0]).unwrap_err(),
+            at(&disk, &[0]).unwrap_err().to_string(),
             "cannot list the files of an XFS file system that is mounted or was not unmounted cleanly; \
              unmount it (after a crash, mount it first) and repeat the command"
         );
 
         let (disk, file) = create("mkfs.xfs", "damaged");
         file.write_all_at(&[0x55; 1024], 512).unwrap();
-        assert_eq!(at(&disk, &[0]).unwrap_err(), "xfs_db cannot read the file system, which may be damaged");
+        assert_eq!(
+            at(&disk, &[0]).unwrap_err().to_string(),
+            "xfs_db cannot read the file system, which may be damaged"
+        );
 
         let (disk, file) = create("mkfs.ext4", "no inodes");
         // The field s_inodes_per_group.
         file.write_all_at(&[0; 4], 1024 + 40).unwrap();
-        let why = ext4(disk.to_str().unwrap(), &[0]).unwrap_err();
+        let why = ext4(disk.to_str().unwrap(), &[0]).unwrap_err().to_string();
         assert_eq!(why, "dumpe2fs cannot read the file system, which may be damaged");
     }
 

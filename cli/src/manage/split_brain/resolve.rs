@@ -3,13 +3,15 @@
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, anyhow, bail};
 use palisade_conf::hostnames_equal;
 use palisade_control::{ConnectionState, DiskState};
 
 use super::divergence::{Divergence, SideChanges, Sides};
 use super::show;
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
-use crate::manage::volume::{Outcome, POLL_INTERVAL};
+use crate::manage::volume::POLL_INTERVAL;
 
 /// How long the nodes may take to find each other.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,16 +35,17 @@ pub struct Args {
     no_copy: bool,
 }
 
-pub fn run(args: &Args) -> Outcome {
+pub fn run(args: &Args) -> Result<()> {
     let (name, keep) = (&args.name, &args.keep);
     let sides = Sides::collect(name, "resolve")?;
     let mut divergences = sides.divergences();
     divergences.retain(|divergence| divergence.sides.iter().any(|side| hostnames_equal(&side.node, keep)));
     if divergences.is_empty() {
-        let mut reasons = sides.errors;
-        reasons
-            .push(format!("{name}: {keep} is not in a split brain; see 'palisade split-brain show {name}'"));
-        return Err(reasons);
+        bail!(
+            sides.errors.and(anyhow!(
+                "{name}: {keep} is not in a split brain; see 'palisade split-brain show {name}'"
+            ))
+        );
     }
     check(&sides, &divergences, args)?;
     if !args.yes {
@@ -63,8 +66,8 @@ fn roles<'d>(divergence: &'d Divergence, keep: &str) -> (&'d SideChanges, &'d Si
 }
 
 /// All that stands in the way, before anything is changed.
-fn check(sides: &Sides, divergences: &[Divergence], args: &Args) -> Outcome {
-    let mut reasons = Vec::new();
+fn check(sides: &Sides, divergences: &[Divergence], args: &Args) -> Result<()> {
+    let mut reasons = Errors::default();
     for divergence in divergences {
         let loser = &roles(divergence, &args.keep).1.node;
         let Some((_, side)) = sides.reports.iter().find(|(node, _)| node == loser) else { continue };
@@ -72,29 +75,29 @@ fn check(sides: &Sides, divergences: &[Divergence], args: &Args) -> Outcome {
         let kept =
             sides.reports.iter().filter(|(node, _)| node == keeper).flat_map(|(_, side)| &side.state.devices);
         for device in kept.filter(|device| device.disk_state == DiskState::Diskless && !device.client) {
-            reasons.push(format!(
+            reasons.push(anyhow!(
                 "{keeper}: the disk of volume {} is not attached, so its data cannot be kept; attach it \
                  while the nodes are disconnected",
                 device.volume
             ));
         }
-        reasons.extend(side.used.iter().map(|used| format!("{loser}: {used}")));
+        reasons.extend(side.used.iter().map(|used| anyhow!("{loser}: {used}")));
         if !args.no_copy {
             let why = side.copies.iter().filter_map(|copy| copy.as_ref().err());
             reasons.extend(why.map(|why| {
-                format!(
+                anyhow!(
                     "{loser}: cannot save a copy of the data to discard: {why}; use --no-copy to continue \
                      without one"
                 )
             }));
         }
     }
-    if reasons.is_empty() { Ok(()) } else { Err(reasons) }
+    reasons.check()
 }
 
 /// Names what will be lost, and wants the names of those that give way typed.
-fn confirm(name: &str, keep: &str, divergences: &[Divergence]) -> Outcome {
-    let refused = |why: &str| Err(vec![format!("{why}; nothing was changed")]);
+fn confirm(name: &str, keep: &str, divergences: &[Divergence]) -> Result<()> {
+    let refused = |why: &str| Err(anyhow!("{why}; nothing was changed"));
     if !std::io::stdin().is_terminal() {
         return refused(
             "cannot ask for confirmation: standard input is not a terminal (use --yes in scripts)",
@@ -115,11 +118,10 @@ fn confirm(name: &str, keep: &str, divergences: &[Divergence]) -> Outcome {
 }
 
 /// One node takes the data of the other.
-fn discard_my_data(sides: &Sides, divergence: &Divergence, args: &Args, label: &str) -> Outcome {
-    let reasons = |why: String| vec![why];
+fn discard_my_data(sides: &Sides, divergence: &Divergence, args: &Args, label: &str) -> Result<()> {
     let (name, (keeper, loser)) = (&args.name, roles(divergence, &args.keep));
     let (here, there) = (sides.node(&keeper.node)?, sides.node(&loser.node)?);
-    there.request::<()>(&Task::Demote { name: name.clone() }).map_err(reasons)?;
+    there.request::<()>(&Task::Demote { name: name.clone() })?;
     let changes = [keeper, loser].iter().flat_map(|side| &side.volumes).map(|volume| volume.bytes).sum();
     let copy = Task::CopyDisks { name: name.clone(), label: label.to_owned(), changes };
     match there.request::<Vec<String>>(&copy) {
@@ -130,22 +132,21 @@ fn discard_my_data(sides: &Sides, divergence: &Divergence, args: &Args, label: &
             );
             commands.iter().for_each(|command| println!("    {}# {command}", loser.node));
         }
-        Err(why) if args.no_copy => eprintln!("palisade split-brain: no copy was saved: {why}."),
+        Err(why) if args.no_copy => {
+            eprintln!("palisade split-brain: no copy was saved: {}.", palisade_os::error::report(&*why));
+        }
         Err(why) => {
-            return Err(vec![
-                why,
-                "nothing was discarded; use --no-copy to continue without a copy".to_owned(),
-            ]);
+            bail!(
+                Errors::from(why)
+                    .and(anyhow!("nothing was discarded; use --no-copy to continue without a copy"))
+            );
         }
     }
-    there
-        .request::<()>(&Task::DiscardMyData { name: name.clone(), peer: keeper.node.clone() })
-        .map_err(reasons)?;
-    here.request::<()>(&Task::Reconnect { name: name.clone(), peer: loser.node.clone() }).map_err(reasons)?;
+    there.request::<()>(&Task::DiscardMyData { name: name.clone(), peer: keeper.node.clone() })?;
+    here.request::<()>(&Task::Reconnect { name: name.clone(), peer: loser.node.clone() })?;
     let end = Instant::now() + CONNECT_TIMEOUT;
     loop {
-        let side: super::side::Side =
-            there.request(&Task::SplitBrainInfo { name: name.clone() }).map_err(reasons)?;
+        let side: super::side::Side = there.request(&Task::SplitBrainInfo { name: name.clone() })?;
         match side.towards(&keeper.node).map(|peer| peer.connection_state) {
             Some(ConnectionState::Connected) => break,
             _ if Instant::now() < end => std::thread::sleep(POLL_INTERVAL),
@@ -153,7 +154,7 @@ fn discard_my_data(sides: &Sides, divergence: &Divergence, args: &Args, label: &
                 let state = state.map_or_else(String::new, |state| format!(" ({state})"));
                 let why =
                     format!("timed out waiting for {} to connect to {}{state}", loser.node, keeper.node);
-                return Err(vec![format!("{why}; see 'palisade explain {name}'")]);
+                bail!("{why}; see 'palisade explain {name}'");
             }
         }
     }

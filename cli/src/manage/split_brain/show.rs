@@ -1,11 +1,12 @@
 //! `palisade split-brain show`.
 
+use anyhow::Result;
 use palisade_control::{Term, render::plain};
+use palisade_os::human;
 
 use super::divergence::{Divergence, SideChanges, Sides, VolumeChanges};
 use super::files;
 use crate::manage::remote::message::Task;
-use crate::manage::volume::Outcome;
 
 /// Files that are named for people; programs get all.
 const FILES_SHOWN: usize = 10;
@@ -25,14 +26,14 @@ pub struct Args {
     json: bool,
 }
 
-pub fn run(args: &Args) -> Outcome {
+pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
     let sides = Sides::collect(name, "show")?;
     let mut divergences = sides.divergences();
     if !args.no_files {
         divergences.iter_mut().for_each(|divergence| find_files(&sides, name, divergence));
     }
-    sides.errors.iter().for_each(|why| eprintln!("palisade split-brain: {why}."));
+    sides.errors.messages().iter().for_each(|why| eprintln!("palisade split-brain: {why}."));
     if args.json {
         // Texts and numbers only: this cannot fail.
         println!("{}", serde_json::to_string_pretty(&divergences).unwrap_or_default());
@@ -54,15 +55,14 @@ pub fn find_files(sides: &Sides, name: &str, divergence: &mut Divergence) {
             let (volume, sectors) = (changed.volume, files::sample_sectors(&changed.runs));
             let is_all = sectors.len() < files::SAMPLES_MAX;
             let ask = Task::ChangedFiles { name: name.to_owned(), volume, sectors };
-            let found = sides.node(&side.node).map_err(|why| why.concat());
-            match found.and_then(|node| node.request::<Vec<String>>(&ask)) {
+            match sides.node(&side.node).and_then(|node| node.request::<Vec<String>>(&ask)) {
                 Ok(found) => {
                     changed.files = Some(found);
                     if !is_all {
                         changed.remark = Some("only a sample of the changed blocks was checked".to_owned());
                     }
                 }
-                Err(why) => changed.remark = Some(why),
+                Err(why) => changed.remark = Some(palisade_os::error::report(&*why)),
             }
         }
     }
@@ -103,9 +103,9 @@ pub fn side(side: &SideChanges, other: &str) -> String {
 fn changes(changed: &VolumeChanges, other: &str) -> String {
     let both = match changed.both {
         0 => String::new(),
-        both => format!("; {} of that also changed on {other}", bytes(both)),
+        both => format!("; {} of that also changed on {other}", human::size(both)),
     };
-    let mut text = format!("    volume {}: {} changed{both}\n", changed.volume, bytes(changed.bytes));
+    let mut text = format!("    volume {}: {} changed{both}\n", changed.volume, human::size(changed.bytes));
     let found = changed.files.as_deref().unwrap_or_default();
     found.iter().take(FILES_SHOWN).for_each(|file| text += &format!("        {}\n", plain(file)));
     if found.len() > FILES_SHOWN {
@@ -137,16 +137,6 @@ fn time(seconds: u64) -> String {
     )
 }
 
-/// Bytes in the unit that fits.
-pub fn bytes(bytes: u64) -> String {
-    let (unit, power) = match bytes {
-        b if b < 1 << 20 => ("KiB", 10),
-        b if b < 1 << 30 => ("MiB", 20),
-        _ => ("GiB", 30),
-    };
-    format!("{:.1} {unit}", bytes as f64 / f64::from(1u32 << power))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -171,7 +161,7 @@ mod tests {
         for part in [
             "r0: split brain between alice and bob.",
             "until its engine died, some time before 2023-11-14",
-            "volume 0: 3.0 MiB changed; 4.0 KiB of that also changed on bob",
+            "volume 0: 3 MiB changed; 4 KiB of that also changed on bob",
             "        /f9\u{fffd}\n        and 2 more",
             "No record of when",
             "    palisade split-brain resolve r0 --keep bob\n",

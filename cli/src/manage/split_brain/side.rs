@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::{
     Client, Command, ConnectionState, ConnectionStatus, Differences, Payload, Reply, ResourceStatus, Role,
 };
 use serde::{Deserialize, Serialize};
 
 use super::files;
-use crate::manage::remote::node::filesystem::Mount;
+use crate::manage::remote::message::for_wire;
 use crate::manage::remote::node::{filesystem, tool};
 use crate::manage::storage::Disk;
 
@@ -55,12 +56,12 @@ impl Side {
     }
 }
 
-fn state(name: &str) -> Result<ResourceStatus, String> {
-    tool::state(name)?.ok_or_else(|| format!("'{name}' is not up; run 'drbdadm up {name}'"))
+fn state(name: &str) -> Result<ResourceStatus> {
+    tool::state(name)?.with_context(|| format!("'{name}' is not up; run 'drbdadm up {name}'"))
 }
 
 /// Everything about this side of a resource.
-pub fn report(name: &str) -> Result<Side, String> {
+pub fn report(name: &str) -> Result<Side> {
     let state = state(name)?;
     let mut changed = Vec::new();
     for peer in state.connections.iter().filter(|c| c.connection_state != ConnectionState::Connected) {
@@ -69,13 +70,14 @@ pub fn report(name: &str) -> Result<Side, String> {
             changed.push(ChangedRuns { peer: peer.peer_node_id, volume: device.volume, runs, is_cut });
         }
     }
-    let (used, copies) = (used(&state)?, disks(&state).map(|disk| Ok(disk?.pool.to_string())).collect());
+    let (used, copies) =
+        (used(&state)?, disks(&state).map(|disk| for_wire(disk.map(|disk| disk.pool.to_string()))).collect());
     Ok(Side { state, changed, used, copies })
 }
 
-fn runs(name: &str, peer: i32, volume: u16) -> Result<(Vec<Run>, bool), String> {
-    let peer_node_id = u8::try_from(peer).map_err(|_| format!("invalid node ID {peer}"))?;
-    let mut client = Client::connect(name, REPLY_TIMEOUT).map_err(|e| e.to_string())?;
+fn runs(name: &str, peer: i32, volume: u16) -> Result<(Vec<Run>, bool)> {
+    let peer_node_id = u8::try_from(peer).map_err(|_| anyhow!("invalid node ID {peer}"))?;
+    let mut client = Client::connect(name, REPLY_TIMEOUT)?;
     let mut runs: Vec<Run> = Vec::new();
     let mut next = Some(0);
     while let Some(start_sector) = next {
@@ -83,13 +85,11 @@ fn runs(name: &str, peer: i32, volume: u16) -> Result<(Vec<Run>, bool), String> 
             return Ok((runs, true));
         }
         let ask = Command::Differences { peer_node_id, volume, start_sector };
-        let answer = client.call(ask, REPLY_TIMEOUT).map_err(|e| e.to_string())?;
+        let answer = client.call(ask, REPLY_TIMEOUT)?;
         let Reply::Ok { payload: Payload::Differences(Differences { runs: more, next: further }), .. } =
             answer
         else {
-            return Err(format!(
-                "the engine of '{name}' is too old for this command; run 'palisade upgrade-engine'"
-            ));
+            bail!("the engine of '{name}' is too old for this command; run 'palisade upgrade-engine'");
         };
         runs.extend(more);
         next = further;
@@ -98,12 +98,12 @@ fn runs(name: &str, peer: i32, volume: u16) -> Result<(Vec<Run>, bool), String> 
 }
 
 /// Where the devices of a resource are mounted, or that somebody has them open.
-fn used(state: &ResourceStatus) -> Result<Vec<String>, String> {
+fn used(state: &ResourceStatus) -> Result<Vec<String>> {
     let mut used = Vec::new();
     for device in state.devices.iter().filter(|device| device.open == Some(true)) {
         let path = PathBuf::from(format!("/dev/drbd{}", device.minor));
-        used.push(match filesystem::mounts(&path)?.first() {
-            Some(Mount { at, .. }) => format!("{} is mounted at {at}; run 'umount {at}'", path.display()),
+        used.push(match filesystem::mounts(&path)?.first().map(|mount| mount.mount_point.display()) {
+            Some(at) => format!("{} is mounted at {at}; run 'umount {at}'", path.display()),
             None => {
                 format!("{} is in use; stop the processes that use it (see 'fuser -v {0}')", path.display())
             }
@@ -113,7 +113,7 @@ fn used(state: &ResourceStatus) -> Result<Vec<String>, String> {
 }
 
 /// The disks of a resource here.
-fn disks(state: &ResourceStatus) -> impl Iterator<Item = Result<Disk, String>> {
+fn disks(state: &ResourceStatus) -> impl Iterator<Item = Result<Disk>> {
     state
         .devices
         .iter()
@@ -122,40 +122,40 @@ fn disks(state: &ResourceStatus) -> impl Iterator<Item = Result<Disk, String>> {
 }
 
 /// The files at places of a volume.
-pub fn files(name: &str, volume: u16, sectors: &[u64]) -> Result<Vec<String>, String> {
+pub fn files(name: &str, volume: u16, sectors: &[u64]) -> Result<Vec<String>> {
     let state = state(name)?;
     let disk = state.device(volume).and_then(|device| device.backing_dev.as_ref());
-    super::files::at(Path::new(disk.ok_or("no disk is attached")?), sectors)
+    super::files::at(Path::new(disk.context("no disk is attached")?), sectors)
 }
 
 /// Nobody writes to this side any more.
-pub fn demote(name: &str) -> Result<(), String> {
+pub fn demote(name: &str) -> Result<()> {
     let state = state(name)?;
     if let Some(used) = used(&state)?.first() {
-        return Err(used.clone());
+        bail!("{used}");
     }
     if state.role == Role::Primary { tool::drbdadm(&["secondary", name]).map(drop) } else { Ok(()) }
 }
 
 /// Keeps a copy of each disk; gives the commands that show what is in them.
-pub fn copy(name: &str, label: &str, changes: u64) -> Result<Vec<String>, String> {
+pub fn copy(name: &str, label: &str, changes: u64) -> Result<Vec<String>> {
     let copy = |disk: Disk| disk.copy(label, changes, &files::mount_options(&disk.path()));
     disks(&state(name)?).map(|disk| copy(disk?)).collect()
 }
 
 /// Connects to a peer and takes its data.
-pub fn discard_my_data(name: &str, peer: &str) -> Result<(), String> {
+pub fn discard_my_data(name: &str, peer: &str) -> Result<()> {
     let connection = format!("{name}:{peer}");
     tool::drbdadm(&["disconnect", &connection])?;
     tool::drbdadm(&["connect", "--discard-my-data", &connection]).map(drop)
 }
 
 /// Connects to a peer again, if the connection was given up.
-pub fn reconnect(name: &str, peer: &str) -> Result<(), String> {
+pub fn reconnect(name: &str, peer: &str) -> Result<()> {
     let state = state(name)?;
     let connection = state.connections.iter().find(|c| palisade_conf::hostnames_equal(&c.name, peer));
     match connection.map(|connection| connection.connection_state) {
-        None => Err(format!("'{name}' has no connection to {peer}")),
+        None => Err(anyhow!("'{name}' has no connection to {peer}")),
         Some(ConnectionState::StandAlone) => tool::drbdadm(&["connect", &format!("{name}:{peer}")]).map(drop),
         Some(_) => Ok(()),
     }

@@ -1,16 +1,39 @@
 //! Where the disks of volumes come from: pools of LVM, ZFS, or files in a folder.
+//!
+//! `palisade_storage` runs the tools. The names, tags, snapshot sizes and guards of `palisade volume` are here.
 
-mod files;
-mod lvm;
 mod pools;
-mod zfs;
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result, bail, ensure};
+use palisade_os::deadline::{DURATION_MAX, Deadline};
+use palisade_os::{file, human};
+use palisade_storage::lvm::{Lvm, NewSnapshot, SnapshotSize};
+use palisade_storage::zfs::{self, Zfs};
+use palisade_storage::{Space, files};
 use serde::{Deserialize, Serialize};
 
-use crate::manage::durable;
 pub use pools::{all, choose};
+
+/// Part of a volume that may change before its thick snapshot overflows, in percent.
+const SNAPSHOT_PERCENT: u32 = 20;
+
+/// For what LVM notes about a snapshot.
+const SNAPSHOT_BYTES_MIN: u64 = 16 << 20;
+
+/// The LVM tag and the ZFS user property that hold the claim of a new disk.
+const CLAIM_TAG: &str = "palisade.volume";
+const CLAIM_PROPERTY: &str = "palisade:volume";
+
+/// Each command has its own timeout, so there is no overall deadline.
+fn lvm() -> Result<Lvm> {
+    Lvm::find(Deadline::after(DURATION_MAX))?.context("LVM is not installed")
+}
+
+fn zfs() -> Result<Zfs> {
+    Ok(Zfs::find(Deadline::after(DURATION_MAX))?)
+}
 
 /// Room from which disks are made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,31 +70,22 @@ impl std::fmt::Display for Pool {
 
 impl Pool {
     /// How much there is.
-    pub fn space(&self) -> Result<Space, String> {
-        match self {
-            Self::Lvm { group, thin } => lvm::space(group, thin.as_deref()),
-            Self::Zfs { dataset } => zfs::space(dataset),
-            Self::Files { directory } => files::space(directory),
-        }
+    pub fn space(&self) -> Result<Space> {
+        Ok(match self {
+            Self::Lvm { group, thin } => lvm()?.space(group, thin.as_deref())?,
+            Self::Zfs { dataset } => zfs()?.space(dataset)?,
+            Self::Files { directory } => files::space(directory)?,
+        })
     }
 
     /// Whether new disks read as zeroes, so that two of them are equal.
-    pub fn is_zeroed(&self) -> Result<bool, String> {
+    pub fn is_zeroed(&self) -> Result<bool> {
         match self {
             Self::Lvm { thin: None, .. } => Ok(false),
-            Self::Lvm { group, thin: Some(thin) } => lvm::is_zeroed(group, thin),
+            Self::Lvm { thin: Some(_), .. } => Ok(lvm()?.zeroes_blocks(&self.to_string())?),
             Self::Zfs { .. } | Self::Files { .. } => Ok(true),
         }
     }
-}
-
-/// Room of a pool, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
-    /// What new disks can have.
-    pub free: u64,
-    /// With what is used.
-    pub total: u64,
 }
 
 /// A disk in a pool.
@@ -85,128 +99,183 @@ pub struct Disk {
 
 impl Disk {
     /// The disk that a configuration names.
-    pub fn at(path: &Path) -> Result<Self, String> {
-        if let Ok(volume) = path.strip_prefix("/dev/zvol") {
-            return zfs::disk(volume).ok_or_else(|| format!("{} is not a zvol", path.display()));
+    pub fn at(path: &Path) -> Result<Self> {
+        let shown = path.display();
+        let name = || Some(path.file_name()?.to_str()?.to_owned());
+        if let Ok(volume) = path.strip_prefix(zfs::VOLUMES) {
+            let parts = volume.parent().and_then(Path::to_str).zip(name());
+            let (dataset, name) = parts.with_context(|| format!("{shown} is not a zvol"))?;
+            return Ok(Self { pool: Pool::Zfs { dataset: dataset.to_owned() }, name });
         }
         if path.is_file() {
-            return files::disk(path).ok_or_else(|| format!("{} has no parent directory", path.display()));
+            let (directory, name) =
+                path.parent().zip(name()).with_context(|| format!("{shown} has no parent directory"))?;
+            return Ok(Self { pool: Pool::Files { directory: directory.to_owned() }, name });
         }
         // An inactive logical volume has no path either, but LVM knows it.
-        let missing = || format!("disk {} is missing; create or activate it, then attach it", path.display());
-        lvm::disk(path).map_err(|why| if path.exists() { why } else { missing() })
+        match lvm().and_then(|lvm| lvm.volume_at(path)?.context("not listed by lvs")) {
+            Ok((group, name, thin)) => Ok(Self { pool: Pool::Lvm { group, thin }, name }),
+            Err(_) if !path.exists() => {
+                bail!("disk {shown} is missing; create or activate it, then attach it")
+            }
+            Err(why) => {
+                Err(why.context(format!("{shown} is not a logical volume, a zvol or a regular file")))
+            }
+        }
     }
 
     /// The path for `drbd.conf`.
     pub fn path(&self) -> PathBuf {
         match &self.pool {
             Pool::Lvm { group, .. } => Path::new("/dev").join(group).join(&self.name),
-            Pool::Zfs { dataset } => Path::new("/dev/zvol").join(dataset).join(&self.name),
+            Pool::Zfs { dataset } => Path::new(zfs::VOLUMES).join(dataset).join(&self.name),
             Pool::Files { directory } => directory.join(&self.name),
         }
     }
 
-    /// Its size; `None` if it is not there.
-    pub fn bytes(&self) -> Result<Option<u64>, String> {
+    /// The name by which LVM or ZFS knows it, or the path of a file.
+    fn full_name(&self) -> String {
         match &self.pool {
-            Pool::Lvm { group, .. } => lvm::bytes(group, &self.name),
-            Pool::Zfs { dataset } => zfs::bytes(dataset, &self.name),
-            Pool::Files { .. } => files::bytes(&self.path()),
+            Pool::Lvm { group: parent, .. } | Pool::Zfs { dataset: parent } => {
+                format!("{parent}/{}", self.name)
+            }
+            Pool::Files { .. } => self.path().display().to_string(),
         }
+    }
+
+    /// Its size; `None` if it is not there.
+    pub fn bytes(&self) -> Result<Option<u64>> {
+        Ok(match &self.pool {
+            Pool::Lvm { group, .. } => lvm()?.bytes(group, &self.name)?,
+            Pool::Zfs { .. } if !self.exists()? => None,
+            Pool::Zfs { .. } => Some(zfs()?.numbers(&self.full_name(), ["volsize"])?[0]),
+            Pool::Files { .. } => files::bytes(&self.path())?,
+        })
     }
 
     /// Whether anything has its name.
-    pub fn exists(&self) -> Result<bool, String> {
-        match &self.pool {
-            Pool::Lvm { .. } => Ok(self.bytes()?.is_some()),
-            Pool::Zfs { dataset } => zfs::exists(&format!("{dataset}/{}", self.name)),
-            Pool::Files { .. } => Ok(durable::exists(&self.path())),
-        }
+    pub fn exists(&self) -> Result<bool> {
+        Ok(match &self.pool {
+            Pool::Lvm { .. } => self.bytes()?.is_some(),
+            Pool::Zfs { .. } => zfs()?.exists(&self.full_name())?,
+            Pool::Files { .. } => file::exists(&self.path()),
+        })
     }
 
     /// Creates it, unless it exists, and tags it with `claim`.
-    pub fn create(&self, bytes: u64, claim: Option<&str>) -> Result<(), String> {
+    pub fn create(&self, bytes: u64, claim: Option<&str>) -> Result<()> {
         match &self.pool {
-            Pool::Lvm { .. } if self.exists()? => Ok(()),
-            Pool::Lvm { group, thin } => lvm::create(group, thin.as_deref(), &self.name, bytes, claim),
-            Pool::Zfs { dataset } => zfs::create(dataset, &self.name, bytes, claim),
+            Pool::Lvm { .. } if self.exists()? => {}
+            Pool::Lvm { group, thin } => {
+                let tag = claim.map(|claim| format!("{CLAIM_TAG}={claim}"));
+                lvm()?.create_volume(group, thin.as_deref(), &self.name, bytes, tag.as_deref())?;
+            }
+            Pool::Zfs { .. } => {
+                if !self.exists()? {
+                    zfs()?.create_volume(
+                        &self.full_name(),
+                        bytes,
+                        claim.map(|claim| (CLAIM_PROPERTY, claim)),
+                    )?;
+                }
+                zfs::wait_for_device(&self.full_name())?;
+            }
             // A power cut may have left it empty.
-            Pool::Files { .. } if self.bytes()? >= Some(bytes) => Ok(()),
-            Pool::Files { .. } => files::create(&self.path(), bytes),
+            Pool::Files { .. } if self.bytes()? >= Some(bytes) => {}
+            Pool::Files { .. } => files::create(&self.path(), bytes)?,
         }
+        Ok(())
     }
 
     /// Whether [`Self::create`] created it with that claim. Files have no tags: one without any data counts.
-    pub fn has_claim(&self, claim: &str) -> Result<bool, String> {
-        match &self.pool {
-            Pool::Lvm { group, .. } => lvm::has_claim(group, &self.name, claim),
-            Pool::Zfs { dataset } => zfs::has_claim(dataset, &self.name, claim),
-            Pool::Files { .. } => Ok(files::is_blank(&self.path())),
-        }
+    pub fn has_claim(&self, claim: &str) -> Result<bool> {
+        Ok(match &self.pool {
+            Pool::Lvm { .. } => lvm()?.has_tag(&self.full_name(), &format!("{CLAIM_TAG}={claim}"))?,
+            Pool::Zfs { .. } => zfs()?.get(&self.full_name(), CLAIM_PROPERTY)? == claim,
+            Pool::Files { .. } => files::is_blank(&self.path()),
+        })
     }
 
     /// Fails if a snapshot that would be removed with it is in use.
-    pub fn check_remove(&self) -> Result<(), String> {
+    pub fn check_remove(&self) -> Result<()> {
         match &self.pool {
-            Pool::Lvm { group, .. } => lvm::check_remove(group, &self.name),
-            Pool::Zfs { dataset } if self.exists()? => zfs::check_remove(dataset, &self.name),
-            Pool::Zfs { .. } | Pool::Files { .. } => Ok(()),
+            Pool::Lvm { group, .. } => {
+                if let Some(snapshot) = lvm()?.open_thick_snapshot(group, &self.name)? {
+                    bail!("snapshot {group}/{snapshot} is in use");
+                }
+            }
+            Pool::Zfs { .. } if self.exists()? => {
+                let snapshots = zfs()?.snapshots(Some(&self.full_name()), ["name", "userrefs", "clones"])?;
+                for [snapshot, holds, clones] in snapshots {
+                    ensure!(holds == "0", "snapshot {snapshot} has a hold; see 'zfs holds {snapshot}'");
+                    ensure!(matches!(&*clones, "" | "-"), "snapshot {snapshot} has clones: {clones}");
+                }
+            }
+            Pool::Zfs { .. } | Pool::Files { .. } => {}
         }
+        Ok(())
     }
 
     /// Makes it larger, unless it is large enough.
-    pub fn grow(&self, bytes: u64) -> Result<(), String> {
-        match self.bytes()? {
-            None => return Err(format!("{} does not exist", self.path().display())),
-            Some(have) if have >= bytes => return Ok(()),
-            Some(_) => {}
-        }
+    pub fn grow(&self, bytes: u64) -> Result<()> {
+        let have = self.bytes()?.with_context(|| format!("{} does not exist", self.path().display()))?;
         match &self.pool {
-            Pool::Lvm { group, .. } => lvm::grow(group, &self.name, bytes),
-            Pool::Zfs { dataset } => zfs::grow(dataset, &self.name, bytes),
-            Pool::Files { .. } => files::create(&self.path(), bytes),
+            _ if have >= bytes => {}
+            Pool::Lvm { .. } => lvm()?.extend_to(&self.full_name(), bytes)?,
+            Pool::Zfs { .. } => zfs()?.set(&self.full_name(), "volsize", &bytes.to_string())?,
+            Pool::Files { .. } => files::create(&self.path(), bytes)?,
         }
+        Ok(())
     }
 
     /// Removes it with its data, if it is there.
-    pub fn remove(&self) -> Result<(), String> {
-        if !self.exists()? {
-            return Ok(());
-        }
+    pub fn remove(&self) -> Result<()> {
         match &self.pool {
-            Pool::Lvm { group, .. } => lvm::remove(group, &self.name),
-            Pool::Zfs { dataset } => zfs::remove(dataset, &self.name),
-            Pool::Files { .. } => durable::remove(&self.path()),
+            _ if !self.exists()? => {}
+            Pool::Lvm { .. } => lvm()?.remove(&self.full_name())?,
+            Pool::Zfs { .. } => zfs()?.destroy_recursively(&self.full_name())?,
+            Pool::Files { .. } => file::remove(&self.path())?,
         }
+        Ok(())
     }
 
     /// Keeps its data as they are now, while that many bytes are overwritten; gives the command that shows them, for which
     /// `mount` needs these options. Nobody may write meanwhile.
-    pub fn copy(&self, label: &str, changes: u64, options: &str) -> Result<String, String> {
-        match &self.pool {
-            Pool::Lvm { group, thin } => {
-                let size =
-                    if thin.is_some() { None } else { Some(lvm::snapshot_size(group, &self.name, changes)?) };
-                let copy = lvm::snapshot(group, size.as_deref(), &self.name, label)?;
-                // A snapshot in a thin pool is left out when its group is activated.
-                let shown =
-                    if thin.is_some() { format!("lvchange -ay -K {copy} && ") } else { String::new() };
-                Ok(format!("{shown}mount {options} /dev/{copy} /mnt"))
+    pub fn copy(&self, label: &str, changes: u64, options: &str) -> Result<String> {
+        Ok(match &self.pool {
+            Pool::Lvm { thin: None, .. } => {
+                let copy = self.snapshot_sized(label, SnapshotSize::Kib(self.snapshot_kib(changes)?))?;
+                format!("mount {options} /dev/{copy} /mnt")
+            }
+            // A snapshot in a thin pool is left out when its group is activated.
+            Pool::Lvm { thin: Some(_), .. } => {
+                let copy = self.snapshot(label)?;
+                format!("lvchange -ay -K {copy} && mount {options} /dev/{copy} /mnt")
             }
             Pool::Zfs { dataset } => {
-                let (copy, clone) =
-                    (zfs::snapshot(dataset, &self.name, label)?, format!("{dataset}/{label}"));
-                Ok(format!(
+                let (copy, clone) = (self.snapshot(label)?, format!("{dataset}/{label}"));
+                format!(
                     "zfs clone {copy} {clone} && udevadm settle && mount {options} /dev/zvol/{clone} /mnt"
-                ))
+                )
             }
             Pool::Files { .. } => {
-                let copy =
-                    files::snapshot(&self.path(), label).or_else(|_| files::copy(&self.path(), label))?;
-                let copy = shlex::try_quote(&copy).map_err(|e| e.to_string())?;
-                Ok(format!("mount {options},loop {copy} /mnt"))
+                let (path, copy) = (self.path(), self.snapshot_of(label).path());
+                files::reflink(&path, &copy).or_else(|_| files::copy(&path, &copy))?;
+                format!("mount {options},loop {} /mnt", shlex::try_quote(&copy.to_string_lossy())?)
             }
+        })
+    }
+
+    /// The size of a thick snapshot that has to absorb `changes` bytes, rounded down to whole MiB. It gets the size of its
+    /// origin if space allows, because a full snapshot becomes invalid.
+    fn snapshot_kib(&self, changes: u64) -> Result<u64> {
+        let (free, needed) = (self.pool.space()?.free, changes + changes / 10 + SNAPSHOT_BYTES_MIN);
+        if free < needed {
+            let (free, needed) = (human::size(free), human::size(needed));
+            bail!("not enough space for a snapshot: {} has {free} free, {needed} needed", self.pool);
         }
+        let whole = self.bytes()?.unwrap_or(0) + SNAPSHOT_BYTES_MIN;
+        Ok(whole.clamp(needed, free) >> 20 << 10)
     }
 
     /// The snapshot with that label, whether or not it exists.
@@ -216,14 +285,24 @@ impl Disk {
     }
 
     /// Keeps its data as they are now under another name, which is given back.
-    pub fn snapshot(&self, label: &str) -> Result<String, String> {
+    pub fn snapshot(&self, label: &str) -> Result<String> {
+        self.snapshot_sized(label, SnapshotSize::Percent(SNAPSHOT_PERCENT))
+    }
+
+    /// `size` applies only to a thick logical volume.
+    fn snapshot_sized(&self, label: &str, size: SnapshotSize) -> Result<String> {
+        let snapshot = self.snapshot_of(label);
         match &self.pool {
-            Pool::Lvm { group, thin } => {
-                let size = thin.is_none().then(|| format!("{}%ORIGIN", lvm::SNAPSHOT_PERCENT));
-                lvm::snapshot(group, size.as_deref(), &self.name, label)
-            }
-            Pool::Zfs { dataset } => zfs::snapshot(dataset, &self.name, label),
-            Pool::Files { .. } => files::snapshot(&self.path(), label),
+            Pool::Lvm { thin, .. } => lvm()?.create_snapshot(&NewSnapshot {
+                origin: self.full_name(),
+                name: snapshot.name.clone(),
+                size: thin.is_none().then_some(size),
+                ..NewSnapshot::default()
+            })?,
+            Pool::Zfs { .. } => zfs()?.create_snapshots(&[&snapshot.full_name()], None)?,
+            // A full copy would hold up the volume's writes until it is written.
+            Pool::Files { .. } => files::reflink(&self.path(), &snapshot.path())?,
         }
+        Ok(snapshot.full_name())
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
 use super::{Pool, lvm, zfs};
@@ -21,7 +22,7 @@ struct Entry {
 }
 
 impl Entry {
-    fn pool(self) -> Result<Pool, &'static str> {
+    fn pool(self) -> Result<Pool> {
         match self {
             Self { volume_group: Some(group), thin_pool: thin, zfs: None, directory: None } => {
                 Ok(Pool::Lvm { group, thin })
@@ -33,51 +34,72 @@ impl Entry {
                 if directory.is_absolute() {
                     Ok(Pool::Files { directory })
                 } else {
-                    Err("'directory' must be an absolute path")
+                    bail!("'directory' must be an absolute path")
                 }
             }
-            _ => Err("set exactly one of 'volume-group' (optionally with 'thin-pool'), 'zfs' or 'directory'"),
+            _ => {
+                bail!("set exactly one of 'volume-group' (optionally with 'thin-pool'), 'zfs' or 'directory'")
+            }
         }
     }
 }
 
-fn read(text: &str) -> Result<BTreeMap<String, Pool>, String> {
-    let entries: BTreeMap<String, Entry> = toml::from_str(text).map_err(|e| e.to_string())?;
-    let named = |(name, entry): (String, Entry)| match entry.pool() {
-        Ok(pool) => Ok((name, pool)),
-        Err(why) => Err(format!("pool '{name}': {why}")),
+fn read(text: &str) -> Result<BTreeMap<String, Pool>> {
+    let entries: BTreeMap<String, Entry> = toml::from_str(text)?;
+    let named = |(name, entry): (String, Entry)| {
+        let pool = entry.pool().with_context(|| format!("pool '{name}'"))?;
+        Ok((name, pool))
     };
     entries.into_iter().map(named).collect()
 }
 
-fn configured() -> Result<BTreeMap<String, Pool>, String> {
+fn configured() -> Result<BTreeMap<String, Pool>> {
     let path = Path::new(FILE);
     if !path.exists() {
         return Ok(BTreeMap::new());
     }
-    let text = palisade_conf::text::read_text(path, FILE_BYTES_MAX).map_err(|e| format!("{FILE}: {e}"))?;
-    read(&text).map_err(|e| format!("{FILE}: {e}"))
+    let text = palisade_conf::text::read_text(path, FILE_BYTES_MAX).context(FILE)?;
+    read(&text).context(FILE)
 }
 
+/// Thin pools, volume groups that have none, and ZFS pools.
 fn found() -> BTreeMap<String, Pool> {
-    let all = lvm::pools().into_iter().chain(zfs::pools());
+    let thin = lvm().and_then(|lvm| Ok(lvm.thin_pools()?)).unwrap_or_default();
+    let thick = groups().into_iter().filter(|group| thin.iter().all(|[of, _]| of != group));
+    let thick = thick.map(|group| Pool::Lvm { group, thin: None });
+    let thin = thin.iter().cloned().map(|[group, name]| Pool::Lvm { group, thin: Some(name) });
+    let datasets = zfs().and_then(|zfs| Ok(zfs.pools()?)).unwrap_or_default();
+    let all = thick.chain(thin).chain(datasets.into_iter().map(|dataset| Pool::Zfs { dataset }));
     all.map(|pool| (pool.to_string(), pool)).collect()
 }
 
+fn groups() -> Vec<String> {
+    lvm().and_then(|lvm| Ok(lvm.groups()?)).unwrap_or_default()
+}
+
+/// The volume group of that name, even if it has a thin pool, or the ZFS file system at any depth.
+fn named(name: &str) -> Option<Pool> {
+    if let Some(group) = groups().into_iter().find(|group| group == name) {
+        return Some(Pool::Lvm { group, thin: None });
+    }
+    let dataset = zfs().ok()?.filesystems().ok()?.into_iter().find(|dataset| dataset == name)?;
+    Some(Pool::Zfs { dataset })
+}
+
 /// The pools of this node by name. A configured name goes before a found one.
-pub fn all() -> Result<BTreeMap<String, Pool>, String> {
+pub fn all() -> Result<BTreeMap<String, Pool>> {
     let mut pools = found();
     pools.extend(configured()?);
     Ok(pools)
 }
 
 /// The pool of that name, or without a name the only one. Configured pools go before those that are found.
-pub fn choose(name: Option<&str>) -> Result<Pool, String> {
+pub fn choose(name: Option<&str>) -> Result<Pool> {
     // Datasets and groups with a thin pool are not offered, but may be named.
     pick(name, configured()?, || {
         let mut pools = found();
         if let Some(name) = name.filter(|name| !pools.contains_key(*name)) {
-            pools.extend(lvm::pool(name).or_else(|| zfs::pool(name)).map(|pool| (name.to_owned(), pool)));
+            pools.extend(named(name).map(|pool| (name.to_owned(), pool)));
         }
         pools
     })
@@ -87,7 +109,7 @@ fn pick(
     name: Option<&str>,
     configured: BTreeMap<String, Pool>,
     found: impl Fn() -> BTreeMap<String, Pool>,
-) -> Result<Pool, String> {
+) -> Result<Pool> {
     let list = |pools: &BTreeMap<String, Pool>| pools.keys().cloned().collect::<Vec<_>>().join(", ");
     if let Some(name) = name {
         let mut all = configured.clone();
@@ -96,16 +118,16 @@ fn pick(
             all = found();
             all.extend(configured);
         }
-        return all.remove(name).ok_or_else(|| match list(&all) {
+        return all.remove(name).with_context(|| match list(&all) {
             others if others.is_empty() => format!("pool '{name}' not found; this node has no pools"),
             others => format!("pool '{name}' not found; available pools: {others}"),
         });
     }
     let pools = if configured.is_empty() { found() } else { configured };
     if pools.len() > 1 {
-        return Err(format!("found several pools ({}); choose one with --pool", list(&pools)));
+        bail!("found several pools ({}); choose one with --pool", list(&pools));
     }
-    pools.into_values().next().ok_or_else(|| {
+    pools.into_values().next().with_context(|| {
         format!("no pool found; create a volume group or a ZFS pool, or define a pool in {FILE}")
     })
 }
@@ -125,7 +147,7 @@ mod tests {
             ("[a]\ndirectory = 'srv'", "must be an absolute path"),
             ("[a]\nvolume_group = 'vg0'", "volume_group"),
         ] {
-            let error = read(text).unwrap_err();
+            let error = palisade_os::error::report(&*read(text).unwrap_err());
             assert!(error.contains(why), "{error}");
         }
     }
@@ -136,7 +158,8 @@ mod tests {
             names.iter().map(|n| ((*n).to_owned(), Pool::Zfs { dataset: (*n).to_owned() })).collect()
         };
         let shown = |name, configured: &[&str], found: &[&str]| {
-            pick(name, pools(configured), || pools(found)).map_or_else(|e| e, |pool| pool.to_string())
+            pick(name, pools(configured), || pools(found))
+                .map_or_else(|e| e.to_string(), |pool| pool.to_string())
         };
         assert_eq!(shown(None, &[], &["tank"]), "tank");
         assert_eq!(shown(None, &["ssd"], &["tank", "vg0"]), "ssd");

@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result, anyhow, bail};
+use palisade_os::file::{self, PRIVATE};
 use palisade_tls::authority::{Authority, Pair, new_authority, read};
 use palisade_tls::certificate::Certificate;
 use palisade_tls::{date, now};
-
-use crate::manage::durable::{self, PRIVATE};
 
 const DIRECTORY: &str = "/etc/palisade/tls";
 
@@ -29,42 +29,42 @@ pub fn exists() -> bool {
 pub fn leftover<'n>(nodes: impl Iterator<Item = &'n String>) -> Option<PathBuf> {
     let staged =
         nodes.flat_map(|node| ["ca.crt", "tls.crt", "tlshd.conf"].map(|file| staging_dir(node).join(file)));
-    [path_of("ca.crt")].into_iter().chain(staged).find(|path| durable::exists(path))
+    [path_of("ca.crt")].into_iter().chain(staged).find(|path| file::exists(path))
 }
 
 /// Makes one and keeps it.
-pub fn create(cluster: &str) -> Result<(Authority, String), String> {
-    let pair = new_authority(&format!("Replication of {cluster}"), now()).map_err(|e| e.to_string())?;
-    let authority = Authority::open(&pair).map_err(|e| e.to_string())?;
-    durable::write(&path_of("ca.key"), &pair.key, PRIVATE)?;
-    durable::write(&path_of("ca.crt"), &pair.certificate, PRIVATE)?;
+pub fn create(cluster: &str) -> Result<(Authority, String)> {
+    let pair = new_authority(&format!("Replication of {cluster}"), now())?;
+    let authority = Authority::open(&pair)?;
+    file::replace(&path_of("ca.key"), &pair.key, PRIVATE)?;
+    file::replace(&path_of("ca.crt"), &pair.certificate, PRIVATE)?;
     Ok((authority, pair.certificate))
 }
 
 /// The one that was made here, and its certificate.
-pub fn open() -> Result<(Authority, String), String> {
+pub fn open() -> Result<(Authority, String)> {
     let contents = |file: &str| {
         let path = path_of(file);
-        fs::read_to_string(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))
+        fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
     };
     if !exists() {
-        return Err(format!(
+        bail!(
             "no CA found in {DIRECTORY}. Run this command on the node where you ran 'palisade tls init', or \
              run that first"
-        ));
+        );
     }
     let pair = Pair { certificate: contents("ca.crt")?, key: contents("ca.key")? };
-    let authority = Authority::open(&pair).map_err(|e| format!("{DIRECTORY}: {e}"))?;
+    let authority = Authority::open(&pair).context(DIRECTORY)?;
     read(&pair.certificate).map_or(Ok(()), |certificate| check_validity(&certificate, now()))?;
     Ok((authority, pair.certificate))
 }
 
 /// By a wrong clock, certificates that hold would be replaced by others that do not.
-fn check_validity(authority: &Certificate, now: i64) -> Result<(), String> {
+fn check_validity(authority: &Certificate, now: i64) -> Result<()> {
     if authority.holds(now) {
         return Ok(());
     }
-    Err(format!(
+    Err(anyhow!(
         "the CA certificate in {DIRECTORY} is valid from {} to {}, but this node's clock reads {}. Set the \
          clock, or create a new CA with 'palisade tls init --force'",
         date(authority.begins),
@@ -81,9 +81,9 @@ mod tests {
     fn a_wrong_clock_makes_no_certificates() {
         let pair = new_authority("test", now()).unwrap();
         let certificate = read(&pair.certificate).unwrap();
-        assert_eq!(check_validity(&certificate, now()), Ok(()));
+        check_validity(&certificate, now()).unwrap();
         for wrong in [0, now() - 30 * 86_400, certificate.ends + 1] {
-            assert!(check_validity(&certificate, wrong).unwrap_err().contains("Set the clock"));
+            assert!(check_validity(&certificate, wrong).unwrap_err().to_string().contains("Set the clock"));
         }
     }
 }

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use anyhow::{Context, Result, bail};
 use clap::Args as ClapArgs;
 use palisade_conf::{Config, FileSource, Host, HostKind};
+use palisade_os::file::{self, PRIVATE, PUBLIC};
 use palisade_tls::authority::{Authority, new_key, public_key, read};
 use palisade_tls::date;
 
 use super::{ca, node_files};
-use crate::manage::durable::{self, PRIVATE, PUBLIC};
 use crate::manage::remote::message::{Replace, Task};
 use crate::manage::remote::nodes::{Nodes, is_local};
-use crate::manage::volume::Outcome;
 
 /// Certificates are made for a node on which nobody renews them for years. `palisade doctor` warns before their end.
 const DAYS: &str = "1095";
@@ -60,7 +60,7 @@ pub type Names = Vec<String>;
 
 impl NodeArgs {
     /// All names of each node.
-    fn names(&self) -> Result<BTreeMap<String, Names>, String> {
+    fn names(&self) -> Result<BTreeMap<String, Names>> {
         let mut names = configured()?;
         let given: Vec<&String> = self.on.iter().filter(|node| !node.is_empty()).collect();
         let is_valid = |node: &String| names.contains_key(node) || is_host_name(node);
@@ -70,17 +70,14 @@ impl NodeArgs {
             .find(|node| !is_valid(node))
             .or(self.on.first().filter(|_| given.is_empty()))
         {
-            return Err(format!(
-                "--on: invalid node name '{}'; use the name that 'uname -n' prints",
-                node.escape_debug()
-            ));
+            bail!("--on: invalid node name '{}'; use the name that 'uname -n' prints", node.escape_debug());
         }
         if !given.is_empty() {
             let mut names_of = |node: &String| names.remove(node).unwrap_or_else(|| vec![node.clone()]);
             names = given.into_iter().map(|node| (node.clone(), names_of(node))).collect();
         }
         if names.is_empty() {
-            return Err("no hosts found in drbd.conf; specify the nodes with --on".to_owned());
+            bail!("no hosts found in drbd.conf; specify the nodes with --on");
         }
         Ok(names)
     }
@@ -93,9 +90,9 @@ fn is_host_name(name: &str) -> bool {
 }
 
 /// The hosts of drbd.conf, by their first names.
-pub fn configured() -> Result<BTreeMap<String, Names>, String> {
+pub fn configured() -> Result<BTreeMap<String, Names>> {
     let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(BTreeMap::new()) };
-    let config = Config::load(&file, &FileSource).map_err(|e| e.to_string())?;
+    let config = Config::load(&file, &FileSource)?;
     Ok(hosts_of(&config))
 }
 
@@ -123,27 +120,23 @@ fn hosts_of(config: &Config) -> BTreeMap<String, Names> {
     hosts
 }
 
-pub fn init(args: &Init) -> Outcome {
-    let names = args.nodes.names().map_err(|why| vec![why])?;
+pub fn init(args: &Init) -> Result<()> {
+    let names = args.nodes.names()?;
     if ca::exists() && !args.force {
-        return Err(vec![
+        bail!(
             "a CA already exists on this node. Use 'palisade tls renew' to issue new certificates, or \
              --force to replace the CA; the nodes can then reconnect only once all of them have their new \
              files"
-                .to_owned(),
-        ]);
+        );
     }
     if let Some(path) = ca::leftover(names.keys()).filter(|_| !args.force) {
-        return Err(vec![format!(
-            "{} already exists. Move it aside, or replace it with --force",
-            path.display()
-        )]);
+        bail!("{} already exists. Move it aside, or replace it with --force", path.display());
     }
     // The keys first: a node that cannot be reached, or has certificates of its own, is found before anything changes.
     let replace = if args.force { Replace::All } else { Replace::Nothing };
     let keys = NodeKeys::keys(&args.nodes, &names, &replace)?;
     let cluster = names.keys().cloned().collect::<Vec<_>>().join(", ");
-    let (authority, certificate) = ca::create(&cluster).map_err(|why| vec![why])?;
+    let (authority, certificate) = ca::create(&cluster)?;
     keys.issue(&authority, &certificate, &names, args.nodes.days)?;
     println!(
         "Next, on each node: add 'tls yes;' to a 'net' section, run 'drbdadm adjust all', and reconnect"
@@ -151,9 +144,9 @@ pub fn init(args: &Init) -> Outcome {
     Ok(())
 }
 
-pub fn renew(args: &Renew) -> Outcome {
-    let names = args.nodes.names().map_err(|why| vec![why])?;
-    let (authority, certificate) = ca::open().map_err(|why| vec![why])?;
+pub fn renew(args: &Renew) -> Result<()> {
+    let names = args.nodes.names()?;
+    let (authority, certificate) = ca::open()?;
     let replace = if args.force { Replace::All } else { Replace::Of(certificate.clone()) };
     NodeKeys::keys(&args.nodes, &names, &replace)?.issue(&authority, &certificate, &names, args.nodes.days)
 }
@@ -165,11 +158,7 @@ struct NodeKeys {
 }
 
 impl NodeKeys {
-    fn keys(
-        wanted: &NodeArgs,
-        names: &BTreeMap<String, Names>,
-        replace: &Replace,
-    ) -> Result<Self, Vec<String>> {
+    fn keys(wanted: &NodeArgs, names: &BTreeMap<String, Names>, replace: &Replace) -> Result<Self> {
         let there: BTreeSet<String> =
             names.keys().filter(|name| wanted.ssh || is_local(name)).cloned().collect();
         let nodes = Nodes::connect(&there, "'palisade tls'")?;
@@ -183,15 +172,15 @@ impl NodeKeys {
         store: &str,
         names: &BTreeMap<String, Names>,
         days: u32,
-    ) -> Outcome {
+    ) -> Result<()> {
         let now = palisade_tls::now();
         let mut signed = BTreeMap::new();
         for (node, names) in names {
             let key = match self.keys.get(node) {
                 Some(key) => key.clone(),
-                None => key_for(node).map_err(|why| vec![why])?,
+                None => key_for(node)?,
             };
-            signed.insert(node, authority.sign(names, &key, days, now).map_err(|e| vec![e.to_string()])?);
+            signed.insert(node, authority.sign(names, &key, days, now)?);
         }
         let take = |name: &String| {
             Some(Task::TlsCertificate { authority: store.to_owned(), certificate: signed.get(name)?.clone() })
@@ -207,7 +196,7 @@ impl NodeKeys {
             let files =
                 [("ca.crt", store), ("tls.crt", certificate), ("tlshd.conf", &node_files::configuration())];
             for (file, text) in files {
-                durable::write(&directory.join(file), text, PUBLIC).map_err(|why| vec![why])?;
+                file::replace(&directory.join(file), text, PUBLIC)?;
             }
             let (from, to) = (directory.display(), node_files::DIRECTORY);
             if directory.join("tls.key").exists() {
@@ -227,18 +216,18 @@ impl NodeKeys {
 }
 
 /// The public key of a node that gets its files by hand. Its certificate stays here, and the key goes.
-fn key_for(node: &str) -> Result<Vec<u8>, String> {
+fn key_for(node: &str) -> Result<Vec<u8>> {
     let directory = ca::staging_dir(node);
     let before = fs::read_to_string(directory.join("tls.crt")).ok().and_then(|text| read(&text));
     if let Some(told) = before {
         return Ok(told.key);
     }
     if let Ok(key) = fs::read_to_string(directory.join("tls.key")) {
-        return public_key(&key).map_err(|e| format!("{}/tls.key: {e}", directory.display()));
+        return public_key(&key).with_context(|| format!("{}/tls.key", directory.display()));
     }
-    let key = new_key().map_err(|e| e.to_string())?;
-    durable::write(&directory.join("tls.key"), &key, PRIVATE)?;
-    public_key(&key).map_err(|e| e.to_string())
+    let key = new_key()?;
+    file::replace(&directory.join("tls.key"), &key, PRIVATE)?;
+    Ok(public_key(&key)?)
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result, bail};
+use palisade_os::file::{self, PRIVATE, PUBLIC, failed};
 use palisade_tls::authority::{new_key, public_key, read};
 use palisade_tls::paths::{CONFIGURATIONS, section_name};
 use palisade_tls::{CertPaths, Keys, check};
 
-use crate::manage::durable::{self, PRIVATE, PUBLIC, with_path};
 use crate::manage::remote::message::Replace;
 use crate::manage::remote::node::tool;
 
@@ -43,31 +44,31 @@ fn configured_at() -> &'static Path {
 }
 
 /// The public half of this node's private key, which is made if there is none, or if all gives way.
-pub fn key(replace_what: &Replace) -> Result<Vec<u8>, String> {
+pub fn key(replace_what: &Replace) -> Result<Vec<u8>> {
     for configuration in [Some(configured_at()), CertPaths::path()].into_iter().flatten() {
         if let Some((what, path)) = conflicting_file(Path::new(DIRECTORY), configuration, replace_what)? {
-            return Err(format!(
+            bail!(
                 "another {what} already exists at {}. Keep using it, or replace it with --force",
                 path.display()
-            ));
+            );
         }
     }
     // An interrupted command leaves a valid key there.
     let next = path_of(KEY_NEXT);
     let is_key = fs::read_to_string(&next).is_ok_and(|text| public_key(&text).is_ok());
-    if durable::exists(&next) && !is_key && !matches!(replace_what, Replace::All) {
-        return Err(format!(
+    if file::exists(&next) && !is_key && !matches!(replace_what, Replace::All) {
+        bail!(
             "{} exists and is not a valid private key. Move it aside, or replace it with --force",
             next.display()
-        ));
+        );
     }
     let mut path = path_of(KEY);
     if matches!(replace_what, Replace::All) || !path.exists() {
         path = path_of(KEY_NEXT);
-        durable::write(&path, &new_key().map_err(|e| e.to_string())?, PRIVATE)?;
+        file::replace(&path, &new_key()?, PRIVATE)?;
     }
-    let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
-    public_key(&text).map_err(|e| format!("{}: {e}", path.display()))
+    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    public_key(&text).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// A file that belongs to another authority or program and would be overwritten or go out of use: its kind and path.
@@ -75,7 +76,7 @@ fn conflicting_file(
     directory: &Path,
     configuration: &Path,
     what: &Replace,
-) -> Result<Option<(&'static str, PathBuf)>, String> {
+) -> Result<Option<(&'static str, PathBuf)>> {
     let is_ours = match what {
         Replace::All => return Ok(None),
         Replace::Nothing => false,
@@ -89,7 +90,7 @@ fn conflicting_file(
         ]);
     }
     if configuration.exists() {
-        let places = CertPaths::read(configuration).map_err(|e| e.to_string())?;
+        let places = CertPaths::read(configuration)?;
         for role in [places.client, places.server] {
             let named = [
                 ("certificate", role.certificate, CERTIFICATE),
@@ -110,25 +111,29 @@ fn trusts(store: &Path, authority: &str) -> bool {
 }
 
 /// Installs a certificate for the own key, and that of its authority. Established connections continue.
-pub fn install(authority: &str, certificate: &str) -> Result<(), String> {
+pub fn install(authority: &str, certificate: &str) -> Result<()> {
     let store = path_of(AUTHORITY);
     let trusted = if trusts(&store, authority) {
-        fs::read_to_string(&store).map_err(with_path(&store))?
+        fs::read_to_string(&store).map_err(failed("read", &store))?
     } else {
         authority.to_owned()
     };
     // tlshd wants mode 644 on certificates, and 600 on the key.
-    durable::write(&store, &trusted, PUBLIC)?;
+    file::replace(&store, &trusted, PUBLIC)?;
     let next = fs::read_to_string(path_of(KEY_NEXT)).ok().and_then(|text| public_key(&text).ok());
     if next.is_some() && next == read(certificate).map(|told| told.key) {
-        fs::rename(path_of(KEY_NEXT), path_of(KEY)).map_err(with_path(&path_of(KEY)))?;
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the key is synced already, and writing the certificate syncs the directory"
+        )]
+        fs::rename(path_of(KEY_NEXT), path_of(KEY)).map_err(failed("replace", &path_of(KEY)))?;
     }
-    durable::write(&path_of(CERTIFICATE), certificate, PUBLIC)?;
+    file::replace(&path_of(CERTIFICATE), certificate, PUBLIC)?;
     let at = configured_at();
     if at.exists() {
-        durable::edit(at, &configured(&fs::read_to_string(at).map_err(with_path(at))?))?;
+        file::edit(at, configured(&fs::read_to_string(at).map_err(failed("read", at))?))?;
     } else {
-        durable::write(at, &configuration(), PUBLIC)?;
+        file::replace(at, configuration(), PUBLIC)?;
     }
     // It reads its configuration once. Nodes without the kernel's DRBD have none.
     if Path::new("/run/systemd/system").exists() {

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::{Result, anyhow};
 use clap::Args as ClapArgs;
 use palisade_tls::check::Report;
 use palisade_tls::date;
 
 use super::issue::configured;
 use super::node_files;
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Nodes, is_local};
-use crate::manage::volume::Outcome;
 
 /// Show this node's certificates, their expiry dates and any problems
 ///
@@ -25,22 +26,22 @@ pub struct Args {
     json: bool,
 }
 
-pub fn run(args: &Args) -> Outcome {
-    let known = configured().map_err(|why| vec![why])?;
-    let own = crate::manage::remote::nodes::local_hostname();
+pub fn run(args: &Args) -> Result<()> {
+    let known = configured()?;
+    let own = palisade_os::hostname();
     let own = known.keys().find(|name| is_local(name)).cloned().unwrap_or(own);
     let (reports, mut reasons) = if args.ssh {
         let all: BTreeSet<String> = known.into_keys().chain([own]).collect();
         let (nodes, reasons) = Nodes::reach(&all, "'palisade tls'");
         (nodes.each(|node| Some(Task::TlsShow { name: node.name.clone() }))?, reasons)
     } else {
-        (vec![(own.clone(), node_files::report(&own))], Vec::new())
+        (vec![(own.clone(), node_files::report(&own))], Errors::default())
     };
     if args.json {
         let text = serde_json::to_string_pretty(
             &reports.iter().cloned().collect::<std::collections::BTreeMap<_, _>>(),
         );
-        println!("{}", text.map_err(|e| vec![e.to_string()])?);
+        println!("{}", text?);
     } else {
         reports.iter().for_each(|(node, report)| print!("{}", text(node, report)));
     }
@@ -49,10 +50,10 @@ pub fn run(args: &Args) -> Outcome {
             .troubles
             .iter()
             .filter(|trouble| trouble.is_error)
-            .map(move |trouble| format!("{node}: {}", trouble.text))
+            .map(move |trouble| anyhow!("{node}: {}", trouble.text))
     });
     reasons.extend(errors);
-    if reasons.is_empty() { Ok(()) } else { Err(reasons) }
+    reasons.check()
 }
 
 /// Errors are told at the end, by whoever runs the command.

@@ -1,17 +1,16 @@
 //! `palisade volume create`.
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::net::SocketAddr;
 
+use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::{ResourceStatus, Role};
+use palisade_os::human;
 
 use super::placement::{self, Network};
-use super::size::{format_size, parse};
-use super::{
-    CONNECT_TIMEOUT, Outcome, all_up_to_date, edit, fail_if_any, lock_holder, notice, state, wait,
-    wait_connected,
-};
+use super::size::parse;
+use super::{CONNECT_TIMEOUT, all_up_to_date, edit, lock_holder, notice, state, wait, wait_connected};
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Node, Nodes, is_local};
 use crate::manage::volume::layout::{Layout, Member, check_name};
@@ -82,25 +81,23 @@ impl Args {
     }
 }
 
-pub fn run(args: &Args) -> Outcome {
+pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
     let wanted: BTreeSet<String> = args.on.iter().chain(&args.tiebreaker).cloned().collect();
-    let mut reasons: Vec<String> = check_name(name).err().into_iter().collect();
+    let mut reasons: Errors = check_name(name).err().into_iter().collect();
     if name.starts_with("minor-") {
-        reasons.push(format!("drbdadm would interpret '{name}' as a minor number; choose another name"));
+        reasons.push(anyhow!("drbdadm would interpret '{name}' as a minor number; choose another name"));
     }
     if wanted.len() != args.on.len() + args.tiebreaker.iter().count() {
-        reasons.push("each node may be specified only once".to_owned());
+        reasons.push(anyhow!("each node may be specified only once"));
     }
     if args.on.len() < 2 {
-        reasons.push("a volume needs at least two nodes with a disk, for example --on alice,bob".to_owned());
+        reasons.push(anyhow!("a volume needs at least two nodes with a disk, for example --on alice,bob"));
     }
     if args.mount.as_ref().is_some_and(|at| !at.starts_with('/')) {
-        reasons.push("the mount point must be an absolute path".to_owned());
+        reasons.push(anyhow!("the mount point must be an absolute path"));
     }
-    if !reasons.is_empty() {
-        return Err(reasons);
-    }
+    reasons.check()?;
     let (nodes, mut reasons) = Nodes::reach(&wanted, &lock_holder(&format!("create {name}")));
     // The others are asked all the same: everything that is in the way is told at once.
     let facts = inspect_nodes(&nodes, args, &mut reasons)?;
@@ -113,16 +110,16 @@ pub fn run(args: &Args) -> Outcome {
     }
     let layout = match begun {
         Some(begun) => resumed(args, begun).and_then(|layout| {
-            fail_if_any(
-                [placement::taken_since(&facts), placement::other_volumes(&layout, &facts)].concat(),
-            )?;
+            let mut conflicts = placement::taken_since(&facts);
+            conflicts.ok(placement::check_same_volume(&layout, &facts));
+            conflicts.check()?;
             Ok(layout)
         }),
         None => new_layout(args, &facts),
     };
-    let layout = match (layout, reasons.is_empty()) {
-        (Ok(layout), true) => layout,
-        (layout, _) => return Err([reasons, layout.err().unwrap_or_default()].concat()),
+    let layout = match layout {
+        Ok(layout) => reasons.check().map(|()| layout)?,
+        Err(why) => bail!(reasons.and(why)),
     };
     if is_new {
         check_ports(&nodes, &layout)?;
@@ -142,7 +139,7 @@ pub fn run(args: &Args) -> Outcome {
 }
 
 /// Fails if two nodes cannot reach each other's port in either direction. One direction is enough for a connection.
-fn check_ports(nodes: &Nodes, layout: &Layout) -> Outcome {
+fn check_ports(nodes: &Nodes, layout: &Layout) -> Result<()> {
     let others = |node: &Node| {
         layout.members.iter().filter(|member| member.host != node.name).map(Member::endpoint).collect()
     };
@@ -154,22 +151,25 @@ fn check_ports(nodes: &Nodes, layout: &Layout) -> Outcome {
         let (_, errors) = failed.iter().find(|(node, _)| *node == from.host)?;
         errors.iter().find(|(at, _)| *at == to.endpoint()).map(|(_, error)| error)
     };
-    let mut reasons = Vec::new();
+    let mut reasons = Errors::default();
     for from in &layout.members {
         for to in layout.members.iter().filter(|to| to.id > from.id) {
             if let (Some(error), Some(_)) = (error(from, to), error(to, from)) {
-                reasons.push(format!(
+                reasons.push(anyhow!(
                     "{}: cannot connect to {} at {} ({error}); is a firewall blocking TCP port {}?",
-                    from.host, to.host, to.address, to.port
+                    from.host,
+                    to.host,
+                    to.address,
+                    to.port
                 ));
             }
         }
     }
-    fail_if_any(reasons)
+    reasons.check()
 }
 
 /// Asks all nodes; they answer in the order in which they were named.
-fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Vec<String>) -> Outcome<Vec<(String, Facts)>> {
+fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Errors) -> Result<Vec<(String, Facts)>> {
     let asked = placement::now_ms();
     let answers = nodes.each(|node| {
         let disk = args.on.contains(&node.name).then(|| DiskRequest { pool: args.pool.clone() });
@@ -180,14 +180,14 @@ fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Vec<String>) -> Outco
     answers.sort_by_key(|(name, _)| position(name));
     let asked = asked..placement::now_ms();
     let version = env!("CARGO_PKG_VERSION");
-    reasons.extend(
-        answers.iter().flat_map(|(name, facts)| placement::node_errors(name, facts, version, asked.clone())),
-    );
+    for (name, facts) in &answers {
+        reasons.ok(placement::node_errors(name, facts, version, asked.clone()).check());
+    }
     Ok(answers)
 }
 
 /// What an interrupted command has begun, if this one wants the same.
-fn resumed(args: &Args, begun: IntentRecord) -> Outcome<Layout> {
+fn resumed(args: &Args, begun: IntentRecord) -> Result<Layout> {
     let layout = begun.layout;
     let same = |(member, name): (&Member, &String)| member.host == *name;
     let names = args.on.iter().chain(&args.tiebreaker);
@@ -200,51 +200,38 @@ fn resumed(args: &Args, begun: IntentRecord) -> Outcome<Layout> {
         return Ok(layout);
     }
     let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
-    Err(vec![format!(
+    Err(anyhow!(
         "another operation on '{}' was interrupted ({:?}, {} on {}); repeat that command, or run \
          'palisade volume delete {}'",
         layout.name,
         begun.change,
-        format_size(layout.bytes),
+        human::size(layout.bytes),
         hosts.join(", "),
         layout.name
-    )])
+    ))
 }
 
-fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
-    let mut reasons = Vec::new();
+fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
+    let mut reasons = Errors::default();
     let mut disks = Vec::new();
     for (name, facts) in facts {
         if facts.volume.is_some() {
-            reasons.push(format!("{name}: resource '{}' already exists", args.name));
+            reasons.push(anyhow!("{name}: resource '{}' already exists", args.name));
         }
         disks.push(if args.on.contains(name) {
-            match placement::disk(name, facts, args.size) {
-                Ok(planned) => Some(planned.disk.path()),
-                Err(why) => {
-                    reasons.push(why);
-                    None
-                }
-            }
+            reasons.ok(placement::disk(name, facts, args.size)).map(|planned| planned.disk.path())
         } else {
             None
         });
     }
     // A node learns its address from the others. The caller reports those that are unreachable.
     if facts.len() < 2 {
-        return Err(reasons);
+        return Err(reasons.into());
     }
-    let addresses = placement::addresses(facts, args.network).unwrap_or_else(|why| {
-        reasons.extend(why);
-        Vec::new()
-    });
-    let numbers = placement::free_numbers(facts.iter().map(|(_, facts)| facts)).unwrap_or_else(|why| {
-        reasons.extend(why);
-        (0, 0)
-    });
-    if !reasons.is_empty() {
-        return Err(reasons);
-    }
+    let addresses = reasons.ok(placement::addresses(facts, args.network)).unwrap_or_default();
+    let numbers =
+        reasons.ok(placement::free_numbers(facts.iter().map(|(_, facts)| facts))).unwrap_or_default();
+    reasons.check()?;
     let nodes = facts.iter().zip(disks).zip(addresses).zip(0..);
     let members = nodes.map(|((((name, _), disk), address), id)| Member {
         host: name.clone(),
@@ -265,21 +252,17 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Outcome<Layout> {
         members: members.collect(),
     };
     // A file with a mistake would stop every command on these nodes.
-    edit::read(&layout.name, &layout.text())
-        .map_err(|why| vec![format!("a pool or node name is not valid in drbd.conf: {why}")])?;
+    edit::read(&layout.name, &layout.text()).context("a pool or node name is not valid in drbd.conf")?;
     Ok(layout)
 }
 
 /// 128 random bits as text.
-pub fn random_hex() -> Outcome<String> {
-    let mut bytes = [0; 16];
-    let read = std::fs::File::open("/dev/urandom").and_then(|mut random| random.read_exact(&mut bytes));
-    read.map_err(|e| vec![format!("/dev/urandom: {e}")])?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+pub fn random_hex() -> Result<String> {
+    Ok(palisade_os::random_bytes::<16>()?.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Brings the volume up on all nodes. Returns whether the disks are equal without a resync.
-fn provision(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outcome<bool> {
+fn provision(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Result<bool> {
     let name = &layout.name;
     let one = |task: fn(String) -> Task| move |_: &_| Some(task(name.clone()));
     let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
@@ -315,24 +298,21 @@ fn provision(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Outco
         .iter()
         .filter_map(|(_, facts)| facts.disk.as_ref()?.as_ref().ok())
         .all(|planned| planned.is_zeroed);
-    let reason = |why: String| vec![why];
-    first.request::<()>(&Task::InitialSync { name: name.clone(), assume_clean }).map_err(reason)?;
+    first.request::<()>(&Task::InitialSync { name: name.clone(), assume_clean })?;
     if assume_clean {
-        wait(first, name, "all disks to become UpToDate", Some(CONNECT_TIMEOUT), all_up_to_date)
-            .map_err(reason)?;
+        wait(first, name, "all disks to become UpToDate", Some(CONNECT_TIMEOUT), all_up_to_date)?;
     }
     Ok(assume_clean)
 }
 
-fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Outcome {
-    let (name, reason) = (&args.name, |why: String| vec![why]);
+fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Result<()> {
+    let name = &args.name;
     if let Some(kind) = &args.mkfs {
         notice(&format!("{}: creating a file system ({kind})", user.name));
-        user.request::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new })
-            .map_err(reason)?;
+        user.request::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new })?;
     }
     if let Some(at) = &args.mount {
-        user.request::<()>(&Task::Mount { name: name.clone(), at: at.clone() }).map_err(reason)?;
+        user.request::<()>(&Task::Mount { name: name.clone(), at: at.clone() })?;
     }
     Ok(())
 }
@@ -340,7 +320,7 @@ fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Outcome {
 fn report(args: &Args, layout: &Layout, assume_clean: bool, user: &str) {
     let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
     let Layout { name, minor, bytes, .. } = layout;
-    println!("{name}: {} on {}, /dev/drbd{minor} on each node", format_size(*bytes), replicas.join(" and "));
+    println!("{name}: {} on {}, /dev/drbd{minor} on each node", human::size(*bytes), replicas.join(" and "));
     if let Some(at) = &args.mount {
         println!("{name}: mounted on {user} at {at}");
     }
@@ -360,8 +340,8 @@ fn roll_back(nodes: &Nodes, name: &str, data: bool) {
     let removed = nodes.each::<()>(|_| Some(Task::Remove { name: name.to_owned(), data }));
     match removed {
         Ok(_) => notice("Rolled back; the volume was not created."),
-        Err(reasons) => {
-            reasons.iter().for_each(|why| notice(&format!("rollback failed: {why}")));
+        Err(why) => {
+            Errors::from(why).messages().iter().for_each(|why| notice(&format!("rollback failed: {why}")));
             notice(UNFINISHED);
         }
     }

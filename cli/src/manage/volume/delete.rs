@@ -5,14 +5,14 @@ use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::Instant;
 
+use anyhow::{Result, anyhow, bail};
 use palisade_control::{ResourceStatus, Role};
 
-use super::{
-    DEMOTE_TIMEOUT, Outcome, POLL_INTERVAL, fail_if_any, load_layout, lock_holder, notice, placement,
-};
+use super::{DEMOTE_TIMEOUT, POLL_INTERVAL, load_layout, lock_holder, notice, placement};
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::node::{holders, interrupted_layout};
-use crate::manage::remote::nodes::{Nodes, is_local, local_hostname};
+use crate::manage::remote::nodes::{Nodes, is_local};
 use crate::manage::volume::layout::Layout;
 
 /// Whether somebody uses a volume.
@@ -43,28 +43,26 @@ impl Args {
     }
 }
 
-pub fn run(args: &Args) -> Outcome {
+pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
     // An interrupted command has noted the nodes.
     let noted = interrupted_layout(name);
-    let layout = load_layout(name).or_else(|why| noted.clone().ok_or(why));
-    let mut names: BTreeSet<String> = match &layout {
-        Ok(layout) => layout.members.iter().map(|member| member.host.clone()).collect(),
+    let layout = match load_layout(name).or_else(|why| noted.clone().ok_or(why)) {
         Err(why) if args.on.is_empty() => {
-            return Err([
-                why.clone(),
-                vec!["if it exists on other nodes, specify them with --on".to_owned()],
-            ]
-            .concat());
+            bail!(Errors::from(why).and(anyhow!("if it exists on other nodes, specify them with --on")))
         }
-        Err(_) => args.on.iter().cloned().collect(),
+        layout => layout.ok(),
+    };
+    let mut names: BTreeSet<String> = match &layout {
+        Some(layout) => layout.members.iter().map(|member| member.host.clone()).collect(),
+        None => args.on.iter().cloned().collect(),
     };
     // The note of a move does not name the node that it was going to.
     if noted.is_some() && !names.iter().any(|node| is_local(node)) {
-        names.insert(local_hostname());
+        names.insert(palisade_os::hostname());
     }
     if !args.yes && !confirmed(name) {
-        return Err(vec!["aborted; nothing was removed".to_owned()]);
+        bail!("aborted; nothing was removed");
     }
     let nodes = Nodes::connect(&names, &lock_holder(&format!("delete {name}")))?;
     let mut facts: Vec<(String, Facts)> =
@@ -84,11 +82,11 @@ pub fn run(args: &Args) -> Outcome {
     {
         notice(&format!("{name}: not deleted: a container engine on {other} still references it"));
         // Under the locks, so that of two nodes that remove it at once the second deletes it.
-        return holders::release(name).map_err(|why| vec![why]);
+        return holders::release(name);
     }
     let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
-    if let Some(layout) = layout.ok().or_else(theirs) {
-        fail_if_any(placement::other_volumes(&layout, &facts))?;
+    if let Some(layout) = layout.or_else(theirs) {
+        placement::check_same_volume(&layout, &facts)?;
     }
     check(&nodes, name, |node| names.contains(node))?;
     let began = Instant::now();
@@ -103,10 +101,7 @@ pub fn run(args: &Args) -> Outcome {
         std::thread::sleep(POLL_INTERVAL);
     }
     let used = states.iter().filter(|(_, state)| state.as_ref().is_some_and(uses));
-    let reasons: Vec<String> = used.map(|(node, _)| format!("{node}: '{name}' is in use")).collect();
-    if !reasons.is_empty() {
-        return Err(reasons);
-    }
+    used.map(|(node, _)| anyhow!("{node}: '{name}' is in use")).collect::<Errors>().check()?;
     notice(&format!("removing {name}"));
     // This node goes last. Until then it knows the others, and the same command can be given again.
     for last in [false, true] {
@@ -125,7 +120,7 @@ pub fn run(args: &Args) -> Outcome {
 }
 
 /// Fails if a chosen node cannot remove the volume. Warns of each disk that a removal would leave.
-pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync) -> Outcome {
+pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync) -> Result<()> {
     let left: Vec<(String, Option<PathBuf>)> =
         nodes.each(|node| is_chosen(&node.name).then(|| Task::CheckRemove { name: name.to_owned() }))?;
     for (node, path) in left.into_iter().filter_map(|(node, path)| Some((node, path?))) {

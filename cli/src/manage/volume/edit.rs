@@ -2,19 +2,20 @@
 
 use std::ops::Range;
 
+use anyhow::{Context, Result, anyhow};
 use palisade_conf::{Config, MemorySource};
 
 use crate::manage::volume::layout::{HEADER, Layout, Member, quoted, size_value};
 
 /// The volume of a text.
-pub fn read(name: &str, text: &str) -> Result<Layout, String> {
+pub fn read(name: &str, text: &str) -> Result<Layout> {
     let source = MemorySource::new().with("/volume", text);
-    let config = Config::load("/volume", &source).map_err(|e| e.to_string())?;
-    Layout::of(config.resource(name).ok_or_else(|| format!("resource '{name}' not found in the file"))?)
+    let config = Config::load("/volume", &source)?;
+    Layout::of(config.resource(name).with_context(|| format!("resource '{name}' not found in the file"))?)
 }
 
 /// The text with one more node.
-pub fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<String, String> {
+pub fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<String> {
     let parts = Parts::of(name, text)?;
     let mut new = text.to_owned();
     // From the end on, so that the places before stay right.
@@ -24,12 +25,12 @@ pub fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<Strin
 }
 
 /// The text without a node.
-pub fn without(name: &str, text: &str, host: &str) -> Result<String, String> {
+pub fn without(name: &str, text: &str, host: &str) -> Result<String> {
     let parts = Parts::of(name, text)?;
     let section = parts.sections.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
-    let section = section.ok_or_else(|| format!("'{name}' has no separate 'on' section for {host}"))?;
+    let section = section.with_context(|| format!("'{name}' has no separate 'on' section for {host}"))?;
     let in_mesh = parts.named.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
-    let in_mesh = in_mesh.ok_or_else(|| format!("{host} is not in the connection-mesh of '{name}'"))?;
+    let in_mesh = in_mesh.with_context(|| format!("{host} is not in the connection-mesh of '{name}'"))?;
     let mut new = text.to_owned();
     for range in [in_mesh, section] {
         // With the blanks before it, and so with its line.
@@ -40,7 +41,7 @@ pub fn without(name: &str, text: &str, host: &str) -> Result<String, String> {
 }
 
 /// The text with another `size`. A hand-written resource that has none stays as it is: it takes what its disks have.
-pub fn with_size(name: &str, text: &str, bytes: u64) -> Result<String, String> {
+pub fn with_size(name: &str, text: &str, bytes: u64) -> Result<String> {
     let mut new = with_disk_option(name, text, "size", &size_value(bytes))?;
     for value in values(name, &new, "size")?.into_iter().rev() {
         new.replace_range(value, &size_value(bytes));
@@ -54,7 +55,7 @@ pub fn has_size(name: &str, text: &str) -> bool {
 }
 
 /// The text with an option of the `disk` section, if it lacks the option and was written by `create`.
-pub fn with_disk_option(name: &str, text: &str, option: &str, value: &str) -> Result<String, String> {
+pub fn with_disk_option(name: &str, text: &str, option: &str, value: &str) -> Result<String> {
     let mut new = text.to_owned();
     if !text.starts_with(HEADER) || !values(name, text, option)?.is_empty() {
         return Ok(new);
@@ -74,7 +75,7 @@ pub fn with_disk_option(name: &str, text: &str, option: &str, value: &str) -> Re
 }
 
 /// Where the values of an option are in the text of a resource.
-fn values(name: &str, text: &str, option: &str) -> Result<Vec<Range<usize>>, String> {
+fn values(name: &str, text: &str, option: &str) -> Result<Vec<Range<usize>>> {
     let tokens = tokens(text);
     let statements = tokens[resource(name, &tokens)?].windows(4).filter_map(|four| match four {
         [(before, _), (word, _), (_, value), (end, _)]
@@ -88,7 +89,7 @@ fn values(name: &str, text: &str, option: &str) -> Result<Vec<Range<usize>>, Str
 }
 
 /// The text without a resource; `None` if only comments would be left.
-pub fn without_resource(name: &str, text: &str) -> Result<Option<String>, String> {
+pub fn without_resource(name: &str, text: &str) -> Result<Option<String>> {
     let tokens = tokens(text);
     let section = resource(name, &tokens)?;
     let mut rest = text.to_owned();
@@ -108,22 +109,21 @@ fn closing(tokens: &[Token], open: usize) -> Option<usize> {
 }
 
 /// From the token `resource` to its closing brace.
-fn resource(name: &str, tokens: &[Token]) -> Result<Range<usize>, String> {
+fn resource(name: &str, tokens: &[Token]) -> Result<Range<usize>> {
     let opens = |three: &[Token]| three.iter().map(|(word, _)| word).eq(["resource", name, "{"]);
     let begin = tokens
         .windows(3)
         .position(opens)
-        .ok_or_else(|| format!("resource '{name}' not found in its configuration file"))?;
-    Ok(begin..closing(tokens, begin + 2).ok_or("missing closing brace")?)
+        .with_context(|| format!("resource '{name}' not found in its configuration file"))?;
+    Ok(begin..closing(tokens, begin + 2).context("missing closing brace")?)
 }
 
-fn checked(name: &str, text: String, is_right: impl Fn(&Layout) -> bool) -> Result<String, String> {
-    let found =
-        read(name, &text).map_err(|why| format!("the edited configuration would be invalid: {why}"))?;
+fn checked(name: &str, text: String, is_right: impl Fn(&Layout) -> bool) -> Result<String> {
+    let found = read(name, &text).context("the edited configuration would be invalid")?;
     if is_right(&found) {
         Ok(text)
     } else {
-        Err(format!("cannot update the configuration file of '{name}'; edit it manually"))
+        Err(anyhow!("cannot update the configuration file of '{name}'; edit it manually"))
     }
 }
 
@@ -140,7 +140,7 @@ struct Parts {
 }
 
 impl Parts {
-    fn of(name: &str, text: &str) -> Result<Self, String> {
+    fn of(name: &str, text: &str) -> Result<Self> {
         let tokens = tokens(text);
         let (mut sections, mut named): (Vec<_>, Vec<_>) = (Vec::new(), Vec::new());
         let is = |at: usize, wanted: &str| tokens.get(at).is_some_and(|(word, _)| word == wanted);
@@ -161,7 +161,7 @@ impl Parts {
             (Some((_, last)), Some((_, from)), Some((_, to))) => {
                 Ok(Self { hosts_end: last.end, mesh: from.start..to.end, sections, named })
             }
-            _ => Err(format!(
+            _ => Err(anyhow!(
                 "'{name}' has no connection-mesh that lists its hosts; edit its configuration file manually"
             )),
         }
@@ -232,15 +232,15 @@ mod tests {
             ("resource other { }", "not found"),
             ("resource web {", "brace"),
         ] {
-            let error = without("web", text, "bob").unwrap_err();
+            let error = without("web", text, "bob").unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
-        assert!(without("web", TEXT, "dave").unwrap_err().contains("no separate 'on' section"));
+        assert!(without("web", TEXT, "dave").unwrap_err().to_string().contains("no separate 'on' section"));
     }
 
     #[test]
     fn only_the_resource_leaves_its_file() {
-        assert_eq!(without_resource("web", TEXT), Ok(None));
+        assert_eq!(without_resource("web", TEXT).unwrap(), None);
         let others = "global { usage-count no; }\nresource db { net { shared-secret \"\\\" }\"; } }\n";
         let rest = without_resource("web", &format!("{others}{TEXT}")).unwrap().unwrap();
         assert!(rest.starts_with(others) && !rest.contains("alice"), "{rest}");

@@ -1,9 +1,12 @@
 //! `palisade volume grow`.
 
+use anyhow::{Result, anyhow, bail};
 use palisade_control::{DeviceStatus, DiskState};
+use palisade_os::human;
 
-use super::size::{format_size, parse};
-use super::{Outcome, all_connected, edit, load_layout, notice, replica_states, sessions};
+use super::size::parse;
+use super::{all_connected, edit, load_layout, notice, replica_states, sessions};
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::{DiskSpace, Facts, Task};
 use crate::manage::remote::node::tasks;
 use crate::manage::remote::nodes::Nodes;
@@ -24,24 +27,20 @@ pub struct Args {
     size: u64,
 }
 
-pub fn run(args: &Args) -> Outcome {
+pub fn run(args: &Args) -> Result<()> {
     let (name, bytes) = (&args.name, args.size);
     let layout = load_layout(name)?;
     let nodes = sessions(&layout, &format!("grow {name}"))?;
     let facts: Vec<(String, Facts)> =
         nodes.each(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
     if let Some((node, _)) = facts.iter().find(|(_, facts)| facts.unfinished.is_some()) {
-        return Err(vec![format!(
-            "{node}: another operation on '{name}' was interrupted; repeat that command first"
-        )]);
+        bail!("{node}: another operation on '{name}' was interrupted; repeat that command first");
     }
     let states = replica_states(&nodes, &layout)?;
     // What is at the path of a detached disk may be anything.
     let is_detached = |device: &DeviceStatus| device.disk_state == DiskState::Diskless;
     if let Some((node, _)) = states.iter().find(|(_, state)| state.devices.iter().any(is_detached)) {
-        return Err(vec![format!(
-            "{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node"
-        )]);
+        bail!("{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node");
     }
     let replicas = |host: &str| layout.member(host).is_some_and(|member| member.disk.is_some());
     let spaces: Vec<(String, DiskSpace)> =
@@ -49,29 +48,27 @@ pub fn run(args: &Args) -> Outcome {
     let need = disk_bytes(bytes);
     let short = spaces.iter().filter(|(_, space)| need.saturating_sub(space.bytes) > space.free).map(
         |(node, space)| {
-            let (free, more) = (format_size(space.free), format_size(need - space.bytes));
-            format!("{node}: not enough space: pool {} has {free} free, {more} needed", space.pool)
+            let (free, more) = (human::size(space.free), human::size(need - space.bytes));
+            anyhow!("{node}: not enough space: pool {} has {free} free, {more} needed", space.pool)
         },
     );
-    let mut reasons: Vec<String> = short.collect();
+    let mut reasons: Errors = short.collect();
     // Pools have steps of their own: a volume without the option `size` may be a little larger than it was asked for.
-    let is_exact = edit::has_size(name, &tasks::file(name).map_err(|why| vec![why])?.1);
+    let is_exact = edit::has_size(name, &tasks::file(name)?.1);
     let is_rounded =
         |space: &DiskSpace| !is_exact && space.volume_bytes > bytes && space.bytes < need + STEP_MAX;
     if spaces.iter().all(|(_, space)| space.volume_bytes == bytes || is_rounded(space)) {
-        println!("{name}: size is already {}", format_size(spaces[0].1.volume_bytes));
+        println!("{name}: size is already {}", human::size(spaces[0].1.volume_bytes));
         // An interrupted command may not have come to the file system.
         return grow_filesystem(&nodes, name);
     }
     if spaces.iter().any(|(_, space)| space.volume_bytes > bytes) {
-        reasons.push(format!(
+        reasons.push(anyhow!(
             "'{name}' is already {}; shrinking is not supported",
-            format_size(spaces[0].1.volume_bytes)
+            human::size(spaces[0].1.volume_bytes)
         ));
     }
-    if !reasons.is_empty() {
-        return Err(reasons);
-    }
+    reasons.check()?;
     all_connected(name, &states)?;
     notice("growing the backing disks");
     nodes.each::<()>(|node| replicas(&node.name).then(|| Task::GrowDisk { name: name.clone(), bytes }))?;
@@ -85,16 +82,15 @@ pub fn run(args: &Args) -> Outcome {
     }
     let assume_clean = spaces.iter().all(|(_, space)| space.is_zeroed);
     let first = nodes.get(&spaces[0].0)?;
-    first.request::<()>(&Task::Resize { name: name.clone(), assume_clean }).map_err(|why| vec![why])?;
-    println!("{name}: {}", format_size(bytes));
+    first.request::<()>(&Task::Resize { name: name.clone(), assume_clean })?;
+    println!("{name}: {}", human::size(bytes));
     grow_filesystem(&nodes, name)
 }
 
-fn grow_filesystem(nodes: &Nodes, name: &str) -> Outcome {
-    let stretched: Vec<(String, Option<String>)> =
-        nodes.each(|_| Some(Task::GrowFilesystem { name: name.to_owned() })).map_err(|why| {
-            [why, vec!["the volume was grown, but its file system was not".to_owned()]].concat()
-        })?;
+fn grow_filesystem(nodes: &Nodes, name: &str) -> Result<()> {
+    let stretched: Vec<(String, Option<String>)> = nodes
+        .each(|_| Some(Task::GrowFilesystem { name: name.to_owned() }))
+        .map_err(|why| Errors::from(why).and(anyhow!("the volume was grown, but its file system was not")))?;
     if let Some((node, at)) = stretched.into_iter().find_map(|(node, at)| Some((node, at?))) {
         println!("{name}: the file system at {at} on {node} now fills the volume");
     } else {

@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use anyhow::{Result, anyhow, bail};
 use palisade_conf::Resource;
 use palisade_metadata::{Geometry, Kind, Layout as Metadata};
 use serde::{Deserialize, Serialize};
@@ -120,9 +121,9 @@ impl Layout {
     }
 
     /// The volume that a resource is; an error says why it is none of those that this program can change.
-    pub fn of(resource: &Resource) -> Result<Self, String> {
+    pub fn of(resource: &Resource) -> Result<Self> {
         let name = resource.name.to_string();
-        let other = |why: &str| format!("'{name}' {why}; change it manually (see operate.md)");
+        let other = |why: &str| anyhow!("'{name}' {why}; change it manually (see operate.md)");
         let mut members = Vec::new();
         let mut minors = Vec::new();
         for host in &resource.body.hosts {
@@ -191,16 +192,16 @@ pub fn disk_bytes(volume: u64) -> u64 {
 }
 
 /// Checks a name: it is one of a resource, a logical volume, a file and a mount point.
-pub fn check_name(name: &str) -> Result<(), String> {
+pub fn check_name(name: &str) -> Result<()> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "_-+.".contains(c);
     if name.is_empty() || name.len() > 64 || !name.chars().all(allowed) || name.starts_with(['-', '.']) {
-        return Err(format!(
+        bail!(
             "invalid name '{}': use up to 64 letters, digits, '_', '+', '-' and '.', and do not start with '-' or '.'",
             name.escape_debug()
-        ));
+        );
     }
     if matches!(name, "all" | "none") {
-        return Err(format!("'{name}' is a reserved word in drbdadm; choose another name"));
+        bail!("'{name}' is a reserved word in drbdadm; choose another name");
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! `palisade volume list`.
 
+use anyhow::Result;
 use palisade_conf::{Config, FileSource};
 use palisade_control::{ResourceStatus, all_status, tiebreaker};
+use palisade_os::human;
 use serde::Serialize;
 
-use super::Outcome;
-use super::size::format_size;
 use crate::manage::remote::nodes::is_local;
 use crate::manage::volume::layout::Layout;
 
@@ -35,15 +35,15 @@ struct Row {
     state: String,
 }
 
-pub fn run(args: &Args) -> Outcome {
+pub fn run(args: &Args) -> Result<()> {
     let Some(file) = palisade_conf::default_file("/etc", &FileSource) else {
         if args.json {
             println!("[]");
         }
         return Ok(());
     };
-    let config = Config::load(&file, &FileSource).map_err(|e| vec![e.to_string()])?;
-    let mut states = all_status(std::time::Duration::from_secs(10)).map_err(|e| vec![e.to_string()])?;
+    let config = Config::load(&file, &FileSource)?;
+    let mut states = all_status(std::time::Duration::from_secs(10))?;
     states.extend(tiebreaker::resources());
     let mut rows = Vec::new();
     for resource in config.resources() {
@@ -52,7 +52,7 @@ pub fn run(args: &Args) -> Outcome {
         rows.push(row(layout, states.iter().find(|state| state.name == resource.name)));
     }
     if args.json {
-        println!("{}", serde_json::to_string_pretty(&rows).map_err(|e| vec![e.to_string()])?);
+        println!("{}", serde_json::to_string_pretty(&rows)?);
     } else {
         print!("{}", table(&rows));
     }
@@ -60,9 +60,9 @@ pub fn run(args: &Args) -> Outcome {
 }
 
 /// The names of all volumes of this node.
-pub fn names() -> Outcome<Vec<String>> {
+pub fn names() -> Result<Vec<String>> {
     let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(Vec::new()) };
-    let config = Config::load(&file, &FileSource).map_err(|e| vec![e.to_string()])?;
+    let config = Config::load(&file, &FileSource)?;
     Ok(config.resources().iter().filter_map(|resource| Some(Layout::of(resource).ok()?.name)).collect())
 }
 
@@ -93,7 +93,7 @@ fn row(layout: Layout, state: Option<&ResourceStatus>) -> Row {
 fn table(rows: &[Row]) -> String {
     let head = ["NAME", "SIZE", "DEVICE", "REPLICAS", "IN USE ON", "STATE"].map(str::to_owned);
     let cells = rows.iter().map(|row| {
-        let size = row.size.map_or_else(|| "-".to_owned(), format_size);
+        let size = row.size.map_or_else(|| "-".to_owned(), human::size);
         let primary = row.primary.clone().unwrap_or_else(|| "-".to_owned());
         [row.name.clone(), size, row.device.clone(), row.replicas.join(","), primary, row.state.clone()]
     });

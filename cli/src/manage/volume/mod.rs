@@ -10,25 +10,24 @@ pub mod grow;
 pub mod interrupted;
 pub mod layout;
 pub mod list;
+pub mod move_replica;
 pub mod placement;
 mod plugin;
 pub mod pools;
-pub mod relocate;
 pub mod size;
 pub mod snapshot;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, anyhow, bail};
 use palisade_conf::{Config, FileSource, hostnames_equal};
 use palisade_control::{ConnectionState, DiskState, ResourceStatus, Role};
 
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::{Node, Nodes, local_hostname};
+use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::volume::layout::{Layout, Member};
-
-/// What a command ends with: all reasons at once.
-pub type Outcome<T = ()> = Result<T, Vec<String>>;
 
 /// Interval for polling the status of a volume.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -54,7 +53,7 @@ enum Command {
     List(list::Args),
     Pools(pools::Args),
     Grow(grow::Args),
-    Move(relocate::Args),
+    Move(move_replica::Args),
     Snapshot(snapshot::Args),
     Delete(delete::Args),
     Plugin(plugin::Args),
@@ -71,13 +70,11 @@ pub fn run(args: &Args) -> i32 {
         Command::List(args) => list::run(args),
         Command::Pools(args) => pools::run(args),
         Command::Grow(args) => grow::run(args),
-        Command::Move(args) => relocate::run(args),
+        Command::Move(args) => move_replica::run(args),
         Command::Snapshot(args) => snapshot::run(args),
         Command::Delete(args) => delete::run(args),
         Command::Plugin(args) => plugin::run(args),
-        Command::Serve => {
-            super::remote::node::serve(std::io::stdin(), std::io::stdout()).map_err(|why| vec![why])
-        }
+        Command::Serve => super::remote::node::serve(std::io::stdin(), std::io::stdout()),
     };
     super::exit_status("volume", result)
 }
@@ -89,46 +86,44 @@ fn notice(text: &str) {
 
 /// Describes this command to others that wait for its lock.
 fn lock_holder(what: &str) -> String {
-    format!("'palisade volume {what}' on {}", local_hostname())
+    format!("'palisade volume {what}' on {}", palisade_os::hostname())
 }
 
 /// A volume, as the configuration of this node has it.
-pub fn load_layout(name: &str) -> Outcome<Layout> {
-    let reasons = |why: String| vec![why];
-    let none = || vec![format!("volume '{name}' not found on this node; see 'palisade volume list'")];
+pub fn load_layout(name: &str) -> Result<Layout> {
+    let none = || anyhow!("volume '{name}' not found on this node; see 'palisade volume list'");
     let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(none)?;
-    let config = Config::load(&file, &FileSource).map_err(|e| reasons(e.to_string()))?;
-    Layout::of(config.resource(name).ok_or_else(none)?).map_err(reasons)
+    let config = Config::load(&file, &FileSource)?;
+    Layout::of(config.resource(name).ok_or_else(none)?)
 }
 
 /// Sessions with the nodes of a volume. A diskless node that cannot be reached is reported and left out: it may be down,
 /// or have only `palisade-tiebreaker`.
-fn sessions(layout: &Layout, what: &str) -> Outcome<Nodes> {
+fn sessions(layout: &Layout, what: &str) -> Result<Nodes> {
     let names: BTreeSet<String> = layout.members.iter().map(|member| member.host.clone()).collect();
     let (nodes, reasons) = Nodes::reach(&names, &lock_holder(what));
     if layout.replicas().any(|member| nodes.get(&member.host).is_err()) {
-        return Err(reasons);
+        return Err(reasons.into());
     }
     check_same(&nodes, layout, |_| true)?;
     let first = layout.replicas().next().map_or("", |member| &member.host);
-    let peers =
-        state(nodes.get(first)?, &layout.name).map_err(|why| vec![why])?.map(|state| state.connections);
+    let peers = state(nodes.get(first)?, &layout.name)?.map(|state| state.connections);
     if peers.iter().flatten().any(|peer| peer.peer_role == Role::Primary && nodes.get(&peer.name).is_err()) {
-        return Err(reasons);
+        return Err(reasons.into());
     }
-    reasons.iter().for_each(|why| notice(&format!("skipping diskless node {why}")));
+    reasons.messages().iter().for_each(|why| notice(&format!("skipping diskless node {why}")));
     Ok(nodes)
 }
 
 /// Refuses if one of the chosen nodes has a resource of this name that is another volume.
-fn check_same(nodes: &Nodes, layout: &Layout, is_chosen: impl Fn(&str) -> bool + Sync) -> Outcome {
+fn check_same(nodes: &Nodes, layout: &Layout, is_chosen: impl Fn(&str) -> bool + Sync) -> Result<()> {
     let inspect = || Task::Inspect { name: layout.name.clone(), disk: None };
     let facts: Vec<(String, Facts)> = nodes.each(|node| is_chosen(&node.name).then(inspect))?;
-    fail_if_any(placement::other_volumes(layout, &facts))
+    placement::check_same_volume(layout, &facts)
 }
 
 /// The state of each replica that runs.
-fn replica_states(nodes: &Nodes, layout: &Layout) -> Outcome<Vec<(String, ResourceStatus)>> {
+fn replica_states(nodes: &Nodes, layout: &Layout) -> Result<Vec<(String, ResourceStatus)>> {
     let is_replica = |host: &str| layout.replicas().any(|member| member.host == host);
     let states: Vec<(String, Option<ResourceStatus>)> =
         nodes.each(|node| is_replica(&node.name).then(|| Task::Status { name: layout.name.clone() }))?;
@@ -136,27 +131,19 @@ fn replica_states(nodes: &Nodes, layout: &Layout) -> Outcome<Vec<(String, Resour
 }
 
 /// Fails if one of these nodes is not connected to another.
-fn all_connected(name: &str, states: &[(String, ResourceStatus)]) -> Outcome {
+fn all_connected(name: &str, states: &[(String, ResourceStatus)]) -> Result<()> {
     let apart = states.iter().find_map(|(node, state)| {
         let mut lost =
             state.connections.iter().filter(|peer| peer.connection_state != ConnectionState::Connected);
         Some((node, lost.find(|peer| states.iter().any(|(other, _)| hostnames_equal(other, &peer.name)))?))
     });
     apart.map_or(Ok(()), |(node, peer)| {
-        Err(vec![format!(
-            "{node}: '{name}' is not connected to {}; see 'palisade explain {name}'",
-            peer.name
-        )])
+        Err(anyhow!("{node}: '{name}' is not connected to {}; see 'palisade explain {name}'", peer.name))
     })
 }
 
-/// Fails with the reasons, if there are any.
-fn fail_if_any(reasons: Vec<String>) -> Outcome {
-    if reasons.is_empty() { Ok(()) } else { Err(reasons) }
-}
-
 /// The state of a volume on a node.
-fn state(node: &Node, name: &str) -> Result<Option<ResourceStatus>, String> {
+fn state(node: &Node, name: &str) -> Result<Option<ResourceStatus>> {
     node.request(&Task::Status { name: name.to_owned() })
 }
 
@@ -167,25 +154,21 @@ fn wait(
     what: &str,
     limit: Option<Duration>,
     mut wanted: impl FnMut(&ResourceStatus) -> bool,
-) -> Result<(), String> {
+) -> Result<()> {
     let began = Instant::now();
     loop {
         if state(node, name)?.as_ref().is_some_and(&mut wanted) {
             return Ok(());
         }
         if limit.is_some_and(|limit| began.elapsed() >= limit) {
-            return Err(format!(
-                "{}: timed out after {} s waiting for {what}",
-                node.name,
-                began.elapsed().as_secs()
-            ));
+            bail!("{}: timed out after {} s waiting for {what}", node.name, began.elapsed().as_secs());
         }
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Waits until a node is connected to all its peers.
-fn wait_connected(node: &Node, layout: &Layout) -> Outcome {
+fn wait_connected(node: &Node, layout: &Layout) -> Result<()> {
     let peers = layout.members.iter().filter(|member| member.host != node.name);
     let peers: Vec<&Member> = peers.collect();
     let mut missing = peers.clone();
@@ -199,12 +182,12 @@ fn wait_connected(node: &Node, layout: &Layout) -> Outcome {
     waited.map_err(|why| {
         let hint = |member: &Member| {
             let Member { host, address, port, .. } = member;
-            format!(
+            anyhow!(
                 "{}: not connected to {host} at {address}; is a firewall blocking TCP port {port}?",
                 node.name
             )
         };
-        std::iter::once(why).chain(missing.into_iter().map(hint)).collect()
+        std::iter::once(why).chain(missing.into_iter().map(hint)).collect::<Errors>().into()
     })
 }
 

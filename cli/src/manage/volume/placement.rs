@@ -5,8 +5,10 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::Outcome;
-use super::size::format_size;
+use anyhow::{Context, Result, anyhow};
+use palisade_os::human;
+
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Facts, PlannedDisk};
 use crate::manage::volume::layout::{Layout, disk_bytes};
 
@@ -53,31 +55,31 @@ pub fn now_ms() -> u64 {
 }
 
 /// Why a node cannot be used at all. `name` is what it was called, `asked_ms` from when to when it was asked.
-pub fn node_errors(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64>) -> Vec<String> {
-    let mut reasons = Vec::new();
+pub fn node_errors(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64>) -> Errors {
+    let mut reasons = Errors::default();
     if facts.host != name {
-        reasons.push(format!("{name}: its host name is '{}' (uname -n); use that name", facts.host));
+        reasons.push(anyhow!("{name}: its host name is '{}' (uname -n); use that name", facts.host));
     }
     if facts.version != version {
         let theirs = &facts.version;
-        reasons.push(format!(
+        reasons.push(anyhow!(
             "{name}: runs palisade version {theirs}, but this node runs {version}; install the same version"
         ));
     }
     let off = facts.time_ms.saturating_sub(asked_ms.end).max(asked_ms.start.saturating_sub(facts.time_ms));
     if off > CLOCK_MS_MAX {
-        reasons.push(format!(
+        reasons.push(anyhow!(
             "{name}: clock is off by {} s; synchronize both clocks, for example with chrony",
             off / 1000
         ));
     }
-    reasons.extend(facts.config_error.iter().chain(&facts.name_conflict).map(|why| format!("{name}: {why}")));
+    reasons.extend(facts.config_error.iter().chain(&facts.name_conflict).map(|why| anyhow!("{name}: {why}")));
     reasons
 }
 
 /// The disk for a volume of that size, or why there is none.
-pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f PlannedDisk, String> {
-    let named = |why: &str| format!("{name}: {why}");
+pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f PlannedDisk> {
+    let named = |why: &str| anyhow!("{name}: {why}");
     let planned = facts.disk.as_ref().ok_or_else(|| named("no disk was requested"))?;
     let planned = planned.as_ref().map_err(|why| named(why))?;
     let need = disk_bytes(bytes);
@@ -85,7 +87,7 @@ pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f PlannedD
         return Err(taken(name, planned));
     }
     if planned.free < need {
-        let (free, need) = (format_size(planned.free), format_size(need));
+        let (free, need) = (human::size(planned.free), human::size(need));
         return Err(named(&format!(
             "not enough space: pool {} has {free} free, {need} needed",
             planned.disk.pool
@@ -94,42 +96,41 @@ pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f PlannedD
     Ok(planned)
 }
 
-fn taken(name: &str, planned: &PlannedDisk) -> String {
+fn taken(name: &str, planned: &PlannedDisk) -> anyhow::Error {
     let path = planned.disk.path();
-    format!("{name}: {} already exists; choose another name", path.display())
+    anyhow!("{name}: {} already exists; choose another name", path.display())
 }
 
 /// Disks that somebody else made where an interrupted command had not come to yet.
-pub fn taken_since(nodes: &[(String, Facts)]) -> Vec<String> {
+pub fn taken_since(nodes: &[(String, Facts)]) -> Errors {
     let untouched = nodes.iter().filter(|(_, facts)| facts.unfinished.is_none() && facts.volume.is_none());
     let places = untouched.filter_map(|(name, facts)| Some((name, facts.disk.as_ref()?.as_ref().ok()?)));
     places.filter(|(_, planned)| planned.is_taken).map(|(name, planned)| taken(name, planned)).collect()
 }
 
-/// The nodes whose resource of this name is another volume.
-pub fn other_volumes(layout: &Layout, nodes: &[(String, Facts)]) -> Vec<String> {
+/// Fails for each node whose resource of this name is another volume.
+pub fn check_same_volume(layout: &Layout, nodes: &[(String, Facts)]) -> Result<()> {
     let is_other = |found: &Result<Layout, String>| !found.as_ref().is_ok_and(|found| layout.is_same(found));
     let others = nodes.iter().filter(|(_, facts)| facts.volume.as_ref().is_some_and(is_other));
     others
         .map(|(node, _)| {
-            format!("{node}: '{}' is a different volume on that node; refusing to modify it", layout.name)
+            anyhow!("{node}: '{}' is a different volume on that node; refusing to modify it", layout.name)
         })
-        .collect()
+        .collect::<Errors>()
+        .check()
 }
 
 /// A minor and a port that are free on all nodes.
-pub fn free_numbers<'f>(nodes: impl Iterator<Item = &'f Facts> + Clone) -> Outcome<(u32, u16)> {
+pub fn free_numbers<'f>(nodes: impl Iterator<Item = &'f Facts> + Clone) -> Result<(u32, u16)> {
     let minors: BTreeSet<u32> = nodes.clone().flat_map(|facts| &facts.minors).copied().collect();
     let ports: BTreeSet<u16> = nodes.flat_map(|facts| &facts.ports).copied().collect();
     let minor = (MINORS_FROM..1 << 20).find(|minor| !minors.contains(minor));
     let port = (PORTS_FROM..u16::MAX).find(|port| !ports.contains(port));
-    minor
-        .zip(port)
-        .ok_or_else(|| vec!["cannot find a minor number and a port that are free on all nodes".to_owned()])
+    minor.zip(port).context("cannot find a minor number and a port that are free on all nodes")
 }
 
 /// Where each node replicates: in that network, or where the others reach it.
-pub fn addresses(nodes: &[(String, Facts)], network: Option<Network>) -> Outcome<Vec<IpAddr>> {
+pub fn addresses(nodes: &[(String, Facts)], network: Option<Network>) -> Result<Vec<IpAddr>> {
     // The node of the command is reached by nobody. The others know its address.
     let asking = nodes.iter().find_map(|(_, facts)| facts.ssh_endpoints).map(|(asking, _)| asking);
     let of = |(name, facts): &(String, Facts)| match network {
@@ -138,24 +139,19 @@ pub fn addresses(nodes: &[(String, Facts)], network: Option<Network>) -> Outcome
             .iter()
             .copied()
             .find(|address| network.has(*address))
-            .ok_or_else(|| format!("{name}: no address in {}/{}", network.address, network.bits)),
+            .with_context(|| format!("{name}: no address in {}/{}", network.address, network.bits)),
         None => facts
             .ssh_endpoints
             .map(|(_, own)| own)
             .or(asking)
             .filter(|address| !address.is_loopback())
-            .ok_or_else(|| {
+            .with_context(|| {
                 format!(
                     "{name}: cannot determine its address; specify the replication network with --network"
                 )
             }),
     };
-    let (found, reasons): (Vec<_>, Vec<_>) = nodes.iter().map(of).partition(Result::is_ok);
-    if reasons.is_empty() {
-        Ok(found.into_iter().flatten().collect())
-    } else {
-        Err(reasons.into_iter().filter_map(Result::err).collect())
-    }
+    Errors::try_collect(nodes.iter().map(of))
 }
 
 #[cfg(test)]
@@ -184,9 +180,12 @@ mod tests {
 
     #[test]
     fn all_that_speaks_against_a_node_is_told() {
-        assert_eq!(node_errors("alice", &facts("alice"), "1", 990_000..1_000_500), Vec::<String>::new());
+        assert_eq!(
+            node_errors("alice", &facts("alice"), "1", 990_000..1_000_500).messages(),
+            Vec::<String>::new()
+        );
         let other = Facts { config_error: Some("a mistake".to_owned()), ..facts("alice.example") };
-        let reasons = node_errors("alice", &other, "2", 9_000_000..9_000_100).join("\n");
+        let reasons = node_errors("alice", &other, "2", 9_000_000..9_000_100).messages().join("\n");
         for why in ["host name is 'alice.example'", "version 1", "off by 8000 s", "a mistake"] {
             assert!(reasons.contains(why), "{reasons}");
         }
@@ -195,15 +194,20 @@ mod tests {
     #[test]
     fn a_disk_needs_room_and_a_free_name() {
         assert_eq!(disk("bob", &facts("bob"), 10 << 30).unwrap().disk.path().to_str(), Some("/dev/vg0/web"));
-        let full = disk("bob", &facts("bob"), 20 << 30).unwrap_err();
+        let full = disk("bob", &facts("bob"), 20 << 30).unwrap_err().to_string();
         assert!(full.contains("vg0 has 20 GiB free"), "{full}");
         let mut taken = facts("bob");
         taken.disk.as_mut().unwrap().as_mut().unwrap().is_taken = true;
-        assert!(disk("bob", &taken, 1 << 30).unwrap_err().contains("already exists; choose another name"));
+        assert!(
+            disk("bob", &taken, 1 << 30)
+                .unwrap_err()
+                .to_string()
+                .contains("already exists; choose another name")
+        );
         // An interrupted command goes on only where it made the disk itself.
         let known = Facts { volume: Some(Err("it has it".to_owned())), ..taken.clone() };
         let nodes = [("alice", known), ("bob", taken), ("dave", facts("dave"))];
-        let found = taken_since(&nodes.map(|(name, facts)| (name.to_owned(), facts)));
+        let found = taken_since(&nodes.map(|(name, facts)| (name.to_owned(), facts))).messages();
         assert!(
             matches!(&found[..], [why] if why.starts_with("bob: /dev/vg0/web already exists")),
             "{found:?}"
@@ -214,7 +218,7 @@ mod tests {
     fn numbers_and_addresses_suit_all_nodes() {
         let bob = Facts { minors: [101].into(), ports: [7791].into(), ..facts("bob") };
         let both = [facts("alice"), bob];
-        assert_eq!(free_numbers(both.iter()), Ok((103, 7792)));
+        assert_eq!(free_numbers(both.iter()).unwrap(), (103, 7792));
 
         let ssh_endpoints = |own: &str| Some(("10.0.1.1".parse().unwrap(), own.parse().unwrap()));
         let nodes = [
@@ -227,7 +231,7 @@ mod tests {
         };
         assert_eq!(shown(None).unwrap(), ["10.0.1.1", "10.0.1.2"]);
         assert_eq!(shown(Some("192.168.0.0/24")).unwrap(), ["192.168.0.1"; 2]);
-        assert_eq!(shown(Some("172.16.0.0/12")).unwrap_err().len(), 2);
+        assert_eq!(Errors::from(shown(Some("172.16.0.0/12")).unwrap_err()).messages().len(), 2);
         for text in ["10.0.1.0", "10.0.1.0/33", "x/8"] {
             text.parse::<Network>().unwrap_err();
         }

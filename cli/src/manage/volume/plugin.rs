@@ -15,15 +15,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tiny_http::{Header, Request, Response, Server};
 
+use crate::manage::remote::message::for_wire;
 use crate::manage::remote::node::{filesystem, holders, interrupted_layout, tasks, tool};
 use crate::manage::volume::layout::{CONTAINER_MARK, check_name};
-use crate::manage::volume::{
-    DEMOTE_TIMEOUT, Outcome, POLL_INTERVAL, create, delete, list, load_layout, size::parse,
-};
+use crate::manage::volume::{DEMOTE_TIMEOUT, POLL_INTERVAL, create, delete, list, load_layout, size::parse};
 
 /// Requests that are answered at a time: making a volume takes seconds.
 const THREADS: usize = 4;
@@ -64,8 +64,8 @@ struct PluginRequest {
     opts: Option<BTreeMap<String, String>>,
 }
 
-pub fn run(args: &Args) -> Outcome {
-    let server = listen(&args.socket).map_err(|why| vec![why])?;
+pub fn run(args: &Args) -> Result<()> {
+    let server = listen(&args.socket)?;
     let plugin = Plugin { args: args.clone(), changes: Mutex::new(()) };
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
@@ -79,28 +79,29 @@ pub fn run(args: &Args) -> Outcome {
     Ok(())
 }
 
-fn listen(path: &Path) -> Result<Server, String> {
-    let about = |e: std::io::Error| format!("{}: {e}", path.display());
-    let given = listenfd::ListenFd::from_env().take_unix_listener(0).map_err(about)?;
+fn listen(path: &Path) -> Result<Server> {
+    let about = || format!("cannot listen on {}", path.display());
+    let given = listenfd::ListenFd::from_env().take_unix_listener(0).with_context(about)?;
     let listener = match given {
         Some(listener) => listener,
         None => {
-            fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).map_err(about)?;
+            fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).with_context(about)?;
             // What a dead one left. Somebody who listens there answers.
             if std::os::unix::net::UnixStream::connect(path).is_ok() {
-                return Err(format!("another process is already listening on {}", path.display()));
+                bail!("another process is already listening on {}", path.display());
             }
             if fs::symlink_metadata(path).is_ok_and(|found| !found.file_type().is_socket()) {
-                return Err(format!("{} exists and is not a socket", path.display()));
+                bail!("{} exists and is not a socket", path.display());
             }
             let _ = fs::remove_file(path);
-            let listener = UnixListener::bind(path).map_err(about)?;
+            let listener = UnixListener::bind(path).with_context(about)?;
             // Who may write there is root on all nodes.
-            fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).map_err(about)?;
+            fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600))
+                .with_context(about)?;
             listener
         }
     };
-    Server::from_listener(listener, None).map_err(|e| e.to_string())
+    Server::from_listener(listener, None).map_err(anyhow::Error::from_boxed)
 }
 
 struct Plugin {
@@ -115,12 +116,12 @@ impl Plugin {
         let read = request.as_reader().take(BODY_BYTES_MAX).read_to_end(&mut body);
         let params = match (read, body.trim_ascii().is_empty()) {
             (Ok(_), true) => Ok(PluginRequest::default()),
-            (Ok(_), false) => serde_json::from_slice(&body).map_err(|e| format!("invalid request: {e}")),
-            (Err(e), _) => Err(format!("cannot read the request: {e}")),
+            (Ok(_), false) => serde_json::from_slice(&body).context("invalid request"),
+            (Err(e), _) => Err(e).context("cannot read the request"),
         };
         let answer = params.and_then(|params| self.execute(request.url(), &params));
         // Podman looks at the status alone, and for the reason only if that is an error.
-        let (status, answer) = answer.map_or_else(
+        let (status, answer) = for_wire(answer).map_or_else(
             |why| {
                 eprintln!("palisade volume plugin: {} {why}", request.url());
                 (500, json!({ "Err": why }))
@@ -136,14 +137,14 @@ impl Plugin {
         let _ = request.respond(response);
     }
 
-    fn execute(&self, call: &str, params: &PluginRequest) -> Result<Value, String> {
+    fn execute(&self, call: &str, params: &PluginRequest) -> Result<Value> {
         let name = params.name.as_str();
         match call {
             "/Plugin.Activate" => return Ok(json!({ "Implements": ["VolumeDriver"] })),
             // All nodes see the same volumes.
             "/VolumeDriver.Capabilities" => return Ok(json!({ "Capabilities": { "Scope": "global" } })),
             "/VolumeDriver.List" => {
-                let names = list::names().map_err(text)?;
+                let names = list::names()?;
                 let volumes: Vec<Value> = names.iter().map(|name| describe(name)).collect();
                 return Ok(json!({ "Volumes": volumes, "Err": "" }));
             }
@@ -153,7 +154,7 @@ impl Plugin {
             "/VolumeDriver.Create" => self.create(params).and_then(|()| holders::hold(name))?,
             "/VolumeDriver.Remove" => remove(name)?,
             "/VolumeDriver.Get" => {
-                load_layout(name).map_err(text)?;
+                load_layout(name)?;
                 // Podman sends no `Create` for a volume that it finds this way.
                 holders::hold(name)?;
                 return Ok(json!({ "Volume": describe(name), "Err": "" }));
@@ -164,13 +165,13 @@ impl Plugin {
                 return Ok(json!({ "Mountpoint": mount_point(name), "Err": "" }));
             }
             "/VolumeDriver.Unmount" => self.unmount(params)?,
-            _ => return Err(format!("unknown endpoint {call}")),
+            _ => bail!("unknown endpoint {call}"),
         }
         Ok(json!({ "Err": "" }))
     }
 
     /// Makes a volume. One that is there is the same one: each node is told of it.
-    fn create(&self, params: &PluginRequest) -> Result<(), String> {
+    fn create(&self, params: &PluginRequest) -> Result<()> {
         if load_layout(&params.name).is_ok()
             && interrupted_layout(&params.name).is_none_or(|begun| !begun.for_containers)
         {
@@ -184,52 +185,46 @@ impl Plugin {
         let (tiebreaker, pool, kind) =
             (option("tiebreaker", tiebreaker), option("pool", pool), option("mkfs", &None));
         if let Some(other) = given.keys().next() {
-            return Err(format!(
-                "unknown option '{other}'; valid options are size, on, tiebreaker, pool and mkfs"
-            ));
+            bail!("unknown option '{other}'; valid options are size, on, tiebreaker, pool and mkfs");
         }
         if let Some(other) = kind.as_ref().filter(|kind| !create::KINDS.contains(&kind.as_str())) {
-            return Err(format!(
-                "unsupported file system '{}'; use {}",
-                other.escape_debug(),
-                create::KINDS.join(" or ")
-            ));
+            bail!("unsupported file system '{}'; use {}", other.escape_debug(), create::KINDS.join(" or "));
         }
         let (Some(size), Some(on)) = (size, on) else {
             let name = &params.name;
-            return Err(format!(
+            bail!(
                 "volume '{name}' does not exist; to create it, pass options such as \
                  '-o size=10G -o on=alice,bob'"
-            ));
+            );
         };
         let on = on.split(',').map(str::to_owned).collect();
         let args = create::Args::new(&params.name, parse(&size)?, on, tiebreaker, pool, kind);
-        create::run(&args).map_err(text)
+        create::run(&args)
     }
 
-    fn mount(&self, params: &PluginRequest) -> Result<(), String> {
+    fn mount(&self, params: &PluginRequest) -> Result<()> {
         let (name, user) = (&params.name, user(params)?);
         let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let began = Instant::now();
         loop {
-            let state = tool::state(name)?.ok_or_else(|| format!("'{name}' is not up on this node"))?;
+            let state = tool::state(name)?.with_context(|| format!("'{name}' is not up on this node"))?;
             let mut peers = state.connections.iter();
             match peers.find(|peer| peer.peer_role == palisade_control::Role::Primary) {
                 None => break,
                 Some(_) if began.elapsed() < DEMOTE_TIMEOUT => std::thread::sleep(POLL_INTERVAL),
-                Some(other) => return Err(format!("'{name}' is in use on {}", other.name)),
+                Some(other) => bail!("'{name}' is in use on {}", other.name),
             }
         }
         holders::hold(name)?;
         filesystem::mount(name, &mount_point(name).to_string_lossy())?;
-        let noted = fs::create_dir_all(&user).map_err(|e| format!("{}: {e}", user.display()));
+        let noted = fs::create_dir_all(&user).with_context(|| format!("cannot create {}", user.display()));
         if noted.is_err() && users(name) == 0 {
             filesystem::unmount(&mount_point(name))?;
         }
         noted
     }
 
-    fn unmount(&self, params: &PluginRequest) -> Result<(), String> {
+    fn unmount(&self, params: &PluginRequest) -> Result<()> {
         let user = user(params)?;
         let _one = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let _ = fs::remove_dir(user);
@@ -238,24 +233,20 @@ impl Plugin {
     }
 }
 
-fn remove(name: &str) -> Result<(), String> {
+fn remove(name: &str) -> Result<()> {
     // An interrupted removal may have left only its note.
     let is_ours = match tasks::file(name) {
         Ok((_, text)) => text.lines().any(|line| line == CONTAINER_MARK),
         Err(_) => interrupted_layout(name).is_some(),
     };
     if is_ours && holders::is_held(name) {
-        return delete::run(&delete::Args::of(name)).map_err(text);
+        return delete::run(&delete::Args::of(name));
     }
     eprintln!(
         "palisade volume plugin: keeping the data of '{name}'; run 'palisade volume delete {name}' to \
          delete it"
     );
     holders::release(name)
-}
-
-fn text(reasons: impl AsRef<[String]>) -> String {
-    reasons.as_ref().join("; ")
 }
 
 fn describe(name: &str) -> Value {
@@ -274,11 +265,11 @@ fn mount_point(name: &str) -> PathBuf {
 }
 
 /// The note about a container that uses a volume.
-fn user(params: &PluginRequest) -> Result<PathBuf, String> {
+fn user(params: &PluginRequest) -> Result<PathBuf> {
     let id = &params.id;
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     if id.is_empty() || id.len() > 128 || !id.chars().all(plain) {
-        return Err("missing or invalid mount ID".to_owned());
+        bail!("missing or invalid mount ID");
     }
     Ok(state_dir().join("users").join(&params.name).join(id))
 }
@@ -297,7 +288,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let (file, socket) = (home.path().join("file"), home.path().join("socket"));
         fs::write(&file, "precious").unwrap();
-        assert!(listen(&file).is_err_and(|why| why.contains("is not a socket")));
+        assert!(listen(&file).is_err_and(|why| why.to_string().contains("is not a socket")));
         assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
         drop(UnixListener::bind(&socket).unwrap());
         assert!(listen(&socket).is_ok());

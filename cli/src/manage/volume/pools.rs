@@ -1,8 +1,9 @@
 //! `palisade volume pools`.
 
+use anyhow::Result;
+use palisade_os::human;
 use serde::Serialize;
 
-use super::{Outcome, size::format_size};
 use crate::manage::storage;
 
 /// List the storage pools on this node
@@ -22,19 +23,18 @@ struct Row {
     size: u64,
 }
 
-pub fn run(args: &Args) -> Outcome {
-    let reason = |why: String| vec![why];
+pub fn run(args: &Args) -> Result<()> {
     let mut rows = Vec::new();
-    for (name, pool) in storage::all().map_err(reason)? {
-        let space = pool.space().map_err(reason)?;
+    for (name, pool) in storage::all()? {
+        let space = pool.space()?;
         rows.push(Row { name, place: pool.to_string(), free: space.free, size: space.total });
     }
     if args.json {
-        println!("{}", serde_json::to_string_pretty(&rows).map_err(|e| reason(e.to_string()))?);
+        println!("{}", serde_json::to_string_pretty(&rows)?);
         return Ok(());
     }
     for Row { name, place, free, size } in rows {
-        println!("{name}: {} of {} free ({place})", format_size(free), format_size(size));
+        println!("{name}: {} of {} free ({place})", human::size(free), human::size(size));
     }
     Ok(())
 }

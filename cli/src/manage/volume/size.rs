@@ -1,8 +1,10 @@
 //! Sizes as people write them.
 
+use anyhow::{Result, anyhow};
+
 /// Bytes of a text such as `10G`: powers of 1024, with or without `iB` or `B`.
-pub fn parse(text: &str) -> Result<u64, String> {
-    let why = || format!("invalid size '{text}'; use a value such as 500M, 10G or 2T");
+pub fn parse(text: &str) -> Result<u64> {
+    let why = || anyhow!("invalid size '{text}'; use a value such as 500M, 10G or 2T");
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(why)?;
     let (number, unit) = text.split_at(digits);
     let unit = unit.trim().to_ascii_uppercase();
@@ -22,23 +24,12 @@ pub fn parse(text: &str) -> Result<u64, String> {
     Ok((bytes as u64).div_ceil(4096) * 4096)
 }
 
-/// Formats a size in MiB, GiB or TiB.
-pub fn format_size(bytes: u64) -> String {
-    let (unit, power) = match bytes {
-        0..0x4000_0000 => ("MiB", 20),
-        0x4000_0000..0x100_0000_0000 => ("GiB", 30),
-        _ => ("TiB", 40),
-    };
-    let tenths = (bytes as f64 / (1u64 << power) as f64 * 10.0).round() / 10.0;
-    format!("{tenths} {unit}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_and_shown() {
+    fn sizes_are_read() {
         for (text, bytes) in [
             ("10G", 10 << 30),
             ("10GiB", 10 << 30),
@@ -46,11 +37,10 @@ mod tests {
             ("500 MB", 500 << 20),
             ("2T", 2 << 40),
         ] {
-            assert_eq!(parse(text), Ok(bytes), "{text}");
+            assert_eq!(parse(text).unwrap(), bytes, "{text}");
         }
         for text in ["", "10", "G", "-1G", "0G", "1.2.3G", "10X", "99999999T", "ten"] {
             parse(text).unwrap_err();
         }
-        assert_eq!([64 << 20, 10 << 30, 3 << 39].map(format_size), ["64 MiB", "10 GiB", "1.5 TiB"]);
     }
 }

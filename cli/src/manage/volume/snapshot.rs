@@ -1,9 +1,11 @@
 //! `palisade volume snapshot`.
 
+use anyhow::{Result, bail};
 use palisade_conf::hostnames_equal;
 use palisade_control::{DiskState, ResourceStatus, Role};
 
-use super::{CONNECT_TIMEOUT, Outcome, all_connected, load_layout, notice, sessions, wait};
+use super::{CONNECT_TIMEOUT, all_connected, load_layout, notice, sessions, wait};
+use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::layout::{Layout, check_name};
@@ -20,13 +22,13 @@ pub struct Args {
     label: Option<String>,
 }
 
-pub fn run(args: &Args) -> Outcome {
+pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
     let label = args
         .label
         .clone()
         .unwrap_or_else(|| jiff::ZonedDateTime::now().strftime("%Y%m%d-%H%M%S").to_string());
-    check_name(&label).map_err(|why| vec![why])?;
+    check_name(&label)?;
     let layout = load_layout(name)?;
     let nodes = sessions(&layout, &format!("snapshot {name}"))?;
     let has_disk = |host: &str| layout.replicas().any(|member| member.host == host);
@@ -36,8 +38,10 @@ pub fn run(args: &Args) -> Outcome {
     // A session that ends lets the writes go on.
     let created = create(&nodes, &layout, &label);
     let resumed = nodes.each::<()>(|_| Some(Task::Resume { name: name.clone() }));
-    let created = created.map_err(|reasons| {
-        [reasons, nodes.each::<()>(|_| Some(Task::DropSnapshots)).err().unwrap_or_default()].concat()
+    let created = created.map_err(|why| {
+        let mut reasons = Errors::from(why);
+        reasons.ok(nodes.each::<()>(|_| Some(Task::DropSnapshots)));
+        reasons
     })?;
     for (node, snapshot) in created {
         println!("{node}: {snapshot}");
@@ -46,12 +50,12 @@ pub fn run(args: &Args) -> Outcome {
 }
 
 /// Stops all writes and creates the snapshots; returns their names by node.
-fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, String)>> {
+fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Result<Vec<(String, String)>> {
     let name = &layout.name;
     // A freeze on a volume whose I/O is stuck would wait, and could not be undone.
     let active = states(nodes, name)?;
     if let Some((node, _)) = active.iter().find(|(_, state)| is_stuck(state)) {
-        return Err(vec![format!("{node}: I/O on '{name}' is suspended; see 'palisade explain {name}'")]);
+        bail!("{node}: I/O on '{name}' is suspended; see 'palisade explain {name}'");
     }
     let is_active = |host: &str| active.iter().any(|(node, _)| node == host);
     nodes.each::<()>(|node| is_active(&node.name).then(|| Task::Freeze { name: name.clone() }))?;
@@ -66,16 +70,13 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
             "in-flight writes to reach all replicas",
             Some(CONNECT_TIMEOUT),
             has_arrived,
-        )
-        .map_err(|why| vec![why])?;
+        )?;
     }
     let states = states(nodes, name)?;
     let (good, stale): (Vec<&str>, Vec<&str>) =
         layout.replicas().map(|member| member.host.as_str()).partition(|host| has_all_writes(host, &states));
     if good.is_empty() {
-        return Err(vec![format!(
-            "no replica of '{name}' is known to have all writes; see 'palisade explain {name}'"
-        )]);
+        bail!("no replica of '{name}' is known to have all writes; see 'palisade explain {name}'");
     }
     // Replicas that are apart and both UpToDate may be in a split brain.
     let chosen: Vec<_> = states.iter().filter(|(node, _)| good.contains(&node.as_str())).cloned().collect();
@@ -90,7 +91,7 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Outcome<Vec<(String, S
 }
 
 /// The state on each node where the volume runs. A Primary that the others have replaced is left out: it cannot write.
-fn states(nodes: &Nodes, name: &str) -> Outcome<Vec<(String, ResourceStatus)>> {
+fn states(nodes: &Nodes, name: &str) -> Result<Vec<(String, ResourceStatus)>> {
     let all: Vec<(String, Option<ResourceStatus>)> =
         nodes.each(|_| Some(Task::Status { name: name.to_owned() }))?;
     let is_deposed = |state: &ResourceStatus| {

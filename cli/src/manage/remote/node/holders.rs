@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::manage::durable;
+use anyhow::Result;
+use palisade_os::file;
 
 fn path(name: &str) -> PathBuf {
     Path::new("/var/lib/palisade/container-volumes").join(name)
@@ -13,10 +14,10 @@ pub fn is_held(name: &str) -> bool {
     path(name).exists()
 }
 
-pub fn hold(name: &str) -> Result<(), String> {
-    if is_held(name) { Ok(()) } else { durable::write(&path(name), "", durable::PRIVATE) }
+pub fn hold(name: &str) -> Result<()> {
+    if is_held(name) { Ok(()) } else { Ok(file::replace(&path(name), "", file::PRIVATE)?) }
 }
 
-pub fn release(name: &str) -> Result<(), String> {
-    durable::remove(&path(name))
+pub fn release(name: &str) -> Result<()> {
+    Ok(file::remove(&path(name))?)
 }

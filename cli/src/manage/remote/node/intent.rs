@@ -4,7 +4,9 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::manage::durable;
+use anyhow::{Context, Result};
+use palisade_os::file;
+
 use crate::manage::remote::message::IntentRecord;
 
 const DIRECTORY: &str = "/var/lib/palisade/volumes";
@@ -14,12 +16,14 @@ fn path(name: &str) -> PathBuf {
 }
 
 /// The intent record of a volume, if any.
-pub fn read(name: &str) -> Result<Option<IntentRecord>, String> {
+pub fn read(name: &str) -> Result<Option<IntentRecord>> {
     let path = path(name);
     match fs::read(&path) {
-        Ok(text) => serde_json::from_slice(&text).map(Some).map_err(|e| format!("{}: {e}", path.display())),
+        Ok(text) => serde_json::from_slice(&text)
+            .map(Some)
+            .with_context(|| format!("cannot parse {}", path.display())),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(format!("{}: {e}", path.display())),
+        Err(e) => Err(file::failed("read", &path)(e).into()),
     }
 }
 
@@ -33,15 +37,15 @@ pub fn all() -> Vec<IntentRecord> {
 }
 
 /// The intent record of a volume; an error if there is none.
-pub fn require(name: &str) -> Result<IntentRecord, String> {
-    read(name)?.ok_or_else(|| format!("no operation on '{name}' is in progress on this node"))
+pub fn require(name: &str) -> Result<IntentRecord> {
+    read(name)?.with_context(|| format!("no operation on '{name}' is in progress on this node"))
 }
 
-pub fn write(record: &IntentRecord) -> Result<(), String> {
-    let text = serde_json::to_string(record).map_err(|e| e.to_string())?;
-    durable::write(&path(&record.layout.name), &text, durable::PRIVATE)
+pub fn write(record: &IntentRecord) -> Result<()> {
+    let text = serde_json::to_string(record)?;
+    Ok(file::replace(&path(&record.layout.name), &text, file::PRIVATE)?)
 }
 
-pub fn remove(name: &str) -> Result<(), String> {
-    durable::remove(&path(name))
+pub fn remove(name: &str) -> Result<()> {
+    Ok(file::remove(&path(name))?)
 }

@@ -5,11 +5,13 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use anyhow::Result;
 use palisade_conf::{Config, FileSource, MetaDisk, Resource};
+use palisade_os::error::report;
+use palisade_os::file;
 
 use super::{holders, intent, tool};
-use crate::manage::durable;
-use crate::manage::remote::message::{DiskRequest, Facts, PlannedDisk};
+use crate::manage::remote::message::{DiskRequest, Facts, PlannedDisk, for_wire};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::storage::{self, Disk};
 use crate::manage::volume::layout::Layout;
@@ -20,35 +22,35 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
     let (config, mut config_error) = match configuration() {
         Ok(config) => (config, None),
-        Err(why) => (None, Some(why)),
+        Err(why) => (None, Some(report(&*why))),
     };
     let unfinished = intent::read(name).unwrap_or_else(|why| {
-        config_error = Some(why);
+        config_error = Some(report(&*why));
         None
     });
     let resource = config.as_ref().and_then(|config| config.resource(name));
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Facts {
-        host: crate::manage::remote::nodes::local_hostname(),
+        host: palisade_os::hostname(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         time_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
         addresses: addresses(),
         ssh_endpoints: std::env::var("SSH_CONNECTION").ok().and_then(|text| ssh_endpoints(&text)),
         minors: minors(config.as_ref()),
         ports: ports(config.as_ref()),
-        volume: resource.map(Layout::of),
+        volume: resource.map(Layout::of).map(for_wire),
         config_error,
         name_conflict: (resource.is_none() && unfinished.is_none()).then(|| name_conflict(name)).flatten(),
-        disk: disk.map(|wanted| plan_disk(name, wanted, config.as_ref())),
+        disk: disk.map(|wanted| for_wire(plan_disk(name, wanted, config.as_ref()))),
         is_held: holders::is_held(name),
         unfinished,
     }
 }
 
 /// The configuration; none where there is no file yet.
-pub fn configuration() -> Result<Option<Config>, String> {
+pub fn configuration() -> Result<Option<Config>> {
     let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(None) };
-    Config::load(&file, &FileSource).map(Some).map_err(|e| e.to_string())
+    Ok(Some(Config::load(&file, &FileSource)?))
 }
 
 /// The file that `create` writes.
@@ -59,10 +61,10 @@ pub fn file_of(name: &str) -> PathBuf {
 /// What uses a name that no configured resource has.
 fn name_conflict(name: &str) -> Option<String> {
     let file = file_of(name);
-    if durable::exists(&file) {
+    if file::exists(&file) {
         return Some(format!("{} already exists; choose another name", file.display()));
     }
-    (tool::state(name) != Ok(None))
+    (!matches!(tool::state(name), Ok(None)))
         .then(|| format!("resource '{name}' is up but is not in drbd.conf; choose another name"))
 }
 
@@ -88,7 +90,7 @@ pub fn users<'c>(config: Option<&'c Config>, path: &Path) -> Vec<&'c str> {
         .collect()
 }
 
-fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Result<PlannedDisk, String> {
+fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Result<PlannedDisk> {
     let pool = storage::choose(wanted.pool.as_deref())?;
     let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
     let disk = Disk { pool, name: name.to_owned() };

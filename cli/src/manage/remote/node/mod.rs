@@ -17,10 +17,11 @@ use std::net::TcpListener;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use anyhow::{Context, Result, anyhow};
 use palisade_os::lock::{Lock, LockError};
 use serde_json::Value;
 
-use crate::manage::remote::message::{IntentRecord, Task};
+use crate::manage::remote::message::{IntentRecord, Task, for_wire};
 use crate::manage::split_brain::side;
 use crate::manage::storage::Disk;
 use crate::manage::tls;
@@ -66,7 +67,7 @@ struct Session {
 }
 
 /// Serves one session.
-pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Result<(), String> {
+pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Result<()> {
     let (tasks, inbox) = mpsc::channel();
     // It ends with the process: nothing else can end a read.
     std::thread::spawn(move || {
@@ -85,17 +86,15 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Resul
             Ok(line) => line,
             Err(RecvTimeoutError::Disconnected) => break Ok(()),
             Err(RecvTimeoutError::Timeout) => {
-                break Err("timed out waiting for a heartbeat from the requesting node".to_owned());
+                break Err(anyhow!("timed out waiting for a heartbeat from the requesting node"));
             }
         };
         if line.trim_ascii().is_empty() {
             continue;
         }
-        let answer = match serde_json::from_slice(&line) {
-            Ok(task) => session.execute(task),
-            Err(e) => Err(format!("cannot parse the request: {e}")),
-        };
-        let mut text = serde_json::to_vec(&answer).unwrap_or_default();
+        let task = serde_json::from_slice(&line).context("cannot parse the request");
+        let answer = task.and_then(|task| session.execute(task));
+        let mut text = serde_json::to_vec(&for_wire(answer)).unwrap_or_default();
         text.push(b'\n');
         if output.write_all(&text).and_then(|()| output.flush()).is_err() {
             break Ok(());
@@ -106,7 +105,7 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Resul
 }
 
 impl Session {
-    fn execute(&mut self, task: Task) -> Result<Value, String> {
+    fn execute(&mut self, task: Task) -> Result<Value> {
         let value = match task {
             Task::Lock { holder } => return self.take_lock(&holder).map(|()| Value::Null),
             Task::Inspect { name, disk } => serde_json::to_value(inventory::facts(&name, disk.as_ref())),
@@ -121,7 +120,7 @@ impl Session {
                 Ok(Value::from(created))
             }
             Task::Listen(at) => {
-                let listen = |at| TcpListener::bind(at).map_err(|e| format!("cannot listen on {at}: {e}"));
+                let listen = |at| TcpListener::bind(at).with_context(|| format!("cannot listen on {at}"));
                 self.listener = at.map(listen).transpose()?;
                 Ok(Value::Null)
             }
@@ -155,17 +154,17 @@ impl Session {
             Task::Resume { .. } => return self.release().map(|()| Value::Null),
             task => return tasks::execute(task).map(|()| Value::Null),
         };
-        value.map_err(|e| e.to_string())
+        Ok(value?)
     }
 
     /// Resumes I/O first: thawing writes to the device. One failure does not keep the rest frozen.
-    fn release(&mut self) -> Result<(), String> {
+    fn release(&mut self) -> Result<()> {
         let resumed = std::mem::take(&mut self.suspended).into_iter().map(|name| tasks::resume(&name));
         let thawed = self.frozen.drain(..).map(|at| filesystem::thaw(&at));
         resumed.chain(thawed).collect::<Vec<_>>().into_iter().collect()
     }
 
-    fn take_lock(&mut self, holder: &str) -> Result<(), String> {
+    fn take_lock(&mut self, holder: &str) -> Result<()> {
         let directory = lock_dir();
         let owner = directory.join("owner");
         match Lock::take(&directory.join("lock"), LOCK_TIMEOUT) {
@@ -177,9 +176,9 @@ impl Session {
             }
             Err(LockError::Held { .. }) => {
                 let owner = std::fs::read_to_string(owner).unwrap_or_else(|_| "another command".to_owned());
-                Err(format!("locked by {owner}; retry when it finishes"))
+                Err(anyhow!("locked by {owner}; retry when it finishes"))
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 }

@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Result, anyhow, bail};
 use palisade_conf::{Config, HostIdentity, HostKind, MetaDisk, Resource};
+use palisade_os::file;
 
 use super::{holders, intent, inventory, tasks, tool};
-use crate::manage::durable;
 use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::storage::Disk;
 use crate::manage::volume::edit;
@@ -14,7 +15,7 @@ use crate::manage::volume::layout::Layout;
 
 /// Fails if the volume cannot be removed with its data, or if another resource needs it. Returns the path of a disk that
 /// the configuration names and that would not be removed.
-pub fn check(name: &str) -> Result<Option<PathBuf>, String> {
+pub fn check(name: &str) -> Result<Option<PathBuf>> {
     let config = inventory::configuration()?;
     let Some(record) = plan(name, true, config.as_ref())? else { return Ok(None) };
     check_others(&record, config.as_ref())?;
@@ -25,7 +26,7 @@ pub fn check(name: &str) -> Result<Option<PathBuf>, String> {
 }
 
 /// Removes what there is of the volume. Without `data`, only a volume that was begun and holds none.
-pub fn run(name: &str, data: bool) -> Result<(), String> {
+pub fn run(name: &str, data: bool) -> Result<()> {
     let config = inventory::configuration()?;
     let Some(record) = plan(name, data, config.as_ref())? else { return Ok(()) };
     check_others(&record, config.as_ref())?;
@@ -38,16 +39,16 @@ pub fn run(name: &str, data: bool) -> Result<(), String> {
     if config.is_some_and(|config| config.resource(name).is_some()) {
         let (path, text) = tasks::file(name)?;
         match edit::without_resource(name, &text)? {
-            Some(rest) => durable::edit(&path, &rest)?,
+            Some(rest) => file::edit(&path, &rest)?,
             // An include that names the file would fail without it.
-            None if path.extension().is_none_or(|end| end != "res") => durable::edit(&path, "")?,
-            None => durable::remove(&path)?,
+            None if path.extension().is_none_or(|end| end != "res") => file::edit(&path, "")?,
+            None => file::remove(&path)?,
         }
     } else if !record.text.is_empty()
         && fs::read(inventory::file_of(name)).is_ok_and(|text| text == record.text.as_bytes())
     {
         // It was written, and drbd.conf does not include it.
-        durable::remove(&inventory::file_of(name))?;
+        file::remove(&inventory::file_of(name))?;
     }
     match &record.disk {
         Some(disk) => disk.remove()?,
@@ -55,17 +56,17 @@ pub fn run(name: &str, data: bool) -> Result<(), String> {
         None => {}
     }
     // Another volume of that name has a past of its own.
-    let _ = durable::remove(&palisade_metadata::note::history_of(name));
+    let _ = file::remove(&palisade_metadata::note::history_of(name));
     let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));
     holders::release(name)?;
     intent::remove(name)
 }
 
 /// What there is to remove; `None` if there is nothing.
-fn plan(name: &str, data: bool, config: Option<&Config>) -> Result<Option<IntentRecord>, String> {
+fn plan(name: &str, data: bool, config: Option<&Config>) -> Result<Option<IntentRecord>> {
     match intent::read(name)? {
         Some(begun) if !data && begun.change != Change::Delete && begun.is_committed => {
-            Err(format!("'{name}' may contain data; use 'palisade volume delete' to remove it"))
+            Err(anyhow!("'{name}' may contain data; use 'palisade volume delete' to remove it"))
         }
         Some(begun) => {
             let disk = if begun.has_foreign_disk()? { None } else { begun.disk.clone() };
@@ -91,7 +92,7 @@ fn plan(name: &str, data: bool, config: Option<&Config>) -> Result<Option<Intent
 }
 
 /// `None` if the disk is gone. An inactive logical volume has no path either, but LVM knows it.
-fn disk_at(path: &Path) -> Result<Option<Disk>, String> {
+fn disk_at(path: &Path) -> Result<Option<Disk>> {
     match Disk::at(path) {
         Err(_) if !path.exists() => Ok(None),
         disk => disk.map(Some),
@@ -108,16 +109,16 @@ fn lacks_metadata(resource: &Resource, path: &Path) -> bool {
     is_internal && path.is_file() && !["v09", "v08"].into_iter().any(has_metadata)
 }
 
-fn check_others(record: &IntentRecord, config: Option<&Config>) -> Result<(), String> {
+fn check_others(record: &IntentRecord, config: Option<&Config>) -> Result<()> {
     let name = &record.layout.name;
     if let Some(path) = record.disk.as_ref().map(Disk::path)
         && let Some(other) = inventory::users(config, &path).into_iter().find(|other| other != name)
     {
-        return Err(format!("{} is also used by resource '{other}'", path.display()));
+        bail!("{} is also used by resource '{other}'", path.display());
     }
     let mut others = config.into_iter().flat_map(Config::resources).filter(|other| other.name != *name);
     match others.find(|other| refers_to(other, &record.layout)) {
-        Some(other) => Err(format!(
+        Some(other) => Err(anyhow!(
             "'{}' refers to '{name}' in {}; remove that reference first",
             other.name,
             other.at.file()
@@ -129,7 +130,7 @@ fn check_others(record: &IntentRecord, config: Option<&Config>) -> Result<(), St
 /// Whether a resource is stacked on another one, or resyncs after it.
 fn refers_to(resource: &Resource, layout: &Layout) -> bool {
     let name = &layout.name;
-    let host = crate::manage::remote::nodes::local_hostname();
+    let host = palisade_os::hostname();
     let view = resource.view_as(&HostIdentity { name: host, addresses: Vec::new() }).ok();
     let volumes = view.iter().flat_map(|view| &view.volumes);
     let mut after = volumes.filter_map(|volume| volume.attach_options.value("resync-after"));

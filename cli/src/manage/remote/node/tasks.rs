@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::{DeviceStatus, DiskState};
+use palisade_os::file::{self, PRIVATE};
 
 use super::{filesystem, intent, inventory, remove, tool};
-use crate::manage::durable::{self, PRIVATE};
 use crate::manage::remote::message::{DiskSpace, Task};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::split_brain::side;
@@ -22,7 +23,7 @@ const JUST_CREATED: &str = "0000000000000004:";
 const CONFIGURATION: &str = "include \"drbd.d/*.res\";\n";
 
 /// Tasks without an answer of their own.
-pub fn execute(task: Task) -> Result<(), String> {
+pub fn execute(task: Task) -> Result<()> {
     match task {
         // A note that is there knows how far this node came.
         Task::RecordIntent(record) => match intent::read(&record.layout.name)? {
@@ -39,7 +40,7 @@ pub fn execute(task: Task) -> Result<(), String> {
         Task::Adjust { name, text } => {
             let (path, before) = file(&name)?;
             if before != text {
-                durable::edit(&path, &text)?;
+                file::edit(&path, &text)?;
             }
             if tool::state(&name)?.is_none() && own_disk_path(&name)?.is_none() && tool::reload_tiebreaker()?
             {
@@ -57,7 +58,7 @@ pub fn execute(task: Task) -> Result<(), String> {
         Task::SetSize { name, bytes } => {
             let (path, before) = file(&name)?;
             let after = edit::with_size(&name, &before, bytes)?;
-            if after == before { Ok(()) } else { durable::edit(&path, &after) }
+            if after == before { Ok(()) } else { Ok(file::edit(&path, &after)?) }
         }
         Task::Resize { name, assume_clean } => {
             let clean: &[&str] = if assume_clean { &["--", "--assume-clean"] } else { &[] };
@@ -75,18 +76,15 @@ pub fn execute(task: Task) -> Result<(), String> {
             tool::systemctl("enable", &name)?;
             intent::remove(&name)
         }
-        task => Err(format!("unexpected request: {task:?}")),
+        task => Err(anyhow!("unexpected request: {task:?}")),
     }
 }
 
-fn provision(name: &str) -> Result<(), String> {
+fn provision(name: &str) -> Result<()> {
     let mut record = intent::require(name)?;
     if let Some(disk) = &record.disk {
         if record.has_foreign_disk()? {
-            return Err(format!(
-                "{} was not created by this command; refusing to overwrite it",
-                disk.path().display()
-            ));
+            bail!("{} was not created by this command; refusing to overwrite it", disk.path().display());
         }
         disk.create(disk_bytes(record.layout.bytes), record.claim.as_deref())?;
         if record.claim.take().is_some() {
@@ -94,18 +92,16 @@ fn provision(name: &str) -> Result<(), String> {
         }
     }
     let path = inventory::file_of(name);
-    if !durable::exists(&path) {
-        durable::write(&path, &record.text, PRIVATE)?;
+    if !file::exists(&path) {
+        file::replace(&path, &record.text, PRIVATE)?;
     } else if !fs::read(&path).is_ok_and(|found| found == record.text.as_bytes()) {
-        return Err(format!("{} already exists with different contents", path.display()));
+        bail!("{} already exists with different contents", path.display());
     }
     if palisade_conf::default_file("/etc", &palisade_conf::FileSource).is_none() {
-        durable::write(Path::new("/etc/drbd.conf"), CONFIGURATION, PRIVATE)?;
+        file::replace(Path::new("/etc/drbd.conf"), CONFIGURATION, PRIVATE)?;
     }
     if inventory::configuration()?.is_none_or(|config| config.resource(name).is_none()) {
-        return Err(
-            "drbd.conf does not include /etc/drbd.d/*.res; add 'include \"drbd.d/*.res\";'".to_owned()
-        );
+        bail!("drbd.conf does not include /etc/drbd.d/*.res; add 'include \"drbd.d/*.res\";'");
     }
     // A volume that runs has its metadata, whatever the note says.
     if record.disk.is_some() && !record.has_metadata && tool::state(name)?.is_none() {
@@ -118,7 +114,7 @@ fn provision(name: &str) -> Result<(), String> {
 }
 
 /// Makes all replicas of a new volume current. Where their disks may differ, the others are resynced from this one.
-fn initial_sync(name: &str, assume_clean: bool) -> Result<(), String> {
+fn initial_sync(name: &str, assume_clean: bool) -> Result<()> {
     let volume = format!("{name}/0");
     // A generation that is not the one of new metadata stands for data.
     if !tool::drbdadm(&["get-gi", &volume])?.starts_with(JUST_CREATED) {
@@ -132,24 +128,24 @@ fn initial_sync(name: &str, assume_clean: bool) -> Result<(), String> {
 }
 
 /// The file of a volume, and what it says.
-pub fn file(name: &str) -> Result<(PathBuf, String), String> {
+pub fn file(name: &str) -> Result<(PathBuf, String)> {
     let config = inventory::configuration()?;
     let resource = config.as_ref().and_then(|config| config.resource(name));
     let path =
-        PathBuf::from(resource.ok_or_else(|| format!("resource '{name}' is not configured"))?.at.file());
-    let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+        PathBuf::from(resource.with_context(|| format!("resource '{name}' is not configured"))?.at.file());
+    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     Ok((path, text))
 }
 
 /// The disk that this node has for a volume.
-pub fn own_disk(name: &str) -> Result<Disk, String> {
-    Disk::at(&own_disk_path(name)?.ok_or_else(|| format!("this node has no disk for '{name}'"))?)
+pub fn own_disk(name: &str) -> Result<Disk> {
+    Disk::at(&own_disk_path(name)?.with_context(|| format!("this node has no disk for '{name}'"))?)
 }
 
-fn own_disk_path(name: &str) -> Result<Option<PathBuf>, String> {
+fn own_disk_path(name: &str) -> Result<Option<PathBuf>> {
     let config = inventory::configuration()?;
     let resource = config.as_ref().and_then(|config| config.resource(name));
-    Ok(own_path(&Layout::of(resource.ok_or_else(|| format!("resource '{name}' is not configured"))?)?))
+    Ok(own_path(&Layout::of(resource.with_context(|| format!("resource '{name}' is not configured"))?)?))
 }
 
 /// The disk of this node, as the configuration has it.
@@ -157,9 +153,9 @@ pub fn own_path(layout: &Layout) -> Option<PathBuf> {
     layout.members.iter().find(|member| is_local(&member.host))?.disk.clone()
 }
 
-pub fn disk_space(name: &str) -> Result<DiskSpace, String> {
+pub fn disk_space(name: &str) -> Result<DiskSpace> {
     let disk = own_disk(name)?;
-    let state = tool::state(name)?.ok_or_else(|| format!("'{name}' is not up"))?;
+    let state = tool::state(name)?.with_context(|| format!("'{name}' is not up"))?;
     let statistics = state.devices.first().and_then(|device| device.statistics);
     Ok(DiskSpace {
         pool: disk.pool.to_string(),
@@ -170,22 +166,22 @@ pub fn disk_space(name: &str) -> Result<DiskSpace, String> {
     })
 }
 
-pub fn is_attached(name: &str) -> Result<bool, String> {
+pub fn is_attached(name: &str) -> Result<bool> {
     let has_disk = |device: &DeviceStatus| device.disk_state != DiskState::Diskless;
     Ok(tool::state(name)?.is_some_and(|state| state.devices.iter().any(has_disk)))
 }
 
-pub fn resume(name: &str) -> Result<(), String> {
+pub fn resume(name: &str) -> Result<()> {
     tool::drbdadm(&["resume-io", name]).map(drop)
 }
 
 /// Fails if anything has the name of the snapshot, or if a resource is configured to use it as a disk.
-fn check_snapshot(name: &str, label: &str) -> Result<(), String> {
+fn check_snapshot(name: &str, label: &str) -> Result<()> {
     let snapshot = own_disk(name)?.snapshot_of(label);
     if snapshot.exists()?
         || !inventory::users(inventory::configuration()?.as_ref(), &snapshot.path()).is_empty()
     {
-        return Err(format!("{} already exists; choose another label", snapshot.path().display()));
+        bail!("{} already exists; choose another label", snapshot.path().display());
     }
     Ok(())
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use nix::sys::socket::{getsockopt, sockopt};
 use palisade_control::{Client, running_resources, socket_path};
+use palisade_os::program::ENGINE;
 
 use crate::drbd_tools::client::proc_dir;
-use crate::engines::daemon_program;
 
 /// The state was read already, so an engine that does not answer now is not worth a long wait.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// On standard error: programs parse what `status` prints on standard output, which stays as the reference has it.
 pub fn tell(resources: &[String]) {
-    let Some(installed) = daemon_program().and_then(|program| program.metadata().ok()) else { return };
+    let Some(installed) = ENGINE.find().ok().and_then(|program| program.metadata().ok()) else { return };
     let mut running = running_resources().unwrap_or_default();
     running.retain(|name| resources.is_empty() || resources.contains(name));
     for name in running {
@@ -54,6 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "replaces a program as a package manager does")]
     fn a_process_is_old_when_its_program_was_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let (program, new) = (dir.path().join("engine"), dir.path().join("new"));

@@ -1,5 +1,10 @@
 //! Finding, starting and asking the engines of this node.
+//!
+//! [`minors`] maps a minor number to its resource; [`old`] finds engines that have kept running through an upgrade.
 #![allow(unsafe_code)]
+
+pub mod minors;
+pub mod old;
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -11,15 +16,15 @@ use palisade_control::{
     Backend, Client, ClientError, Command, ENGINE_TAKEN, Engine, EngineRecord, Kernel, NESTED_ENV, Reply,
     Settings, socket_path,
 };
+use palisade_os::program::ENGINE;
 
-use crate::minors;
 use crate::output::Failure;
 
 /// An engine answers at once unless it is stuck.
-pub const QUERY_LIMIT: Duration = Duration::from_secs(10);
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A state change may need the agreement of all peers, which may be repeated; the engine has the
 /// shorter limits (`twopc-timeout`, at most 60 s).
-pub const CHANGE_LIMIT: Duration = Duration::from_secs(300);
+pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// From starting an engine until it listens.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// From the answer to `down` to the end of the process.
@@ -44,7 +49,7 @@ pub enum Server {
 /// The server of a resource. Without the kernel module and without settings no tool is asked.
 pub fn server_of(resource: &str) -> Result<Server, Failure> {
     refuse_nesting()?;
-    let backend = Backend::of(resource, QUERY_LIMIT)
+    let backend = Backend::of(resource, QUERY_TIMEOUT)
         .map_err(|e| Failure::new(EXIT_COMMUNICATION, format!("{resource}: {e}.")))?;
     Ok(match backend {
         Backend::Bundled => Server::Bundled,
@@ -57,7 +62,7 @@ pub fn server_of_minor(minor: u32) -> Result<Server, Failure> {
     refuse_nesting()?;
     if let Some(kernel) = loaded_kernel()? {
         let all = kernel
-            .status(None, QUERY_LIMIT)
+            .status(None, QUERY_TIMEOUT)
             .map_err(|e| Failure::new(EXIT_COMMUNICATION, format!("{minor}: {e}.")))?;
         if all.iter().any(|r| r.devices.iter().any(|d| d.minor == minor)) {
             return Ok(Server::Kernel(kernel));
@@ -83,7 +88,7 @@ pub fn kernel_has_resources() -> Result<bool, Failure> {
         return Ok(true);
     }
     let kernel = loaded_kernel()?;
-    Ok(kernel.is_some_and(|kernel| kernel.status(None, QUERY_LIMIT).map_or(true, |all| !all.is_empty())))
+    Ok(kernel.is_some_and(|kernel| kernel.status(None, QUERY_TIMEOUT).map_or(true, |all| !all.is_empty())))
 }
 
 /// The real `drbdsetup` runs the tools it finds by name: if that is us, we must not ask it again.
@@ -99,7 +104,7 @@ pub fn refuse_nesting() -> Result<(), Failure> {
 
 /// Connects to the engine of a resource.
 pub fn connect(resource: &str) -> Result<Client, ClientError> {
-    Client::connect(resource, QUERY_LIMIT)
+    Client::connect(resource, QUERY_TIMEOUT)
 }
 
 /// Sends one command.
@@ -109,8 +114,8 @@ pub fn call(resource: &str, command: Command) -> Result<Reply, ClientError> {
         | Command::Show
         | Command::GetGi { .. }
         | Command::Differences { .. }
-        | Command::TimeoutType { .. } => QUERY_LIMIT,
-        _ => CHANGE_LIMIT,
+        | Command::TimeoutType { .. } => QUERY_TIMEOUT,
+        _ => CHANGE_TIMEOUT,
     };
     connect(resource)?.call(command, limit)
 }
@@ -120,7 +125,7 @@ pub fn call(resource: &str, command: Command) -> Result<Reply, ClientError> {
 pub fn end(resource: &str, command: Command) -> Result<Reply, ClientError> {
     let mut client = connect(resource)?;
     let pid = getsockopt(&client, sockopt::PeerCredentials).map(|c| c.pid()).ok();
-    let reply = client.call(command, CHANGE_LIMIT)?;
+    let reply = client.call(command, CHANGE_TIMEOUT)?;
     if matches!(reply, Reply::Ok { .. }) {
         let give_up = Instant::now() + EXIT_TIMEOUT;
         while pid.is_some_and(is_alive) {
@@ -244,16 +249,6 @@ pub fn systemd_escape(name: &str) -> String {
         .collect()
 }
 
-/// `$PALISADED`, else `palisaded` beside this program, in the usual place or in PATH.
-pub fn daemon_program() -> Option<PathBuf> {
-    if let Some(path) = std::env::var_os("PALISADED").filter(|v| !v.is_empty()) {
-        return Some(PathBuf::from(path));
-    }
-    let beside = std::env::current_exe().ok().map(|own| own.with_file_name("palisaded"));
-    let usual = PathBuf::from("/usr/sbin/palisaded");
-    beside.into_iter().chain([usual]).find(|p| p.is_file()).or_else(|| which::which("palisaded").ok())
-}
-
 fn spawn_detached(program: &Path, resource: &str) -> std::io::Result<Child> {
     let mut process = Process::new(program);
     process.arg(resource).current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -273,7 +268,7 @@ fn spawn_detached(program: &Path, resource: &str) -> std::io::Result<Child> {
 /// Starts an engine, and waits until it listens or has found that another one still has the resource.
 fn start_process(resource: &str, deadline: Instant) -> Result<(), Failure> {
     let failure = |text| Err(Failure::new(EXIT_COMMUNICATION, text));
-    let Some(program) = daemon_program() else {
+    let Ok(program) = ENGINE.find() else {
         let text = "Cannot find 'palisaded' next to this executable or in PATH; install it or set PALISADED.";
         return failure(text.to_owned());
     };

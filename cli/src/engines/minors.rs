@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use palisade_control::{Client, ClientError, ResourceStatus, bundled_status, running_resources, runtime_dir};
 
-use crate::engines::{EXIT_COMMUNICATION, QUERY_LIMIT};
+use crate::engines::{EXIT_COMMUNICATION, QUERY_TIMEOUT};
 use crate::output::Failure;
 
 const PREFIX: &str = "minor-";
@@ -61,7 +61,7 @@ fn failed(error: &dyn std::fmt::Display) -> Failure {
 /// The resource of ours that has a minor, by its note alone; an engine that is noted and does not answer is an error.
 fn by_note(minor: u32) -> Result<Option<ResourceStatus>, Failure> {
     let Some(resource) = noted(&note(minor)) else { return Ok(None) };
-    match bundled_status(&resource, QUERY_LIMIT) {
+    match bundled_status(&resource, QUERY_TIMEOUT) {
         Ok(status) => Ok(status.filter(|status| has(status, minor))),
         Err(error) => Err(failed(&error)),
     }
@@ -77,7 +77,7 @@ pub fn holder(minor: u32) -> Result<Option<ResourceStatus>, Failure> {
     }
     let names = running_resources()
         .map_err(|e| failed(&format!("Cannot list the engines in the runtime directory: {e}")))?;
-    let found = match Client::statuses(&runtime_dir(), &names, QUERY_LIMIT) {
+    let found = match Client::statuses(&runtime_dir(), &names, QUERY_TIMEOUT) {
         Ok(all) => all.into_iter().find(|status| has(status, minor)),
         Err(error) => Some(among(&names, minor).ok_or_else(|| failed(&error))?),
     };
