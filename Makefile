@@ -78,8 +78,9 @@ install: build install-units  ## install under $(DESTDIR)$(PREFIX)
 	packaging/licences palisade-proxy > $(SHARE)/doc/palisade-proxy/licences.txt
 	cp -r --preserve=mode packaging/examples packaging/prometheus $(SHARE)/doc/palisade/
 	cp -r --preserve=mode crm-examples $(SHARE)/doc/palisade-agents/
+	rm -rf $(GENERATED)
 	for what in man bash zsh fish; do $(RELEASE)/palisade generate $$what $(GENERATED)/$$what || exit 1; done
-	install -D -m 644 -t $(SHARE)/man/man8 $(GENERATED)/man/man8/palisade.8 $(GENERATED)/man/man8/palisaded.8
+	install -D -m 644 -t $(SHARE)/man/man8 $(GENERATED)/man/man8/palisade*.8
 	$(RELEASE)/palisade-tiebreaker manual > $(SHARE)/man/man8/palisade-tiebreaker.8
 	$(RELEASE)/palisade-proxy manual > $(SHARE)/man/man8/palisade-proxy.8
 	install -D -m 644 $(GENERATED)/man/man5/drbd.conf.5 $(SHARE)/man/man5/palisade-drbd.conf.5
@@ -136,8 +137,8 @@ uninstall:  ## remove the installed files
 	rm -rf $(ROOT)/lib/palisade $(SHARE)/doc/palisade $(SHARE)/doc/palisade-agents $(SHARE)/doc/palisade-tiebreaker \
 		$(SHARE)/doc/palisade-proxy $(ROOT)/lib/ocf/resource.d/palisade
 	rm -f $(SHARE)/man/man5/palisade-drbd.conf.5 $(SHARE)/man/man5/drbd.conf.5 $(TOOLS:%=$(SHARE)/man/man8/%.8)
-	rm -f $(REFERENCE_NAMES:%=$(SHARE)/man/man8/palisade-%.8) $(SHARE)/man/man8/palisaded.8 \
-		$(SHARE)/man/man8/palisade-tiebreaker.8 $(SHARE)/man/man8/palisade-proxy.8
+	rm -f $(SHARE)/man/man8/palisaded.8 $(SHARE)/man/man8/palisade-tiebreaker.8 $(SHARE)/man/man8/palisade-proxy.8
+	grep -lsZ '^\.TH .* Palisade$$' $(SHARE)/man/man8/palisade-*.8 | xargs -0 rm -f
 	rm -f $(TOOLS:%=$(SHARE)/bash-completion/completions/%) $(TOOLS:%=$(SHARE)/zsh/$(ZSH_FOLDER)/_%)
 	rm -f $(TOOLS:%=$(SHARE)/fish/vendor_completions.d/%.fish)
 

@@ -1,6 +1,6 @@
-//! The commands `palisade` has beside the reference's tools.
+//! Parses the command line of `palisade`, and dispatches to its commands.
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use palisade_conf::{Config, FileSource};
 
 use crate::drbd_tools::{adm, client};
@@ -8,19 +8,14 @@ use crate::inspect::problem::{self, Problem};
 use crate::inspect::{doctor, explain, fence, lint, metrics, top, watch};
 use crate::manage::{example, handlers, split_brain, tls, upgrade_engine, volume};
 use crate::output::{print, suggestion};
-use crate::{EXIT_USAGE, TOOLS, generate};
+use crate::{EXIT_USAGE, generate, help};
 
-/// Manage, monitor and troubleshoot DRBD-compatible replicated block devices
+/// Replicate block devices between servers, so that data survives the loss of one
+///
+/// Palisade is compatible with DRBD's configuration, commands, disks and wire protocol, and needs no kernel module.
 #[derive(Debug, Parser)]
-#[command(
-    name = "palisade",
-    version,
-    subcommand_required = true,
-    arg_required_else_help = true,
-    after_help = "Run a DRBD tool with 'palisade drbdadm|drbdsetup|drbdmeta ARGUMENTS...' \
-                  or through a symlink of that name."
-)]
-pub struct Own {
+#[command(name = "palisade", version, subcommand_required = true, arg_required_else_help = true)]
+struct Cli {
     #[command(subcommand)]
     command: Command,
 }
@@ -42,14 +37,25 @@ enum Command {
     Watch(watch::Args),
     Example(example::Args),
     UpgradeEngine(upgrade_engine::Args),
+    // Only `make install` runs this.
+    #[command(hide = true)]
     Generate(generate::Args),
 }
 
-/// Runs `palisade` with these arguments; prints and gives the exit status.
+/// The command line with its help. `main.rs` runs the DRBD tools before anything is parsed, so they are only listed here.
+pub fn describe() -> clap::Command {
+    let tool = |&(name, about): &(&'static str, &'static str)| {
+        let hint = format!("Run 'palisade {name} help' for its commands.");
+        clap::Command::new(name).about(about).after_help(hint).disable_help_flag(true)
+    };
+    help::grouped(Cli::command().subcommands(generate::texts::TOOLS.iter().map(tool)))
+}
+
+/// Runs `palisade` with these arguments, and returns the exit status.
 pub fn main(args: &[String]) -> i32 {
     let called = std::iter::once("palisade").chain(args.iter().map(String::as_str));
-    match Own::try_parse_from(called) {
-        Ok(own) => match own.command {
+    match describe().try_get_matches_from(called).and_then(|matches| Cli::from_arg_matches(&matches)) {
+        Ok(cli) => match cli.command {
             Command::Doctor(args) => doctor::run(&args),
             Command::Lint(args) => lint::run(&args),
             Command::Fence(args) => fence::run(&args),
@@ -69,9 +75,10 @@ pub fn main(args: &[String]) -> i32 {
         },
         Err(error) if error.use_stderr() => {
             let word = args.first().map_or("", String::as_str);
-            let own = Own::command();
+            let palisade = describe();
             let is_invalid = error.kind() == clap::error::ErrorKind::InvalidSubcommand;
-            if let (true, Some(tool), Some(given)) = (is_invalid, own.find_subcommand(word), args.get(1)) {
+            if let (true, Some(tool), Some(given)) = (is_invalid, palisade.find_subcommand(word), args.get(1))
+            {
                 let commands = tool.get_subcommands().filter(|command| !command.is_hide_set());
                 let names: Vec<&str> = commands.map(clap::Command::get_name).collect();
                 let hint = suggestion(given, names.iter().copied());
@@ -80,17 +87,16 @@ pub fn main(args: &[String]) -> i32 {
                     names.join(", ")
                 );
             } else if is_invalid {
-                let own =
-                    own.get_subcommands().map(clap::Command::get_name).filter(|name| *name != "generate");
-                let hint = suggestion(word, TOOLS.iter().map(|(name, _)| *name).chain(own));
-                eprintln!("palisade: unknown tool '{word}'.{hint}");
+                let commands = palisade.get_subcommands().filter(|command| !command.is_hide_set());
+                let hint = suggestion(word, commands.map(clap::Command::get_name));
+                eprintln!("palisade: unknown command '{word}'.{hint} See 'palisade --help'.");
             } else {
                 eprint!("{error}");
             }
             EXIT_USAGE
         }
-        Err(help) => {
-            print(&help.to_string());
+        Err(text) => {
+            print(&text.to_string());
             0
         }
     }

@@ -11,6 +11,7 @@ mod commands;
 mod drbd_tools;
 mod engines;
 mod generate;
+mod help;
 mod inspect;
 mod manage;
 mod output;

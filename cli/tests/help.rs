@@ -293,3 +293,38 @@ fn a_wrong_subcommand_is_named_and_the_manual_has_the_right_ones() {
         assert!(page.contains(words), "{words}");
     }
 }
+
+/// The commands that a help text lists.
+fn listed(help: &str) -> Vec<&str> {
+    let lines = help.lines().skip_while(|line| !line.ends_with(':')).take_while(|line| *line != "Options:");
+    let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    names.filter(|name| name.starts_with(|c: char| c.is_ascii_lowercase()) && *name != "help").collect()
+}
+
+#[test]
+fn every_subcommand_has_a_packaged_manual_page() {
+    let generated = generated();
+    let page = |name: &str| {
+        let path = generated.path().join(format!("man/man8/palisade-{name}.8"));
+        fs::read_to_string(path).unwrap_or_else(|_| panic!("{name} has no page")).replace('\\', "")
+    };
+    let help = run(PALISADE, &["--help"]);
+    let commands = listed(&help);
+    assert!(commands[0] == "volume" && commands.len() > 15, "{help}");
+    for command in commands.into_iter().filter(|command| !command.starts_with("drbd")) {
+        assert!(page(command).contains(&format!(".SH NAME\npalisade-{command} - ")), "{command}");
+        let packaged = include_str!("../../packaging/debian/palisade.install");
+        assert!(packaged.contains(&format!("man8/palisade-{command}*\n")), "{command} is not packaged");
+        let help = run(PALISADE, &["help", command]);
+        for verb in help.find("Commands:").map(|start| listed(&help[start..])).unwrap_or_default() {
+            let page = page(&format!("{command}-{verb}"));
+            for option in options(&run(PALISADE, &[command, verb, "--help"])) {
+                assert!(
+                    page.contains(option.trim_end_matches(['.', ')', '\''])),
+                    "{command} {verb} {option}"
+                );
+            }
+        }
+    }
+    assert!(page("notify-test").contains("--to") && page("snapshot-revert").contains("--force"));
+}

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use clap::{Parser, Subcommand};
+use clap::Parser;
 use palisade_os::error::sentence;
 use palisade_os::human;
 use palisade_os::log::syslog::{LOCAL5, one_line};
@@ -11,6 +11,7 @@ use palisade_os::log::{HandlerLog, Stderr};
 use palisade_pacemaker::Environment;
 
 use crate::OWN_NAME;
+use crate::args::{Args, Verb};
 use crate::config::{Config, Sink};
 use crate::deliver::{self, unix_now};
 use crate::event::{Event, Kind};
@@ -19,44 +20,10 @@ use crate::sinks;
 use crate::spool::Spool;
 use crate::state::State;
 
-#[derive(Parser)]
-#[command(
-    name = OWN_NAME,
-    version,
-    about = "Test, inspect and deliver notifications from the replication handlers",
-    after_help = "To run a handler, pass its name as the command: palisade-notify notify-split-brain.sh root"
-)]
-struct Cli {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
-#[derive(Subcommand)]
-enum Verb {
-    /// Send a test notification to one sink or all sinks and report each result
-    Test {
-        /// Name of a configured sink, or "arguments" for the --to recipients
-        sink: Option<String>,
-        /// Mail recipients, in the same form as a handler's arguments
-        #[arg(long, value_name = "RECIPIENT")]
-        to: Vec<String>,
-    },
-    /// Show delivery statistics and pending events for each sink
-    Status {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Print the metrics in the format of node_exporter's textfile collector
-    Metrics,
-    /// Deliver spooled events and exit when the spool is empty
-    Deliver,
-}
-
 /// Runs a verb.
 pub fn main(args: &[std::ffi::OsString]) -> u8 {
     let own = std::iter::once(OWN_NAME.into());
-    let cli = match Cli::try_parse_from(own.chain(args.iter().cloned())) {
+    let cli = match Args::try_parse_from(own.chain(args.iter().cloned())) {
         Ok(cli) => cli,
         Err(error) => {
             let _ = error.print();

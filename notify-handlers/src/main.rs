@@ -6,6 +6,7 @@
 //! before `main`.
 #![forbid(unsafe_code)]
 
+mod args;
 mod cli;
 mod config;
 mod deliver;

@@ -3,11 +3,12 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::Parser;
 use palisade_control::DiskState;
 use palisade_os::log::HandlerLog;
 use palisade_os::log::syslog::LOCAL5;
 
+use crate::args::{Args, Format, Verb};
 use crate::decide::AfterVerdict;
 use crate::report::{SnapshotRow, describe, metrics, table};
 use crate::resource::Resource;
@@ -21,62 +22,6 @@ const TAG: &str = "snapshot";
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause between two looks at volumes that have not settled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Manage the snapshots taken before resyncs.
-#[derive(Debug, Parser)]
-#[command(name = "palisade snapshot", disable_version_flag = true, no_binary_name = true)]
-struct Args {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
-#[derive(Debug, Subcommand)]
-enum Verb {
-    /// List snapshots with their age and usage
-    #[command(visible_alias = "list")]
-    Status {
-        /// Limit to this resource
-        resource: Option<String>,
-        /// Output format
-        #[arg(long, value_enum, default_value = "text")]
-        format: Format,
-    },
-    /// Take the resource down and restore its data from before the resync
-    Revert {
-        /// Resource name
-        resource: String,
-        /// Revert even if newer data would be lost, or the snapshots may be inconsistent or were taken at
-        /// different times
-        #[arg(long)]
-        force: bool,
-        /// Seconds to wait for the merge
-        #[arg(long, default_value_t = 3600, value_parser = clap::value_parser!(u64).range(1..=604_800))]
-        timeout: u64,
-    },
-    /// Remove the snapshots of resources whose volumes have all finished resyncing
-    Clean {
-        /// Limit to this resource
-        resource: Option<String>,
-        /// Seconds to wait for volumes that may still need a resync
-        #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=3600))]
-        wait: u64,
-    },
-    /// Remove the snapshots of a resource
-    Remove {
-        /// Resource name
-        resource: String,
-        /// Remove them even if they are the only consistent copy on this node
-        #[arg(long)]
-        force: bool,
-    },
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum Format {
-    Text,
-    Json,
-    Prometheus,
-}
 
 /// Runs one verb. Gives 0, 1 if it failed, 2 if the arguments are wrong.
 pub fn main(args: &[OsString]) -> u8 {

@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod args;
 mod decide;
 mod error;
 mod group;

@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use palisade_conf::options::{self, Canonical, Class};
 
 use super::describe::escaped;
-use super::{texts, version};
+use super::man::SOURCE;
+use super::texts;
 
 const SECTIONS: &[(&str, &[Class])] = &[
     ("global", &[Class::Global]),
@@ -19,7 +20,7 @@ const SECTIONS: &[(&str, &[Class])] = &[
 
 /// The page.
 pub fn page() -> String {
-    let mut text = format!(".TH drbd.conf 5 \"\" \"{}\" \"Palisade\"\n", version());
+    let mut text = format!(".TH drbd.conf 5 \"\" \"{SOURCE}\" \"Palisade\"\n");
     text.push_str(texts::CONF_INTRODUCTION);
     for (section, classes) in SECTIONS {
         let _ = writeln!(text, ".SH SECTION {}", escaped(&section.to_uppercase()));

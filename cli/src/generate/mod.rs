@@ -3,7 +3,14 @@
 
 mod conf_page;
 mod describe;
-mod texts;
+mod man;
+pub mod texts;
+
+// `palisade notify` and `palisade snapshot` pass their arguments to these programs, unparsed.
+#[path = "../../../notify-handlers/src/args.rs"]
+mod notify_args;
+#[path = "../../../snapshot-handlers/src/args.rs"]
+mod snapshot_args;
 
 use std::fs;
 use std::io::Write;
@@ -12,7 +19,6 @@ use std::path::{Path, PathBuf};
 use clap::{Command, CommandFactory, Parser, ValueEnum};
 use clap_complete::{Generator, Shell};
 
-use crate::commands::Own;
 use crate::output::Failure;
 
 const EXIT_FAILED: i32 = 1;
@@ -24,7 +30,7 @@ pub struct Args {
     what: Artifact,
     /// Output directory; created if missing
     #[arg(value_name = "DIRECTORY", value_hint = clap::ValueHint::DirPath)]
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -50,72 +56,56 @@ fn tools() -> Vec<Command> {
         describe::drbdadm().bin_name("drbdadm"),
         describe::drbdsetup().bin_name("drbdsetup"),
         describe::drbdmeta().bin_name("drbdmeta"),
-        own().bin_name("palisade"),
+        palisade().bin_name("palisade"),
     ]
 }
 
-/// `palisade` without what only the build calls.
-fn own() -> Command {
-    let mut command = Own::command().mut_subcommand("generate", |generate| generate.hide(true));
-    for (tool, about) in texts::TOOLS {
-        command = command.subcommand(Command::new(*tool).about(*about).disable_help_flag(true));
-    }
-    command
+fn palisade() -> Command {
+    let with_verbs = |name: &'static str, program: Command| {
+        move |stub: Command| {
+            let about = stub.get_about().cloned().unwrap_or_default();
+            Command::new(name)
+                .about(about)
+                .subcommand_required(true)
+                .subcommands(program.get_subcommands().cloned())
+        }
+    };
+    crate::commands::describe()
+        .mut_subcommand("notify", with_verbs("notify", notify_args::Args::command()))
+        .mut_subcommand("snapshot", with_verbs("snapshot", snapshot_args::Args::command()))
 }
 
-/// Writes the files; gives the exit status.
+/// Writes the files; returns the exit status.
 pub fn run(args: &Args) -> i32 {
     let result = match args.what {
-        Artifact::Man => man(&args.folder),
-        Artifact::Bash => completions(&args.folder, Shell::Bash, str::to_owned),
-        Artifact::Zsh => completions(&args.folder, Shell::Zsh, |name| format!("_{name}")),
-        Artifact::Fish => completions(&args.folder, Shell::Fish, |name| format!("{name}.fish")),
+        Artifact::Man => man::write_all(&args.directory),
+        Artifact::Bash => completions(&args.directory, Shell::Bash, str::to_owned),
+        Artifact::Zsh => completions(&args.directory, Shell::Zsh, |name| format!("_{name}")),
+        Artifact::Fish => completions(&args.directory, Shell::Fish, |name| format!("{name}.fish")),
     };
     result.map_or_else(
         |error| {
-            let folder = args.folder.display();
-            Failure::new(EXIT_FAILED, format!("palisade generate: cannot write to {folder}: {error}."))
+            let directory = args.directory.display();
+            Failure::new(EXIT_FAILED, format!("palisade generate: cannot write to {directory}: {error}."))
                 .report()
         },
         |()| 0,
     )
 }
 
-fn write(folder: &Path, name: &str, text: &[u8]) -> std::io::Result<()> {
-    fs::create_dir_all(folder)?;
-    fs::File::create(folder.join(name))?.write_all(text)
+fn write(directory: &Path, name: &str, text: &[u8]) -> std::io::Result<()> {
+    fs::create_dir_all(directory)?;
+    fs::File::create(directory.join(name))?.write_all(text)
 }
 
-fn man(folder: &Path) -> std::io::Result<()> {
-    for tool in tools() {
-        let name = tool.get_name().to_owned();
-        let page = clap_mangen::Man::new(tool.clone()).section("8").manual("Palisade").source(version());
-        let mut text = Vec::new();
-        page.render_title(&mut text)?;
-        page.render_name_section(&mut text)?;
-        page.render_synopsis_section(&mut text)?;
-        page.render_description_section(&mut text)?;
-        page.render_options_section(&mut text)?;
-        text.extend_from_slice(describe::commands_section(&tool).as_bytes());
-        text.extend_from_slice(texts::SEE_ALSO.as_bytes());
-        write(&folder.join("man8"), &format!("{name}.8"), &text)?;
-    }
-    write(&folder.join("man8"), "palisaded.8", texts::ENGINE_PAGE.as_bytes())?;
-    write(&folder.join("man5"), "drbd.conf.5", conf_page::page().as_bytes())
-}
-
-fn version() -> String {
-    format!("palisade {}", env!("CARGO_PKG_VERSION"))
-}
-
-fn completions(folder: &Path, shell: Shell, file: fn(&str) -> String) -> std::io::Result<()> {
+fn completions(directory: &Path, shell: Shell, file: fn(&str) -> String) -> std::io::Result<()> {
     for mut tool in tools() {
         let name = tool.get_name().to_owned();
         tool.build();
         let mut text = Vec::new();
         shell.generate(&tool, &mut text);
         text.extend_from_slice(texts::resources(shell, &name).as_bytes());
-        write(folder, &file(&name), &text)?;
+        write(directory, &file(&name), &text)?;
     }
     Ok(())
 }

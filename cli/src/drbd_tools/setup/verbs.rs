@@ -79,7 +79,10 @@ pub const VERBS: &[Verb] = &[
                     minor,
                     backing_device: absolute(c.word(1)),
                     meta_device: absolute(c.word(2)),
-                    meta_index: c.word(3).parse::<MetaIndex>().map_err(|e| Failure::new(EXIT_USAGE, e))?,
+                    meta_index: c
+                        .word(3)
+                        .parse::<MetaIndex>()
+                        .map_err(|e| Failure::new(EXIT_USAGE, e.to_string()))?,
                     options: c.scanned.options.clone(),
                 })
             })

@@ -1,0 +1,64 @@
+//! The text of `palisade --help`: commands grouped by task, which clap cannot do by itself, and examples.
+
+use std::fmt::Write as _;
+
+use clap::Command;
+
+/// The groups, and the commands in each, with the common ones first. A test checks that no command is missing.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Create and change volumes", &["volume", "example", "tls"]),
+    ("Find and fix problems", &["explain", "doctor", "split-brain", "lint", "fence"]),
+    ("Monitor", &["top", "watch", "metrics", "notify"]),
+    ("Maintain", &["upgrade-engine", "snapshot"]),
+    ("Use DRBD's tools (also installed as symlinks)", &["drbdadm", "drbdsetup", "drbdmeta", "client"]),
+];
+
+/// What each example does, and its command.
+pub const EXAMPLES: &[(&str, &str)] = &[
+    (
+        "Create a volume on two servers, with a third as tiebreaker, and mount it",
+        "palisade volume create web --size 10G --on alice,bob --tiebreaker charlie \\\n    --mkfs ext4 --mount /srv/web",
+    ),
+    ("Find out what is wrong with it, and how to fix that", "palisade explain web"),
+];
+
+/// Replaces the flat list of commands in the help of `palisade`.
+pub fn grouped(palisade: Command) -> Command {
+    let mut text = String::from("{about}\n\n{usage-heading} {usage}\n");
+    for (title, names) in GROUPS {
+        let _ = writeln!(text, "\n{title}:");
+        for command in names.iter().filter_map(|name| palisade.find_subcommand(name)) {
+            let _ =
+                writeln!(text, "  {:14}  {}", command.get_name(), command.get_about().unwrap_or_default());
+        }
+    }
+    text.push_str("\nOptions:\n{options}\n\nExamples:\n");
+    for (purpose, command) in EXAMPLES {
+        let _ = writeln!(text, "  # {purpose}\n  {}", command.replace('\n', "\n  "));
+    }
+    text.push_str("\nSee 'palisade COMMAND --help' or 'man palisade-COMMAND' for details.\n");
+    palisade.help_template(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_is_in_exactly_one_group() {
+        let palisade = crate::commands::describe();
+        let visible = palisade.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut commands: Vec<&str> = visible.map(Command::get_name).collect();
+        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, commands);
+    }
+
+    #[test]
+    fn the_examples_are_valid_commands() {
+        for (_, command) in EXAMPLES {
+            crate::commands::describe().try_get_matches_from(shlex::split(command).unwrap()).unwrap();
+        }
+    }
+}
