@@ -14,6 +14,7 @@
 //! | [`multicall`] | dispatch on the name of the program |
 //! | [`program`] | find a program: the system's, or one of ours |
 //! | [`ssh`] | run a command on another node |
+//! | `systemd` | notify the service manager |
 //!
 //! Nothing here knows about DRBD or Pacemaker.
 
@@ -31,6 +32,8 @@ pub mod mounts;
 pub mod multicall;
 pub mod program;
 pub mod ssh;
+#[cfg(feature = "log")]
+pub mod systemd;
 
 pub use deadline::Deadline;
 
