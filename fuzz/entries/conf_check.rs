@@ -1,5 +1,5 @@
 //! What is fuzzed of `palisade-conf`: any text may be refused, none may panic, and what loads is dumped in
-//! a form that loads and dumps the same. Used by the libFuzzer targets, the runner and an ordinary test.
+//! a form that loads and dumps the same. Used by the libFuzzer targets and ordinary tests.
 
 use palisade_conf::dump::DumpOptions;
 use palisade_conf::lint::{NoFacts, lint};

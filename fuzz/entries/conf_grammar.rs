@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use palisade_conf::MemorySource;
 use palisade_conf::options::{self, Class, Kind};
 
 /// Longest text that is made.
@@ -13,6 +14,13 @@ const RESOURCES: &[&str] = &["r0", "r1", "r2", "\"r 3\"", "resource", "\"\""];
 const DISKS: &[&str] = &["/dev/sda", "/dev/sdb", "none", "/dev/vg/lv", "\"\"", "internal", "\"/dev/d d\""];
 const WORDS: &[&str] =
     &["yes", "no", "\"\"", "x", "\"a b\"", "é", "-1", "99999999G", "1K", "4194304s", "{", "\"\\\"\""];
+
+/// The files that a [`configuration`] may include.
+pub fn includes() -> MemorySource {
+    MemorySource::new()
+        .with("more.inc", "resource more { on alpha { device minor 90; disk /dev/q; address 10.9.9.1:1; } }")
+        .with("common.inc", "common { net { timeout 30; } }")
+}
 
 /// The configuration of an input.
 pub fn configuration(input: &[u8]) -> String {

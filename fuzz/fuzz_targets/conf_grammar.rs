@@ -7,5 +7,5 @@ mod conf_check;
 mod conf_grammar;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
-    conf_check::check(&palisade_conf::MemorySource::new(), conf_grammar::configuration(input).as_bytes())
+    conf_check::check(&conf_grammar::includes(), conf_grammar::configuration(input).as_bytes())
 });
