@@ -4,6 +4,7 @@ use crate::exceptions::Excuse;
 use crate::node::{NodeConfig, Scripted, VOLUME};
 use crate::options;
 use crate::world::{FrontOp, MS, SECOND, World};
+use anyhow::{Context, Result, anyhow, bail};
 use palisade_core::io::{Command, Resize};
 use palisade_core::types::{NodeId, VolumeNr};
 use palisade_core::{AdminError, RuleSet};
@@ -14,8 +15,6 @@ use std::fmt::Write as _;
 const ANSWER_NS: u64 = 120 * SECOND;
 /// Longest `wait` for a state.
 const WAIT_NS: u64 = 300 * SECOND;
-
-type Said = Result<String, String>;
 
 /// Carries out scenario commands on a cluster.
 pub struct Runner {
@@ -28,7 +27,7 @@ pub struct Runner {
     background: Vec<(String, usize, u64)>,
 }
 
-fn quiet() -> Said {
+fn quiet() -> Result<String> {
     Ok(String::new())
 }
 
@@ -37,20 +36,20 @@ fn node_id(n: usize) -> NodeId {
 }
 
 /// `4k`, `1M`, `512`: bytes.
-fn bytes(s: &str) -> Result<u64, String> {
+fn bytes(s: &str) -> Result<u64> {
     let (digits, unit) = match s.as_bytes().last() {
         Some(b'k') => (&s[..s.len() - 1], 1 << 10),
         Some(b'M') => (&s[..s.len() - 1], 1 << 20),
         _ => (s, 1),
     };
-    let n: u64 = digits.parse().map_err(|_| format!("'{s}' is no size"))?;
+    let n: u64 = digits.parse().map_err(|_| anyhow!("'{s}' is no size"))?;
     Ok(n * unit)
 }
 
 /// The volume that `volume=N` names; otherwise the first.
-fn volume(args: &[&str]) -> Result<VolumeNr, String> {
+fn volume(args: &[&str]) -> Result<VolumeNr> {
     let Some(number) = args.iter().find_map(|word| word.strip_prefix("volume=")) else { return Ok(VOLUME) };
-    number.parse().map(VolumeNr).map_err(|_| format!("invalid volume '{number}'"))
+    number.parse().map(VolumeNr).map_err(|_| anyhow!("invalid volume '{number}'"))
 }
 
 /// `200ms`, `5s`: nanoseconds.
@@ -79,12 +78,12 @@ impl Runner {
         self.world.as_ref().map(World::status).unwrap_or_default()
     }
 
-    fn index(&self, name: &str) -> Result<usize, String> {
-        self.configs.iter().position(|c| c.name == name).ok_or_else(|| format!("there is no node '{name}'"))
+    fn index(&self, name: &str) -> Result<usize> {
+        self.configs.iter().position(|c| c.name == name).with_context(|| format!("there is no node '{name}'"))
     }
 
     /// One node, several separated by commas, or `all`.
-    fn several(&self, names: &[&str]) -> Result<Vec<usize>, String> {
+    fn several(&self, names: &[&str]) -> Result<Vec<usize>> {
         if names.is_empty() || names == ["all"] {
             return Ok((0..self.configs.len()).collect());
         }
@@ -111,7 +110,7 @@ impl Runner {
     ///
     /// # Errors
     /// The line is no command.
-    pub fn command(&mut self, line: &str) -> Said {
+    pub fn command(&mut self, line: &str) -> Result<String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let Some((verb, args)) = words.split_first() else { return quiet() };
         if args.last() == Some(&"&") {
@@ -127,20 +126,20 @@ impl Runner {
             }
             "diskless" => self.configure(args, |c| c.sectors = 0),
             "size" => {
-                let (size, names) = args.split_last().ok_or("which size?")?;
+                let (size, names) = args.split_last().context("which size?")?;
                 let sectors = bytes(size)? / 512;
                 self.configure(names, |c| c.sectors = sectors)
             }
             "volumes" => {
                 let count =
-                    args.first().and_then(|n| n.parse().ok()).filter(|n| *n > 0).ok_or("how many?")?;
+                    args.first().and_then(|n| n.parse().ok()).filter(|n| *n > 0).context("how many?")?;
                 self.configure(&[], |c| c.volumes = count)
             }
             "internal" => self.configure(args, |c| c.internal = true),
             "roster" => self.configure(args, |c| c.roster = true),
             "kernel" => self.configure(args, |c| c.kernel = true),
             "grow" => {
-                let (size, names) = args.split_last().ok_or("to which size?")?;
+                let (size, names) = args.split_last().context("to which size?")?;
                 let sectors = bytes(size)? / 512;
                 for n in self.several(names)? {
                     self.world().nodes[n].grow(sectors);
@@ -156,8 +155,8 @@ impl Runner {
                 Ok(out)
             }
             "slots" => {
-                let (n, names) = args.split_last().ok_or("how many?")?;
-                let n = n.parse().map_err(|_| "no number")?;
+                let (n, names) = args.split_last().context("how many?")?;
+                let n = n.parse().context("no number")?;
                 self.configure(names, |c| c.max_peers = n)
             }
             "option" => self.option(args),
@@ -168,7 +167,7 @@ impl Runner {
             }
             "wait" => self.wait(args),
             "run" => {
-                let ns = args.first().and_then(|a| duration(a)).ok_or("how long?")?;
+                let ns = args.first().and_then(|a| duration(a)).context("how long?")?;
                 self.world().run_for(ns);
                 quiet()
             }
@@ -187,34 +186,34 @@ impl Runner {
             "sent" => self.sent(args),
             "handlers" => self.handlers(args),
             "pending" => {
-                let n = self.index(args.first().ok_or("which node?")?)?;
+                let n = self.index(args.first().context("which node?")?)?;
                 Ok(format!("{} requests pending\n", self.world().nodes[n].requests.len()))
             }
             "fail-disk" | "repair-disk" => {
-                let n = self.index(args.first().ok_or("which node?")?)?;
+                let n = self.index(args.first().context("which node?")?)?;
                 self.world().nodes[n].drive_mut(VOLUME).failing.data = *verb == "fail-disk";
                 quiet()
             }
             "slow-metadata" => {
-                let [node, time] = args else { return Err("slow-metadata NODE TIME".into()) };
+                let [node, time] = args else { bail!("slow-metadata NODE TIME") };
                 let n = self.index(node)?;
-                self.world().nodes[n].metadata_slow = duration(time).ok_or("how long?")?;
+                self.world().nodes[n].metadata_slow = duration(time).context("how long?")?;
                 quiet()
             }
             "damage" => {
-                let [node, position, length] = args else { return Err("damage NODE POSITION LENGTH".into()) };
+                let [node, position, length] = args else { bail!("damage NODE POSITION LENGTH") };
                 let (n, first, count) = (self.index(node)?, bytes(position)? / 512, bytes(length)? / 512);
                 self.world().damage(n, first, count);
                 quiet()
             }
             "recreate-md" => {
-                let n = self.index(args.first().ok_or("which node?")?)?;
+                let n = self.index(args.first().context("which node?")?)?;
                 self.world().nodes[n].create_md()?;
                 quiet()
             }
             "set-current-uuid" => self.set_current_uuid(args),
             "open" | "close" => {
-                let n = self.index(args.first().ok_or("which node?")?)?;
+                let n = self.index(args.first().context("which node?")?)?;
                 if args.get(1) == Some(&"read-only") {
                     let refused = self.world().open_to_read(n).err();
                     return Ok(
@@ -238,15 +237,17 @@ impl Runner {
         }
     }
 
-    fn handler(&mut self, args: &[&str]) -> Said {
+    fn handler(&mut self, args: &[&str]) -> Result<String> {
         let (node, name, exit, after) = match args {
             [node, name, exit] => (node, name, exit, None),
-            [node, name, exit, "after", time] => (node, name, exit, Some(duration(time).ok_or("how long?")?)),
-            _ => return Err("handler NODE NAME EXIT|killed [after TIME]".into()),
+            [node, name, exit, "after", time] => {
+                (node, name, exit, Some(duration(time).context("how long?")?))
+            }
+            _ => bail!("handler NODE NAME EXIT|killed [after TIME]"),
         };
         let exit = match *exit {
             "killed" => None,
-            e => Some(e.parse().map_err(|_| "no exit status")?),
+            e => Some(e.parse().context("no exit status")?),
         };
         for n in self.several(&[*node])? {
             self.configs[n].handlers.insert((*name).into(), Scripted { exit, after });
@@ -257,9 +258,9 @@ impl Runner {
         quiet()
     }
 
-    fn configure(&mut self, names: &[&str], f: impl Fn(&mut NodeConfig)) -> Said {
+    fn configure(&mut self, names: &[&str], f: impl Fn(&mut NodeConfig)) -> Result<String> {
         if self.world.is_some() {
-            return Err("that must come before the first node is started".into());
+            bail!("that must come before the first node is started");
         }
         for n in self.several(names)? {
             f(&mut self.configs[n]);
@@ -267,8 +268,8 @@ impl Runner {
         quiet()
     }
 
-    fn option(&mut self, args: &[&str]) -> Said {
-        let [node, key, value] = args else { return Err("option NODE KEY VALUE".into()) };
+    fn option(&mut self, args: &[&str]) -> Result<String> {
+        let [node, key, value] = args else { bail!("option NODE KEY VALUE") };
         for n in self.several(&[*node])? {
             options::set(&mut self.configs[n], key, value)?;
             let config = self.configs[n].clone();
@@ -289,7 +290,7 @@ impl Runner {
         quiet()
     }
 
-    fn in_background(&mut self, line: &str, verb: &str, args: &[&str]) -> Said {
+    fn in_background(&mut self, line: &str, verb: &str, args: &[&str]) -> Result<String> {
         let label = line.trim_end_matches('&').trim().to_string();
         for (n, id) in self.issue(verb, args)? {
             self.background.push((label.clone(), n, id));
@@ -297,7 +298,7 @@ impl Runner {
         quiet()
     }
 
-    fn results(&mut self) -> Said {
+    fn results(&mut self) -> Result<String> {
         let mut out = String::new();
         for (label, n, id) in std::mem::take(&mut self.background) {
             let node = &mut self.world().nodes[n];
@@ -317,12 +318,12 @@ impl Runner {
     }
 
     /// Issues a command or a request; node and number of each.
-    fn issue(&mut self, verb: &str, args: &[&str]) -> Result<Vec<(usize, u64)>, String> {
-        let (first, rest) = args.split_first().ok_or_else(|| format!("{verb}: which node?"))?;
+    fn issue(&mut self, verb: &str, args: &[&str]) -> Result<Vec<(usize, u64)>> {
+        let (first, rest) = args.split_first().with_context(|| format!("{verb}: which node?"))?;
         let n = self.index(first)?;
         let has = |w: &str| rest.contains(&w);
         let force = has("force");
-        let peer = |i: usize| rest.get(i).ok_or_else(|| format!("{verb}: which peer?"));
+        let peer = |i: usize| rest.get(i).with_context(|| format!("{verb}: which peer?"));
         let vnr = volume(rest)?;
         let c = match verb {
             "promote" => Command::Promote { force },
@@ -376,7 +377,7 @@ impl Runner {
             "attach" => {
                 let w = self.world();
                 return match w.attach(n, vnr) {
-                    0 => Err("the backing device is still in use".into()),
+                    0 => Err(anyhow!("the backing device is still in use")),
                     id => Ok(vec![(n, id)]),
                 };
             }
@@ -393,20 +394,14 @@ impl Runner {
                 return Ok(out);
             }
             "write" | "read" | "discard" | "zero" | "flush" => return self.request(verb, n, vnr, rest),
-            _ => return Err("unknown command".into()),
+            _ => bail!("unknown command"),
         };
         let w = self.world();
         Ok(vec![(n, w.command(n, c))])
     }
 
-    fn request(
-        &mut self,
-        verb: &str,
-        n: usize,
-        vnr: VolumeNr,
-        rest: &[&str],
-    ) -> Result<Vec<(usize, u64)>, String> {
-        let position = |i: usize| rest.get(i).ok_or("position and length?").map_err(String::from);
+    fn request(&mut self, verb: &str, n: usize, vnr: VolumeNr, rest: &[&str]) -> Result<Vec<(usize, u64)>> {
+        let position = |i: usize| rest.get(i).context("position and length?");
         let op = if verb == "flush" {
             FrontOp::Flush
         } else {
@@ -429,7 +424,7 @@ impl Runner {
         }
         let w = self.world();
         if w.nodes[n].core.is_none() {
-            return Err("the node is down".into());
+            bail!("the node is down");
         }
         Ok(ops.into_iter().map(|op| (n, w.request(n, vnr, op))).collect())
     }
@@ -452,10 +447,10 @@ impl Runner {
         }
     }
 
-    fn load(&mut self, args: &[&str]) -> Said {
-        let [node, count] = args else { return Err("load NODE COUNT".into()) };
+    fn load(&mut self, args: &[&str]) -> Result<String> {
+        let [node, count] = args else { bail!("load NODE COUNT") };
         let n = self.index(node)?;
-        let count: u64 = count.parse().map_err(|_| "no number")?;
+        let count: u64 = count.parse().context("no number")?;
         let w = self.world();
         let sectors = w.nodes[n].drive(VOLUME).size / 512;
         for _ in 0..count {
@@ -468,12 +463,12 @@ impl Runner {
         quiet()
     }
 
-    fn wait(&mut self, args: &[&str]) -> Said {
-        let (what, rest) = args.split_first().ok_or("wait for what?")?;
+    fn wait(&mut self, args: &[&str]) -> Result<String> {
+        let (what, rest) = args.split_first().context("wait for what?")?;
         let nodes = rest.iter().map(|n| self.index(n)).collect::<Result<Vec<_>, _>>()?;
         let known = ["uptodate", "answered", "settled", "connected", "resync"];
         if !known.contains(what) {
-            return Err(format!("wait for {}?", known.join(", ")));
+            bail!("wait for {}?", known.join(", "));
         }
         let w = self.world();
         let end = w.now + WAIT_NS;
@@ -492,7 +487,7 @@ impl Runner {
                         && w.core(b).is_some_and(|c| c.state().connected(node_id(a)))
                 }),
                 "resync" => {
-                    let [a, b] = nodes[..] else { return Err("wait resync A B".into()) };
+                    let [a, b] = nodes[..] else { bail!("wait resync A B") };
                     w.core(a).is_some_and(|c| {
                         c.state().repl(node_id(b), VOLUME) > palisade_wire::ReplState::Established
                     })
@@ -516,7 +511,7 @@ impl Runner {
         }
     }
 
-    fn show_status(&mut self, args: &[&str]) -> Said {
+    fn show_status(&mut self, args: &[&str]) -> Result<String> {
         let all = self.world().status();
         if args.is_empty() {
             return Ok(all);
@@ -535,7 +530,7 @@ impl Runner {
         Ok(out)
     }
 
-    fn network(&mut self, verb: &str, args: &[&str]) -> Said {
+    fn network(&mut self, verb: &str, args: &[&str]) -> Result<String> {
         if verb == "heal" && args.is_empty() {
             let w = self.world();
             for (a, b) in w.links.keys().copied().collect::<Vec<_>>() {
@@ -544,7 +539,7 @@ impl Runner {
             }
             return quiet();
         }
-        let a = self.index(args.first().ok_or("which node?")?)?;
+        let a = self.index(args.first().context("which node?")?)?;
         let rest = args.get(1..).unwrap_or_default();
         let peers = match (verb, rest.first()) {
             ("slow", Some(b)) => vec![self.index(b)?],
@@ -571,7 +566,7 @@ impl Runner {
         quiet()
     }
 
-    fn machine(&mut self, verb: &str, args: &[&str]) -> Said {
+    fn machine(&mut self, verb: &str, args: &[&str]) -> Result<String> {
         let nodes = self.several(args)?;
         let w = self.world();
         for n in &nodes {
@@ -600,7 +595,7 @@ impl Runner {
         quiet()
     }
 
-    fn uuids(&mut self, args: &[&str]) -> Said {
+    fn uuids(&mut self, args: &[&str]) -> Result<String> {
         let mut out = String::new();
         let nodes = self.several(args)?;
         let w = self.world();
@@ -636,22 +631,22 @@ impl Runner {
         Ok(out)
     }
 
-    fn resync(&mut self, args: &[&str]) -> Said {
-        let [a, b] = args else { return Err("resync A B".into()) };
+    fn resync(&mut self, args: &[&str]) -> Result<String> {
+        let [a, b] = args else { bail!("resync A B") };
         let (x, y) = (self.index(a)?, self.index(b)?);
-        let p = self.world().peer_device(x, y, VOLUME).ok_or("there is no such connection")?;
+        let p = self.world().peer_device(x, y, VOLUME).context("there is no such connection")?;
         Ok(format!("{a} {b} resync of {} KiB, {} KiB transferred\n", p.resync_total_kib, p.resync_done_kib))
     }
 
     /// Data of writes and resyncs since the nodes know each other.
-    fn sent(&mut self, args: &[&str]) -> Said {
-        let [a, b] = args else { return Err("sent A B".into()) };
+    fn sent(&mut self, args: &[&str]) -> Result<String> {
+        let [a, b] = args else { bail!("sent A B") };
         let (x, y) = (self.index(a)?, self.index(b)?);
-        let p = self.world().peer_device(x, y, VOLUME).ok_or("there is no such connection")?;
+        let p = self.world().peer_device(x, y, VOLUME).context("there is no such connection")?;
         Ok(format!("{a} sent {b} {} KiB\n", p.sent_kib))
     }
 
-    fn handlers(&mut self, args: &[&str]) -> Said {
+    fn handlers(&mut self, args: &[&str]) -> Result<String> {
         let nodes = self.several(args)?;
         let w = self.world();
         let mut out = String::new();
@@ -662,19 +657,19 @@ impl Runner {
         Ok(out)
     }
 
-    fn set_current_uuid(&mut self, args: &[&str]) -> Said {
+    fn set_current_uuid(&mut self, args: &[&str]) -> Result<String> {
         let (node, value, state, unused) = match args {
             [node, value, state] => (node, value, state, false),
             [node, value, state, "unused"] => (node, value, state, true),
-            _ => return Err("set-current-uuid NODE HEX STATE [unused]".into()),
+            _ => bail!("set-current-uuid NODE HEX STATE [unused]"),
         };
         let n = self.index(node)?;
-        let value = u64::from_str_radix(value, 16).map_err(|_| "no number")?;
+        let value = u64::from_str_radix(value, 16).context("no number")?;
         use palisade_metadata::DeviceFlags as F;
         let flags = match *state {
             "uptodate" => F::CONSISTENT | F::WAS_UP_TO_DATE,
             "inconsistent" => F::empty(),
-            _ => return Err("uptodate or inconsistent?".into()),
+            _ => bail!("uptodate or inconsistent?"),
         };
         let w = self.world();
         let sectors = w.nodes[n].config.sectors;

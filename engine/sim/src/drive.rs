@@ -3,6 +3,7 @@
 use crate::disk::{DataDisk, MetaDisk, SECTOR};
 use crate::node::NodeConfig;
 use crate::plan::Damage;
+use anyhow::{Result, bail};
 use palisade_core::config::DiskConfig;
 use palisade_core::io::{Backing, Command, Measured};
 use palisade_core::tables::uuid::is_just_created;
@@ -127,43 +128,42 @@ impl Drive {
     ///
     /// # Errors
     /// The metadata code's own.
-    pub fn create_md(&self, max_peers: u32) -> Result<(), String> {
+    pub fn create_md(&self, max_peers: u32) -> Result<()> {
         let Some(meta) = &self.meta else { return Ok(()) };
         let (kind, sectors) = self.kind();
-        let bytes = meta.size().map_err(|e| e.to_string())?;
-        let layout =
-            Layout::compute(kind, bytes, sectors, Geometry::new(max_peers)).map_err(|e| e.to_string())?;
+        let bytes = meta.size()?;
+        let layout = Layout::compute(kind, bytes, sectors, Geometry::new(max_peers))?;
         let sb = Superblock::fresh(Version::V09, &layout);
-        image::create_md(meta, &layout, &sb).map_err(|e| e.to_string())
+        Ok(image::create_md(meta, &layout, &sb)?)
     }
 
     /// Changes the superblock directly, as `drbdmeta set-gi` does.
     ///
     /// # Errors
     /// The metadata code's own.
-    pub fn edit_superblock(&self, f: impl FnOnce(&mut Superblock)) -> Result<(), String> {
-        let Some(meta) = &self.meta else { return Err("there is no metadata on a diskless node".into()) };
+    pub fn edit_superblock(&self, f: impl FnOnce(&mut Superblock)) -> Result<()> {
+        let Some(meta) = &self.meta else { bail!("there is no metadata on a diskless node") };
         let (kind, sectors) = self.kind();
-        let (mut sb, layout, _) = image::read_superblock(meta, kind, sectors).map_err(|e| e.to_string())?;
+        let (mut sb, layout, _) = image::read_superblock(meta, kind, sectors)?;
         f(&mut sb);
-        image::write_superblock(meta, &layout, &sb).map_err(|e| e.to_string())
+        Ok(image::write_superblock(meta, &layout, &sb)?)
     }
 
     /// Reads the metadata as a real attach does: activity log applied, then everything read again.
     ///
     /// # Errors
     /// The metadata code's own.
-    pub fn attach(&mut self, vnr: VolumeNr, disk: DiskConfig) -> Result<Command, String> {
-        let Some(meta) = &self.meta else { return Err("the node is diskless".into()) };
+    pub fn attach(&mut self, vnr: VolumeNr, disk: DiskConfig) -> Result<Command> {
+        let Some(meta) = &self.meta else { bail!("the node is diskless") };
         let (kind, sectors) = self.kind();
         if self.internal {
             if image::read_superblock(meta, kind, None).is_err() {
-                image::move_internal(meta, self.noted, Fill::Zeros).map_err(|e| e.to_string())?;
+                image::move_internal(meta, self.noted, Fill::Zeros)?;
             }
             self.noted = self.data.sectors() * 512;
         }
-        image::apply_al(meta, kind, sectors).map_err(|e| e.to_string())?;
-        let md = image::read_metadata(meta, kind, sectors, Extent::Exact).map_err(|e| e.to_string())?;
+        image::apply_al(meta, kind, sectors)?;
+        let md = image::read_metadata(meta, kind, sectors, Extent::Exact)?;
         self.attached = true;
         self.hot = None;
         self.layout = Some(md.layout);

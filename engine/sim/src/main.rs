@@ -118,7 +118,7 @@ fn main() -> ExitCode {
             let mut bad = 0u32;
             for f in files {
                 if let Err(e) = scenario::run_file(Path::new(f), rewrite, flag("--trace"), without) {
-                    println!("{e}");
+                    println!("{}", palisade_os::error::report(&*e));
                     bad += 1;
                 }
             }
@@ -370,8 +370,7 @@ fn replay(source: Source, seed: u64, trace: bool, minimised: bool, file: Option<
         plan = show_minimised(source, seed, &f);
     }
     if let Some(file) = file
-        && let Err(why) =
-            plan.written().and_then(|text| std::fs::write(file, text + "\n").map_err(|e| e.to_string()))
+        && let Err(why) = plan.written().and_then(|text| Ok(std::fs::write(file, text + "\n")?))
     {
         eprintln!("cannot write {file}: {why}");
         return ExitCode::from(2);
@@ -420,7 +419,7 @@ fn orders(together: usize, words: &[&str], way: Option<&str>) -> ExitCode {
 fn run_plans(files: &[&str], without: RuleSet, trace: bool) -> ExitCode {
     let mut bad = 0u32;
     for file in files {
-        let text = std::fs::read_to_string(file).map_err(|e| e.to_string());
+        let text = std::fs::read_to_string(file).map_err(anyhow::Error::new);
         match text.and_then(|text| Plan::read(&text)) {
             Ok(plan) => {
                 let outcome = seeds::run(&plan.without(without), trace);

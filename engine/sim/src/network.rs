@@ -2,6 +2,7 @@
 
 use crate::link::{Parcel, Session, Wired, stream_index};
 use crate::world::{MS, US, What, World, end_of, node_id, pair};
+use anyhow::{Context, Result, bail};
 use bytes::{Bytes, BytesMut};
 use palisade_core::io::{CodecCtx, Input, LinkError};
 use palisade_wire::{Packet, Stream};
@@ -265,14 +266,13 @@ impl World {
     }
 }
 
-fn unpack(w: &Wired, ctx: &CodecCtx) -> Result<(Option<u16>, Packet, Bytes), String> {
-    let header = palisade_wire::decode_header(&w.head).map_err(|e| e.to_string())?;
-    let header = header.ok_or_else(|| "the header is short".to_string())?;
+fn unpack(w: &Wired, ctx: &CodecCtx) -> Result<(Option<u16>, Packet, Bytes)> {
+    let header = palisade_wire::decode_header(&w.head)?;
+    let header = header.context("the header is short")?;
     let fixed = w.head.slice(header.header_len..);
     if fixed.len() + w.bulk.len() != header.length as usize {
-        return Err("the length in the header is not that of the packet".into());
+        bail!("the length in the header is not that of the packet");
     }
-    let (packet, digest) =
-        palisade_wire::decode_fixed(&header, fixed, w.stream, ctx).map_err(|e| e.to_string())?;
+    let (packet, digest) = palisade_wire::decode_fixed(&header, fixed, w.stream, ctx)?;
     Ok((header.volume, packet, digest))
 }

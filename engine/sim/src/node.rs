@@ -276,7 +276,7 @@ impl Node {
     ///
     /// # Errors
     /// The metadata code's own.
-    pub fn create_md(&self) -> Result<(), String> {
+    pub fn create_md(&self) -> anyhow::Result<()> {
         self.drives.iter().try_for_each(|drive| drive.create_md(self.config.max_peers))
     }
 

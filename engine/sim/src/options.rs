@@ -1,6 +1,7 @@
 //! The options scenarios may set, by their names in drbd.conf.
 
 use crate::node::NodeConfig;
+use anyhow::{Context, Result, anyhow, bail};
 use palisade_core::auth::{DigestAlg, HmacAlg, Secret};
 use palisade_core::config::{
     AfterSb, Fencing, NetConfig, OnCongestion, OnIoError, OnNoData, OnNoQuorum, OnSuspendedPrimaryOutdated,
@@ -37,23 +38,23 @@ pub(crate) fn name_of<T: PartialEq>(value: &T, all: &[(&'static str, T)]) -> &'s
     all.iter().find(|(_, v)| v == value).map_or("?", |(name, _)| name)
 }
 
-fn number(v: &str) -> Result<u32, String> {
-    v.parse().map_err(|_| format!("'{v}' is no number"))
+fn number(v: &str) -> Result<u32> {
+    v.parse().map_err(|_| anyhow!("'{v}' is no number"))
 }
 
-fn yes(v: &str) -> Result<bool, String> {
+fn yes(v: &str) -> Result<bool> {
     match v {
         "yes" => Ok(true),
         "no" => Ok(false),
-        _ => Err(format!("'{v}' is neither yes nor no")),
+        _ => Err(anyhow!("'{v}' is neither yes nor no")),
     }
 }
 
-fn one<T: Copy>(v: &str, all: &[(&str, T)]) -> Result<T, String> {
-    all.iter().find(|(n, _)| *n == v).map(|x| x.1).ok_or_else(|| format!("'{v}' is not possible here"))
+fn one<T: Copy>(v: &str, all: &[(&str, T)]) -> Result<T> {
+    all.iter().find(|(n, _)| *n == v).map(|x| x.1).with_context(|| format!("'{v}' is not possible here"))
 }
 
-fn quorum(v: &str) -> Result<QuorumOption, String> {
+fn quorum(v: &str) -> Result<QuorumOption> {
     Ok(match v {
         "off" => QuorumOption::Off,
         "majority" => QuorumOption::Majority,
@@ -62,18 +63,18 @@ fn quorum(v: &str) -> Result<QuorumOption, String> {
     })
 }
 
-fn after_sb(v: &str) -> Result<AfterSb, String> {
+fn after_sb(v: &str) -> Result<AfterSb> {
     (0..=20u8)
         .filter_map(AfterSb::from_u8)
         .find(|a| a.name() == v)
-        .ok_or_else(|| format!("'{v}' is no after-split-brain policy"))
+        .with_context(|| format!("'{v}' is no after-split-brain policy"))
 }
 
 /// Sets an option.
 ///
 /// # Errors
 /// Unknown name or value.
-pub fn set(c: &mut NodeConfig, key: &str, value: &str) -> Result<(), String> {
+pub fn set(c: &mut NodeConfig, key: &str, value: &str) -> Result<()> {
     let seconds = |v: &str| number(v).map(|n| Duration::from_secs(n.into()));
     let tenths = |v: &str| number(v).map(|n| Duration::from_millis(u64::from(n) * 100));
     match key {
@@ -137,20 +138,20 @@ fn set_net(
     net: &mut NetConfig,
     key: &str,
     value: &str,
-    seconds: &dyn Fn(&str) -> Result<Duration, String>,
-    tenths: &dyn Fn(&str) -> Result<Duration, String>,
-) -> Result<(), String> {
+    seconds: &dyn Fn(&str) -> Result<Duration>,
+    tenths: &dyn Fn(&str) -> Result<Duration>,
+) -> Result<()> {
     match key {
         "protocol" => {
             net.protocol = one(value, PROTOCOL)?;
         }
         "shared-secret" => net.auth = Some((HmacAlg::Sha256, Secret::new(value))),
         "data-integrity-alg" => {
-            net.integrity_alg = Some(DigestAlg::parse(value).map_err(|e| e.to_string())?);
+            net.integrity_alg = Some(DigestAlg::parse(value)?);
         }
-        "csums-alg" => net.csums_alg = Some(DigestAlg::parse(value).map_err(|e| e.to_string())?),
+        "csums-alg" => net.csums_alg = Some(DigestAlg::parse(value)?),
         "csums-after-crash-only" => net.csums_after_crash_only = yes(value)?,
-        "verify-alg" => net.verify_alg = Some(DigestAlg::parse(value).map_err(|e| e.to_string())?),
+        "verify-alg" => net.verify_alg = Some(DigestAlg::parse(value)?),
         "allow-two-primaries" => net.two_primaries = yes(value)?,
         "after-sb-0pri" => net.after_sb_0pri = after_sb(value)?,
         "after-sb-1pri" => net.after_sb_1pri = after_sb(value)?,
@@ -183,7 +184,7 @@ fn set_net(
         "use-rle" => net.use_rle = yes(value)?,
         "allow-remote-read" => net.allow_remote_read = yes(value)?,
         "tiebreaker" => net.tiebreaker = yes(value)?,
-        _ => return Err(format!("there is no option '{key}' here")),
+        _ => bail!("there is no option '{key}' here"),
     }
     Ok(())
 }

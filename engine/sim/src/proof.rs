@@ -84,7 +84,7 @@ impl Proofs {
                 scenario::run(text, false, rule.into()).is_ok_and(|got| got.trim_end() == text.trim_end());
             return same.then(|| format!("{name}: {} has the same outcome without the rule", path.display()));
         }
-        let text = std::fs::read_to_string(self.plan(rule)).map_err(|e| e.to_string());
+        let text = std::fs::read_to_string(self.plan(rule)).map_err(anyhow::Error::new);
         match text.and_then(|text| Plan::read(&text)) {
             Err(why) => Some(format!("{name}: no scenario names it, and it has no plan in proofs/: {why}")),
             Ok(plan) => match fault(&plan) {

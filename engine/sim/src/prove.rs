@@ -45,8 +45,7 @@ pub fn prove(folder: &Path, budget: Duration) -> ExitCode {
                         let why = proof::fault(&plan.clone().without(rule.into())).unwrap_or_default();
                         println!("{} ({} steps): {why}", <&str>::from(rule), plan.steps.len());
                         let text = plan.written().map(|text| format!("// Without the rule: {why}\n{text}\n"));
-                        let written = text
-                            .and_then(|t| std::fs::write(proofs.plan(rule), t).map_err(|e| e.to_string()));
+                        let written = text.and_then(|t| Ok(std::fs::write(proofs.plan(rule), t)?));
                         if let Err(e) = written {
                             println!("{}: {e}", proofs.plan(rule).display());
                         }

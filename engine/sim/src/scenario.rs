@@ -20,6 +20,7 @@
 //! has anything to say prints `ok`. With `PALISADE_REWRITE=1` the expected parts are written anew.
 
 use crate::commands::Runner;
+use anyhow::{Context, Result, bail};
 use palisade_core::RuleSet;
 use std::path::Path;
 
@@ -28,7 +29,7 @@ use std::path::Path;
 ///
 /// # Errors
 /// A line that is no command, or a violated invariant.
-pub fn run(text: &str, trace: bool, without: RuleSet) -> Result<String, String> {
+pub fn run(text: &str, trace: bool, without: RuleSet) -> Result<String> {
     let mut runner = Runner::new(trace, without);
     let mut out = String::new();
     let mut lines = text.lines().enumerate();
@@ -44,10 +45,10 @@ pub fn run(text: &str, trace: bool, without: RuleSet) -> Result<String, String> 
             if trace {
                 println!("=== {command}");
             }
-            let r = runner.command(command).map_err(|e| format!("line {}: {command}: {e}", nr + 1))?;
+            let r = runner.command(command).with_context(|| format!("line {}: {command}", nr + 1))?;
             said.push_str(&r);
             if let Some(f) = runner.failure() {
-                return Err(format!("line {}: {command}: {f}\n{}", nr + 1, runner.status()));
+                bail!("line {}: {command}: {f}\n{}", nr + 1, runner.status());
             }
             continue;
         }
@@ -73,23 +74,23 @@ pub fn run(text: &str, trace: bool, without: RuleSet) -> Result<String, String> 
 ///
 /// # Errors
 /// The difference, line by line, or what went wrong.
-pub fn run_file(path: &Path, rewrite: bool, trace: bool, without: RuleSet) -> Result<(), String> {
+pub fn run_file(path: &Path, rewrite: bool, trace: bool, without: RuleSet) -> Result<()> {
     let text = std::fs::read_to_string(path)
-        .map_err(|e| format!("The scenario {} cannot be read: {e}.", path.display()))?;
-    let got = run(&text, trace, without).map_err(|e| format!("{}: {e}", path.display()))?;
+        .with_context(|| format!("The scenario {} cannot be read", path.display()))?;
+    let got = run(&text, trace, without).with_context(|| path.display().to_string())?;
     if got.trim_end() == text.trim_end() {
         return Ok(());
     }
     if rewrite {
         return std::fs::write(path, got)
-            .map_err(|e| format!("The scenario {} cannot be written: {e}.", path.display()));
+            .with_context(|| format!("The scenario {} cannot be written", path.display()));
     }
     let mut diff = format!("{}: the outcome differs\n", path.display());
     for d in differences(&text, &got) {
         diff.push_str(&d);
         diff.push('\n');
     }
-    Err(diff)
+    bail!(diff)
 }
 
 /// A plain line diff: common head and tail are left out.

@@ -4,6 +4,7 @@ use crate::node::NodeConfig;
 use crate::options::{self, FENCING, NO_QUORUM, ON_CONGESTION, PROTOCOL, READ_BALANCING, name_of};
 use crate::plan::{Op, Plan, Step};
 use crate::world::Speed;
+use anyhow::{Context, Result};
 use palisade_core::config::{NetConfig, OnCongestion, OnSuspendedPrimaryOutdated, QuorumOption};
 use ron::ser::PrettyConfig;
 use serde::{Deserialize, Serialize};
@@ -115,12 +116,12 @@ impl Machine {
         }
     }
 
-    fn config(self, nodes: usize, common: &[String]) -> Result<NodeConfig, String> {
+    fn config(self, nodes: usize, common: &[String]) -> Result<NodeConfig> {
         let Self { name, volumes, sectors, max_peers, internal, kernel, kernel_18, roster, options } = self;
         let new = NodeConfig::new(&name, nodes, sectors);
         let mut node = NodeConfig { volumes, max_peers, internal, kernel, kernel_18, roster, ..new };
         for option in common.iter().chain(&options) {
-            let (key, value) = option.split_once(' ').ok_or_else(|| format!("'{option}' has no value"))?;
+            let (key, value) = option.split_once(' ').with_context(|| format!("'{option}' has no value"))?;
             options::set(&mut node, key, value)?;
         }
         Ok(node)
@@ -132,7 +133,7 @@ impl Plan {
     ///
     /// # Errors
     /// Whatever the library has against it.
-    pub fn written(&self) -> Result<String, String> {
+    pub fn written(&self) -> Result<String> {
         let all: Vec<Vec<String>> = self.nodes.iter().map(chosen).collect();
         let mut options = all.first().cloned().unwrap_or_default();
         options.retain(|option| all.iter().all(|of_node| of_node.contains(option)));
@@ -148,15 +149,15 @@ impl Plan {
             options,
             steps: self.steps.iter().map(|s| (s.at, s.op)).collect(),
         };
-        ron::ser::to_string_pretty(&written, PrettyConfig::new().depth_limit(2)).map_err(|e| e.to_string())
+        Ok(ron::ser::to_string_pretty(&written, PrettyConfig::new().depth_limit(2))?)
     }
 
     /// Reads what [`Self::written`] gave.
     ///
     /// # Errors
     /// The place that is no plan.
-    pub fn read(text: &str) -> Result<Self, String> {
-        let written: Written = ron::from_str(text).map_err(|e| e.to_string())?;
+    pub fn read(text: &str) -> Result<Self> {
+        let written: Written = ron::from_str(text)?;
         let count = written.nodes.len();
         let node = |machine: Machine| machine.config(count, &written.options);
         let nodes = written.nodes.into_iter().map(node).collect::<Result<_, _>>()?;
@@ -185,7 +186,7 @@ mod tests {
             for seed in 0..200 {
                 let plan = family.plan(seed);
                 let read = plan.written().and_then(|text| Plan::read(&text));
-                assert_eq!(read.map(|p| format!("{p:?}")), Ok(format!("{plan:?}")));
+                assert_eq!(format!("{:?}", read.unwrap()), format!("{plan:?}"));
             }
         }
     }

@@ -17,8 +17,11 @@ fn files() -> Vec<PathBuf> {
 fn all_scenarios() {
     let rewrite = std::env::var_os("PALISADE_REWRITE").is_some();
     let files = files();
-    let wrong: Vec<String> =
-        files.iter().filter_map(|f| run_file(f, rewrite, false, RuleSet::empty()).err()).collect();
+    let wrong: Vec<String> = files
+        .iter()
+        .filter_map(|f| run_file(f, rewrite, false, RuleSet::empty()).err())
+        .map(|e| palisade_os::error::report(&*e))
+        .collect();
     assert!(files.len() >= 30, "only {} scenarios", files.len());
     assert!(wrong.is_empty(), "{} of {} scenarios:\n{}", wrong.len(), files.len(), wrong.join("\n"));
 }
