@@ -28,8 +28,8 @@ use crate::sys;
 use bytes::Bytes;
 use palisade_control::Reply;
 use palisade_export::{BackendKind, BufferPool};
-use palisade_host::notify::Notifier;
 use palisade_metadata::vote_file::VoteFile;
+use palisade_os::systemd::{self, Watchdog};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fs::File;
 use std::io;
@@ -176,7 +176,7 @@ pub struct Engine {
     signal: Fd,
     /// After a signal: when to try again to take the resource down.
     end_again: Option<Time>,
-    pub(crate) notifier: Notifier,
+    pub(crate) watchdog: Watchdog,
     /// Nobody else serves a resource of this name while it is held.
     pub(crate) lock: File,
 }
@@ -186,7 +186,7 @@ impl Engine {
     ///
     /// # Errors
     /// The ring or the socket cannot be made.
-    pub fn new(name: &str, runtime: PathBuf, lock: File, notifier: Notifier) -> io::Result<Self> {
+    pub fn new(name: &str, runtime: PathBuf, lock: File, watchdog: Watchdog) -> io::Result<Self> {
         let signal = Rc::new(sys::signal_fd(&[sys::TERMINATE, sys::INTERRUPT])?);
         let control = Control::listen(&runtime, name)?;
         let mut engine = Self {
@@ -224,7 +224,7 @@ impl Engine {
             timer_at: Time(0),
             signal,
             end_again: None,
-            notifier,
+            watchdog,
             lock,
         };
         engine.ring.push(Token::Signal, Op::Poll { fd: Rc::clone(&engine.signal) });
@@ -234,7 +234,7 @@ impl Engine {
     /// Lets clients in, and says so.
     pub(crate) fn serve(&mut self) {
         self.control_accept();
-        self.notifier.ready(&format!("serving resource {}", self.name));
+        systemd::ready(Some(&format!("serving resource {}", self.name)));
     }
 
     /// Runs until the resource is taken down, or until another program is to take this engine's place: that one is
@@ -272,7 +272,7 @@ impl Engine {
         if !self.exit {
             return Ok(self.successor.take());
         }
-        self.notifier.stopping();
+        systemd::stopping();
         self.drop_record();
         self.nodes_unreserve();
         Ok(None)
@@ -302,7 +302,7 @@ impl Engine {
         let others = [
             self.net.deadline(),
             self.handlers.deadline(),
-            self.notifier.deadline(),
+            self.watchdog.deadline_ns().map(Time),
             claim,
             self.past.deadline(),
             self.resync_order_deadline(),
@@ -318,7 +318,7 @@ impl Engine {
         self.net_timers(now);
         self.handler_timers(now);
         self.claim_timers(now);
-        self.notifier.tick(now);
+        self.watchdog.tick(now.0);
         self.control_timers(now);
         self.check_stalls(now);
         if self.end_again.is_some_and(|at| at <= now) {

@@ -32,8 +32,9 @@ mod votes;
 
 use palisade_control::{ENGINE_TAKEN, EngineRecord, runtime_dir};
 use palisade_export::{GUARD_DEVICE, guard_device};
-use palisade_host::notify::Notifier;
-use palisade_host::{log, options};
+use palisade_host::options;
+use palisade_os::log;
+use palisade_os::systemd::Watchdog;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -99,7 +100,7 @@ fn main() -> ExitCode {
 
 /// The threads that open devices have descriptors of their own, and log as well.
 fn start_log() {
-    if let Some(descriptor) = log::start("palisaded") {
+    if let Some(descriptor) = log::service::start("palisaded").descriptor {
         palisade_export::keep_in_all_threads(descriptor);
     }
 }
@@ -119,8 +120,8 @@ fn serve(name: &str, resumes: bool) -> ExitCode {
         }
     };
     process::harden();
-    let notifier = Notifier::from_environment();
-    let ended = engine::Engine::new(name, runtime, lock, notifier).and_then(|mut engine| {
+    let watchdog = Watchdog::from_environment();
+    let ended = engine::Engine::new(name, runtime, lock, watchdog).and_then(|mut engine| {
         engine.succeed(resumes);
         let successor = engine.run()?;
         Ok(successor.map(|program| (program, engine)))

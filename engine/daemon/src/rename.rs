@@ -56,7 +56,7 @@ impl Engine {
             core.rename(new);
         }
         tracing::info!("{old}: renamed to {new}");
-        self.notifier.ready(new);
+        palisade_os::systemd::ready(Some(new));
         self.publish_event(&Event::Rename { resource: old, new_name: new.to_owned() });
         self.reply(to, Reply::done());
         Ok(())

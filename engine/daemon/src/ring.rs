@@ -83,10 +83,7 @@ impl Message {
 
 /// An address as the kernel wants it.
 #[derive(Debug)]
-pub struct Address {
-    storage: Box<libc::sockaddr_storage>,
-    len: libc::socklen_t,
-}
+pub struct Address(Box<rustix::net::SocketAddrAny>);
 
 /// One operation.
 #[derive(Debug)]
@@ -226,8 +223,7 @@ impl Op {
     /// A connect to `to`.
     #[must_use]
     pub fn connect(fd: Fd, to: SocketAddr) -> Self {
-        let (storage, len) = crate::sys::sockaddr(to);
-        Self::Connect { fd, address: Address { storage: Box::new(storage), len } }
+        Self::Connect { fd, address: Address(Box::new(to.into())) }
     }
 }
 

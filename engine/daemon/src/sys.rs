@@ -3,33 +3,29 @@
 
 #![allow(unsafe_code)]
 
-use std::io;
-use std::mem;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use rustix::event::{EventfdFlags, eventfd};
+use rustix::fs::{self, AtFlags, FallocateFlags, FlockOperation, Mode, OFlags, SeekFrom, StatxFlags};
+use rustix::io::{Errno, ReadWriteFlags};
+use rustix::mm::{MlockAllFlags, mlockall};
+use rustix::process::{self, Pid, PidfdFlags, Resource, Rlimit, Signal};
+use std::io::{self, IoSlice};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 pub use palisade_host::sockets::*;
 pub use palisade_host::system::*;
 
-fn check(result: libc::c_int) -> io::Result<libc::c_int> {
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
-}
-
 /// The process that connected a unix socket.
 fn caller(socket: BorrowedFd<'_>) -> io::Result<libc::ucred> {
-    let mut peer = libc::ucred { pid: 0, uid: libc::uid_t::MAX, gid: libc::gid_t::MAX };
-    let mut len = mem::size_of::<libc::ucred>() as libc::socklen_t;
-    let at = std::ptr::from_mut(&mut peer).cast();
-    // SAFETY: the kernel writes at most `len` bytes.
-    check(unsafe {
-        libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_PEERCRED, at, &raw mut len)
-    })?;
-    Ok(peer)
+    // Not rustix: its type cannot hold PID 0, which a client in another PID namespace has.
+    Ok(getsockopt(&socket, PeerCredentials)?.into())
 }
 
 /// Whether root, or the user of this process, is at the other end of a unix socket.
 pub fn is_trusted(socket: BorrowedFd<'_>) -> bool {
-    // SAFETY: no pointers.
-    let own = unsafe { libc::geteuid() };
+    let own = process::geteuid().as_raw();
     caller(socket).is_ok_and(|peer| peer.uid == 0 || peer.uid == own)
 }
 
@@ -45,11 +41,10 @@ pub fn is_in_other_network(socket: BorrowedFd<'_>) -> bool {
 /// # Errors
 /// Locks are not possible there.
 pub fn lock_file(fd: BorrowedFd<'_>) -> io::Result<bool> {
-    // SAFETY: no pointers.
-    match check(unsafe { libc::flock(fd.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) }) {
-        Ok(_) => Ok(true),
-        Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(false),
-        Err(e) => Err(e),
+    match fs::flock(fd, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(true),
+        Err(Errno::WOULDBLOCK) => Ok(false),
+        Err(errno) => Err(errno.into()),
     }
 }
 
@@ -58,12 +53,10 @@ pub fn lock_file(fd: BorrowedFd<'_>) -> io::Result<bool> {
 /// # Errors
 /// Locks are not possible there.
 pub fn lock_range(fd: BorrowedFd<'_>, start: u64, len: u64) -> io::Result<bool> {
-    let lock = range(libc::F_WRLCK, start, len);
-    // SAFETY: the structure is valid for the call.
-    match check(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_OFD_SETLK, std::ptr::from_ref(&lock)) }) {
+    match fcntl(fd, FcntlArg::F_OFD_SETLK(&range(libc::F_WRLCK, start, len))) {
         Ok(_) => Ok(true),
-        Err(e) if matches!(e.raw_os_error(), Some(libc::EAGAIN | libc::EACCES)) => Ok(false),
-        Err(e) => Err(e),
+        Err(nix::Error::EAGAIN | nix::Error::EACCES) => Ok(false),
+        Err(errno) => Err(errno.into()),
     }
 }
 
@@ -72,9 +65,8 @@ pub fn lock_range(fd: BorrowedFd<'_>, start: u64, len: u64) -> io::Result<bool> 
 /// # Errors
 /// Locks are not possible there.
 pub fn unlock_range(fd: BorrowedFd<'_>, start: u64, len: u64) -> io::Result<()> {
-    let lock = range(libc::F_UNLCK, start, len);
-    // SAFETY: the structure is valid for the call.
-    check(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_OFD_SETLK, std::ptr::from_ref(&lock)) }).map(drop)
+    fcntl(fd, FcntlArg::F_OFD_SETLK(&range(libc::F_UNLCK, start, len)))?;
+    Ok(())
 }
 
 /// Whether a lock of [`lock_range`] is held through another open file.
@@ -83,19 +75,18 @@ pub fn unlock_range(fd: BorrowedFd<'_>, start: u64, len: u64) -> io::Result<()> 
 /// Locks are not possible there.
 pub fn is_range_locked(fd: BorrowedFd<'_>, start: u64, len: u64) -> io::Result<bool> {
     let mut lock = range(libc::F_WRLCK, start, len);
-    // SAFETY: the structure is valid for the call.
-    check(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_OFD_GETLK, std::ptr::from_mut(&mut lock)) })?;
+    fcntl(fd, FcntlArg::F_OFD_GETLK(&mut lock))?;
     Ok(libc::c_int::from(lock.l_type) != libc::F_UNLCK)
 }
 
 fn range(kind: libc::c_int, start: u64, len: u64) -> libc::flock {
-    // SAFETY: all-zero is a valid flock structure.
-    let mut lock: libc::flock = unsafe { mem::zeroed() };
-    lock.l_type = kind as i16;
-    lock.l_whence = libc::SEEK_SET as i16;
-    lock.l_start = i64::try_from(start).unwrap_or(i64::MAX);
-    lock.l_len = i64::try_from(len).unwrap_or(0);
-    lock
+    libc::flock {
+        l_type: kind as i16,
+        l_whence: libc::SEEK_SET as i16,
+        l_start: i64::try_from(start).unwrap_or(i64::MAX),
+        l_len: i64::try_from(len).unwrap_or(0),
+        l_pid: 0,
+    }
 }
 
 /// Logical and physical block size of a block device, bytes.
@@ -103,37 +94,25 @@ fn range(kind: libc::c_int, start: u64, len: u64) -> libc::flock {
 /// # Errors
 /// Not a block device.
 pub fn block_sizes(fd: BorrowedFd<'_>) -> io::Result<(u32, u32)> {
-    const BLKSSZGET: libc::Ioctl = 0x1268;
-    const BLKPBSZGET: libc::Ioctl = 0x127b;
-    let (mut logical, mut physical): (libc::c_int, libc::c_uint) = (512, 512);
-    // SAFETY: writes one int.
-    check(unsafe { libc::ioctl(fd.as_raw_fd(), BLKSSZGET, &raw mut logical) })?;
-    // SAFETY: writes one unsigned int.
-    check(unsafe { libc::ioctl(fd.as_raw_fd(), BLKPBSZGET, &raw mut physical) })?;
-    Ok((u32::try_from(logical).unwrap_or(512), physical))
+    Ok((fs::ioctl_blksszget(fd)?, fs::ioctl_blkpbszget(fd)?))
 }
 
 /// Smallest unit of direct I/O on a file: `(memory, offset)` in bytes; `None` where it is not possible or
 /// the kernel cannot tell.
 #[must_use]
 pub fn direct_alignment(fd: BorrowedFd<'_>) -> Option<(u32, u32)> {
-    const STATX_DIOALIGN: u32 = 0x2000;
-    // SAFETY: all-zero is a valid statx structure.
-    let mut stat: libc::statx = unsafe { mem::zeroed() };
-    // SAFETY: the path is an empty C string and the structure is written by the kernel.
-    let result = unsafe {
-        libc::statx(fd.as_raw_fd(), c"".as_ptr(), libc::AT_EMPTY_PATH, STATX_DIOALIGN, &raw mut stat)
-    };
-    (result == 0 && stat.stx_mask & STATX_DIOALIGN != 0 && stat.stx_dio_offset_align != 0)
+    let stat = fs::statx(fd, c"", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
+    (stat.stx_mask & StatxFlags::DIOALIGN.bits() != 0 && stat.stx_dio_offset_align != 0)
         .then_some((stat.stx_dio_mem_align, stat.stx_dio_offset_align))
 }
 
-fn allocate(fd: BorrowedFd<'_>, mode: i32, pos: u64, len: u64) -> io::Result<()> {
-    let number =
-        |n: u64| libc::off64_t::try_from(n).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput));
-    let mode = mode | libc::FALLOC_FL_KEEP_SIZE;
-    // SAFETY: no pointers.
-    check(unsafe { libc::fallocate64(fd.as_raw_fd(), mode, number(pos)?, number(len)?) }).map(drop)
+/// Rejects a number that the kernel would read as negative.
+fn offset(bytes: u64) -> io::Result<u64> {
+    i64::try_from(bytes).map(|_| bytes).map_err(|_| io::ErrorKind::InvalidInput.into())
+}
+
+fn allocate(fd: BorrowedFd<'_>, mode: FallocateFlags, pos: u64, len: u64) -> io::Result<()> {
+    Ok(fs::fallocate(fd, mode | FallocateFlags::KEEP_SIZE, offset(pos)?, offset(len)?)?)
 }
 
 /// Gives a range back, which then reads as zeroes.
@@ -141,7 +120,7 @@ fn allocate(fd: BorrowedFd<'_>, mode: i32, pos: u64, len: u64) -> io::Result<()>
 /// # Errors
 /// `EOPNOTSUPP`: the device or file system cannot do that.
 pub fn punch_hole(fd: BorrowedFd<'_>, pos: u64, len: u64) -> io::Result<()> {
-    allocate(fd, libc::FALLOC_FL_PUNCH_HOLE, pos, len)
+    allocate(fd, FallocateFlags::PUNCH_HOLE, pos, len)
 }
 
 /// Makes a range read as zeroes.
@@ -149,7 +128,7 @@ pub fn punch_hole(fd: BorrowedFd<'_>, pos: u64, len: u64) -> io::Result<()> {
 /// # Errors
 /// `EOPNOTSUPP`: the file system cannot do that.
 pub fn zero_range(fd: BorrowedFd<'_>, pos: u64, len: u64) -> io::Result<()> {
-    allocate(fd, libc::FALLOC_FL_ZERO_RANGE, pos, len)
+    allocate(fd, FallocateFlags::ZERO_RANGE, pos, len)
 }
 
 /// Discards a range of a block device. What is read there afterwards is the device's affair.
@@ -160,7 +139,8 @@ pub fn discard(fd: BorrowedFd<'_>, pos: u64, len: u64) -> io::Result<()> {
     const BLKDISCARD: libc::Ioctl = 0x1277;
     let range = [pos, len];
     // SAFETY: reads two numbers.
-    check(unsafe { libc::ioctl(fd.as_raw_fd(), BLKDISCARD, range.as_ptr()) }).map(drop)
+    nix::Error::result(unsafe { libc::ioctl(fd.as_raw_fd(), BLKDISCARD, range.as_ptr()) })?;
+    Ok(())
 }
 
 /// Writes all bytes at a position; with `dsync` they are stable then.
@@ -168,22 +148,16 @@ pub fn discard(fd: BorrowedFd<'_>, pos: u64, len: u64) -> io::Result<()> {
 /// # Errors
 /// The file or device refuses.
 pub fn write_all_at(fd: BorrowedFd<'_>, mut data: &[u8], mut pos: u64, dsync: bool) -> io::Result<()> {
-    let flags = if dsync { libc::RWF_DSYNC } else { 0 };
+    let flags = if dsync { ReadWriteFlags::DSYNC } else { ReadWriteFlags::empty() };
     while !data.is_empty() {
-        let part = libc::iovec { iov_base: data.as_ptr().cast_mut().cast(), iov_len: data.len() };
-        let at = libc::off64_t::try_from(pos).map_err(|_| io::ErrorKind::InvalidInput)?;
-        // SAFETY: the memory is valid for its length and is only read.
-        let count = unsafe { libc::pwritev2(fd.as_raw_fd(), &raw const part, 1, at, flags) };
-        match usize::try_from(count) {
+        match rustix::io::pwritev2(fd, &[IoSlice::new(data)], offset(pos)?, flags) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(count) => {
                 data = data.get(count..).unwrap_or_default();
                 pos += count as u64;
             }
-            Err(_) => match io::Error::last_os_error() {
-                e if e.kind() == io::ErrorKind::Interrupted => {}
-                e => return Err(e),
-            },
+            Err(Errno::INTR) => {}
+            Err(errno) => return Err(errno.into()),
         }
     }
     Ok(())
@@ -194,16 +168,12 @@ pub fn write_all_at(fd: BorrowedFd<'_>, mut data: &[u8], mut pos: u64, dsync: bo
 /// # Errors
 /// The file system cannot tell.
 pub fn seek_allocated(fd: BorrowedFd<'_>, pos: u64, allocated: bool) -> io::Result<Option<u64>> {
-    let whence = if allocated { libc::SEEK_DATA } else { libc::SEEK_HOLE };
-    let pos = libc::off64_t::try_from(pos).map_err(|_| io::ErrorKind::InvalidInput)?;
-    // SAFETY: no memory is involved; nobody uses the position of the open file.
-    let found = unsafe { libc::lseek64(fd.as_raw_fd(), pos, whence) };
-    match u64::try_from(found) {
+    let whence = if allocated { SeekFrom::Data } else { SeekFrom::Hole };
+    // Nothing else uses the file position.
+    match fs::seek(fd, whence(offset(pos)?)) {
         Ok(found) => Ok(Some(found)),
-        Err(_) => match io::Error::last_os_error() {
-            e if e.raw_os_error() == Some(libc::ENXIO) => Ok(None),
-            e => Err(e),
-        },
+        Err(Errno::NXIO) => Ok(None),
+        Err(errno) => Err(errno.into()),
     }
 }
 
@@ -212,36 +182,27 @@ pub fn seek_allocated(fd: BorrowedFd<'_>, pos: u64, allocated: bool) -> io::Resu
 /// # Errors
 /// No descriptor is left.
 pub fn bell() -> io::Result<OwnedFd> {
-    // SAFETY: no pointers.
-    let raw = check(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) })?;
-    // SAFETY: a fresh descriptor.
-    Ok(unsafe { OwnedFd::from_raw_fd(raw) })
+    Ok(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)
 }
 
 /// Makes a [`bell`] readable.
 pub fn ring_bell(fd: BorrowedFd<'_>) {
-    // SAFETY: no memory is involved. It can only fail when the bell is readable already.
-    unsafe { libc::eventfd_write(fd.as_raw_fd(), 1) };
+    // It can only fail when the bell is readable already.
+    let _ = rustix::io::write(fd, &1_u64.to_ne_bytes());
 }
 
 /// Makes a [`bell`] unreadable.
 pub fn clear_bell(fd: BorrowedFd<'_>) {
-    let mut count = 0;
-    // SAFETY: writes one number. It can only fail when the bell is unreadable already.
-    unsafe { libc::eventfd_read(fd.as_raw_fd(), &raw mut count) };
+    // It can only fail when the bell is unreadable already.
+    let _ = rustix::io::read(fd, &mut [0; 8]);
 }
 
-/// Lets a child start with no signal blocked.
+/// Lets a child start with no signal blocked. Async-signal-safe.
 ///
 /// # Errors
 /// None in practice.
 pub fn unblock_signals() -> io::Result<()> {
-    // SAFETY: the set is initialised by sigemptyset; async-signal-safe.
-    unsafe {
-        let mut set: libc::sigset_t = mem::zeroed();
-        libc::sigemptyset(&raw mut set);
-        check(libc::sigprocmask(libc::SIG_SETMASK, &raw const set, std::ptr::null_mut())).map(drop)
-    }
+    Ok(sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)?)
 }
 
 /// Gives up the protection that the engine needs (`process.rs`): programs that it starts may be killed for lack of memory,
@@ -250,18 +211,13 @@ pub fn unblock_signals() -> io::Result<()> {
 /// # Errors
 /// None: a program that stays protected runs all the same.
 pub fn drop_protection() -> io::Result<()> {
-    const PR_SET_IO_FLUSHER: libc::c_int = 57;
-    // SAFETY: no pointers but those to constants that end with a zero, and to a small buffer with its length.
-    unsafe {
-        libc::prctl(PR_SET_IO_FLUSHER, 0, 0, 0, 0);
-        let file = libc::open(c"/proc/self/oom_score_adj".as_ptr(), libc::O_RDWR | libc::O_CLOEXEC);
-        if file >= 0 {
-            let mut sign = [0_u8];
-            // Whoever made the engine easier to kill wants that for its handlers too.
-            if libc::read(file, sign.as_mut_ptr().cast(), 1) == 1 && sign == *b"-" {
-                libc::pwrite(file, c"0".as_ptr().cast(), 1, 0);
-            }
-            libc::close(file);
+    let _ = process::configure_io_flusher_behavior(false);
+    // A C string, so that nothing is allocated between fork and exec.
+    if let Ok(file) = fs::open(c"/proc/self/oom_score_adj", OFlags::RDWR | OFlags::CLOEXEC, Mode::empty()) {
+        let mut sign = [0_u8];
+        // Whoever made the engine easier to kill wants that for its handlers too.
+        if rustix::io::read(&file, &mut sign) == Ok(1) && sign == *b"-" {
+            let _ = rustix::io::pwrite(&file, b"0", 0);
         }
     }
     Ok(())
@@ -279,22 +235,15 @@ pub fn in_child(command: &mut std::process::Command, hook: fn() -> io::Result<()
 /// # Errors
 /// The process is gone already, or the kernel is too old.
 pub fn pidfd(pid: u32) -> io::Result<OwnedFd> {
-    let pid = libc::pid_t::try_from(pid).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
-    // SAFETY: no pointers.
-    let raw = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
-    let raw = RawFd::try_from(raw).map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
-    check(raw)?;
-    // SAFETY: a fresh descriptor.
-    Ok(unsafe { OwnedFd::from_raw_fd(raw) })
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(process::pidfd_open(pid, PidfdFlags::empty())?)
 }
 
 /// Kills the process group that `pid` leads.
 pub fn kill_group(pid: u32) {
-    if let Ok(pid) = libc::pid_t::try_from(pid)
-        && pid > 1
-    {
-        // SAFETY: no pointers; the group was made by us for this child, which is not reaped yet.
-        unsafe { libc::kill(-pid, libc::SIGKILL) };
+    if let Some(pid) = i32::try_from(pid).ok().filter(|pid| *pid > 1).and_then(Pid::from_raw) {
+        // The group was created for this child, which is not reaped yet.
+        let _ = process::kill_process_group(pid, Signal::KILL);
     }
 }
 
@@ -303,19 +252,13 @@ pub fn kill_group(pid: u32) {
 /// # Errors
 /// Not allowed.
 pub fn lock_memory() -> io::Result<()> {
-    let unlimited = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
     // With a finite limit, a later allocation could fail where it would not without the lock.
-    // SAFETY: the structure is valid for the call.
-    check(unsafe { libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const unlimited) })?;
-    // SAFETY: no pointers.
-    check(unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | MCL_ONFAULT) }).map(drop)
+    process::setrlimit(Resource::Memlock, Rlimit { current: None, maximum: None })?;
+    // Only pages that are touched; otherwise every thread's stack would be resident.
+    Ok(mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT)?)
 }
-
-/// Only pages that are touched; otherwise every thread's stack would be resident.
-const MCL_ONFAULT: libc::c_int = 4;
 
 /// Sets the file mode mask and returns the old one.
 pub fn set_umask(mask: u32) -> u32 {
-    // SAFETY: no pointers, cannot fail.
-    unsafe { libc::umask(mask) }
+    process::umask(Mode::from_raw_mode(mask)).bits()
 }

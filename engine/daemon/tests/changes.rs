@@ -21,7 +21,7 @@ fn a_peer_without_room_in_the_metadata_is_told_so() {
     let connect = |id| Command::Connect { peer_node_id: id, discard_my_data: false, tentative: false };
     let refused = node.refused(connect(5));
     assert_eq!(refused.code, code::INVALID_REQUEST);
-    assert!(refused.info[0].contains("no bitmap slot left"), "{refused:?}");
+    assert!(refused.info[0].contains("no free bitmap slot"), "{refused:?}");
     // Who has no disk needs no room.
     node.ok(Command::PeerDeviceOptions {
         peer_node_id: 6,

@@ -169,7 +169,7 @@ fn every_exit_code_does_what_it_means() {
         oracle.ends_with(exit);
         if disk.is_empty() {
             until("the result is known", || {
-                cluster.nodes[0].log()[log..].contains("stays frozen").then_some(())
+                cluster.nodes[0].log()[log..].contains("remains suspended").then_some(())
             });
             assert!(frozen(&mut cluster) && !written.is_finished(), "{exit}");
             cluster.nodes[0].ok(Command::ResumeIo { minor: MINOR });

@@ -101,7 +101,7 @@ fn programs_need_no_command_before_them() {
         let file = format!("--filename={device}");
         let common =
             ["--name=t", &file, "--rw=randwrite", "--bs=4k", "--size=8m", "--direct=1", "--verify=crc32c"];
-        ok("fio", &[&common, rest].concat());
+        ok("fio", &[&common[..], &["--verify_state_save=0"], rest].concat());
     };
     job(&first, &["--do_verify=0", "--iodepth=16", "--ioengine=libaio"]);
     // On the other node, which was never told to become Primary either.

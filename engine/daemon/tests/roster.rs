@@ -134,7 +134,7 @@ fn a_node_that_cannot_write_its_state_file_does_not_vote_until_it_can() {
     let obstacle = cluster.nodes[2].dir.join(".r0.votes.new");
     until("the last write", || std::fs::create_dir(&obstacle).ok());
     write(&mut cluster.nodes[0], 0, 1);
-    await_log(&cluster.nodes[2], "does not vote until that succeeds");
+    await_log(&cluster.nodes[2], "will not vote until the write succeeds");
     cluster.nodes[0].kill();
     until("the loss of quorum", || (!cluster.nodes[1].status().devices[0].quorum).then_some(()));
 
@@ -169,7 +169,7 @@ fn a_restored_disk_does_not_serve_until_it_is_compared() {
     std::fs::write(&cluster.nodes[1].disk, copy).unwrap();
 
     start(&mut cluster, 1);
-    await_log(&cluster.nodes[1], "older than its peers remember");
+    await_log(&cluster.nodes[1], "older than the version its peers last saw");
     cluster.nodes[1].refused(Command::Primary { force: false });
     start(&mut cluster, 0);
     cluster.in_sync();

@@ -102,9 +102,9 @@ fn certificates_come_and_go_and_nothing_is_lost() {
     write(3);
     cluster.nodes[1].apply_al();
     cluster.up(1);
-    trouble(&mut cluster, 0, 1, "the certificate of n1 is refused: it has expired on");
-    trouble(&mut cluster, 1, 0, "n0 refuses the certificate of this node: it has expired");
-    let told = |log: &str| log.matches("the certificate of n1 is refused").count();
+    trouble(&mut cluster, 0, 1, "rejected the certificate of n1: certificate expired on");
+    trouble(&mut cluster, 1, 0, "n0 rejected this node's certificate: certificate has expired");
+    let told = |log: &str| log.matches("rejected the certificate of n1").count();
     write(4);
     certify(&cluster, 1, &authority, 0);
     cluster.connected();
@@ -136,7 +136,7 @@ fn one_side_without_tls_is_told_on_both_and_connects_when_it_follows() {
     if cluster.nodes[0].connection(1).connection_state.as_str() == "StandAlone" {
         cluster.nodes[0].connect(1);
     }
-    trouble(&mut cluster, 0, 1, "n1 does not encrypt the connection");
+    trouble(&mut cluster, 0, 1, "n1 is not using TLS");
     trouble(&mut cluster, 1, 0, "n0 uses TLS, but this node does not");
     // What somebody has to mend is not tried without a pause.
     let tried = || cluster.nodes[1].log().matches("conn( Unconnected -> Connecting )").count();

@@ -3,11 +3,8 @@
 use crate::carried::Carrier;
 use crate::fuse::Fuse;
 use crate::kernel_nbd::{self, Nbd};
-use crate::ublk::{self, Ublk};
+use crate::ublk::{self, Ublk, Unavailable};
 use crate::{BackendKind, DeviceParams};
-
-/// What the engine says instead of asking the driver.
-const NO_RINGS: &str = "ublk needs io_uring, which is not available to this process";
 
 impl BackendKind {
     /// What is to carry devices. `wanted` is the value of `PALISADE_DEVICE`; `rings` tells whether the engine carries out
@@ -16,7 +13,7 @@ impl BackendKind {
     /// Modules are loaded if need be, and the driver is asked: call it on a thread.
     #[must_use]
     pub fn choose(wanted: Option<&str>, rings: bool) -> Self {
-        let ublk = || if rings { ublk::probe() } else { Err(NO_RINGS.into()) };
+        let ublk = || if rings { ublk::probe() } else { Err(Unavailable::NoIoUring) };
         let (kind, why) = decide(wanted, ublk, kernel_nbd::is_available);
         match why {
             Some(why) if wanted == Some("ublk") => tracing::warn!("Using {kind} for block devices: {why}."),
@@ -55,9 +52,9 @@ impl BackendKind {
 /// no use, and `nbd` whether the kernel's client is.
 fn decide(
     wanted: Option<&str>,
-    ublk: impl FnOnce() -> Result<u64, String>,
+    ublk: impl FnOnce() -> Result<u64, Unavailable>,
     nbd: impl FnOnce() -> bool,
-) -> (BackendKind, Option<String>) {
+) -> (BackendKind, Option<Unavailable>) {
     let why = match wanted {
         Some("nbd") => return (BackendKind::KernelNbd, None),
         Some("fuse") => return (BackendKind::FuseLoop, None),
@@ -65,7 +62,7 @@ fn decide(
             Ok(features) if wanted == Some("ublk") || ublk::resizes(features) => {
                 return (BackendKind::Ublk, None);
             }
-            Ok(_) => "growing a ublk device online requires Linux 6.16 or later".into(),
+            Ok(_) => Unavailable::CannotGrow,
             Err(why) => why,
         },
     };
@@ -83,9 +80,10 @@ mod tests {
 
     #[test]
     fn ublk_is_taken_where_its_devices_can_grow() {
-        let missing = || Err("this kernel has no ublk".to_owned());
+        let missing = || Err(Unavailable::NoModule);
         let (old, new) = (|| Ok(ublk::NEEDED), || Ok(ublk::NEEDED | ublk::F_UPDATE_SIZE));
-        let kind = |wanted, driver: &dyn Fn() -> Result<u64, String>, nbd| decide(wanted, driver, || nbd).0;
+        let kind =
+            |wanted, driver: &dyn Fn() -> Result<u64, Unavailable>, nbd| decide(wanted, driver, || nbd).0;
         // The value, and what comes of it: without the driver, with an old one, with a new one.
         let table = [
             (None, [KernelNbd, KernelNbd, Ublk]),
@@ -103,11 +101,11 @@ mod tests {
         assert_eq!(kind(None, &new, false), Ublk);
 
         // Who chose nbd or FUSE is told nothing, and no module is loaded for it.
-        let asked = || -> Result<u64, String> { panic!("the driver was asked") };
-        assert_eq!(decide(Some("nbd"), asked, || panic!("the client was asked")), (KernelNbd, None));
-        assert_eq!(decide(Some("fuse"), asked, || panic!("the client was asked")), (FuseLoop, None));
-        assert_eq!(decide(None, new, || true), (Ublk, None));
-        assert_eq!(decide(None, missing, || true).1.as_deref(), Some("this kernel has no ublk"));
-        assert!(decide(None, old, || true).1.is_some_and(|why| why.contains("6.16")));
+        let asked = || -> Result<u64, Unavailable> { panic!("the driver was asked") };
+        assert!(matches!(decide(Some("nbd"), asked, || panic!("the client was asked")), (KernelNbd, None)));
+        assert!(matches!(decide(Some("fuse"), asked, || panic!("the client was asked")), (FuseLoop, None)));
+        assert!(matches!(decide(None, new, || true), (Ublk, None)));
+        assert!(matches!(decide(None, missing, || true).1, Some(Unavailable::NoModule)));
+        assert!(decide(None, old, || true).1.is_some_and(|why| why.to_string().contains("6.16")));
     }
 }

@@ -296,7 +296,7 @@ pub enum DeviceError {
         /// The node.
         node: PathBuf,
         /// What is in the way.
-        owner: String,
+        owner: NodeOwner,
     },
     /// Parameters make no sense.
     #[error("cannot create {node}: {reason}")]
@@ -330,6 +330,29 @@ pub enum DeviceError {
         /// What the user can do.
         hint: &'static str,
     },
+}
+
+/// What occupies the path of a device node and must not be replaced.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeOwner {
+    /// A symbolic link.
+    #[error("a symbolic link with that name exists")]
+    Symlink,
+    /// Any other file that is not a block device.
+    #[error("a file with that name exists and is not a block device")]
+    File,
+    /// A device of kernel DRBD.
+    #[error("it belongs to the DRBD kernel module")]
+    KernelDrbd,
+    /// A device with the major number that ublk shares with partitions and other drivers.
+    #[error("it is a block device of another driver")]
+    SharedMajor,
+    /// A device with this major number.
+    #[error("it is a block device of another driver (major {0})")]
+    OtherDriver(u32),
+    /// The device of a running engine with this PID.
+    #[error("it is served by the engine with PID {0}")]
+    Engine(u32),
 }
 
 fn list(users: &[User]) -> String {

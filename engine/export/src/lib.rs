@@ -38,7 +38,7 @@ pub use block::{BlockRequest, Errno, Extent, Op, Reply};
 pub use buffer::{ALIGN, AlignedBuf, BufferPool};
 pub use carried::open_device;
 pub use device::{
-    BackendKind, DeviceError, DeviceEvent, DeviceExport, DeviceParams, RingCommand, Usage, User,
+    BackendKind, DeviceError, DeviceEvent, DeviceExport, DeviceParams, NodeOwner, RingCommand, Usage, User,
 };
 pub use node::link_node;
 pub use orphan::{Orphan, orphan_patience};

@@ -2,7 +2,7 @@
 
 use crate::owner;
 use crate::sys::{self, DevNumber};
-use crate::{DeviceError, DeviceParams, User, ublk, users};
+use crate::{DeviceError, DeviceParams, NodeOwner, User, ublk, users};
 use std::ffi::OsString;
 use std::fs;
 use std::io;
@@ -62,7 +62,7 @@ impl Node {
     }
 
     fn check(&self, minor: u32) -> Result<(), DeviceError> {
-        let foreign = |owner: String| DeviceError::Foreign { node: self.path.clone(), owner };
+        let foreign = |owner| DeviceError::Foreign { node: self.path.clone(), owner };
         match fs::symlink_metadata(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => {
@@ -73,14 +73,13 @@ impl Node {
             Ok(found) if found.file_type().is_block_device() => {
                 may_replace(sys::dev_number(&found), minor).map_err(foreign)
             }
-            Ok(found) if found.file_type().is_symlink() => {
-                Err(foreign("a symbolic link with that name exists".into()))
-            }
-            Ok(_) => Err(foreign("a file with that name exists and is not a block device".into())),
+            Ok(found) if found.file_type().is_symlink() => Err(foreign(NodeOwner::Symlink)),
+            Ok(_) => Err(foreign(NodeOwner::File)),
         }
     }
 
     /// Makes the node under a temporary name and puts it in place at once, then the links.
+    #[expect(clippy::disallowed_methods, reason = "a device node has no contents to write")]
     pub fn make(&self) -> Result<(), DeviceError> {
         let fail = |what: &Path, error| {
             system(format!("creating {}", what.display()), "check that the directory is writable")(error)
@@ -370,7 +369,7 @@ pub(crate) fn warn_of_users(minor: u32, dev: DevNumber) {
 }
 
 /// Whether an existing node with this number, found under the name of this minor, may go.
-fn may_replace(dev: DevNumber, minor: u32) -> Result<(), String> {
+fn may_replace(dev: DevNumber, minor: u32) -> Result<(), NodeOwner> {
     const MAJOR_LOOP: u32 = 7;
     const MAJOR_NBD: u32 = 43;
     const MAJOR_SHARED: u32 = 259;
@@ -381,20 +380,18 @@ fn may_replace(dev: DevNumber, minor: u32) -> Result<(), String> {
         MAJOR_NBD => read("pid").map(|_| read("backend").unwrap_or_else(|| "a network".into())),
         // A name that an engine keeps (`reserved.rs`).
         sys::MAJOR_DRBD if dev.minor == minor && !is_kernel_drbd(dev) => return Ok(()),
-        sys::MAJOR_DRBD => return Err("it belongs to the DRBD kernel module".into()),
+        sys::MAJOR_DRBD => return Err(NodeOwner::KernelDrbd),
         // Partitions have this number, too.
         MAJOR_SHARED => match ublk_number(&sys) {
             Some(device) => return ublk::may_replace(device, minor),
             None if !sys.exists() => return Ok(()),
-            None => return Err("it is a block device of another driver".into()),
+            None => return Err(NodeOwner::SharedMajor),
         },
-        major => return Err(format!("it is a block device of another driver (major {major})")),
+        major => return Err(NodeOwner::OtherDriver(major)),
     };
     let Some(carries) = carries else { return Ok(()) };
     match owner::parse(carries.trim_end().trim_start_matches('/')) {
-        Some((other, owner)) if other == minor && !owner.is_dead() => {
-            Err(format!("it is served by the engine with PID {}", owner.pid()))
-        }
+        Some((other, owner)) if other == minor && !owner.is_dead() => Err(NodeOwner::Engine(owner.pid())),
         // The kernel has used the number of a dead engine's device again, perhaps for another program. That one knows its
         // device by another name.
         _ => Ok(()),

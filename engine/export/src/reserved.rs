@@ -18,7 +18,7 @@ use std::os::unix::fs::FileTypeExt;
 pub fn reserve_node(params: &DeviceParams) -> Result<(), DeviceError> {
     let dev = number(params);
     if is_kernel_drbd(dev) {
-        let owner = "it belongs to the DRBD kernel module".into();
+        let owner = crate::NodeOwner::KernelDrbd;
         return Err(DeviceError::Foreign { node: params.node(), owner });
     }
     Node::create(&DeviceParams { links: Vec::new(), ..params.clone() }, dev).map(drop)

@@ -2,12 +2,18 @@
 
 #![allow(unsafe_code)]
 
+use nix::unistd::{SysconfVar, sysconf};
+use rustix::event::{EventfdFlags, eventfd};
+use rustix::fs::{self, AtFlags, CWD, FileType, Mode, OFlags, StatxFlags};
+use rustix::mount::{self, FsMountFlags, FsOpenFlags, MountAttrFlags};
+use rustix::net::{self, AddressFamily, SendAncillaryBuffer, SendFlags, SocketFlags, SocketType};
 use std::ffi::{CStr, CString};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
@@ -17,17 +23,9 @@ fn check(result: libc::c_int) -> io::Result<libc::c_int> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-fn check_long(result: libc::c_long) -> io::Result<libc::c_int> {
-    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result as libc::c_int) }
-}
-
 fn owned(fd: libc::c_int) -> OwnedFd {
     // SAFETY: callers pass a descriptor the kernel has just made for them.
     unsafe { OwnedFd::from_raw_fd(fd) }
-}
-
-pub(crate) fn c_path(path: &Path) -> io::Result<CString> {
-    Ok(CString::new(path.as_os_str().as_bytes())?)
 }
 
 /// A counter that makes a descriptor readable.
@@ -36,21 +34,17 @@ pub(crate) struct EventFd(OwnedFd);
 
 impl EventFd {
     pub fn new() -> io::Result<Self> {
-        // SAFETY: no pointers.
-        let fd = check(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) })?;
-        Ok(Self(owned(fd)))
+        Ok(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?))
     }
 
     pub fn signal(&self) {
-        let one = 1u64.to_ne_bytes();
-        // SAFETY: eight readable bytes. A full counter (EAGAIN) is as readable as can be.
-        let _ = unsafe { libc::write(self.0.as_raw_fd(), one.as_ptr().cast(), one.len()) };
+        // A full counter (EAGAIN) is readable already.
+        let _ = rustix::io::write(&self.0, &1u64.to_ne_bytes());
     }
 
     pub fn clear(&self) {
-        let mut count = [0u8; 8];
-        // SAFETY: eight writable bytes. An empty counter (EAGAIN) is what we want.
-        let _ = unsafe { libc::read(self.0.as_raw_fd(), count.as_mut_ptr().cast(), count.len()) };
+        // An empty counter (EAGAIN) is what we want.
+        let _ = rustix::io::read(&self.0, &mut [0; 8]);
     }
 }
 
@@ -68,7 +62,7 @@ pub(crate) fn poll<const N: usize>(
     let limit =
         limit.map_or(-1, |limit| libc::c_int::try_from(limit.as_millis()).unwrap_or(libc::c_int::MAX));
     let mut fds = wanted.map(|(fd, events)| {
-        // A negative descriptor is skipped by poll.
+        // A negative descriptor is skipped by poll. The safe wrappers cannot express one.
         let fd = if events == 0 { -1 } else { fd.as_raw_fd() };
         libc::pollfd { fd, events, revents: 0 }
     });
@@ -85,27 +79,17 @@ pub(crate) fn poll<const N: usize>(
 
 /// Reads into two buffers, the second after the first is full.
 pub(crate) fn read_two(fd: BorrowedFd<'_>, first: &mut [u8], second: &mut [u8]) -> io::Result<usize> {
-    let parts = [io::IoSliceMut::new(first), io::IoSliceMut::new(second)];
-    // SAFETY: IoSliceMut is ABI compatible with iovec, and both slices are exclusively ours.
-    let result = unsafe { libc::readv(fd.as_raw_fd(), parts.as_ptr().cast(), 2) };
-    usize::try_from(result).map_err(|_| io::Error::last_os_error())
+    Ok(rustix::io::readv(fd, &mut [io::IoSliceMut::new(first), io::IoSliceMut::new(second)])?)
 }
 
 /// Writes some buffers in one call; never raises SIGPIPE on a socket (`socket` says it is one).
 pub(crate) fn write_all_of(fd: BorrowedFd<'_>, parts: &[io::IoSlice<'_>], socket: bool) -> io::Result<usize> {
-    let count = parts.len().min(libc::UIO_MAXIOV as usize);
-    let result = if socket {
-        // SAFETY: all-zero is a valid msghdr (no name, no control data).
-        let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
-        message.msg_iov = parts.as_ptr().cast_mut().cast();
-        message.msg_iovlen = count as _;
-        // SAFETY: IoSlice is ABI compatible with iovec; `count` entries are valid and only read.
-        unsafe { libc::sendmsg(fd.as_raw_fd(), &raw const message, libc::MSG_NOSIGNAL) }
+    let parts = parts.get(..libc::UIO_MAXIOV as usize).unwrap_or(parts);
+    Ok(if socket {
+        net::sendmsg(fd, parts, &mut SendAncillaryBuffer::default(), SendFlags::NOSIGNAL)?
     } else {
-        // SAFETY: as above.
-        unsafe { libc::writev(fd.as_raw_fd(), parts.as_ptr().cast(), count as libc::c_int) }
-    };
-    usize::try_from(result).map_err(|_| io::Error::last_os_error())
+        rustix::io::writev(fd, parts)?
+    })
 }
 
 /// Tells the kernel that the calling thread serves a block device: its memory allocations must not
@@ -114,9 +98,7 @@ pub(crate) fn write_all_of(fd: BorrowedFd<'_>, parts: &[io::IoSlice<'_>], socket
 /// # Errors
 /// Needs `CAP_SYS_RESOURCE` and Linux 5.6.
 pub fn set_io_flusher() -> io::Result<()> {
-    const PR_SET_IO_FLUSHER: libc::c_int = 57;
-    // SAFETY: no pointers.
-    check(unsafe { libc::prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0) }).map(drop)
+    Ok(rustix::process::configure_io_flusher_behavior(true)?)
 }
 
 /// A descriptor that threads with a table of their own keep; -1 for none.
@@ -145,7 +127,7 @@ pub(crate) fn isolate_descriptors(keep: &[RawFd]) -> io::Result<()> {
         if first <= end {
             // SAFETY: closes entries of this thread's private table; the descriptors that other threads
             // own are entries of another table.
-            check_long(unsafe { libc::syscall(libc::SYS_close_range, first, end, 0u32) })?;
+            nix::Error::result(unsafe { libc::syscall(libc::SYS_close_range, first, end, 0u32) })?;
         }
         first = last.map_or(first, |fd| first.max(fd.saturating_add(1)));
     }
@@ -178,26 +160,20 @@ impl DevNumber {
 
 /// The device number of the block device a path leads to, without asking a remote or user-space
 /// file system: cached attributes are enough, because what we look for is never there.
-pub(crate) fn block_device_of(path: &CStr) -> Option<DevNumber> {
-    // SAFETY: all-zero is a valid statx buffer.
-    let mut buf: libc::statx = unsafe { std::mem::zeroed() };
-    let flags = libc::AT_STATX_DONT_SYNC | libc::AT_NO_AUTOMOUNT;
-    // SAFETY: a terminated path and a writable buffer.
-    let result = unsafe { libc::statx(libc::AT_FDCWD, path.as_ptr(), flags, libc::STATX_TYPE, &raw mut buf) };
-    let is_block = u32::from(buf.stx_mode) & libc::S_IFMT == libc::S_IFBLK;
-    (result == 0 && is_block).then_some(DevNumber { major: buf.stx_rdev_major, minor: buf.stx_rdev_minor })
+pub(crate) fn block_device_of(path: &Path) -> Option<DevNumber> {
+    let stat =
+        fs::statx(CWD, path, AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT, StatxFlags::TYPE).ok()?;
+    let is_block = FileType::from_raw_mode(stat.stx_mode.into()) == FileType::BlockDevice;
+    is_block.then_some(DevNumber { major: stat.stx_rdev_major, minor: stat.stx_rdev_minor })
 }
 
 /// Makes a block device node.
 pub(crate) fn make_block_node(path: &Path, mode: u32, dev: DevNumber) -> io::Result<()> {
-    make_node(path, libc::S_IFBLK | mode, dev)
+    make_node(path, FileType::BlockDevice, mode, dev)
 }
 
-fn make_node(path: &Path, kind_and_mode: u32, dev: DevNumber) -> io::Result<()> {
-    let c = c_path(path)?;
-    let number = libc::makedev(dev.major, dev.minor);
-    // SAFETY: a terminated path.
-    check(unsafe { libc::mknod(c.as_ptr(), kind_and_mode, number) }).map(drop)
+fn make_node(path: &Path, kind: FileType, mode: u32, dev: DevNumber) -> io::Result<()> {
+    Ok(fs::mknodat(CWD, path, kind, Mode::from_raw_mode(mode), fs::makedev(dev.major, dev.minor))?)
 }
 
 /// Whether a file system is on a block device. If it is being unmounted, waits for the end of that. The device is not
@@ -207,7 +183,7 @@ fn make_node(path: &Path, kind_and_mode: u32, dev: DevNumber) -> io::Result<()> 
 /// The kernel cannot tell: it has no quotas.
 pub(crate) fn has_file_system(node: &Path) -> io::Result<bool> {
     const Q_GETFMT: libc::c_int = 0x0080_0004;
-    let path = c_path(node)?;
+    let path = CString::new(node.as_os_str().as_bytes())?;
     let mut format = 0u32;
     // SAFETY: a terminated path, and room for the 32 bits that this question is answered with.
     let result = unsafe { libc::quotactl(Q_GETFMT << 8, path.as_ptr(), 0, (&raw mut format).cast()) };
@@ -235,10 +211,10 @@ pub(crate) fn open_block(dev: DevNumber, usual: &Path, scratch: &Path, access: A
     let flags = libc::O_CLOEXEC | if access.exclusive { libc::O_EXCL } else { 0 };
     let mut options = OpenOptions::new();
     options.read(true).write(access.write).custom_flags(flags);
-    if block_device_of(&c_path(usual)?) == Some(dev) {
+    if block_device_of(usual) == Some(dev) {
         return options.open(usual);
     }
-    open_in(scratch, libc::S_IFBLK, dev, &options)
+    open_in(scratch, FileType::BlockDevice, dev, &options)
 }
 
 /// Opens a character device by its number, as [`open_block`] does.
@@ -249,17 +225,17 @@ pub(crate) fn open_char(dev: DevNumber, usual: &Path, scratch: &Path) -> io::Res
     if found.is_ok_and(|found| found.file_type().is_char_device() && dev_number(&found) == dev) {
         return options.open(usual);
     }
-    open_in(scratch, libc::S_IFCHR, dev, &options)
+    open_in(scratch, FileType::CharacterDevice, dev, &options)
 }
 
 /// Opens a device through a node that is there for that moment only.
-fn open_in(scratch: &Path, kind: u32, dev: DevNumber, options: &OpenOptions) -> io::Result<File> {
+fn open_in(scratch: &Path, kind: FileType, dev: DevNumber, options: &OpenOptions) -> io::Result<File> {
     // Two threads may do this at a time.
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);
     let node = scratch.join(format!(".palisade-{}-{}-{}-{number}", dev.major, dev.minor, std::process::id()));
     let _ = std::fs::remove_file(&node);
-    make_node(&node, kind | 0o600, dev)?;
+    make_node(&node, kind, 0o600, dev)?;
     let file = options.open(&node);
     let _ = std::fs::remove_file(&node);
     file
@@ -302,8 +278,7 @@ pub(crate) unsafe fn ioctl_struct<T>(
 
 /// The size of a memory page in bytes.
 pub(crate) fn page_size() -> u32 {
-    // SAFETY: no pointers.
-    u32::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
+    sysconf(SysconfVar::PAGE_SIZE).ok().flatten().and_then(|size| size.try_into().ok()).unwrap_or(4096)
 }
 
 /// Mounts a FUSE file system that no directory shows, and gives a descriptor of its root.
@@ -311,40 +286,24 @@ pub(crate) fn page_size() -> u32 {
 /// Nothing of it can be left behind: it lives exactly as long as descriptors and the loop device hold
 /// it, and a killed engine leaves no dead mount point.
 pub(crate) fn mount_fuse_detached(fuse: BorrowedFd<'_>, read_max: usize) -> io::Result<OwnedFd> {
-    const FSCONFIG_SET_STRING: u32 = 1;
-    const FSCONFIG_CMD_CREATE: u32 = 6;
-    const CLOEXEC: u32 = 1;
-    // SAFETY: a terminated name.
-    let context = owned(check_long(unsafe { libc::syscall(libc::SYS_fsopen, c"fuse".as_ptr(), CLOEXEC) })?);
-    let fd = CString::new(fuse.as_raw_fd().to_string())?;
-    // Without it reads are limited by a number of pages, whatever their size.
-    let read_max = CString::new(read_max.to_string())?;
+    let context = mount::fsopen("fuse", FsOpenFlags::FSOPEN_CLOEXEC)?;
     let settings = [
-        (c"max_read", read_max.as_c_str()),
-        (c"source", c"palisade"),
-        (c"fd", fd.as_c_str()),
-        (c"rootmode", c"40000"),
-        (c"user_id", c"0"),
-        (c"group_id", c"0"),
+        // Without it reads are limited by a number of pages, whatever their size.
+        ("max_read", &*read_max.to_string()),
+        ("source", "palisade"),
+        ("fd", &*fuse.as_raw_fd().to_string()),
+        ("rootmode", "40000"),
+        ("user_id", "0"),
+        ("group_id", "0"),
     ];
     for (key, value) in settings {
-        // SAFETY: terminated strings, which the kernel copies.
-        check_long(unsafe {
-            let context = context.as_raw_fd();
-            libc::syscall(libc::SYS_fsconfig, context, FSCONFIG_SET_STRING, key.as_ptr(), value.as_ptr(), 0)
-        })?;
+        mount::fsconfig_set_string(&context, key, value)?;
     }
-    let nothing = std::ptr::null::<libc::c_char>();
-    // SAFETY: this command takes no key and no value.
-    check_long(unsafe {
-        let context = context.as_raw_fd();
-        libc::syscall(libc::SYS_fsconfig, context, FSCONFIG_CMD_CREATE, nothing, nothing, 0)
-    })?;
-    let attributes = (libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC) as u32;
-    // SAFETY: numbers only.
-    let mount =
-        check_long(unsafe { libc::syscall(libc::SYS_fsmount, context.as_raw_fd(), CLOEXEC, attributes) })?;
-    Ok(owned(mount))
+    mount::fsconfig_create(&context)?;
+    let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID
+        | MountAttrFlags::MOUNT_ATTR_NODEV
+        | MountAttrFlags::MOUNT_ATTR_NOEXEC;
+    Ok(mount::fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
 }
 
 /// Opens a file below a directory descriptor for reading and writing.
@@ -366,11 +325,7 @@ pub(crate) fn refresh_attributes(directory: RawFd, name: &CStr) -> io::Result<u6
 
 /// A connected pair of stream sockets.
 pub(crate) fn socket_pair() -> io::Result<(OwnedFd, OwnedFd)> {
-    let mut fds = [-1; 2];
-    let kind = libc::SOCK_STREAM | libc::SOCK_CLOEXEC;
-    // SAFETY: room for two descriptors.
-    check(unsafe { libc::socketpair(libc::AF_UNIX, kind, 0, fds.as_mut_ptr()) })?;
-    Ok((owned(fds[0]), owned(fds[1])))
+    UnixStream::pair().map(|(one, other)| (one.into(), other.into()))
 }
 
 /// Another descriptor of the same file, in the table of the calling thread.
@@ -381,10 +336,7 @@ pub(crate) fn duplicate(fd: RawFd) -> io::Result<OwnedFd> {
 
 /// A pipe: what is read, and what is written.
 pub(crate) fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
-    let mut fds = [-1; 2];
-    // SAFETY: room for two descriptors.
-    check(unsafe { libc::pipe2(fds.as_mut_ptr(), libc::O_CLOEXEC) })?;
-    Ok((owned(fds[0]), owned(fds[1])))
+    io::pipe().map(|(reader, writer)| (reader.into(), writer.into()))
 }
 
 /// Goes on as another process in a session of its own; `false` in the one that was called, which is to end.
@@ -395,26 +347,19 @@ pub(crate) fn into_background() -> io::Result<bool> {
     if check(unsafe { libc::fork() })? != 0 {
         return Ok(false);
     }
-    // SAFETY: no pointers.
-    check(unsafe { libc::setsid() })?;
+    rustix::process::setsid()?;
     Ok(true)
 }
 
 /// A generic netlink socket.
 pub(crate) fn netlink_socket() -> io::Result<File> {
-    const NETLINK_GENERIC: libc::c_int = 16;
-    let kind = libc::SOCK_RAW | libc::SOCK_CLOEXEC;
-    // SAFETY: no pointers.
-    let fd = check(unsafe { libc::socket(libc::AF_NETLINK, kind, NETLINK_GENERIC) })?;
-    Ok(File::from(owned(fd)))
+    let protocol = Some(net::netlink::GENERIC);
+    Ok(net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?.into())
 }
 
 /// Makes a descriptor non-blocking.
 pub(crate) fn set_nonblocking(fd: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: no pointers.
-    let flags = check(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_GETFL) })?;
-    // SAFETY: no pointers.
-    check(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_SETFL, flags | libc::O_NONBLOCK) }).map(drop)
+    Ok(fs::fcntl_setfl(fd, fs::fcntl_getfl(fd)? | OFlags::NONBLOCK)?)
 }
 
 /// The number of a device from its metadata.

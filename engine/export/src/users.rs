@@ -2,12 +2,11 @@
 //! `/sys` show them. The device itself is never opened: closing it again could wait for the engine.
 
 use crate::User;
-use crate::sys::{self, DevNumber};
+use crate::sys::{DevNumber, block_device_of};
+use palisade_os::mounts;
 use std::collections::{BTreeSet, HashSet};
-use std::ffi::OsString;
 use std::fs;
 use std::io;
-use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -111,11 +110,14 @@ fn of_process(pid: u32, dev: DevNumber, namespaces: &mut HashSet<PathBuf>) -> Ve
     // Threads of the kernel share a namespace with the first process, and some kernels show them none of its mounts.
     if let Ok(namespace) = fs::read_link(dir.join("ns/mnt"))
         && !namespaces.contains(&namespace)
-        && let Ok(table) = fs::read(dir.join("mountinfo"))
+        && let Ok(table) = mounts::of_process(&dir)
         && !table.is_empty()
     {
         namespaces.insert(namespace);
-        users = mounts(&String::from_utf8_lossy(&table), &dir, pid, dev);
+        for mount in table.into_iter().filter(|mount| mount.is_on(libc::makedev(dev.major, dev.minor))) {
+            let (path, writes) = (mount.mount_point, mount.writable);
+            users.push(User::Mount { path, pid, process: process_name(&dir), writes });
+        }
     }
     if let Some((path, writes)) = opened(&dir, dev) {
         users.push(User::Open { pid, process: process_name(&dir), path, writes });
@@ -123,50 +125,10 @@ fn of_process(pid: u32, dev: DevNumber, namespaces: &mut HashSet<PathBuf>) -> Ve
     users
 }
 
-/// Mounts of a device in the mount namespace of one process, directly or, for file systems with
-/// device numbers of their own (btrfs), by the source they name.
-fn mounts(table: &str, dir: &Path, pid: u32, dev: DevNumber) -> Vec<User> {
-    let number = dev.to_string();
-    table
-        .lines()
-        .filter_map(|line| {
-            let fields: Vec<&str> = line.split(' ').collect();
-            let dash = fields.iter().position(|field| *field == "-")?;
-            let source = fields.get(dash + 2)?;
-            let direct = fields.get(2) == Some(&number.as_str());
-            if !direct && (!source.starts_with("/dev/") || device_at(&unescape(source)) != Some(dev)) {
-                return None;
-            }
-            let path = unescape(fields.get(4)?);
-            let writes = fields.get(dash + 3)?.split(',').any(|option| option == "rw");
-            Some(User::Mount { path, pid, process: process_name(dir), writes })
-        })
-        .collect()
-}
-
-/// Undoes the octal escapes of mountinfo and swaps.
-fn unescape(text: &str) -> PathBuf {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&first, tail)) = rest.split_first() {
-        let escape = (first == b'\\')
-            .then(|| tail.get(..3))
-            .flatten()
-            .and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 8).ok());
-        bytes.push(escape.unwrap_or(first));
-        rest = if escape.is_some() { tail.get(3..).unwrap_or_default() } else { tail };
-    }
-    PathBuf::from(OsString::from_vec(bytes))
-}
-
-fn device_at(path: &Path) -> Option<DevNumber> {
-    sys::block_device_of(&sys::c_path(path).ok()?)
-}
-
 /// The name under which a process has a device open, and whether it may write.
 fn opened(dir: &Path, dev: DevNumber) -> Option<(PathBuf, bool)> {
     let fds = fs::read_dir(dir.join("fd")).ok()?.flatten();
-    let opened = fds.filter(|fd| device_at(&fd.path()) == Some(dev)).map(|fd| {
+    let opened = fds.filter(|fd| block_device_of(&fd.path()) == Some(dev)).map(|fd| {
         let path = fs::read_link(fd.path()).unwrap_or_default();
         (may_write(&dir.join("fdinfo").join(fd.file_name())), path)
     });
@@ -198,7 +160,7 @@ fn holders(dev: DevNumber) -> Vec<User> {
             continue;
         }
         let Ok(file) = fs::read_to_string(entry.path().join("loop/backing_file")) else { continue };
-        if file.starts_with("/dev/") && device_at(Path::new(file.trim_end())) == Some(dev) {
+        if file.starts_with("/dev/") && block_device_of(Path::new(file.trim_end())) == Some(dev) {
             devices.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
@@ -211,16 +173,5 @@ fn is_swap(dev: DevNumber) -> bool {
         .lines()
         .skip(1)
         .filter_map(|line| line.split_whitespace().next())
-        .any(|path| device_at(&unescape(path)) == Some(dev))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn escapes_of_mountinfo() {
-        assert_eq!(unescape(r"/mnt/a\040b\134c"), PathBuf::from(r"/mnt/a b\c"));
-        assert_eq!(unescape(r"/mnt/\9x\04"), PathBuf::from(r"/mnt/\9x\04"));
-    }
+        .any(|path| block_device_of(&mounts::unescape(path.as_bytes())) == Some(dev))
 }

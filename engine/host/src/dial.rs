@@ -221,12 +221,13 @@ impl Dialer {
     }
 
     fn set_buffers(&self, fd: &Fd) {
-        for (name, size) in [(libc::SO_SNDBUF, self.timing.sndbuf), (libc::SO_RCVBUF, self.timing.rcvbuf)] {
-            if size > 0 {
-                // Larger than the system allows is cut by the kernel, as for every program.
-                let size = i32::try_from(size).unwrap_or(i32::MAX);
-                let _ = sockets::set_option(fd.as_fd(), libc::SOL_SOCKET, name, size);
-            }
+        // Larger than the system allows is cut by the kernel, as for every program.
+        let size = |bytes| i32::try_from(bytes).unwrap_or(i32::MAX) as usize;
+        if self.timing.sndbuf > 0 {
+            let _ = rustix::net::sockopt::set_socket_send_buffer_size(fd, size(self.timing.sndbuf));
+        }
+        if self.timing.rcvbuf > 0 {
+            let _ = rustix::net::sockopt::set_socket_recv_buffer_size(fd, size(self.timing.rcvbuf));
         }
     }
 

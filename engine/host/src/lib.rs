@@ -5,13 +5,11 @@
 //! - [`secure`]: the handshakes of an encrypted link;
 //! - [`packets`]: packets in the bytes of a stream;
 //! - [`status`]: the core's state in the words of clients;
-//! - [`log`], [`notify`], [`system`]: the process itself.
+//! - [`system`]: the clock and signals.
 //!
 //! Nothing here waits, and nothing decides what a packet or a state means: the core does.
 
 pub mod dial;
-pub mod log;
-pub mod notify;
 pub mod options;
 pub mod packets;
 pub mod paths;

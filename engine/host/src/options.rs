@@ -676,7 +676,7 @@ mod tests {
         assert_eq!(net(&given, true).unwrap_err().code, code::AUTH_ALG);
         assert!(net_apart(&given, true).unwrap().0.auth.is_none());
         let told = lacking(Class::Net, &Options::new(), &given);
-        assert!(matches!(&told[..], [why] if why.contains("does not connect")));
+        assert!(matches!(&told[..], [why] if why.contains("will not connect")));
     }
 
     #[test]

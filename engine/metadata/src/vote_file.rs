@@ -57,6 +57,7 @@ fn is_missing(error: &io::Error) -> bool {
 }
 
 /// Renames a file that is not valid to `NAME.invalid-N`.
+#[expect(clippy::disallowed_methods, reason = "moves a file aside; nothing is replaced")]
 fn set_aside(path: &Path) -> io::Result<()> {
     if read(path).is_err_and(|e| e.kind() == io::ErrorKind::InvalidData) {
         let mut names = (1..u32::MAX).map(|n| path.with_added_extension(format!("invalid-{n}")));

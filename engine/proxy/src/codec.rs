@@ -1,6 +1,7 @@
 //! Compression on the link, by zstd. Each direction of a stream has a history of its own, so that what resembles earlier data
 //! costs little, also when it comes in small pieces.
 
+use anyhow::{Context, Result, bail};
 use std::io::{self, ErrorKind, Write};
 use std::ops::RangeInclusive;
 
@@ -15,25 +16,25 @@ const USUAL: i32 = 3;
 ///
 /// # Errors
 /// What is wrong with the line, as a sentence.
-pub fn level(plugin: &str) -> Result<(i32, Option<String>), String> {
+pub fn level(plugin: &str) -> Result<(i32, Option<String>)> {
     let mut words = plugin.split_whitespace();
-    let name = words.next().ok_or("missing plugin name")?;
+    let name = words.next().context("missing plugin name")?;
     let (keys, mut level): (&[(&str, RangeInclusive<i32>)], _) = match name {
         "zstd" => (&[("level", 1..=22)], USUAL),
         "zlib" => (&[("level", 1..=9)], 9),
         "lzma" => (&[("level", 1..=9), ("contexts", 1..=i32::MAX)], 9),
         "lz4" => (&[], 1),
         "aha" => (&[], USUAL),
-        _ => return Err(format!("unknown plugin '{plugin}'; use zstd")),
+        _ => bail!("unknown plugin '{plugin}'; use zstd"),
     };
     while let Some(key) = words.next() {
         let Some((_, range)) = keys.iter().find(|(known, _)| *known == key) else {
-            return Err(format!("plugin '{plugin}': {name} has no setting '{key}'"));
+            bail!("plugin '{plugin}': {name} has no setting '{key}'");
         };
         let value = words.next().unwrap_or_default();
         let Some(number) = value.parse().ok().filter(|number| range.contains(number)) else {
             let (first, last) = (range.start(), range.end());
-            return Err(format!("plugin '{plugin}': {key} must be {first} to {last}, not '{value}'"));
+            bail!("plugin '{plugin}': {key} must be {first} to {last}, not '{value}'");
         };
         if key == "level" {
             level = number;
@@ -204,13 +205,13 @@ mod tests {
     #[test]
     fn plugins_are_read_as_in_drbd_conf() {
         let of = |text: &str| level(text).map(|(level, note)| (level, note.is_some()));
-        assert_eq!(of("zstd level 7"), Ok((7, false)));
-        assert_eq!(of("zstd"), Ok((3, false)));
-        assert_eq!(of("zstd level 22"), Ok((19, true)));
-        assert_eq!(of("zlib"), Ok((9, true)));
-        assert_eq!(of("lz4"), Ok((1, true)));
-        assert_eq!(of("lzma contexts 4 level 6"), Ok((6, true)));
-        assert_eq!(of("aha"), Ok((3, true)));
+        assert_eq!(of("zstd level 7").unwrap(), (7, false));
+        assert_eq!(of("zstd").unwrap(), (3, false));
+        assert_eq!(of("zstd level 22").unwrap(), (19, true));
+        assert_eq!(of("zlib").unwrap(), (9, true));
+        assert_eq!(of("lz4").unwrap(), (1, true));
+        assert_eq!(of("lzma contexts 4 level 6").unwrap(), (6, true));
+        assert_eq!(of("aha").unwrap(), (3, true));
         for (text, word) in [
             ("zstd level 23", "1 to 22"),
             ("zstd level", "not ''"),
@@ -219,7 +220,7 @@ mod tests {
             ("brotli", "'brotli'"),
             ("", "missing plugin name"),
         ] {
-            let error = of(text).unwrap_err();
+            let error = of(text).unwrap_err().to_string();
             assert!(error.contains(word), "{error}");
         }
     }

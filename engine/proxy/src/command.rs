@@ -1,6 +1,7 @@
 //! The words of `drbd-proxy-ctl`: those that `drbdadm` uses, and those of the reference's guide.
 
 use crate::connection::Addresses;
+use anyhow::{Context, Result, anyhow, bail};
 use std::net::SocketAddr;
 
 /// What `help` prints.
@@ -63,9 +64,9 @@ impl Command {
     ///
     /// # Errors
     /// What is wrong with it, and what would be right.
-    pub fn parse(line: &str) -> Result<Self, String> {
+    pub fn parse(line: &str) -> Result<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let usage = |text: &str| Err(format!("expected: {text}"));
+        let usage = |text: &str| Err(anyhow!("expected: {text}"));
         Ok(match words.as_slice() {
             ["add", "connection", name, inside, peer, outside, drbd, options @ ..] => Self::Add {
                 name: (*name).to_owned(),
@@ -75,7 +76,7 @@ impl Command {
                     outside: address(outside)?,
                     drbd: address(drbd)?,
                 },
-                options: options.iter().map(|word| option(word)).collect::<Result<_, _>>()?,
+                options: options.iter().map(|word| option(word)).collect::<Result<_>>()?,
             },
             ["add", ..] => {
                 return usage("add connection NAME INSIDE OTHER OUTSIDE DRBD [--OPTION=VALUE ...]");
@@ -84,7 +85,7 @@ impl Command {
             ["del" | "delete", ..] => return usage("del connection NAME"),
             ["set", "plugin", name, index, text @ ..] if !text.is_empty() => Self::Plugin {
                 name: (*name).to_owned(),
-                index: index.parse().map_err(|_| format!("invalid plugin number '{index}'"))?,
+                index: index.parse().map_err(|_| anyhow!("invalid plugin number '{index}'"))?,
                 text: Some(text.join(" ")).filter(|text| !text.eq_ignore_ascii_case("end")),
             },
             ["set", "plugin", ..] => return usage("set plugin NAME NUMBER TEXT"),
@@ -113,7 +114,7 @@ impl Command {
             ["print", ..] => return usage("print statistics"),
             ["help"] => Self::Help,
             ["shutdown"] => Self::Shutdown,
-            _ => return Err(format!("unknown command '{}'; see 'help'", line.trim())),
+            _ => bail!("unknown command '{}'; see 'help'", line.trim()),
         })
     }
 
@@ -123,15 +124,15 @@ impl Command {
     }
 }
 
-fn address(text: &str) -> Result<SocketAddr, String> {
+fn address(text: &str) -> Result<SocketAddr> {
     text.parse().map_err(|_| {
-        format!("invalid address '{text}'; expected IP:PORT, such as 10.0.0.1:7789 or [fd00::1]:7789")
+        anyhow!("invalid address '{text}'; expected IP:PORT, such as 10.0.0.1:7789 or [fd00::1]:7789")
     })
 }
 
-fn option(word: &str) -> Result<(String, String), String> {
+fn option(word: &str) -> Result<(String, String)> {
     let parts = word.strip_prefix("--").and_then(|rest| rest.split_once('='));
-    let (name, value) = parts.ok_or_else(|| format!("invalid option '{word}'; expected --OPTION=VALUE"))?;
+    let (name, value) = parts.with_context(|| format!("invalid option '{word}'; expected --OPTION=VALUE"))?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -155,10 +156,10 @@ mod tests {
             index,
             text: text.map(str::to_owned),
         };
-        assert_eq!(Command::parse("set plugin x 0 zlib level 6"), Ok(plugin(0, Some("zlib level 6"))));
-        assert_eq!(Command::parse("set plugin x 1 END"), Ok(plugin(1, None)));
-        assert_eq!(Command::parse("set plugin x 1 end"), Ok(plugin(1, None)));
-        assert_eq!(Command::parse("list hconnections"), Ok(Command::Show(Table::Connections(true))));
+        assert_eq!(Command::parse("set plugin x 0 zlib level 6").unwrap(), plugin(0, Some("zlib level 6")));
+        assert_eq!(Command::parse("set plugin x 1 END").unwrap(), plugin(1, None));
+        assert_eq!(Command::parse("set plugin x 1 end").unwrap(), plugin(1, None));
+        assert_eq!(Command::parse("list hconnections").unwrap(), Command::Show(Table::Connections(true)));
         assert!(Command::parse("print details").unwrap().is_read_only());
         assert!(!Command::parse("shutdown").unwrap().is_read_only());
     }
@@ -178,7 +179,7 @@ mod tests {
             ("dance", "'dance'"),
             ("", "'help'"),
         ] {
-            let error = Command::parse(line).unwrap_err();
+            let error = Command::parse(line).unwrap_err().to_string();
             assert!(error.contains(word), "{line}: {error}");
         }
     }

@@ -1,6 +1,7 @@
 //! `/etc/palisade/proxy.toml`: which links are encrypted. Connections are not in it: `drbdadm proxy-up` brings them from
 //! `drbd.conf`.
 
+use anyhow::{Context, Result};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -22,24 +23,24 @@ struct Config {
 ///
 /// # Errors
 /// The file has a mistake, or leaves out this address: no link is in clear because somebody forgot it.
-pub fn host(file: Option<&Path>, peer: IpAddr) -> Result<Option<String>, String> {
+pub fn host(file: Option<&Path>, peer: IpAddr) -> Result<Option<String>> {
     let path = file.unwrap_or(Path::new(FILE));
-    let wrong = |what: &dyn ToString| format!("{}: {}", path.display(), what.to_string().trim_end());
+    let at = || path.display().to_string();
     let text = match palisade_conf::text::bytes(path, BYTES_MAX) {
         Err(e) if e.kind() == ErrorKind::NotFound && file.is_none() => return Ok(None),
-        read => read.and_then(palisade_conf::text::decode).map_err(|e| wrong(&e))?,
+        read => read.and_then(palisade_conf::text::decode).with_context(at)?,
     };
-    let config: Config = toml::from_slice(&text).map_err(|e| wrong(&e))?;
+    let config: Config = toml::from_slice(&text).with_context(at)?;
     let Some(mut hosts) = config.tls else { return Ok(None) };
-    let host = hosts.remove(&peer);
-    host.map(Some).ok_or_else(|| {
-        wrong(&format!("[tls] has no host name for the peer proxy; add: \"{peer}\" = \"HOST\""))
-    })
+    let missing =
+        || format!("{}: [tls] has no host name for the peer proxy; add: \"{peer}\" = \"HOST\"", at());
+    hosts.remove(&peer).map(Some).with_context(missing)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use palisade_os::error::report;
 
     #[test]
     fn a_file_names_the_hosts_or_encrypts_nothing() {
@@ -47,7 +48,7 @@ mod tests {
         let path = folder.path().join("proxy.toml");
         let bob = IpAddr::from([192, 0, 2, 2]);
         assert!(
-            host(Some(&path), bob).unwrap_err().contains("proxy.toml"),
+            host(Some(&path), bob).unwrap_err().to_string().contains("proxy.toml"),
             "a file that was named has to be there"
         );
         for (text, found) in [
@@ -61,7 +62,7 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             match (host(Some(&path), bob), found) {
                 (Ok(host), Ok(found)) => assert_eq!(host.as_deref(), found, "{text}"),
-                (Err(error), Err(word)) => assert!(error.contains(word), "{error}"),
+                (Err(error), Err(word)) => assert!(report(&*error).contains(word), "{error:#}"),
                 (other, _) => panic!("{text}: {other:?}"),
             }
         }

@@ -3,6 +3,8 @@
 
 use crate::command::Command;
 use crate::proxy::Proxy;
+use anyhow::{Context, Result, anyhow};
+use palisade_os::error::report;
 use std::io::{self, BufRead, BufReader, ErrorKind, IsTerminal, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
@@ -27,7 +29,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the process may take for an answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What a command prints, or why it was not done.
+/// The response on the socket: what a command prints, or why it was not done.
 type Answer = Result<String, String>;
 
 /// Listens. A socket that a process has left behind is replaced.
@@ -84,16 +86,17 @@ async fn hear(client: tokio::net::UnixStream, is_guest: bool, proxy: &Proxy) -> 
             return Ok(());
         }
         let command = serde_json::from_str::<String>(&line)
-            .map_err(|e| format!("cannot parse the command: {e}"))
+            .context("cannot parse the command")
             .and_then(|command| Command::parse(&command));
-        let is_last = command == Ok(Command::Shutdown) && !is_guest;
-        let answer: Answer = match command {
+        let is_last = matches!(command, Ok(Command::Shutdown)) && !is_guest;
+        let result = match command {
             Ok(command) if is_guest && !command.is_read_only() => {
-                Err("permission denied: only root or the user running the proxy can make changes".to_owned())
+                Err(anyhow!("permission denied: only root or the user running the proxy can make changes"))
             }
             Ok(command) => proxy.execute(command).await,
             Err(e) => Err(e),
         };
+        let answer: Answer = result.map_err(|e| report(&*e).trim_end().to_owned());
         let mut answer = serde_json::to_vec(&answer)?;
         answer.push(b'\n');
         timeout(IDLE_TIMEOUT, writer.write_all(&answer)).await??;
@@ -108,18 +111,18 @@ async fn hear(client: tokio::net::UnixStream, is_guest: bool, proxy: &Proxy) -> 
 ///
 /// # Errors
 /// Why the last one was not done.
-pub fn ask(socket: &Path, commands: &[String]) -> Result<(), String> {
+pub fn ask(socket: &Path, commands: &[String]) -> Result<()> {
     let client = UnixStream::connect(socket).map_err(|e| match e.kind() {
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
-            format!(
+            anyhow!(
                 "the proxy is not running ({}: {e}); start it with: systemctl start palisade-proxy",
                 socket.display()
             )
         }
-        _ => format!("{}: {e}", socket.display()),
+        _ => anyhow::Error::new(e).context(socket.display().to_string()),
     })?;
     let mut client = BufReader::new(client);
-    let mut print = |command: &str| -> Result<(), String> {
+    let mut print = |command: &str| -> Result<()> {
         let text = one(&mut client, command)?;
         // Who does not read the answer does not want it.
         let _ = io::stdout().write_all(text.as_bytes());
@@ -136,12 +139,12 @@ pub fn ask(socket: &Path, commands: &[String]) -> Result<(), String> {
     };
     prompt();
     for line in io::stdin().lock().lines() {
-        let line = line.map_err(|e| format!("cannot read standard input: {e}"))?;
+        let line = line.context("cannot read standard input")?;
         match line.trim() {
             "" => {}
             "quit" | "exit" => break,
             command => match print(command) {
-                Err(e) if person => eprintln!("{e}"),
+                Err(e) if person => eprintln!("{}", report(&*e)),
                 done => done?,
             },
         }
@@ -150,13 +153,13 @@ pub fn ask(socket: &Path, commands: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-fn one(client: &mut BufReader<UnixStream>, command: &str) -> Result<String, String> {
-    let lost = |e: io::Error| format!("no response to '{command}': {e}");
-    let mut request = serde_json::to_vec(command).map_err(|e| lost(e.into()))?;
+fn one(client: &mut BufReader<UnixStream>, command: &str) -> Result<String> {
+    let lost = || format!("no response to '{command}'");
+    let mut request = serde_json::to_vec(command).with_context(lost)?;
     request.push(b'\n');
-    client.get_ref().set_read_timeout(Some(RESPONSE_TIMEOUT)).map_err(lost)?;
-    client.get_mut().write_all(&request).map_err(lost)?;
+    client.get_ref().set_read_timeout(Some(RESPONSE_TIMEOUT)).with_context(lost)?;
+    client.get_mut().write_all(&request).with_context(lost)?;
     let mut line = String::new();
-    client.take(ANSWER_MAX).read_line(&mut line).map_err(lost)?;
-    serde_json::from_str::<Answer>(&line).map_err(|e| lost(e.into()))?
+    client.take(ANSWER_MAX).read_line(&mut line).with_context(lost)?;
+    serde_json::from_str::<Answer>(&line).with_context(lost)?.map_err(anyhow::Error::msg)
 }

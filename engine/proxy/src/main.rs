@@ -14,7 +14,6 @@ mod connection;
 mod control;
 mod limiter;
 mod link;
-mod log;
 mod packet;
 mod proxy;
 mod settings;
@@ -22,15 +21,19 @@ mod show;
 mod stream;
 mod tls;
 
+use anyhow::{Context, Result};
 use clap::{CommandFactory, Parser, Subcommand};
+use palisade_os::systemd::{self, Watchdog};
+use palisade_os::{error::report, log};
 use proxy::Proxy;
-use sd_notify::NotifyState;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep_until};
 
 /// From 10 on `drbdadm` names the command that failed.
 const FAILED: u8 = 10;
@@ -77,25 +80,25 @@ fn main() -> ExitCode {
         Arguments::parse()
     };
     let done = match arguments.verb {
-        Verb::Run { config } => run(&arguments.socket, config).map_err(|e| e.to_string()),
+        Verb::Run { config } => run(&arguments.socket, config),
         Verb::Ctl { words } => match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
             ["-h" | "--help"] => say(&format!("usage: {CLIENT} [-c COMMAND]...\n\n{}", command::HELP)),
             ["-V" | "--version"] => say(&format!("{CLIENT} {}\n", env!("CARGO_PKG_VERSION"))),
             _ => control::ask(&arguments.socket, &commands(&words)),
         },
-        Verb::Manual => manual().map_err(|e| e.to_string()),
+        Verb::Manual => manual(),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            eprintln!("palisade-proxy: {e}");
+            eprintln!("palisade-proxy: {}", report(&*e));
             ExitCode::from(FAILED)
         }
     }
 }
 
-fn say(text: &str) -> Result<(), String> {
-    std::io::stdout().write_all(text.as_bytes()).map_err(|e| e.to_string())
+fn say(text: &str) -> Result<()> {
+    Ok(std::io::stdout().write_all(text.as_bytes())?)
 }
 
 /// Commands stand behind `-c`. drbd-utils up to 9.30 leaves it out before the last ones. Without any `-c` all words are one.
@@ -109,49 +112,42 @@ fn commands(words: &[String]) -> Vec<String> {
     }
 }
 
-type Done = Result<(), Box<dyn std::error::Error>>;
-
-fn run(socket: &Path, config: Option<PathBuf>) -> Done {
-    let proxy = Arc::new(Proxy::new(config, log::start()));
+fn run(socket: &Path, config: Option<PathBuf>) -> Result<()> {
+    let proxy = Arc::new(Proxy::new(config, log::service::start("palisade-proxy")));
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("proxy").enable_all().build()?;
     runtime.block_on(async {
-        let listener = control::open(socket).map_err(|e| format!("{}: {e}", socket.display()))?;
+        let listener = control::open(socket).with_context(|| socket.display().to_string())?;
         let clients = tokio::spawn(control::serve(listener, Arc::clone(&proxy)));
         let (mut terminate, mut interrupt) =
             (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        notify(&[NotifyState::Ready]);
+        systemd::ready(None);
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
             () = proxy.end.notified() => {}
-            () = live() => {}
+            () = ping_watchdog() => {}
         }
-        notify(&[NotifyState::Stopping]);
+        systemd::stopping();
         clients.abort();
         proxy.close().await;
         tracing::info!("stopped");
         // A socket that stays is replaced by the next process.
         let _ = std::fs::remove_file(socket);
-        Done::Ok(())
+        Ok(())
     })
 }
 
-/// Shows signs of life to the service manager, if it wants them.
-async fn live() {
-    let Some(limit) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
-    loop {
-        notify(&[NotifyState::Watchdog]);
-        tokio::time::sleep(limit / 2).await;
+/// Pings the watchdog of the service manager, if there is one. Never returns.
+async fn ping_watchdog() {
+    let (mut watchdog, start) = (Watchdog::from_environment(), Instant::now());
+    while let Some(due_ns) = watchdog.deadline_ns() {
+        sleep_until(start + Duration::from_nanos(due_ns)).await;
+        watchdog.tick(start.elapsed().as_nanos() as u64);
     }
+    std::future::pending::<()>().await;
 }
 
-fn notify(state: &[NotifyState<'_>]) {
-    if let Err(e) = sd_notify::notify(state) {
-        tracing::warn!("cannot notify systemd: {e}");
-    }
-}
-
-fn manual() -> Done {
+fn manual() -> Result<()> {
     let usage = Arguments::command().flatten_help(true).render_long_help().to_string();
     let page = clap_mangen::Man::new(Arguments::command()).section("8");
     let mut out = std::io::stdout().lock();

@@ -4,9 +4,11 @@ use crate::command::{Command, HELP};
 use crate::config;
 use crate::connection::{Addresses, Connection, Listeners};
 use crate::link::{self, Buffers};
-use crate::log::Level;
 use crate::settings::Settings;
 use crate::show;
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use palisade_os::human::size;
+use palisade_os::log::service::Log;
 use socket2::SockRef;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -19,12 +21,13 @@ use tokio::sync::{Mutex, Notify};
 /// Most connections, so that commands and tables have a bound.
 const CONNECTIONS_MAX: usize = 4096;
 const BACKLOG: u32 = 64;
+const LOG_LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 
 /// The state of the process: its connections, by name.
 pub struct Proxy {
     connections: Mutex<BTreeMap<String, Arc<Connection>>>,
     config: Option<PathBuf>,
-    log: Level,
+    log: Log,
     /// Somebody wants the process to end.
     pub end: Notify,
 }
@@ -34,7 +37,7 @@ type BoundListener = (Arc<TcpListener>, Option<String>);
 
 impl Proxy {
     /// Without connections. `config` is another file than [`config::FILE`].
-    pub fn new(config: Option<PathBuf>, log: Level) -> Self {
+    pub fn new(config: Option<PathBuf>, log: Log) -> Self {
         Self { connections: Mutex::default(), config, log, end: Notify::new() }
     }
 
@@ -42,13 +45,13 @@ impl Proxy {
     ///
     /// # Errors
     /// Why nothing was done.
-    pub async fn execute(&self, command: Command) -> Result<String, String> {
+    pub async fn execute(&self, command: Command) -> Result<String> {
         let mut connections = self.connections.lock().await;
         let known = |name: &str| {
             connections
                 .get(name)
                 .cloned()
-                .ok_or_else(|| format!("unknown connection '{name}'; run 'show' to list connections"))
+                .with_context(|| format!("unknown connection '{name}'; run 'show' to list connections"))
         };
         match command {
             Command::Add { name, addresses, options } => {
@@ -64,16 +67,24 @@ impl Proxy {
             Command::Set { name, option, value } => {
                 let connection = known(&name)?;
                 let mut settings = connection.settings();
-                let note = settings.set(&option, &value).map_err(|e| format!("{name}: {e}"))?;
+                let note = settings.set(&option, &value).context(name)?;
                 self.follow(&connections, &connection, settings, note)
             }
             Command::Plugin { name, index, text } => {
                 let connection = known(&name)?;
                 let mut settings = connection.settings();
-                let note = settings.set_plugin(index, text.as_deref()).map_err(|e| format!("{name}: {e}"))?;
+                let note = settings.set_plugin(index, text.as_deref()).context(name)?;
                 self.follow(&connections, &connection, settings, note)
             }
-            Command::LogLevel(level) => self.log.set(&level).map(|()| String::new()),
+            Command::LogLevel(level) => {
+                ensure!(
+                    LOG_LEVELS.contains(&level.as_str()),
+                    "invalid log level '{level}'; expected one of: {}",
+                    LOG_LEVELS.join(", ")
+                );
+                self.log.set_level(level.parse()?);
+                Ok(String::new())
+            }
             Command::Settings(name) => known(&name).map(|connection| connection.settings().section()),
             Command::Show(table) => Ok(show::table(table, connections.values().map(Arc::as_ref))),
             Command::Statistics => Ok(show::statistics(&connections.values().map(Arc::as_ref))),
@@ -96,7 +107,7 @@ impl Proxy {
         connection: &Connection,
         settings: Settings,
         note: Option<String>,
-    ) -> Result<String, String> {
+    ) -> Result<String> {
         if settings.memlimit() > connection.settings().memlimit() {
             enough_memory(connections, &connection.name, &settings)?;
         }
@@ -110,33 +121,27 @@ impl Proxy {
         name: String,
         addresses: Addresses,
         options: Vec<(String, String)>,
-    ) -> Result<String, String> {
-        let wrong = |e: String| format!("{name}: {e}");
+    ) -> Result<String> {
         let old = connections.get(&name).cloned();
         if old.is_none() && connections.len() >= CONNECTIONS_MAX {
-            return Err(wrong(format!("too many connections (the limit is {CONNECTIONS_MAX})")));
+            bail!("{name}: too many connections (the limit is {CONNECTIONS_MAX})");
         }
         if addresses.peer.is_ipv4() != addresses.outside.is_ipv4()
             || addresses.drbd.is_ipv4() != addresses.inside.is_ipv4()
         {
-            return Err(wrong(
-                "both ends of a connection must use the same address family (IPv4 or IPv6)".to_owned(),
-            ));
+            bail!("{name}: both ends of a connection must use the same address family (IPv4 or IPv6)");
         }
         if addresses.inside == addresses.outside {
-            return Err(wrong(format!(
-                "cannot use {} as both the inside and the outside address",
-                addresses.inside
-            )));
+            bail!("{name}: cannot use {} as both the inside and the outside address", addresses.inside);
         }
         // Plugins are set behind this command, and those that are there would otherwise be lost in between.
         let mut settings = old.as_ref().map(|old| old.settings()).unwrap_or_default();
         let mut notes = String::new();
         for (option, value) in options {
-            notes += &with_end(settings.set(&option, &value).map_err(wrong)?);
+            notes += &with_end(settings.set(&option, &value).with_context(|| name.clone())?);
         }
         enough_memory(connections, &name, &settings)?;
-        let host = config::host(self.config.as_deref(), addresses.peer.ip()).map_err(wrong)?;
+        let host = config::host(self.config.as_deref(), addresses.peer.ip()).with_context(|| name.clone())?;
         if let Some(old) = old.as_ref().filter(|old| old.addresses == addresses && old.host == host) {
             old.follow(settings);
             return Ok(notes);
@@ -144,7 +149,7 @@ impl Proxy {
         let listener = |address, whom, buffers| {
             let kept = old.as_ref().and_then(|old| old.listener(address));
             let opened = kept.map_or_else(|| open(address, buffers), |kept| Ok((kept, None)));
-            opened.map_err(|e| wrong(refusal(connections, address, whom, &e)))
+            opened.map_err(|e| anyhow!("{name}: {}", refusal(connections, address, whom, &e)))
         };
         let (inside, first) = listener(addresses.inside, "DRBD", link::FOR_DRBD)?;
         let (outside, second) = listener(addresses.outside, "the peer proxy", settings.buffers())?;
@@ -214,19 +219,16 @@ fn enough_memory(
     connections: &BTreeMap<String, Arc<Connection>>,
     name: &str,
     settings: &Settings,
-) -> Result<(), String> {
+) -> Result<()> {
     let others =
         connections.values().filter(|other| other.name != name).map(|other| other.settings().memlimit());
     let own = settings.memlimit();
     let all = others.fold(own, u64::saturating_add);
-    let there = nix::sys::sysinfo::sysinfo()
-        .map_err(|e| format!("cannot determine the total memory: {e}"))?
-        .ram_total();
+    let there = nix::sys::sysinfo::sysinfo().context("cannot determine the total memory")?.ram_total();
     if all <= there {
         return Ok(());
     }
-    let size = show::size;
-    Err(format!(
+    Err(anyhow!(
         "{name}: memlimit {} is too large: all connections together could use {}, but this machine has only \
          {} of memory",
         size(own),

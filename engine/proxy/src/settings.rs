@@ -2,6 +2,7 @@
 
 use crate::codec;
 use crate::link::Buffers;
+use anyhow::{Context, Result, bail};
 use palisade_conf::model::ProxyOptions;
 use palisade_conf::options::{Canonical, Class, SetOption, find_in};
 use std::fmt::Write as _;
@@ -21,15 +22,15 @@ impl Settings {
     ///
     /// # Errors
     /// The option is not known, or its value is wrong.
-    pub fn set(&mut self, name: &str, text: &str) -> Result<Option<String>, String> {
-        let spec = find_in(Class::Proxy, name).ok_or_else(|| format!("unknown option '{name}'"))?;
+    pub fn set(&mut self, name: &str, text: &str) -> Result<Option<String>> {
+        let spec = find_in(Class::Proxy, name).with_context(|| format!("unknown option '{name}'"))?;
         // A form of old releases.
         let text = match (spec.name, text) {
             ("compression", "on") => "9",
             ("compression", "off") => "0",
             _ => text,
         };
-        spec.validate(text).map_err(|e| format!("invalid value '{text}' for {name}: {e}"))?;
+        spec.validate(text).with_context(|| format!("invalid value '{text}' for {name}"))?;
         self.0.options.remove(spec.name);
         self.0.options.push(SetOption::new(spec, text));
         Ok((spec.name == "read-loops")
@@ -40,7 +41,7 @@ impl Settings {
     ///
     /// # Errors
     /// The plugin is not known, or one before it is missing.
-    pub fn set_plugin(&mut self, index: usize, text: Option<&str>) -> Result<Option<String>, String> {
+    pub fn set_plugin(&mut self, index: usize, text: Option<&str>) -> Result<Option<String>> {
         let plugins = &mut self.0.plugins;
         let Some(text) = text else {
             plugins.truncate(index);
@@ -51,7 +52,7 @@ impl Settings {
         match plugins.get_mut(index) {
             Some(known) => text.clone_into(known),
             None if index == count => plugins.push(text.to_owned()),
-            None => return Err(format!("cannot set plugin {index} before plugin {count}")),
+            None => bail!("cannot set plugin {index} before plugin {count}"),
         }
         let idle = || Some(format!("'{text}' has no effect: only the first plugin is used"));
         Ok(if index > 0 { idle() } else { note })
@@ -113,11 +114,11 @@ mod tests {
     #[test]
     fn the_section_is_what_drbdadm_reads() {
         let mut settings = Settings::default();
-        assert_eq!(settings.set("memlimit", "200M"), Ok(None));
+        assert_eq!(settings.set("memlimit", "200M").unwrap(), None);
         assert!(settings.set_plugin(0, Some("lz4")).unwrap().unwrap().contains("zstd at level 1"));
-        assert_eq!(settings.set_plugin(0, Some("zstd level 3")), Ok(None));
+        assert_eq!(settings.set_plugin(0, Some("zstd level 3")).unwrap(), None);
         assert!(settings.set_plugin(1, Some("lz4")).unwrap().unwrap().contains("no effect"));
-        assert_eq!(settings.set_plugin(1, None), Ok(None));
+        assert_eq!(settings.set_plugin(1, None).unwrap(), None);
         let section = "proxy {\n    memlimit 200M;\n    plugin {\n        zstd level 3;\n    }\n}\n";
         assert_eq!(settings.section(), section);
         assert_eq!((settings.memlimit(), settings.level()), (200 << 20, 3));
@@ -132,10 +133,10 @@ mod tests {
             ("speed", "1", "'speed'"),
             ("memlimit", "", "not a number"),
         ] {
-            let error = settings.set(name, text).unwrap_err();
+            let error = palisade_os::error::report(&*settings.set(name, text).unwrap_err());
             assert!(error.contains(word), "{error}");
         }
-        assert!(settings.set_plugin(1, Some("lz4")).unwrap_err().contains("plugin 0"));
+        assert!(settings.set_plugin(1, Some("lz4")).unwrap_err().to_string().contains("plugin 0"));
         assert_eq!(settings, Settings::default());
         assert_eq!((settings.memlimit(), settings.bwlimit(), settings.level()), (64 << 20, 0, 0));
     }

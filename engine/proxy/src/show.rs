@@ -2,24 +2,14 @@
 
 use crate::command::Table;
 use crate::connection::{Connection, PeerStatus, Status};
+use palisade_os::human::size;
+use palisade_os::metrics::{Kind, Metrics};
 use std::fmt::Write as _;
 use std::time::Duration;
 
 const CONNECTIONS: &str = "connection\tstatus\tstreams\tbuffered\tlag (s)\tRTT (ms)\terror\n";
 const STREAMS: &str = "number\tconnection\topened\tDRBD\tpeer proxy\tage (s)\tbuffered\tlag (ms)\tfrom DRBD\tto peer\t\
                        compressed size (%)\tfrom peer\tto DRBD\n";
-
-/// Bytes for people.
-pub fn size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
-    if bytes < 1024 {
-        return format!("{bytes} B");
-    }
-    let power = ((bytes.ilog2() / 10) as usize).min(UNITS.len());
-    // In tenths, without a loss of digits.
-    let tenths = (u128::from(bytes) * 10) >> (10 * power);
-    format!("{}.{} {}", tenths / 10, tenths % 10, UNITS.get(power - 1).copied().unwrap_or_default())
-}
 
 /// How a number of bytes is written, and the lines of a connection.
 type Bytes = fn(u64) -> String;
@@ -89,67 +79,51 @@ fn of_memory(connection: &Connection, bytes: fn(u64) -> String) -> String {
 }
 
 /// A figure of a connection: its name, its kind, what it is, and its value.
-type Measure = (&'static str, &'static str, &'static str, fn(&Connection) -> f64);
+type Measure = (&'static str, Kind, &'static str, fn(&Connection) -> f64);
 
 #[allow(clippy::cast_precision_loss)]
 const MEASURES: [Measure; 10] = [
-    ("peer_reachable", "gauge", "1 if the peer proxy is reachable.", |of| {
+    ("peer_reachable", Kind::Gauge, "1 if the peer proxy is reachable.", |of| {
         f64::from(u8::from(matches!(of.peer_status(), PeerStatus::Reachable(_))))
     }),
-    ("connected", "gauge", "1 if both DRBD streams are connected.", |of| {
+    ("connected", Kind::Gauge, "1 if both DRBD streams are connected.", |of| {
         f64::from(u8::from(of.status() == Status::Connected))
     }),
-    ("round_trip_seconds", "gauge", "Latest round-trip time to the peer proxy; 0 if unreachable.", |of| {
-        match of.peer_status() {
+    (
+        "round_trip_seconds",
+        Kind::Gauge,
+        "Latest round-trip time to the peer proxy; 0 if unreachable.",
+        |of| match of.peer_status() {
             PeerStatus::Reachable(trip) => trip.as_secs_f64(),
             PeerStatus::Unreachable(_) => 0.0,
-        }
+        },
+    ),
+    ("behind_seconds", Kind::Gauge, "Age of the oldest byte in the send buffer.", |of| {
+        behind(of).as_secs_f64()
     }),
-    ("behind_seconds", "gauge", "Age of the oldest byte in the send buffer.", |of| behind(of).as_secs_f64()),
-    ("buffer_bytes", "gauge", "Memory used by the send buffer.", |of| of.budget.used() as f64),
-    ("buffer_limit_bytes", "gauge", "Size limit of the send buffer (memlimit).", |of| {
+    ("buffer_bytes", Kind::Gauge, "Memory used by the send buffer.", |of| of.budget.used() as f64),
+    ("buffer_limit_bytes", Kind::Gauge, "Size limit of the send buffer (memlimit).", |of| {
         of.settings().memlimit() as f64
     }),
-    ("drbd_received_bytes_total", "counter", "Bytes read from DRBD.", |of| of.carried()[0] as f64),
-    ("line_sent_bytes_total", "counter", "Bytes sent to the peer proxy, after compression.", |of| {
+    ("drbd_received_bytes_total", Kind::Counter, "Bytes read from DRBD.", |of| of.carried()[0] as f64),
+    ("line_sent_bytes_total", Kind::Counter, "Bytes sent to the peer proxy, after compression.", |of| {
         of.carried()[1] as f64
     }),
     (
         "line_received_bytes_total",
-        "counter",
+        Kind::Counter,
         "Bytes received from the peer proxy, before decompression.",
         |of| of.carried()[2] as f64,
     ),
-    ("drbd_sent_bytes_total", "counter", "Bytes written to DRBD.", |of| of.carried()[3] as f64),
+    ("drbd_sent_bytes_total", Kind::Counter, "Bytes written to DRBD.", |of| of.carried()[3] as f64),
 ];
 
 /// All figures, in the text form of Prometheus.
 pub fn statistics<'a>(connections: &(impl Iterator<Item = &'a Connection> + Clone)) -> String {
-    let mut out = String::new();
+    let mut metrics = Metrics::new("palisade_proxy_");
     for (name, kind, help, value) in MEASURES {
-        let name = format!("palisade_proxy_{name}");
-        let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
-        for connection in connections.clone() {
-            let label = connection.name.replace('\\', r"\\").replace('"', "\\\"");
-            let _ = writeln!(out, "{name}{{connection=\"{label}\"}} {}", value(connection));
-        }
+        let samples = connections.clone().map(|of| (vec![("connection", of.name.clone())], value(of)));
+        metrics.add(kind, name, help, samples);
     }
-    out
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn sizes_have_one_digit_behind_the_point() {
-        let of = [
-            (0, "0 B"),
-            (1023, "1023 B"),
-            (1024, "1.0 KiB"),
-            (200 << 20, "200.0 MiB"),
-            (u64::MAX, "16383.9 PiB"),
-        ];
-        for (bytes, text) in of {
-            assert_eq!(super::size(bytes), text);
-        }
-    }
+    metrics.into_text()
 }

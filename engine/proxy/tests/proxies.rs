@@ -258,7 +258,7 @@ fn a_full_buffer_delays_neither_the_control_stream_nor_loses_a_byte() {
     let taken = fill(&mut data, &bytes);
     assert!((4 << 20..bytes.len()).contains(&taken), "{taken}");
     let usage = a.must("show memusage");
-    assert!(usage.contains("of 4.0 MiB") && !usage.contains("\t0 B"), "{usage}");
+    assert!(usage.contains("of 4 MiB") && !usage.contains("\t0 B"), "{usage}");
     a.shows("show connections", |line| line.starts_with("r0\tConnected\t2\t"));
 
     let begun = Instant::now();
@@ -490,7 +490,7 @@ fn a_wrong_certificate_and_a_side_without_tls_are_named() {
     encrypt(&a, &authority, "a", &b, "b");
     encrypt(&b, &authority, "eve", &a, "a");
     begin(&mut a, &mut b);
-    a.says(&format!("{}: the certificate of b is refused: it is for eve, and not for b", b.at(OUTSIDE)));
+    a.says(&format!("{}: rejected the certificate of b: certificate is valid for eve, not b", b.at(OUTSIDE)));
     a.shows("show connections", |line| line.contains("Connecting") && line.contains("eve"));
 
     let (mut a, mut b) = Host::two();
@@ -570,7 +570,7 @@ fn the_client_is_what_drbdadm_and_people_call() {
     typed.stdin.take().unwrap().write_all(b"show memusage\n\nquit\nshutdown\n").unwrap();
     let output = typed.wait_with_output().unwrap();
     assert!(output.status.success());
-    assert_eq!(String::from_utf8(output.stdout).unwrap(), "r0\t0 B\tof 96.0 MiB\t0 %\n");
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), "r0\t0 B\tof 96 MiB\t0 %\n");
 
     a.must("shutdown");
     let (mut proxy, _) = a.proxy.take().unwrap();

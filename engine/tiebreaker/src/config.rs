@@ -80,8 +80,7 @@ impl ConfigSource {
     }
 
     fn identity(&self) -> HostIdentity {
-        let own = || nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned());
-        let name = self.host.clone().unwrap_or_else(|| own().unwrap_or_default());
+        let name = self.host.clone().unwrap_or_else(palisade_os::hostname);
         // For 'floating' sections, which have an address in the place of a name.
         let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
         let addresses = interfaces.filter_map(|interface| {
@@ -124,7 +123,7 @@ impl ConfigSource {
             {
                 Some(cluster) => files.push((text(&file)?, Some(Arc::from(cluster.to_string_lossy())))),
                 None => {
-                    notices.push(format!("Ignoring {}: its name does not end in .{ENDING}.", file.display()))
+                    notices.push(format!("Ignoring {}: its name does not end in .{ENDING}.", file.display()));
                 }
             }
         }

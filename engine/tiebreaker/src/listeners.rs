@@ -15,6 +15,19 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+/// Another process listens on an address of a resource.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{address} is in use: resource {name} is probably already served on this machine by another \
+     palisade-tiebreaker, palisaded or kernel DRBD. Only one of them can vote: stop the other one \
+     ('drbdadm down {}'), or remove the resource from this configuration.",
+    name.resource
+)]
+pub struct AddressInUse {
+    address: SocketAddr,
+    name: crate::plan::Name,
+}
+
 /// How often an address that is not there is tried again: it may come later than this process.
 const RETRY: Duration = Duration::from_secs(1);
 /// Callers of one peer that have not said yet what they are.
@@ -80,12 +93,12 @@ impl Listeners {
     /// Opens the addresses of these plans that are not open yet.
     ///
     /// # Errors
-    /// Another process has one of them: a sentence. Nothing has changed then.
+    /// Another process has one of them. Nothing has changed then.
     pub fn open<'a>(
         &mut self,
         plans: impl Iterator<Item = &'a Plan>,
         io: &mut Loop<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), AddressInUse> {
         let mut fresh = BTreeMap::new();
         for plan in plans {
             let locals = plan.peers.iter().flat_map(|peer| &peer.paths).map(|path| path.local);
@@ -97,13 +110,7 @@ impl Listeners {
                 let listener = match TcpListener::bind(address) {
                     Ok(listener) => Some(listener),
                     Err(e) if e.kind() == ErrorKind::AddrInUse => {
-                        return Err(format!(
-                            "{address} is in use: resource {name} is probably already served on this \
-                             machine by another palisade-tiebreaker, palisaded or kernel DRBD. Only one of \
-                             them can vote: stop the other one ('drbdadm down {}'), or remove the resource \
-                             from this configuration.",
-                            plan.name.resource
-                        ));
+                        return Err(AddressInUse { address, name: plan.name.clone() });
                     }
                     Err(e) => {
                         tracing::warn!(
@@ -256,7 +263,7 @@ impl Listeners {
                 }
                 Greeting::OtherPaths | Greeting::Chunk => {}
                 Greeting::Unknown => {
-                    tracing::warn!("rejected connection from {remote}: not the DRBD protocol")
+                    tracing::warn!("rejected connection from {remote}: not the DRBD protocol");
                 }
             }
             return None;

@@ -19,6 +19,7 @@ mod sources;
 mod voter;
 mod votes;
 
+use anyhow::{Result, anyhow};
 use clap::{CommandFactory, Parser, Subcommand};
 use config::ConfigSource;
 use palisade_control::tiebreaker::{self as control, Answer, Request};
@@ -99,15 +100,13 @@ fn main() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            eprintln!("{e}");
+            eprintln!("{}", palisade_os::error::report(&*e));
             ExitCode::FAILURE
         }
     }
 }
 
-type Done = Result<(), Box<dyn std::error::Error>>;
-
-fn manual() -> Done {
+fn manual() -> Result<()> {
     let command = Arguments::command();
     let page = clap_mangen::Man::new(command.clone()).section("8");
     let mut out = std::io::stdout().lock();
@@ -128,7 +127,7 @@ fn manual() -> Done {
     Ok(())
 }
 
-fn check(config_source: &ConfigSource) -> Done {
+fn check(config_source: &ConfigSource) -> Result<()> {
     let loaded = config_source.read()?;
     for notice in &loaded.notices {
         eprintln!("{notice}");
@@ -141,22 +140,21 @@ fn check(config_source: &ConfigSource) -> Done {
     Ok(())
 }
 
-fn run(options: &Options) -> Done {
-    let _ = palisade_host::log::start("palisade-tiebreaker");
+fn run(options: &Options) -> Result<()> {
+    let _ = palisade_os::log::service::start("palisade-tiebreaker");
     Ok(Server::start(options)?.run()?)
 }
 
-fn ask(socket: &Path, request: &Request) -> Done {
+fn ask(socket: &Path, request: &Request) -> Result<()> {
     Ok(control::ask(socket, request, |_| {})?)
 }
 
-fn stop(socket: &Path, force: bool) -> Done {
+fn stop(socket: &Path, force: bool) -> Result<()> {
     ask(socket, &Request::Stop { force })?;
-    Ok(control::wait_for_end(socket)
-        .map_err(|e| format!("palisade-tiebreaker did not exit: {e}. See its log."))?)
+    control::wait_for_end(socket).map_err(|e| anyhow!("palisade-tiebreaker did not exit: {e}. See its log."))
 }
 
-fn status(socket: &Path, json: bool, metrics: bool) -> Done {
+fn status(socket: &Path, json: bool, metrics: bool) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let terminal = out.is_terminal();
     let (mut kept, mut losses, mut written) = (Vec::new(), Vec::new(), Ok(()));

@@ -1,7 +1,8 @@
 //! The state in numbers, in the text form of Prometheus.
 
 use crate::voter::Voter;
-use std::fmt::Write as _;
+use palisade_control::{ConnectionState, DiskState, Role};
+use palisade_os::metrics::{CONTENT_TYPE, Kind, Labels, Metrics};
 
 /// What is counted besides the resources.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,79 +16,67 @@ pub struct Counts {
 }
 
 /// A value of a peer, and what it is called.
-type Measure = (&'static str, &'static str, fn(&Of<'_>) -> bool);
+type Measure = (&'static str, &'static str, fn(&PeerSample) -> bool);
 
 /// A peer of a resource.
-struct Of<'a> {
+struct PeerSample {
     connected: bool,
     primary: bool,
     up_to_date: bool,
     needs: bool,
-    labels: &'a str,
+    labels: Labels,
 }
 
 const MEASURES: [Measure; 4] = [
-    ("peer_connected", "1 if the peer is connected.", |of| of.connected),
-    ("peer_primary", "1 if the peer is Primary.", |of| of.primary),
-    ("peer_up_to_date", "1 if all of the peer's disks are UpToDate.", |of| of.up_to_date),
-    ("peer_needs_vote", "1 if the peer would lose quorum without this tiebreaker.", |of| of.needs),
+    ("peer_connected", "1 if the peer is connected.", |peer| peer.connected),
+    ("peer_primary", "1 if the peer is Primary.", |peer| peer.primary),
+    ("peer_up_to_date", "1 if all of the peer's disks are UpToDate.", |peer| peer.up_to_date),
+    ("peer_needs_vote", "1 if the peer would lose quorum without this tiebreaker.", |peer| peer.needs),
 ];
 
 /// The text of all resources.
 pub fn text<'a>(voters: impl Iterator<Item = &'a Voter> + Clone, counts: Counts) -> String {
-    let mut out = String::new();
-    let mut single = |name: &str, kind: &str, help: &str, value: u64| {
-        let name = format!("palisade_tiebreaker_{name}");
-        let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
-    };
-    single(
-        "resources",
-        "gauge",
-        "Number of resources this tiebreaker serves.",
-        voters.clone().count() as u64,
+    let mut metrics = Metrics::new("palisade_tiebreaker_");
+    let (resources, outdated) = (voters.clone().count() as f64, f64::from(counts.outdated));
+    metrics.add_one(Kind::Gauge, "resources", "Number of resources this tiebreaker serves.", resources);
+    metrics.add_one(
+        Kind::Counter,
+        "reloads_total",
+        "Successful configuration reloads.",
+        counts.reloads as f64,
     );
-    single("reloads_total", "counter", "Successful configuration reloads.", counts.reloads);
-    single("reloads_refused_total", "counter", "Failed configuration reloads.", counts.refused);
-    single(
+    metrics.add_one(
+        Kind::Counter,
+        "reloads_refused_total",
+        "Failed configuration reloads.",
+        counts.refused as f64,
+    );
+    metrics.add_one(
+        Kind::Gauge,
         "configuration_outdated",
-        "gauge",
         "1 if the last configuration reload failed.",
-        counts.outdated.into(),
+        outdated,
     );
-    let mut lines = MEASURES.map(|_| String::new());
+    let mut peers = Vec::new();
     for voter in voters {
-        let (status, needed) = (voter.status(), voter.needed_by());
-        for peer in &status.connections {
-            let cluster = voter.plan.name.cluster.as_deref().unwrap_or_default();
-            let of = Of {
-                connected: peer.connection_state == palisade_control::ConnectionState::Connected,
-                primary: peer.peer_role == palisade_control::Role::Primary,
-                up_to_date: peer
-                    .peer_devices
-                    .iter()
-                    .all(|device| device.peer_disk_state == palisade_control::DiskState::UpToDate),
-                needs: needed.iter().any(|one| one.name == peer.name),
-                labels: &format!(
-                    "{{cluster=\"{}\",resource=\"{}\",peer=\"{}\"}}",
-                    escaped(cluster),
-                    escaped(&voter.plan.name.resource),
-                    escaped(&peer.name)
-                ),
-            };
-            for ((name, _, value), lines) in MEASURES.iter().zip(&mut lines) {
-                let _ = writeln!(lines, "palisade_tiebreaker_{name}{} {}", of.labels, u8::from(value(&of)));
-            }
-        }
+        let (name, needed) = (&voter.plan.name, voter.needed_by());
+        peers.extend(voter.status().connections.iter().map(|peer| PeerSample {
+            connected: peer.connection_state == ConnectionState::Connected,
+            primary: peer.peer_role == Role::Primary,
+            up_to_date: peer.peer_devices.iter().all(|device| device.peer_disk_state == DiskState::UpToDate),
+            needs: needed.iter().any(|one| one.name == peer.name),
+            labels: vec![
+                ("cluster", name.cluster.as_deref().unwrap_or_default().to_owned()),
+                ("resource", name.resource.clone()),
+                ("peer", peer.name.clone()),
+            ],
+        }));
     }
-    for ((name, help, _), lines) in MEASURES.iter().zip(&lines) {
-        let name = format!("palisade_tiebreaker_{name}");
-        let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} gauge\n{lines}");
+    for (name, help, value) in MEASURES {
+        let samples = peers.iter().map(|peer| (peer.labels.clone(), value(peer).into()));
+        metrics.add(Kind::Gauge, name, help, samples);
     }
-    out
-}
-
-fn escaped(label: &str) -> String {
-    label.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
+    metrics.into_text()
 }
 
 /// The HTTP answer with this text; without one, that the page is not there.
@@ -96,9 +85,8 @@ pub fn page(text: Option<&str>) -> Vec<u8> {
         Some(text) => ("200 OK", text),
         None => ("404 Not Found", "The metrics are at /metrics.\n"),
     };
-    let kind = "text/plain; version=0.0.4; charset=utf-8";
     format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        "HTTP/1.1 {status}\r\nContent-Type: {CONTENT_TYPE}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
         body.len()
     )
     .into_bytes()
@@ -107,11 +95,6 @@ pub fn page(text: Option<&str>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn labels_cannot_break_a_line() {
-        assert_eq!(escaped("a\"b\\c\nd"), r#"a\"b\\c\nd"#);
-    }
 
     #[test]
     fn an_answer_has_its_length() {

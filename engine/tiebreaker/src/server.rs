@@ -1,7 +1,7 @@
 //! The process: one event loop around all resources, their sockets and the clients.
 
 use crate::config::{ConfigSource, LoadedConfig};
-use crate::listeners::Listeners;
+use crate::listeners::{AddressInUse, Listeners};
 use crate::metrics::{self, Counts};
 use crate::plan::{Name, Plan};
 use crate::sessions::{ClientRequest, Sessions};
@@ -13,8 +13,8 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use palisade_control::Settings;
 use palisade_control::tiebreaker::{Answer, Request, Shown, lock_path};
 use palisade_core::types::Time;
-use palisade_host::notify::Notifier;
 use palisade_host::system;
+use palisade_os::systemd::{self, Watchdog};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -72,7 +72,7 @@ pub enum Error {
     )]
     Descriptors { resources: usize, needed: u64, limit: u64 },
     #[error("{0}")]
-    Taken(String),
+    AddressInUse(#[from] AddressInUse),
     #[error("Event loop failed: {0}.")]
     Loop(#[from] io::Error),
 }
@@ -150,7 +150,7 @@ pub struct Server {
     control: Control,
     metrics: Option<TcpListener>,
     signals: OwnedFd,
-    notifier: Notifier,
+    watchdog: Watchdog,
     counts: Counts,
     /// The process ends, at the latest then.
     ending: Option<Time>,
@@ -193,7 +193,7 @@ impl Server {
             control,
             metrics: metrics.transpose()?,
             signals,
-            notifier: Notifier::from_environment(),
+            watchdog: Watchdog::from_environment(),
             counts: Counts::default(),
             ending: None,
         };
@@ -213,7 +213,7 @@ impl Server {
     /// The event loop broke.
     pub fn run(&mut self) -> Result<(), Error> {
         tracing::info!("serving {} resources", self.names.len());
-        self.notifier.ready(&self.summary());
+        systemd::ready(Some(&self.summary()));
         let mut events = Events::with_capacity(EVENTS_MAX);
         let mut tokens: Vec<Token> = Vec::with_capacity(EVENTS_MAX);
         while !self.is_over() {
@@ -231,7 +231,7 @@ impl Server {
             self.timers();
             self.start_next(begun);
         }
-        self.notifier.stopping();
+        systemd::stopping();
         Ok(())
     }
 
@@ -246,8 +246,12 @@ impl Server {
 
     fn deadline(&self) -> Option<Time> {
         let first = self.timers.first().map(|(at, _)| *at);
-        let others =
-            [self.listeners.deadline(), self.sessions.deadline(), self.notifier.deadline(), self.ending];
+        let others = [
+            self.listeners.deadline(),
+            self.sessions.deadline(),
+            self.watchdog.deadline_ns().map(Time),
+            self.ending,
+        ];
         let start = Some(self.start_at).filter(|_| !self.queue.is_empty());
         others.into_iter().chain([first, start]).flatten().min()
     }
@@ -342,7 +346,7 @@ impl Server {
         if self.sessions.deadline().is_some_and(|at| at <= now) {
             self.sessions.turn(&mut self.watch.now());
         }
-        self.notifier.tick(now);
+        self.watchdog.tick(now.0);
     }
 
     /// Lets a resource do what is due, and notes when to look at it again.
@@ -413,7 +417,7 @@ impl Server {
     /// Goes over to what the configuration says now. An error changes nothing.
     fn take_over(&mut self, loaded: LoadedConfig) -> Result<(), Error> {
         raise_fd_limit(&loaded.plans)?;
-        self.listeners.open(loaded.plans.iter(), &mut self.watch.now()).map_err(Error::Taken)?;
+        self.listeners.open(loaded.plans.iter(), &mut self.watch.now())?;
         for notice in &loaded.notices {
             tracing::warn!("{notice}");
         }
@@ -450,7 +454,7 @@ impl Server {
         match &done {
             Ok(()) => {
                 self.counts.reloads += 1;
-                self.notifier.ready(&self.summary());
+                systemd::ready(Some(&self.summary()));
             }
             Err(e) => {
                 self.counts.refused += 1;

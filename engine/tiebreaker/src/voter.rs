@@ -15,7 +15,7 @@ use palisade_core::config::CoreConfig;
 use palisade_core::io::{AdminId, Command, Input, IoError, IoId, LinkError, LogLevel, Output, PeerSpec};
 use palisade_core::types::{NodeId, Time, VolumeNr};
 use palisade_core::{AdminError, Core};
-use palisade_host::{status, system};
+use palisade_host::status;
 use peers::{Peer, drop_link};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -100,8 +100,8 @@ impl Voter {
     /// # Errors
     /// An option that the engine does not take, or no random numbers.
     pub fn begin(id: VoterId, plan: Plan, io: &mut Loop<'_>) -> Result<Self, Refusal> {
-        let seed = system::random_bytes().map_err(|e| {
-            let why = format!("Cannot get random bytes from the kernel: {e}.");
+        let seed = palisade_os::random_bytes().map_err(|e| {
+            let why = format!("Cannot start the resource: {e}.");
             Refusal::new(palisade_control::code::NO_MEMORY).with_info(why)
         })?;
         let (name, resource) = (plan.name.to_string(), plan.resource()?);

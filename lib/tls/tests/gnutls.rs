@@ -44,12 +44,17 @@ fn start(site: &TestCa, program: &str, cipher: &str, args: &[&str]) -> Tool {
 /// Only a failure waits so long.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-fn agree(role: Role, peer: &str, paths: &CertPaths, socket: &TcpStream) -> Result<Session, String> {
+fn agree(
+    role: Role,
+    peer: &str,
+    paths: &CertPaths,
+    socket: &TcpStream,
+) -> Result<Session, palisade_tls::Failure> {
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let mut handshake = Handshake::with(role, peer, &NO_KEYS, paths).map_err(|e| e.text)?;
-    match handshake.go_on(socket).map_err(|e| e.text)? {
-        Step::Done => handshake.finish().map_err(|e| e.text),
-        step => Err(format!("it waits: {step:?}")),
+    let mut handshake = Handshake::with(role, peer, &NO_KEYS, paths)?;
+    match handshake.go_on(socket)? {
+        Step::Done => handshake.finish(),
+        step => panic!("the handshake timed out: {step:?}"),
     }
 }
 
@@ -112,7 +117,7 @@ fn a_server_of_gnutls_takes_the_client() {
             assert_eq!(receive(&mut session, &socket, line.len()), line);
         }
         let other = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        let refused = agree(Role::Client, "carol", &alice, &other).unwrap_err();
+        let refused = agree(Role::Client, "carol", &alice, &other).unwrap_err().text;
         assert!(refused.contains("certificate is valid for bob, not carol"), "{refused}");
         drop(tool);
     }
@@ -142,6 +147,6 @@ fn a_client_of_gnutls_is_taken_if_it_has_a_certificate() {
     }
     let _nobody = start(&site, "gnutls-cli", CIPHERS[0], &common);
     let socket = listener.accept().unwrap().0;
-    let refused = agree(Role::Server, "bob", &alice, &socket).unwrap_err();
+    let refused = agree(Role::Server, "bob", &alice, &socket).unwrap_err().text;
     assert!(refused.contains("bob presented no certificate"), "{refused}");
 }

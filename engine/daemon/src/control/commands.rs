@@ -415,9 +415,8 @@ impl Engine {
         }
         let resource = options::resource(&options)?;
         use_processors(&options)?;
-        let seed = crate::sys::random_bytes().map_err(|e| {
-            refuse(code::NO_MEMORY, format!("Cannot get random numbers from the system: {e}."))
-        })?;
+        let seed = palisade_os::random_bytes()
+            .map_err(|e| refuse(code::NO_MEMORY, format!("Cannot create the resource: {e}.")))?;
         let config = CoreConfig { name: name.to_owned(), node_id: node(node_id)?, resource, seed };
         self.open_votes()?;
         let core = Core::new(config);

@@ -184,6 +184,7 @@ impl Engine {
     }
 
     /// Gives the control socket another name. Clients stay connected.
+    #[expect(clippy::disallowed_methods, reason = "renames a socket")]
     pub(crate) fn control_renamed(&mut self, name: &str) -> io::Result<()> {
         let path = self.control.path.with_file_name(format!("{name}.sock"));
         std::fs::rename(&self.control.path, &path)?;

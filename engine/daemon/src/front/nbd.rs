@@ -81,6 +81,7 @@ impl Engine {
     }
 
     /// The unix sockets are found under the resource's present name.
+    #[expect(clippy::disallowed_methods, reason = "renames sockets")]
     pub(crate) fn nbd_renamed(&mut self) {
         let volumes: Vec<VolumeNr> = self.front.listeners.keys().copied().collect();
         for vnr in volumes {

@@ -158,7 +158,7 @@ impl Engine {
     /// Begins a connect loop over some paths of a peer.
     pub(super) fn search(&mut self, peer: u8, paths: Vec<Path>) {
         let (now, attempt) = (self.now(), self.id());
-        let random = crate::sys::random_bytes().map_or(attempt, u64::from_ne_bytes);
+        let random = palisade_os::random_bytes().map_or(attempt, u64::from_ne_bytes);
         let Some(p) = self.net.peers.get_mut(&peer) else { return };
         p.dialers.push((attempt, Dialer::new(paths, Timing::from(&p.transport), now, random)));
     }
@@ -276,7 +276,7 @@ impl Engine {
         match greeting(&bytes, p.transport.balanced, incoming.has_begun) {
             Greeting::Chunk => self.greets(Incoming { has_begun: true, ..incoming }),
             Greeting::Unknown => {
-                tracing::warn!("closed a connection that did not start with a valid initial packet")
+                tracing::warn!("closed a connection that did not start with a valid initial packet");
             }
             Greeting::OtherPaths => {
                 if !std::mem::replace(&mut p.told_of_paths, true) {

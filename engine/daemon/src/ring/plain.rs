@@ -160,9 +160,9 @@ impl Waiting {
                 if !std::mem::replace(&mut self.begun, true) && !unblocked(fd) {
                     return failed(0);
                 }
-                let at = std::ptr::from_ref(&*address.storage).cast::<libc::sockaddr>();
+                let at = address.0.as_ptr().cast::<libc::sockaddr>();
                 // SAFETY: the address is valid for its length.
-                match unsafe { libc::connect(fd, at, address.len) } {
+                match unsafe { libc::connect(fd, at, address.0.addr_len()) } {
                     0 => 0,
                     _ => match io::Error::last_os_error().raw_os_error() {
                         Some(libc::EINPROGRESS | libc::EALREADY) => return Attempt::Later,

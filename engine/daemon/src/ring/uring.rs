@@ -167,8 +167,8 @@ fn prepare(op: &mut Op) -> Option<squeue::Entry> {
             .flags(libc::SOCK_CLOEXEC)
             .build(),
         Op::Connect { fd, address } => {
-            let at = std::ptr::from_ref(&*address.storage).cast::<libc::sockaddr>();
-            opcode::Connect::new(raw(fd), at, address.len).build()
+            let at = address.0.as_ptr().cast::<libc::sockaddr>();
+            opcode::Connect::new(raw(fd), at, address.0.addr_len()).build()
         }
         Op::Poll { fd } => opcode::PollAdd::new(raw(fd), libc::POLLIN as u32).build(),
         Op::Read { fd, pos, buf, start } => {

@@ -16,7 +16,9 @@ use crate::channel::Sender;
 use crate::node::{Node, system, warn_of_users};
 use crate::owner;
 use crate::sys::{self, DevNumber};
-use crate::{BackendKind, BlockRequest, BufferPool, DeviceError, DeviceParams, Orphan, Reply, RingCommand};
+use crate::{
+    BackendKind, BlockRequest, BufferPool, DeviceError, DeviceParams, NodeOwner, Orphan, Reply, RingCommand,
+};
 use control::ControlHandle;
 pub(crate) use proto::F_UPDATE_SIZE;
 use proto::{
@@ -53,28 +55,42 @@ const HINT: &str = "see the kernel log, or set PALISADE_DEVICE=nbd";
 /// What the driver must be able to do.
 pub(crate) const NEEDED: u64 = F_USER_COPY | F_CMD_IOCTL_ENCODE;
 
+/// Why ublk is not used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unavailable {
+    #[error("ublk needs io_uring, which is not available to this process")]
+    NoIoUring,
+    #[error("{0}")]
+    Kernel(String),
+    #[error("the kernel module ublk_drv is missing or cannot be loaded")]
+    NoModule,
+    #[error("the kernel has ublk, but this process cannot access /dev/ublk-control ({0})")]
+    Access(#[source] io::Error),
+    #[error("the kernel's ublk driver is not responding; see the kernel log")]
+    TimedOut,
+    #[error("the kernel's ublk driver is too old (Linux 6.6 has the required features)")]
+    TooOld,
+    #[error("growing a ublk device online requires Linux 6.16 or later")]
+    CannotGrow,
+}
+
 /// What the driver can do.
 ///
 /// # Errors
-/// It is not there, must not or cannot be used by this process, or is too old: a clause about that.
-pub(crate) fn probe() -> Result<u64, String> {
+/// It is not there, must not or cannot be used by this process, or is too old.
+pub(crate) fn probe() -> Result<u64, Unavailable> {
     if let Some(why) = kernels::refusal() {
-        return Err(why);
+        return Err(Unavailable::Kernel(why));
     }
     if !Path::new("/sys/module/ublk_drv").exists() && !sys::load_module("ublk_drv") {
-        return Err("the kernel module ublk_drv is missing or cannot be loaded".into());
+        return Err(Unavailable::NoModule);
     }
-    let may_not = |error: io::Error| {
-        format!("the kernel has ublk, but this process cannot access /dev/ublk-control ({error})")
-    };
-    match ControlHandle::open().map_err(may_not)?.features() {
+    match ControlHandle::open().map_err(Unavailable::Access)?.features() {
         Ok(features) if features & NEEDED == NEEDED => Ok(features),
-        Err(error) if error.kind() == io::ErrorKind::TimedOut => {
-            Err("the kernel's ublk driver is not responding; see the kernel log".into())
-        }
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(may_not(error)),
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(Unavailable::TimedOut),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(Unavailable::Access(error)),
         // The oldest ones do not know the question.
-        _ => Err("the kernel's ublk driver is too old (Linux 6.6 has the required features)".into()),
+        _ => Err(Unavailable::TooOld),
     }
 }
 
@@ -427,13 +443,11 @@ fn clean_up(minor: u32, kept: Option<u32>) {
 }
 
 /// Whether the disk `ublkbN` may lose its name to an engine for this minor; if not, why.
-pub(crate) fn may_replace(device: u32, minor: u32) -> Result<(), String> {
+pub(crate) fn may_replace(device: u32, minor: u32) -> Result<(), NodeOwner> {
     let info = ControlHandle::open().and_then(|mut line| line.info(device));
     let Ok(info) = info else { return Ok(()) };
     match (owner::minor_of(info.server_data), server(&info)) {
-        (Some(served), Some(pid)) if served == minor => {
-            Err(format!("it is served by the engine with PID {pid}"))
-        }
+        (Some(served), Some(pid)) if served == minor => Err(NodeOwner::Engine(pid)),
         // The kernel has used the number of a dead engine's device again, perhaps for another program.
         _ => Ok(()),
     }

@@ -10,7 +10,7 @@ use palisade_core::types::{NodeId, Time};
 use palisade_host::dial::{Action, Dialer, Fd, Path, Timing, resolves_conflicts};
 use palisade_host::options::Transport;
 use palisade_host::secure::{self, Handshakes, Sessions};
-use palisade_host::{sockets, system};
+use palisade_host::sockets;
 use palisade_tls::Failure;
 use palisade_wire::Stream;
 use std::net::{IpAddr, SocketAddr};
@@ -65,7 +65,7 @@ pub(super) struct Peer {
 impl Voter {
     /// The core wants a link.
     pub(super) fn connect(&mut self, id: NodeId, io: &Loop<'_>) {
-        let random = system::random_bytes().map_or(io.now.0, u64::from_ne_bytes);
+        let random = palisade_os::random_bytes().map_or(io.now.0, u64::from_ne_bytes);
         let Some(peer) = self.peer(id) else { return };
         if peer.search_at.is_some_and(|at| at > io.now) {
             return;
