@@ -296,7 +296,10 @@ impl Core {
                         self.ask_for_data(n, v);
                     }
                     false if again => {
-                        self.connect_anew(n, "the peer has older data but did not repeat the UUID comparison")
+                        self.connect_anew(
+                            n,
+                            "the peer has older data but did not repeat the UUID comparison",
+                        );
                     }
                     // They met while one of them depended on a Primary, and were left alone. A stable peer answers with
                     // its identifiers: both compare what is true now.

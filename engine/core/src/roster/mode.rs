@@ -181,7 +181,7 @@ impl Core {
             // The resource is still being configured, or is being taken down.
             Mode::InForce if self.conns.is_empty() && !self.is_primary() || self.down.is_some() => {}
             _ if !self.options_allow_roster() => {
-                self.dissolve_roster(v, "the configured options do not allow it")
+                self.dissolve_roster(v, "the configured options do not allow it");
             }
             Mode::Founding { .. } if !self.is_whole_for_roster(v) => {
                 self.dissolve_roster(v, "roster creation was interrupted");

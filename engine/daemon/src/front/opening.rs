@@ -382,7 +382,7 @@ impl Engine {
             return self.front_reply(Origin::Device(vnr), held.request.id, reply);
         }
         if !self.refuses() {
-            let what = if held.reads() { "read" } else { "written" };
+            let what = if held.reads() { "read" } else { "write" };
             let users = self.front.nodes.get(&vnr).and_then(|node| node.users.as_ref());
             let users = users.into_iter().flatten().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let users = if users.is_empty() { users } else { format!(" ({users})") };

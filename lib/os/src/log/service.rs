@@ -59,7 +59,7 @@ pub fn start(program: &str) -> Log {
 
 /// Sends lines to the log daemon. What it does not accept in time is dropped, and the next line reports how many.
 struct Sender {
-    tag: String,
+    program: String,
     path: PathBuf,
     socket: UnixDatagram,
     window_start: Instant,
@@ -80,9 +80,9 @@ impl Sink for Mutex<Sender> {
 
 impl Sender {
     fn new(program: &str, path: PathBuf) -> io::Result<Self> {
-        let (tag, socket) = (syslog::tag(program), UnixDatagram::unbound()?);
+        let (program, socket) = (program.to_owned(), UnixDatagram::unbound()?);
         let mut sender =
-            Self { tag, path, socket, window_start: Instant::now(), budget: WAIT_BUDGET, dropped: 0 };
+            Self { program, path, socket, window_start: Instant::now(), budget: WAIT_BUDGET, dropped: 0 };
         sender.set_budget(WAIT_BUDGET)?;
         Ok(sender)
     }
@@ -111,7 +111,9 @@ impl Sender {
             Severity::Notice | Severity::Info => (Severity::Notice, "INFO"),
             Severity::Debug => (Severity::Notice, "DEBUG"),
         };
-        let message = syslog::format(syslog::DAEMON, severity, &self.tag, &format!("{level} {text}"));
+        // The tag has the process ID, which a fork changes.
+        let message =
+            syslog::format(syslog::DAEMON, severity, &syslog::tag(&self.program), &format!("{level} {text}"));
         let started = Instant::now();
         // In a thread with its own descriptor table, this number may be a disk. write(2) would put the line on it;
         // sendto(2) refuses anything that is not a socket.
