@@ -20,6 +20,8 @@ pub enum StorageError {
     File(#[from] FileError),
     #[error("'{command}' failed with exit code {code}: {reason}")]
     Tool { command: String, code: i32, reason: String },
+    #[error("cannot read LVM's settings: {0}")]
+    Settings(#[source] Box<Self>),
     #[error("cannot parse the output of {program}: {source}")]
     Report { program: &'static str, source: serde_json::Error },
     #[error("cannot parse the output of {program}: field '{field}' is missing")]

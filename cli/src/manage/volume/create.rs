@@ -268,6 +268,9 @@ fn provision(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Resul
     let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
     notice(&format!("{}: creating disks, configuration and metadata", hosts.join(", ")));
     let claim = random_hex()?;
+    // The file must be identical on all nodes, even if another version began this command and words its comments differently.
+    let begun = facts.iter().find_map(|(_, facts)| facts.unfinished.as_ref());
+    let text = begun.map_or_else(|| layout.text(), |record| record.text.clone());
     nodes.each::<()>(|node| {
         let (_, facts) = facts.iter().find(|(name, _)| *name == node.name)?;
         // Its own note says how far it came.
@@ -275,7 +278,7 @@ fn provision(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Resul
             return None;
         }
         let disk = facts.disk.as_ref().and_then(|planned| Some(planned.as_ref().ok()?.disk.clone()));
-        let (layout, text) = (layout.clone(), layout.text());
+        let (layout, text) = (layout.clone(), text.clone());
         // An interrupted command had ended on a node that has the volume without a note.
         let is_finished = facts.volume.is_some();
         Some(Task::RecordIntent(Box::new(IntentRecord {

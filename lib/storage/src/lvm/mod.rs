@@ -72,7 +72,7 @@ impl Lvm {
         let mut lvm = Self { config: String::new(), deadline };
         let own = match lvm.run("lvmconfig", &["devices/filter"]) {
             Err(StorageError::Tool { code: CONFIG_NOT_FOUND, .. }) => String::new(),
-            own => own?,
+            own => own.map_err(|error| StorageError::Settings(Box::new(error)))?,
         };
         let listed = lvm.devices_file()?.and_then(|file| devices::listed(&file));
         let behind = devices::behind_drbd(Path::new("/dev"), Path::new("/sys"));

@@ -27,23 +27,19 @@ pub const VOLUME_FIELDS: [&str; 16] = [
     "lv_merging",
 ];
 
-/// One row for each object of a report, with the values of these fields.
+/// One row for each object of a report, with the values of these fields. A missing field is empty, because with
+/// `report/compact_output` in `lvm.conf`, LVM omits a column that is empty in every row.
 pub fn rows<const N: usize>(
     program: &'static str,
     report: &str,
-    fields: [&'static str; N],
+    fields: [&str; N],
 ) -> Result<Vec<[String; N]>> {
-    let missing = |field| StorageError::MissingField { program, field };
     let report: Value =
         serde_json::from_str(report).map_err(|source| StorageError::Report { program, source })?;
-    let parts =
-        report["report"].as_array().ok_or_else(|| missing("report"))?.iter().filter_map(Value::as_object);
-    let objects = parts.flat_map(|part| part.values()).filter_map(Value::as_array).flatten();
-    let row = |object: &Value| match fields.iter().find(|field| !object[field].is_string()) {
-        Some(field) => Err(missing(field)),
-        None => Ok(fields.map(|field| object[field].as_str().unwrap_or_default().to_owned())),
-    };
-    objects.map(row).collect()
+    let parts = report["report"].as_array().ok_or(StorageError::MissingField { program, field: "report" })?;
+    let objects = parts.iter().filter_map(Value::as_object).flat_map(|part| part.values());
+    let row = |object: &Value| fields.map(|field| object[field].as_str().unwrap_or_default().to_owned());
+    Ok(objects.filter_map(Value::as_array).flatten().map(row).collect())
 }
 
 /// A logical volume, as `lvs` reports it.
@@ -82,7 +78,17 @@ pub struct LogicalVolume {
 impl LogicalVolume {
     /// Parses a report of `lvs` that has the fields of this type.
     pub fn parse_all(report: &str) -> Result<Vec<Self>> {
-        Ok(rows("lvs", report, VOLUME_FIELDS)?.into_iter().map(Self::of).collect())
+        let rows = rows("lvs", report, VOLUME_FIELDS)?;
+        // The first four are never empty.
+        match VOLUME_FIELDS
+            .iter()
+            .take(4)
+            .enumerate()
+            .find(|(index, _)| rows.iter().any(|row| row[*index].is_empty()))
+        {
+            Some((_, field)) => Err(StorageError::MissingField { program: "lvs", field }),
+            None => Ok(rows.into_iter().map(Self::of).collect()),
+        }
     }
 
     fn of(row: [String; 16]) -> Self {
@@ -121,9 +127,17 @@ mod tests {
             rows("vgs", report, ["vg_free", "vg_name"]).unwrap(),
             [["1073741824", "vg0"], ["", "vg1"]]
         );
-        for bad in [report, "no JSON", "[]"] {
+        for bad in ["no JSON", "[]"] {
             rows("vgs", bad, ["vg_size"]).unwrap_err();
         }
+        LogicalVolume::parse_all(report).unwrap_err();
+    }
+
+    #[test]
+    fn a_compact_report_omits_empty_columns() {
+        let report = r#"{"report": [{"lv": [{"vg_name":"vg0", "lv_name":"a", "lv_attr":"-wi-a-----", "lv_size":"4096"}]}]}"#;
+        assert_eq!(rows("lvs", report, ["lv_name", "pool_lv"]).unwrap(), [["a", ""]]);
+        assert_eq!(LogicalVolume::parse_all(report).unwrap()[0].kib, 4);
     }
 
     #[test]
