@@ -19,7 +19,7 @@ pub const EXAMPLES: &[(&str, &str)] = &[
         "Create a volume on two servers, with a third as tiebreaker, and mount it",
         "palisade volume create web --size 10G --on alice,bob --tiebreaker charlie \\\n    --mkfs ext4 --mount /srv/web",
     ),
-    ("Find out what is wrong with it, and how to fix that", "palisade explain web"),
+    ("Find out what is wrong with it and how to fix it", "palisade explain web"),
 ];
 
 /// Replaces the flat list of commands in the help of `palisade`.

@@ -50,7 +50,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} on {{ $labels.instance }} is not connected to {{ $labels.conn_name }}"
-          description: "One replica or vote is missing."
+          description: "Redundancy is reduced."
       - alert: PalisadeDiffers
         expr: drbd_peerdevice_outofsync_bytes > 0 and on (instance, name, conn_name, volume) palisade_peerdevice_resync == 0 and on (instance, name, conn_name) drbd_connection_state{drbd_connection_state="Connected"} == 1
         for: 15m

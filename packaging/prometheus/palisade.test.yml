@@ -81,7 +81,7 @@ tests:
           - exp_labels: {severity: warning, instance: alice, name: web, conn_name: bob, drbd_connection_state: Connected}
             exp_annotations:
               summary: web on alice is not connected to bob
-              description: One replica or vote is missing.
+              description: Redundancy is reduced.
       - eval_time: 2h
         alertname: PalisadeDiffers
         exp_alerts:

@@ -130,7 +130,7 @@ pub fn after(group: &[Snapshot], called: &[u16], now: &BTreeMap<u16, VolumeNow>)
         };
         let progress = progress(state, finished);
         if progress != Progress::Finished {
-            waits.push(format!("volume {volume} is {} and {}", state.disk, replication(state)));
+            waits.push(format!("volume {volume} is {} ({})", state.disk, replication(state)));
         }
         may_settle &= matches!(progress, Progress::Finished | Progress::Undecided);
     }
@@ -184,7 +184,7 @@ fn replication(state: &VolumeNow) -> String {
         .iter()
         .map(|(c, r)| if *c == ConnectionState::Connected { r.as_str() } else { c.as_str() })
         .collect();
-    if words.is_empty() { "has no peer".to_owned() } else { words.join("/") }
+    if words.is_empty() { "no peer".to_owned() } else { words.join("/") }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::parameters::DEFINITIONS;
 use crate::description::{Description, Operation, once};
 
 const LONG: &str = "\
-Manages a DRBD resource, served by the Palisade engine or by the kernel's DRBD, as a promotable clone. \
+Manages a DRBD resource, served by the Palisade engine or by kernel DRBD, as a promotable clone. \
 The agent starts and stops the resource, promotes and demotes it, and maintains the node's promotion score. The \
 score reflects the state of the data the node can access. A node without usable data or without quorum has no \
 score and is not promoted. The clone requires notify=true.";

@@ -158,7 +158,7 @@ mod tests {
         }
         let me = std::process::id();
         for (name, text, first) in [
-            ("hangs", "timed out after 1 s", format!("kill -KILL {me}   # only if it stays hung")),
+            ("hangs", "timed out after 1 s", format!("kill -KILL {me}   # only if it does not recover")),
             ("other", "(version 9.9)", format!("kill {me}")),
         ] {
             let Some(Answer::Silent(problem)) = answers.remove(name) else { panic!("{name}") };

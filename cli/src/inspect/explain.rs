@@ -140,7 +140,7 @@ fn text(one: &Explained) -> String {
     let Explained { name, role, problems, .. } = one;
     let mut text = String::new();
     if problems.is_empty() {
-        let guarantee = if one.guaranteed { " It has the guarantee." } else { "" };
+        let guarantee = if one.guaranteed { " The resource has the guarantee." } else { "" };
         text = format!("{name}: {role}, connected to all peers, and UpToDate.{guarantee}\n");
     }
     for problem in problems {

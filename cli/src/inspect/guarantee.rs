@@ -43,7 +43,7 @@ fn why_not(resource: &ResourceStatus, guarantee: Guarantee) -> Option<String> {
                 .to_owned()
         }
         Guarantee::UnsuitablePeer(id) => format!(
-            "{} runs the kernel's DRBD or an older Palisade, or has 'roster = false' in /etc/palisade/palisade.toml",
+            "{} runs kernel DRBD or an older Palisade, or has 'roster = false' in /etc/palisade/palisade.toml",
             resource.connections.iter().find(|peer| peer.peer_node_id == id)?.name
         ),
     })
@@ -64,7 +64,7 @@ mod tests {
             missing(&resource).pop().map(|found| found.text)
         };
         assert_eq!([text(None), text(Some(Guarantee::InForce))], [None, None]);
-        assert!(text(Some(Guarantee::UnsuitablePeer(1))).unwrap().contains("bob runs the kernel's DRBD"));
+        assert!(text(Some(Guarantee::UnsuitablePeer(1))).unwrap().contains("bob runs kernel DRBD"));
         assert!(text(Some(Guarantee::UnsuitableOptions)).unwrap().contains("palisade lint"));
     }
 }

@@ -280,7 +280,7 @@ impl Core {
             self.assign_slots(n)?;
         } else if has_disk && !unused {
             let why = match self.st.connected(n) {
-                true => "The peer still has a disk; detach it there first.",
+                true => "The peer still has a disk; detach it on the peer first.",
                 false => {
                     "The metadata records this peer as having a disk. If the peer is now diskless, run \
                      'drbdsetup del-peer' and 'drbdsetup forget-peer' for it, then 'drbdadm adjust'."

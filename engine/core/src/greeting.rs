@@ -49,7 +49,7 @@ impl Core {
         // 8.4 has no node ids.
         if !drbd84 && ids != (n.get().into(), self.me.get().into()) {
             let text = format!(
-                "peer presented node ids {} -> {}, expected {n} -> {}; check the node-id statements on both nodes",
+                "peer presented node IDs {} -> {}, expected {n} -> {}; check the node-id statements on both nodes",
                 ids.0, ids.1, self.me
             );
             return self.drop_link(n, ConnState::NetworkFailure, &text);

@@ -92,7 +92,7 @@ impl Engine {
             }
             let Some(node) = node else {
                 return Some(format!(
-                    "This node is Primary, and volume {vnr} has no device that can hold I/O during the \
+                    "This node is Primary, and volume {vnr} has no device that can queue I/O during the \
                      restart."
                 ));
             };
@@ -108,7 +108,7 @@ impl Engine {
             }
             if volume.backing.is_none() {
                 return Some(format!(
-                    "This node is Primary and has no disk for volume {vnr}: a new engine could not tell whether the data \
+                    "This node is Primary and has no disk for volume {vnr}: a new engine could not determine whether the data \
                      has changed."
                 ));
             }

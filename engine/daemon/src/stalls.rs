@@ -31,7 +31,7 @@ impl Engine {
         let name = &self.name;
         for vnr in self.stalled.difference(&before) {
             tracing::warn!(
-                "{name}/{vnr}: the backing device has not answered a request for {} s; to continue without it: \
+                "{name}/{vnr}: the backing device has not completed a request for {} s; to continue without it: \
                  drbdadm detach --force {name}/{vnr}",
                 STALL_THRESHOLD.as_secs()
             );

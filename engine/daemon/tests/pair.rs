@@ -43,7 +43,7 @@ fn a_connected_client_gets_a_disk_and_gives_it_back() {
     let options = [("bitmap", "no")].into_iter().collect();
     let change = Command::PeerDeviceOptions { peer_node_id: 2, volume: 0, options, set_defaults: false };
     let refused = cluster.nodes[0].refused(change);
-    assert!(refused.info[0].contains("detach it there first"), "{refused:?}");
+    assert!(refused.info[0].contains("detach it on the peer first"), "{refused:?}");
     assert!((0..3).all(|n| {
         (0..3).all(|p| n == p || cluster.nodes[n].connection(p).connection_state.as_str() == "Connected")
     }));

@@ -69,7 +69,7 @@ pub(crate) trait Carrier: Send + Sized + 'static {
 
     /// Makes the kernel give the device of a dead engine to the next data path; may wait.
     fn reclaim(_orphan: &Orphan) -> Result<(), DeviceError> {
-        Err(DeviceError::Busy("it did not survive its engine"))
+        Err(DeviceError::Busy("it cannot be taken over from a previous engine"))
     }
 
     /// Takes from the kernel what a dead process left for this minor.

@@ -83,10 +83,10 @@ pub struct Transaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AlError {
     /// Too many updates.
-    #[error("An activity-log transaction holds {0} updates, but at most 64 fit; split it.")]
+    #[error("An activity log transaction has {0} updates, but at most 64 fit; split it.")]
     TooManyUpdates(usize),
     /// Too much context.
-    #[error("An activity-log transaction holds {0} context entries, but at most 919 fit; split it.")]
+    #[error("An activity log transaction has {0} context entries, but at most 919 fit; split it.")]
     TooMuchContext(usize),
 }
 

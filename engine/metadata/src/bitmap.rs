@@ -20,7 +20,7 @@ pub enum BitmapError {
     Geometry(#[from] LayoutError),
     /// The bitmap does not fit into memory.
     #[error(
-        "There is not enough memory for a bitmap of {slots} slots with {bits} bits each; use a larger \
+        "Not enough memory for a bitmap of {slots} slots with {bits} bits each; use a larger \
          bitmap block size or fewer slots."
     )]
     OutOfMemory {

@@ -95,10 +95,10 @@ pub(crate) fn check_bytes_per_bit(bytes: u32) -> Result<(), LayoutError> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LayoutError {
     /// Slot count out of range.
-    #[error("The number of bitmap slots (max peers) is {0}; choose 1 to 31.")]
+    #[error("The number of bitmap slots (max peers) is {0}; it must be 1 to 31.")]
     MaxPeers(u32),
     /// Bitmap granularity out of range.
-    #[error("The bitmap block size is {0} bytes; choose a power of two from 4096 to 1048576.")]
+    #[error("The bitmap block size is {0} bytes; it must be a power of two from 4096 to 1048576.")]
     BytesPerBit(u32),
     /// Activity log too small or too large.
     #[error(
@@ -113,8 +113,8 @@ pub enum LayoutError {
     },
     /// Indexed metadata has one geometry only.
     #[error(
-        "Indexed metadata allows only one activity-log stripe of 32 KiB and 4096 bytes per bitmap bit; \
-         use flexible metadata for another geometry."
+        "Indexed metadata allows only one activity log stripe of 32 KiB and 4096 bytes per bitmap bit; \
+         use flexible metadata for any other layout."
     )]
     IndexedGeometry,
     /// The metadata does not fit.

@@ -67,7 +67,7 @@ pub enum DriverError {
     BytesPerBit(u32),
     /// Activity-log geometry.
     #[error(
-        "The superblock specifies {stripes} activity-log stripes of {stripe_size_4k} blocks, which is not \
+        "The superblock specifies {stripes} activity log stripes of {stripe_size_4k} blocks, which is not \
          supported; recreate the metadata (create-md)."
     )]
     AlGeometry {
@@ -81,7 +81,7 @@ pub enum DriverError {
     Offsets(&'static str),
     /// Another node's metadata.
     #[error(
-        "The metadata belongs to node id {found}, but node id {configured} is configured; correct the \
+        "The metadata belongs to node ID {found}, but node ID {configured} is configured; correct the \
          configuration or recreate the metadata (create-md)."
     )]
     NodeId {
@@ -92,7 +92,7 @@ pub enum DriverError {
     },
     /// An impossible bitmap index.
     #[error(
-        "The superblock assigns bitmap slot {index} to node id {node_id}, which is invalid with \
+        "The superblock assigns bitmap slot {index} to node ID {node_id}, which is invalid with \
          {max_peers} slots; recreate the metadata (create-md)."
     )]
     BitmapIndex {

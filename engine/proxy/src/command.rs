@@ -20,7 +20,7 @@ show memusage                 show the memory usage of each connection
 show proxy-settings NAME      show the settings in drbd.conf syntax
 print statistics              print all metrics in Prometheus text format
 shutdown                      close all connections and stop the proxy
-quit                          leave this prompt
+quit                          exit the interactive prompt
 ";
 
 /// Something to do.

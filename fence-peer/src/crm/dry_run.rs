@@ -127,7 +127,7 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), HandlerError> {
             Outcome::Undecided
         }
         _ if !decision.place => {
-            let _ = writeln!(text, "  constraint: none would be placed, {}", decision.why);
+            let _ = writeln!(text, "  constraint: none would be placed: {}", decision.why);
             decision.outcome
         }
         Existing::None => {

@@ -118,7 +118,7 @@ pub fn test(call: &Call) -> Outcome {
         println!("  warning: {complaint}");
     }
     let Some(resource) = options.resource.as_deref() else {
-        println!("  No resource given: set DRBD_RESOURCE or use --resource.");
+        println!("  No resource specified: set DRBD_RESOURCE or use --resource.");
         return Outcome::Undecided;
     };
     let disks = Disks::read(resource, &call.environment, ENGINE_TIMEOUT).ok().flatten();
@@ -151,7 +151,7 @@ fn run(call: &Call, work: impl FnOnce(&Context<'_>) -> Verdict) -> Outcome {
         tracing::warn!("Ignoring environment variable {name}: value too long.");
     }
     let Some(resource) = options.resource.as_deref() else {
-        tracing::error!("No resource given: set DRBD_RESOURCE or use --resource.");
+        tracing::error!("No resource specified: set DRBD_RESOURCE or use --resource.");
         return Outcome::Undecided;
     };
     let lock = options.lock.as_deref().map(|path| Lock::take(path, options.flock_timeout));

@@ -146,7 +146,10 @@ fn attempt(context: &Context<'_>) -> Result<Verdict, HandlerError> {
         });
         let (patch, done) = match &plan {
             Plan::NotOwner => {
-                return Ok(warning(Outcome::Done, format!("the owner of {id} does not match; keeping it")));
+                return Ok(warning(
+                    Outcome::Done,
+                    format!("the owner of {id} does not match; keeping the constraint"),
+                ));
             }
             Plan::Foreign => return Ok(kept(context, "it does not look like a fencing constraint")),
             Plan::HolderAway => {
@@ -206,10 +209,10 @@ fn nothing(context: &Context<'_>) -> Verdict {
 fn still(context: &Context<'_>, disks: &Disks, id: &str) -> Verdict {
     let mine = disks.local() != LocalData::UpToDate;
     if !context.is_eight() {
-        let why = if mine { "my disks are not all UpToDate" } else { "nothing to do" };
-        return Verdict::good(Outcome::Done, format!("{id} is still in place, {why}"));
+        let why = if mine { "not all local disks are UpToDate" } else { "nothing to do" };
+        return Verdict::good(Outcome::Done, format!("{id} is still in place; {why}"));
     }
-    let whose = if mine { "My" } else { "Peer's" };
+    let whose = if mine { "The local" } else { "The peer's" };
     warning(Outcome::Undecided, format!("{whose} disks are not all UpToDate; {id} stays in place"))
 }
 

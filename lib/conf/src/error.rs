@@ -127,7 +127,7 @@ pub enum Problem {
     #[error("Configuration file '{path}' is larger than {limit} bytes; split it into included files.")]
     FileTooLarge { path: String, limit: usize },
     #[error(
-        "{at}: files are nested deeper than {limit} levels; check for a template that references itself, or \
+        "{at}: files are nested more than {limit} levels deep; check for a template that references itself, or \
          include '{path}' from an outer file."
     )]
     IncludeTooDeep { at: Loc, path: String, limit: usize },

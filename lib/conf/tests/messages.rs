@@ -232,7 +232,7 @@ fn include_loops_and_chains_end() {
         chain = chain.with(&format!("f{index}"), format!("include f{};", index + 1));
     }
     let error = Config::load("f0", &chain).unwrap_err();
-    assert!(error.to_string().contains("nested deeper than 64 levels"), "{error}");
+    assert!(error.to_string().contains("nested more than 64 levels deep"), "{error}");
     assert!(chain.read("f3").is_ok());
 }
 
@@ -302,7 +302,7 @@ fn two_semicolons_are_a_parse_error() {
 fn templates_that_name_themselves_end() {
     let source = MemorySource::new().with("c", "common { template-file c; }");
     let error = Config::load("c", &source).unwrap_err();
-    assert!(error.to_string().contains("nested deeper than 64 levels"), "{error}");
+    assert!(error.to_string().contains("nested more than 64 levels deep"), "{error}");
     // Each is named twice by the one before it: 2^40 files.
     let mut twice = MemorySource::new();
     for index in 0..40 {

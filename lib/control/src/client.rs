@@ -58,7 +58,7 @@ pub enum ClientError {
         theirs: u32,
     },
     /// No answer in time.
-    #[error("the engine of resource '{resource}' did not answer '{what}' within {} ms", limit.as_millis())]
+    #[error("the engine of resource '{resource}' did not respond to '{what}' within {} ms", limit.as_millis())]
     Timeout {
         /// Resource name.
         resource: String,

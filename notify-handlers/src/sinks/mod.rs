@@ -36,7 +36,7 @@ static LEFT_BEHIND: AtomicUsize = AtomicUsize::new(0);
 pub fn deliver(sink: &Sink, event: &Event, paths: &Paths, limit: Duration) -> Delivered {
     let limit = sink.timeout.min(limit);
     if LEFT_BEHIND.load(Ordering::Relaxed) >= LEFT_BEHIND_MAX {
-        bail!("Too many earlier deliveries are still hung; this one was not attempted.");
+        bail!("Too many earlier deliveries are stuck; this one was not attempted.");
     }
     let (done, result) = channel();
     let (target, event, paths) = (sink.target.clone(), event.clone(), paths.clone());

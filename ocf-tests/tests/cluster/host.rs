@@ -64,7 +64,7 @@ fn a_hanging_disk_is_reported() {
          trap 'fsfreeze -u /mnt; wait' EXIT; fsfreeze -f /mnt
          dd if=/dev/zero of=/dev/drbd7 bs=4k count=1 oflag=direct &
          await 'drbdsetup status r0 --statistics | grep blocked:lower'
-         await 'grep \"backing device has not answered\" /var/log/syslog'",
+         await 'grep \"backing device has not completed\" /var/log/syslog'",
     );
     sh(&lab, "await 'drbdsetup status r0 --statistics --verbose | grep blocked:no'");
 }

@@ -328,7 +328,7 @@ fn engines(cluster: &Cluster) {
     let hangs = cluster.problems("bob").remove(0);
     assert!(asked.elapsed() < Duration::from_secs(30), "{:?}", asked.elapsed());
     assert!(hangs.text.contains("Cannot query the engine"), "{hangs:?}");
-    cluster.run_remedy("bob", &hangs, "it stays hung");
+    cluster.run_remedy("bob", &hangs, "it does not recover");
     cluster.wait_healthy();
 }
 
@@ -397,7 +397,7 @@ fn cut_off(cluster: &Cluster) {
         cluster.adjust();
         until(&format!("the guarantee: {has_guarantee}"), || {
             let text = cluster.lab.on("alice", &["palisade", "explain", "r0"], "").unwrap().out;
-            if text.contains("It has the guarantee") == has_guarantee { Ok(()) } else { Err(text) }
+            if text.contains("The resource has the guarantee") == has_guarantee { Ok(()) } else { Err(text) }
         });
         cluster.cut_alice_off();
         cluster.run("bob", "palisade drbdadm primary r0");
@@ -452,7 +452,7 @@ fn no_current_disk(cluster: &Cluster) {
         let outdated = cluster.wait_problem("bob", "newer data than this node: alice.");
         if is_permanently_lost {
             cluster.run_remedy("bob", &outdated, "permanently lost");
-            cluster.wait_problem("bob", "One replica or vote is missing");
+            cluster.wait_problem("bob", "Redundancy is reduced");
             cluster.write("bob");
             cluster.boot("alice");
             // As the page says: its old data must not come back.

@@ -64,7 +64,7 @@ fn protection(view: &HostView, fences: bool) -> Finding {
     let replicas = 1 + view.peers.iter().filter(|peer| !peer.diskless).count();
     match quorum {
         Some(quorum) => {
-            Finding::good("quorum", name, format!("quorum {quorum} of {} nodes.", view.peers.len() + 1))
+            Finding::good("quorum", name, format!("'{quorum}' with {} nodes.", view.peers.len() + 1))
         }
         None if replicas < 2 => Finding::good("quorum", name, "off; there is only one replica."),
         None if fences => Finding::good("quorum", name, "off; a lost peer is fenced instead."),

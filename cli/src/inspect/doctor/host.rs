@@ -44,7 +44,7 @@ fn program(findings: &mut Vec<Finding>) {
     findings.push(match palisade_os::program::ENGINE.find().ok() {
         Some(path) => Finding::good("engine", "", format!("{} is installed.", path.display())),
         None if palisade_control::Kernel::loaded() => {
-            Finding::good("engine", "", "the kernel's DRBD is loaded, and palisaded is not installed.")
+            Finding::good("engine", "", "the DRBD kernel module is loaded, and palisaded is not installed.")
         }
         None => {
             let text = "cannot find palisaded next to this executable or in PATH.";

@@ -36,7 +36,7 @@ pub fn look(
             findings.push(Finding::good(AREA, name, text));
         }
         if status.is_guaranteed() {
-            findings.push(Finding::good(AREA, name, "it has the guarantee."));
+            findings.push(Finding::good(AREA, name, "the resource has the guarantee."));
         }
         findings.extend(problems.into_iter().map(finding));
         // Lint's finding names the option.

@@ -340,7 +340,7 @@ fn verifies(metrics: &mut Metrics, all: &[ResourceStatus]) {
     let mut of = Family { metrics, labels: PEER_DEVICE };
     of.gauge(
         "palisade_peerdevice_verify_timestamp_seconds",
-        "Unix time at which the last verify ended.",
+        "Unix time at which the last verify finished.",
         &objects,
         |v| v.at as f64,
     );

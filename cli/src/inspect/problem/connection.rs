@@ -64,11 +64,12 @@ impl Diagnosis<'_> {
                 let then = if self.0.devices.iter().any(behind) {
                     "It may have newer data; this node will resync when it reconnects."
                 } else {
-                    "One replica or vote is missing until it reconnects."
+                    "Redundancy is reduced until it reconnects."
                 };
                 let mut remedy = self.meet(&[peer]);
                 remedy.push(
-                    "palisade doctor   # only if the resource is up there: checks the network".to_owned(),
+                    "palisade doctor   # only if the resource is up on that node: checks the network"
+                        .to_owned(),
                 );
                 let text = format!("{who} is unreachable. {then}");
                 vec![problem(Level::Weak, &about, &format!("{who} offline"), text, remedy)]

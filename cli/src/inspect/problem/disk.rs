@@ -55,7 +55,7 @@ impl Diagnosis<'_> {
                     self.replicas(volume).any(|(_, replica)| replica.peer_disk_state == DiskState::UpToDate);
                 let detach = has_copy.then(|| {
                     format!(
-                        "palisade drbdadm detach --force {about}   # only if it stays hung: I/O \
+                        "palisade drbdadm detach --force {about}   # only if it does not recover: I/O \
                          continues on the peers"
                     )
                 });
@@ -172,7 +172,10 @@ impl Diagnosis<'_> {
                 );
                 (
                     text,
-                    format!("only if permanently lost, along with data that only it had: {}", names(&away)),
+                    format!(
+                        "only if these peers and their newer data are permanently lost: {}",
+                        names(&away)
+                    ),
                 )
             }
         };

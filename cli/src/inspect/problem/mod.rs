@@ -135,7 +135,7 @@ pub fn interrupted(name: &str, what: &str, remedy: Vec<String>) -> Problem {
 #[must_use]
 pub fn silent(name: &str, why: &str, process: Option<i32>) -> Problem {
     let text = format!("Cannot query the engine: {why}. I/O on its devices blocks while it hangs.");
-    let ends = process.map(|process| format!("kill -KILL {process}   # only if it stays hung"));
+    let ends = process.map(|process| format!("kill -KILL {process}   # only if it does not recover"));
     let remedy = ends.into_iter().chain([format!("palisade drbdadm up {name}")]).collect();
     problem(Level::Bad, name, "engine not responding", text, remedy)
 }
@@ -216,8 +216,8 @@ impl<'r> Diagnosis<'r> {
         let name = &self.0.name;
         let lost = names(lost);
         format!(
-            "palisade drbdadm primary --force {name}   # only if permanently lost, along with data that only \
-             it had: {lost}"
+            "palisade drbdadm primary --force {name}   # only if these peers and their newer data are \
+             permanently lost: {lost}"
         )
     }
 

@@ -42,7 +42,7 @@ fn each_problem_names_what_ends_it() {
             },
             Level::Bad,
             "The local disk has not completed",
-            &["palisade drbdadm detach --force r0/0   # only if it stays hung"],
+            &["palisade drbdadm detach --force r0/0   # only if it does not recover"],
         ),
         (|r| r.suspended_user = true, Level::Bad, "suspended manually", &["palisade drbdadm resume-io r0"]),
         (
@@ -173,7 +173,7 @@ fn each_problem_names_what_ends_it() {
             "newer data than this node: bob",
             &[
                 "bob# palisade drbdadm adjust r0",
-                "palisade drbdadm primary --force r0   # only if permanently lost",
+                "palisade drbdadm primary --force r0   # only if these peers and their newer data are permanently lost",
             ],
         ),
         (
@@ -202,7 +202,10 @@ fn each_problem_names_what_ends_it() {
             |r| r.connections[0].connection_state = ConnectionState::Connecting,
             Level::Weak,
             "is unreachable",
-            &["bob# palisade drbdadm adjust r0", "palisade doctor   # only if the resource is up there"],
+            &[
+                "bob# palisade drbdadm adjust r0",
+                "palisade doctor   # only if the resource is up on that node",
+            ],
         ),
         (
             |r| r.connections[0].peer_devices[0].out_of_sync = 8,

@@ -129,7 +129,9 @@ impl Layout {
         for host in &resource.body.hosts {
             let names = host.names();
             let ([called], Some(address), Some(id)) = (&names[..], &host.address, host.node_id) else {
-                return Err(other("has a host section without a single host name, an address or a node ID"));
+                return Err(other(
+                    "has a host section that names several hosts, or lacks a host name, address or node ID",
+                ));
             };
             let [volume] = &host.volumes[..] else { return Err(other("has several volumes")) };
             minors.push(volume.minor.ok_or_else(|| other("has a volume without a minor number"))?);

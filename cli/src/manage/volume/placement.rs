@@ -69,7 +69,7 @@ pub fn node_errors(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64
     let off = facts.time_ms.saturating_sub(asked_ms.end).max(asked_ms.start.saturating_sub(facts.time_ms));
     if off > CLOCK_MS_MAX {
         reasons.push(anyhow!(
-            "{name}: clock is off by {} s; synchronize both clocks, for example with chrony",
+            "{name}: clock is off by {} s; synchronise both clocks, for example with chrony",
             off / 1000
         ));
     }

@@ -176,7 +176,7 @@ impl Core {
             self.st
                 .connected_mask()
                 .iter()
-                .for_each(|n| self.connect_anew(n, "this Primary has been deposed"));
+                .for_each(|n| self.connect_anew(n, "another node has taken over from this Primary"));
         }
     }
 

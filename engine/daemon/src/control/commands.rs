@@ -56,7 +56,7 @@ fn refuse(code: i32, why: impl Into<String>) -> Refusal {
 /// The peer with that number.
 fn node(id: u8) -> Result<NodeId, Refusal> {
     NodeId::new(id)
-        .ok_or_else(|| refuse(code::INVALID_PEER_NODE_ID, format!("Invalid node id {id} (must be 0 to 31).")))
+        .ok_or_else(|| refuse(code::INVALID_PEER_NODE_ID, format!("Invalid node ID {id} (must be 0 to 31).")))
 }
 
 impl Engine {

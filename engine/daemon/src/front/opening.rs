@@ -378,7 +378,7 @@ impl Engine {
         let reply = Reply::Error(Errno::Io);
         // It says nothing about who comes next, and may wait.
         if held.reads() && self.only_looked_at(vnr) {
-            tracing::debug!("{}/{vnr}: failed a read by a device probe: {why}", self.name);
+            tracing::debug!("{}/{vnr}: rejected a read from a device probe: {why}", self.name);
             return self.front_reply(Origin::Device(vnr), held.request.id, reply);
         }
         if !self.refuses() {

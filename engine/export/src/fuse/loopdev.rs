@@ -110,7 +110,7 @@ impl Loop {
         read_only: bool,
         scratch: &Path,
     ) -> Result<Self, DeviceError> {
-        let hint = "give the engine access to /dev/loop-control (module loop)";
+        let hint = "grant the engine access to /dev/loop-control (module loop)";
         let control = OpenOptions::new()
             .read(true)
             .write(true)
@@ -124,7 +124,7 @@ impl Loop {
             let number = sys::ioctl_number(control.as_fd(), LOOP_CTL_GET_FREE, 0)
                 .map_err(system("finding a free loop device", hint))? as u32;
             let found = Self::find(number, scratch)
-                .map_err(system(format!("looking for loop{number} in /sys"), "mount /sys"))?;
+                .map_err(system(format!("looking up loop{number} in /sys"), "mount /sys"))?;
             let device = found.open(false).map_err(system(
                 format!("opening loop device {}", found.dev),
                 "allow block devices with major 7 in the container",

@@ -43,7 +43,7 @@ impl Carrier for Fuse {
         pool: &BufferPool,
         notes: &Sender<Notification>,
     ) -> Result<Self, DeviceError> {
-        let hint = "give the engine access to /dev/fuse (module fuse) and permission to mount";
+        let hint = "grant the engine access to /dev/fuse (module fuse) and permission to mount";
         let fuse = OpenOptions::new()
             .read(true)
             .write(true)
@@ -52,7 +52,7 @@ impl Carrier for Fuse {
         let owner = Owner::current().map_err(system("reading /proc/self", "mount /proc"))?;
         let file_name = tag(params.minor, owner);
         let file = CString::new(file_name.as_str())
-            .map_err(|error| system("naming the file", "choose another minor")(error.into()))?;
+            .map_err(|error| system("building the FUSE file name", "choose another minor")(error.into()))?;
         let file_params = FileParams {
             name: file_name.clone().into_bytes(),
             block: params.logical_block,

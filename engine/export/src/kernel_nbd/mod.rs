@@ -168,7 +168,7 @@ impl Attachment {
             Ok(dev) => dev,
             Err(error) => {
                 return undo(
-                    system(format!("looking for nbd{number} in /sys"), "mount /sys")(error),
+                    system(format!("looking up nbd{number} in /sys"), "mount /sys")(error),
                     &mut control,
                 );
             }

@@ -159,7 +159,7 @@ fn help(problem: &Problem) -> String {
             }
         }
         Problem::Conflict { what, first, .. } => {
-            format!("the first {what} is at {first}; change or remove one")
+            format!("{what} first used at {first}; change or remove one of them")
         }
         Problem::AddressConflict { other, other_at, .. } => {
             format!(

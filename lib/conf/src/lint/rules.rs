@@ -59,7 +59,7 @@ rules! {
     BAD_VALUE Error "bad-value" "an invalid option value"
         "no resource in the configuration can be used until this is fixed";
     DUPLICATE Error "duplicate" "a duplicate minor, disk, address or name"
-        "two users of the same object overwrite or lock out each other";
+        "two users of the same object overwrite each other's data or lock each other out";
     UNDEFINED Error "undefined" "an undefined name"
         "the name cannot be resolved when the resource is brought up";
     INCOMPLETE Error "incomplete" "missing or inconsistent statements"

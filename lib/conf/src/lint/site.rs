@@ -138,7 +138,7 @@ fn certificates(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
             continue;
         }
         if found.is_about_name && matches!(host.kind, HostKind::Stacked { .. }) {
-            let text = format!("if the remote site knows this one as {name}, {}", found.text);
+            let text = format!("if the remote site refers to this site as {name}, {}", found.text);
             seen.add(lint, rules::TLS_NAME, "tls", &text, &found.mend);
             continue;
         }

@@ -204,7 +204,7 @@ fn unknown(statement: &Statement, context: Context, lint: &mut Lint<'_>) {
     let help = match nearest {
         Some(right) => format!("did you mean '{right}'?"),
         None => anywhere().map_or_else(
-            || "remove it, or look it up in drbd.conf(5)".to_owned(),
+            || "remove it, or see drbd.conf(5)".to_owned(),
             |(right, section)| format!("did you mean '{right}' in section '{section}'?"),
         ),
     };
