@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Find and fix problems", &["explain", "doctor", "split-brain", "lint", "fence"]),
     ("Monitor", &["top", "watch", "metrics", "notify"]),
     ("Maintain", &["upgrade-engine", "snapshot"]),
-    ("Use DRBD's tools (also installed as symlinks)", &["drbdadm", "drbdsetup", "drbdmeta", "client"]),
+    ("Use DRBD's commands and clients", &["drbdadm", "drbdsetup", "drbdmeta", "client"]),
 ];
 
 /// What each example does, and its command.

@@ -1,6 +1,6 @@
 //! Manual pages: one for each tool, and one for each subcommand of `palisade`, such as `palisade-volume-create(8)`.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 
 use clap::Command;
@@ -57,7 +57,8 @@ fn page_name(command: &Command) -> &str {
 
 /// `make uninstall` recognises our pages by the name of the manual.
 fn page(command: &Command) -> Man {
-    Man::new(command.clone()).section("8").manual("Palisade").source(SOURCE)
+    // An empty date would be dropped, and the later fields would move up.
+    Man::new(command.clone()).section("8").date(" ").manual("Palisade").source(SOURCE)
 }
 
 /// The sections from the title to the options.
@@ -65,7 +66,9 @@ fn head(command: &Command) -> io::Result<String> {
     let (page, mut text) = (page(command), Vec::new());
     page.render_title(&mut text)?;
     page.render_name_section(&mut text)?;
-    page.render_synopsis_section(&mut text)?;
+    // clap_mangen's synopsis omits the values of options.
+    let usage = command.clone().render_usage().to_string();
+    writeln!(text, ".SH SYNOPSIS\n{}", escaped(usage.trim_start_matches("Usage:").trim()))?;
     page.render_description_section(&mut text)?;
     page.render_options_section(&mut text)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
