@@ -33,8 +33,6 @@ pub mod code {
     pub const ATTACH_NO_BITMAP: i32 = -26;
     pub const HANDSHAKE_DISCONNECT: i32 = -27;
     pub const HANDSHAKE_RETRY: i32 = -28;
-    pub const LOCAL_ADDR_IN_USE: i32 = 102;
-    pub const REMOTE_ADDR_IN_USE: i32 = 103;
     pub const OPEN_DISK: i32 = 104;
     pub const OPEN_MD_DISK: i32 = 105;
     pub const DISK_NOT_BDEV: i32 = 107;
@@ -51,29 +49,16 @@ pub mod code {
     pub const DISCARD_IMPOSSIBLE: i32 = 123;
     pub const DISK_CONFIGURED: i32 = 124;
     pub const NET_CONFIGURED: i32 = 125;
-    pub const MANDATORY_TAG: i32 = 126;
     pub const MINOR_INVALID: i32 = 127;
-    pub const INVALID_STATE: i32 = 128;
-    pub const RESIZE_RESYNC: i32 = 130;
-    pub const NO_PRIMARY: i32 = 131;
     pub const RESYNC_AFTER: i32 = 132;
     pub const RESYNC_AFTER_CYCLE: i32 = 133;
     pub const PAUSE_IS_SET: i32 = 134;
     pub const PAUSE_IS_CLEAR: i32 = 135;
-    pub const PACKET_NR: i32 = 137;
     pub const NO_DISK: i32 = 138;
     pub const NOT_PROTO_C: i32 = 139;
-    pub const INTEGRITY_ALG: i32 = 141;
-    pub const CSUMS_ALG: i32 = 144;
-    pub const VERIFY_ALG: i32 = 146;
-    pub const CSUMS_RESYNC_RUNNING: i32 = 148;
-    pub const VERIFY_RUNNING: i32 = 149;
-    pub const DATA_NOT_CURRENT: i32 = 150;
     pub const CONNECTED: i32 = 151;
     pub const PERM: i32 = 152;
     pub const STONITH_AND_PROT_A: i32 = 154;
-    pub const CONG_NOT_PROTO_A: i32 = 155;
-    pub const PIC_AFTER_DEP: i32 = 156;
     pub const PIC_PEER_DEP: i32 = 157;
     pub const RES_NOT_KNOWN: i32 = 158;
     pub const RES_IN_USE: i32 = 159;
@@ -82,14 +67,11 @@ pub mod code {
     pub const INVALID_REQUEST: i32 = 162;
     pub const NEED_ALLOW_TWO_PRI: i32 = 164;
     pub const MD_UNCLEAN: i32 = 165;
-    pub const MD_LAYOUT_CONNECTED: i32 = 166;
     pub const IMPLICIT_SHRINK: i32 = 170;
     pub const INVALID_PEER_NODE_ID: i32 = 171;
     pub const CREATE_TRANSPORT: i32 = 172;
     pub const LOCAL_AND_PEER_ADDR: i32 = 173;
     pub const ALREADY_EXISTS: i32 = 174;
-    pub const APV_TOO_LOW: i32 = 175;
-    pub const PATH_COLLISION: i32 = 176;
 }
 
 /// An engine's "no": a number of `spec/cli.md` §16, its text, and lines of explanation.

@@ -41,16 +41,6 @@ macro_rules! states {
             pub const fn as_str(self) -> &'static str {
                 match self { $($name::$variant => stringify!($variant),)+ }
             }
-
-            /// The number used on the netlink interface (`spec/netlink.md` §6).
-            #[must_use]
-            pub const fn number(self) -> u8 { self as u8 }
-
-            /// The state with that netlink number.
-            #[must_use]
-            pub fn from_number(number: u8) -> Option<Self> {
-                Self::ALL.iter().copied().find(|s| s.number() == number)
-            }
         }
 
         impl<'de> Deserialize<'de> for $name {
