@@ -360,26 +360,26 @@ fn all_differ(resources: &[Resource]) -> bool {
 /// What is in use, by the number of the host's name.
 #[derive(Default)]
 struct Seen<'a> {
-    minors: HashMap<(usize, u32), Place<'a>>,
-    devices: HashMap<(usize, &'a str), Place<'a>>,
-    disks: HashMap<(usize, &'a str), Place<'a>>,
+    minors: HashMap<(usize, u32), Origin<'a>>,
+    devices: HashMap<(usize, &'a str), Origin<'a>>,
+    disks: HashMap<(usize, &'a str), Origin<'a>>,
     /// Without a slot: the whole device.
-    metadata: HashMap<(usize, &'a str, Option<u32>), Place<'a>>,
+    metadata: HashMap<(usize, &'a str, Option<u32>), Origin<'a>>,
 }
 
 /// Where something is. With `true` it was made up or taken over from the resource level, and is shown without a line.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'a>(pub &'a Loc, pub bool);
+pub(crate) struct Origin<'a>(pub &'a Loc, pub bool);
 
-impl Place<'_> {
+impl Origin<'_> {
     pub fn shown(self) -> Loc {
         if self.1 { self.0.implied() } else { self.0.resolved() }
     }
 }
 
 impl Volume {
-    fn at(&self) -> Place<'_> {
-        Place(&self.at, false)
+    fn at(&self) -> Origin<'_> {
+        Origin(&self.at, false)
     }
 }
 
@@ -398,7 +398,7 @@ impl<'a> Seen<'a> {
             return Ok(());
         }
         if let (Some(disk), true) = (&volume.disk, volume.from_resource.disk) {
-            let at = Place(&volume.at, true);
+            let at = Origin(&volume.at, true);
             first_use(&mut self.disks, "disk", (host, disk), at, || format!("disk:{name}:{disk}"))?;
         }
         let (device, index) = match &volume.meta_disk {
@@ -415,10 +415,10 @@ impl<'a> Seen<'a> {
 
 /// Refuses a second use; `key` is what messages call it.
 fn first_use<'a, K: Eq + Hash>(
-    seen: &mut HashMap<K, Place<'a>>,
+    seen: &mut HashMap<K, Origin<'a>>,
     what: &'static str,
     used: K,
-    at: Place<'a>,
+    at: Origin<'a>,
     key: impl FnOnce() -> String,
 ) -> Result<(), Problem> {
     match seen.entry(used) {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use foldhash::HashMap;
 use smol_str::SmolStr;
 
-use crate::check::Place;
+use crate::check::Origin;
 use crate::error::{Loc, Notice, Problem};
 use crate::model::{
     Address, CONNECTIONS_MAX, Connection, ConnectionPath, Endpoint, EndpointName, Host, HostKind, Mesh,
@@ -224,17 +224,17 @@ pub(crate) fn addresses(resources: &[Resource], problems: &mut Vec<Problem>) {
         for connection in &resource.body.connections {
             for path in &connection.paths {
                 let ends: Vec<_> = path.endpoints.iter().filter_map(|end| resource.address_of(end)).collect();
-                used.path(index, Place(&connection.at, false), &ends);
+                used.path(index, Origin(&connection.at, false), &ends);
             }
         }
         for mesh in &resource.body.meshes {
             let members =
                 mesh.members.iter().filter_map(|index| resource.body.hosts.get(*index)?.address.as_ref());
-            used.mesh(index, Place(&mesh.at, true), &members.map(Cow::Borrowed).collect::<Vec<_>>());
+            used.mesh(index, Origin(&mesh.at, true), &members.map(Cow::Borrowed).collect::<Vec<_>>());
         }
         for implied in resource.implied().filter(|implied| implied.mesh.is_none()) {
             if let [(_, Host { address: Some(a), .. }), (_, Host { address: Some(b), .. })] = implied.ends {
-                used.path(index, Place(implied.at, true), &[Cow::Borrowed(a), Cow::Borrowed(b)]);
+                used.path(index, Origin(implied.at, true), &[Cow::Borrowed(a), Cow::Borrowed(b)]);
             }
         }
     }
@@ -244,7 +244,7 @@ pub(crate) fn addresses(resources: &[Resource], problems: &mut Vec<Problem>) {
 struct Used<'a> {
     resources: &'a [Resource],
     /// Index of the resource that has it, and where.
-    first: HashMap<Cow<'a, Address>, (usize, Place<'a>)>,
+    first: HashMap<Cow<'a, Address>, (usize, Origin<'a>)>,
     /// Addresses that a problem of the current resource names already.
     reported: BTreeSet<Cow<'a, Address>>,
     problems: &'a mut Vec<Problem>,
@@ -252,7 +252,7 @@ struct Used<'a> {
 
 impl<'a> Used<'a> {
     /// Each pair of a mesh. Unless two of them are the same it is enough to look at each address once.
-    fn mesh(&mut self, index: usize, at: Place<'a>, members: &[Cow<'a, Address>]) {
+    fn mesh(&mut self, index: usize, at: Origin<'a>, members: &[Cow<'a, Address>]) {
         let rest = |position: usize| members.get(position + 1..).unwrap_or_default();
         if !members.iter().enumerate().any(|(position, address)| rest(position).contains(address)) {
             return self.path(index, at, members);
@@ -264,7 +264,7 @@ impl<'a> Used<'a> {
         }
     }
 
-    fn path(&mut self, index: usize, at: Place<'a>, ends: &[Cow<'a, Address>]) {
+    fn path(&mut self, index: usize, at: Origin<'a>, ends: &[Cow<'a, Address>]) {
         let name = |index: usize| self.resources.get(index).map(|r| r.name.clone()).unwrap_or_default();
         if let [a, b] = ends
             && a == b
