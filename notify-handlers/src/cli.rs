@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::Parser;
+use palisade_os::clock::unix_seconds;
 use palisade_os::error::sentence;
 use palisade_os::human;
 use palisade_os::log::syslog::{LOCAL5, one_line};
@@ -13,7 +14,7 @@ use palisade_pacemaker::Environment;
 use crate::OWN_NAME;
 use crate::args::{Args, Verb};
 use crate::config::{Config, Sink};
-use crate::deliver::{self, unix_now};
+use crate::deliver;
 use crate::event::{Event, Kind};
 use crate::paths::Paths;
 use crate::sinks;
@@ -87,7 +88,7 @@ fn test(only: Option<&str>, to: &[String], paths: &Paths) -> anyhow::Result<bool
             Err(error) => println!("{label}: FAILED: {}", sentence(&**error)),
         }
         fine &= matches!(result, Ok(None));
-        State::update(&spool, |state| state.attempted(&sink.name, &result, took_ms, unix_now()))?;
+        State::update(&spool, |state| state.attempted(&sink.name, &result, took_ms, unix_seconds()))?;
     }
     Ok(fine)
 }
@@ -195,5 +196,5 @@ fn print_sink(sink: &SinkStatus) {
 }
 
 fn ago(time: u64) -> String {
-    format!("{} ago", human::duration(Duration::from_secs(unix_now().saturating_sub(time))))
+    format!("{} ago", human::duration(Duration::from_secs(unix_seconds().saturating_sub(time))))
 }

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
+use palisade_os::clock::unix_seconds;
 use palisade_os::error::sentence;
 use palisade_os::file;
 
@@ -31,11 +32,6 @@ pub const CLAIM_S: u64 = 60;
 
 /// How often a broken configuration, or a full disk, is looked at again.
 const RECHECK: Duration = Duration::from_secs(5);
-
-/// Seconds since 1970.
-pub fn unix_now() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
-}
 
 /// Empties the spool, unless another process does.
 pub fn drain(paths: &Paths, spool: &Spool) {
@@ -134,7 +130,7 @@ impl<'a> Deliverer<'a> {
 
     /// Puts what the rate limit kept back into the spool when its window is over.
     fn tell_suppressed(&self) {
-        let now = unix_now();
+        let now = unix_seconds();
         if State::load(self.spool).limiter.closed(now).is_empty() {
             return;
         }
@@ -152,7 +148,7 @@ impl<'a> Deliverer<'a> {
 
     /// Reads new entries. Says whether an emergency handler is delivering one itself.
     fn load_entries(&mut self) -> bool {
-        let now = unix_now();
+        let now = unix_seconds();
         let mut claimed = false;
         for name in self.spool.list() {
             if self.entries.contains_key(&name) {
@@ -173,7 +169,7 @@ impl<'a> Deliverer<'a> {
 
     /// Decides which sinks take the new events.
     fn route(&mut self) {
-        let (now, policy) = (unix_now(), self.config.rate_limit);
+        let (now, policy) = (unix_seconds(), self.config.rate_limit);
         for (name, entry) in self.entries.iter_mut().filter(|(_, entry)| !entry.routed) {
             if self.broken.is_some() && !entry.deliveries.is_empty() {
                 continue;
@@ -211,7 +207,7 @@ impl<'a> Deliverer<'a> {
 
     /// Gives up what was tried for too long, and what is for a sink that is not configured.
     fn give_up(&mut self) {
-        let now = unix_now();
+        let now = unix_seconds();
         for (name, entry) in &mut self.entries {
             let late = now.saturating_sub(entry.event.time) > self.config.retry_for.as_secs();
             let sinks = self.config.sinks_for(&entry.event);
@@ -325,7 +321,7 @@ impl<'a> Deliverer<'a> {
             }
         }
         if let Err(error) =
-            State::update(self.spool, |state| state.attempted(sink, result, took_ms, unix_now()))
+            State::update(self.spool, |state| state.attempted(sink, result, took_ms, unix_seconds()))
         {
             tracing::error!("{error}");
         }
@@ -355,7 +351,7 @@ impl<'a> Deliverer<'a> {
             .filter_map(|(_, backoff)| backoff.until)
             .map(|until| until.saturating_duration_since(now));
         let window = State::load(self.spool).limiter.next_end();
-        let window = window.map(|ends| Duration::from_secs(ends.saturating_sub(unix_now()).max(1)));
+        let window = window.map(|ends| Duration::from_secs(ends.saturating_sub(unix_seconds()).max(1)));
         let recheck = (claimed || self.broken.is_some() && !self.entries.is_empty()).then_some(RECHECK);
         let stuck = self.entries.values().any(Entry::finished).then_some(RECHECK);
         backoffs.chain(window).chain(recheck).chain(stuck).min().map(|pause| pause.min(PAUSE_MAX))

@@ -5,8 +5,8 @@
 //! No value from the environment holds a line end, so none can add a header.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
 
+use palisade_os::clock::unix_time;
 use palisade_os::log::syslog::{Severity, one_line};
 use palisade_pacemaker::Environment;
 use serde::{Deserialize, Serialize};
@@ -151,7 +151,7 @@ const fn is_zero(number: &u64) -> bool {
 impl Event {
     /// An event of now, on this host.
     pub fn new(kind: Kind, handler: &str, env: &Environment, host: &str) -> Self {
-        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let since = unix_time();
         let env = sanitized(env);
         let mut event = Self {
             id: format!("{:020}-{}", since.as_nanos(), std::process::id()),

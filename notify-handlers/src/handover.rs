@@ -11,12 +11,13 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use palisade_os::clock::unix_seconds;
 use palisade_os::error::sentence;
 use palisade_os::log::syslog::{LOCAL5, ROOT_VARIABLE};
 use palisade_os::log::{HandlerLog, Stderr};
 
 use crate::config::Config;
-use crate::deliver::{self, CLAIM_S, broken_text, unix_now, with_config_error};
+use crate::deliver::{self, CLAIM_S, broken_text, with_config_error};
 use crate::event::Event;
 use crate::paths::Paths;
 use crate::sinks;
@@ -150,7 +151,7 @@ fn accept(event: &Event, paths: &Paths) -> u8 {
 fn emergency(event: &Event, paths: &Paths) -> u8 {
     let (stored, store) = channel();
     let (entry, place) =
-        (Entry { claimed_until: unix_now() + CLAIM_S, ..Entry::new(event.clone()) }, paths.spool());
+        (Entry { claimed_until: unix_seconds() + CLAIM_S, ..Entry::new(event.clone()) }, paths.spool());
     // On a thread: a disk that does not answer must not delay the delivery.
     std::thread::spawn(move || {
         let put = || -> Result<(Spool, String), SpoolError> {
@@ -202,7 +203,7 @@ fn emergency(event: &Event, paths: &Paths) -> u8 {
                 *state.events.entry(event.event.name().to_owned()).or_default() += 1;
                 for (sink, result, took) in results {
                     let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-                    state.attempted(&sink, &result, took_ms, unix_now());
+                    state.attempted(&sink, &result, took_ms, unix_seconds());
                     let failed = u32::from(result.is_err());
                     entry.deliveries.insert(sink, Delivery { attempts: failed, done: result.is_ok() });
                 }

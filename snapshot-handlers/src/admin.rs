@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use palisade_control::DiskState;
+use palisade_os::clock::unix_seconds;
 use palisade_os::log::HandlerLog;
 use palisade_os::log::syslog::LOCAL5;
 
@@ -54,7 +55,7 @@ pub fn main(args: &[OsString]) -> u8 {
 
 fn status(resource: Option<&str>, format: Format) -> Result<()> {
     let stores = Stores::open(Deadline::after(STEP_TIMEOUT))?;
-    let now = handler::now();
+    let now = unix_seconds();
     let wanted = |name: &String| resource.is_none_or(|r| r == name);
     let lines: Vec<SnapshotRow> = stores
         .resources()
@@ -125,7 +126,7 @@ fn remove(name: &str, force: bool) -> Result<()> {
     }
     stores.remove(&group)?;
     for snapshot in &group {
-        println!("Removed {}", describe(snapshot, handler::now()));
+        println!("Removed {}", describe(snapshot, unix_seconds()));
     }
     Ok(())
 }

@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use palisade_control::DiskState;
+use palisade_os::clock::{unix_millis, unix_seconds};
 use palisade_os::log::HandlerLog;
 use palisade_os::log::syslog::LOCAL5;
 use palisade_pacemaker::Environment;
@@ -88,9 +89,9 @@ fn try_before(options: &Options) -> Result<()> {
     let mut stores = Stores::open(deadline)?;
     let called = invocation.called(&resource);
     let group = stores.group(&invocation.resource);
-    let boot = boot_id();
+    let boot = palisade_os::boot_id();
     let disks = resource.disks();
-    let found = Before { group: &group, disks: &disks, now: now(), boot: &boot };
+    let found = Before { group: &group, disks: &disks, now: unix_seconds(), boot: &boot };
     let maker = Maker { options, invocation: &invocation, resource: &resource, called: &called, deadline };
     let done = match decide::before(&found) {
         BeforeVerdict::Refuse(why) => Err(Error::refused(format!("Resource {}: {why}", invocation.resource))),
@@ -102,7 +103,7 @@ fn try_before(options: &Options) -> Result<()> {
         }
         BeforeVerdict::Replace(why) => {
             for snapshot in &group {
-                tracing::warn!("Removing {}: {why}", describe(snapshot, now()));
+                tracing::warn!("Removing {}: {why}", describe(snapshot, unix_seconds()));
             }
             stores.remove(&group)?;
             stores.refresh()?;
@@ -127,7 +128,7 @@ struct Maker<'a> {
 impl Maker<'_> {
     fn keep(&self, stores: &Stores, group: &[Snapshot]) -> Result<()> {
         for snapshot in group {
-            tracing::info!("Keeping {}", describe(snapshot, now()));
+            tracing::info!("Keeping {}", describe(snapshot, unix_seconds()));
         }
         if let Err(error) = self.grow(stores, group) {
             if self.options.demanded {
@@ -153,7 +154,7 @@ impl Maker<'_> {
         }
         let requests: Vec<Request> = growing.iter().map(|(_, request)| request.clone()).collect();
         for ((snapshot, _), kib) in growing.iter().zip(self.granted(&requests)?) {
-            tracing::info!("Extending {} by {kib} KiB", describe(snapshot, now()));
+            tracing::info!("Extending {} by {kib} KiB", describe(snapshot, unix_seconds()));
             stores.lvm()?.extend_by(&snapshot.location.to_string(), kib)?;
         }
         Ok(())
@@ -171,7 +172,7 @@ impl Maker<'_> {
     }
 
     fn make(&self, stores: &mut Stores, volumes: impl Iterator<Item = u16>) -> Result<()> {
-        let id = format!("{}-{}", now_ms(), std::process::id());
+        let id = format!("{}-{}", unix_millis(), std::process::id());
         let mut planned: Vec<Planned> =
             volumes.map(|volume| self.plan(stores, volume, &id)).collect::<Result<_>>()?;
         self.fit(stores, &mut planned)?;
@@ -195,7 +196,7 @@ impl Maker<'_> {
             return Err(error);
         }
         for snapshot in &group {
-            tracing::info!("Created {}", describe(snapshot, now()));
+            tracing::info!("Created {}", describe(snapshot, unix_seconds()));
         }
         if group.iter().any(|s| s.tags.data <= DiskState::Inconsistent) {
             tracing::warn!(
@@ -221,8 +222,8 @@ impl Maker<'_> {
             resource: self.invocation.resource.clone(),
             volume,
             group: id.to_owned(),
-            created: now(),
-            boot: boot_id(),
+            created: unix_seconds(),
+            boot: palisade_os::boot_id(),
             data,
             marks: Marks { started: self.called.contains(&volume), ..Marks::default() },
         };
@@ -317,7 +318,7 @@ pub fn finish(stores: &Stores, name: &str, resource: &Resource, called: &[u16]) 
                 stores.mark(&ended, Mark::Finished)?;
             }
             for snapshot in &group {
-                tracing::info!("Keeping {}: {why}", describe(snapshot, now()));
+                tracing::info!("Keeping {}: {why}", describe(snapshot, unix_seconds()));
             }
         }
         AfterVerdict::Remove => {
@@ -328,7 +329,7 @@ pub fn finish(stores: &Stores, name: &str, resource: &Resource, called: &[u16]) 
             }
             stores.remove(&group)?;
             for snapshot in &group {
-                tracing::info!("Removed {}", describe(snapshot, now()));
+                tracing::info!("Removed {}", describe(snapshot, unix_seconds()));
             }
         }
     }
@@ -356,19 +357,4 @@ fn settle_later(resource: &str) {
         ),
         Err(e) => tracing::warn!("Cannot start the cleanup process: {e}; snapshots may be left behind"),
     }
-}
-
-/// Seconds since 1970.
-pub fn now() -> u64 {
-    now_ms() / 1000
-}
-
-fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn boot_id() -> String {
-    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    id.trim().to_owned()
 }

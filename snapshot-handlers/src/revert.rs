@@ -9,13 +9,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use palisade_control::{Backend, DiskState, Role};
+use palisade_os::clock::unix_seconds;
 
 use crate::group::Snapshot;
 use crate::metadata::{Data, mark_all};
 use crate::report::describe;
 use crate::resource::Resource;
 use crate::store::{Location, Stores};
-use crate::{Deadline, Error, Result, handler};
+use crate::{Deadline, Error, Result};
 
 const TOOL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -51,7 +52,7 @@ pub fn revert(name: &str, stores: &mut Stores, force: bool, deadline: Deadline) 
     if let Some(lost) = stores.group(name).iter().find(|s| s.invalid) {
         return Err(Error::refused(format!(
             "{} overflowed; nothing was reverted",
-            describe(lost, handler::now())
+            describe(lost, unix_seconds())
         )));
     }
     if resource.status.is_some() {
@@ -89,7 +90,7 @@ fn check(name: &str, group: &[Snapshot], resource: &Resource, force: bool) -> Re
         return no(format!("Resource {name} has no snapshots"));
     };
     if let Some(lost) = group.iter().find(|s| s.invalid) {
-        return no(format!("{} is invalid; nothing was reverted", describe(lost, handler::now())));
+        return no(format!("{} is invalid; nothing was reverted", describe(lost, unix_seconds())));
     }
     if resource.status.as_ref().is_some_and(|s| s.role == Role::Primary) {
         return no(format!("Resource {name} is Primary; stop everything that uses it and demote it first"));

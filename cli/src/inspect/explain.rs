@@ -1,10 +1,11 @@
 //! `palisade explain`: why a resource does not serve, is not current, not connected, or stands.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use palisade_control::{ResourceStatus, Role, render::plain, running_resources, tiebreaker};
+use palisade_os::clock::unix_time;
 use palisade_os::error::report;
 use palisade_os::human;
 use serde::Serialize;
@@ -144,7 +145,7 @@ fn text(one: &Explained) -> String {
         text = format!("{name}: {role}, connected to all peers, and UpToDate.{guarantee}\n");
     }
     for problem in problems {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = unix_time();
         let lasts = problem.since.map(|since| now.saturating_sub(Duration::from_secs(since)));
         let lasts = lasts.map_or_else(String::new, |lasts| format!(" (for {})", human::duration(lasts)));
         text += &format!("{}: {}{lasts}\n", plain(&problem.about), plain(&problem.text));

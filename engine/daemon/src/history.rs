@@ -5,8 +5,9 @@ use crate::engine::{Engine, Token};
 use crate::ring::Op;
 use palisade_control::{History, Urgency, Verified};
 use palisade_metadata::note::history_of;
+use palisade_os::clock::unix_seconds;
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// At boot hundreds of engines find their peers, and have other things to do.
 const WRITE_DELAY: Duration = Duration::from_secs(10);
@@ -22,14 +23,11 @@ pub(crate) struct HistoryState {
     writing: bool,
 }
 
-fn seconds_now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
-}
-
 impl HistoryState {
     /// What the last engine of a resource left. Without a file, or with one that cannot be read, nothing is remembered.
     pub(crate) fn of(resource: &str) -> Self {
-        let history = History::read(&history_of(resource)).unwrap_or_default().after_a_restart(seconds_now());
+        let history =
+            History::read(&history_of(resource)).unwrap_or_default().after_a_restart(unix_seconds());
         Self { history, ..Self::default() }
     }
 
@@ -76,7 +74,7 @@ impl Engine {
 
     fn remember(&mut self) {
         let Some(core) = &self.core else { return };
-        let (status, now) = (core.status(), seconds_now());
+        let (status, now) = (core.status(), unix_seconds());
         let urgency = self.past.history.pass(&self.status_of(&status), now);
         self.past.lacks(urgency, self.now());
         for connection in &status.connections {

@@ -3,7 +3,8 @@
 use std::fs;
 use std::io;
 use std::sync::LazyLock;
-use std::time::{SystemTime, UNIX_EPOCH};
+
+use palisade_os::clock::unix_micros;
 
 /// A process named so that it is recognised after its death, even if its number is used again:
 /// PID namespace, PID and start time. It is part of the names of kernel objects we create.
@@ -17,10 +18,7 @@ pub(crate) struct Owner {
 }
 
 /// The `program` of this one.
-static PROGRAM: LazyLock<u32> = LazyLock::new(|| {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    (now.as_micros() as u32).max(1)
-});
+static PROGRAM: LazyLock<u32> = LazyLock::new(|| (unix_micros() as u32).max(1));
 
 impl Owner {
     /// This process.

@@ -26,7 +26,7 @@ pub fn prove(folder: &Path, budget: Duration) -> ExitCode {
     let open = Mutex::new(open);
     let still_open = || open.lock().map_or(RuleSet::empty(), |open| *open);
     // Another place for each attempt.
-    let first = std::time::SystemTime::UNIX_EPOCH.elapsed().map_or(0, |t| t.as_secs()) * 1000;
+    let first = palisade_os::clock::unix_seconds() * 1000;
     let next = AtomicU64::new(first);
     std::thread::scope(|s| {
         for _ in 0..THREADS {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use palisade_os::Deadline;
+use palisade_os::clock::unix_time;
 use palisade_pacemaker::cib::tool::{ControllerQuery, QuorumQuery, Writer};
 use palisade_pacemaker::cib::{Cib, CibError, Location};
 
@@ -473,6 +474,6 @@ fn sentence(text: &str) -> String {
 
 /// A time that differs between two handlers, so that they do not collide again.
 pub(super) fn jitter() -> Duration {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let now = unix_time();
     Duration::from_millis(u64::from((now.subsec_micros() ^ std::process::id()) % 60))
 }

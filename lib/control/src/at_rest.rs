@@ -10,8 +10,9 @@ use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use palisade_os::clock::unix_seconds;
 use palisade_os::file;
 use serde::{Deserialize, Serialize};
 
@@ -30,10 +31,6 @@ struct Shown<S> {
     /// Seconds since 1970.
     at: u64,
     status: S,
-}
-
-fn seconds_now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 fn path_beside(control_socket: &Path) -> PathBuf {
@@ -59,7 +56,7 @@ impl StateAtRest {
     /// # Errors
     /// The file cannot be made; then there is none.
     pub fn show(control_socket: &Path, status: &ResourceStatus) -> io::Result<Self> {
-        Self::show_at(seconds_now(), control_socket, status)
+        Self::show_at(unix_seconds(), control_socket, status)
     }
 
     fn show_at(at: u64, control_socket: &Path, status: &ResourceStatus) -> io::Result<Self> {
@@ -76,7 +73,7 @@ impl StateAtRest {
     /// # Errors
     /// The file is gone, or cannot be written: it has to be made anew.
     pub fn renew(&self) -> io::Result<()> {
-        self.renew_at(seconds_now())
+        self.renew_at(unix_seconds())
     }
 
     fn renew_at(&self, at: u64) -> io::Result<()> {
@@ -128,7 +125,7 @@ fn shown_by(folder: &Path, resource: &str, buffer: &mut [u8]) -> Option<Resource
     let text = std::str::from_utf8(buffer.get(..count)?).ok()?;
     let shown: Shown<ResourceStatus> = serde_json::from_str(text).ok()?;
     // After the clock was set back, the file seems to be of the future. Then the engine is asked.
-    let age = seconds_now().checked_sub(shown.at)?;
+    let age = unix_seconds().checked_sub(shown.at)?;
     let counts = shown.protocol == PROTOCOL_VERSION && age <= SHOWN_MAX.as_secs();
     Some(shown.status).filter(|status| counts && status.name == resource)
 }
@@ -149,7 +146,7 @@ mod tests {
         let names = ["my.res".to_owned()];
         let seen = || shown(dir.path(), &names).0.pop();
         assert_eq!(seen(), None);
-        let now = seconds_now();
+        let now = unix_seconds();
         for (at, counts) in [(now, true), (now - 60, false), (now + 60, false)] {
             let shown = StateAtRest::show_at(at, &socket, &status("my.res")).unwrap();
             assert_eq!(seen(), Some(status("my.res")).filter(|_| counts));
@@ -175,7 +172,7 @@ mod tests {
         let socket = dir.path().join("a.sock");
         let names = ["a".to_owned()];
         let seen = || shown(dir.path(), &names).0.pop();
-        let now = seconds_now();
+        let now = unix_seconds();
         let kept = StateAtRest::show_at(now - 60, &socket, &status("a")).unwrap();
         assert_eq!(seen(), None);
         kept.renew().unwrap();

@@ -29,16 +29,11 @@ pub struct EngineRecord {
     pub commands: Vec<Command>,
 }
 
-fn boot() -> String {
-    // Where that is not known, all boots are one.
-    read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
-}
-
 impl EngineRecord {
     /// A record of this boot.
     #[must_use]
     pub fn new(automatic: bool, commands: Vec<Command>) -> Self {
-        Self { protocol: PROTOCOL_VERSION, boot: boot(), automatic, primary: false, commands }
+        Self { protocol: PROTOCOL_VERSION, boot: palisade_os::boot_id(), automatic, primary: false, commands }
     }
 
     /// The file beside a control socket.
@@ -70,7 +65,7 @@ impl EngineRecord {
                 format!("written for control protocol {}, expected {PROTOCOL_VERSION}", record.protocol);
             return Err(io::Error::new(ErrorKind::InvalidData, why));
         }
-        Ok(Some(record).filter(|record| record.boot == boot()))
+        Ok(Some(record).filter(|record| record.boot == palisade_os::boot_id()))
     }
 
     /// Makes the file say only what was served: the next engine is told anew what to serve.

@@ -3,6 +3,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | [`child`] | run a child process with a timeout |
+//! | [`clock`] | read the time since 1970 |
 //! | [`deadline`] | share a timeout among several steps |
 //! | [`error`] | print an error with its causes |
 //! | [`mod@file`] | replace or remove a file atomically |
@@ -19,6 +20,7 @@
 //! Nothing here knows about DRBD or Pacemaker.
 
 pub mod child;
+pub mod clock;
 pub mod deadline;
 pub mod error;
 pub mod file;
@@ -43,6 +45,12 @@ pub use deadline::Deadline;
 pub fn hostname() -> String {
     // It fails only if the buffer is too small, and nix sizes that for the longest name.
     nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The ID that the kernel chose for this boot. Empty if it cannot be read, so that all boots then count as one.
+#[must_use]
+pub fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
 /// Random bytes from the kernel, fit for secrets.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::process::{Child, ChildStdout, Command as Process, Stdio};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use jiff::{Timestamp, tz::TimeZone};
 use nix::errno::Errno;
@@ -19,6 +19,7 @@ use palisade_control::{
     Action, Client, ClientError, Event, EventBatch, EventStream, NESTED_ENV, diff, make_runtime_dir,
     running_resources, runtime_dir,
 };
+use palisade_os::clock::unix_micros;
 
 use super::{Call, EXIT_USAGE, hand_over};
 use crate::engines::{self, QUERY_TIMEOUT, Server};
@@ -145,7 +146,7 @@ impl Follower {
         }
         let names = running_resources()
             .map_err(|e| Failure::new(EXIT_USAGE, format!("Cannot list the engines: {e}.")))?;
-        let mut now = now_us();
+        let mut now = unix_micros();
         for name in names {
             if !self.wants(&name) {
                 continue;
@@ -240,7 +241,7 @@ impl Follower {
         let mut out = String::new();
         for name in self.streams.keys().cloned().collect::<Vec<_>>() {
             let Ok(Some(status)) = palisade_control::bundled_status(&name, QUERY_TIMEOUT) else { continue };
-            let batch = EventBatch { time_us: now_us(), events: diff(None, Some(&status), true) };
+            let batch = EventBatch { time_us: unix_micros(), events: diff(None, Some(&status), true) };
             self.batch(&batch, Some(Action::Change), &mut out);
         }
         show(&out);
@@ -255,7 +256,7 @@ impl Follower {
         }
         if !open {
             self.streams.remove(name);
-            let now = now_us();
+            let now = unix_micros();
             for line in self.printer.forget(name) {
                 self.line(now, &line, &mut out);
             }
@@ -292,7 +293,7 @@ impl Follower {
                 }
                 // A new socket under a known name: the old engine is gone.
                 if self.streams.remove(&name).is_some() {
-                    let now = now_us();
+                    let now = unix_micros();
                     for line in self.printer.forget(&name) {
                         self.line(now, &line, &mut out);
                     }
@@ -375,12 +376,6 @@ fn subscribe_when_listening(name: &str) -> Option<(EventStream, EventBatch)> {
             Err(_) => return None,
         }
     }
-}
-
-fn now_us() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |d| u64::try_from(d.as_micros()).unwrap_or(u64::MAX))
 }
 
 /// The lines of the kernel's `drbdsetup events2`.

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::process::Stdio;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use palisade_conf::view::HostView;
 use palisade_conf::{Config, FileSource, HostIdentity};
 use palisade_os::child::{self, ChildError};
+use palisade_os::clock::unix_millis;
 use palisade_os::ssh;
 use serde::{Deserialize, Serialize};
 
@@ -79,9 +80,9 @@ pub fn look(setup: &Setup, findings: &mut Vec<Finding>) {
 }
 
 fn ask(peer: &str, address: &str, request: &Request) -> Vec<Finding> {
-    let begun = now_ms();
+    let begun = unix_millis();
     let answer = send(&login(peer, address), request);
-    let ended = now_ms();
+    let ended = unix_millis();
     match answer {
         Ok(answer) => judge(peer, &request.host, &answer, begun, ended),
         Err(why) => {
@@ -164,7 +165,7 @@ pub fn answer(request: impl Read, file: Option<&str>) -> Result<String, Failure>
     let config = Config::load(&file, &FileSource).map_err(|e| broken(e.to_string()))?;
     let answer = Response {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        time_ms: now_ms(),
+        time_ms: unix_millis(),
         resources: compared(&request, &config),
     };
     serde_json::to_string(&answer).map_err(|e| broken(e.to_string()))
@@ -187,11 +188,6 @@ fn difference((place, asking, answering): (&str, Option<&str>, Option<&str>)) ->
         Some(value) => value.to_owned(),
     };
     Difference { place: place.to_owned(), asking: shown(asking), answering: shown(answering) }
-}
-
-fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

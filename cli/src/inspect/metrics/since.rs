@@ -1,9 +1,10 @@
 //! Since when a state lasts: what the engine remembers, otherwise since this process saw it first.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use palisade_control::ResourceStatus;
+use palisade_os::clock::unix_seconds;
 
 /// Identifies a state by resource, volume and peer. With neither volume nor peer, it is the role.
 pub type StateKey = (String, Option<u16>, Option<i32>);
@@ -42,7 +43,7 @@ fn began(resource: &ResourceStatus, (_, volume, peer): &StateKey, now: Instant) 
         (None, Some(peer)) => history.peers.get(peer).map(|peer| peer.since),
         (Some(_), Some(_)) => None,
     });
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let clock = unix_seconds();
     let lasts = remembered.map_or(0, |since| clock.saturating_sub(since));
     now.checked_sub(Duration::from_secs(lasts)).unwrap_or(now)
 }
@@ -87,7 +88,7 @@ mod tests {
     }
     #[test]
     fn the_engine_remembers_longer_than_this_process() {
-        let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+        let clock = unix_seconds();
         let text = format!(
             r#"[{{"name": "r0", "role": "Primary", "history": {{"role-since": {}}}, "connections": [{{"peer-node-id": 1,
                 "connection-state": "Connecting", "peer-role": "Unknown"}}]}}]"#,

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::{ResourceStatus, Role};
+use palisade_os::clock::unix_millis;
 use palisade_os::human;
 
 use super::placement::{self, Network};
@@ -170,7 +171,7 @@ fn check_ports(nodes: &Nodes, layout: &Layout) -> Result<()> {
 
 /// Asks all nodes; they answer in the order in which they were named.
 fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Errors) -> Result<Vec<(String, Facts)>> {
-    let asked = placement::now_ms();
+    let asked = unix_millis();
     let answers = nodes.each(|node| {
         let disk = args.on.contains(&node.name).then(|| DiskRequest { pool: args.pool.clone() });
         Some(Task::Inspect { name: args.name.clone(), disk })
@@ -178,7 +179,7 @@ fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Errors) -> Result<Vec
     let position = |name: &String| args.on.iter().position(|other| other == name).unwrap_or(usize::MAX);
     let mut answers: Vec<(String, Facts)> = answers;
     answers.sort_by_key(|(name, _)| position(name));
-    let asked = asked..placement::now_ms();
+    let asked = asked..unix_millis();
     let version = env!("CARGO_PKG_VERSION");
     for (name, facts) in &answers {
         reasons.ok(placement::node_errors(name, facts, version, asked.clone()).check());

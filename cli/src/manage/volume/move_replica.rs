@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use anyhow::{Result, anyhow, bail};
 use palisade_control::{DiskState, ResourceStatus, Role};
+use palisade_os::clock::unix_millis;
 
 use super::create::random_hex;
 use super::{
@@ -170,9 +171,9 @@ fn discard(nodes: &Nodes, args: &Args, layout: &Layout, begun: &IntentRecord, te
 /// Notes on the new node what it is to get. Returns the file with that node in it.
 fn begin(nodes: &Nodes, args: &Args, layout: &Layout, text: &str) -> Result<String> {
     let Args { name, from, to, .. } = args;
-    let asked = placement::now_ms();
+    let asked = unix_millis();
     let facts = facts(nodes, args)?;
-    let asked = asked..placement::now_ms();
+    let asked = asked..unix_millis();
     all_connected(name, &replica_states(nodes, layout)?)?;
     let space: DiskSpace = nodes.get(from)?.request(&Task::PoolSpace { name: name.clone() })?;
     let member = member(args, layout, &facts, asked, space.volume_bytes)?;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::Range;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow};
 use palisade_os::human;
@@ -46,12 +45,6 @@ impl Network {
         let mask = u128::MAX.checked_shl(128 - self.bits).unwrap_or(0);
         address.is_ipv4() == self.address.is_ipv4() && (number(address) ^ number(self.address)) & mask == 0
     }
-}
-
-/// Milliseconds since 1970.
-pub fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Why a node cannot be used at all. `name` is what it was called, `asked_ms` from when to when it was asked.

@@ -20,12 +20,13 @@ use palisade_control::{
     Action, ClientMessage, Event, EventBatch, FrameDecoder, PROTOCOL_VERSION, Refusal, Reply, ResourceStatus,
     ServerMessage, StateAtRest, code, diff, encode, resource_event,
 };
+use palisade_os::clock::unix_micros;
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Clients at a time.
 const SESSIONS_MAX: usize = 128;
@@ -475,6 +476,5 @@ fn suspension(last: &Event, now: &ResourceStatus) -> Option<Event> {
 }
 
 fn batch(events: Vec<Event>) -> EventBatch {
-    let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    EventBatch { time_us: u64::try_from(time.as_micros()).unwrap_or(u64::MAX), events }
+    EventBatch { time_us: unix_micros(), events }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Result;
 use palisade_conf::{Config, FileSource, MetaDisk, Resource};
+use palisade_os::clock::unix_millis;
 use palisade_os::error::report;
 use palisade_os::file;
 
@@ -29,11 +30,10 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         None
     });
     let resource = config.as_ref().and_then(|config| config.resource(name));
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Facts {
         host: palisade_os::hostname(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        time_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
+        time_ms: unix_millis(),
         addresses: addresses(),
         ssh_endpoints: std::env::var("SSH_CONNECTION").ok().and_then(|text| ssh_endpoints(&text)),
         minors: minors(config.as_ref()),
