@@ -3,6 +3,7 @@
 #![allow(unsafe_code)]
 
 use nix::unistd::{SysconfVar, sysconf};
+use palisade_os::child;
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{self, AtFlags, CWD, FileType, Mode, OFlags, StatxFlags};
 use rustix::mount::{self, FsMountFlags, FsOpenFlags, MountAttrFlags};
@@ -15,7 +16,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -241,19 +241,17 @@ fn open_in(scratch: &Path, kind: FileType, dev: DevNumber, options: &OpenOptions
     file
 }
 
+/// Generous, because the engine falls back to a slower front end when it expires.
+const MODPROBE_TIMEOUT: Duration = Duration::from_secs(120);
+
 /// Loads a kernel module; false if there is none of that name, or it may not be loaded here.
 pub(crate) fn load_module(name: &str) -> bool {
     // A kernel without modules. Hundreds of engines that ask at boot would only find out how long that takes.
     if !Path::new("/proc/modules").exists() {
         return false;
     }
-    let status = Command::new("modprobe")
-        .args(["-q", name])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    status.is_ok_and(|status| status.success())
+    let modprobe = child::Command::new("modprobe", ["-q", name]).in_foreground();
+    modprobe.run(MODPROBE_TIMEOUT).is_ok_and(|output| output.code == 0)
 }
 
 /// `ioctl` without an argument beyond a number.
