@@ -7,9 +7,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use palisade_control::{
     Action, ClientMessage, Command, ConnectionState, ConnectionStatus, DeviceStatistics, DeviceStatus,
     DiskState, Event, EventBatch, FrameDecoder, GenerationInfo, PROTOCOL_VERSION, PathStatus, Payload,
-    PeerDeviceStatus, ReplicationState, Reply, ResourceStatus, ResyncSuspended, Role, RunningBacking,
-    RunningConnection, RunningPath, RunningPeerDevice, RunningResource, RunningVolume, ServerMessage,
-    TimeoutType, WriteOrdering, code, diff, encode,
+    PeerDeviceStatus, ReplicationState, Reply, ResourceStatus, Role, RunningBacking, RunningConnection,
+    RunningPath, RunningPeerDevice, RunningResource, RunningVolume, ServerMessage, TimeoutType,
+    WriteOrdering, code, diff, encode,
 };
 
 /// A path to this port is refused.
@@ -275,43 +275,22 @@ fn status(state: &State) -> Option<ResourceStatus> {
         (true, true) => DiskState::UpToDate,
     };
     Some(ResourceStatus {
-        name: running.name.clone(),
-        node_id: running.node_id,
-        role: if state.primary { Role::Primary } else { Role::Secondary },
-        suspended_user: false,
-        suspended_no_data: false,
-        suspended_fencing: false,
-        suspended_quorum: false,
-        force_io_failures: false,
         write_ordering: WriteOrdering::Flush,
         devices: running
             .volumes
             .iter()
             .map(|v| DeviceStatus {
-                volume: v.volume,
-                minor: v.minor,
-                disk_state: disk(v.backing.is_some()),
                 client: v.client,
                 open: Some(false),
-                quorum: true,
-                guarantee: None,
                 backing_dev: v.backing.as_ref().map(|b| b.disk.clone()),
                 statistics: Some(DeviceStatistics { size: 4056, ..DeviceStatistics::default() }),
+                ..DeviceStatus::new(v.volume, v.minor, disk(v.backing.is_some()))
             })
             .collect(),
         connections: running
             .connections
             .iter()
             .map(|c| ConnectionStatus {
-                peer_node_id: c.peer_node_id.into(),
-                name: c.name.clone(),
-                connection_state: c.connection_state,
-                waits_for: None,
-                split_brain: false,
-                congested: false,
-                peer_role: Role::Unknown,
-                tls: None,
-                tls_trouble: None,
                 ap_in_flight: Some(0),
                 rs_in_flight: Some(0),
                 paths: Some(
@@ -327,26 +306,20 @@ fn status(state: &State) -> Option<ResourceStatus> {
                 peer_devices: running
                     .volumes
                     .iter()
-                    .map(|v| PeerDeviceStatus {
-                        volume: v.volume,
-                        replication_state: ReplicationState::Off,
-                        peer_disk_state: DiskState::DUnknown,
-                        peer_client: false,
-                        resync_suspended: ResyncSuspended::default(),
-                        received: 0,
-                        sent: 0,
-                        out_of_sync: 0,
-                        pending: 0,
-                        unacked: 0,
-                        resync_done_percent: None,
-                        stable: true,
-                        sync: None,
-                    })
+                    .map(|v| PeerDeviceStatus::new(v.volume, ReplicationState::Off, DiskState::DUnknown))
                     .collect(),
+                ..ConnectionStatus::new(
+                    c.peer_node_id.into(),
+                    c.name.clone(),
+                    c.connection_state,
+                    Role::Unknown,
+                )
             })
             .collect(),
-        history: None,
-        obstacles: Box::default(),
-        drbd8: None,
+        ..ResourceStatus::new(
+            running.name.clone(),
+            running.node_id,
+            if state.primary { Role::Primary } else { Role::Secondary },
+        )
     })
 }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use crate::kernel_text::ParseError;
 use crate::{
     ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState,
-    ResourceStatus, ResyncSuspended, Role, WriteOrdering,
+    ResourceStatus, Role,
 };
 
 /// Most bytes read of it.
@@ -84,31 +84,14 @@ fn volume_of(line: &str, counters: &str, volume: u16, minor: u32) -> Option<Volu
     let established =
         matches!(connection, ConnectionState::Connected).then_some(ReplicationState::Established);
     Some(Volume {
-        device: DeviceStatus {
-            volume,
-            minor,
-            disk_state: own_disk,
-            client: false,
-            open: None,
-            quorum: true,
-            guarantee: None,
-            backing_dev: None,
-            statistics: None,
-        },
+        device: DeviceStatus::new(volume, minor, own_disk),
         peer: PeerDeviceStatus {
-            volume,
-            replication_state: replication.or(established).unwrap_or(ReplicationState::Off),
-            peer_disk_state: peer_disk,
-            peer_client: false,
-            resync_suspended: ResyncSuspended::default(),
-            received: 0,
-            sent: 0,
             out_of_sync: field("oos:").and_then(|number| number.parse().ok()).unwrap_or(0),
-            pending: 0,
-            unacked: 0,
-            resync_done_percent: None,
-            stable: true,
-            sync: None,
+            ..PeerDeviceStatus::new(
+                volume,
+                replication.or(established).unwrap_or(ReplicationState::Off),
+                peer_disk,
+            )
         },
         connection,
         roles: (own_role, peer_role),
@@ -132,34 +115,12 @@ fn resource_of(name: &str, volumes: Vec<Volume>) -> ResourceStatus {
     let connection = volumes.iter().map(|v| v.connection).min().unwrap_or(ConnectionState::StandAlone);
     let (devices, peer_devices) = volumes.into_iter().map(|v| (v.device, v.peer)).unzip();
     ResourceStatus {
-        name: name.to_owned(),
-        node_id: -1,
-        role,
-        suspended_user: false,
-        suspended_no_data: false,
-        suspended_fencing: false,
-        suspended_quorum: false,
-        force_io_failures: false,
-        write_ordering: WriteOrdering::default(),
         devices,
         connections: vec![ConnectionStatus {
-            peer_node_id: -1,
-            name: String::new(),
-            connection_state: connection,
-            waits_for: None,
-            split_brain: false,
-            congested: false,
-            peer_role,
-            tls: None,
-            tls_trouble: None,
-            ap_in_flight: None,
-            rs_in_flight: None,
-            paths: None,
             peer_devices,
+            ..ConnectionStatus::new(-1, String::new(), connection, peer_role)
         }],
-        history: None,
-        obstacles: Box::default(),
-        drbd8: None,
+        ..ResourceStatus::new(name.to_owned(), -1, role)
     }
 }
 

@@ -130,6 +130,22 @@ pub struct DeviceStatus {
 }
 
 impl DeviceStatus {
+    /// A volume with quorum, of which nothing else is known.
+    #[must_use]
+    pub fn new(volume: u16, minor: u32, disk_state: DiskState) -> Self {
+        Self {
+            volume,
+            minor,
+            disk_state,
+            client: false,
+            open: None,
+            quorum: true,
+            backing_dev: None,
+            statistics: None,
+            guarantee: None,
+        }
+    }
+
     /// Whether its roster is in force.
     #[must_use]
     pub fn is_guaranteed(&self) -> bool {
@@ -233,6 +249,28 @@ pub struct ConnectionStatus {
     pub peer_devices: Vec<PeerDeviceStatus>,
 }
 
+impl ConnectionStatus {
+    /// A connection without volumes, of which nothing else is known.
+    #[must_use]
+    pub fn new(peer_node_id: i32, name: String, connection_state: ConnectionState, peer_role: Role) -> Self {
+        Self {
+            peer_node_id,
+            name,
+            connection_state,
+            peer_role,
+            waits_for: None,
+            split_brain: false,
+            congested: false,
+            tls: None,
+            tls_trouble: None,
+            ap_in_flight: None,
+            rs_in_flight: None,
+            paths: None,
+            peer_devices: Vec::new(),
+        }
+    }
+}
+
 /// One path of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathStatus {
@@ -285,6 +323,28 @@ pub struct PeerDeviceStatus {
     /// Progress of a running resync or verify.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<SyncDetails>,
+}
+
+impl PeerDeviceStatus {
+    /// A stable peer's volume, with all counters at zero.
+    #[must_use]
+    pub fn new(volume: u16, replication_state: ReplicationState, peer_disk_state: DiskState) -> Self {
+        Self {
+            volume,
+            replication_state,
+            peer_disk_state,
+            peer_client: false,
+            resync_suspended: ResyncSuspended::default(),
+            received: 0,
+            sent: 0,
+            out_of_sync: 0,
+            pending: 0,
+            unacked: 0,
+            resync_done_percent: None,
+            stable: true,
+            sync: None,
+        }
+    }
 }
 
 /// Progress of a resync or verify. Sizes are 512-byte sectors, times milliseconds.
@@ -449,6 +509,27 @@ fn objects<'a>(
 }
 
 impl ResourceStatus {
+    /// A resource without volumes or peers, whose I/O is not suspended.
+    #[must_use]
+    pub fn new(name: String, node_id: i32, role: Role) -> Self {
+        Self {
+            name,
+            node_id,
+            role,
+            suspended_user: false,
+            suspended_no_data: false,
+            suspended_fencing: false,
+            suspended_quorum: false,
+            force_io_failures: false,
+            write_ordering: WriteOrdering::default(),
+            devices: Vec::new(),
+            connections: Vec::new(),
+            history: None,
+            obstacles: Box::default(),
+            drbd8: None,
+        }
+    }
+
     /// Whether the roster of every volume is in force.
     #[must_use]
     pub fn is_guaranteed(&self) -> bool {

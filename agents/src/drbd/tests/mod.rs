@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use palisade_control::{
     ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState,
-    ResourceStatus, ResyncSuspended, Role, WriteOrdering,
+    ResourceStatus, Role,
 };
 use palisade_os::child::ChildError;
 use palisade_pacemaker::{Environment, ExitCode, PacemakerError};
@@ -24,73 +24,23 @@ use super::replicator::{Change, Configuration, Replicator, ReplicatorError};
 pub fn resource(role: Role, disks: &[DiskState], peers: &[&[DiskState]]) -> ResourceStatus {
     let devices = disks.iter().zip(0..).map(|(disk, volume)| device(volume, *disk)).collect();
     let connections = peers.iter().zip(1..).map(|(disks, node)| peer(node, disks)).collect();
-    ResourceStatus {
-        name: "r0".into(),
-        node_id: 0,
-        role,
-        suspended_user: false,
-        suspended_no_data: false,
-        suspended_fencing: false,
-        suspended_quorum: false,
-        force_io_failures: false,
-        write_ordering: WriteOrdering::default(),
-        devices,
-        connections,
-        history: None,
-        obstacles: Box::default(),
-        drbd8: None,
-    }
+    ResourceStatus { devices, connections, ..ResourceStatus::new("r0".into(), 0, role) }
 }
 
 fn device(volume: u16, disk_state: DiskState) -> DeviceStatus {
-    DeviceStatus {
-        volume,
-        minor: u32::from(volume),
-        disk_state,
-        client: false,
-        open: None,
-        quorum: true,
-        guarantee: None,
-        backing_dev: None,
-        statistics: None,
-    }
+    DeviceStatus::new(volume, u32::from(volume), disk_state)
 }
 
 fn peer(node: i32, disks: &[DiskState]) -> ConnectionStatus {
     let peer_devices = disks.iter().zip(0..).map(|(disk, volume)| peer_device(volume, *disk)).collect();
     ConnectionStatus {
-        peer_node_id: node,
-        name: format!("node{node}"),
-        connection_state: ConnectionState::Connected,
-        waits_for: None,
-        split_brain: false,
-        congested: false,
-        peer_role: Role::Secondary,
-        tls: None,
-        tls_trouble: None,
-        ap_in_flight: None,
-        rs_in_flight: None,
-        paths: None,
         peer_devices,
+        ..ConnectionStatus::new(node, format!("node{node}"), ConnectionState::Connected, Role::Secondary)
     }
 }
 
 fn peer_device(volume: u16, peer_disk_state: DiskState) -> PeerDeviceStatus {
-    PeerDeviceStatus {
-        volume,
-        replication_state: ReplicationState::Established,
-        peer_disk_state,
-        peer_client: false,
-        resync_suspended: ResyncSuspended::default(),
-        received: 0,
-        sent: 0,
-        out_of_sync: 0,
-        pending: 0,
-        unacked: 0,
-        resync_done_percent: None,
-        stable: true,
-        sync: None,
-    }
+    PeerDeviceStatus::new(volume, ReplicationState::Established, peer_disk_state)
 }
 
 /// A healthy resource of two nodes.
