@@ -6,7 +6,6 @@ mod fake;
 mod terminal;
 
 use std::io::{BufRead, BufReader};
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
@@ -47,8 +46,7 @@ impl Fixture {
             "#!/bin/sh\n{FAKE_ENV}=\"$1\" exec {} --exact fake_engine_entry\n",
             std::env::current_exe().unwrap().display()
         );
-        std::fs::write(&daemon, script).unwrap();
-        std::fs::set_permissions(&daemon, PermissionsExt::from_mode(0o755)).unwrap();
+        palisade_testing::write_executable(&daemon, script);
         std::fs::File::create(dir.path().join("disk")).unwrap().set_len(8 << 20).unwrap();
         let site = Self { dir };
         site.configure("");

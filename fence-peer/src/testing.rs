@@ -1,6 +1,5 @@
 //! A machine for tests: recorded states, and programs that note how they were called.
 
-use std::os::unix::fs::PermissionsExt;
 use std::time::Instant;
 
 use palisade_pacemaker::Environment;
@@ -44,8 +43,7 @@ impl Machine {
         let text = format!("#!/bin/sh\necho \"{name} $*\" >> '{}'\n{script}\n", calls.display());
         // The file of a running program cannot be written, so it is replaced.
         let _ = std::fs::remove_file(&path);
-        std::fs::write(&path, text).unwrap();
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        palisade_testing::write_executable(&path, text);
     }
 
     /// How programs were called so far.

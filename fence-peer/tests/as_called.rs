@@ -2,7 +2,7 @@
 #![allow(missing_docs, clippy::unwrap_used)]
 
 use std::io::{Read, Write};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::process::Command;
@@ -40,8 +40,7 @@ fn handlers_that_shoot_read_the_state_of_84() {
     std::fs::write(dir.path().join("proc"), PROC).unwrap();
     let program = |name: &str, script: &str| {
         let path = dir.path().join(name);
-        std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        palisade_testing::write_executable(&path, format!("#!/bin/sh\n{script}\n"));
     };
     program("stonith_admin", "[ \"$*\" = '--tolerance 5s --tag drbd --fence bob' ]");
     program("cman_tool", "echo '2 X'");
@@ -65,8 +64,7 @@ fn a_resource_that_84_does_not_have_is_asked_of_the_bundled_engine() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("proc"), PROC).unwrap();
     let stonith = dir.path().join("stonith_admin");
-    std::fs::write(&stonith, "#!/bin/sh\n").unwrap();
-    std::fs::set_permissions(&stonith, std::fs::Permissions::from_mode(0o755)).unwrap();
+    palisade_testing::write_executable(&stonith, "#!/bin/sh\n");
     let listener = UnixListener::bind(dir.path().join("r0.sock")).unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming() {

@@ -367,7 +367,6 @@ fn version_code(assignments: &str) -> Option<Version> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt;
 
     fn tools(root: &Path, palisade: bool, script: &str) -> Tools {
         let path = |name: &str| root.join(name);
@@ -553,7 +552,6 @@ mod tests {
 
     fn executable(path: &Path, text: &str) {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, text).unwrap();
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        palisade_testing::write_executable(path, text);
     }
 }

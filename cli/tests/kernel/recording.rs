@@ -1,7 +1,6 @@
 //! One recorded scenario: its steps, configurations, snapshots and events.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 
 const PACKED: &[u8] = include_bytes!("recorded.tar.zst");
 
@@ -41,13 +40,8 @@ pub enum Step {
 impl Recording {
     pub fn open(name: &str) -> Self {
         let mut files = BTreeMap::new();
-        let mut archive = tar::Archive::new(zstd::Decoder::new(PACKED).unwrap());
-        for entry in archive.entries().unwrap() {
-            let mut entry = entry.unwrap();
-            let path = entry.path().unwrap().to_str().unwrap().to_owned();
+        for (path, text) in palisade_testing::unpack(PACKED) {
             if let Some(file) = path.strip_prefix(&format!("{name}/")) {
-                let mut text = Vec::new();
-                entry.read_to_end(&mut text).unwrap();
                 files.insert(file.to_owned(), String::from_utf8_lossy(&text).into_owned());
             }
         }

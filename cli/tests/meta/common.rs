@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
@@ -101,20 +100,7 @@ fn said(output: &Output) -> Said {
 
 /// The recorded cases and dumps, by path.
 pub fn recorded() -> BTreeMap<String, Vec<u8>> {
-    let packed = include_bytes!("../../../engine/metadata/tests/golden/tool.tar.zst");
-    let mut archive = tar::Archive::new(zstd::Decoder::new(packed.as_slice()).unwrap());
-    let mut files = BTreeMap::new();
-    for entry in archive.entries().unwrap() {
-        let mut entry = entry.unwrap();
-        if !entry.header().entry_type().is_file() {
-            continue;
-        }
-        let mut bytes = Vec::new();
-        entry.read_to_end(&mut bytes).unwrap();
-        let path = entry.path().unwrap().display().to_string();
-        files.insert(path.trim_start_matches("./").to_owned(), bytes);
-    }
-    files
+    palisade_testing::unpack(include_bytes!("../../../engine/metadata/tests/golden/tool.tar.zst"))
 }
 
 /// Date and host as the recordings have them, without what is said about plain files only.

@@ -2,7 +2,6 @@
 //! controllers and the membership layer are scripts that answer as the case says.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -84,8 +83,7 @@ fn constraints_of(path: &Path) -> Vec<Element> {
 
 fn script(dir: &Path, name: &str, body: &str) {
     let path = dir.join("bin").join(name);
-    fs::write(&path, format!("#!/bin/bash\n{body}\n")).expect("a stub");
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("a stub that runs");
+    palisade_testing::write_executable(&path, format!("#!/bin/bash\n{body}\n"));
 }
 
 fn prepare(dir: &Path, case: &Case) {

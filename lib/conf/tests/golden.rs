@@ -4,7 +4,6 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::collections::BTreeMap;
-use std::io::Read;
 
 use palisade_conf::dump::DumpOptions;
 use palisade_conf::{Config, HostIdentity, LoadOptions, MemorySource, MetaDisk, ModuleVersion, Notice};
@@ -12,15 +11,9 @@ use palisade_conf::{Config, HostIdentity, LoadOptions, MemorySource, MetaDisk, M
 type Case = BTreeMap<String, Vec<u8>>;
 
 fn cases() -> BTreeMap<String, Case> {
-    let packed = include_bytes!("golden/cases.tar.zst");
-    let mut archive = tar::Archive::new(zstd::Decoder::new(packed.as_slice()).unwrap());
     let mut cases: BTreeMap<String, Case> = BTreeMap::new();
-    for entry in archive.entries().unwrap() {
-        let mut entry = entry.unwrap();
-        let path = entry.path().unwrap().to_str().unwrap().to_owned();
+    for (path, text) in palisade_testing::unpack(include_bytes!("golden/cases.tar.zst")) {
         let (case, file) = path.split_once('/').unwrap();
-        let mut text = Vec::new();
-        entry.read_to_end(&mut text).unwrap();
         cases.entry(case.to_owned()).or_default().insert(file.to_owned(), text);
     }
     cases

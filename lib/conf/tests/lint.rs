@@ -5,7 +5,6 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 
 use palisade_conf::lint::{Facts, FileFact, NoFacts, RULES, Report, TlsFact, lint};
 use palisade_conf::{Config, HostIdentity, MemorySource};
@@ -215,15 +214,9 @@ fn secrets_are_not_shown() {
 /// Recorded configurations that load are linted without an error of the language.
 #[test]
 fn recorded_cases_are_linted() {
-    let packed = include_bytes!("golden/cases.tar.zst");
-    let mut archive = tar::Archive::new(zstd::Decoder::new(packed.as_slice()).unwrap());
     let mut cases: BTreeMap<String, MemorySource> = BTreeMap::new();
-    for entry in archive.entries().unwrap() {
-        let mut entry = entry.unwrap();
-        let path = entry.path().unwrap().to_str().unwrap().to_owned();
+    for (path, text) in palisade_testing::unpack(include_bytes!("golden/cases.tar.zst")) {
         let (case, file) = path.split_once('/').unwrap();
-        let mut text = Vec::new();
-        entry.read_to_end(&mut text).unwrap();
         let source = cases.remove(case).unwrap_or_default();
         cases.insert(case.to_owned(), source.with(file, text));
     }

@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::sync::LazyLock;
 
 use palisade_conf::{Config, MemorySource, options};
@@ -15,19 +14,8 @@ mod conf_check;
 use conf_check::check;
 
 /// Every file of the recorded cases, by `CASE/FILE`.
-static FILES: LazyLock<BTreeMap<String, Vec<u8>>> = LazyLock::new(|| {
-    let packed = include_bytes!("golden/cases.tar.zst");
-    let mut archive = tar::Archive::new(zstd::Decoder::new(packed.as_slice()).unwrap());
-    let mut files = BTreeMap::new();
-    for entry in archive.entries().unwrap() {
-        let mut entry = entry.unwrap();
-        let path = entry.path().unwrap().to_str().unwrap().to_owned();
-        let mut text = Vec::new();
-        entry.read_to_end(&mut text).unwrap();
-        files.insert(path, text);
-    }
-    files
-});
+static FILES: LazyLock<BTreeMap<String, Vec<u8>>> =
+    LazyLock::new(|| palisade_testing::unpack(include_bytes!("golden/cases.tar.zst")));
 
 static CASES: LazyLock<Vec<&'static str>> =
     LazyLock::new(|| FILES.keys().filter_map(|path| path.strip_suffix("/input.conf")).collect());

@@ -236,7 +236,7 @@ pub(crate) fn run_tool<S: AsRef<OsStr>>(
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::symlink;
 
     use super::*;
 
@@ -244,8 +244,7 @@ mod tests {
 
     fn script(dir: &Path, name: &str, text: &str) -> PathBuf {
         let path = dir.join(name);
-        std::fs::write(&path, format!("#!/bin/sh\n{text}\n")).unwrap();
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        palisade_testing::write_executable(&path, format!("#!/bin/sh\n{text}\n"));
         path
     }
 

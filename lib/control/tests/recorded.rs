@@ -41,8 +41,7 @@ fn read_text(text: &str) -> Vec<ResourceStatus> {
     std::fs::write(dir.path().join("out"), text).unwrap();
     std::fs::write(dir.path().join("proc"), "version: 8.4.11 (api:1/proto:86-101)\n").unwrap();
     let tool = dir.path().join("drbdsetup");
-    std::fs::write(&tool, format!("#!/bin/sh\ncat {}/out\n", dir.path().display())).unwrap();
-    std::fs::set_permissions(&tool, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    palisade_testing::write_executable(&tool, format!("#!/bin/sh\ncat {}/out\n", dir.path().display()));
     Kernel::find_in(std::iter::once(dir.path().to_owned()))
         .unwrap()
         .with_version_file(dir.path().join("proc"))

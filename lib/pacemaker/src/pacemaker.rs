@@ -198,7 +198,6 @@ fn promoted_in(xml: &str) -> Result<Vec<String>, ParseError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt;
 
     const LOCATED: &str = r#"<pacemaker-result api-version="2.25" request="crm_resource --locate">
   <nodes resource="p_r0">
@@ -236,8 +235,7 @@ mod tests {
             let script = format!(
                 "#!/bin/sh\ncase \"$*\" in *output-as*) echo 'unrecognized option' >&2; exit 64;; esac\n{answer}\n"
             );
-            std::fs::write(&tool, script).unwrap();
-            std::fs::set_permissions(&tool, std::fs::Permissions::from_mode(0o755)).unwrap();
+            palisade_testing::write_executable(&tool, script);
             promoted_by(&tool, "p_r0", Duration::from_secs(5))
         };
         let two =
@@ -253,8 +251,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let tool = dir.path().join("tool");
         let script = |body: &str| {
-            std::fs::write(&tool, format!("#!/bin/sh\n{body}\n")).unwrap();
-            std::fs::set_permissions(&tool, std::fs::Permissions::from_mode(0o755)).unwrap();
+            palisade_testing::write_executable(&tool, format!("#!/bin/sh\n{body}\n"));
             call_program("tool", &tool, &["--name", "x; exit 0"], Duration::from_millis(300))
         };
         assert_eq!(script("echo \"$2\"").unwrap().stdout, "x; exit 0\n");

@@ -45,10 +45,8 @@ impl Node {
     }
 
     pub fn script(&self, name: &str, text: &str) {
-        use std::os::unix::fs::PermissionsExt;
         let path = self.path(name);
-        std::fs::write(&path, text.replace("@ROOT@", self.root.path().to_str().unwrap())).unwrap();
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        palisade_testing::write_executable(&path, text.replace("@ROOT@", self.root.path().to_str().unwrap()));
     }
 
     fn command(&self, program: &Path) -> Command {

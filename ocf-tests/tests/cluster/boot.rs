@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use palisade_ocf_tests::{Lab, Turn, run, staged, top};
+use palisade_testing::Wait;
 use std::fs;
-use std::time::{Duration, Instant};
 
 const NODES: [&str; 2] = ["alice", "bob"];
 
@@ -37,11 +37,8 @@ WantedBy=remote-fs.target
 
 /// Waits until a shell command in a node succeeds; the node may be down meanwhile.
 fn wait_for(lab: &Lab, node: &str, command: &str) {
-    let give_up = Instant::now() + Duration::from_secs(120);
-    while !lab.on(node, &["sh", "-c", command], "").is_ok_and(|ran| ran.success) {
-        assert!(Instant::now() < give_up, "{node}: '{command}' does not succeed");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    let succeeds = || lab.on(node, &["sh", "-c", command], "").is_ok_and(|ran| ran.success);
+    Wait::seconds(120).until(&format!("{node}: {command}"), succeeds);
 }
 
 fn must(lab: &Lab, node: &str, command: &str) -> String {

@@ -4,8 +4,8 @@
 #![allow(clippy::unwrap_used)]
 
 use palisade_ocf_tests::{Error, Lab, Ran, Turn, must, staged, top};
+use palisade_testing::Wait;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 const NODES: [&str; 3] = ["alice", "bob", "charlie"];
 const DRBDADM: &str = "/opt/reference/drbdadm";
@@ -102,17 +102,8 @@ fn lab(report: &Scratch) -> Lab {
 
 /// Waits until something is so.
 fn wait_for<T>(what: &str, seconds: u64, mut found: impl FnMut() -> Result<Option<T>, Error>) -> T {
-    let give_up = Instant::now() + Duration::from_secs(seconds);
-    loop {
-        let last = match found() {
-            Ok(Some(value)) => return value,
-            Ok(None) => String::new(),
-            // Nodes and resources come and go here.
-            Err(error) => error.to_string(),
-        };
-        assert!(Instant::now() < give_up, "{what}: not within {seconds} s {last}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    // An error is retried too: nodes and resources come and go here.
+    Wait::seconds(seconds).until_ok(what, || found().map_err(|e| e.to_string())?.ok_or_else(String::new))
 }
 
 /// The packaged `drbdadm` on a node.

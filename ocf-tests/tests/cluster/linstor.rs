@@ -4,8 +4,11 @@
 #![allow(clippy::unwrap_used)]
 
 use palisade_ocf_tests::{Lab, Ran, Turn, must, staged, top};
+use palisade_testing::Wait;
 use std::fmt::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+const WAIT: Wait = Wait::every_ms(Duration::from_secs(60), 100);
 
 const NODES: [&str; 3] = ["alice", "bob", "charlie"];
 
@@ -117,9 +120,9 @@ impl Satellites {
                 lab.write(node, path, text).unwrap();
             }
             shell("chmod +x /usr/share/linstor-server/bin/Satellite");
-            until("systemd", || satellites.shell(node, "systemctl is-active basic.target").success);
+            WAIT.until("systemd", || satellites.shell(node, "systemctl is-active basic.target").success);
             shell("systemctl daemon-reload && systemctl start linstor-satellite");
-            until("the satellite", || satellites.call(node, "test -e /proc/drbd").success);
+            WAIT.until("the satellite", || satellites.call(node, "test -e /proc/drbd").success);
         }
         satellites
     }
@@ -170,21 +173,13 @@ impl Satellites {
 
     /// Waits until the status of a volume has some words.
     fn shows(&self, node: &str, name: &str, words: &str) {
-        until(words, || self.ok(node, &format!("drbdsetup status {name} --verbose")).contains(words));
+        WAIT.until(words, || self.ok(node, &format!("drbdsetup status {name} --verbose")).contains(words));
     }
 
     /// KiB that a node got from all peers of a volume since it is connected to them.
     fn received(&self, node: &str, name: &str) -> u64 {
         let status = self.ok(node, &format!("drbdsetup status {name} --verbose --statistics"));
         status.split_whitespace().filter_map(|word| word.strip_prefix("received:")?.parse::<u64>().ok()).sum()
-    }
-}
-
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !done() {
-        assert!(Instant::now() < end, "waited in vain for: {what}");
-        std::thread::sleep(Duration::from_millis(100));
     }
 }
 
@@ -254,7 +249,7 @@ fn a_volume_lives_as_linstor_wants_it() {
 
     // The node that serves it loses its power. Another one mounts it, and the satellite there goes on.
     all.lab.power_cut("alice").unwrap();
-    until("the file system elsewhere", || all.call("bob", "mount /dev/drbd1000 /mnt").success);
+    WAIT.until("the file system elsewhere", || all.call("bob", "mount /dev/drbd1000 /mnt").success);
     assert_eq!(all.ok("bob", "cat /mnt/file"), "1\n");
     web.nodes[0] = None;
     all.ok("bob", "drbdsetup del-peer web 0 && drbdsetup forget-peer web 0");
@@ -265,9 +260,9 @@ fn a_volume_lives_as_linstor_wants_it() {
 
     // The event for which the satellite waits before it removes the disk.
     all.ok("bob", "drbdsetup events2 all >/tmp/events 2>&1 & echo $! >/tmp/pid");
-    until("events", || all.ok("bob", "cat /tmp/events").contains("exists -"));
+    WAIT.until("events", || all.ok("bob", "cat /tmp/events").contains("exists -"));
     all.ok("bob", "drbdsetup down web && rm /var/lib/linstor.d/web.res");
-    until("its end", || all.ok("bob", "cat /tmp/events").contains("destroy resource name:web"));
+    WAIT.until("its end", || all.ok("bob", "cat /tmp/events").contains("destroy resource name:web"));
     all.ok("bob", "kill $(cat /tmp/pid)");
 }
 

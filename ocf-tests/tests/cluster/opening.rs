@@ -3,7 +3,10 @@
 #![allow(clippy::unwrap_used)]
 
 use palisade_ocf_tests::{Lab, Turn, staged};
+use palisade_testing::Wait;
 use std::time::{Duration, Instant};
+
+const WAIT: Wait = Wait::seconds(90);
 
 const NODES: [&str; 3] = ["alice", "bob", "charlie"];
 
@@ -29,20 +32,9 @@ primitive fs ocf:heartbeat:Filesystem params device=/dev/drbd0 directory=/srv/da
 commit
 ";
 
-fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + Duration::from_secs(90);
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(Instant::now() < end, "waited in vain for: {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-}
-
 /// The node that has the file system mounted, as Pacemaker sees it, once it is another one than `before`.
 fn mounted_on(lab: &Lab, asked: &str, before: &str) -> &'static str {
-    until("the file system on another node", || {
+    WAIT.until_some("the file system on another node", || {
         let found = lab.on(asked, &["crm_resource", "--locate", "--resource", "fs"], "").ok()?.out;
         let node = NODES.into_iter().find(|node| found.contains(&format!("is running on: {node}")))?;
         // Pacemaker names the node as soon as it starts the mount there.
@@ -63,9 +55,9 @@ fn a_file_system_fails_over_without_a_promotable_clone() {
         lab.must_on(node, &["palisade", "drbdadm", "up", "r0"]).unwrap();
     }
     let status = |node: &str| lab.on(node, &["palisade", "drbdsetup", "status", "r0"], "").unwrap().out;
-    until("connections", || (status("alice").matches("peer-disk:Inconsistent").count() == 2).then_some(()));
+    WAIT.until("connections", || status("alice").matches("peer-disk:Inconsistent").count() == 2);
     lab.must_on("alice", &["palisade", "drbdadm", "new-current-uuid", "--clear-bitmap", "r0/0"]).unwrap();
-    until("good disks", || (status("alice").matches("disk:UpToDate").count() == 3).then_some(()));
+    WAIT.until("good disks", || status("alice").matches("disk:UpToDate").count() == 3);
     lab.must_on("bob", &["mkfs.ext4", "-q", "/dev/drbd0"]).unwrap();
 
     let ran = lab.on("alice", &["crm", "configure"], CLUSTER).unwrap();
@@ -102,9 +94,9 @@ fn a_mount_waits_until_a_dead_node_is_noticed() {
         lab.must_on(node, &["palisade", "drbdadm", "up", "r0"]).unwrap();
     }
     let states = || lab.on("alice", &["palisade", "drbdadm", "dstate", "r0"], "").unwrap().out;
-    until("connections", || (states().trim() == "Inconsistent/Inconsistent/Inconsistent").then_some(()));
+    WAIT.until("connections", || states().trim() == "Inconsistent/Inconsistent/Inconsistent");
     lab.must_on("alice", &["palisade", "drbdadm", "new-current-uuid", "--clear-bitmap", "r0/0"]).unwrap();
-    until("good disks", || (states().trim() == "UpToDate/UpToDate/UpToDate").then_some(()));
+    WAIT.until("good disks", || states().trim() == "UpToDate/UpToDate/UpToDate");
     lab.must_on("alice", &["mkfs.ext4", "-q", "/dev/drbd0"]).unwrap();
     lab.must_on("alice", &["mount", "/dev/drbd0", "/mnt"]).unwrap();
 

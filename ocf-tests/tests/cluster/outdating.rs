@@ -5,6 +5,9 @@
 use std::time::{Duration, Instant};
 
 use palisade_ocf_tests::{Lab, Turn, staged};
+use palisade_testing::Wait;
+
+const WAIT: Wait = Wait::seconds(60);
 
 pub const CONFIGURATION: &str = r#"
 global { usage-count no; }
@@ -42,14 +45,6 @@ fn handler(lab: &Lab, name: &str, args: &[&str]) -> (Option<i32>, String) {
     (ran.code, ran.err)
 }
 
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !done() {
-        assert!(Instant::now() < end, "waited in vain for: {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-}
-
 fn status(lab: &Lab, node: &str) -> String {
     lab.on(node, &["palisade", "drbdsetup", "status", "r0"], "").unwrap().out
 }
@@ -67,14 +62,14 @@ pub fn replicated() -> Lab {
     up(&lab, "alice");
     up(&lab, "bob");
     lab.must_on("alice", &["palisade", "drbdadm", "primary", "--force", "r0"]).unwrap();
-    until("both UpToDate", || status(&lab, "alice").contains("peer-disk:UpToDate"));
+    WAIT.until("both UpToDate", || status(&lab, "alice").contains("peer-disk:UpToDate"));
     lab
 }
 
 fn cut(lab: &Lab) {
     lab.partition(&["--net", "repl", "alice", "|", "bob"]).unwrap();
-    until("the link to be lost", || !status(lab, "alice").contains("peer-disk:UpToDate"));
-    until("bob to notice", || !status(lab, "bob").contains("alice role:Primary"));
+    WAIT.until("the link to be lost", || !status(lab, "alice").contains("peer-disk:UpToDate"));
+    WAIT.until("bob to notice", || !status(lab, "bob").contains("alice role:Primary"));
 }
 
 #[test]
@@ -88,7 +83,7 @@ fn the_outdater_outdates_a_lost_peer() {
         let start = "setsid /usr/lib/palisade/palisade-fence-peer outdater </dev/null >/dev/null 2>&1 &";
         lab.must_on(node, &["sh", "-c", start]).unwrap();
     }
-    until("bob's outdater to listen", || {
+    WAIT.until("bob's outdater to listen", || {
         lab.on("bob", &["ss", "-Htln", "sport", "=", ":7794"], "").unwrap().out.contains("7794")
     });
     let ask = || handler(&lab, "outdate-peer.sh", &[]);

@@ -3,9 +3,12 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use palisade_ocf_tests::{Lab, Turn, staged, top};
+use palisade_testing::Wait;
 use serde::Deserialize;
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
+
+const WAIT: Wait = Wait::seconds(120);
 
 const NODES: [&str; 3] = ["alice", "bob", "charlie"];
 
@@ -48,17 +51,6 @@ impl Problem {
 
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
-fn until<T>(what: &str, mut found: impl FnMut() -> Result<T, String>) -> T {
-    let end = Instant::now() + Duration::from_secs(120);
-    loop {
-        match found() {
-            Ok(found) => return found,
-            Err(seen) => assert!(Instant::now() < end, "timed out waiting for: {what}\n{seen}"),
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
 }
 
 /// The output of `palisade explain` that a page quotes, one line per problem.
@@ -136,7 +128,7 @@ impl Cluster {
 
     /// Waits until a node reports a problem whose text contains `what`.
     fn wait_problem(&self, node: &str, what: &str) -> Problem {
-        let reported = until(&format!("{node} to report: {what}"), || {
+        let reported = WAIT.until_ok(&format!("{node} to report: {what}"), || {
             let all = self.problems(node);
             all.iter().find(|problem| problem.text.contains(what)).cloned().ok_or(format!("{all:#?}"))
         });
@@ -169,7 +161,7 @@ impl Cluster {
     /// Waits until no node reports a problem.
     fn wait_healthy(&self) {
         for node in NODES {
-            until(&format!("{node} to be healthy"), || {
+            WAIT.until_ok(&format!("{node} to be healthy"), || {
                 let all = self.problems(node);
                 if all.is_empty() { Ok(()) } else { Err(format!("{all:#?}")) }
             });
@@ -185,7 +177,7 @@ impl Cluster {
 
     /// Waits until `count` connections of a node are in this state.
     fn wait_connections(&self, node: &str, count: usize, state: &str) {
-        until(&format!("{count} connections of {node}: {state}"), || {
+        WAIT.until_ok(&format!("{count} connections of {node}: {state}"), || {
             let states = self.lab.on(node, &["palisade", "drbdadm", "cstate", "r0"], "").unwrap().out;
             if states.matches(state).count() == count { Ok(()) } else { Err(states) }
         });
@@ -260,7 +252,7 @@ fn explain_names_a_reader_that_blocks_a_promotion() {
         cluster.run(node, "sed -i 's/auto-promote no;//' /etc/drbd.conf");
     }
     cluster.adjust();
-    until("the device of bob", || {
+    WAIT.until_ok("the device of bob", || {
         let ran = cluster.lab.on("bob", &["mount", "-o", "ro", "/dev/drbd0", "/mnt"], "").unwrap();
         if ran.success { Ok(()) } else { Err(ran.err) }
     });
@@ -273,7 +265,7 @@ fn explain_names_a_reader_that_blocks_a_promotion() {
     assert!(cluster.wait_problem("bob", "No other node can become Primary").text.contains("/mnt"));
     cluster.run("bob", "umount /mnt");
     // The engine learns of a close afterwards.
-    until("a promotion", || {
+    WAIT.until_ok("a promotion", || {
         let ran = cluster.lab.on("alice", &["palisade", "drbdadm", "primary", "r0"], "").unwrap();
         if ran.success { Ok(()) } else { Err(ran.err) }
     });
@@ -372,7 +364,7 @@ fn frozen(cluster: &Cluster) {
         cluster.boot(node);
     }
     cluster.fix("alice", "because no UpToDate disk is reachable", "");
-    until("both nodes to be back", || {
+    WAIT.until_ok("both nodes to be back", || {
         let all = cluster.problems("alice");
         let only_disks = all.iter().all(|problem| problem.about.starts_with("r0/"));
         if only_disks { Ok(()) } else { Err(format!("{all:#?}")) }
@@ -395,7 +387,7 @@ fn cut_off(cluster: &Cluster) {
         let options = format!("quorum majority; on-no-quorum {policy};");
         cluster.configure(&[("OPTIONS", &options)]);
         cluster.adjust();
-        until(&format!("the guarantee: {has_guarantee}"), || {
+        WAIT.until_ok(&format!("the guarantee: {has_guarantee}"), || {
             let text = cluster.lab.on("alice", &["palisade", "explain", "r0"], "").unwrap().out;
             if text.contains("The resource has the guarantee") == has_guarantee { Ok(()) } else { Err(text) }
         });
@@ -474,7 +466,7 @@ fn added_volume(cluster: &Cluster) {
         let new = cluster.problems(node).into_iter().find(|problem| problem.about == "r0/1").unwrap();
         cluster.run_remedy(node, &new, "the disk is new");
     }
-    let new = until("the new volume", || {
+    let new = WAIT.until_ok("the new volume", || {
         let all = cluster.problems("alice");
         let found = all.iter().find(|problem| problem.text.contains("no data yet"));
         found.cloned().ok_or(format!("{all:#?}"))

@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use palisade_ocf_tests::{Lab, Ran, staged};
+use palisade_testing::Wait;
 use std::fs;
-use std::time::{Duration, Instant};
 
 pub const NODES: [&str; 4] = ["alice", "bob", "charlie", "dave"];
 
@@ -16,12 +16,9 @@ ExecStartPre=/bin/mkdir -p /run/sshd
 ExecStart=/usr/sbin/sshd -D -f /root/.ssh/sshd_config
 ";
 
-pub fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(180);
-    while !done() {
-        assert!(Instant::now() < end, "waited in vain for: {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+#[track_caller]
+pub fn until(what: &str, done: impl FnMut() -> bool) {
+    Wait::seconds(180).until(what, done);
 }
 
 pub fn shell(lab: &Lab, node: &str, line: &str) -> Ran {

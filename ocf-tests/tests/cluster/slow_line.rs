@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used)]
 
 use palisade_ocf_tests::{Lab, Turn, staged};
-use std::time::{Duration, Instant};
+use palisade_testing::Wait;
+
+const WAIT: Wait = Wait::seconds(240);
 
 const CONFIGURATION: &str = "
 global { usage-count no; }
@@ -28,14 +30,6 @@ resource r0 {
 const LOAD: &str = "n=0; while [ ! -e /run/enough ]; do
     dd if=/dev/urandom of=/dev/drbd0 bs=64k count=16 seek=$((n * 16 % 1500)) oflag=direct status=none || exit 1
     n=$((n + 1)); echo $n > /run/written; done";
-
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(240);
-    while !done() {
-        assert!(Instant::now() < end, "waited in vain for: {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-}
 
 /// Nodes that have the relay, too.
 fn up(nodes: u32) -> Site {
@@ -63,7 +57,7 @@ impl Site {
             node,
             "mkdir -p /run/palisade-proxy; setsid palisade-proxy run </dev/null >>/var/log/relay 2>&1 &",
         );
-        until("the relay", || self.0.on(node, &["palisade-proxy", "ctl", "help"], "").unwrap().success);
+        WAIT.until("the relay", || self.0.on(node, &["palisade-proxy", "ctl", "help"], "").unwrap().success);
         self.must(node, "palisade drbdadm proxy-up r0");
     }
 
@@ -91,7 +85,7 @@ fn a_relay_that_dies_with_a_full_buffer_costs_a_resync_and_nothing_else() {
         site.relay(node);
         site.must(node, "palisade drbdadm create-md r0 && palisade drbdadm up r0");
     }
-    until("the connection", || site.connected());
+    WAIT.until("the connection", || site.connected());
     site.must(
         "alice",
         "palisade drbdadm new-current-uuid --clear-bitmap r0/0 && palisade drbdadm primary r0",
@@ -100,20 +94,20 @@ fn a_relay_that_dies_with_a_full_buffer_costs_a_resync_and_nothing_else() {
 
     let mut load = site.0.begin("alice", &["sh", "-c", LOAD]).unwrap();
     for node in ["alice", "bob"] {
-        until("a full buffer", || site.full() > 90);
+        WAIT.until("a full buffer", || site.full() > 90);
         assert!(site.connected(), "a full buffer is no reason to disconnect:\n{}", site.status("alice"));
         site.must(node, "kill -9 $(pidof palisade-proxy)");
-        until("the loss", || site.status("alice").contains("connection:Connecting"));
+        WAIT.until("the loss", || site.status("alice").contains("connection:Connecting"));
         let before = site.written();
-        until("writes without the line", || site.written() > before + 1);
+        WAIT.until("writes without the line", || site.written() > before + 1);
         site.relay(node);
-        until("the way back", || site.connected());
+        WAIT.until("the way back", || site.connected());
     }
     site.must("alice", "touch /run/enough");
     assert!(load.wait().unwrap().success(), "a write failed");
 
     site.0.order("link", &["alice", "--net", "repl", "--reset"]).unwrap();
-    until("equal replicas", || {
+    WAIT.until("equal replicas", || {
         let status = site.status("alice");
         status.contains("peer-disk:UpToDate")
             && status.contains("out-of-sync:0")

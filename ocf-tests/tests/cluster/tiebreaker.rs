@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used)]
 
 use palisade_ocf_tests::{Lab, Turn, must, staged, top};
+use palisade_testing::Wait;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+
+const WAIT: Wait = Wait::seconds(90);
 
 const CONFIGURATION: &str = r#"
 global { usage-count no; }
@@ -20,14 +22,6 @@ resource r0 {
     connection-mesh { hosts alice bob charlie; }
 }
 "#;
-
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(90);
-    while !done() {
-        assert!(Instant::now() < end, "waited in vain for: {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-}
 
 /// The program as it is installed, or built beside the others.
 fn program(stage: &Path) -> PathBuf {
@@ -83,7 +77,7 @@ impl Site {
     /// All three see each other, and both disks are current.
     fn whole(&self) {
         for node in ["alice", "bob"] {
-            until(&format!("{node} to be whole"), || {
+            WAIT.until(&format!("{node} to be whole"), || {
                 let status = self.status(node);
                 status.matches("connection:Connected").count() == 2
                     && status.matches("disk:UpToDate").count() == 2
@@ -104,7 +98,7 @@ fn the_small_program_keeps_one_of_two_servers_writing() {
         site.0.must_on(node, &["palisade", "drbdadm", "create-md", "r0"]).unwrap();
     }
     ["alice", "bob", "charlie"].iter().for_each(|node| site.up(node));
-    until("connections", || site.status("alice").matches("connection:Connected").count() == 2);
+    WAIT.until("connections", || site.status("alice").matches("connection:Connected").count() == 2);
     site.0.must_on("alice", &["palisade", "drbdadm", "new-current-uuid", "--clear-bitmap", "r0/0"]).unwrap();
     site.whole();
     assert!(site.promotes("alice") && site.writes("alice"));
@@ -112,7 +106,7 @@ fn the_small_program_keeps_one_of_two_servers_writing() {
     // Each link of the Primary, then the one between the other two.
     for (one, other) in [("alice", "bob"), ("alice", "charlie"), ("bob", "charlie")] {
         site.0.partition(&["--net", "repl", one, "|", other]).unwrap();
-        until("the loss of a link", || {
+        WAIT.until("the loss of a link", || {
             let seen = if one == "alice" { site.status("alice") } else { site.status("bob") };
             seen.matches("connection:Connected").count() == 1
         });
@@ -124,7 +118,7 @@ fn the_small_program_keeps_one_of_two_servers_writing() {
 
     // The tiebreaker: nobody needs it while both servers are there.
     site.0.power_cut("charlie").unwrap();
-    until("the loss of charlie", || site.status("alice").matches("connection:Connected").count() == 1);
+    WAIT.until("the loss of charlie", || site.status("alice").matches("connection:Connected").count() == 1);
     assert!(site.writes("alice"));
     site.0.order("start", &["charlie"]).unwrap();
     site.up("charlie");
@@ -132,25 +126,25 @@ fn the_small_program_keeps_one_of_two_servers_writing() {
 
     // One server: the other one goes on, also while the tiebreaker restarts.
     site.0.power_cut("bob").unwrap();
-    until("the loss of bob", || site.status("alice").matches("connection:Connected").count() == 1);
+    WAIT.until("the loss of bob", || site.status("alice").matches("connection:Connected").count() == 1);
     assert!(site.writes("alice"), "{}", site.status("alice"));
-    until("the decision", || {
+    WAIT.until("the decision", || {
         let status = site.status("charlie");
         status.contains("bob connection:Connecting")
             && status.contains("No peer currently depends on this vote.")
     });
     site.0.must_on("charlie", &["palisade-tiebreaker", "stop"]).unwrap();
-    until("the loss of charlie", || site.status("alice").matches("connection:Connected").count() == 0);
+    WAIT.until("the loss of charlie", || site.status("alice").matches("connection:Connected").count() == 0);
     assert!(site.writes("alice"), "{}", site.status("alice"));
     site.up("charlie");
-    until("charlie to be back", || site.status("alice").matches("connection:Connected").count() == 1);
+    WAIT.until("charlie to be back", || site.status("alice").matches("connection:Connected").count() == 1);
     assert!(site.writes("alice"), "{}", site.status("alice"));
 
     // Then the other one: what bob has is outdated, and gets no vote.
     site.0.power_cut("alice").unwrap();
     site.0.order("start", &["bob"]).unwrap();
     site.up("bob");
-    until("bob and charlie", || site.status("bob").matches("connection:Connected").count() == 1);
+    WAIT.until("bob and charlie", || site.status("bob").matches("connection:Connected").count() == 1);
     assert!(!site.promotes("bob"), "{}", site.status("bob"));
     site.0.order("start", &["alice"]).unwrap();
     site.up("alice");

@@ -252,23 +252,12 @@ fn json(block: &[u8; BLOCK_SIZE], version: Version, remarks: &Remarks<'_>) -> St
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-    use std::io::Read;
-
     use super::*;
 
     /// Superblocks of both formats and what the reference made of them.
     #[test]
     fn json_is_that_of_the_reference() {
-        let packed = include_bytes!("../../../tests/golden/superblocks.tar.zst");
-        let mut archive = tar::Archive::new(zstd::Decoder::new(packed.as_slice()).unwrap());
-        let mut files: BTreeMap<String, Vec<u8>> = BTreeMap::new();
-        for entry in archive.entries().unwrap() {
-            let mut entry = entry.unwrap();
-            let mut bytes = Vec::new();
-            entry.read_to_end(&mut bytes).unwrap();
-            files.insert(entry.path().unwrap().display().to_string(), bytes);
-        }
+        let files = palisade_testing::unpack(include_bytes!("../../../tests/golden/superblocks.tar.zst"));
         for version in [Version::V08, Version::V09] {
             let file = |end: &str| files[&format!("{}.{end}", version.name())].clone();
             let block: [u8; BLOCK_SIZE] = file("bin").try_into().unwrap();

@@ -17,22 +17,16 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command as Process, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Only a failure waits so long. A busy machine may need some of it.
 pub const LIMIT: Duration = Duration::from_secs(60);
 const CALL: Duration = Duration::from_secs(40);
 
 /// Looks until `done` gives something.
-pub fn until<T>(what: &str, mut done: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + LIMIT;
-    loop {
-        if let Some(found) = done() {
-            return found;
-        }
-        assert!(Instant::now() < end, "waited in vain for: {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+#[track_caller]
+pub fn until<T>(what: &str, done: impl FnMut() -> Option<T>) -> T {
+    palisade_testing::Wait::every_ms(LIMIT, 10).until_some(what, done)
 }
 
 pub struct Node {

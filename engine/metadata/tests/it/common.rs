@@ -106,26 +106,7 @@ impl BlockIo for Sparse {
 /// Files of a `.tar.zst` in `tests/golden`, by path.
 pub fn archive(name: &str) -> BTreeMap<String, Vec<u8>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
-    let tar = zstd::decode_all(std::fs::File::open(path).unwrap()).unwrap();
-    let mut files = BTreeMap::new();
-    let mut rest = &tar[..];
-    while let Some((header, body)) = rest.split_at_checked(512) {
-        let text = |range: std::ops::Range<usize>| {
-            let field = &header[range];
-            let len = field.iter().position(|b| *b == 0).unwrap_or(field.len());
-            String::from_utf8(field[..len].to_vec()).unwrap()
-        };
-        if header[0] == 0 {
-            break;
-        }
-        let len = usize::from_str_radix(text(124..136).trim(), 8).unwrap();
-        if header[156] == b'0' {
-            files.insert(text(0..100).trim_start_matches("./").to_owned(), body[..len].to_vec());
-        }
-        rest = &body[len.next_multiple_of(512)..];
-    }
-    assert!(!files.is_empty());
-    files
+    palisade_testing::unpack(&std::fs::read(path).unwrap())
 }
 
 /// `key=value` lines.
