@@ -17,9 +17,9 @@ resource r0 {
 }
 "#;
 
-struct Site(Lab);
+struct Replicas(Lab);
 
-impl Site {
+impl Replicas {
     /// A volume of 48 MiB, Primary on alice.
     fn new() -> Self {
         let site = Self(Lab::up(2, &staged().unwrap(), &["--no-cluster", "--disk-size", "64M"]).unwrap());
@@ -64,7 +64,7 @@ impl Site {
 #[test]
 fn a_mounted_volume_does_not_shrink() {
     let _turn = Turn::take().unwrap();
-    let site = Site::new();
+    let site = Replicas::new();
     // It would fit, so only its use stands in the way.
     site.run("alice", "mkfs.ext4 -q /dev/drbd0 16M && mount /dev/drbd0 /mnt");
     site.configure("32M");
@@ -81,7 +81,7 @@ fn a_mounted_volume_does_not_shrink() {
 #[test]
 fn a_volume_does_not_shrink_below_its_contents() {
     let _turn = Turn::take().unwrap();
-    let site = Site::new();
+    let site = Replicas::new();
     site.configure("32M");
     for (create, why) in [
         ("mkswap /dev/drbd0", "the swap space on it needs 49152 KiB"),
@@ -107,7 +107,7 @@ fn a_volume_does_not_shrink_below_its_contents() {
 #[test]
 fn a_physical_volume_shrinks_after_pvresize() {
     let _turn = Turn::take().unwrap();
-    let site = Site::new();
+    let site = Replicas::new();
     let only = "--driverloaded n --devices /dev/drbd0";
     site.run("alice", &format!("vgcreate {only} data /dev/drbd0"));
     site.refused("alice", "resize --size 32M", "the LVM physical volume on it needs 46080 KiB");

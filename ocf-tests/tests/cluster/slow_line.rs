@@ -32,15 +32,15 @@ const LOAD: &str = "n=0; while [ ! -e /run/enough ]; do
     n=$((n + 1)); echo $n > /run/written; done";
 
 /// Nodes that have the relay, too.
-fn up(nodes: u32) -> Site {
+fn up(nodes: u32) -> ProxiedNodes {
     let stage = staged().unwrap();
     let bind = format!("{}/usr/sbin/palisade-proxy:/usr/sbin/palisade-proxy:ro", stage.display());
-    Site(Lab::up(nodes, &stage, &["--no-cluster", "--disk-size", "100M", "--bind", &bind]).unwrap())
+    ProxiedNodes(Lab::up(nodes, &stage, &["--no-cluster", "--disk-size", "100M", "--bind", &bind]).unwrap())
 }
 
-struct Site(Lab);
+struct ProxiedNodes(Lab);
 
-impl Site {
+impl ProxiedNodes {
     fn must(&self, node: &str, command: &str) -> String {
         self.0.must_on(node, &["sh", "-c", command]).unwrap()
     }

@@ -44,9 +44,9 @@ fn program(stage: &Path) -> PathBuf {
     target.join("debug/palisade-tiebreaker")
 }
 
-struct Site(Lab);
+struct Cluster(Lab);
 
-impl Site {
+impl Cluster {
     fn status(&self, node: &str) -> String {
         let command: &[&str] = match node {
             "charlie" => &["palisade-tiebreaker", "status"],
@@ -92,7 +92,7 @@ fn the_small_program_keeps_one_of_two_servers_writing() {
     let stage = staged().unwrap();
     let bind = format!("{}:/usr/sbin/palisade-tiebreaker:ro", program(&stage).display());
     let options = ["--no-cluster", "--disk-size", "64M", "--bind", &bind];
-    let site = Site(Lab::up(3, &stage, &options).unwrap());
+    let site = Cluster(Lab::up(3, &stage, &options).unwrap());
     for node in ["alice", "bob"] {
         site.0.write(node, "/etc/drbd.conf", CONFIGURATION).unwrap();
         site.0.must_on(node, &["palisade", "drbdadm", "create-md", "r0"]).unwrap();

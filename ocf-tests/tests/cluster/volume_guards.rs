@@ -11,9 +11,9 @@ const THREE: &str = "--size 8M --on alice,bob --tiebreaker charlie";
 const POOL: &str = "TEST_DIR=1 TEST_DEV=1 QA_CHECK_FS=1 mkfs.xfs -q /dev/vdb && mkdir -p /var/lib/volumes && \
                     mount /dev/vdb /var/lib/volumes && mkdir -p /etc/drbd.d";
 
-struct Site(Lab);
+struct PoolServers(Lab);
 
-impl Site {
+impl PoolServers {
     fn new() -> Self {
         let site = Self(servers());
         for node in NODES {
@@ -69,7 +69,7 @@ impl Site {
 #[test]
 fn no_command_destroys_what_is_in_its_way() {
     let _turn = Turn::take().unwrap();
-    let site = Site::new();
+    let site = PoolServers::new();
     create(&site);
     site.volume(&format!("create web {THREE} --mkfs ext4 --mount /srv/web"));
     snapshot(&site);
@@ -83,7 +83,7 @@ fn no_command_destroys_what_is_in_its_way() {
 #[test]
 fn an_interrupted_move_does_not_undo_later_changes() {
     let _turn = Turn::take().unwrap();
-    let site = Site::new();
+    let site = PoolServers::new();
     site.volume("create web --size 8M --on alice,bob");
     // A handler that refuses the resync keeps the move waiting until it is killed.
     site.0
@@ -117,7 +117,7 @@ fn an_interrupted_move_does_not_undo_later_changes() {
 #[test]
 fn explain_and_doctor_name_an_interrupted_create() {
     let _turn = Turn::take().unwrap();
-    let site = Site::new();
+    let site = PoolServers::new();
     site.run("alice", "systemctl mask -q palisade@web.target");
     site.refused("volume create web --size 8.3M --on alice,bob --tiebreaker charlie", "Repeat the command");
     site.run("alice", "systemctl unmask -q palisade@web.target");
@@ -133,7 +133,7 @@ fn explain_and_doctor_name_an_interrupted_create() {
 #[test]
 fn a_repeated_create_formats_no_volume_that_has_data() {
     let _turn = Turn::take().unwrap();
-    let site = Site::new();
+    let site = PoolServers::new();
     // A masked unit makes the command fail at its very end, where nothing is taken back.
     let create = "volume create web --size 8M --on alice,bob --mkfs ext4";
     site.run("alice", "systemctl mask -q palisade@web.target");
@@ -153,7 +153,7 @@ fn a_repeated_create_formats_no_volume_that_has_data() {
 #[test]
 fn a_deposed_primary_and_a_detached_disk_are_left_alone() {
     let _turn = Turn::take().unwrap();
-    let site = Site::new();
+    let site = PoolServers::new();
     site.volume(&format!("create web {THREE} --mkfs ext4 --mount /srv/web"));
     site.run(
         "alice",
@@ -181,7 +181,7 @@ fn a_deposed_primary_and_a_detached_disk_are_left_alone() {
     assert_eq!(site.run("bob", "cat /var/lib/volumes/web"), "mine");
 }
 
-fn create(site: &Site) {
+fn create(site: &PoolServers) {
     let create = format!("volume create x {THREE}");
     site.keeps("bob", "/var/lib/volumes/x", &create);
     site.keeps("charlie", "/etc/drbd.d/x.res", &create);
@@ -219,7 +219,7 @@ fn create(site: &Site) {
     }
 }
 
-fn snapshot(site: &Site) {
+fn snapshot(site: &PoolServers) {
     let read = |label: &str| site.run("bob", &format!("debugfs -R 'cat /file' /var/lib/volumes/web.{label}"));
     site.keeps("bob", "/var/lib/volumes/web.old", "volume snapshot web old");
     site.run("alice", "test ! -e /var/lib/volumes/web.old && echo first >/srv/web/file");
@@ -244,7 +244,7 @@ fn snapshot(site: &Site) {
     until("the resync", || shell(&site.0, "alice", "palisade explain web").success);
 }
 
-fn relocate(site: &Site) {
+fn relocate(site: &PoolServers) {
     let before = site.files("web");
     for (to, why) in
         [("alice", "has a replica"), ("charlie", "diskless"), ("bob", "both the source and the destination")]
@@ -264,7 +264,7 @@ fn relocate(site: &Site) {
     assert!(used < 4096, "the new replica has allocated {used} KiB");
 }
 
-fn small_tiebreaker(site: &Site) {
+fn small_tiebreaker(site: &PoolServers) {
     // The nodes have the other programs only.
     let program = staged().unwrap().join("usr/sbin/palisade-tiebreaker");
     let encoded = must(&["base64", program.to_str().unwrap()]).unwrap();
@@ -291,7 +291,7 @@ fn small_tiebreaker(site: &Site) {
     site.run("charlie", "systemctl stop palisade-tiebreaker && palisade drbdadm up web");
 }
 
-fn delete(site: &Site) {
+fn delete(site: &PoolServers) {
     let before = site.files("web");
     let resource = |name: &str, disk: &str| {
         format!(
@@ -326,7 +326,7 @@ printf '[engine]\nevents_logger="file"\nvolume_plugin_timeout=120\n[engine.volum
 printf '[storage]\ndriver="vfs"\nrunroot="/run/containers/storage"\ngraphroot="/var/lib/containers/storage"\n' >/etc/containers/storage.conf
 systemctl start palisade-volumes.socket"#;
 
-fn containers(site: &Site) {
+fn containers(site: &PoolServers) {
     for node in ["alice", "bob"] {
         site.run(node, PODMAN);
     }
@@ -342,7 +342,7 @@ fn containers(site: &Site) {
     assert_eq!([site.files("plain"), site.files("data")], [before[0].clone(), Vec::new()]);
 }
 
-fn certificates(site: &Site) {
+fn certificates(site: &PoolServers) {
     let init = "tls init --ssh";
     site.run("bob", "mkdir -p /etc/tlshd.d");
     site.keeps("bob", "/etc/tlshd.d/ca.crt", init);
@@ -365,7 +365,7 @@ fn certificates(site: &Site) {
 #[test]
 fn the_remains_of_a_move_do_no_harm() {
     let _turn = Turn::take().unwrap();
-    let site = Site::new();
+    let site = PoolServers::new();
     site.volume(&format!("create web {THREE}"));
     site.refused("volume create minor-100 --size 8M --on alice,bob", "as a minor number");
     assert!(site.volume("delete typo --yes --on alice,bob").contains("nothing was removed"));
