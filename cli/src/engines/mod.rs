@@ -9,13 +9,14 @@ pub mod old;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command as Process, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::socket::{getsockopt, sockopt};
 use palisade_control::{
     Backend, Client, ClientError, Command, ENGINE_TAKEN, Engine, EngineRecord, Kernel, NESTED_ENV, Reply,
     Settings, socket_path,
 };
+use palisade_os::Deadline;
 use palisade_os::program::ENGINE;
 
 use crate::output::Failure;
@@ -127,9 +128,9 @@ pub fn end(resource: &str, command: Command) -> Result<Reply, ClientError> {
     let pid = getsockopt(&client, sockopt::PeerCredentials).map(|c| c.pid()).ok();
     let reply = client.call(command, CHANGE_TIMEOUT)?;
     if matches!(reply, Reply::Ok { .. }) {
-        let give_up = Instant::now() + EXIT_TIMEOUT;
+        let give_up = Deadline::after(EXIT_TIMEOUT);
         while pid.is_some_and(is_alive) {
-            if Instant::now() >= give_up {
+            if give_up.is_over() {
                 return Err(ClientError::Timeout {
                     resource: resource.to_owned(),
                     what: "process exit".to_owned(),
@@ -164,9 +165,9 @@ pub fn owner_of_minor(minor: u32) -> Result<Option<(String, u16)>, Failure> {
 /// Makes sure that an engine listens for the resource. One that is about to end answers nobody, and keeps the next one from
 /// starting until it is gone.
 pub fn start(resource: &str) -> Result<(), Failure> {
-    let deadline = Instant::now() + START_TIMEOUT;
+    let deadline = Deadline::after(START_TIMEOUT);
     while !answers(resource)? {
-        if Instant::now() >= deadline {
+        if deadline.is_over() {
             let limit = START_TIMEOUT.as_secs();
             let text = format!(
                 "Timed out after {limit} s waiting for the engine of resource '{resource}' to start; \
@@ -266,7 +267,7 @@ fn spawn_detached(program: &Path, resource: &str) -> std::io::Result<Child> {
 }
 
 /// Starts an engine, and waits until it listens or has found that another one still has the resource.
-fn start_process(resource: &str, deadline: Instant) -> Result<(), Failure> {
+fn start_process(resource: &str, deadline: Deadline) -> Result<(), Failure> {
     let failure = |text| Err(Failure::new(EXIT_COMMUNICATION, text));
     let Ok(program) = ENGINE.find() else {
         let text = "Cannot find 'palisaded' next to this executable or in PATH; install it or set PALISADED.";
@@ -291,7 +292,7 @@ fn start_process(resource: &str, deadline: Instant) -> Result<(), Failure> {
                     "The engine {shown} of resource '{resource}' exited during startup ({status}); see the system log."
                 ));
             }
-            None if Instant::now() >= deadline => {
+            None if deadline.is_over() => {
                 let _ = child.kill();
                 let _ = child.wait();
                 return Ok(());

@@ -10,7 +10,9 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use palisade_os::Deadline;
 
 /// How long a detach waits for udev to let go of a device it is looking at.
 const UDEV_TIMEOUT: Duration = Duration::from_secs(2);
@@ -181,14 +183,14 @@ impl Node {
     /// Refuses when somebody uses the device. udev looks at every new device for a moment, which is
     /// waited for.
     pub fn refuse_if_used(&self) -> Result<(), DeviceError> {
-        let deadline = Instant::now() + UDEV_TIMEOUT;
+        let deadline = Deadline::after(UDEV_TIMEOUT);
         loop {
             let users =
                 self.some_users().map_err(system("reading /proc for users of the device", "mount /proc"))?;
             if users.is_empty() {
                 return Ok(());
             }
-            if Instant::now() >= deadline || !users.iter().all(is_udev) {
+            if deadline.is_over() || !users.iter().all(is_udev) {
                 return Err(self.in_use(self.users().unwrap_or(users)));
             }
             std::thread::sleep(Duration::from_millis(20));
@@ -286,9 +288,9 @@ impl Node {
             return Err(error);
         }
         release(device).map_err(system(format!("releasing device {}", self.dev), "see the kernel log"))?;
-        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let deadline = Deadline::after(RELEASE_TIMEOUT);
         while !released() {
-            if Instant::now() >= deadline {
+            if deadline.is_over() {
                 keep().map_err(system(
                     format!("cancelling the release of device {}", self.dev),
                     "force the detach",

@@ -3,8 +3,6 @@
 use palisade_os::file;
 
 use crate::note::state_directory;
-use std::fs::File;
-use std::io::Read as _;
 use std::path::PathBuf;
 
 /// Generations of a note; each takes a line.
@@ -29,8 +27,7 @@ impl Newer {
 
     /// What is noted about the disk of a minor. `None` if there is no note, or none that can be read.
     pub fn read(minor: u32) -> Option<Self> {
-        let mut text = String::new();
-        File::open(Self::path(minor)).ok()?.take(NOTE_BYTES_MAX).read_to_string(&mut text).ok()?;
+        let text = file::read_text(&Self::path(minor), NOTE_BYTES_MAX)?;
         Self::parse(&text)
     }
 

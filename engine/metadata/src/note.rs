@@ -1,8 +1,6 @@
 //! The note of where internal metadata was last seen, so that it is found again on a device that has
 //! grown (`spec/metadata.md` §10.2). It is a help, never a proof: what it leads to is checked.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use palisade_os::file;
@@ -49,8 +47,7 @@ impl LocationHint {
 
     /// `None` if there is no note, or none that can be read.
     pub fn read(&self) -> Option<Seen> {
-        let mut text = String::new();
-        File::open(&self.0).ok()?.take(NOTE_BYTES_MAX).read_to_string(&mut text).ok()?;
+        let text = file::read_text(&self.0, NOTE_BYTES_MAX)?;
         let (bytes, _) = text.lines().next()?.split_once('\t')?;
         let uuid = text.lines().nth(1).and_then(|l| l.strip_prefix("uuid:"));
         Some(Seen {

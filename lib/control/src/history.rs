@@ -2,8 +2,7 @@
 //! verify found. The kernel's DRBD remembers none of it.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self};
 use std::path::Path;
 
 use palisade_os::file;
@@ -84,8 +83,7 @@ impl History {
     /// What the engine of a resource left. `None` without a file, or with one that cannot be read.
     #[must_use]
     pub fn read(path: &Path) -> Option<Self> {
-        let mut text = String::new();
-        File::open(path).ok()?.take(BYTES_MAX).read_to_string(&mut text).ok()?;
+        let text = file::read_text(path, BYTES_MAX)?;
         serde_json::from_str(&text).ok()
     }
 

@@ -21,10 +21,7 @@ pub(crate) fn path() -> PathBuf {
 
 /// The text, if the module is loaded.
 pub(crate) fn read(path: &Path) -> Option<String> {
-    use std::io::Read;
-    let mut text = String::new();
-    std::fs::File::open(path).ok()?.take(BYTES_MAX).read_to_string(&mut text).ok()?;
-    Some(text)
+    palisade_os::file::read_text(path, BYTES_MAX)
 }
 
 /// Whether the text is that of an 8.x module.

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -43,6 +43,12 @@ pub fn failed<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) ->
 #[must_use]
 pub fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
+}
+
+/// The text of a file, up to `bytes_max`. `None` if it cannot be read, or is not UTF-8.
+#[must_use]
+pub fn read_text(path: &Path, bytes_max: u64) -> Option<String> {
+    io::read_to_string(File::open(path).ok()?.take(bytes_max)).ok()
 }
 
 /// Creates or replaces a file, and creates missing parents. The result survives a power cut.

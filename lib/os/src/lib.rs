@@ -6,7 +6,7 @@
 //! | [`clock`] | read the time since 1970 |
 //! | [`deadline`] | share a timeout among several steps |
 //! | [`error`] | print an error with its causes |
-//! | [`mod@file`] | replace or remove a file atomically |
+//! | [`mod@file`] | replace or remove a file atomically; read a bounded one |
 //! | [`human`] | print sizes and durations |
 //! | [`lock`] | lock a file |
 //! | `log` | send `tracing` events to syslog or standard error |

@@ -3,9 +3,10 @@
 
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use palisade_control::bundled_status;
+use palisade_os::Deadline;
 
 use super::exec::Exec;
 use super::objects::Target;
@@ -28,9 +29,9 @@ pub fn resize(t: &Target, x: &Exec<'_>, r: &Request) -> Result<i32, Failure> {
         return Ok(code);
     }
     let _shown = Progress::lasting(format!("{}: waiting for the new size", t.view.resource));
-    let end = Instant::now() + RESIZE_TIMEOUT;
+    let end = Deadline::after(RESIZE_TIMEOUT);
     while !is_done(&t.view.resource, v.minor) {
-        if Instant::now() >= end {
+        if end.is_over() {
             let (minor, limit) = (v.minor, RESIZE_TIMEOUT.as_secs());
             let why =
                 format!("Timed out after {limit} s waiting for /dev/drbd{minor} to report its new size.");

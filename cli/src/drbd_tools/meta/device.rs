@@ -6,13 +6,14 @@ use std::io::{BufRead, ErrorKind, IsTerminal};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::libc;
 use palisade_control::{DiskState, make_runtime_dir, runtime_dir};
 use palisade_metadata::Kind;
 use palisade_metadata::image::BlockIo;
+use palisade_os::Deadline;
 
 use super::{EXIT_ARGUMENT, EXIT_USAGE};
 use crate::engines::{self, minors};
@@ -164,8 +165,8 @@ impl Device {
             |file: &std::io::Result<File>| matches!(file, Err(e) if e.kind() == ErrorKind::ResourceBusy);
         let mut file = claim();
         if how.never_ask {
-            let give_up = Instant::now() + CLAIM_TIMEOUT;
-            while is_busy(&file) && Instant::now() < give_up {
+            let give_up = Deadline::after(CLAIM_TIMEOUT);
+            while is_busy(&file) && !give_up.is_over() {
                 std::thread::sleep(CLAIM_POLL);
                 file = claim();
             }
@@ -234,11 +235,11 @@ pub fn lock(name: &str) -> Result<File, Failure> {
     };
     make_runtime_dir(&directory).map_err(|e| failed(&e))?;
     let file = palisade_control::open_lock_file(&path).map_err(|e| failed(&e))?;
-    let give_up = Instant::now() + LOCK_TIMEOUT;
+    let give_up = Deadline::after(LOCK_TIMEOUT);
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
-            Err(TryLockError::WouldBlock) if Instant::now() < give_up => std::thread::sleep(LOCK_POLL),
+            Err(TryLockError::WouldBlock) if !give_up.is_over() => std::thread::sleep(LOCK_POLL),
             Err(TryLockError::WouldBlock) => return Err(failed(&"another drbdmeta process holds the lock")),
             Err(TryLockError::Error(e)) => return Err(failed(&e)),
         }

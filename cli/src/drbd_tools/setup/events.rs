@@ -19,6 +19,7 @@ use palisade_control::{
     Action, Client, ClientError, Event, EventBatch, EventStream, NESTED_ENV, diff, make_runtime_dir,
     running_resources, runtime_dir,
 };
+use palisade_os::Deadline;
 use palisade_os::clock::unix_micros;
 
 use super::{Call, EXIT_USAGE, hand_over};
@@ -366,11 +367,11 @@ fn subscribe(name: &str, limit: Duration) -> Result<(EventStream, EventBatch), C
 }
 
 fn subscribe_when_listening(name: &str) -> Option<(EventStream, EventBatch)> {
-    let give_up = Instant::now() + LISTEN_TIMEOUT;
+    let give_up = Deadline::after(LISTEN_TIMEOUT);
     loop {
         match subscribe(name, QUERY_TIMEOUT) {
             Ok(both) => return Some(both),
-            Err(ClientError::NotRunning { .. }) if Instant::now() < give_up => {
+            Err(ClientError::NotRunning { .. }) if !give_up.is_over() => {
                 std::thread::sleep(LISTEN_POLL);
             }
             Err(_) => return None,

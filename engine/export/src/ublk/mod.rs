@@ -20,6 +20,7 @@ use crate::{
     BackendKind, BlockRequest, BufferPool, DeviceError, DeviceParams, NodeOwner, Orphan, Reply, RingCommand,
 };
 use control::ControlHandle;
+use palisade_os::Deadline;
 pub(crate) use proto::F_UPDATE_SIZE;
 use proto::{
     ATTR_FUA, ATTR_READ_ONLY, ATTR_VOLATILE_CACHE, F_CMD_IOCTL_ENCODE, F_USER_COPY, F_USER_RECOVERY,
@@ -32,7 +33,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub use guard::{GUARD_DEVICE, guard_device};
 pub use pages::Pages;
@@ -163,13 +164,13 @@ impl Carrier for Ublk {
     }
 
     fn reclaim(orphan: &Orphan) -> Result<(), DeviceError> {
-        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        let deadline = Deadline::after(SETTLE_TIMEOUT);
         let fail = |error| system("taking over the ublk device of a previous engine", HINT)(error);
         let mut line = ControlHandle::open().map_err(fail)?;
         loop {
             match line.begin_recovery(orphan.number) {
                 // The kernel still puts the requests of the dead engine aside.
-                Err(error) if error.raw_os_error() == Some(libc::EBUSY) && Instant::now() < deadline => {
+                Err(error) if error.raw_os_error() == Some(libc::EBUSY) && !deadline.is_over() => {
                     std::thread::sleep(Duration::from_millis(5));
                 }
                 // Somebody has begun that before, and died.

@@ -38,9 +38,7 @@ pub fn behind_drbd(dev: &Path, sys: &Path) -> Vec<String> {
 
 /// The devices that a devices file lists (lvmdevices(8)); `None` without such a file.
 pub fn listed(file: &Path) -> Option<Vec<String>> {
-    use std::io::Read;
-    let mut text = String::new();
-    std::fs::File::open(file).ok()?.take(FILE_BYTES_MAX).read_to_string(&mut text).ok()?;
+    let text = palisade_os::file::read_text(file, FILE_BYTES_MAX)?;
     let name = |line: &str| {
         let mut words = line.split_whitespace();
         words.find_map(|word| word.strip_prefix("DEVNAME=")).map(str::to_owned)
