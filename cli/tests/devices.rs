@@ -4,9 +4,10 @@
 #![allow(missing_docs, clippy::unwrap_used, clippy::panic)]
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
+use palisade_testing::{engine_beside, mount_namespace};
 use tempfile::TempDir;
 
 const PALISADE: &str = env!("CARGO_BIN_EXE_palisade");
@@ -20,27 +21,10 @@ struct Fixture {
     minor: u32,
 }
 
-/// The engine is built by its own crate; it is beside our program.
-fn engine() -> PathBuf {
-    if let Some(given) = std::env::var_os("PALISADED") {
-        return given.into();
-    }
-    let release = Path::new(PALISADE).parent().is_some_and(|p| p.ends_with("release"));
-    let profile = if release { "release" } else { "dev" };
-    let mut build = Command::new(env!("CARGO"));
-    build.args(["build", "--quiet", "--package", "palisaded", "--profile", profile]);
-    assert!(build.status().unwrap().success(), "palisaded cannot be built");
-    Path::new(PALISADE).with_file_name("palisaded")
-}
-
 impl Fixture {
     /// `number` tells the tests of this file apart.
     fn new(number: u32) -> Self {
-        let mut unshare = Command::new("unshare");
-        unshare.args(["--mount", "--propagation", "private", "sh", "-c", "echo ready; exec cat"]);
-        let mut mounts = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut ready = [0; 6];
-        std::io::Read::read_exact(mounts.stdout.as_mut().unwrap(), &mut ready).unwrap();
+        let mounts = mount_namespace("true");
         let minor = 500_000 + std::process::id() % 100_000 * 4 + number;
         let site =
             Self { dir: tempfile::tempdir().unwrap(), mounts, resource: format!("dev-{minor}"), minor };
@@ -88,7 +72,7 @@ impl Fixture {
             .env("PALISADE_RUNTIME_DIR", self.path("run"))
             .env("PALISADE_STATE_DIR", self.path("state"))
             .env("PALISADE_CONFIG", self.path("palisade.toml"))
-            .env("PALISADED", engine())
+            .env("PALISADED", engine_beside(PALISADE))
             .env("__DRBD_NODE__", "alpha")
             .stdin(Stdio::null());
         command.output().unwrap()

@@ -5,10 +5,11 @@
 
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use palisade_testing::{engine_beside, mount_namespace};
 use tempfile::TempDir;
 
 const PALISADE: &str = env!("CARGO_BIN_EXE_palisade");
@@ -28,26 +29,13 @@ struct Fixture {
 /// Exit status, standard output, standard error.
 type Output = (i32, String, String);
 
-/// The engine is built by its own crate; it is beside our program.
-fn engine() -> PathBuf {
-    if let Some(given) = std::env::var_os("PALISADED") {
-        return given.into();
-    }
-    let release = Path::new(PALISADE).parent().is_some_and(|p| p.ends_with("release"));
-    let profile = if release { "release" } else { "dev" };
-    let mut build = Command::new(env!("CARGO"));
-    build.args(["build", "--quiet", "--package", "palisaded", "--profile", profile]);
-    assert!(build.status().unwrap().success(), "palisaded cannot be built");
-    Path::new(PALISADE).with_file_name("palisaded")
-}
-
 impl Fixture {
     /// `number` tells the tests of this file apart.
     fn new(number: u8) -> Self {
         let pid = std::process::id();
         let site = Self {
             dir: tempfile::tempdir().unwrap(),
-            engine: engine(),
+            engine: engine_beside(PALISADE),
             network: format!("127.{}.{}", pid % 250 + 1, (pid / 250 + u32::from(number) * 41) % 250 + 1),
             pool: None,
         };
@@ -64,15 +52,9 @@ impl Fixture {
         let disk = site.path("alpha").join("disk");
         let pool = site.path("alpha").join("pool");
         std::fs::create_dir(&pool).unwrap();
-        let script = format!(
-            "mount -t tmpfs -o size={mib}m pool {0} && truncate -s 16M {0}/disk && echo ready && exec cat",
-            pool.display()
-        );
-        let mut unshare = Command::new("unshare");
-        unshare.args(["--mount", "--propagation", "private", "sh", "-c", &script]);
-        let mut child = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut ready = [0; 6];
-        std::io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut ready).unwrap();
+        let script =
+            format!("mount -t tmpfs -o size={mib}m pool {0} && truncate -s 16M {0}/disk", pool.display());
+        let child = mount_namespace(&script);
         std::fs::remove_file(&disk).unwrap();
         std::os::unix::fs::symlink("pool/disk", &disk).unwrap();
         site.pool = Some(child);

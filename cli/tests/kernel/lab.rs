@@ -31,18 +31,7 @@ pub struct Lab {
 
 /// The engine is built by its own crate; it is beside our program. `PALISADED` names one that is there already.
 pub fn engine() -> PathBuf {
-    if let Some(given) = std::env::var_os("PALISADED") {
-        return given.into();
-    }
-    let program = Path::new(env!("CARGO_BIN_EXE_palisade"));
-    let release = program.parent().is_some_and(|p| p.ends_with("release"));
-    let mut build = Command::new(env!("CARGO"));
-    build.args(["build", "--quiet", "--package", "palisaded"]);
-    if release {
-        build.arg("--release");
-    }
-    assert!(build.status().unwrap().success(), "palisaded cannot be built");
-    program.with_file_name("palisaded")
+    palisade_testing::engine_beside(env!("CARGO_BIN_EXE_palisade"))
 }
 
 /// What was under way when a snapshot was taken is over by then.

@@ -6,11 +6,7 @@ mod support;
 
 use palisade_control::{Command, Endpoint, Options, code};
 use std::process::Command as Process;
-use support::{Cluster, Setup, until};
-
-fn options(pairs: &[(&str, &str)]) -> Options {
-    pairs.iter().copied().collect()
-}
+use support::{Cluster, Setup, options, until};
 
 #[test]
 fn a_peer_without_room_in_the_metadata_is_told_so() {

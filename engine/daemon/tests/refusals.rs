@@ -7,11 +7,7 @@ mod support;
 
 use palisade_control::{Command, MetaIndex, Options, Refusal, code};
 use std::path::Path;
-use support::{Cluster, MINOR, Setup, until};
-
-fn options(pairs: &[(&str, &str)]) -> Options {
-    pairs.iter().copied().collect()
-}
+use support::{Cluster, MINOR, Setup, options, until};
 
 fn attach(disk: &Path, meta: &Path, meta_index: MetaIndex) -> Command {
     let text = |p: &Path| p.display().to_string();

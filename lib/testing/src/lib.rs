@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Polls a condition, and fails the test if it does not hold in time.
@@ -73,4 +74,29 @@ pub fn unpack(packed: &[u8]) -> BTreeMap<String, Vec<u8>> {
 pub fn write_executable(path: impl AsRef<Path>, text: impl AsRef<[u8]>) {
     fs::write(&path, text).unwrap();
     fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
+}
+
+/// The engine that `PALISADED` names. Without it, builds `palisaded`, which then lies beside `sibling` in the target
+/// directory.
+pub fn engine_beside(sibling: impl AsRef<Path>) -> PathBuf {
+    if let Some(given) = std::env::var_os("PALISADED") {
+        return given.into();
+    }
+    let release = sibling.as_ref().parent().is_some_and(|p| p.ends_with("release"));
+    let profile = if release { "release" } else { "dev" };
+    let mut build = Command::new(env!("CARGO"));
+    build.args(["build", "--quiet", "--package", "palisaded", "--profile", profile]);
+    assert!(build.status().unwrap().success(), "palisaded cannot be built");
+    sibling.as_ref().with_file_name("palisaded")
+}
+
+/// Runs the shell command `setup` in a new mount namespace. The child keeps the namespace until its input is closed.
+#[must_use]
+pub fn mount_namespace(setup: &str) -> Child {
+    let script = format!("{setup} && echo ready && exec cat");
+    let mut unshare = Command::new("unshare");
+    unshare.args(["--mount", "--propagation", "private", "sh", "-c", &script]);
+    let mut child = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
+    child
 }

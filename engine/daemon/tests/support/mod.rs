@@ -95,23 +95,14 @@ impl Default for Setup {
 
 /// The program under test. The tests of other crates have it built beside their own, unless `PALISADED` names one.
 pub fn engine() -> PathBuf {
-    if let Some(given) = std::env::var_os("PALISADED") {
-        return given.into();
+    match option_env!("CARGO_BIN_EXE_palisaded") {
+        Some(own) => std::env::var_os("PALISADED").map_or_else(|| own.into(), PathBuf::from),
+        // Tests are in a folder beside the programs.
+        None => palisade_testing::engine_beside(std::env::current_exe().unwrap().parent().unwrap()),
     }
-    if let Some(own) = option_env!("CARGO_BIN_EXE_palisaded") {
-        return own.into();
-    }
-    // Tests are in a folder beside the programs.
-    let test = std::env::current_exe().unwrap();
-    let folder = test.parent().unwrap().parent().unwrap();
-    let profile = if folder.ends_with("release") { "release" } else { "dev" };
-    let mut build = Process::new(env!("CARGO"));
-    build.args(["build", "--quiet", "--package", "palisaded", "--profile", profile]);
-    assert!(build.status().unwrap().success(), "palisaded cannot be built");
-    folder.join("palisaded")
 }
 
-fn options(pairs: &[(&str, &str)]) -> Options {
+pub fn options(pairs: &[(&str, &str)]) -> Options {
     pairs.iter().copied().collect()
 }
 
