@@ -105,7 +105,8 @@ fn by_node_id(environment: &Environment, status: Option<&ResourceStatus>) -> Res
     if lost.is_empty() { Err(PeersError::Unnamed) } else { Ok(lost) }
 }
 
-fn is_connected(status: Option<&ResourceStatus>, id: u8) -> bool {
+/// Whether the engine is connected to the peer with that node id.
+pub fn is_connected(status: Option<&ResourceStatus>, id: u8) -> bool {
     status
         .and_then(|status| status.connection(i32::from(id)))
         .is_some_and(|connection| connection.connection_state == ConnectionState::Connected)

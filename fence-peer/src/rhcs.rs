@@ -164,13 +164,8 @@ impl Cluster<'_> {
     }
 
     fn domain(&self) -> Option<Domain> {
-        match self.tool("fence_tool", &["ls"], self.limits.tool) {
-            Ok(text) => Some(domain_in(&text)),
-            Err(error) => {
-                warn!("{error}");
-                None
-            }
-        }
+        let listed = self.tool("fence_tool", &["ls"], self.limits.tool);
+        listed.inspect_err(|error| warn!("{error}")).ok().map(|text| domain_in(&text))
     }
 
     /// Standard output of a tool that ended well.

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use anyhow::bail;
 use palisade_os::Deadline;
 use palisade_os::log::syslog::LOCAL5;
 use tracing::{error, info};
@@ -40,35 +41,27 @@ fn fence(call: &Call, host: &Host) -> Outcome {
     let deadline = Deadline::after(words.seconds("timeout", TIMEOUT));
     words.report();
     info!("{}", call.environment.to_log());
-    let status = match all_up_to_date(&call.environment, host, deadline.step(STATUS_TIMEOUT)) {
-        Ok(status) => status,
+    match fence_all(call, host, deadline) {
+        Ok(()) => Outcome::PeerShot,
         Err(error) => {
             error!("{error}");
-            return Outcome::Undecided;
+            Outcome::Undecided
         }
-    };
-    let peers = match lost_peers(&call.environment, Some(&status), host) {
-        Ok(peers) => peers,
-        Err(error) => {
-            error!("{error}");
-            return Outcome::Undecided;
-        }
-    };
+    }
+}
+
+fn fence_all(call: &Call, host: &Host, deadline: Deadline) -> anyhow::Result<()> {
+    let status = all_up_to_date(&call.environment, host, deadline.step(STATUS_TIMEOUT))?;
+    let peers = lost_peers(&call.environment, Some(&status), host)?;
     for peer in &peers {
         let args = ["--tolerance", "5s", "--tag", "drbd", "--fence", peer];
         match host.run(TOOL, &args, deadline.left()) {
             Ok(output) if output.success() => info!("{peer} was fenced."),
-            Ok(output) => {
-                error!("Fencing {peer} failed with exit code {}: {}", output.code, output.reason());
-                return Outcome::Undecided;
-            }
-            Err(error) => {
-                error!("Fencing {peer} failed: {error}");
-                return Outcome::Undecided;
-            }
+            Ok(output) => bail!("Fencing {peer} failed with exit code {}: {}", output.code, output.reason()),
+            Err(error) => bail!("Fencing {peer} failed: {error}"),
         }
     }
-    Outcome::PeerShot
+    Ok(())
 }
 
 #[cfg(test)]

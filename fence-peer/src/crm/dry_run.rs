@@ -2,36 +2,25 @@
 //! waits for nothing and writes nothing. `palisade fence test` calls it for each peer.
 
 use std::fmt::Write as _;
+use std::io::Write as _;
 
 use palisade_pacemaker::Environment;
 use palisade_pacemaker::cib::Location;
 use palisade_pacemaker::handler::{NODE_ID_MAX, UpToDateNodes};
 
+use super::Context;
 use super::decision::{Facts, PeerCheck, PeerState, decide, when_time_is_over};
 use super::disks::{Disks, Peer};
 use super::fence::{Existing, Fence, OUTSIDER_LOST};
-use super::{Context, HandlerError, Verdict};
 use crate::outcome::Outcome;
 
 /// Prints the report. The outcome is `Done` if fencing would let I/O go on.
-pub(super) fn run(context: &Context<'_>) -> Verdict {
-    match report(context) {
-        Ok((text, outcome)) => {
-            print(&text);
-            let outcome = if outcome.resumes() { Outcome::Done } else { Outcome::Undecided };
-            Verdict { outcome, why: String::new(), warn: false, hopeless: false }
-        }
-        Err(broken) => {
-            print(&format!("  fencing would fail: {broken}\n"));
-            Verdict { outcome: Outcome::Undecided, why: String::new(), warn: false, hopeless: false }
-        }
-    }
-}
-
-fn print(text: &str) {
-    use std::io::Write as _;
+pub(super) fn run(context: &Context<'_>) -> Outcome {
+    let (text, outcome) = report(context)
+        .unwrap_or_else(|broken| (format!("  fencing would fail: {broken}\n"), Outcome::Undecided));
     // The reader may have closed the output.
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
+    if outcome.resumes() { Outcome::Done } else { Outcome::Undecided }
 }
 
 /// The environment of this call, with the mask that DRBD would give if the peer were lost, unless it has a mask.
@@ -47,7 +36,7 @@ pub(super) fn environment_of_loss(environment: &Environment, disks: Option<&Disk
     environment.clone().with("UP_TO_DATE_NODES", &format!("0x{mask:08x}"))
 }
 
-fn report(context: &Context<'_>) -> Result<(String, Outcome), HandlerError> {
+fn report(context: &Context<'_>) -> anyhow::Result<(String, Outcome)> {
     let mut disks = context.disks();
     let lost = context.environment.peer_node_id().ok().flatten();
     if let Ok(Some(disks)) = &mut disks {
@@ -60,10 +49,8 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), HandlerError> {
     let plan = fence.plan(read)?;
     if plan.only_outsider_lost && !matches!(plan.existing, Existing::Rejects | Existing::Foreign) {
         let outcome = Outcome::PeerFenced;
-        return Ok((
-            format!("  result: exit {} ({}), {OUTSIDER_LOST}\n", outcome.code(), outcome.meaning()),
-            outcome,
-        ));
+        let text = format!("  result: exit {} ({}), {OUTSIDER_LOST}\n", outcome.code(), outcome.meaning());
+        return Ok((text, outcome));
     }
     let looks = fence.looks(&plan);
     let (answers, quorum, _) = fence.ask_everybody(&plan, &looks);
@@ -97,11 +84,8 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), HandlerError> {
             None
         }
     };
-    let _ = writeln!(
-        text,
-        "  local data: {}",
-        data.map_or("not configured".to_owned(), |(l, _)| format!("{l:?}"))
-    );
+    let local = data.map_or("not configured".to_owned(), |(local, _)| format!("{local:?}"));
+    let _ = writeln!(text, "  local data: {local}");
     let options = context.options;
     let decision = decide(&Facts {
         data,
@@ -110,35 +94,17 @@ fn report(context: &Context<'_>) -> Result<(String, Outcome), HandlerError> {
         require_confirmed: options.require_confirmed,
     });
     let id = &plan.wanted.id;
-    let outcome = match &plan.existing {
-        Existing::Suitable => {
-            let _ = writeln!(text, "  constraint: {id} is already in place");
-            Outcome::PeerFenced
-        }
+    let (outcome, constraint) = match &plan.existing {
+        Existing::Suitable => (Outcome::PeerFenced, format!("{id} is already in place")),
         Existing::Rejects | Existing::Foreign => {
-            let _ = writeln!(
-                text,
-                "  constraint: {id} exists, but bans this node or is not a fencing constraint"
-            );
-            Outcome::Undecided
+            (Outcome::Undecided, format!("{id} exists, but bans this node or is not a fencing constraint"))
         }
-        _ if !quorum => {
-            text.push_str("  constraint: none would be placed without quorum\n");
-            Outcome::Undecided
-        }
-        _ if !decision.place => {
-            let _ = writeln!(text, "  constraint: none would be placed: {}", decision.why);
-            decision.outcome
-        }
-        Existing::None => {
-            let _ = writeln!(text, "  constraint: {} would be placed", shown(&plan.wanted));
-            decision.outcome
-        }
-        Existing::Narrow(to) => {
-            let _ = writeln!(text, "  constraint: would be narrowed to {}", shown(to));
-            decision.outcome
-        }
+        _ if !quorum => (Outcome::Undecided, "none would be placed without quorum".to_owned()),
+        _ if !decision.place => (decision.outcome, format!("none would be placed: {}", decision.why)),
+        Existing::None => (decision.outcome, format!("{} would be placed", shown(&plan.wanted))),
+        Existing::Narrow(to) => (decision.outcome, format!("would be narrowed to {}", shown(to))),
     };
+    let _ = writeln!(text, "  constraint: {constraint}");
     let _ = writeln!(text, "  result: exit {} ({}), {}", outcome.code(), outcome.meaning(), decision.why);
     budget(&mut text, context, &plan.cib, waits);
     Ok((text, outcome))
@@ -169,13 +135,12 @@ fn budget(text: &mut String, context: &Context<'_>, cib: &palisade_pacemaker::ci
         return;
     }
     let stonith = cib.property("fencing-timeout").map_or(Some(60), seconds);
-    if stonith.is_some_and(|stonith| stonith > options.timeout.as_secs()) {
+    let timeout = options.timeout.as_secs();
+    if let Some(stonith) = stonith.filter(|stonith| *stonith > timeout) {
         let _ = writeln!(
             text,
-            "  warning: --timeout {} is less than stonith-timeout {} (fencing-timeout): I/O could resume before \
-             the peer is fenced",
-            options.timeout.as_secs(),
-            stonith.unwrap_or_default()
+            "  warning: --timeout {timeout} is less than stonith-timeout {stonith} (fencing-timeout): I/O could \
+             resume before the peer is fenced"
         );
     }
 }

@@ -10,12 +10,10 @@ use palisade_os::clock::unix_time;
 use palisade_pacemaker::cib::tool::{ControllerQuery, QuorumQuery, Writer};
 use palisade_pacemaker::cib::{Cib, CibError, Location};
 
-use super::decision::{
-    self, Decision, Facts, Fencing, PeerCheck, PeerState, decide, look, when_time_is_over,
-};
+use super::decision::{Decision, Facts, Fencing, PeerCheck, PeerState, decide, look, when_time_is_over};
 use super::disks::Disks;
 use super::members::{Members, desired};
-use super::{Context, HandlerError, Read, Reader, Verdict, has_quorum};
+use super::{Context, Read, Reader, Verdict, has_quorum};
 use crate::outcome::Outcome;
 
 /// Interval between checks of a peer.
@@ -130,7 +128,7 @@ impl<'a> Fence<'a> {
         }
     }
 
-    fn run(&mut self) -> Result<Verdict, HandlerError> {
+    fn run(&mut self) -> anyhow::Result<Verdict> {
         // Most of a tool's time is its start, so these start while the CIB is read.
         let tool = self.context.tool;
         self.early = Some(EarlyQueries {
@@ -148,19 +146,16 @@ impl<'a> Fence<'a> {
             if let Some(verdict) = self.settled_by(&plan) {
                 return Ok(verdict);
             }
-            if let Some(known) = self.look(&plan)? {
+            if let Some(known) = self.look(&plan) {
                 break known;
             }
             self.node_deadline.sleep(POLL_INTERVAL);
             plan = self.again(plan)?;
         };
-        let Some(disks) = &known.disks else { return Ok(self.conclude(plan, &known, None)) };
-        let others = self.context.other_ids();
-        let data = Some((disks.reached(), disks.all_peers_up_to_date(&others)));
-        Ok(self.conclude(plan, &known, data))
+        Ok(self.conclude(plan, &known))
     }
 
-    pub(super) fn plan(&mut self, read: Read) -> Result<Plan, HandlerError> {
+    pub(super) fn plan(&mut self, read: Read) -> anyhow::Result<Plan> {
         let (cib, dc_lost) = match read {
             Read::Cluster(cib) => (cib, false),
             Read::Local(cib) => (cib, true),
@@ -204,7 +199,7 @@ impl<'a> Fence<'a> {
     }
 
     /// Reads the CIB again. If the cluster does not answer, the last one is kept.
-    fn again(&mut self, last: Plan) -> Result<Plan, HandlerError> {
+    fn again(&mut self, last: Plan) -> anyhow::Result<Plan> {
         match self.reader.read() {
             Ok(read) => self.plan(read),
             Err(error) if error.may_pass() => Ok(Plan { dc_lost: true, ..last }),
@@ -214,6 +209,7 @@ impl<'a> Fence<'a> {
 
     /// What is decided without a look at the peers (§3.2).
     fn settled_by(&self, plan: &Plan) -> Option<Verdict> {
+        let id = &plan.wanted.id;
         match plan.existing {
             Existing::None | Existing::Narrow(_) | Existing::Suitable if plan.only_outsider_lost => {
                 Some(Verdict::good(Outcome::PeerFenced, OUTSIDER_LOST))
@@ -222,14 +218,12 @@ impl<'a> Fence<'a> {
             Existing::Suitable => {
                 Some(self.recheck(plan, Outcome::PeerFenced, "suitable constraint already placed"))
             }
-            Existing::Rejects => Some(rejected(&plan.wanted.id)),
-            Existing::Foreign => Some(Verdict::bad(
-                Outcome::Undecided,
-                format!(
-                    "constraint {} does not look like a fencing constraint; leaving it unchanged",
-                    plan.wanted.id
-                ),
-            )),
+            Existing::Rejects => Some(rejected(id)),
+            Existing::Foreign => {
+                let why =
+                    format!("constraint {id} does not look like a fencing constraint; leaving it unchanged");
+                Some(Verdict::bad(Outcome::Undecided, why))
+            }
         }
     }
 
@@ -265,21 +259,15 @@ impl<'a> Fence<'a> {
     }
 
     /// One look at all peers. `None`: not known yet, and there is time left.
-    fn look(&mut self, plan: &Plan) -> Result<Option<Observation>, HandlerError> {
+    fn look(&mut self, plan: &Plan) -> Option<Observation> {
         let looks = self.looks(plan);
         let over = self.node_deadline.is_over() || plan.dc_lost;
         let waiting = plan.members.peer_unknown || looks.iter().any(|(_, look)| *look == PeerCheck::Wait);
         if waiting && !over {
-            return Ok(None);
+            return None;
         }
         let (answers, quorum, disks) = self.ask_everybody(plan, &looks);
-        let disks = match disks {
-            Ok(disks) => disks,
-            Err(error) => {
-                tracing::error!("{error}");
-                None
-            }
-        };
+        let disks = disks.inspect_err(|error| tracing::error!("{error}")).ok().flatten();
         let state = |(name, look): &(String, PeerCheck)| match look {
             PeerCheck::Is(state) => Some(*state),
             PeerCheck::Ask if answers.contains(name) => Some(PeerState::Reachable),
@@ -298,7 +286,7 @@ impl<'a> Fence<'a> {
         let complete = known.peers.len() == looks.len() || plan.members.peer_unknown;
         let reachable = !known.peers.is_empty() && known.peers.iter().all(|p| *p == PeerState::Reachable);
         let hickup = complete && reachable && !self.hickup.is_over();
-        Ok((healed || over || (complete && !hickup)).then_some(known))
+        (healed || over || (complete && !hickup)).then_some(known)
     }
 
     /// The peers' controllers, the membership layer and the replication engine, all at once.
@@ -330,12 +318,9 @@ impl<'a> Fence<'a> {
     }
 
     /// Quorum, table §3.3, and the constraint.
-    fn conclude(
-        &mut self,
-        plan: Plan,
-        known: &Observation,
-        data: Option<(decision::LocalData, bool)>,
-    ) -> Verdict {
+    fn conclude(&mut self, plan: Plan, known: &Observation) -> Verdict {
+        let others = self.context.other_ids();
+        let data = known.disks.as_ref().map(|disks| (disks.reached(), disks.all_peers_up_to_date(&others)));
         let options = self.context.options;
         let decision = decide(&Facts {
             data,
@@ -410,27 +395,16 @@ impl<'a> Fence<'a> {
     /// The link may have come back meanwhile (§3.5). Then the constraint only keeps the peer from being promoted.
     fn recheck(&self, plan: &Plan, outcome: Outcome, why: &str) -> Verdict {
         let others = self.context.other_ids();
-        let healed = match self.context.disks() {
-            Ok(disks) => disks.is_some_and(|disks| disks.all_peers_up_to_date(&others)),
-            Err(error) => {
-                tracing::warn!("{error}");
-                false
-            }
-        };
+        let disks = self.context.disks().inspect_err(|error| tracing::warn!("{error}")).ok().flatten();
+        let healed = disks.is_some_and(|disks| disks.all_peers_up_to_date(&others));
         if !healed {
             return Verdict::good(outcome, why);
         }
-        let removed = self.retract(&plan.wanted.id);
-        let end = match removed {
+        let end = match self.retract(&plan.wanted.id) {
             Ok(()) => "removed the constraint".to_owned(),
             Err(why) => format!("cannot remove the constraint: {why}"),
         };
-        Verdict {
-            outcome: Outcome::Undecided,
-            why: format!("all peer disks are now UpToDate; {end}"),
-            warn: true,
-            hopeless: false,
-        }
+        Verdict::warning(Outcome::Undecided, format!("all peer disks are now UpToDate; {end}"))
     }
 
     fn retract(&self, id: &str) -> anyhow::Result<()> {

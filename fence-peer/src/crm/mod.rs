@@ -16,7 +16,9 @@ use std::cell::OnceCell;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
+use anyhow::{bail, ensure};
 use palisade_os::Deadline;
+use palisade_os::error::sentence;
 use palisade_os::lock::Lock;
 use palisade_os::log::HandlerLog;
 use palisade_pacemaker::Environment;
@@ -39,7 +41,7 @@ mod tests;
 mod unfence;
 
 use disks::Disks;
-use members::{Ids, MembersError};
+use members::Ids;
 use options::{Options, Parsed};
 
 /// Timeout of a status query to the replication engine.
@@ -64,30 +66,13 @@ impl Verdict {
         Self { outcome, why: why.into(), warn: false, hopeless: false }
     }
 
+    fn warning(outcome: Outcome, why: impl Into<String>) -> Self {
+        Self { outcome, why: why.into(), warn: true, hopeless: false }
+    }
+
     fn bad(outcome: Outcome, why: impl Into<String>) -> Self {
         Self { outcome, why: why.into(), warn: true, hopeless: true }
     }
-}
-
-/// Why a run cannot begin.
-#[derive(Debug, thiserror::Error)]
-enum HandlerError {
-    #[error(transparent)]
-    Cib(#[from] CibError),
-    #[error(transparent)]
-    Members(#[from] MembersError),
-    #[error(
-        "No clone, master or bundle in the cluster has a primitive with drbd_resource={0}; specify the resource ID \
-         with --master-id."
-    )]
-    NoTarget(String),
-    #[error("The cluster has no resource with ID {0}.")]
-    NoSuchId(String),
-    #[error(
-        "Multiple cluster resources have drbd_resource={resource}: {}; select one with --master-id.",
-        ids.join(", ")
-    )]
-    Ambiguous { resource: String, ids: Vec<String> },
 }
 
 /// Everything a run works with.
@@ -123,7 +108,7 @@ pub fn test(call: &Call) -> Outcome {
     };
     let disks = Disks::read(resource, &call.environment, ENGINE_TIMEOUT).ok().flatten();
     let environment = dry_run::environment_of_loss(&call.environment, disks.as_ref());
-    dry_run::run(&context(&options, &environment, resource)).outcome
+    dry_run::run(&context(&options, &environment, resource))
 }
 
 fn context<'a>(options: &'a Options, environment: &'a Environment, resource: &'a str) -> Context<'a> {
@@ -144,7 +129,7 @@ fn run(call: &Call, work: impl FnOnce(&Context<'_>) -> Verdict) -> Outcome {
     if !options.quiet {
         tracing::info!("{} {}", call.environment.to_log(), call.name);
     }
-    for complaint in complaints.iter().map(String::as_str) {
+    for complaint in &complaints {
         tracing::warn!("{complaint}");
     }
     for name in call.environment.too_long() {
@@ -158,10 +143,10 @@ fn run(call: &Call, work: impl FnOnce(&Context<'_>) -> Verdict) -> Outcome {
     let waited = call.begun.elapsed();
     if let Some(Err(error)) = &lock {
         if options.flock_required {
-            tracing::error!("{} Aborting because of --flock-required.", palisade_os::error::sentence(error));
+            tracing::error!("{} Aborting because of --flock-required.", sentence(error));
             return Outcome::Undecided;
         }
-        tracing::warn!("{} Continuing without the lock.", palisade_os::error::sentence(error));
+        tracing::warn!("{} Continuing without the lock.", sentence(error));
     }
     let context = context(&options, &call.environment, resource);
     let begun = Instant::now();
@@ -227,12 +212,10 @@ impl Context<'_> {
     }
 
     /// Id of the resource that is constrained.
-    fn target(&self, cib: &Cib) -> Result<String, HandlerError> {
+    fn target(&self, cib: &Cib) -> anyhow::Result<String> {
         if let Some(id) = &self.options.master_id {
-            return match cib.resource(id) {
-                Some(_) => Ok(id.clone()),
-                None => Err(HandlerError::NoSuchId(id.clone())),
-            };
+            ensure!(cib.resource(id).is_some(), "The cluster has no resource with ID {id}.");
+            return Ok(id.clone());
         }
         let mut found = cib.promotables_of_drbd(self.resource);
         if found.len() > 1
@@ -245,13 +228,17 @@ impl Context<'_> {
                 found = narrowed;
             }
         }
-        match found.as_slice() {
-            [] => Err(HandlerError::NoTarget(self.resource.to_owned())),
-            [one] => Ok(one.id.to_owned()),
-            several => Err(HandlerError::Ambiguous {
-                resource: self.resource.to_owned(),
-                ids: several.iter().map(|one| one.id.to_owned()).collect(),
-            }),
+        let (resource, ids) = (self.resource, found.iter().map(|one| one.id).collect::<Vec<_>>());
+        match ids.as_slice() {
+            [] => bail!(
+                "No clone, master or bundle in the cluster has a primitive with drbd_resource={resource}; specify the \
+                 resource ID with --master-id."
+            ),
+            [one] => Ok((*one).to_owned()),
+            several => bail!(
+                "Multiple cluster resources have drbd_resource={resource}: {}; select one with --master-id.",
+                several.join(", ")
+            ),
         }
     }
 
@@ -311,7 +298,7 @@ impl Reader {
             if deadline.is_over() {
                 tracing::warn!(
                     "{} Timed out after {} s (--dc-timeout).",
-                    palisade_os::error::sentence(&error),
+                    sentence(&error),
                     self.dc_timeout.as_secs()
                 );
                 return self.tool.query(Copy::Local, Duration::from_secs(5)).map(Read::Local);

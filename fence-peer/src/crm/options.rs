@@ -61,7 +61,7 @@ pub struct Parsed {
 }
 
 /// Long name, short name, whether it takes a value.
-const KNOWN: [(&str, &str, bool); 19] = [
+const KNOWN: [(&str, &str, bool); 20] = [
     ("--resource", "-r", true),
     ("--master-id", "-i", true),
     ("--role", "-l", true),
@@ -81,10 +81,9 @@ const KNOWN: [(&str, &str, bool); 19] = [
     ("--suicide-on-failure-if-primary", "", false),
     ("--unreachable-peer-is-outdated", "", false),
     ("--CTS-mode", "", false),
+    // Not in the specification.
+    ("--require-confirmed-peer", "", false),
 ];
-
-/// Options that the specification does not have.
-const REQUIRE_CONFIRMED: &str = "--require-confirmed-peer";
 
 impl Parsed {
     /// Reads the arguments, and after them those of `OCF_RESKEY_unfence_extra_args`. `terminal` says whether standard
@@ -92,26 +91,22 @@ impl Parsed {
     #[must_use]
     pub fn new(args: &[String], environment: &Environment, terminal: bool) -> Self {
         let extra = environment.parameter("unfence_extra_args").unwrap_or_default();
-        let mut words: std::collections::VecDeque<String> =
-            args.iter().cloned().chain(extra.split_whitespace().map(str::to_owned)).collect();
+        let mut words = args.iter().map(String::as_str).chain(extra.split_whitespace());
         let mut parsed = Self { options: defaults(), complaints: Vec::new() };
         let mut lock = LockLocation::default();
-        while let Some(word) = words.pop_front() {
+        while let Some(word) = words.next() {
             let (name, attached) = match word.split_once('=') {
-                Some((name, value)) if name.starts_with('-') => (name.to_owned(), Some(value.to_owned())),
+                Some((name, value)) if name.starts_with('-') => (name, Some(value)),
                 _ => (word, None),
             };
-            let Some((long, takes_value)) = known(&name) else {
+            let Some((long, takes_value)) = known(name) else {
                 parsed.complaints.push(format!("Ignoring unknown option '{name}'."));
                 continue;
             };
-            let value = match (takes_value, attached) {
-                (true, None) => words.pop_front(),
-                (_, attached) => attached,
-            };
+            let value = if takes_value { attached.or_else(|| words.next()) } else { attached };
             match (takes_value, value) {
                 (false, None) => parsed.switch(long, terminal),
-                (true, Some(value)) => parsed.set(long, &value, &mut lock),
+                (true, Some(value)) => parsed.set(long, value, &mut lock),
                 (false, Some(_)) => {
                     parsed.complaints.push(format!("Ignoring option '{long}': it does not accept a value."));
                 }
@@ -135,8 +130,8 @@ impl Parsed {
             "--flock-required" => self.options.flock_required = true,
             "--suicide-on-failure-if-primary" => self.options.suicide = true,
             "--CTS-mode" => self.options.cts_mode = true,
-            REQUIRE_CONFIRMED => self.options.require_confirmed = true,
-            // The last one of the table.
+            "--require-confirmed-peer" => self.options.require_confirmed = true,
+            // Only --unreachable-peer-is-outdated is left.
             _ if terminal => self.options.unreachable_is_outdated = true,
             _ => self.complaints.push(format!("Ignoring option '{long}': standard input is not a terminal.")),
         }
@@ -163,9 +158,7 @@ impl Parsed {
             },
             "--logfacility" => match syslog::facility(value) {
                 Some(facility) => self.options.facility = facility,
-                None => {
-                    self.complaints.push(format!("Ignoring unknown syslog facility '{value}'."));
-                }
+                None => self.complaints.push(format!("Ignoring unknown syslog facility '{value}'.")),
             },
             "--lock-dir" => lock.directory = Some(value.to_owned()),
             "--lock-file" => lock.file = Some(value.to_owned()),
@@ -212,9 +205,6 @@ fn defaults() -> Options {
 }
 
 fn known(name: &str) -> Option<(&'static str, bool)> {
-    if name == REQUIRE_CONFIRMED {
-        return Some((REQUIRE_CONFIRMED, false));
-    }
     let same =
         |(long, short, _): &&(&str, &str, bool)| *long == name || (!short.is_empty() && *short == name);
     KNOWN.iter().find(same).map(|(long, _, takes_value)| (*long, *takes_value))

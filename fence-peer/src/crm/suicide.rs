@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use palisade_os::{Deadline, child};
+use palisade_pacemaker::cib::tool::Copy;
 
 use super::Context;
 
@@ -47,10 +48,8 @@ pub(super) fn if_primary(context: &Context<'_>) {
     }
     let disarmed = std::env::var_os(DISARMED).filter(|path| !path.is_empty()).map(PathBuf::from);
     let actions = Actions { disarmed };
-    let stonith = context
-        .tool
-        .query(palisade_pacemaker::cib::tool::Copy::Local, STEP_TIMEOUT)
-        .map_or(true, |cib| cib.switch("fencing-enabled"));
+    let stonith =
+        context.tool.query(Copy::Local, STEP_TIMEOUT).map_or(true, |cib| cib.switch("fencing-enabled"));
     if stonith {
         actions.terminate(context);
     }

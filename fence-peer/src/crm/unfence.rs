@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use palisade_os::Deadline;
-use palisade_pacemaker::cib::{Cib, Location, Node};
+use palisade_pacemaker::cib::{Cib, Expression, Location, Node};
 use palisade_pacemaker::handler::UpToDateNodes;
 
 use super::decision::LocalData;
 use super::disks::{Disks, Peer, PeerData};
 use super::fence::jitter;
 use super::members::{Member, Members, expressions};
-use super::{Context, ENGINE_TIMEOUT, HandlerError, QUORUM_TIMEOUT, Read, Reader, Verdict};
+use super::{Context, ENGINE_TIMEOUT, QUORUM_TIMEOUT, Read, Reader, Verdict};
 use crate::outcome::Outcome;
 
 /// Limit of all writes together. No I/O waits for them, and a constraint that stays only keeps nodes from being
@@ -54,7 +54,7 @@ pub(super) struct Facts<'a> {
     /// Node ids that must be connected, besides this node's.
     pub others: &'a [u8],
     /// The nodes that may be admitted, with their expressions. The flag marks this node.
-    pub candidates: &'a [(Member, bool, palisade_pacemaker::cib::Expression)],
+    pub candidates: &'a [(Member, bool, Expression)],
     /// All nodes of the resource, none if the cluster does not know all of them.
     pub nodes: &'a [Node<'a>],
 }
@@ -77,9 +77,7 @@ pub(super) fn plan(facts: &Facts<'_>) -> Plan {
     };
     let mut wider = have.clone();
     for (member, own, expression) in facts.candidates {
-        let there = |e: &palisade_pacemaker::cib::Expression| {
-            (&e.attribute, &e.value) == (&expression.attribute, &expression.value)
-        };
+        let there = |e: &Expression| (&e.attribute, &e.value) == (&expression.attribute, &expression.value);
         if good(member, *own) && !have.admitted.iter().any(there) {
             wider.admitted.push(expression.clone());
         }
@@ -94,13 +92,10 @@ pub(super) fn plan(facts: &Facts<'_>) -> Plan {
 
 /// Unfences and says how it ended.
 pub(super) fn run(context: &Context<'_>) -> Verdict {
-    attempt(context).unwrap_or_else(|broken| Verdict {
-        hopeless: false,
-        ..Verdict::bad(Outcome::Undecided, broken.to_string())
-    })
+    attempt(context).unwrap_or_else(|broken| Verdict::warning(Outcome::Undecided, broken.to_string()))
 }
 
-fn attempt(context: &Context<'_>) -> Result<Verdict, HandlerError> {
+fn attempt(context: &Context<'_>) -> anyhow::Result<Verdict> {
     let mut reader = Reader::new(context);
     let mut deadline = None;
     loop {
@@ -146,10 +141,8 @@ fn attempt(context: &Context<'_>) -> Result<Verdict, HandlerError> {
         });
         let (patch, done) = match &plan {
             Plan::NotOwner => {
-                return Ok(warning(
-                    Outcome::Done,
-                    format!("the owner of {id} does not match; keeping the constraint"),
-                ));
+                let why = format!("the owner of {id} does not match; keeping the constraint");
+                return Ok(Verdict::warning(Outcome::Done, why));
             }
             Plan::Foreign => return Ok(kept(context, "it does not look like a fencing constraint")),
             Plan::HolderAway => {
@@ -178,32 +171,24 @@ fn attempt(context: &Context<'_>) -> Result<Verdict, HandlerError> {
     }
 }
 
-fn warning(outcome: Outcome, why: String) -> Verdict {
-    Verdict { outcome, why, warn: true, hopeless: false }
-}
-
 /// Exit code where the constraint stays although it was to be changed: 1 from 8.4's handler, 0 from 9's.
 fn kept(context: &Context<'_>, why: &str) -> Verdict {
     let outcome = if context.is_eight() { Outcome::Undecided } else { Outcome::Done };
-    warning(outcome, format!("keeping the constraint: {why}"))
+    Verdict::warning(outcome, format!("keeping the constraint: {why}"))
 }
 
 fn nothing(context: &Context<'_>) -> Verdict {
-    let excluded = match context.environment.up_to_date_nodes() {
-        UpToDateNodes::Mask(mask) => context
-            .environment
-            .nodes()
-            .into_iter()
-            .filter(|(id, _)| mask & (1 << id) == 0)
-            .map(|(_, n)| n)
-            .collect(),
-        _ => Vec::new(),
-    };
+    let mut nodes = context.environment.nodes();
+    match context.environment.up_to_date_nodes() {
+        UpToDateNodes::Mask(mask) => nodes.retain(|id, _| mask & (1 << id) == 0),
+        _ => nodes.clear(),
+    }
+    let excluded: Vec<String> = nodes.into_values().collect();
     if excluded.is_empty() {
         return Verdict::good(Outcome::Done, "no constraint in place, nothing to do");
     }
     let why = format!("no constraint in place, but these nodes are not UpToDate: {}", excluded.join(", "));
-    warning(Outcome::Done, why)
+    Verdict::warning(Outcome::Done, why)
 }
 
 fn still(context: &Context<'_>, disks: &Disks, id: &str) -> Verdict {
@@ -213,7 +198,7 @@ fn still(context: &Context<'_>, disks: &Disks, id: &str) -> Verdict {
         return Verdict::good(Outcome::Done, format!("{id} is still in place; {why}"));
     }
     let whose = if mine { "The local" } else { "The peer's" };
-    warning(Outcome::Undecided, format!("{whose} disks are not all UpToDate; {id} stays in place"))
+    Verdict::warning(Outcome::Undecided, format!("{whose} disks are not all UpToDate; {id} stays in place"))
 }
 
 fn admitted(wider: &Location) -> String {
@@ -252,7 +237,7 @@ fn candidates(
     cib: &Cib,
     target: &str,
     members: Option<&Members>,
-) -> Vec<(Member, bool, palisade_pacemaker::cib::Expression)> {
+) -> Vec<(Member, bool, Expression)> {
     let Some(members) = members else { return Vec::new() };
     let attribute = context.options.attribute.as_deref();
     let all = expressions(cib, &context.ids(target), attribute, &members.included);

@@ -75,9 +75,7 @@ fn outdate(call: &Call, host: &Host) -> Outcome {
             return outcome;
         }
     };
-    let deadline = Deadline::after(timeout);
-    let outcomes = ask_all(&plan, host, deadline);
-    verdict::of_all(outcomes)
+    verdict::of_all(ask_all(&plan, host, Deadline::after(timeout)))
 }
 
 fn plan(call: &Call, host: &Host, words: &Args) -> Result<Plan, (Outcome, String)> {
@@ -92,8 +90,7 @@ fn plan(call: &Call, host: &Host, words: &Args) -> Result<Plan, (Outcome, String
     let path = words.get("config").map_or_else(|| PathBuf::from(PATH), PathBuf::from);
     let config = Config::load(&path).map_err(|error| undecided(error.to_string()));
     let (channel, config) = match (words.get("via"), config) {
-        (Some("ssh"), _) => (Channel::Ssh, None),
-        (None, Ok(None)) => (Channel::Ssh, None),
+        (Some("ssh"), _) | (None, Ok(None)) => (Channel::Ssh, None),
         (Some("outdater"), Ok(None)) => {
             return Err(undecided(format!("{} does not exist; --via outdater requires it.", path.display())));
         }

@@ -7,7 +7,7 @@ use palisade_os::Deadline;
 
 use super::config::Secret;
 use super::frame::{self, Greeting, OutdateResult, Request};
-use super::wire::{Wire, WireError, nonce};
+use super::wire::{Wire, nonce};
 use crate::outdate_peer::verdict::{Answer, Definite};
 
 /// Has the outdater at `to`, which must be that of host `node`, outdate `resource`.
@@ -47,7 +47,7 @@ fn converse(
     resource: &str,
     secret: &Secret,
     deadline: Deadline,
-) -> Result<Answer, WireError> {
+) -> anyhow::Result<Answer> {
     let greeting = Greeting::decode(&wire.receive()?)?;
     let question = Request {
         nonce: nonce()?,

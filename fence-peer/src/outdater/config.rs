@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use serde::{Deserialize, Deserializer};
 
 use super::frame::SECRET_BYTES_MIN;
@@ -31,40 +31,6 @@ pub const PORT_DEFAULT: u16 = 7794;
 
 const FILE_BYTES_MAX: u64 = 64 << 10;
 const SECRET_BYTES_MAX: u64 = 4096;
-
-/// Why there is no outdater.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// A file cannot be read.
-    #[error("Cannot read {}: {source}.", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// The configuration is not understood.
-    #[error("Cannot parse {}: {text}", path.display())]
-    Parse {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        text: String,
-    },
-    /// The secret is not secret.
-    #[error(
-        "Refusing to read {}: it must be a regular file owned by the current user (root), with mode 0600 or 0400.",
-        .0.display()
-    )]
-    NotSecret(PathBuf),
-    /// The secret is too short or too long.
-    #[error(
-        "The secret in {} must be {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes long; generate one with \
-         'head -c 32 /dev/urandom | base64 > FILE' and copy it to every node.",
-        .0.display()
-    )]
-    SecretLength(PathBuf),
-}
 
 /// The configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -124,10 +90,8 @@ fn addresses_by_name<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<BTreeMap<String, Vec<SocketAddr>>, D::Error> {
     let found = BTreeMap::<String, Vec<Address>>::deserialize(from)?;
-    Ok(found
-        .into_iter()
-        .map(|(name, all)| (name, all.into_iter().map(|address| address.0).collect()))
-        .collect())
+    let plain = |all: Vec<Address>| all.into_iter().map(|address| address.0).collect();
+    Ok(found.into_iter().map(|(name, all)| (name, plain(all))).collect())
 }
 
 fn secret_path() -> PathBuf {
@@ -136,21 +100,21 @@ fn secret_path() -> PathBuf {
 
 impl Config {
     /// Reads the file; `None` if it does not exist.
-    pub fn load(path: &Path) -> Result<Option<Self>, ConfigError> {
-        let read = |source| ConfigError::Read { path: path.to_owned(), source };
+    pub fn load(path: &Path) -> anyhow::Result<Option<Self>> {
         let text = match palisade_control::text::read_text(path, FILE_BYTES_MAX) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(read(error)),
+            Err(error) => bail!("Cannot read {}: {error}.", path.display()),
         };
-        let parse = |text: String| ConfigError::Parse { path: path.to_owned(), text };
-        toml::from_str(&text).map(Some).map_err(|error| parse(error.to_string().trim_end().to_owned()))
+        toml::from_str(&text)
+            .map(Some)
+            .map_err(|error| anyhow!("Cannot parse {}: {}", path.display(), error.to_string().trim_end()))
     }
 
     /// Reads the secret.
-    pub fn secret(&self) -> Result<Secret, ConfigError> {
-        let path = || self.secret_file.clone();
-        let read = |source| ConfigError::Read { path: path(), source };
+    pub fn secret(&self) -> anyhow::Result<Secret> {
+        let path = self.secret_file.display();
+        let read = |error: std::io::Error| anyhow!("Cannot read {path}: {error}.");
         let file = std::fs::File::options()
             .read(true)
             .custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK)
@@ -160,13 +124,19 @@ impl Config {
         let meta = file.metadata().map_err(read)?;
         let mine = meta.uid() == nix::unistd::geteuid().as_raw();
         if !meta.is_file() || !mine || meta.mode() & 0o077 != 0 {
-            return Err(ConfigError::NotSecret(path()));
+            bail!(
+                "Refusing to read {path}: it must be a regular file owned by the current user (root), with mode 0600 \
+                 or 0400."
+            );
         }
         let mut bytes = Vec::new();
         file.take(SECRET_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(read)?;
         let secret = bytes.trim_ascii();
         if secret.len() < SECRET_BYTES_MIN || bytes.len() as u64 > SECRET_BYTES_MAX {
-            return Err(ConfigError::SecretLength(path()));
+            bail!(
+                "The secret in {path} must be {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes long; generate one with \
+                 'head -c 32 /dev/urandom | base64 > FILE' and copy it to every node."
+            );
         }
         Ok(Secret(secret.to_owned()))
     }
@@ -225,7 +195,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");
         let config = Config { secret_file: path.clone(), ..Config::default() };
-        assert!(matches!(config.secret(), Err(ConfigError::Read { .. })));
+        assert!(config.secret().unwrap_err().to_string().starts_with("Cannot read "));
         let write = |text: &str, mode| {
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
@@ -233,10 +203,11 @@ mod tests {
         };
         for mode in [0o644, 0o640, 0o620, 0o604] {
             let error = write("0123456789abcdef\n", mode).unwrap_err();
-            assert!(matches!(error, ConfigError::NotSecret(_)), "{mode:o}");
+            assert!(error.to_string().starts_with("Refusing to read "), "{mode:o}");
         }
-        assert!(matches!(write("short\n", 0o600), Err(ConfigError::SecretLength(_))));
-        assert!(matches!(write(&"x".repeat(5000), 0o600), Err(ConfigError::SecretLength(_))));
+        for text in ["short\n", &"x".repeat(5000)] {
+            assert!(write(text, 0o600).unwrap_err().to_string().contains("must be 16 to 4096 bytes long"));
+        }
         let secret = write("0123456789abcdef\n", 0o600).unwrap();
         assert_eq!(
             (secret.0.as_slice(), format!("{secret:?}").as_str()),

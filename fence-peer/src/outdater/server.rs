@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use super::config::Secret;
 use super::frame::{Greeting, OutdateResult, Request, Response, cut};
-use super::wire::{Wire, WireError, nonce};
+use super::wire::{Wire, nonce};
 
 /// How long a client may take for its question, from the greeting on. A question can be held back on its way for that
 /// long at most.
@@ -90,7 +90,7 @@ impl Server {
         });
     }
 
-    fn converse(&self, stream: TcpStream, from: SocketAddr) -> Result<(), WireError> {
+    fn converse(&self, stream: TcpStream, from: SocketAddr) -> anyhow::Result<()> {
         let mut wire = Wire::new(stream, Deadline::after(REQUEST_TIMEOUT));
         let greeting = Greeting { nonce: nonce()? };
         // Counted from the greeting, which the client has not seen yet: so this node does not work for longer than the
@@ -101,12 +101,8 @@ impl Server {
         let asked = Duration::from_millis(u64::from(question.left_ms)).min(WORK_TIMEOUT);
         let deadline = Deadline::after(asked.saturating_sub(begun.elapsed()));
         let answer = self.answer(&question, deadline);
-        info!(
-            "{from} asked to outdate {}: {:?} {}",
-            question.resource.escape_default(),
-            answer.found,
-            answer.text
-        );
+        let resource = question.resource.escape_default();
+        info!("{from} asked to outdate {resource}: {:?} {}", answer.found, answer.text);
         wire.until(Deadline::after(RESPONSE_TIMEOUT));
         wire.send(&answer.encode(&self.secret.0, &greeting, &question)?)
     }

@@ -4,26 +4,10 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use anyhow::{Result, anyhow, ensure};
 use palisade_os::Deadline;
 
-use super::frame::{self, FrameError, Nonce};
-
-/// Why a conversation ended early.
-#[derive(Debug, thiserror::Error)]
-pub enum WireError {
-    /// Too slow.
-    #[error("timed out")]
-    Silent,
-    /// The connection failed or was closed.
-    #[error("connection error: {0}")]
-    Io(std::io::Error),
-    /// Not this conversation.
-    #[error("{0}")]
-    Frame(#[from] FrameError),
-    /// The system gives no random numbers.
-    #[error("cannot generate a random nonce: {0}")]
-    Random(#[source] std::io::Error),
-}
+use super::frame::{self, Nonce};
 
 /// One conversation.
 #[derive(Debug)]
@@ -46,12 +30,12 @@ impl Wire {
     }
 
     /// Sends bytes.
-    pub fn send(&mut self, mut bytes: &[u8]) -> Result<(), WireError> {
+    pub fn send(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
             let left = self.left()?;
-            self.stream.set_write_timeout(Some(left)).map_err(WireError::Io)?;
+            self.stream.set_write_timeout(Some(left)).map_err(broken)?;
             match self.stream.write(bytes) {
-                Ok(0) => return Err(WireError::Io(ErrorKind::WriteZero.into())),
+                Ok(0) => return Err(broken(ErrorKind::WriteZero)),
                 Ok(count) => bytes = bytes.get(count..).unwrap_or_default(),
                 Err(error) => wait_or_fail(error)?,
             }
@@ -60,7 +44,7 @@ impl Wire {
     }
 
     /// The body of the next frame.
-    pub fn receive(&mut self) -> Result<Vec<u8>, WireError> {
+    pub fn receive(&mut self) -> Result<Vec<u8>> {
         let mut prefix = [0; 2];
         self.fill(&mut prefix)?;
         let mut body = vec![0; frame::length(prefix)?];
@@ -68,12 +52,12 @@ impl Wire {
         Ok(body)
     }
 
-    fn fill(&mut self, mut space: &mut [u8]) -> Result<(), WireError> {
+    fn fill(&mut self, mut space: &mut [u8]) -> Result<()> {
         while !space.is_empty() {
             let left = self.left()?;
-            self.stream.set_read_timeout(Some(left)).map_err(WireError::Io)?;
+            self.stream.set_read_timeout(Some(left)).map_err(broken)?;
             match self.stream.read(space) {
-                Ok(0) => return Err(WireError::Io(ErrorKind::UnexpectedEof.into())),
+                Ok(0) => return Err(broken(ErrorKind::UnexpectedEof)),
                 Ok(count) => space = space.get_mut(count..).unwrap_or_default(),
                 Err(error) => wait_or_fail(error)?,
             }
@@ -81,20 +65,25 @@ impl Wire {
         Ok(())
     }
 
-    fn left(&self) -> Result<Duration, WireError> {
+    fn left(&self) -> Result<Duration> {
         let left = self.deadline.left();
-        if left.is_zero() { Err(WireError::Silent) } else { Ok(left) }
+        ensure!(!left.is_zero(), "timed out");
+        Ok(left)
     }
 }
 
-fn wait_or_fail(error: std::io::Error) -> Result<(), WireError> {
+fn broken(error: impl Into<std::io::Error>) -> anyhow::Error {
+    anyhow!("connection error: {}", error.into())
+}
+
+fn wait_or_fail(error: std::io::Error) -> Result<()> {
     match error.kind() {
         ErrorKind::Interrupted | ErrorKind::WouldBlock | ErrorKind::TimedOut => Ok(()),
-        _ => Err(WireError::Io(error)),
+        _ => Err(broken(error)),
     }
 }
 
 /// A random number that is used once.
-pub fn nonce() -> Result<Nonce, WireError> {
-    palisade_os::random_bytes().map_err(WireError::Random)
+pub fn nonce() -> Result<Nonce> {
+    palisade_os::random_bytes().map_err(|error| anyhow!("cannot generate a random nonce: {error}"))
 }

@@ -8,7 +8,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use palisade_control::{ConnectionState, ResourceStatus};
+use palisade_control::ResourceStatus;
 use palisade_os::Deadline;
 use palisade_os::lock::Lock;
 use palisade_os::log::syslog::DAEMON;
@@ -21,6 +21,7 @@ mod intent;
 use crate::call::Call;
 use crate::host::Host;
 use crate::outcome::Outcome;
+use crate::peers::is_connected;
 use config::Config;
 use intent::Intent;
 
@@ -224,12 +225,6 @@ impl Search<'_> {
         let of_connection = connection.map(|connection| connection.name.clone());
         self.names.iter().cloned().chain(of_connection).filter(|name| !name.is_empty()).collect()
     }
-}
-
-fn is_connected(status: Option<&ResourceStatus>, peer: u8) -> bool {
-    status
-        .and_then(|status| status.connection(i32::from(peer)))
-        .is_some_and(|connection| connection.connection_state == ConnectionState::Connected)
 }
 
 #[cfg(test)]
