@@ -1,6 +1,6 @@
 //! What an administrator calls: `palisade-notify test`, `status`, `metrics` and `deliver`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::bail;
 use clap::Parser;
@@ -13,7 +13,7 @@ use palisade_pacemaker::Environment;
 
 use crate::OWN_NAME;
 use crate::args::{Args, Verb};
-use crate::config::{Config, Sink};
+use crate::config::{ARGUMENT_SINK, Config, Sink};
 use crate::deliver;
 use crate::event::{Event, Kind};
 use crate::paths::Paths;
@@ -78,9 +78,7 @@ fn test(only: Option<&str>, to: &[String], paths: &Paths) -> anyhow::Result<bool
     let spool = Spool::open(paths.spool())?;
     let mut fine = true;
     for sink in sinks {
-        let begun = Instant::now();
-        let result = sinks::deliver(&sink, &event, paths, sink.timeout);
-        let took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let (result, took_ms) = sinks::deliver(&sink, &event, paths);
         let label = format!("{} ({})", sink.name, sink.type_name());
         match &result {
             Ok(None) => println!("{label}: ok, {took_ms} ms"),
@@ -115,16 +113,11 @@ fn status(json: bool, paths: &Paths) -> anyhow::Result<bool> {
     names.extend(
         state.sinks.keys().filter(|name| !config.sinks.iter().any(|sink| sink.name == **name)).cloned(),
     );
-    let open = |name: &str| {
-        let has =
-            |entry: &&crate::spool::Entry| entry.deliveries.get(name).is_some_and(|delivery| !delivery.done);
-        entries.iter().filter(has).count()
-    };
     let sinks: Vec<SinkStatus> = names
         .into_iter()
         .map(|name| SinkStatus {
             r#type: config.sinks.iter().find(|sink| sink.name == name).map(Sink::type_name),
-            waiting: open(&name),
+            waiting: entries.iter().filter(|entry| entry.waits_for(&name)).count(),
             held_back: state.limiter.held(&name),
             state: state.sinks.get(&name).cloned().unwrap_or_default(),
             name,
@@ -154,11 +147,8 @@ fn status(json: bool, paths: &Paths) -> anyhow::Result<bool> {
         println!("{text:#}");
         return Ok(fine);
     }
-    println!(
-        "configuration  {}{}",
-        paths.config().display(),
-        if paths.config().exists() { "" } else { " (not found)" }
-    );
+    let missing = if paths.config().exists() { "" } else { " (not found)" };
+    println!("configuration  {}{missing}", paths.config().display());
     if let Some(error) = broken {
         println!("               {error}");
     }
@@ -175,11 +165,8 @@ fn status(json: bool, paths: &Paths) -> anyhow::Result<bool> {
 
 fn print_sink(sink: &SinkStatus) {
     let state = &sink.state;
-    println!(
-        "sink {} ({})",
-        sink.name,
-        sink.r#type.unwrap_or(if sink.name == "arguments" { "mail" } else { "removed" })
-    );
+    let kind = sink.r#type.unwrap_or(if sink.name == ARGUMENT_SINK { "mail" } else { "removed" });
+    println!("sink {} ({kind})", sink.name);
     println!(
         "    {} sent, {} attempts failed, {} abandoned, {} suppressed, {} waiting",
         state.sent, state.failed, state.given_up, state.suppressed, sink.waiting

@@ -4,10 +4,12 @@
 //! are never in this file, only the names of files that hold them.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Error, Result, anyhow, bail};
+use palisade_os::log::syslog;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -157,29 +159,6 @@ pub enum Format {
     Slack,
 }
 
-/// Why there is no configuration.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// The file is there and cannot be read.
-    #[error("Cannot read configuration file {}: {source}.", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// Something in it is wrong.
-    #[error("{}:{line}: {what}", path.display())]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// Where, from 1.
-        line: usize,
-        /// A sentence.
-        what: String,
-    },
-}
-
 impl Default for Config {
     fn default() -> Self {
         Self {
@@ -198,35 +177,41 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Config {
     /// Reads the file; without one the built-in values hold.
-    pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let read = |source| ConfigError::Read { path: path.to_owned(), source };
+    pub fn load(path: &Path) -> Result<Self> {
         match palisade_control::text::read_text(path, FILE_BYTES_MAX) {
             Ok(text) => Self::parse(&text, path),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(read(error)),
+            Err(error) => bail!("Cannot read configuration file {}: {error}.", path.display()),
         }
     }
 
     /// Checks a text; `path` is for messages.
-    pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
-        let at = |offset: usize, what: String| ConfigError::Content {
-            path: path.to_owned(),
-            line: text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1,
-            what,
+    pub fn parse(text: &str, path: &Path) -> Result<Self> {
+        let at = |offset: usize, what: &str| {
+            let line = text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
+            anyhow!("{}:{line}: {what}", path.display())
         };
         let raw: RawFile = toml::from_str(text).map_err(|error| {
-            at(
-                error.span().map_or(0, |span| span.start),
-                format!("{}.", error.message().trim_end_matches('.')),
-            )
+            let offset = error.span().map_or(0, |span| span.start);
+            at(offset, &format!("{}.", error.message().trim_end_matches('.')))
         })?;
+        let bounded = |value: Option<Spanned<u64>>, key: &str, range: RangeInclusive<u64>, default| {
+            let Some(value) = value else { return Ok(default) };
+            if range.contains(value.get_ref()) {
+                return Ok(*value.get_ref());
+            }
+            let what =
+                format!("{key} is {}; it must be {} to {}.", value.get_ref(), range.start(), range.end());
+            Err(at(value.span().start, &what))
+        };
+        let events_max = bounded(raw.spool.events_max, "events-max", 1..=100_000, 1000)?;
+        let retry_for_s = bounded(raw.spool.retry_for_s, "retry-for-s", 60..=604_800, 86_400)?;
         let mut config = Self {
-            events_max: usize::try_from(bounded(raw.spool.events_max, "events-max", 1..=100_000, 1000, &at)?)
-                .unwrap_or(1000),
-            retry_for: seconds(raw.spool.retry_for_s, "retry-for-s", 60..=604_800, 86_400, &at)?,
+            events_max: usize::try_from(events_max)?,
+            retry_for: Duration::from_secs(retry_for_s),
             rate_limit: Policy {
-                burst: bounded(raw.rate_limit.burst, "burst", 1..=10_000, 5, &at)?,
-                window_s: bounded(raw.rate_limit.window_s, "window-s", 1..=86_400, 600, &at)?,
+                burst: bounded(raw.rate_limit.burst, "burst", 1..=10_000, 5)?,
+                window_s: bounded(raw.rate_limit.window_s, "window-s", 1..=86_400, 600)?,
             },
             textfile: raw.metrics.textfile,
             ..Self::default()
@@ -238,17 +223,11 @@ impl Config {
         for raw in raw.sink {
             let table = TableSpan { text, span: raw.span(), at: &at };
             let sink = sink(raw.into_inner(), &config.mail, &table)?;
-            if config.sinks.iter().any(|other| other.name == sink.name) || sink.name == ARGUMENT_SINK {
-                return Err(table.error(
-                    "name",
-                    format!("Sink name \"{}\" is already in use; choose another.", sink.name),
-                ));
-            }
-            if config.sinks.len() == SINKS_MAX {
-                return Err(
-                    table.error("name", format!("Too many sinks (the limit is {SINKS_MAX}); remove some."))
-                );
-            }
+            let name = &sink.name;
+            let free = name != ARGUMENT_SINK && config.sinks.iter().all(|other| other.name != *name);
+            table.check(free, "name", &format!("Sink name \"{name}\" is already in use; choose another."))?;
+            let fits = config.sinks.len() < SINKS_MAX;
+            table.check(fits, "name", &format!("Too many sinks (the limit is {SINKS_MAX}); remove some."))?;
             config.sinks.push(sink);
         }
         Ok(config)
@@ -296,7 +275,7 @@ impl Sink {
 }
 
 /// Makes the error for a place in the text.
-type At<'a> = &'a dyn Fn(usize, String) -> ConfigError;
+type At<'a> = &'a dyn Fn(usize, &str) -> Error;
 
 /// A table in the text, to find the line of a key.
 struct TableSpan<'a> {
@@ -307,7 +286,7 @@ struct TableSpan<'a> {
 
 impl TableSpan<'_> {
     /// An error at the line of the key, or of the table if the key is missing.
-    fn error(&self, key: &str, what: String) -> ConfigError {
+    fn error(&self, key: &str, what: &str) -> Error {
         let mut offset = self.span.start;
         // The span of a table may be its header only. Its keys go on until the next header.
         for (number, line) in self.text.get(offset..).unwrap_or_default().split_inclusive('\n').enumerate() {
@@ -323,44 +302,19 @@ impl TableSpan<'_> {
         (self.at)(self.span.start, what)
     }
 
-    fn check(&self, fine: bool, key: &str, what: &str) -> Result<(), ConfigError> {
-        if fine { Ok(()) } else { Err(self.error(key, what.to_owned())) }
+    fn check(&self, fine: bool, key: &str, what: &str) -> Result<()> {
+        if fine { Ok(()) } else { Err(self.error(key, what)) }
     }
 }
 
-fn bounded(
-    value: Option<Spanned<u64>>,
-    key: &str,
-    range: std::ops::RangeInclusive<u64>,
-    default: u64,
-    at: At<'_>,
-) -> Result<u64, ConfigError> {
-    let Some(value) = value else { return Ok(default) };
-    if range.contains(value.get_ref()) {
-        return Ok(*value.get_ref());
-    }
-    let what = format!("{key} is {}; it must be {} to {}.", value.get_ref(), range.start(), range.end());
-    Err(at(value.span().start, what))
-}
-
-fn seconds(
-    value: Option<Spanned<u64>>,
-    key: &str,
-    range: std::ops::RangeInclusive<u64>,
-    default: u64,
-    at: At<'_>,
-) -> Result<Duration, ConfigError> {
-    bounded(value, key, range, default, at).map(Duration::from_secs)
-}
-
-fn timeout(raw: &RawSink, table: &TableSpan<'_>) -> Result<Duration, ConfigError> {
+fn timeout(raw: &RawSink, table: &TableSpan<'_>) -> Result<Duration> {
     let seconds = raw.timeout_s.unwrap_or(DEFAULT_TIMEOUT.as_secs());
     table.check((1..=300).contains(&seconds), "timeout-s", "timeout-s must be 1 to 300.")?;
     Ok(Duration::from_secs(seconds))
 }
 
 /// The section `[mail]`. It has the keys of a mail sink, except those that choose events and recipients.
-fn mail_defaults(raw: RawSink, table: &TableSpan<'_>) -> Result<(Mail, Duration), ConfigError> {
+fn mail_defaults(raw: RawSink, table: &TableSpan<'_>) -> Result<(Mail, Duration)> {
     let allowed = KEYS_OF[0].1;
     for key in raw.keys() {
         let fine = key == "timeout-s" || (key != "to" && allowed.contains(&key));
@@ -370,7 +324,7 @@ fn mail_defaults(raw: RawSink, table: &TableSpan<'_>) -> Result<(Mail, Duration)
     Ok((mail(raw, &Mail::default(), table)?, timeout))
 }
 
-fn sink(mut raw: RawSink, mail_defaults: &Mail, table: &TableSpan<'_>) -> Result<Sink, ConfigError> {
+fn sink(mut raw: RawSink, mail_defaults: &Mail, table: &TableSpan<'_>) -> Result<Sink> {
     let name = raw.name.take().unwrap_or_default();
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     table.check(
@@ -381,7 +335,7 @@ fn sink(mut raw: RawSink, mail_defaults: &Mail, table: &TableSpan<'_>) -> Result
     let kind = raw.r#type.take().unwrap_or_default();
     let Some((kind, keys)) = KEYS_OF.iter().find(|(known, _)| *known == kind) else {
         return Err(table
-            .error("type", format!("The sink \"{name}\" needs a type: mail, webhook, syslog or command.")));
+            .error("type", &format!("The sink \"{name}\" needs a type: mail, webhook, syslog or command.")));
     };
     for key in raw.keys() {
         let fine = KEYS_OF_ALL.contains(&key) || keys.contains(&key);
@@ -404,7 +358,7 @@ fn sink(mut raw: RawSink, mail_defaults: &Mail, table: &TableSpan<'_>) -> Result
         "webhook" => Target::Webhook(webhook(raw, table)?),
         "syslog" => {
             let facility = raw.facility.take().unwrap_or_else(|| "local5".to_owned());
-            let known = palisade_os::log::syslog::facility(&facility).is_some();
+            let known = syslog::facility(&facility).is_some();
             table.check(
                 known,
                 "facility",
@@ -426,16 +380,11 @@ fn sink(mut raw: RawSink, mail_defaults: &Mail, table: &TableSpan<'_>) -> Result
     Ok(Sink { name, events, resources, timeout, target })
 }
 
-fn kinds(names: &[String], table: &TableSpan<'_>) -> Result<BTreeSet<Kind>, ConfigError> {
-    names
-        .iter()
-        .map(|name| {
-            Kind::named(name).ok_or_else(|| {
-                let known = Kind::names().join(", ");
-                table.error("events", format!("Unknown event \"{name}\"; expected one of: {known}."))
-            })
-        })
-        .collect()
+fn kinds(names: &[String], table: &TableSpan<'_>) -> Result<BTreeSet<Kind>> {
+    let known = Kind::names().join(", ");
+    let unknown =
+        |name| table.error("events", &format!("Unknown event \"{name}\"; expected one of: {known}."));
+    names.iter().map(|name| Kind::named(name).ok_or_else(|| unknown(name))).collect()
 }
 
 /// An address, or the name of a local user. A program must not take it for an option.
@@ -445,7 +394,7 @@ pub fn is_recipient(text: &str) -> bool {
         && !text.contains(|c: char| c.is_whitespace() || c.is_control())
 }
 
-fn mail(raw: RawSink, defaults: &Mail, table: &TableSpan<'_>) -> Result<Mail, ConfigError> {
+fn mail(raw: RawSink, defaults: &Mail, table: &TableSpan<'_>) -> Result<Mail> {
     let mail = Mail {
         transport: raw.transport.unwrap_or(defaults.transport),
         from: raw.from.or_else(|| defaults.from.clone()),
@@ -476,14 +425,14 @@ fn mail(raw: RawSink, defaults: &Mail, table: &TableSpan<'_>) -> Result<Mail, Co
     Ok(mail)
 }
 
-fn webhook(raw: RawSink, table: &TableSpan<'_>) -> Result<Webhook, ConfigError> {
+fn webhook(raw: RawSink, table: &TableSpan<'_>) -> Result<Webhook> {
     let url = match (raw.url, raw.url_file) {
         (Some(url), None) => {
             table.check(is_url(&url), "url", "url must start with http:// or https:// and a host.")?;
             UrlSource::Plain(url)
         }
         (None, Some(file)) => UrlSource::File(file),
-        _ => return Err(table.error("url", "A webhook needs either url or url-file.".to_owned())),
+        _ => return Err(table.error("url", "A webhook needs either url or url-file.")),
     };
     let secure = !matches!(&url, UrlSource::Plain(url) if url.starts_with("http://"));
     table.check(

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
@@ -14,11 +14,11 @@ use palisade_os::clock::unix_seconds;
 use palisade_os::error::sentence;
 use palisade_os::file;
 
-use crate::config::{Config, ConfigError, Sink};
+use crate::config::{Config, Sink};
 use crate::event::Event;
 use crate::paths::Paths;
 use crate::sinks::{self, Delivered};
-use crate::spool::{Delivery, Entry, Spool};
+use crate::spool::{Delivery, Entry, Spool, SpoolError};
 use crate::state::State;
 
 /// Pause after the first failure of a sink; doubled with each further one.
@@ -52,7 +52,7 @@ enum Wake {
     /// Something new in the spool.
     Spool,
     /// A delivery ended.
-    Done { name: String, sink: String, result: Delivered, took: Duration },
+    Done { name: String, sink: String, result: Delivered, took_ms: u64 },
 }
 
 /// Whether a sink is busy, and its retry backoff.
@@ -107,9 +107,9 @@ impl<'a> Deliverer<'a> {
             if gone || (idle && !claimed && pause.is_none()) {
                 return;
             }
-            match self.woken.recv_timeout(pause.unwrap_or(PAUSE_MAX)) {
-                Ok(Wake::Done { name, sink, result, took }) => self.done(&name, &sink, &result, took),
-                Ok(Wake::Spool) | Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
+            let woken = self.woken.recv_timeout(pause.unwrap_or(PAUSE_MAX));
+            if let Ok(Wake::Done { name, sink, result, took_ms }) = woken {
+                self.done(&name, &sink, &result, took_ms);
             }
         }
     }
@@ -140,9 +140,7 @@ impl<'a> Deliverer<'a> {
             entry.event.time = now;
             entry.routed = true;
             entry.deliveries.insert(sink, Delivery::default());
-            if let Err(error) = self.spool.put(&entry, usize::MAX) {
-                tracing::error!("{error}");
-            }
+            log_failure(self.spool.put(&entry, usize::MAX));
         }
     }
 
@@ -199,9 +197,7 @@ impl<'a> Deliverer<'a> {
                 tracing::warn!("No sink matches this event: {}", entry.event.subject);
             }
             entry.routed = self.broken.is_none();
-            if let Err(error) = self.spool.update(name, entry) {
-                tracing::error!("{error}");
-            }
+            log_failure(self.spool.update(name, entry));
         }
     }
 
@@ -235,9 +231,7 @@ impl<'a> Deliverer<'a> {
             let noted = State::update(self.spool, |state| {
                 given_up.iter().for_each(|sink| state.sink(sink).given_up += 1);
             });
-            if let Err(error) = noted.and_then(|()| self.spool.update(name, entry)) {
-                tracing::error!("{error}");
-            }
+            log_failure(noted.and_then(|()| self.spool.update(name, entry)));
         }
     }
 
@@ -288,21 +282,19 @@ impl<'a> Deliverer<'a> {
         let (wake, paths) = (self.wake.clone(), self.paths.clone());
         let (entry, sink_name) = (name.clone(), sink.name.clone());
         let spawned = std::thread::Builder::new().spawn(move || {
-            let begun = Instant::now();
-            let result = sinks::deliver(&sink, &event, &paths, sink.timeout);
+            let (result, took_ms) = sinks::deliver(&sink, &event, &paths);
             // The deliverer waits for all deliveries, so it is there.
-            let _ = wake.send(Wake::Done { name, sink: sink.name, result, took: begun.elapsed() });
+            let _ = wake.send(Wake::Done { name, sink: sink.name, result, took_ms });
         });
         if let Err(error) = spawned {
             let result = Err(anyhow::Error::new(error).context("Cannot start a thread"));
-            let _ = self.wake.send(Wake::Done { name: entry, sink: sink_name, result, took: Duration::ZERO });
+            let _ = self.wake.send(Wake::Done { name: entry, sink: sink_name, result, took_ms: 0 });
         }
     }
 
-    fn done(&mut self, name: &str, sink: &str, result: &Delivered, took: Duration) {
+    fn done(&mut self, name: &str, sink: &str, result: &Delivered, took_ms: u64) {
         let backoff = self.backoffs.entry(sink.to_owned()).or_default();
         backoff.busy = false;
-        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let subject = self.entries.get(name).map(|entry| entry.event.subject.clone()).unwrap_or_default();
         match result {
             Ok(note) => {
@@ -320,11 +312,8 @@ impl<'a> Deliverer<'a> {
                 tracing::error!("Sink {sink} failed, next attempt in {again} s: {}", sentence(&**error));
             }
         }
-        if let Err(error) =
-            State::update(self.spool, |state| state.attempted(sink, result, took_ms, unix_seconds()))
-        {
-            tracing::error!("{error}");
-        }
+        let noted = State::update(self.spool, |state| state.attempted(sink, result, took_ms, unix_seconds()));
+        log_failure(noted);
         let Some(entry) = self.entries.get_mut(name) else { return };
         let Some(delivery) = entry.deliveries.get_mut(sink) else { return };
         match result {
@@ -332,20 +321,15 @@ impl<'a> Deliverer<'a> {
             Err(_) => delivery.attempts = delivery.attempts.saturating_add(1),
         }
         // A finished entry is removed at once, so nothing has to be noted in it.
-        if !entry.finished()
-            && let Err(error) = self.spool.update(name, entry)
-        {
-            tracing::error!("{error}");
+        if !entry.finished() {
+            log_failure(self.spool.update(name, entry));
         }
     }
 
     /// How long there is nothing to do unless something happens. `None` if nothing will be left to do.
     fn pause(&self, claimed: bool) -> Option<Duration> {
         let now = Instant::now();
-        let waiting = |sink: &str| {
-            let open = |entry: &Entry| entry.deliveries.get(sink).is_some_and(|delivery| !delivery.done);
-            self.entries.values().any(open)
-        };
+        let waiting = |sink: &str| self.entries.values().any(|entry| entry.waits_for(sink));
         let backoffs = self.backoffs.iter().filter(|(sink, backoff)| !backoff.busy && waiting(sink));
         let backoffs = backoffs
             .filter_map(|(_, backoff)| backoff.until)
@@ -367,8 +351,14 @@ impl<'a> Deliverer<'a> {
     }
 }
 
+fn log_failure<T>(result: Result<T, SpoolError>) {
+    if let Err(error) = result {
+        tracing::error!("{error}");
+    }
+}
+
 /// What the log and the mail say while the configuration is broken.
-pub fn broken_text(error: &ConfigError) -> String {
+pub fn broken_text(error: &anyhow::Error) -> String {
     format!(
         "{error} Until this is fixed, mail goes to the recipients in the handler's arguments, or to root."
     )

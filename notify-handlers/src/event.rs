@@ -286,11 +286,8 @@ impl Event {
 
     /// The text of a mail, which opens with an empty line (`spec/handlers.md` §1).
     pub fn mail_body(&self) -> String {
-        format!(
-            "\n{}\n{}",
-            self.body,
-            self.suppressed_line().map(|line| format!("\n{line}\n")).unwrap_or_default()
-        )
+        let suppressed = self.suppressed_line().map(|line| format!("\n{line}\n")).unwrap_or_default();
+        format!("\n{}\n{suppressed}", self.body)
     }
 
     /// Says how many events were kept back, if any were.

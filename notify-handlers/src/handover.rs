@@ -21,7 +21,7 @@ use crate::deliver::{self, CLAIM_S, broken_text, with_config_error};
 use crate::event::Event;
 use crate::paths::Paths;
 use crate::sinks;
-use crate::spool::{Delivery, ENTRY_BYTES_MAX, Entry, Spool, SpoolError};
+use crate::spool::{Delivery, ENTRY_BYTES_MAX, Entry, Spool};
 use crate::state::State;
 
 /// The argument that makes a process take an event.
@@ -50,14 +50,11 @@ pub fn hand_over(event: &Event, paths: &Paths, budget: Duration) -> anyhow::Resu
         match answers.recv_timeout(give_up.saturating_duration_since(Instant::now())) {
             Ok(Ok(line)) if line == wanted => return Ok(()),
             Ok(Ok(line)) if line == SAFE => safe = true,
-            Ok(Ok(line)) if line.is_empty() => {
-                bail!("The delivery process exited without responding.");
+            Ok(Ok(line)) if !line.is_empty() => bail!(line),
+            Ok(Ok(_)) | Err(RecvTimeoutError::Disconnected) => {
+                bail!("The delivery process exited without responding.")
             }
-            Ok(Ok(line)) => bail!(line),
             Ok(Err(error)) => return Err(error),
-            Err(RecvTimeoutError::Disconnected) => {
-                bail!("The delivery process exited without responding.");
-            }
             Err(RecvTimeoutError::Timeout) => {
                 let state =
                     if safe { "is spooled but not yet delivered to all sinks" } else { "is not yet on disk" };
@@ -154,13 +151,9 @@ fn emergency(event: &Event, paths: &Paths) -> u8 {
         (Entry { claimed_until: unix_seconds() + CLAIM_S, ..Entry::new(event.clone()) }, paths.spool());
     // On a thread: a disk that does not answer must not delay the delivery.
     std::thread::spawn(move || {
-        let put = || -> Result<(Spool, String), SpoolError> {
-            let spool = Spool::open(place)?;
-            // An emergency always has room: a node has one at most until it ends.
-            let name = spool.put(&entry, usize::MAX)?;
-            Ok((spool, name))
-        };
-        let put = put();
+        // An emergency always has room: a node has one at most until it ends.
+        let put =
+            Spool::open(place).and_then(|spool| spool.put(&entry, usize::MAX).map(|name| (spool, name)));
         if put.is_ok() {
             answer(SAFE);
         }
@@ -178,9 +171,8 @@ fn emergency(event: &Event, paths: &Paths) -> u8 {
     for sink in config.sinks_for(event) {
         let (done, event, paths) = (done.clone(), told.clone(), paths.clone());
         std::thread::spawn(move || {
-            let begun = Instant::now();
-            let result = sinks::deliver(&sink, &event, &paths, sink.timeout);
-            let _ = done.send((sink.name, result, begun.elapsed()));
+            let (result, took_ms) = sinks::deliver(&sink, &event, &paths);
+            let _ = done.send((sink.name, result, took_ms));
         });
     }
     drop(done);
@@ -201,8 +193,7 @@ fn emergency(event: &Event, paths: &Paths) -> u8 {
             let mut entry = Entry { routed: broken.is_none(), ..Entry::new(event.clone()) };
             let noted = State::update(&spool, |state| {
                 *state.events.entry(event.event.name().to_owned()).or_default() += 1;
-                for (sink, result, took) in results {
-                    let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+                for (sink, result, took_ms) in results {
                     state.attempted(&sink, &result, took_ms, unix_seconds());
                     let failed = u32::from(result.is_err());
                     entry.deliveries.insert(sink, Delivery { attempts: failed, done: result.is_ok() });

@@ -66,6 +66,11 @@ impl Entry {
         Self { event, routed: false, claimed_until: 0, deliveries: BTreeMap::new() }
     }
 
+    /// Whether that sink has yet to get it.
+    pub fn waits_for(&self, sink: &str) -> bool {
+        self.deliveries.get(sink).is_some_and(|delivery| !delivery.done)
+    }
+
     /// Whether nothing is left to do.
     pub fn finished(&self) -> bool {
         self.routed && self.deliveries.values().all(|delivery| delivery.done)
@@ -167,11 +172,8 @@ impl Spool {
             }
             name = format!("{}.{number}{ENTRY_SUFFIX}", entry.event.id);
         }
-        file::replace(
-            &self.directory.join(&name),
-            serde_json::to_vec(entry).unwrap_or_default(),
-            file::PRIVATE,
-        )?;
+        let bytes = serde_json::to_vec(entry).unwrap_or_default();
+        file::replace(&self.directory.join(&name), bytes, file::PRIVATE)?;
         Ok(name)
     }
 

@@ -14,7 +14,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::config::{Sink, Target};
 use crate::event::Event;
@@ -32,9 +32,15 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 static LEFT_BEHIND: AtomicUsize = AtomicUsize::new(0);
 
-/// Delivers, and returns within the time limit of the sink in any case.
-pub fn deliver(sink: &Sink, event: &Event, paths: &Paths, limit: Duration) -> Delivered {
-    let limit = sink.timeout.min(limit);
+/// Delivers, and returns within the time limit of the sink in any case. Also returns the milliseconds that it took.
+pub fn deliver(sink: &Sink, event: &Event, paths: &Paths) -> (Delivered, u64) {
+    let begun = Instant::now();
+    let result = attempt(sink, event, paths);
+    (result, u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX))
+}
+
+fn attempt(sink: &Sink, event: &Event, paths: &Paths) -> Delivered {
+    let limit = sink.timeout;
     if LEFT_BEHIND.load(Ordering::Relaxed) >= LEFT_BEHIND_MAX {
         bail!("Too many earlier deliveries are stuck; this one was not attempted.");
     }

@@ -27,20 +27,19 @@ pub fn deliver(facility: &str, event: &Event, paths: &Paths) -> Delivered {
 /// The journal's native format: one `NAME=value` per line. No value holds a line end.
 fn entry(event: &Event, text: &str, facility: u8, severity: Severity) -> Vec<u8> {
     let mut fields = vec![
-        ("MESSAGE".to_owned(), text.to_owned()),
-        ("PRIORITY".to_owned(), (severity as u8).to_string()),
-        ("SYSLOG_FACILITY".to_owned(), facility.to_string()),
-        ("SYSLOG_IDENTIFIER".to_owned(), event.handler.clone()),
-        ("PALISADE_EVENT".to_owned(), event.event.name().to_owned()),
-        ("PALISADE_EVENT_ID".to_owned(), event.id.clone()),
-        ("PALISADE_SUPPRESSED".to_owned(), event.suppressed.to_string()),
+        ("MESSAGE", text.to_owned()),
+        ("PRIORITY", (severity as u8).to_string()),
+        ("SYSLOG_FACILITY", facility.to_string()),
+        ("SYSLOG_IDENTIFIER", event.handler.clone()),
+        ("PALISADE_EVENT", event.event.name().to_owned()),
+        ("PALISADE_EVENT_ID", event.id.clone()),
+        ("PALISADE_SUPPRESSED", event.suppressed.to_string()),
     ];
     // The journal takes capital letters, digits and underscores.
     let plain = |name: &str| {
         name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
     };
-    fields.extend(
-        event.environment.iter().filter(|(name, _)| plain(name)).map(|(n, v)| (n.clone(), v.clone())),
-    );
+    let variables = event.environment.iter().filter(|(name, _)| plain(name));
+    fields.extend(variables.map(|(name, value)| (name.as_str(), value.clone())));
     fields.iter().flat_map(|(name, value)| format!("{name}={value}\n").into_bytes()).collect()
 }
