@@ -124,7 +124,8 @@ struct LogThrottle {
     unknown_client: Option<(String, Instant)>,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+/// Locks a mutex, even a poisoned one.
+pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -237,11 +238,8 @@ impl Connection {
 
     fn warn_throttled(&self, text: String) {
         let mut throttle = locked(&self.throttle);
-        if throttle
-            .problem
-            .as_ref()
-            .is_none_or(|(last, at)| *last != text || at.elapsed() > LOG_REPEAT_INTERVAL)
-        {
+        let is_due = |(last, at): &(String, Instant)| *last != text || at.elapsed() > LOG_REPEAT_INTERVAL;
+        if throttle.problem.as_ref().is_none_or(is_due) {
             tracing::warn!("{}: {text}", self.name);
             throttle.problem = Some((text, Instant::now()));
         }
@@ -393,8 +391,8 @@ impl Connection {
                 let _permit = permit;
                 match connection.call(Word::Stream).await {
                     // DRBD sees its connection end, and tries again.
-                    Err(LinkError::Refused(peer, text)) => {
-                        tracing::debug!("{}: {}", connection.name, LinkError::Refused(peer, text));
+                    Err(refusal @ LinkError::Refused(..)) => {
+                        tracing::debug!("{}: {refusal}", connection.name);
                     }
                     Err(problem) => connection.warn_throttled(problem.to_string()),
                     Ok(link) => {

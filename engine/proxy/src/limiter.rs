@@ -1,7 +1,8 @@
 //! `bwlimit`: bytes per second that a connection sends to the link. A stream that sends little never waits for one that
 //! sends much: DRBD ends a connection whose control stream is late.
 
-use std::sync::{Mutex, PoisonError};
+use crate::connection::locked;
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -44,10 +45,6 @@ pub struct Limiter {
 /// The part of one stream.
 #[derive(Debug, Default)]
 pub struct Share(Account);
-
-fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl Limiter {
     /// Changes the limit; 0 is none.

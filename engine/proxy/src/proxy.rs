@@ -25,12 +25,15 @@ const LOG_LEVELS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
 
 /// The state of the process: its connections, by name.
 pub struct Proxy {
-    connections: Mutex<BTreeMap<String, Arc<Connection>>>,
+    connections: Mutex<Connections>,
     config: Option<PathBuf>,
     log: Log,
     /// Somebody wants the process to end.
     pub end: Notify,
 }
+
+/// The connections, by name.
+type Connections = BTreeMap<String, Arc<Connection>>;
 
 /// A listening socket, and a warning about its address.
 type BoundListener = (Arc<TcpListener>, Option<String>);
@@ -48,10 +51,8 @@ impl Proxy {
     pub async fn execute(&self, command: Command) -> Result<String> {
         let mut connections = self.connections.lock().await;
         let known = |name: &str| {
-            connections
-                .get(name)
-                .cloned()
-                .with_context(|| format!("unknown connection '{name}'; run 'show' to list connections"))
+            let unknown = || format!("unknown connection '{name}'; run 'show' to list connections");
+            connections.get(name).cloned().with_context(unknown)
         };
         match command {
             Command::Add { name, addresses, options } => {
@@ -65,16 +66,10 @@ impl Proxy {
                 Ok(String::new())
             }
             Command::Set { name, option, value } => {
-                let connection = known(&name)?;
-                let mut settings = connection.settings();
-                let note = settings.set(&option, &value).context(name)?;
-                self.follow(&connections, &connection, settings, note)
+                change(&connections, &*known(&name)?, |settings| settings.set(&option, &value))
             }
             Command::Plugin { name, index, text } => {
-                let connection = known(&name)?;
-                let mut settings = connection.settings();
-                let note = settings.set_plugin(index, text.as_deref()).context(name)?;
-                self.follow(&connections, &connection, settings, note)
+                change(&connections, &*known(&name)?, |settings| settings.set_plugin(index, text.as_deref()))
             }
             Command::LogLevel(level) => {
                 ensure!(
@@ -101,23 +96,9 @@ impl Proxy {
         }
     }
 
-    fn follow(
-        &self,
-        connections: &BTreeMap<String, Arc<Connection>>,
-        connection: &Connection,
-        settings: Settings,
-        note: Option<String>,
-    ) -> Result<String> {
-        if settings.memlimit() > connection.settings().memlimit() {
-            enough_memory(connections, &connection.name, &settings)?;
-        }
-        connection.follow(settings);
-        Ok(with_end(note))
-    }
-
     async fn add(
         &self,
-        connections: &mut BTreeMap<String, Arc<Connection>>,
+        connections: &mut Connections,
         name: String,
         addresses: Addresses,
         options: Vec<(String, String)>,
@@ -170,6 +151,21 @@ impl Proxy {
     }
 }
 
+/// Changes the settings of a connection. `edit` returns a note for the user.
+fn change(
+    connections: &Connections,
+    connection: &Connection,
+    edit: impl FnOnce(&mut Settings) -> Result<Option<String>>,
+) -> Result<String> {
+    let mut settings = connection.settings();
+    let note = edit(&mut settings).with_context(|| connection.name.clone())?;
+    if settings.memlimit() > connection.settings().memlimit() {
+        enough_memory(connections, &connection.name, &settings)?;
+    }
+    connection.follow(settings);
+    Ok(with_end(note))
+}
+
 fn with_end(note: Option<String>) -> String {
     note.map_or_else(String::new, |note| note + "\n")
 }
@@ -196,30 +192,18 @@ fn open(address: SocketAddr, buffers: Buffers) -> io::Result<BoundListener> {
     }
 }
 
-fn refusal(
-    connections: &BTreeMap<String, Arc<Connection>>,
-    at: SocketAddr,
-    whom: &str,
-    error: &io::Error,
-) -> String {
+fn refusal(connections: &Connections, at: SocketAddr, whom: &str, error: &io::Error) -> String {
     let owner = connections.values().find(|other| other.listener(at).is_some());
-    match (owner, error.kind()) {
-        (Some(owner), _) => {
-            format!("cannot listen on {at} for {whom}: already used by connection '{}'", owner.name)
-        }
-        (None, ErrorKind::AddrInUse) => {
-            format!("cannot listen on {at} for {whom}: in use by another process; find it with 'ss -tlnp'")
-        }
-        _ => format!("cannot listen on {at} for {whom}: {error}"),
-    }
+    let why = match (owner, error.kind()) {
+        (Some(owner), _) => format!("already used by connection '{}'", owner.name),
+        (None, ErrorKind::AddrInUse) => "in use by another process; find it with 'ss -tlnp'".to_owned(),
+        _ => error.to_string(),
+    };
+    format!("cannot listen on {at} for {whom}: {why}")
 }
 
 /// Whether the machine has the memory if all connections use theirs.
-fn enough_memory(
-    connections: &BTreeMap<String, Arc<Connection>>,
-    name: &str,
-    settings: &Settings,
-) -> Result<()> {
+fn enough_memory(connections: &Connections, name: &str, settings: &Settings) -> Result<()> {
     let others =
         connections.values().filter(|other| other.name != name).map(|other| other.settings().memlimit());
     let own = settings.memlimit();

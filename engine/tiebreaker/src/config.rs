@@ -1,6 +1,7 @@
 //! Which files there are, and what they ask of this host.
 
 use crate::plan::{Name, Plan, plan};
+use anyhow::{Context as _, Result, anyhow, bail};
 use palisade_conf::{Config, FileSource, HostIdentity, Notice};
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -37,23 +38,12 @@ pub struct LoadedConfig {
     pub notices: Vec<String>,
 }
 
-/// What is wrong with the configuration: one sentence each.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", .0.join("\n"))]
-pub struct ConfigError(pub Vec<String>);
-
-impl From<String> for ConfigError {
-    fn from(text: String) -> Self {
-        Self(vec![text])
-    }
-}
-
 impl ConfigSource {
     /// Reads and checks the whole configuration.
     ///
     /// # Errors
-    /// Everything that is wrong with it. Then it is of no use as a whole.
-    pub fn read(&self) -> Result<LoadedConfig, ConfigError> {
+    /// Everything that is wrong with it, one sentence per line. Then it is of no use as a whole.
+    pub fn read(&self) -> Result<LoadedConfig> {
         let host = self.identity();
         let mut loaded = LoadedConfig::default();
         let mut wrong = Vec::new();
@@ -76,7 +66,7 @@ impl ConfigSource {
             wrong.truncate(SHOWN_MAX);
             wrong.push(format!("{more} more errors not shown."));
         }
-        if wrong.is_empty() { Ok(loaded) } else { Err(ConfigError(wrong)) }
+        if wrong.is_empty() { Ok(loaded) } else { Err(anyhow!(wrong.join("\n"))) }
     }
 
     fn identity(&self) -> HostIdentity {
@@ -92,24 +82,21 @@ impl ConfigSource {
     }
 
     /// The files to read.
-    fn files(&self, notices: &mut Vec<String>) -> Result<Vec<File>, ConfigError> {
+    fn files(&self, notices: &mut Vec<String>) -> Result<Vec<File>> {
         let text = |path: &Path| {
             let text = path.to_str().map(str::to_owned);
-            text.ok_or_else(|| {
-                ConfigError::from(format!("File name {} is not valid UTF-8; rename it.", path.display()))
-            })
+            text.with_context(|| format!("File name {} is not valid UTF-8; rename it.", path.display()))
         };
         let Some(path) = &self.path else {
             let usual = palisade_conf::default_file("/etc", &FileSource);
             let missing = "/etc/drbd.conf not found. Copy it from the cluster, or use --config to specify another \
                  file or a directory with one file per cluster.";
-            return Ok(vec![(usual.ok_or_else(|| ConfigError::from(missing.to_owned()))?, None)]);
+            return Ok(vec![(usual.context(missing)?, None)]);
         };
         if !path.is_dir() {
             return Ok(vec![(text(path)?, None)]);
         }
-        let unreadable =
-            |e: std::io::Error| ConfigError::from(format!("Cannot read {}: {e}.", path.display()));
+        let unreadable = |e: std::io::Error| anyhow!("Cannot read {}: {e}.", path.display());
         let mut files = Vec::new();
         for entry in std::fs::read_dir(path).map_err(unreadable)? {
             let file = entry.map_err(unreadable)?.path();
@@ -117,10 +104,8 @@ impl ConfigSource {
             if hidden || file.is_dir() {
                 continue;
             }
-            match file
-                .file_stem()
-                .filter(|_| file.extension().is_some_and(|e| e.eq_ignore_ascii_case(ENDING)))
-            {
+            let is_conf = file.extension().is_some_and(|e| e.eq_ignore_ascii_case(ENDING));
+            match file.file_stem().filter(|_| is_conf) {
                 Some(cluster) => files.push((text(&file)?, Some(Arc::from(cluster.to_string_lossy())))),
                 None => {
                     notices.push(format!("Ignoring {}: its name does not end in .{ENDING}.", file.display()));
@@ -129,16 +114,16 @@ impl ConfigSource {
         }
         files.sort();
         match files.len() {
-            0 => Err(ConfigError::from(format!(
+            0 => bail!(
                 "No .{ENDING} files in {}. Copy each cluster's drbd.conf there as CLUSTER.{ENDING}.",
                 path.display()
-            ))),
+            ),
             1..=CLUSTERS_MAX => Ok(files),
-            count => Err(ConfigError::from(format!(
+            count => bail!(
                 "Too many clusters in {}: {count} (the limit is {CLUSTERS_MAX} per process). Run another \
                  instance for the rest.",
                 path.display()
-            ))),
+            ),
         }
     }
 }
@@ -159,7 +144,7 @@ fn one_file(
     for resource in config.resources().iter().filter(|resource| !resource.is_ignored(host)) {
         match plan(resource, cluster, host) {
             Ok((plan, idle)) => {
-                loaded.notices.extend(idle.iter().map(ToString::to_string));
+                loaded.notices.extend(idle);
                 loaded.plans.push(plan);
             }
             Err(e) => wrong.push(e.to_string()),

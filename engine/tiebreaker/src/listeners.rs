@@ -235,14 +235,10 @@ impl Listeners {
             while caller.got < FIRST_LEN {
                 let rest = caller.first.get_mut(caller.got..).unwrap_or_default();
                 match (&caller.socket).read(rest) {
-                    Ok(0) => {
-                        dismiss(&mut self.callers, id, io);
-                        return None;
-                    }
-                    Ok(count) => caller.got += count,
+                    Ok(count @ 1..) => caller.got += count,
                     Err(e) if e.kind() == ErrorKind::Interrupted => {}
                     Err(e) if e.kind() == ErrorKind::WouldBlock => return None,
-                    Err(_) => {
+                    Ok(0) | Err(_) => {
                         dismiss(&mut self.callers, id, io);
                         return None;
                     }

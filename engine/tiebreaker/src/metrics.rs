@@ -38,25 +38,14 @@ const MEASURES: [Measure; 4] = [
 pub fn text<'a>(voters: impl Iterator<Item = &'a Voter> + Clone, counts: Counts) -> String {
     let mut metrics = Metrics::new("palisade_tiebreaker_");
     let (resources, outdated) = (voters.clone().count() as f64, f64::from(counts.outdated));
-    metrics.add_one(Kind::Gauge, "resources", "Number of resources this tiebreaker serves.", resources);
-    metrics.add_one(
-        Kind::Counter,
-        "reloads_total",
-        "Successful configuration reloads.",
-        counts.reloads as f64,
-    );
-    metrics.add_one(
-        Kind::Counter,
-        "reloads_refused_total",
-        "Failed configuration reloads.",
-        counts.refused as f64,
-    );
-    metrics.add_one(
-        Kind::Gauge,
-        "configuration_outdated",
-        "1 if the last configuration reload failed.",
-        outdated,
-    );
+    for (kind, name, help, value) in [
+        (Kind::Gauge, "resources", "Number of resources this tiebreaker serves.", resources),
+        (Kind::Counter, "reloads_total", "Successful configuration reloads.", counts.reloads as f64),
+        (Kind::Counter, "reloads_refused_total", "Failed configuration reloads.", counts.refused as f64),
+        (Kind::Gauge, "configuration_outdated", "1 if the last configuration reload failed.", outdated),
+    ] {
+        metrics.add_one(kind, name, help, value);
+    }
     let mut peers = Vec::new();
     for voter in voters {
         let (name, needed) = (&voter.plan.name, voter.needed_by());

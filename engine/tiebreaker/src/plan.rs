@@ -2,10 +2,11 @@
 //!
 //! A plan is compared with the next one when the configuration is read again, so it holds the texts of the options.
 
+use anyhow::{Result, anyhow, bail};
 use palisade_conf::model::Host;
 use palisade_conf::options::OptionList;
 use palisade_conf::options::engine::balances;
-use palisade_conf::view::{HostView, PathView, PeerView};
+use palisade_conf::view::{PathView, PeerView};
 use palisade_conf::{HostIdentity, HostKind, Resource};
 use palisade_control::{Endpoint, Options, Refusal};
 use palisade_core::config::{Fencing, NetConfig, ResourceConfig};
@@ -102,64 +103,14 @@ impl Plan {
     /// Whether another plan for the resource cannot be followed on the connections of this one.
     #[must_use]
     pub fn needs_new_connections(&self, next: &Self) -> bool {
-        let moves = |peer: &PeerPlan| next.peer(peer.id).is_some_and(|then| then.paths != peer.paths);
         let minor = |(vnr, minor): (&u16, &u32)| next.volumes.get(vnr).is_some_and(|then| then != minor);
-        let is_encrypted = |peer: &PeerPlan| peer.net.flag("tls") == Some(true);
-        let encrypts =
-            |peer: &PeerPlan| next.peer(peer.id).is_some_and(|then| is_encrypted(then) != is_encrypted(peer));
-        let balances =
-            |peer: &PeerPlan| next.peer(peer.id).is_some_and(|then| then.is_balanced() != peer.is_balanced());
-        self.node_id != next.node_id
-            || self.peers.iter().any(|peer| moves(peer) || encrypts(peer) || balances(peer))
-            || self.volumes.iter().any(minor)
+        let transport = |peer: &PeerPlan| (peer.net.flag("tls") == Some(true), peer.is_balanced());
+        let differs = |peer: &PeerPlan| {
+            next.peer(peer.id)
+                .is_some_and(|then| then.paths != peer.paths || transport(then) != transport(peer))
+        };
+        self.node_id != next.node_id || self.peers.iter().any(differs) || self.volumes.iter().any(minor)
     }
-}
-
-/// Why a resource cannot have its vote from here. Each text says what to do.
-#[derive(Debug, thiserror::Error)]
-pub enum PlanError {
-    #[error(
-        "{at}: resource {resource}: this host, {host}, has disk {disk} for volume {volume}, but a \
-         tiebreaker must be diskless. Set 'disk none;' in the section for {host}, or serve the resource here \
-         with 'drbdadm up'."
-    )]
-    Disk { at: String, resource: String, host: String, volume: u32, disk: String },
-    #[error(
-        "{at}: resource {resource} has two tiebreakers, {first} and {second}: if one is down, the other \
-         cannot break a tie. Keep one; give the other a disk, or set 'tiebreaker no;' in its volume section."
-    )]
-    Two { at: String, resource: String, first: String, second: String },
-    #[error(
-        "{at}: resource {resource}: volume {volume} of this host, {host}, has 'tiebreaker no;', so it \
-         cannot vote. Remove that option, or remove the section for {host}."
-    )]
-    NoVote { at: String, resource: String, host: String, volume: u32 },
-    #[error(
-        "{at}: resource {resource}: no connection is configured for this host, {host}. Add it to \
-         'connection-mesh {{ hosts ... }}'."
-    )]
-    NoPeers { at: String, resource: String, host: String },
-    #[error("{at}: resource {resource}: {what} {number} is out of range; the maximum is {max}.")]
-    Number { at: String, resource: String, what: &'static str, number: u32, max: u32 },
-    #[error("{at}: resource {resource}: {why}")]
-    Refused { at: String, resource: String, why: String },
-    #[error("{0}")]
-    Configuration(#[from] palisade_conf::Error),
-}
-
-/// What a vote cannot change, though the resource gets it.
-#[derive(Debug, thiserror::Error)]
-pub enum PlanWarning {
-    #[error(
-        "{at}: resource {resource} has quorum disabled, so this vote is not used. Set 'options {{ quorum \
-         majority; }}'."
-    )]
-    NoQuorum { at: String, resource: String },
-    #[error(
-        "{at}: resource {resource}: {hosts} hosts have a disk. An odd number of diskful hosts does not need \
-         a tiebreaker."
-    )]
-    Odd { at: String, resource: String, hosts: usize },
 }
 
 /// A host that is meant to decide: no disk, and a vote.
@@ -183,34 +134,40 @@ fn why(refusal: &Refusal) -> String {
     if refusal.info.is_empty() { refusal.text.clone() } else { refusal.info.join(" ") }
 }
 
-/// Plans the part of `me` in a resource.
+/// Plans the part of `me` in a resource. The warnings say what the vote cannot change.
 ///
 /// # Errors
-/// Why it is no tiebreaker of the resource.
+/// Why it is no tiebreaker of the resource, and what to do.
 pub fn plan(
     resource: &Resource,
     cluster: Option<&Arc<str>>,
     me: &HostIdentity,
-) -> Result<(Plan, Vec<PlanWarning>), PlanError> {
+) -> Result<(Plan, Vec<String>)> {
     let view = resource.view_as(me)?;
     let name = Name { resource: view.resource.clone(), cluster: cluster.cloned() };
-    let (at, shown, host) = (|| view.at.to_string(), || name.to_string(), first_name(&view.host_names));
-    if let Some(volume) = view.volumes.iter().find(|volume| volume.disk.is_some()) {
-        let disk = volume.disk.clone().unwrap_or_default();
-        return Err(PlanError::Disk { at: at(), resource: shown(), host, volume: volume.vnr, disk });
+    let (at, host) = (format!("{}: resource {name}", view.at), first_name(&view.host_names));
+    if let Some((vnr, disk)) =
+        view.volumes.iter().find_map(|volume| Some((volume.vnr, volume.disk.as_ref()?)))
+    {
+        bail!(
+            "{at}: this host, {host}, has disk {disk} for volume {vnr}, but a tiebreaker must be diskless. Set \
+             'disk none;' in the section for {host}, or serve the resource here with 'drbdadm up'."
+        );
     }
-    votes(resource, &view, &name, me)?;
+    votes(resource, &at, &host, me)?;
     if view.peers.is_empty() {
-        return Err(PlanError::NoPeers { at: at(), resource: shown(), host });
+        bail!(
+            "{at}: no connection is configured for this host, {host}. Add it to 'connection-mesh {{ hosts ... }}'."
+        );
     }
-    let number = |what, number, max| PlanError::Number { at: at(), resource: shown(), what, number, max };
+    let number = |what, number, max| anyhow!("{at}: {what} {number} is out of range; the maximum is {max}.");
     let node = |id: u32| NodeId::from_u32(id).ok_or_else(|| number("node-id", id, 31));
     let mut volumes = BTreeMap::new();
     for volume in &view.volumes {
         let vnr = u16::try_from(volume.vnr).ok().filter(|vnr| *vnr != u16::MAX);
         volumes.insert(vnr.ok_or_else(|| number("volume", volume.vnr, 65_534))?, volume.minor);
     }
-    let refused = |refusal: Refusal| PlanError::Refused { at: at(), resource: shown(), why: why(&refusal) };
+    let refused = |refusal: Refusal| anyhow!("{at}: {}", why(&refusal));
     let mut peers = Vec::new();
     for peer in &view.peers {
         let planned = peer_plan(peer, node(peer.node_id)?).map_err(refused)?;
@@ -219,35 +176,42 @@ pub fn plan(
     }
     peers.sort_by_key(|peer| peer.id);
     let options = canonical(&view.options);
-    let plan = Plan { name: name.clone(), node_id: node(view.node_id)?, options, volumes, peers };
+    let plan = Plan { name, node_id: node(view.node_id)?, options, volumes, peers };
     plan.resource().map_err(refused)?;
     let mut idle = Vec::new();
     if plan.options.get("quorum").is_none_or(|quorum| quorum == "off") {
-        idle.push(PlanWarning::NoQuorum { at: at(), resource: shown() });
+        idle.push(format!(
+            "{at} has quorum disabled, so this vote is not used. Set 'options {{ quorum majority; }}'."
+        ));
     }
     let hosts = plan.peers.iter().filter(|peer| peer.diskful).count();
     if !hosts.is_multiple_of(2) {
-        idle.push(PlanWarning::Odd { at: at(), resource: shown(), hosts });
+        idle.push(format!(
+            "{at}: {hosts} hosts have a disk. An odd number of diskful hosts does not need a tiebreaker."
+        ));
     }
     Ok((plan, idle))
 }
 
 /// This host has a vote, and no other one without a disk has.
-fn votes(resource: &Resource, view: &HostView, name: &Name, me: &HostIdentity) -> Result<(), PlanError> {
+fn votes(resource: &Resource, at: &str, host: &str, me: &HostIdentity) -> Result<()> {
     let hosts = &resource.body.hosts;
     let own = hosts.iter().find(|host| host.kind.is_for(me));
     let voteless = own.and_then(|host| host.volumes.iter().find(|volume| volume.tiebreaker == Some(false)));
-    let (at, shown, host) = (view.at.to_string(), name.to_string(), first_name(&view.host_names));
-    if let Some(volume) = voteless {
-        return Err(PlanError::NoVote { at, resource: shown, host, volume: volume.vnr });
+    if let Some(vnr) = voteless.map(|volume| volume.vnr) {
+        bail!(
+            "{at}: volume {vnr} of this host, {host}, has 'tiebreaker no;', so it cannot vote. Remove that option, \
+             or remove the section for {host}."
+        );
     }
-    match hosts.iter().find(|other| !other.kind.is_for(me) && is_tiebreaker(other)) {
-        Some(other) => {
-            let second = other.names().first().map(ToString::to_string).unwrap_or_default();
-            Err(PlanError::Two { at, resource: shown, first: host, second })
-        }
-        None => Ok(()),
+    if let Some(other) = hosts.iter().find(|other| !other.kind.is_for(me) && is_tiebreaker(other)) {
+        let second = other.names().first().map(ToString::to_string).unwrap_or_default();
+        bail!(
+            "{at} has two tiebreakers, {host} and {second}: if one is down, the other cannot break a tie. Keep one; \
+             give the other a disk, or set 'tiebreaker no;' in its volume section."
+        );
     }
+    Ok(())
 }
 
 fn peer_plan(peer: &PeerView, id: NodeId) -> Result<PeerPlan, Refusal> {

@@ -56,7 +56,7 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{0}")]
-    Configuration(#[from] crate::config::ConfigError),
+    Configuration(anyhow::Error),
     #[error(
         "Another palisade-tiebreaker is already running on socket {0}. Use 'palisade-tiebreaker reload' to \
          reload its configuration. To run a second instance for other resources, use a different --socket."
@@ -162,7 +162,7 @@ impl Server {
     /// # Errors
     /// A sentence that says what to do.
     pub fn start(options: &Options) -> Result<Self, Error> {
-        let loaded = options.config_source.read()?;
+        let loaded = options.config_source.read().map_err(Error::Configuration)?;
         let signals = system::signal_fd(&[system::TERMINATE, system::INTERRUPT, system::HANG_UP])?;
         let control = Control::listen(&options.socket)?;
         let metrics = options.metrics.map(|address| {
@@ -258,12 +258,7 @@ impl Server {
 
     fn happened(&mut self, token: Token) {
         match self.watch.sources.get(token) {
-            Some(Source::Peer(id, peer)) => {
-                if let Some(voter) = self.voters.get_mut(&id) {
-                    voter.ready(peer, token, &mut self.watch.now());
-                    self.settle(id);
-                }
-            }
+            Some(Source::Peer(id, peer)) => self.with_voter(id, |voter, io| voter.ready(peer, token, io)),
             Some(Source::Listener(address)) => self.knock(address),
             Some(Source::Caller(id)) => self.heard(id),
             Some(Source::Signal) => self.signalled(),
@@ -291,10 +286,7 @@ impl Server {
     fn votes_written(&mut self) {
         let Some((waiters, ok)) = self.watch.votes.written() else { return };
         for (id, write) in waiters {
-            if let Some(voter) = self.voters.get_mut(&id) {
-                voter.vote_stored(write, ok);
-                self.settle(id);
-            }
+            self.with_voter(id, |voter, _| voter.vote_stored(write, ok));
         }
     }
 
@@ -347,6 +339,14 @@ impl Server {
             self.sessions.turn(&mut self.watch.now());
         }
         self.watchdog.tick(now.0);
+    }
+
+    /// Acts on a resource, if it still exists, and settles it.
+    fn with_voter(&mut self, id: VoterId, act: impl FnOnce(&mut Voter, &mut Loop<'_>)) {
+        if let Some(voter) = self.voters.get_mut(&id) {
+            act(voter, &mut self.watch.now());
+            self.settle(id);
+        }
     }
 
     /// Lets a resource do what is due, and notes when to look at it again.
@@ -403,10 +403,7 @@ impl Server {
         let Some(id) = self.queue.pop_front() else { return };
         let busy = now.since(begun) > TURN_LONG;
         self.start_at = now + if busy { START_INTERVAL_BUSY } else { START_INTERVAL };
-        if let Some(voter) = self.voters.get_mut(&id) {
-            voter.start(&mut self.watch.now());
-            self.settle(id);
-        }
+        self.with_voter(id, Voter::start);
     }
 
     fn update_listeners(&mut self) {
@@ -439,17 +436,15 @@ impl Server {
         }
         tracing::info!("resources: {begun} added, {changed} changed, {} removed", old.len());
         for id in old.into_values() {
-            if let Some(voter) = self.voters.get_mut(&id) {
-                voter.end(&mut self.watch.now());
-                self.settle(id);
-            }
+            self.with_voter(id, Voter::end);
         }
         self.update_listeners();
         Ok(())
     }
 
     fn reload(&mut self) -> Result<(), Error> {
-        let done = self.config_source.read().map_err(Error::from).and_then(|loaded| self.take_over(loaded));
+        let done =
+            self.config_source.read().map_err(Error::Configuration).and_then(|loaded| self.take_over(loaded));
         self.counts.outdated = done.is_err();
         match &done {
             Ok(()) => {
@@ -471,10 +466,7 @@ impl Server {
         }
         self.ending.get_or_insert(Time(system::now_ns()) + SHUTDOWN_TIMEOUT);
         for id in self.voters.keys().copied().collect::<Vec<_>>() {
-            if let Some(voter) = self.voters.get_mut(&id) {
-                voter.end(&mut self.watch.now());
-                self.settle(id);
-            }
+            self.with_voter(id, Voter::end);
         }
     }
 

@@ -90,14 +90,11 @@ impl Sessions {
 
     /// Bytes of a client; gives its wish once that is complete.
     pub fn hear(&mut self, id: u64, io: &mut Loop<'_>) -> Option<ClientRequest> {
-        let session = self.open.get_mut(&id)?;
+        let session = self.open.get_mut(&id).filter(|session| !session.ending)?;
         let mut buffer = [0; 4096];
-        while !session.ending {
+        loop {
             match session.socket.read(&mut buffer) {
-                Ok(0) => {
-                    self.end(id, io);
-                    return None;
-                }
+                Ok(0) => break,
                 Ok(count) => match session.heard(buffer.get(..count).unwrap_or_default()) {
                     Ok(None) => {}
                     Ok(Some(wish)) => {
@@ -105,19 +102,14 @@ impl Sessions {
                         session.until = io.now + IDLE_TIMEOUT;
                         return Some(wish);
                     }
-                    Err(()) => {
-                        self.end(id, io);
-                        return None;
-                    }
+                    Err(()) => break,
                 },
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return None,
-                Err(_) => {
-                    self.end(id, io);
-                    return None;
-                }
+                Err(_) => break,
             }
         }
+        self.end(id, io);
         None
     }
 
