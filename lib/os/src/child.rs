@@ -66,9 +66,6 @@ impl Output {
     }
 
     /// Returns standard output if the child succeeded. `program` names it in the error.
-    ///
-    /// # Errors
-    /// [`ChildError::Failed`].
     pub fn checked(self, program: &str) -> Result<String, ChildError> {
         if self.success() {
             return Ok(self.stdout);
@@ -177,17 +174,11 @@ impl Command {
     }
 
     /// Runs the child until it exits or `timeout` expires. A non-zero exit code is not an error.
-    ///
-    /// # Errors
-    /// It cannot be started, or times out.
     pub fn run(self, timeout: Duration) -> Result<Output, ChildError> {
         self.start()?.finish(timeout)
     }
 
     /// Starts the child and returns at once.
-    ///
-    /// # Errors
-    /// It cannot be started.
     pub fn start(mut self) -> Result<Running, ChildError> {
         if self.own_group {
             self.inner.process_group(0);
@@ -234,9 +225,6 @@ impl Running {
     }
 
     /// Waits until the child exits, or kills it when `timeout`, counted from now, expires.
-    ///
-    /// # Errors
-    /// It times out.
     pub fn finish(mut self, timeout: Duration) -> Result<Output, ChildError> {
         let command = std::mem::take(&mut self.command);
         let error = match self.wait(Instant::now().checked_add(timeout)) {

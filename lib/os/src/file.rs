@@ -113,9 +113,6 @@ pub fn replace_with(
 }
 
 /// Removes a file if it exists. It stays removed after a power cut.
-///
-/// # Errors
-/// The file system fails.
 pub fn remove(path: &Path) -> Result<(), FileError> {
     match fs::remove_file(path) {
         Ok(()) => sync_parent(path),
@@ -125,9 +122,6 @@ pub fn remove(path: &Path) -> Result<(), FileError> {
 }
 
 /// Creates a directory and its missing parents. They survive a power cut.
-///
-/// # Errors
-/// The file system fails.
 pub fn create_dirs(directory: &Path) -> Result<(), FileError> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !exists(path);
     let missing: Vec<&Path> = directory.ancestors().take_while(is_missing).collect();
@@ -136,9 +130,6 @@ pub fn create_dirs(directory: &Path) -> Result<(), FileError> {
 }
 
 /// Syncs the directory that contains `path`, which makes a creation, rename or removal durable.
-///
-/// # Errors
-/// The file system fails.
 pub fn sync_parent(path: &Path) -> Result<(), FileError> {
     let directory = parent(path);
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed("sync", directory))

@@ -46,9 +46,6 @@ pub struct Lock {
 impl Lock {
     /// Takes the lock on `path` within `timeout`; creates the directory (0700) and the file (0600) where missing.
     /// With a `timeout` of zero it is tried once.
-    ///
-    /// # Errors
-    /// If the file cannot be used, or the lock is held all the time.
     pub fn take(path: &Path, timeout: Duration) -> Result<Self, LockError> {
         let open_error = |source| LockError::Open { path: path.to_owned(), source };
         if let Some(directory) = path.parent() {

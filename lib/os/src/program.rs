@@ -10,9 +10,6 @@ use crate::child::ChildError;
 const SYSTEM_DIRECTORIES: [&str; 5] = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
 /// Finds an executable in `$PATH` and then in the system's directories. A name with a slash is a path.
-///
-/// # Errors
-/// There is none.
 pub fn find(name: impl AsRef<OsStr>) -> Result<PathBuf, ChildError> {
     which::which_in(&name, Some(search_path()), ".")
         .map_err(|_| ChildError::NotFound { program: name.as_ref().to_string_lossy().into_owned() })
@@ -64,9 +61,6 @@ pub const SNAPSHOT: Program =
 
 impl Program {
     /// Finds the program: by its variable, else in the installation or build of this process, else on the system.
-    ///
-    /// # Errors
-    /// It is not installed.
     pub fn find(self) -> Result<PathBuf, ChildError> {
         if let Some(path) = self.variable.and_then(std::env::var_os).filter(|path| !path.is_empty()) {
             return Ok(path.into());
