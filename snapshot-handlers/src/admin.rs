@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use anyhow::{Result, anyhow, bail};
 use clap::Parser;
 use palisade_control::DiskState;
 use palisade_os::clock::unix_seconds;
@@ -14,7 +15,7 @@ use crate::decide::AfterVerdict;
 use crate::report::{SnapshotRow, describe, metrics, table};
 use crate::resource::Resource;
 use crate::store::Stores;
-use crate::{Deadline, Error, Result, handler, revert};
+use crate::{Deadline, handler, revert};
 
 const EXIT_USAGE: u8 = 2;
 /// The command's name in the log.
@@ -69,7 +70,7 @@ fn status(resource: Option<&str>, format: Format) -> Result<()> {
         Format::Prometheus => print!("{}", metrics(&lines)),
         Format::Json => {
             let text = serde_json::to_string_pretty(&lines)
-                .map_err(|e| Error::refused(format!("Cannot serialize the snapshots as JSON: {e}")))?;
+                .map_err(|e| anyhow!("Cannot serialize the snapshots as JSON: {e}"))?;
             println!("{text}");
         }
     }
@@ -119,10 +120,10 @@ fn remove(name: &str, force: bool) -> Result<()> {
     if (inconsistent || unknown) && !force {
         let why =
             if unknown { "in an unknown state (the resource is down or diskless)" } else { "Inconsistent" };
-        return Err(Error::refused(format!(
+        bail!(
             "The data of resource {name} is {why}: these snapshots may be the only consistent copy on this \
              node. Use 'revert' to restore them, or --force to remove them anyway"
-        )));
+        );
     }
     stores.remove(&group)?;
     for snapshot in &group {

@@ -5,11 +5,13 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use palisade_control::DiskState;
 use palisade_os::clock::{unix_millis, unix_seconds};
 use palisade_os::log::HandlerLog;
 use palisade_os::log::syslog::LOCAL5;
 use palisade_pacemaker::Environment;
+use palisade_storage::StorageError;
 
 use crate::decide::{self, AfterVerdict, Before, BeforeVerdict};
 use crate::group::{Mark, Marks, Snapshot, Tags};
@@ -19,7 +21,7 @@ use crate::report::describe;
 use crate::resource::{Invocation, Resource};
 use crate::size::{self, Need, Request};
 use crate::store::{Origin, Planned, Stores};
-use crate::{Deadline, Error, OWN_NAME, Result};
+use crate::{Deadline, OWN_NAME};
 
 /// How long volumes that may need no resync are watched after the last resync has ended.
 const SETTLE: Duration = Duration::from_secs(60);
@@ -35,11 +37,11 @@ pub fn before(name: &str, args: &[OsString]) -> u8 {
     match try_before(&options) {
         Ok(()) => 0,
         Err(error) if options.demanded => {
-            tracing::error!("{}. No snapshot was created; the resync is refused (-n)", error.phrase());
-            error.exit_code()
+            tracing::error!("{}. No snapshot was created; the resync is refused (-n)", phrase(&error));
+            exit_code(&error)
         }
         Err(error) => {
-            tracing::error!("{}. No snapshot was created; the resync continues without one", error.phrase());
+            tracing::error!("{}. No snapshot was created; the resync continues without one", phrase(&error));
             0
         }
     }
@@ -51,14 +53,27 @@ pub fn after(name: &str, args: &[OsString]) -> u8 {
     if let Err(error) = try_after(&options) {
         tracing::error!(
             "{}. Snapshots of this resource may be left behind; see 'palisade snapshot status'",
-            error.phrase()
+            phrase(&error)
         );
     }
     0
 }
 
+/// The message without its full stop, so that more can follow.
+fn phrase(error: &Error) -> String {
+    error.to_string().trim_end_matches('.').to_owned()
+}
+
+/// The exit code for the engine: that of LVM or ZFS if they failed. Never 0.
+fn exit_code(error: &Error) -> u8 {
+    match error.downcast_ref() {
+        Some(StorageError::Tool { code, .. }) => u8::try_from(*code).unwrap_or(1).max(1),
+        _ => 1,
+    }
+}
+
 /// Options and log; the error is the exit code.
-fn prepare(name: &str, args: &[OsString]) -> std::result::Result<Options, u8> {
+fn prepare(name: &str, args: &[OsString]) -> Result<Options, u8> {
     let read = options::read(args);
     let (facility, verbose) = read.as_ref().map_or((LOCAL5, false), |o| (o.facility, o.verbose));
     HandlerLog::new(name, facility).verbose(verbose).install();
@@ -81,10 +96,7 @@ fn try_before(options: &Options) -> Result<()> {
     let _lock = crate::lock(&invocation.resource, deadline)?;
     let resource = Resource::look(&invocation.resource, deadline)?;
     if resource.volumes.is_empty() {
-        return Err(Error::refused(format!(
-            "Resource {} is not configured or has no disk on this node",
-            invocation.resource
-        )));
+        bail!("Resource {} is not configured or has no disk on this node", invocation.resource);
     }
     let mut stores = Stores::open(deadline)?;
     let called = invocation.called(&resource);
@@ -94,7 +106,7 @@ fn try_before(options: &Options) -> Result<()> {
     let found = Before { group: &group, disks: &disks, now: unix_seconds(), boot: &boot };
     let maker = Maker { options, invocation: &invocation, resource: &resource, called: &called, deadline };
     let done = match decide::before(&found) {
-        BeforeVerdict::Refuse(why) => Err(Error::refused(format!("Resource {}: {why}", invocation.resource))),
+        BeforeVerdict::Refuse(why) => Err(anyhow!("Resource {}: {why}", invocation.resource)),
         BeforeVerdict::Keep => maker.keep(&stores, &group),
         BeforeVerdict::Create => maker.make(&mut stores, resource.volumes.keys().copied()),
         BeforeVerdict::Complete(missing) => {
@@ -134,7 +146,7 @@ impl Maker<'_> {
             if self.options.demanded {
                 return Err(error);
             }
-            tracing::warn!("{}. The snapshots keep their current size and may overflow", error.phrase());
+            tracing::warn!("{}. The snapshots keep their current size and may overflow", phrase(&error));
         }
         let unmarked = |s: &&Snapshot| self.called.contains(&s.tags.volume) && !s.tags.marks.started;
         let unmarked: Vec<&Snapshot> = group.iter().filter(unmarked).collect();
@@ -184,9 +196,8 @@ impl Maker<'_> {
         };
         let group = of_this_call(stores);
         let whole = group.len() == planned.len() && group.iter().all(|s| !s.invalid);
-        let result = made.and_then(|()| {
-            whole.then_some(()).ok_or_else(|| Error::refused("The new snapshots are missing or invalid"))
-        });
+        let result =
+            made.and_then(|()| whole.then_some(()).context("The new snapshots are missing or invalid"));
         if let Err(error) = result {
             // Snapshots of some volumes only are no copy of the resource.
             let removed = stores.refresh().and_then(|()| stores.remove(&of_this_call(stores)));
@@ -212,10 +223,10 @@ impl Maker<'_> {
         let origin = stores.origin(&device)?;
         let name = self.name(origin.base_name(), volume, stacked);
         if stores.is_taken(&origin, &name)? {
-            return Err(Error::refused(format!(
+            bail!(
                 "The name {name} is already used by a volume or snapshot that this handler did not create; \
                  remove or rename it"
-            )));
+            );
         }
         let data = self.resource.disks().into_values().min().unwrap_or(DiskState::DUnknown);
         let tags = Tags {
@@ -255,9 +266,7 @@ impl Maker<'_> {
         }
         for (plan, kib) in planned.iter_mut().zip(self.granted(&requests)?) {
             if plan.origin.is_thick() && !own_sizes {
-                if kib == 0 {
-                    return Err(Error::refused("No free space for a snapshot"));
-                }
+                ensure!(kib > 0, "No free space for a snapshot");
                 plan.size_kib = Some(kib);
             } else {
                 plan.size_kib = None;
@@ -275,9 +284,7 @@ impl Maker<'_> {
                 self.invocation.resource,
                 short.join("; ")
             );
-            if self.options.low_space == LowSpace::Refuse {
-                return Err(Error::refused(text));
-            }
+            ensure!(self.options.low_space != LowSpace::Refuse, text);
             tracing::warn!(
                 "{text}. Using the available space (--low-space=warn); the snapshots may overflow"
             );

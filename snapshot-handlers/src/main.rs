@@ -19,7 +19,6 @@
 mod admin;
 mod args;
 mod decide;
-mod error;
 mod group;
 mod handler;
 mod lvm;
@@ -36,9 +35,8 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use anyhow::Result;
 use palisade_os::{Deadline, lock::Lock};
-
-use error::{Error, Result};
 
 /// The name this program has when it is not called as a handler.
 const OWN_NAME: &str = "palisade-snapshot";

@@ -6,7 +6,7 @@
 //!
 //! It works on the text of `dump-md`, which every version of `drbdmeta` writes and reads (`spec/metadata.md` §12).
 
-use crate::{Error, Result};
+use anyhow::{Error, Result, anyhow};
 
 const CONSISTENT: u32 = 0x001;
 const PRIMARY_IND: u32 = 0x002;
@@ -136,7 +136,7 @@ fn number(tokens: &[&str], name: &str) -> Result<u64> {
 }
 
 fn odd(what: &str) -> Error {
-    Error::refused(format!("Cannot parse the metadata dump: {what}"))
+    anyhow!("Cannot parse the metadata dump: {what}")
 }
 
 #[cfg(test)]

@@ -5,11 +5,12 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::{Context, Result, anyhow};
 use palisade_control::{Backend, DeviceStatus, DiskState, ResourceStatus, all_status};
 use palisade_pacemaker::Environment;
 
+use crate::Deadline;
 use crate::decide::VolumeNow;
-use crate::{Deadline, Error, Result};
 
 /// Longest time for one answer about the state.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,8 +31,9 @@ pub struct Invocation {
 impl Invocation {
     /// Reads it from the environment.
     pub fn of(env: &Environment) -> Result<Self> {
-        let resource = env.resource().ok_or(Error::Environment("DRBD_RESOURCE"))?.to_owned();
-        let disks = env.engine_variable("DRBD_LL_DISK").ok_or(Error::Environment("DRBD_LL_DISK"))?;
+        let unset = |name| anyhow!("{name} is not set; this handler is called by the replication engine");
+        let resource = env.resource().ok_or_else(|| unset("DRBD_RESOURCE"))?.to_owned();
+        let disks = env.engine_variable("DRBD_LL_DISK").ok_or_else(|| unset("DRBD_LL_DISK"))?;
         Ok(Self {
             resource,
             volumes: env.volumes(),
@@ -120,9 +122,8 @@ impl Resource {
         let found = lower
             .iter()
             .find_map(|r| r.devices.iter().find(|d| d.minor == minor).map(|d| (r.name.clone(), d)));
-        let (name, below) = found.ok_or_else(|| {
-            Error::refused(format!("{} does not belong to any resource on this node", device.display()))
-        })?;
+        let (name, below) = found
+            .with_context(|| format!("{} does not belong to any resource on this node", device.display()))?;
         let path = match &below.backing_dev {
             Some(path) => path.clone(),
             None => {
@@ -141,13 +142,13 @@ fn configured(backend: &Backend, resource: &str, volume: u16, deadline: Deadline
     if output.code == 0 && device.starts_with('/') && !device.contains('\n') {
         return Ok(device.to_owned());
     }
-    Err(Error::refused(format!(
+    Err(anyhow!(
         "Cannot determine the backing device of {target}: 'drbdadm sh-ll-dev {target}' exited with status \
          {}: {} {}",
         output.code,
         device,
         output.stderr.trim()
-    )))
+    ))
 }
 
 /// The minor of a DRBD device, of either engine.
@@ -240,8 +241,9 @@ mod tests {
 
     #[test]
     fn what_is_missing_is_named() {
-        assert!(matches!(invocation(&[]), Err(Error::Environment("DRBD_RESOURCE"))));
-        assert!(matches!(invocation(&[("DRBD_RESOURCE", "r0")]), Err(Error::Environment("DRBD_LL_DISK"))));
+        let error = |variables| invocation(variables).unwrap_err().to_string();
+        assert!(error(&[]).starts_with("DRBD_RESOURCE is not set"));
+        assert!(error(&[("DRBD_RESOURCE", "r0")]).starts_with("DRBD_LL_DISK is not set"));
     }
 
     #[test]

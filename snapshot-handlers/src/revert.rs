@@ -8,15 +8,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::{Result, anyhow, bail, ensure};
 use palisade_control::{Backend, DiskState, Role};
+use palisade_os::child::Output;
 use palisade_os::clock::unix_seconds;
 
+use crate::Deadline;
 use crate::group::Snapshot;
 use crate::metadata::{Data, mark_all};
 use crate::report::describe;
 use crate::resource::Resource;
 use crate::store::{Location, Stores};
-use crate::{Deadline, Error, Result};
 
 const TOOL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -50,10 +52,7 @@ pub fn revert(name: &str, stores: &mut Stores, force: bool, deadline: Deadline) 
     }
     stores.refresh()?;
     if let Some(lost) = stores.group(name).iter().find(|s| s.invalid) {
-        return Err(Error::refused(format!(
-            "{} overflowed; nothing was reverted",
-            describe(lost, unix_seconds())
-        )));
+        bail!("{} overflowed; nothing was reverted", describe(lost, unix_seconds()));
     }
     if resource.status.is_some() {
         tool.ok(resource.backend.drbdadm(&["down", name], tool.limit())?, &format!("drbdadm down {name}"))?;
@@ -85,41 +84,35 @@ pub fn revert(name: &str, stores: &mut Stores, force: bool, deadline: Deadline) 
 }
 
 fn check(name: &str, group: &[Snapshot], resource: &Resource, force: bool) -> Result<()> {
-    let no = |text: String| Err(Error::refused(text));
     let Some(first) = group.first() else {
-        return no(format!("Resource {name} has no snapshots"));
+        bail!("Resource {name} has no snapshots");
     };
     if let Some(lost) = group.iter().find(|s| s.invalid) {
-        return no(format!("{} is invalid; nothing was reverted", describe(lost, unix_seconds())));
+        bail!("{} is invalid; nothing was reverted", describe(lost, unix_seconds()));
     }
     if resource.status.as_ref().is_some_and(|s| s.role == Role::Primary) {
-        return no(format!("Resource {name} is Primary; stop everything that uses it and demote it first"));
+        bail!("Resource {name} is Primary; stop everything that uses it and demote it first");
     }
     let lacking = resource.volumes.keys().find(|v| !group.iter().any(|s| s.tags.volume == **v));
     if let Some(volume) = lacking {
-        return no(format!(
+        bail!(
             "There is no snapshot of volume {volume} of resource {name}; reverting only the other volumes \
              would mix data from different points in time"
-        ));
+        );
     }
     if force {
         return Ok(());
     }
     if group.iter().any(|s| s.tags.group != first.tags.group) {
-        return no("The snapshots were taken at different times; use --force to revert anyway".to_owned());
+        bail!("The snapshots were taken at different times; use --force to revert anyway");
     }
     if first.tags.data < DiskState::Outdated || first.tags.data == DiskState::DUnknown {
-        return no(format!(
-            "The data was {} when the snapshots were taken; use --force to revert anyway",
-            first.tags.data
-        ));
+        bail!("The data was {} when the snapshots were taken; use --force to revert anyway", first.tags.data);
     }
     let all_current =
         !resource.volumes.is_empty() && resource.volumes.values().all(|v| v.now.disk == DiskState::UpToDate);
     if all_current {
-        return no(format!(
-            "The data of resource {name} is UpToDate; use --force to revert to the older data anyway"
-        ));
+        bail!("The data of resource {name} is UpToDate; use --force to revert to the older data anyway");
     }
     Ok(())
 }
@@ -167,11 +160,11 @@ fn merge(name: &str, stores: &mut Stores, deadline: Deadline) -> Result<()> {
             return Ok(());
         }
         if deadline.left().is_zero() {
-            return Err(Error::refused(format!(
+            bail!(
                 "Timed out waiting for the merge of {}; it continues in the background, and you can rerun \
                  this command. Do not start the resource until the merge has finished",
                 left.iter().map(|s| s.location.to_string()).collect::<Vec<_>>().join(" ")
-            )));
+            );
         }
         if !std::mem::replace(&mut waited, true) {
             for snapshot in &left {
@@ -207,9 +200,7 @@ impl Tool<'_> {
             [_, _, format, device, index, "dump-md", ..] => {
                 Ok(MetadataLocation { format: format.into(), device: device.into(), index: index.into() })
             }
-            _ => {
-                Err(Error::refused(format!("Unexpected output from 'drbdadm -d dump-md {target}': '{text}'")))
-            }
+            _ => Err(anyhow!("Unexpected output from 'drbdadm -d dump-md {target}': '{text}'")),
         }
     }
 
@@ -223,9 +214,7 @@ impl Tool<'_> {
         };
         run(&["apply-al"])?;
         let marked = mark_all(&run(&["dump-md"])?, data)?;
-        let refused = |e: std::io::Error| {
-            Error::refused(format!("Cannot write or remove the temporary metadata file: {e}"))
-        };
+        let refused = |e: std::io::Error| anyhow!("Cannot write or remove the temporary metadata file: {e}");
         let directory = palisade_control::runtime_dir().join("snapshot");
         let path = directory.join(format!("metadata-{}", std::process::id()));
         std::fs::write(&path, marked).map_err(refused)?;
@@ -234,14 +223,9 @@ impl Tool<'_> {
         restored.map(drop)
     }
 
-    fn ok(&self, output: palisade_os::child::Output, command: &str) -> Result<String> {
-        if output.code == 0 {
-            return Ok(output.stdout);
-        }
-        Err(Error::Tool {
-            command: command.to_owned(),
-            code: output.code,
-            reason: output.stderr.trim().to_owned(),
-        })
+    fn ok(&self, output: Output, command: &str) -> Result<String> {
+        let Output { code, stdout, stderr } = output;
+        ensure!(code == 0, "'{command}' failed with exit code {code}: {}", stderr.trim());
+        Ok(stdout)
     }
 }

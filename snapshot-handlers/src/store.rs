@@ -5,12 +5,13 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use anyhow::{Context, Error, Result, anyhow};
 use palisade_storage::lvm::{LogicalVolume, Lvm};
 use palisade_storage::zfs::{Zfs, dataset_of, pool_of};
 
 use crate::group::{Mark, Snapshot, Tags};
 use crate::size::Request;
-use crate::{Deadline, Error, Result, lvm, zfs};
+use crate::{Deadline, lvm, zfs};
 
 /// With more of its metadata used a thin pool is about to stop, so it counts as full.
 const POOL_METADATA_MAX_PERCENT: f64 = 95.0;
@@ -165,26 +166,23 @@ impl Stores {
     /// What a backing device is; an error if no snapshot of it can be made.
     pub fn origin(&self, device: &Path) -> Result<Origin> {
         if let Some(dataset) = dataset_of(device) {
-            let zfs = self.zfs.as_ref().ok_or_else(|| {
-                Error::refused(format!(
-                    "{} is a ZFS volume but the zfs command was not found",
-                    device.display()
-                ))
+            let zfs = self.zfs.as_ref().with_context(|| {
+                format!("{} is a ZFS volume but the zfs command was not found", device.display())
             })?;
             let [bytes, available] = zfs.numbers(&dataset, ["volsize", "available"])?;
             return Ok(Origin::Zfs { dataset, kib: bytes / 1024, available_kib: available / 1024 });
         }
         let numbers = std::fs::metadata(device)
-            .map_err(|e| Error::refused(format!("Cannot stat backing device {}: {e}", device.display())))?
+            .map_err(|e| anyhow!("Cannot stat backing device {}: {e}", device.display()))?
             .rdev();
         let (major, minor) = (nix::sys::stat::major(numbers), nix::sys::stat::minor(numbers));
         let lv = self.lvs.iter().find(|lv| lv.device == Some((major, minor)));
         lv.map(|lv| Origin::Lvm(Box::new(lv.clone()))).ok_or_else(|| {
             let tools = if self.lvm.is_none() { " (the LVM tools were not found)" } else { "" };
-            Error::refused(format!(
+            anyhow!(
                 "The backing device {} is neither an LVM logical volume nor a ZFS volume{tools}",
                 device.display()
-            ))
+            )
         })
     }
 
@@ -300,12 +298,12 @@ impl Stores {
 
     /// LVM, which is there if a snapshot of it was found.
     pub fn lvm(&self) -> Result<&Lvm> {
-        self.lvm.as_ref().ok_or_else(|| Error::refused("The LVM tools were not found; install lvm2"))
+        self.lvm.as_ref().context("The LVM tools were not found; install lvm2")
     }
 
     /// ZFS, which is there if a snapshot of it was found.
     pub fn zfs(&self) -> Result<&Zfs> {
-        self.zfs.as_ref().ok_or_else(|| Error::refused("The zfs command was not found"))
+        self.zfs.as_ref().context("The zfs command was not found")
     }
 }
 
