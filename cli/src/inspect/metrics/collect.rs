@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Instant;
 
+use palisade_control::render::{done_of_all, ms_left};
 use palisade_control::{
     ConnectionState, ConnectionStatus, DeviceStatistics, DeviceStatus, DiskState, PeerDeviceStatus,
     ReplicationState, ResourceStatus, Role,
@@ -12,12 +13,6 @@ use palisade_os::metrics::{Kind, Labels, Metrics};
 
 use super::since::Since;
 use crate::inspect::requests::Requests;
-use palisade_control::render::{done_of_all, ms_left};
-
-const RESOURCE: &[&str] = &["name"];
-const CONNECTION: &[&str] = &["name", "conn_name", "peer_node_id"];
-const PEER_DEVICE: &[&str] = &["name", "conn_name", "peer_node_id", "volume"];
-const DEVICE: &[&str] = &["name", "volume", "minor"];
 
 /// A state is a label with the name of the metric itself.
 const ROLES: [Role; 3] = [Role::Unknown, Role::Primary, Role::Secondary];
@@ -48,78 +43,77 @@ const CONNECTIONS: [ConnectionState; 10] = [
     ConnectionState::Connected,
 ];
 
-/// One of the counters of a device.
-type Number = fn(&DeviceStatistics) -> u64;
-
 /// Metrics of one kind of object.
-struct Family<'m> {
+struct Family<'m, O> {
     metrics: &'m mut Metrics,
-    labels: &'static [&'static str],
+    objects: Vec<(Labels, O)>,
 }
 
-/// Objects, each with the values of its labels.
-type Objects<'s, 'o, O> = &'s [(Vec<String>, &'o O)];
-
-impl Family<'_> {
-    /// A gauge, with a value for each object.
-    fn gauge<'o, O>(
-        &mut self,
-        name: &str,
-        help: &str,
-        objects: Objects<'_, 'o, O>,
-        value: impl Fn(&'o O) -> f64,
-    ) {
-        let samples = objects.iter().map(|(labels, object)| (named(self.labels, labels), value(object)));
-        self.metrics.add(Kind::Gauge, name, help, samples);
+impl<'m, O: Copy> Family<'m, O> {
+    fn new(metrics: &'m mut Metrics, objects: impl IntoIterator<Item = (Labels, O)>) -> Self {
+        Self { metrics, objects: objects.into_iter().collect() }
     }
 
-    fn is<'o, O>(
-        &mut self,
-        name: &str,
-        help: &str,
-        objects: Objects<'_, 'o, O>,
-        value: impl Fn(&'o O) -> bool,
-    ) {
-        self.gauge(name, help, objects, |object| f64::from(value(object)));
+    fn add(&mut self, kind: Kind, name: &str, help: &str, value: impl Fn(O) -> f64) {
+        let samples = self.objects.iter().map(|(labels, object)| (sorted(labels.clone()), value(*object)));
+        self.metrics.add(kind, name, help, samples);
     }
 
-    fn counter<'o, O>(
-        &mut self,
-        name: &str,
-        help: &str,
-        objects: Objects<'_, 'o, O>,
-        value: impl Fn(&'o O) -> f64,
-    ) {
-        let samples = objects.iter().map(|(labels, object)| (named(self.labels, labels), value(object)));
-        self.metrics.add(Kind::Counter, name, help, samples);
+    fn gauge(&mut self, name: &str, help: &str, value: impl Fn(O) -> f64) {
+        self.add(Kind::Gauge, name, help, value);
+    }
+
+    fn is(&mut self, name: &str, help: &str, value: impl Fn(O) -> bool) {
+        self.gauge(name, help, |object| f64::from(value(object)));
+    }
+
+    fn counter(&mut self, name: &str, help: &str, value: impl Fn(O) -> f64) {
+        self.add(Kind::Counter, name, help, value);
     }
 
     /// One gauge for each state: 1 for the present one.
-    fn state<'o, O, S: ToString + PartialEq>(
+    fn state<S: ToString + PartialEq>(
         &mut self,
         name: &'static str,
         help: &str,
-        objects: Objects<'_, 'o, O>,
         states: &[S],
-        value: impl Fn(&'o O) -> S,
+        value: impl Fn(O) -> S,
     ) {
-        let names = [self.labels, &[name]].concat();
         let mut samples = Vec::new();
-        for (labels, object) in objects {
+        for (labels, object) in &self.objects {
             for state in states {
-                let labels = named(&names, &[&labels[..], &[state.to_string()]].concat());
-                samples.push((labels, f64::from(*state == value(object))));
+                let labels = [&labels[..], &[(name, state.to_string())]].concat();
+                samples.push((sorted(labels), f64::from(*state == value(*object))));
             }
         }
         self.metrics.add(Kind::Gauge, name, help, samples);
     }
 }
 
-/// Pairs label names with their values, sorted by name.
-fn named(names: &[&'static str], values: &[String]) -> Labels {
-    let mut labels: Labels = names.iter().copied().zip(values.iter().cloned()).collect();
+fn sorted(mut labels: Labels) -> Labels {
     labels.sort();
     labels
+}
+
+fn device_labels(r: &ResourceStatus, d: &DeviceStatus) -> Labels {
+    vec![("name", r.name.clone()), ("volume", d.volume.to_string()), ("minor", d.minor.to_string())]
+}
+
+fn peer_labels(r: &ResourceStatus, c: &ConnectionStatus) -> Labels {
+    let id = c.peer_node_id.to_string();
+    vec![("name", r.name.clone()), ("conn_name", c.name.clone()), ("peer_node_id", id)]
+}
+
+fn peer_device_labels(r: &ResourceStatus, c: &ConnectionStatus, volume: u16) -> Labels {
+    [peer_labels(r, c), vec![("volume", volume.to_string())]].concat()
+}
+
+fn all_devices(all: &[ResourceStatus]) -> impl Iterator<Item = (&ResourceStatus, &DeviceStatus)> {
+    all.iter().flat_map(|r| r.devices.iter().map(move |d| (r, d)))
+}
+
+fn all_peers(all: &[ResourceStatus]) -> impl Iterator<Item = (&ResourceStatus, &ConnectionStatus)> {
+    all.iter().flat_map(|r| r.connections.iter().map(move |c| (r, c)))
 }
 
 /// All metrics of these resources. `up` says for each bundled engine whether it answers.
@@ -132,15 +126,10 @@ pub fn text(
 ) -> String {
     let mut metrics = Metrics::new("");
     metrics.add_one(Kind::Gauge, "drbdreactor_up", "Whether the exporter is running.", 1.0);
-    metrics.add_one(
-        Kind::Gauge,
-        "drbd_resource_resources",
-        "Number of resources on this node.",
-        all.len() as f64,
-    );
-    let engines: Vec<_> = up.iter().map(|(name, is_up)| (vec![name.clone()], is_up)).collect();
-    let mut of = Family { metrics: &mut metrics, labels: RESOURCE };
-    of.is("palisade_engine_up", "Whether the resource's engine is responding.", &engines, |is_up| *is_up);
+    let count = all.len() as f64;
+    metrics.add_one(Kind::Gauge, "drbd_resource_resources", "Number of resources on this node.", count);
+    let engines = up.iter().map(|(name, is_up)| (vec![("name", name.clone())], f64::from(*is_up)));
+    metrics.add(Kind::Gauge, "palisade_engine_up", "Whether the resource's engine is responding.", engines);
     resources(&mut metrics, all, since, now);
     devices(&mut metrics, all, since, now);
     times(&mut metrics, all, requests);
@@ -151,209 +140,132 @@ pub fn text(
 }
 
 fn resources(metrics: &mut Metrics, all: &[ResourceStatus], since: &Since, now: Instant) {
-    let objects: Vec<_> = all.iter().map(|resource| (vec![resource.name.clone()], resource)).collect();
-    let mut of = Family { metrics, labels: RESOURCE };
-    of.state("drbd_resource_role", "Role of this node.", &objects, &ROLES, |r| r.role);
-    of.is("drbd_resource_suspended", "Whether I/O is suspended.", &objects, ResourceStatus::suspended);
+    let mut of = Family::new(metrics, all.iter().map(|r| (vec![("name", r.name.clone())], r)));
+    of.state("drbd_resource_role", "Role of this node.", &ROLES, |r| r.role);
+    of.is("drbd_resource_suspended", "Whether I/O is suspended.", ResourceStatus::suspended);
     of.is(
         "drbd_resource_maypromote",
         "Whether this node can be promoted to Primary.",
-        &objects,
         ResourceStatus::may_promote,
     );
-    of.gauge("drbd_resource_promotionscore", "Promotion score; higher is better.", &objects, |r| {
+    of.gauge("drbd_resource_promotionscore", "Promotion score; higher is better.", |r| {
         f64::from(r.promotion_score())
     });
-    of.is("drbd_resource_forceiofailures", "Whether I/O is forced to fail.", &objects, |r| {
-        r.force_io_failures
-    });
-    of.gauge("palisade_resource_role_seconds", "Seconds in the current role.", &objects, |r| {
+    of.is("drbd_resource_forceiofailures", "Whether I/O is forced to fail.", |r| r.force_io_failures);
+    of.gauge("palisade_resource_role_seconds", "Seconds in the current role.", |r| {
         since.lasts(&(r.name.clone(), None, None), now).as_secs_f64()
     });
 }
 
 fn devices(metrics: &mut Metrics, all: &[ResourceStatus], since: &Since, now: Instant) {
-    let objects: Vec<_> = all
-        .iter()
-        .flat_map(|r| {
-            r.devices
-                .iter()
-                .map(move |d| (vec![r.name.clone(), d.volume.to_string(), d.minor.to_string()], d))
-        })
-        .collect();
-    let mut of = Family { metrics, labels: DEVICE };
+    let mut of = Family::new(metrics, all_devices(all).map(|(r, d)| (device_labels(r, d), d)));
     let is_lost = |d: &DeviceStatus| d.disk_state == DiskState::Diskless && !d.client;
-    of.state("drbd_device_state", "State of the local disk.", &objects, &DISKS, |d| d.disk_state);
-    of.is("drbd_device_client", "Whether the device is intentionally diskless.", &objects, |d| d.client);
-    of.is(
-        "drbd_device_unintentionaldiskless",
-        "Whether the device is unintentionally diskless.",
-        &objects,
-        is_lost,
-    );
-    of.is("drbd_device_quorum", "Whether the device has quorum.", &objects, |d| d.quorum);
+    of.state("drbd_device_state", "State of the local disk.", &DISKS, |d| d.disk_state);
+    of.is("drbd_device_client", "Whether the device is intentionally diskless.", |d| d.client);
+    of.is("drbd_device_unintentionaldiskless", "Whether the device is unintentionally diskless.", is_lost);
+    of.is("drbd_device_quorum", "Whether the device has quorum.", |d| d.quorum);
     of.is(
         "palisade_device_guaranteed",
         "Whether the guarantee applies (the roster is active).",
-        &objects,
         DeviceStatus::is_guaranteed,
     );
-    of.is("drbd_device_open", "Whether the device is open.", &objects, |d| d.open == Some(true));
-    let number = |value: Number| move |d: &DeviceStatus| d.statistics.as_ref().map_or(0, value);
-    of.is("drbd_device_alsuspended", "Whether activity log updates are suspended.", &objects, |d| {
+    of.is("drbd_device_open", "Whether the device is open.", |d| d.open == Some(true));
+    of.is("drbd_device_alsuspended", "Whether activity log updates are suspended.", |d| {
         d.statistics.is_some_and(|s| s.al_suspended)
     });
-    let gauges: [(&str, &str, Number); 3] = [
-        ("drbd_device_size_bytes", "Device size in bytes.", |s| s.size * 1024),
-        ("drbd_device_upperpending", "Application requests in flight.", |s| s.upper_pending),
-        ("drbd_device_lowerpending", "Requests in flight to the backing disk.", |s| s.lower_pending),
-    ];
-    for (name, help, value) in gauges {
-        let value = number(value);
-        of.gauge(name, help, &objects, |d| value(d) as f64);
-    }
-    let counters: [(&str, &str, Number); 4] = [
-        ("drbd_device_read_bytes_total", "Bytes read from the backing disk.", |s| s.read * 1024),
-        ("drbd_device_written_bytes_total", "Bytes written to the backing disk.", |s| s.written * 1024),
-        ("drbd_device_alwrites_total", "Number of activity log writes.", |s| s.al_writes),
-        ("drbd_device_bmwrites_total", "Number of bitmap writes.", |s| s.bm_writes),
-    ];
-    for (name, help, value) in counters {
-        let value = number(value);
-        of.counter(name, help, &objects, |d| value(d) as f64);
-    }
-    let place = |labels: &[String], d: &DeviceStatus| (labels[0].clone(), Some(d.volume), None);
-    let lasts: Vec<_> = objects
-        .iter()
-        .map(|(labels, d)| (labels.clone(), since.lasts(&place(labels, d), now).as_secs_f64()))
-        .collect();
-    let lasts: Vec<_> = lasts.iter().map(|(labels, seconds)| (labels.clone(), seconds)).collect();
-    of.gauge("palisade_device_state_seconds", "Seconds in the current disk state.", &lasts, |seconds| {
-        *seconds
+    let count = |value: fn(&DeviceStatistics) -> u64| {
+        move |d: &DeviceStatus| d.statistics.as_ref().map_or(0, value) as f64
+    };
+    of.gauge("drbd_device_size_bytes", "Device size in bytes.", count(|s| s.size * 1024));
+    of.gauge("drbd_device_upperpending", "Application requests in flight.", count(|s| s.upper_pending));
+    let pending = count(|s| s.lower_pending);
+    of.gauge("drbd_device_lowerpending", "Requests in flight to the backing disk.", pending);
+    let (read, written) = (count(|s| s.read * 1024), count(|s| s.written * 1024));
+    of.counter("drbd_device_read_bytes_total", "Bytes read from the backing disk.", read);
+    of.counter("drbd_device_written_bytes_total", "Bytes written to the backing disk.", written);
+    of.counter("drbd_device_alwrites_total", "Number of activity log writes.", count(|s| s.al_writes));
+    of.counter("drbd_device_bmwrites_total", "Number of bitmap writes.", count(|s| s.bm_writes));
+    let lasts = all_devices(all).map(|(r, d)| {
+        (sorted(device_labels(r, d)), since.lasts(&(r.name.clone(), Some(d.volume), None), now).as_secs_f64())
     });
+    metrics.add(Kind::Gauge, "palisade_device_state_seconds", "Seconds in the current disk state.", lasts);
 }
 
 /// What programs wait for. Divide the seconds by the number for the latency.
 fn times(metrics: &mut Metrics, all: &[ResourceStatus], requests: &HashMap<u32, Requests>) {
-    let label = |r: &ResourceStatus, d: &DeviceStatus| {
-        vec![r.name.clone(), d.volume.to_string(), d.minor.to_string()]
-    };
-    let devices = all.iter().flat_map(|r| r.devices.iter().map(move |d| (r, d)));
-    let objects: Vec<_> = devices.filter_map(|(r, d)| Some((label(r, d), requests.get(&d.minor)?))).collect();
-    let mut of = Family { metrics, labels: DEVICE };
-    of.counter("palisade_device_reads_total", "Completed application reads.", &objects, |r| r.reads as f64);
-    of.counter("palisade_device_writes_total", "Completed application writes.", &objects, |r| {
-        r.writes as f64
-    });
+    let objects = all_devices(all).filter_map(|(r, d)| Some((device_labels(r, d), requests.get(&d.minor)?)));
+    let mut of = Family::new(metrics, objects);
+    of.counter("palisade_device_reads_total", "Completed application reads.", |r| r.reads as f64);
+    of.counter("palisade_device_writes_total", "Completed application writes.", |r| r.writes as f64);
     let seconds = |ms: u64| ms as f64 / 1000.0;
-    of.counter("palisade_device_read_seconds_total", "Total seconds spent on reads.", &objects, |r| {
-        seconds(r.read_ms)
-    });
-    of.counter("palisade_device_write_seconds_total", "Total seconds spent on writes.", &objects, |r| {
+    of.counter("palisade_device_read_seconds_total", "Total seconds spent on reads.", |r| seconds(r.read_ms));
+    of.counter("palisade_device_write_seconds_total", "Total seconds spent on writes.", |r| {
         seconds(r.write_ms)
     });
 }
 
 fn connections(metrics: &mut Metrics, all: &[ResourceStatus], since: &Since, now: Instant) {
-    let labels = |r: &ResourceStatus, c: &ConnectionStatus| {
-        vec![r.name.clone(), c.name.clone(), c.peer_node_id.to_string()]
-    };
-    let objects: Vec<_> =
-        all.iter().flat_map(|r| r.connections.iter().map(move |c| (labels(r, c), c))).collect();
-    let mut of = Family { metrics, labels: CONNECTION };
-    of.state("drbd_connection_state", "State of the connection.", &objects, &CONNECTIONS, |c| {
-        c.connection_state
-    });
-    of.is("palisade_connection_split_brain", "Whether a split brain was detected.", &objects, |c| {
-        c.split_brain
-    });
-    of.is("drbd_connection_congested", "Whether the connection is congested.", &objects, |c| c.congested);
+    let mut of = Family::new(metrics, all_peers(all).map(|(r, c)| (peer_labels(r, c), c)));
+    of.state("drbd_connection_state", "State of the connection.", &CONNECTIONS, |c| c.connection_state);
+    of.is("palisade_connection_split_brain", "Whether a split brain was detected.", |c| c.split_brain);
+    of.is("drbd_connection_congested", "Whether the connection is congested.", |c| c.congested);
     // The state counts sectors.
     let bytes = |sectors: Option<u64>| sectors.unwrap_or(0) as f64 * 512.0;
-    of.gauge("drbd_connection_apinflight_bytes", "Bytes of application writes in flight.", &objects, |c| {
+    of.gauge("drbd_connection_apinflight_bytes", "Bytes of application writes in flight.", |c| {
         bytes(c.ap_in_flight)
     });
-    of.gauge("drbd_connection_rsinflight_bytes", "Bytes of resync data in flight.", &objects, |c| {
+    of.gauge("drbd_connection_rsinflight_bytes", "Bytes of resync data in flight.", |c| {
         bytes(c.rs_in_flight)
     });
-    let lasts: Vec<_> = objects
-        .iter()
-        .map(|(labels, c)| {
-            let place = (labels[0].clone(), None, Some(c.peer_node_id));
-            (labels.clone(), since.lasts(&place, now).as_secs_f64())
-        })
-        .collect();
-    let lasts: Vec<_> = lasts.iter().map(|(labels, seconds)| (labels.clone(), seconds)).collect();
-    of.gauge("palisade_connection_state_seconds", "Seconds in the current connection state.", &lasts, |s| *s);
+    let lasts = all_peers(all).map(|(r, c)| {
+        let place = (r.name.clone(), None, Some(c.peer_node_id));
+        (sorted(peer_labels(r, c)), since.lasts(&place, now).as_secs_f64())
+    });
+    let help = "Seconds in the current connection state.";
+    metrics.add(Kind::Gauge, "palisade_connection_state_seconds", help, lasts);
 }
 
 fn peer_devices(metrics: &mut Metrics, all: &[ResourceStatus]) {
-    let objects: Vec<_> = all
-        .iter()
-        .flat_map(|r| r.connections.iter().map(move |c| (r, c)))
-        .flat_map(|(r, c)| {
-            let labels = move |d: &PeerDeviceStatus| {
-                vec![r.name.clone(), c.name.clone(), c.peer_node_id.to_string(), d.volume.to_string()]
-            };
-            c.peer_devices.iter().map(move |d| (labels(d), d))
-        })
-        .collect();
-    let mut of = Family { metrics, labels: PEER_DEVICE };
+    let objects = all_peers(all)
+        .flat_map(|(r, c)| c.peer_devices.iter().map(|d| (peer_device_labels(r, c, d.volume), d)));
+    let mut of = Family::new(metrics, objects);
     let bytes = |kib: u64| kib as f64 * 1024.0;
-    of.gauge("drbd_peerdevice_outofsync_bytes", "Bytes out of sync with the peer.", &objects, |d| {
-        bytes(d.out_of_sync)
-    });
-    of.counter("drbd_peerdevice_sent_bytes", "Bytes sent to the peer.", &objects, |d| bytes(d.sent));
-    of.counter("drbd_peerdevice_received_bytes", "Bytes received from the peer.", &objects, |d| {
-        bytes(d.received)
-    });
-    of.state("palisade_peerdevice_disk_state", "State of the peer's disk.", &objects, &DISKS, |d| {
-        d.peer_disk_state
-    });
+    of.gauge("drbd_peerdevice_outofsync_bytes", "Bytes out of sync with the peer.", |d| bytes(d.out_of_sync));
+    of.counter("drbd_peerdevice_sent_bytes", "Bytes sent to the peer.", |d| bytes(d.sent));
+    of.counter("drbd_peerdevice_received_bytes", "Bytes received from the peer.", |d| bytes(d.received));
+    of.state("palisade_peerdevice_disk_state", "State of the peer's disk.", &DISKS, |d| d.peer_disk_state);
     let resyncs = |d: &PeerDeviceStatus| {
         use ReplicationState::{PausedSyncS, PausedSyncT, SyncSource, SyncTarget};
         matches!(d.replication_state, SyncSource | SyncTarget | PausedSyncS | PausedSyncT)
     };
-    of.is("palisade_peerdevice_resync", "Whether a resync is running or paused.", &objects, resyncs);
-    let running: Vec<_> = objects.iter().filter(|(_, d)| d.sync.is_some()).cloned().collect();
+    of.is("palisade_peerdevice_resync", "Whether a resync is running or paused.", resyncs);
+    of.objects.retain(|(_, d)| d.sync.is_some());
     of.gauge(
         "palisade_peerdevice_sync_left_seconds",
         "Estimated seconds until the resync or verify finishes.",
-        &running,
         left_seconds,
     );
 }
 
 /// What the engine remembers of verifies that have ended.
 fn verifies(metrics: &mut Metrics, all: &[ResourceStatus]) {
-    let mut objects = Vec::new();
-    for resource in all {
-        for peer in &resource.connections {
-            let history = resource.history.as_ref().and_then(|history| history.peers.get(&peer.peer_node_id));
-            for (volume, verified) in history.iter().flat_map(|peer| &peer.verified) {
-                let id = peer.peer_node_id.to_string();
-                let labels = vec![resource.name.clone(), peer.name.clone(), id, volume.to_string()];
-                objects.push((labels, verified));
-            }
-        }
-    }
-    let mut of = Family { metrics, labels: PEER_DEVICE };
+    let objects = all_peers(all).flat_map(|(r, c)| {
+        let history = r.history.as_ref().and_then(|history| history.peers.get(&c.peer_node_id));
+        let verified = history.into_iter().flat_map(|peer| &peer.verified);
+        verified.map(|(volume, verify)| (peer_device_labels(r, c, *volume), verify))
+    });
+    let mut of = Family::new(metrics, objects);
     of.gauge(
         "palisade_peerdevice_verify_timestamp_seconds",
         "Unix time at which the last verify finished.",
-        &objects,
         |v| v.at as f64,
     );
-    of.is(
-        "palisade_peerdevice_verify_complete",
-        "Whether the last verify ran to completion.",
-        &objects,
-        |v| v.complete,
-    );
+    of.is("palisade_peerdevice_verify_complete", "Whether the last verify ran to completion.", |v| {
+        v.complete
+    });
     of.gauge(
         "palisade_peerdevice_verify_differed_bytes",
         "Bytes found out of sync by the last verify.",
-        &objects,
         |v| v.differed as f64 * 1024.0,
     );
 }
