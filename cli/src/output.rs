@@ -25,6 +25,12 @@ impl Failure {
     }
 }
 
+impl From<palisade_conf::Error> for Failure {
+    fn from(error: palisade_conf::Error) -> Self {
+        Self::new(i32::from(error.exit_code()), error.to_string())
+    }
+}
+
 /// Writes to stdout. A reader that went away must not keep a command from being done.
 pub fn print(text: &str) {
     let _ = try_print(text);

@@ -75,6 +75,44 @@ pub struct Accepts {
     pub aliases: &'static [(&'static str, &'static str)],
 }
 
+pub const fn switch(name: &'static str) -> Flag {
+    (name, Takes::Switch)
+}
+
+pub const fn value(name: &'static str) -> Flag {
+    (name, Takes::Value)
+}
+
+pub const fn optional(name: &'static str) -> Flag {
+    (name, Takes::Optional)
+}
+
+pub const fn flags(flags: &'static [Flag]) -> Accepts {
+    Accepts { flags, classes: &[], aliases: &[] }
+}
+
+pub const fn class(classes: &'static [Class]) -> Accepts {
+    Accepts { flags: &[], classes, aliases: &[] }
+}
+
+// What the verbs of drbdadm and drbdsetup have in common.
+pub const NONE: Accepts = flags(&[]);
+pub const FORCE: Accepts = flags(&[switch("force")]);
+pub const RESET: Accepts = flags(&[switch("reset-bitmap")]);
+pub const WAIT: Accepts = class(&[Class::Startup]);
+pub const PRIMARY: Accepts = Accepts { aliases: &[("overwrite-data-of-peer", "force")], ..FORCE };
+pub const CONNECT: Accepts = Accepts {
+    aliases: &[("dry-run", "tentative")],
+    ..flags(&[switch("discard-my-data"), switch("tentative")])
+};
+pub const RESIZE: Accepts = flags(&[
+    value("size"),
+    switch("assume-peer-has-space"),
+    switch("assume-clean"),
+    value("al-stripes"),
+    value("al-stripe-size-kB"),
+]);
+
 impl Accepts {
     /// Every option as it may be written.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
@@ -189,11 +227,7 @@ mod tests {
 
     #[test]
     fn options_stand_anywhere_and_are_canonical() {
-        let accepts = Accepts {
-            flags: &[("force", Takes::Switch)],
-            classes: &[Class::Net],
-            aliases: &[("overwrite-data-of-peer", "force")],
-        };
+        let accepts = Accepts { classes: &[Class::Net], ..PRIMARY };
         let args = strings(&["--protocol=a", "r0", "--overwrite-data-of-peer", "--timeout", "30", "1"]);
         let s = scan(&args, &accepts).unwrap();
         assert_eq!(s.words, ["r0", "1"]);
@@ -204,11 +238,7 @@ mod tests {
 
     #[test]
     fn the_beginning_of_an_option_is_enough_if_it_is_of_one_only() {
-        let accepts = Accepts {
-            flags: &[("force", Takes::Switch)],
-            classes: &[Class::Net],
-            aliases: &[("overwrite-data-of-peer", "force")],
-        };
+        let accepts = Accepts { classes: &[Class::Net], ..PRIMARY };
         let s = scan(&strings(&["--overwrite", "--shared-s=x", "--proto", "A"]), &accepts).unwrap();
         assert!(s.is_set("force"));
         assert_eq!((s.options.get("shared-secret"), s.options.get("protocol")), (Some("x"), Some("A")));

@@ -88,9 +88,7 @@ fn plan(
     let parts =
         Parts { disk: !request.scanned.is_set("skip-disk"), net: !request.scanned.is_set("skip-net") };
     let proxies = |name: &str| match loaded.config.resource(name) {
-        Some(resource) if parts.net => {
-            resource.proxies(&loaded.host).map_err(|e| Failure::new(i32::from(e.exit_code()), e.to_string()))
-        }
+        Some(resource) if parts.net => resource.proxies(&loaded.host),
         _ => Ok(Vec::new()),
     };
     let mut plan = Plan::default();
@@ -371,31 +369,22 @@ impl Adjuster<'_> {
     /// Whether the connection is taken down to exchange its only path.
     fn paths(&self, queue: &mut Queue, peer: &PeerView, runs: &RunningConnection) -> bool {
         let name = self.name();
-        let wanted: Vec<_> = peer.paths.iter().map(|p| (endpoint(&p.own), endpoint(&p.peer), p)).collect();
-        let gone: Vec<_> = runs
-            .paths
-            .iter()
-            .filter(|r| {
-                !wanted
-                    .iter()
-                    .any(|(own, peer, _)| own.as_ref() == Some(&r.local) && peer.as_ref() == Some(&r.remote))
-            })
-            .collect();
+        let wanted: Vec<_> =
+            peer.paths.iter().map(|p| (endpoint(&p.own).zip(endpoint(&p.peer)), p)).collect();
+        let running: Vec<_> = runs.paths.iter().map(|r| (r.local.clone(), r.remote.clone())).collect();
+        let gone: Vec<_> =
+            running.iter().filter(|r| !wanted.iter().any(|(w, _)| w.as_ref() == Some(r))).collect();
         let last = gone.len() == runs.paths.len() && !gone.is_empty();
         let disconnect = last && runs.connection_state != ConnectionState::StandAlone;
         if disconnect {
             queue.line(Stage::Disconnect, name, lines::connection("disconnect", &self.scope.view, peer));
         }
-        for path in gone {
+        for (local, remote) in gone {
             let line = lines::connection("del-path", &self.scope.view, peer);
-            queue.line(Stage::DelPeer, name, line.with([path.local.to_string(), path.remote.to_string()]));
+            queue.line(Stage::DelPeer, name, line.with([local.to_string(), remote.to_string()]));
         }
-        for (own, remote, path) in &wanted {
-            let there = runs
-                .paths
-                .iter()
-                .any(|r| own.as_ref() == Some(&r.local) && remote.as_ref() == Some(&r.remote));
-            if !there {
+        for (ends, path) in &wanted {
+            if !ends.as_ref().is_some_and(|ends| running.contains(ends)) {
                 queue.line(Stage::NewPath, name, lines::path("new-path", &self.scope.view, peer, path));
             }
         }

@@ -1,5 +1,7 @@
 //! Commands on metadata: `create-md` and those that fall back from the engine to the disk.
 
+use palisade_conf::view::VolumeView;
+
 use super::exec::{Exec, Invocation};
 use super::objects::Target;
 use super::request::Request;
@@ -14,13 +16,8 @@ const EXIT_LOWER: i32 = 5;
 
 pub fn create_md(target: &Target, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
     let Some(volume) = &target.volume else { return Ok(0) };
-    let diskful: Vec<u32> = target
-        .view
-        .peers
-        .iter()
-        .filter(|p| p.volumes.iter().any(|v| !v.diskless))
-        .map(|p| p.node_id)
-        .collect();
+    let diskful = target.view.peers.iter().filter(|p| p.volumes.iter().any(|v| !v.diskless));
+    let diskful: Vec<String> = diskful.map(|p| p.node_id.to_string()).collect();
     let max_peers = match request.scanned.flag("max-peers") {
         Some(text) => text.to_owned(),
         None => diskful.len().max(1).to_string(),
@@ -28,8 +25,7 @@ pub fn create_md(target: &Target, exec: &Exec<'_>, request: &Request) -> Result<
     let mut extra: Vec<String> =
         request.extra.iter().filter(|o| !o.starts_with("--max-peers")).cloned().collect();
     if request.scanned.flag("effective-size").is_some() && request.scanned.flag("diskful-peers").is_none() {
-        let ids: Vec<String> = diskful.iter().map(u32::to_string).collect();
-        extra.push(format!("--diskful-peers={}", ids.join(",")));
+        extra.push(format!("--diskful-peers={}", diskful.join(",")));
     }
     let line = lines::drbdmeta(volume, "create-md").with([max_peers]).with(extra);
     let code = exec.run(&target.view.resource, &line);
@@ -40,11 +36,7 @@ pub fn create_md(target: &Target, exec: &Exec<'_>, request: &Request) -> Result<
 }
 
 /// Gives fresh metadata a device UUID.
-fn identify(
-    volume: &palisade_conf::view::VolumeView,
-    exec: &Exec<'_>,
-    resource: &str,
-) -> Result<(), Failure> {
+fn identify(volume: &VolumeView, exec: &Exec<'_>, resource: &str) -> Result<(), Failure> {
     let read = lines::drbdmeta(volume, "read-dev-uuid");
     if meta::device_uuid(&read.args)?.is_some_and(|uuid| uuid != 0) {
         return Ok(());

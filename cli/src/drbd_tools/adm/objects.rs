@@ -151,7 +151,7 @@ pub fn views(loaded: &LoadedConfig, stacked: bool) -> Result<Vec<Arc<HostView>>,
             Ok(view) if view.stacked_on.is_some() == stacked => views.push(Arc::new(view)),
             Ok(_) => {}
             Err(e) if is_proxy_node(&e) => {}
-            Err(e) => return Err(Failure::new(i32::from(e.exit_code()), e.to_string())),
+            Err(e) => return Err(e.into()),
         }
     }
     Ok(views)
@@ -237,7 +237,7 @@ pub fn add_named(
             found.proxy_nodes.push(resource.name.to_string());
             return Ok(());
         }
-        Err(e) => return Err(Failure::new(i32::from(e.exit_code()), e.to_string())),
+        Err(e) => return Err(e.into()),
     };
     if let Some(vnr) = object.volume
         && !view.volumes.iter().any(|v| v.vnr == vnr)
@@ -329,58 +329,27 @@ pub fn add(
         path: None,
         named_volume: vnr,
     };
-    let volumes = || view.volumes.iter().filter(|v| vnr.is_none_or(|n| n == v.vnr));
     let peers = || view.peers.iter().filter(|p| peer.is_none_or(|name| is_peer(p, name)));
+    let needs_disk = matches!(verb.iterates, Iterates::Disk | Iterates::DiskAndPeer);
+    let volumes = view.volumes.iter().filter(|v| vnr.is_none_or(|n| n == v.vnr));
+    let volumes = volumes
+        .filter(|v| !needs_disk || v.disk.is_some())
+        .map(|v| Target { volume: Some(v.clone()), ..base.clone() });
+    let with_peers = |of: Target| peers().map(move |p| Target { peer: Some(p.clone()), ..of.clone() });
+    let with_paths = |of: Target| {
+        let paths = of.peer.as_ref().map(|peer| peer.paths.clone()).unwrap_or_default();
+        paths.into_iter().map(move |path| Target { path: Some(path), ..of.clone() })
+    };
+    let with_named_peer = |of: Target| Target { peer: peer.and_then(|_| peers().next().cloned()), ..of };
     match verb.iterates {
-        Iterates::Resource => {
-            let named = peer.and_then(|_| peers().next().cloned());
-            targets.push(Target { peer: named, ..base });
-        }
-        Iterates::Volume | Iterates::Disk => {
-            let named = peer.and_then(|_| peers().next().cloned());
-            for volume in volumes().filter(|v| verb.iterates == Iterates::Volume || v.disk.is_some()) {
-                targets.push(Target { volume: Some(volume.clone()), peer: named.clone(), ..base.clone() });
-            }
-        }
-        Iterates::Connection => {
-            targets.extend(peers().map(|p| Target { peer: Some(p.clone()), ..base.clone() }));
-        }
-        Iterates::Path => {
-            for p in peers() {
-                for path in &p.paths {
-                    targets.push(Target { peer: Some(p.clone()), path: Some(path.clone()), ..base.clone() });
-                }
-            }
-        }
-        Iterates::PeerDevice | Iterates::DiskAndPeer => {
-            for volume in volumes().filter(|v| verb.iterates == Iterates::PeerDevice || v.disk.is_some()) {
-                for p in peers() {
-                    targets.push(Target {
-                        volume: Some(volume.clone()),
-                        peer: Some(p.clone()),
-                        ..base.clone()
-                    });
-                }
-                // A host without peers has its own entry only.
-                if view.peers.is_empty() {
-                    targets.push(Target { volume: Some(volume.clone()), ..base.clone() });
-                }
-            }
-        }
-        Iterates::PathOfVolume => {
-            for volume in volumes() {
-                for p in peers() {
-                    for path in &p.paths {
-                        targets.push(Target {
-                            volume: Some(volume.clone()),
-                            peer: Some(p.clone()),
-                            path: Some(path.clone()),
-                            ..base.clone()
-                        });
-                    }
-                }
-            }
-        }
+        Iterates::Resource => targets.push(with_named_peer(base)),
+        Iterates::Volume | Iterates::Disk => targets.extend(volumes.map(with_named_peer)),
+        Iterates::Connection => targets.extend(with_peers(base)),
+        Iterates::Path => targets.extend(with_peers(base).flat_map(with_paths)),
+        // A host without peers has its own entry only.
+        Iterates::PeerDevice | Iterates::DiskAndPeer if view.peers.is_empty() => targets.extend(volumes),
+        Iterates::PeerDevice | Iterates::DiskAndPeer => targets.extend(volumes.flat_map(with_peers)),
+        Iterates::PathOfVolume => targets.extend(volumes.flat_map(with_peers).flat_map(with_paths)),
     }
 }
 

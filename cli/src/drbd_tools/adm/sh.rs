@@ -4,7 +4,7 @@
 use std::process::{Command as Process, Stdio};
 
 use palisade_conf::dump::DumpOptions;
-use palisade_conf::view::HostView;
+use palisade_conf::view::{HostView, VolumeView};
 use palisade_conf::{Config, HostIdentity};
 
 use super::exec::Exec;
@@ -37,16 +37,15 @@ type DumpOne = fn(&Config, &str, &HostIdentity, DumpOptions) -> Result<String, p
 
 fn dump_as(all: DumpAll, one: DumpOne, loaded: &LoadedConfig, request: &Request) -> Result<i32, Failure> {
     let options = DumpOptions { expanded: request.verbose > 0 };
-    let invalid = |e: palisade_conf::Error| Failure::new(i32::from(e.exit_code()), e.to_string());
     if request.objects.is_empty() || request.objects.iter().any(|o| o == "all") {
-        print(&all(&loaded.config, &loaded.host, options).map_err(invalid)?);
+        print(&all(&loaded.config, &loaded.host, options)?);
         return Ok(0);
     }
     let mut code = 0;
     for text in &request.objects {
         match resource_of(loaded, request, text) {
             Ok(name) => {
-                print(&one(&loaded.config, &name, &loaded.host, options).map_err(invalid)?);
+                print(&one(&loaded.config, &name, &loaded.host, options)?);
                 let checked =
                     loaded.config.resource(&name).filter(|_| !loaded.config.ip_verification_disabled());
                 if let Some(Err(remark)) = checked.map(|resource| resource.check_address(&loaded.host)) {
@@ -72,13 +71,9 @@ fn resource_of(loaded: &LoadedConfig, request: &Request, text: &str) -> Result<S
 }
 
 pub fn resources(loaded: &LoadedConfig, _: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
-    let mut names = Vec::new();
-    for resource in loaded.config.resources() {
-        if !resource.is_ignored(&loaded.host) && resource.is_stacked() == request.stacked {
-            names.push(resource.name.clone());
-        }
-    }
-    print(&names.iter().map(|n| format!("{n}\n")).collect::<String>());
+    let here = loaded.config.resources().iter().filter(|r| !r.is_ignored(&loaded.host));
+    let wanted = here.filter(|r| r.is_stacked() == request.stacked);
+    print(&wanted.map(|r| format!("{}\n", r.name)).collect::<String>());
     Ok(0)
 }
 
@@ -111,17 +106,13 @@ pub fn config_file(target: &Target, _: &Exec<'_>, _: &Request) -> Result<i32, Fa
 
 /// The resource a stacked one lies on.
 pub fn lr_of(target: &Target, _: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
-    match &target.view.stacked_on {
-        Some(lower) => {
-            print(&format!("{lower}\n"));
-            Ok(0)
-        }
-        None => Err(Failure::new(EXIT_USAGE, "sh-lower-resource only available in stacked mode")),
-    }
+    let unstacked = || Failure::new(EXIT_USAGE, "sh-lower-resource only available in stacked mode");
+    print(&format!("{}\n", target.view.stacked_on.as_ref().ok_or_else(unstacked)?));
+    Ok(0)
 }
 
 /// Prints a word about each volume.
-fn about_volume(target: &Target, word: impl FnOnce(&palisade_conf::view::VolumeView) -> String) -> i32 {
+fn about_volume(target: &Target, word: impl FnOnce(&VolumeView) -> String) -> i32 {
     if let Some(volume) = &target.volume {
         print(&format!("{}\n", word(volume)));
     }
@@ -202,9 +193,8 @@ pub fn handler(target: &Target, exec: &Exec<'_>, request: &Request) -> Result<i3
 /// What every handler finds in its environment (`spec/fence-peer.md` §1).
 pub fn set_environment(process: &mut Process, view: &HostView, volume: Option<u32>, file: Option<&str>) {
     let volumes: Vec<_> = view.volumes.iter().filter(|v| volume.is_none_or(|n| n == v.vnr)).collect();
-    let joined = |word: &dyn Fn(&palisade_conf::view::VolumeView) -> String| {
-        volumes.iter().map(|v| word(v)).collect::<Vec<_>>().join(" ")
-    };
+    let joined =
+        |word: &dyn Fn(&VolumeView) -> String| volumes.iter().map(|v| word(v)).collect::<Vec<_>>().join(" ");
     process
         .env("DRBD_CONF", file.unwrap_or("/etc/drbd.conf"))
         .env("DRBD_RESOURCE", &view.resource)

@@ -8,7 +8,8 @@ use super::loaded_config::LoadedConfig;
 use super::objects::{Resolved, Target};
 use super::request::Request;
 use super::{adjust, bring_up, metadata, plain, proxy, resize, sh, waiting};
-use crate::drbd_tools::args::{Accepts, Flag, Takes};
+use crate::drbd_tools::args::{Accepts, class, flags, optional, switch, value};
+use crate::drbd_tools::args::{CONNECT, FORCE, NONE, PRIMARY, RESET, RESIZE, WAIT};
 use crate::output::Failure;
 
 /// What a command runs on.
@@ -83,46 +84,10 @@ pub struct Verb {
     pub by_name: bool,
 }
 
-const fn switch(name: &'static str) -> Flag {
-    (name, Takes::Switch)
-}
-
-const fn value(name: &'static str) -> Flag {
-    (name, Takes::Value)
-}
-
-const fn optional(name: &'static str) -> Flag {
-    (name, Takes::Optional)
-}
-
-const fn flags(flags: &'static [Flag]) -> Accepts {
-    Accepts { flags, classes: &[], aliases: &[] }
-}
-
-const fn class(classes: &'static [Class]) -> Accepts {
-    Accepts { flags: &[], classes, aliases: &[] }
-}
-
-const NONE: Accepts = flags(&[]);
-const FORCE: Accepts = flags(&[switch("force")]);
-const RESET: Accepts = flags(&[switch("reset-bitmap")]);
-const WAIT: Accepts = class(&[Class::Startup]);
 const ADJUST: Accepts =
     flags(&[switch("discard-my-data"), switch("tentative"), switch("skip-disk"), switch("skip-net")]);
-const PRIMARY: Accepts = Accepts { aliases: &[("overwrite-data-of-peer", "force")], ..FORCE };
-const CONNECT: Accepts = Accepts {
-    aliases: &[("dry-run", "tentative")],
-    ..flags(&[switch("discard-my-data"), switch("tentative")])
-};
 const INVALIDATE: Accepts =
     flags(&[switch("force"), switch("reset-bitmap"), value("sync-from-peer-node-id")]);
-const RESIZE: Accepts = flags(&[
-    value("size"),
-    switch("assume-peer-has-space"),
-    switch("assume-clean"),
-    value("al-stripes"),
-    value("al-stripe-size-kB"),
-]);
 const CREATE_MD: Accepts = flags(&[
     value("max-peers"),
     value("peer-max-bio-size"),

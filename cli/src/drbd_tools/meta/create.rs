@@ -132,12 +132,10 @@ fn replacement(job: &Job, wanted: Geometry) -> Result<Replacement, Failure> {
         format!("already in place on {} at byte offset {}", job.device.path, found.position),
     );
     let context: &[&str] = if internal { &[&first, &second, &third] } else { &[] };
+    let replace =
+        format!("So you want me to replace the {have} meta-data\nwith newly initialized {want} meta-data?");
     let FoundFormat::Known(old) = found.format else {
-        let question = format!(
-            "So you want me to replace the {have} meta-data\nwith newly initialized {want} meta-data?"
-        );
-        let yes = job.question.ask(context, &question);
-        return Ok(if yes { Replacement::Fresh } else { Replacement::Declined });
+        return Ok(overwrite(job, context, &replace));
     };
     if old.version == job.version {
         let other_log =
@@ -154,18 +152,17 @@ fn replacement(job: &Job, wanted: Geometry) -> Result<Replacement, Failure> {
         } else {
             "Valid meta data seems to be in place.\nDo you really want to overwrite?"
         };
-        return Ok(if job.question.ask(context, question) {
-            Replacement::Fresh
-        } else {
-            Replacement::Declined
-        });
+        return Ok(overwrite(job, context, question));
     }
     if job.question.ask(context, &format!("Valid {have} meta-data found, convert to {want}?")) {
         return convert(job, wanted, &old);
     }
-    let question =
-        format!("So you want me to replace the {have} meta-data\nwith newly initialized {want} meta-data?");
-    Ok(if job.question.ask(&[], &question) { Replacement::Fresh } else { Replacement::Declined })
+    Ok(overwrite(job, &[], &replace))
+}
+
+/// Asks for permission to create new metadata in spite of what was found.
+fn overwrite(job: &Job, context: &[&str], question: &str) -> Replacement {
+    if job.question.ask(context, question) { Replacement::Fresh } else { Replacement::Declined }
 }
 
 fn offer_to_move(job: &Job, last: u64) -> Result<Replacement, Failure> {
@@ -180,19 +177,14 @@ fn offer_to_move(job: &Job, last: u64) -> Result<Replacement, Failure> {
         move_from(job, last)?;
         return Ok(Replacement::Moved);
     }
-    let question = "So you want me to ignore it and create new meta data?";
-    Ok(if job.question.ask(&[], question) { Replacement::Fresh } else { Replacement::Declined })
+    Ok(overwrite(job, &[], "So you want me to ignore it and create new meta data?"))
 }
 
 fn convert(job: &Job, wanted: Geometry, old: &Superblock) -> Result<Replacement, Failure> {
     if !old.is_clean() {
-        return Err(Failure::new(
-            EXIT_FAILED,
-            format!(
-                "Found meta data is \"unclean\", please apply-al first with format {}",
-                old.version.name()
-            ),
-        ));
+        let format = old.version.name();
+        let text = format!("Found meta data is \"unclean\", please apply-al first with format {format}");
+        return Err(Failure::new(EXIT_FAILED, text));
     }
     if old.version == Version::V09 && old.bm_bytes_per_bit != BYTES_PER_BIT_MIN {
         return Err(Failure::new(
@@ -211,20 +203,12 @@ fn convert(job: &Job, wanted: Geometry, old: &Superblock) -> Result<Replacement,
         Version::V09 => old.convert_to_v09(job.kind, job.device.bytes),
         Version::V08 => old.convert_to_v08(job.kind, job.device.bytes),
     };
-    converted
-        .map(|mut sb| {
-            if old.max_peers > 1 {
-                eprintln!(
-                    "Cannot preserve the bitmaps of {} peers; a full resync will follow.",
-                    old.max_peers
-                );
-                sb.flags.insert(DeviceFlags::FULL_SYNC);
-            }
-            sb
-        })
-        .and_then(|sb| {
-            let layout = Layout::of_superblock(job.kind, job.device.bytes, None, &sb)?;
-            Ok(Replacement::Convert(Box::new(sb), layout))
-        })
-        .map_err(|e| Failure::new(EXIT_FAILED, format!("{}: {e}", job.device.path)))
+    let failed = |e| Failure::new(EXIT_FAILED, format!("{}: {e}", job.device.path));
+    let mut sb = converted.map_err(failed)?;
+    if old.max_peers > 1 {
+        eprintln!("Cannot preserve the bitmaps of {} peers; a full resync will follow.", old.max_peers);
+        sb.flags.insert(DeviceFlags::FULL_SYNC);
+    }
+    let layout = Layout::of_superblock(job.kind, job.device.bytes, None, &sb).map_err(failed)?;
+    Ok(Replacement::Convert(Box::new(sb), layout))
 }

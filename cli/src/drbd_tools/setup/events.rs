@@ -41,7 +41,7 @@ const EXISTS_END: &str = "exists -";
 pub fn events2(c: &Call<'_>) -> Result<i32, Failure> {
     let color = super::wants_color(c)?;
     let with_diff = c.scanned.flag("diff").is_some_and(|v| v != "no");
-    let polled = c.scanned.is_set("poll");
+    let polled = c.is_set("poll");
     engines::refuse_nesting()?;
     let wanted = c.scanned.words.first().filter(|w| *w != "all").cloned();
     let mut kernel = None;
@@ -61,9 +61,8 @@ pub fn events2(c: &Call<'_>) -> Result<i32, Failure> {
         }
     }
     let mut follower = Follower {
-        printer: EventPrinter::new(c.scanned.is_set("statistics"), c.scanned.is_set("full"))
-            .with_diff(with_diff),
-        timestamps: c.scanned.is_set("timestamps"),
+        printer: EventPrinter::new(c.is_set("statistics"), c.is_set("full")).with_diff(with_diff),
+        timestamps: c.is_set("timestamps"),
         color,
         polled,
         wanted,
@@ -74,7 +73,7 @@ pub fn events2(c: &Call<'_>) -> Result<i32, Failure> {
     // The watch comes before the first look, so that no engine is missed in between.
     let watch = watch_directory()?;
     follower.present_state(kernel.as_mut())?;
-    if !c.scanned.is_set("now") {
+    if !c.is_set("now") {
         return follower.follow(watch.as_ref(), kernel);
     }
     if polled {
@@ -139,14 +138,23 @@ impl Follower {
         self.streams.insert(name, stream);
     }
 
+    /// Stops following an engine, if it is followed, and adds the lines that destroy its objects.
+    fn remove_stream(&mut self, name: &str, out: &mut String) {
+        if self.streams.remove(name).is_some() {
+            let now = unix_micros();
+            for line in self.printer.forget(name) {
+                self.line(now, &line, out);
+            }
+        }
+    }
+
     /// Prints `exists` lines of everything, closed by one `exists -`.
     fn present_state(&mut self, kernel: Option<&mut KernelEvents>) -> Result<(), Failure> {
         let mut out = String::new();
         if let Some(kernel) = kernel {
             kernel.present_state(&mut out)?;
         }
-        let names = running_resources()
-            .map_err(|e| Failure::new(EXIT_USAGE, format!("Cannot list the engines: {e}.")))?;
+        let names = super::running_resources()?;
         let mut now = unix_micros();
         for name in names {
             if !self.wants(&name) {
@@ -256,11 +264,7 @@ impl Follower {
             self.batch(batch, None, &mut out);
         }
         if !open {
-            self.streams.remove(name);
-            let now = unix_micros();
-            for line in self.printer.forget(name) {
-                self.line(now, &line, &mut out);
-            }
+            self.remove_stream(name, &mut out);
         }
         show(&out);
     }
@@ -293,12 +297,7 @@ impl Follower {
                     continue;
                 }
                 // A new socket under a known name: the old engine is gone.
-                if self.streams.remove(&name).is_some() {
-                    let now = unix_micros();
-                    for line in self.printer.forget(&name) {
-                        self.line(now, &line, &mut out);
-                    }
-                }
+                self.remove_stream(&name, &mut out);
                 let Some((stream, first)) = subscribe_when_listening(&name) else { continue };
                 self.batch(&first, Some(Action::Create), &mut out);
                 self.add_stream(name, stream);

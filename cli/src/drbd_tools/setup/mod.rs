@@ -50,6 +50,15 @@ impl Call<'_> {
         word.parse().map_err(|_| Failure::new(EXIT_USAGE, format!("'{word}' is not a valid {what}")))
     }
 
+    pub fn is_set(&self, switch: &str) -> bool {
+        self.scanned.is_set(switch)
+    }
+
+    /// The volume of a verb about a peer device.
+    pub fn volume(&self) -> Result<u16, Failure> {
+        self.number(2, "volume number")
+    }
+
     /// A minor: a number, `/dev/drbdN` or a device node of DRBD.
     pub fn minor(&self, index: usize) -> Result<u32, Failure> {
         let word = self.word(index);
@@ -57,6 +66,12 @@ impl Call<'_> {
             Failure::new(EXIT_USAGE, format!("Cannot determine minor device number of device '{word}'"))
         })
     }
+}
+
+/// The resources of ours that have an engine.
+fn running_resources() -> Result<Vec<String>, Failure> {
+    palisade_control::running_resources()
+        .map_err(|e| Failure::new(EXIT_USAGE, format!("Cannot list the engines: {e}.")))
 }
 
 /// The minor a word stands for.
@@ -123,7 +138,7 @@ fn run(args: &[String]) -> Result<i32, Failure> {
         return Err(Failure::new(EXIT_USAGE, format!("unrecognized option '--{foreign}'.")));
     }
     check_words(verb, &scanned.words)?;
-    (verb.run)(&Call { args: &args, scanned })
+    verb.run(&Call { args: &args, scanned })
 }
 
 fn unknown_command(name: &str) -> Failure {

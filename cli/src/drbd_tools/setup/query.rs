@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Seek, SeekFrom};
 use palisade_control::render::{TextOptions, show as show_text, show_json, status_json, status_text};
 use palisade_control::{
     ClientError, Command, ConnectionStatus, GenerationInfo, MetaIndex, Payload, Reply, ResourceStatus,
-    RunningResource, code, running_resources,
+    RunningResource, code,
 };
 use palisade_metadata::{Version, gi::framed};
 
@@ -15,10 +15,14 @@ use crate::engines::{self, QUERY_TIMEOUT, Server};
 use crate::output::{Failure, print};
 use crate::system;
 
+fn failed(error: impl std::fmt::Display) -> Failure {
+    Failure::new(EXIT_USAGE, format!("{error}."))
+}
+
 /// The state of a named resource of ours, or the reference's "not found".
 fn status_of(name: &str, not_found: &str) -> Result<ResourceStatus, Failure> {
     palisade_control::bundled_status(name, QUERY_TIMEOUT)
-        .map_err(|e| Failure::new(EXIT_USAGE, format!("{e}.")))?
+        .map_err(failed)?
         .ok_or_else(|| Failure::new(EXIT_NOT_FOUND, format!("{name}: {not_found}")))
 }
 
@@ -80,7 +84,7 @@ fn generation_info(c: &Call<'_>, show: fn(&GenerationInfo) -> String) -> Result<
         return hand_over(&kernel, c.args);
     }
     let peer_node_id = node_id(c.word(1))?;
-    let volume = c.number(2, "volume number")?;
+    let volume = c.volume()?;
     let status = status_of(name, "No such peer device")?;
     let known = status
         .connection(i32::from(peer_node_id))
@@ -117,7 +121,7 @@ pub fn running(name: &str) -> Result<Option<RunningResource>, Failure> {
         Ok(Reply::Refused(refusal)) => Err(Failure::new(refusal.exit_code(), refusal.render(name))),
         Ok(other) => Err(Failure::new(EXIT_USAGE, format!("{name}: unexpected reply {other:?}"))),
         Err(ClientError::NotRunning { .. }) => Ok(None),
-        Err(e) => Err(Failure::new(EXIT_USAGE, format!("{e}."))),
+        Err(e) => Err(failed(e)),
     }
 }
 
@@ -140,8 +144,7 @@ pub fn show(c: &Call<'_>) -> Result<i32, Failure> {
         }
         None => {
             engines::refuse_nesting()?;
-            let names = running_resources()
-                .map_err(|e| Failure::new(EXIT_USAGE, format!("Cannot list the engines: {e}.")))?;
+            let names = super::running_resources()?;
             for name in &names {
                 match running(name) {
                     Ok(running) => all.extend(running),
@@ -156,10 +159,10 @@ pub fn show(c: &Call<'_>) -> Result<i32, Failure> {
             }
         }
     }
-    let text = if c.scanned.is_set("json") {
+    let text = if c.is_set("json") {
         show_json(&all)
     } else {
-        caller::adapted(show_text(&all, c.scanned.is_set("show-defaults")))
+        caller::adapted(show_text(&all, c.is_set("show-defaults")))
     };
     print(&text);
     Ok(worst)
@@ -174,23 +177,21 @@ pub fn status(c: &Call<'_>) -> Result<i32, Failure> {
     }
     engines::refuse_nesting()?;
     let all = match wanted {
-        Some(name) => palisade_control::bundled_status(name, QUERY_TIMEOUT)
-            .map_err(|e| Failure::new(EXIT_USAGE, format!("{e}.")))?
-            .into_iter()
-            .collect(),
-        None => palisade_control::all_status(QUERY_TIMEOUT)
-            .map_err(|e| Failure::new(EXIT_USAGE, format!("{e}.")))?,
+        Some(name) => {
+            palisade_control::bundled_status(name, QUERY_TIMEOUT).map_err(failed)?.into_iter().collect()
+        }
+        None => palisade_control::all_status(QUERY_TIMEOUT).map_err(failed)?,
     };
     // They are needed to the end, and freeing many takes time.
     let all = &*Box::leak(Box::new(all));
     let missing = wanted.filter(|_| all.is_empty());
-    if c.scanned.is_set("json") {
+    if c.is_set("json") {
         print(&status_json(all));
     } else {
         let terminal = std::io::stdout().is_terminal();
         let options = TextOptions {
             verbose: u8::try_from(c.scanned.count("verbose")).unwrap_or(u8::MAX),
-            statistics: c.scanned.is_set("statistics"),
+            statistics: c.is_set("statistics"),
             columns: system::columns(),
             terminal,
             color: super::wants_color(c)?,

@@ -1,13 +1,13 @@
 //! The table of verbs and the ones that change something.
 
 use palisade_conf::options::{self, Canonical, Class, Kind, Unit};
-use palisade_control::{Command, Endpoint, MetaIndex, Refusal, code};
+use palisade_control::{Command, Endpoint, MetaIndex, Options, Refusal, code};
 
 use super::shrink::Shrink;
 use super::{Call, EXIT_USAGE, events, freeze, hand_over, order, query, resource_of_minor, wait};
-use crate::drbd_tools::args::{Accepts, Flag, Takes};
-use crate::engines::minors;
-use crate::engines::{self, Server};
+use crate::drbd_tools::args::{Accepts, class, flags, optional, switch, value};
+use crate::drbd_tools::args::{CONNECT, FORCE, NONE, PRIMARY, RESET, RESIZE, WAIT};
+use crate::engines::{self, Server, minors};
 use crate::output::Failure;
 
 /// A verb: its words (optional ones in brackets) and options.
@@ -17,167 +17,132 @@ pub struct Verb {
     pub accepts: Accepts,
     /// Options of the classes that this verb does not take.
     pub without: &'static [&'static str],
-    pub run: fn(&Call<'_>) -> Result<i32, Failure>,
+    runs: Runs,
 }
 
-const fn accepts(flags: &'static [Flag], classes: &'static [Class]) -> Accepts {
-    Accepts { flags, classes, aliases: &[] }
+type OwnFn = fn(&Call<'_>) -> Result<i32, Failure>;
+type ResourceFn = fn(&Call<'_>) -> Result<Command, Failure>;
+type PeerFn = fn(&Call<'_>, u8) -> Result<Command, Failure>;
+type MinorFn = fn(&Call<'_>, u32) -> Result<Command, Failure>;
+
+/// Most verbs only build a command for the engine, about what their first words name.
+enum Runs {
+    Own(OwnFn),
+    Resource(ResourceFn),
+    Peer(PeerFn),
+    Minor(MinorFn),
 }
 
-const NONE: Accepts = accepts(&[], &[]);
-const FORCE: Accepts = accepts(&[("force", Takes::Switch)], &[]);
-const SET_DEFAULTS: &[Flag] = &[("set-defaults", Takes::Switch)];
+impl Verb {
+    pub fn run(&self, c: &Call<'_>) -> Result<i32, Failure> {
+        match self.runs {
+            Runs::Own(run) => run(c),
+            Runs::Resource(make) => resource(c, make),
+            Runs::Peer(make) => peer(c, make),
+            Runs::Minor(make) => minor(c, make),
+        }
+    }
+
+    /// Some options cannot be changed while they are in use.
+    const fn without(self, without: &'static [&'static str]) -> Self {
+        Self { without, ..self }
+    }
+}
+
+type Words = &'static [&'static str];
+
 const R: &[&str] = &["resource"];
 const ANY: &[&str] = &["[resource|all]"];
 const R_N: &[&str] = &["resource", "peer_node_id"];
 const R_N_V: &[&str] = &["resource", "peer_node_id", "volume"];
 const M: &[&str] = &["minor"];
 const PATH: &[&str] = &["resource", "peer_node_id", "local-addr", "remote-addr"];
-const WAIT: &[Class] = &[Class::Startup];
+const ATTACH: &[&str] = &["minor", "lower_dev", "meta_data_dev", "meta_data_index"];
 
-const fn verb(
-    name: &'static str,
-    words: &'static [&'static str],
-    accepts: Accepts,
-    run: fn(&Call<'_>) -> Result<i32, Failure>,
-) -> Verb {
-    Verb { name, words, accepts, without: &[], run }
+const DETACH: Accepts = flags(&[switch("force"), switch("diskless")]);
+const NEW_UUID: Accepts = flags(&[switch("clear-bitmap"), switch("force-resync")]);
+const INVALIDATE: Accepts = flags(&[value("sync-from-peer-node-id"), switch("reset-bitmap")]);
+const STATUS: Accepts = flags(&[switch("verbose"), switch("statistics"), optional("color"), switch("json")]);
+const EVENTS: Accepts = flags(&[
+    switch("timestamps"),
+    switch("statistics"),
+    switch("now"),
+    switch("poll"),
+    switch("full"),
+    optional("color"),
+    optional("diff"),
+    value("rcvbuf"),
+]);
+
+/// What a verb accepts that changes options.
+const fn changing(classes: &'static [Class]) -> Accepts {
+    const SET_DEFAULTS: Accepts = flags(&[switch("set-defaults")]);
+    Accepts { classes, ..SET_DEFAULTS }
 }
 
-/// A verb that changes options while they are in use: some cannot.
-const fn changing(
-    name: &'static str,
-    words: &'static [&'static str],
-    class: &'static [Class],
-    without: &'static [&'static str],
-    run: fn(&Call<'_>) -> Result<i32, Failure>,
-) -> Verb {
-    Verb { name, words, accepts: accepts(SET_DEFAULTS, class), without, run }
+const fn verb(name: &'static str, words: Words, accepts: Accepts, run: OwnFn) -> Verb {
+    Verb { name, words, accepts, without: &[], runs: Runs::Own(run) }
+}
+
+const fn on_resource(name: &'static str, words: Words, accepts: Accepts, make: ResourceFn) -> Verb {
+    Verb { name, words, accepts, without: &[], runs: Runs::Resource(make) }
+}
+
+const fn on_peer(name: &'static str, words: Words, accepts: Accepts, make: PeerFn) -> Verb {
+    Verb { name, words, accepts, without: &[], runs: Runs::Peer(make) }
+}
+
+const fn on_minor(name: &'static str, words: Words, accepts: Accepts, make: MinorFn) -> Verb {
+    Verb { name, words, accepts, without: &[], runs: Runs::Minor(make) }
 }
 
 pub const VERBS: &[Verb] = &[
-    verb(
-        "primary",
-        R,
-        Accepts {
-            flags: &[("force", Takes::Switch)],
-            classes: &[],
-            aliases: &[("overwrite-data-of-peer", "force")],
-        },
-        |c| resource(c, |c| Ok(Command::Primary { force: c.scanned.is_set("force") })),
-    ),
-    verb("secondary", R, FORCE, |c| {
-        resource(c, |c| Ok(Command::Secondary { force: c.scanned.is_set("force") }))
+    on_resource("primary", R, PRIMARY, |c| Ok(Command::Primary { force: c.is_set("force") })),
+    on_resource("secondary", R, FORCE, |c| Ok(Command::Secondary { force: c.is_set("force") })),
+    on_minor("attach", ATTACH, class(&[Class::Attach]), |c, minor| {
+        let meta_index =
+            c.word(3).parse::<MetaIndex>().map_err(|e| Failure::new(EXIT_USAGE, e.to_string()))?;
+        let (backing_device, meta_device) = (absolute(c.word(1)), absolute(c.word(2)));
+        Ok(Command::Attach { minor, backing_device, meta_device, meta_index, options: options(c) })
     }),
-    verb(
-        "attach",
-        &["minor", "lower_dev", "meta_data_dev", "meta_data_index"],
-        accepts(&[], &[Class::Attach]),
-        |c| {
-            minor(c, |c, minor| {
-                Ok(Command::Attach {
-                    minor,
-                    backing_device: absolute(c.word(1)),
-                    meta_device: absolute(c.word(2)),
-                    meta_index: c
-                        .word(3)
-                        .parse::<MetaIndex>()
-                        .map_err(|e| Failure::new(EXIT_USAGE, e.to_string()))?,
-                    options: c.scanned.options.clone(),
-                })
-            })
-        },
-    ),
-    changing("disk-options", M, &[Class::Attach], &["size"], |c| {
-        minor(c, |c, minor| {
-            Ok(Command::DiskOptions {
-                minor,
-                options: c.scanned.options.clone(),
-                set_defaults: c.scanned.is_set("set-defaults"),
-            })
-        })
+    on_minor("disk-options", M, changing(&[Class::Attach]), |c, minor| {
+        Ok(Command::DiskOptions { minor, options: options(c), set_defaults: c.is_set("set-defaults") })
+    })
+    .without(&["size"]),
+    on_minor("detach", M, DETACH, |c, minor| {
+        Ok(Command::Detach { minor, force: c.is_set("force"), diskless: c.is_set("diskless") })
     }),
-    verb("detach", M, accepts(&[("force", Takes::Switch), ("diskless", Takes::Switch)], &[]), |c| {
-        minor(c, |c, minor| {
-            Ok(Command::Detach {
-                minor,
-                force: c.scanned.is_set("force"),
-                diskless: c.scanned.is_set("diskless"),
-            })
-        })
+    on_peer("connect", R_N, CONNECT, |c, peer_node_id| {
+        let discard_my_data = c.is_set("discard-my-data");
+        Ok(Command::Connect { peer_node_id, discard_my_data, tentative: c.is_set("tentative") })
     }),
-    verb(
-        "connect",
-        R_N,
-        Accepts {
-            flags: &[("tentative", Takes::Switch), ("discard-my-data", Takes::Switch)],
-            classes: &[],
-            aliases: &[("dry-run", "tentative")],
-        },
-        |c| {
-            peer(c, |c, peer_node_id| {
-                Ok(Command::Connect {
-                    peer_node_id,
-                    discard_my_data: c.scanned.is_set("discard-my-data"),
-                    tentative: c.scanned.is_set("tentative"),
-                })
-            })
-        },
-    ),
-    verb("new-peer", R_N, accepts(&[], &[Class::Net]), |c| {
-        peer(c, |c, peer_node_id| {
-            let mut options = c.scanned.options.clone();
-            let name = options.0.remove("_name").unwrap_or_default();
-            Ok(Command::NewPeer { peer_node_id, name, options })
-        })
+    on_peer("new-peer", R_N, class(&[Class::Net]), |c, peer_node_id| {
+        let mut options = options(c);
+        let name = options.0.remove("_name").unwrap_or_default();
+        Ok(Command::NewPeer { peer_node_id, name, options })
     }),
-    verb("del-peer", R_N, FORCE, |c| {
-        peer(c, |c, peer_node_id| Ok(Command::DelPeer { peer_node_id, force: c.scanned.is_set("force") }))
+    on_peer("del-peer", R_N, FORCE, |c, peer_node_id| {
+        Ok(Command::DelPeer { peer_node_id, force: c.is_set("force") })
     }),
-    verb("new-path", PATH, NONE, |c| {
-        peer(c, |c, peer_node_id| {
-            Ok(Command::NewPath { peer_node_id, local: endpoint(c, 2)?, remote: endpoint(c, 3)? })
-        })
+    on_peer("new-path", PATH, NONE, |c, peer_node_id| {
+        Ok(Command::NewPath { peer_node_id, local: endpoint(c, 2)?, remote: endpoint(c, 3)? })
     }),
-    verb("del-path", PATH, NONE, |c| {
-        peer(c, |c, peer_node_id| {
-            Ok(Command::DelPath { peer_node_id, local: endpoint(c, 2)?, remote: endpoint(c, 3)? })
-        })
+    on_peer("del-path", PATH, NONE, |c, peer_node_id| {
+        Ok(Command::DelPath { peer_node_id, local: endpoint(c, 2)?, remote: endpoint(c, 3)? })
     }),
-    changing("net-options", R_N, &[Class::Net], &["transport", "load-balance-paths"], |c| {
-        peer(c, |c, peer_node_id| {
-            let set_defaults = c.scanned.is_set("set-defaults");
-            Ok(Command::NetOptions { peer_node_id, options: c.scanned.options.clone(), set_defaults })
-        })
+    on_peer("net-options", R_N, changing(&[Class::Net]), |c, peer_node_id| {
+        Ok(Command::NetOptions { peer_node_id, options: options(c), set_defaults: c.is_set("set-defaults") })
+    })
+    .without(&["transport", "load-balance-paths"]),
+    on_peer("disconnect", R_N, FORCE, |c, peer_node_id| {
+        Ok(Command::Disconnect { peer_node_id, force: c.is_set("force") })
     }),
-    verb("disconnect", R_N, FORCE, |c| {
-        peer(c, |c, peer_node_id| Ok(Command::Disconnect { peer_node_id, force: c.scanned.is_set("force") }))
+    verb("resize", M, RESIZE, resize),
+    verb("new-resource", &["resource", "node_id"], class(&[Class::Resource]), new_resource),
+    on_resource("resource-options", R, changing(&[Class::Resource]), |c| {
+        Ok(Command::ResourceOptions { options: options(c), set_defaults: c.is_set("set-defaults") })
     }),
-    verb(
-        "resize",
-        M,
-        accepts(
-            &[
-                ("size", Takes::Value),
-                ("assume-peer-has-space", Takes::Switch),
-                ("assume-clean", Takes::Switch),
-                ("al-stripes", Takes::Value),
-                ("al-stripe-size-kB", Takes::Value),
-            ],
-            &[],
-        ),
-        resize,
-    ),
-    verb("new-resource", &["resource", "node_id"], accepts(&[], &[Class::Resource]), new_resource),
-    verb("resource-options", R, accepts(SET_DEFAULTS, &[Class::Resource]), |c| {
-        resource(c, |c| {
-            Ok(Command::ResourceOptions {
-                options: c.scanned.options.clone(),
-                set_defaults: c.scanned.is_set("set-defaults"),
-            })
-        })
-    }),
-    verb("new-minor", &["resource", "minor", "volume"], accepts(&[], &[Class::Device]), |c| {
+    verb("new-minor", &["resource", "minor", "volume"], class(&[Class::Device]), |c| {
         let minor = c.minor(1)?;
         if let Some(owner) = minors::other_holder(minor, c.word(0))? {
             let refusal = Refusal::new(code::MINOR_OR_VOLUME_EXISTS)
@@ -185,8 +150,7 @@ pub const VERBS: &[Verb] = &[
             return Err(Failure::new(refusal.exit_code(), refusal.render(c.word(0))));
         }
         let code = resource(c, |c| {
-            let volume = c.number(2, "volume number")?;
-            Ok(Command::NewMinor { minor: c.minor(1)?, volume, options: c.scanned.options.clone() })
+            Ok(Command::NewMinor { volume: c.volume()?, minor: c.minor(1)?, options: options(c) })
         })?;
         minors::remember(minor, c.word(0));
         Ok(code)
@@ -196,67 +160,34 @@ pub const VERBS: &[Verb] = &[
         minors::forget(c.minor(0)?);
         Ok(code)
     }),
-    verb("del-resource", R, NONE, |c| resource(c, |_| Ok(Command::DelResource))),
-    verb("peer-device-options", R_N_V, accepts(SET_DEFAULTS, &[Class::PeerDevice]), |c| {
-        peer(c, |c, peer_node_id| {
-            Ok(Command::PeerDeviceOptions {
-                peer_node_id,
-                volume: c.number(2, "volume number")?,
-                options: c.scanned.options.clone(),
-                set_defaults: c.scanned.is_set("set-defaults"),
-            })
-        })
+    on_resource("del-resource", R, NONE, |_| Ok(Command::DelResource)),
+    on_peer("peer-device-options", R_N_V, changing(&[Class::PeerDevice]), |c, peer_node_id| {
+        let (volume, set_defaults) = (c.volume()?, c.is_set("set-defaults"));
+        Ok(Command::PeerDeviceOptions { peer_node_id, volume, options: options(c), set_defaults })
     }),
-    verb(
-        "new-current-uuid",
-        M,
-        accepts(&[("clear-bitmap", Takes::Switch), ("force-resync", Takes::Switch)], &[]),
-        |c| {
-            minor(c, |c, minor| {
-                Ok(Command::NewCurrentUuid {
-                    minor,
-                    clear_bitmap: c.scanned.is_set("clear-bitmap"),
-                    force_resync: c.scanned.is_set("force-resync"),
-                })
-            })
-        },
-    ),
-    verb(
-        "invalidate",
-        M,
-        accepts(&[("sync-from-peer-node-id", Takes::Value), ("reset-bitmap", Takes::Switch)], &[]),
-        |c| {
-            minor(c, |c, minor| {
-                let sync_from = match c.scanned.flag("sync-from-peer-node-id") {
-                    None | Some("-1") => None,
-                    Some(text) => Some(node_id(text)?),
-                };
-                Ok(Command::Invalidate { minor, reset_bitmap: reset_bitmap(c), sync_from })
-            })
-        },
-    ),
-    verb("invalidate-remote", R_N_V, accepts(&[("reset-bitmap", Takes::Switch)], &[]), |c| {
-        peer(c, |c, peer_node_id| {
-            Ok(Command::InvalidateRemote {
-                peer_node_id,
-                volume: c.number(2, "volume number")?,
-                reset_bitmap: reset_bitmap(c),
-            })
-        })
+    on_minor("new-current-uuid", M, NEW_UUID, |c, minor| {
+        let (clear_bitmap, force_resync) = (c.is_set("clear-bitmap"), c.is_set("force-resync"));
+        Ok(Command::NewCurrentUuid { minor, clear_bitmap, force_resync })
     }),
-    verb("pause-sync", R_N_V, NONE, |c| {
-        peer(c, |c, peer_node_id| {
-            Ok(Command::PauseSync { peer_node_id, volume: c.number(2, "volume number")? })
-        })
+    on_minor("invalidate", M, INVALIDATE, |c, minor| {
+        let sync_from = match c.scanned.flag("sync-from-peer-node-id") {
+            None | Some("-1") => None,
+            Some(text) => Some(node_id(text)?),
+        };
+        Ok(Command::Invalidate { minor, reset_bitmap: reset_bitmap(c), sync_from })
     }),
-    verb("resume-sync", R_N_V, NONE, |c| {
-        peer(c, |c, peer_node_id| {
-            Ok(Command::ResumeSync { peer_node_id, volume: c.number(2, "volume number")? })
-        })
+    on_peer("invalidate-remote", R_N_V, RESET, |c, peer_node_id| {
+        Ok(Command::InvalidateRemote { peer_node_id, volume: c.volume()?, reset_bitmap: reset_bitmap(c) })
     }),
-    verb("suspend-io", M, accepts(&[("bdev-freeze", Takes::Switch)], &[]), |c| {
+    on_peer("pause-sync", R_N_V, NONE, |c, peer_node_id| {
+        Ok(Command::PauseSync { peer_node_id, volume: c.volume()? })
+    }),
+    on_peer("resume-sync", R_N_V, NONE, |c, peer_node_id| {
+        Ok(Command::ResumeSync { peer_node_id, volume: c.volume()? })
+    }),
+    verb("suspend-io", M, flags(&[switch("bdev-freeze")]), |c| {
         minor(c, |c, minor| {
-            if c.scanned.is_set("bdev-freeze") {
+            if c.is_set("bdev-freeze") {
                 freeze::freeze(minor)?;
             }
             Ok(Command::SuspendIo { minor })
@@ -272,21 +203,15 @@ pub const VERBS: &[Verb] = &[
         freeze::thaw(c.minor(0)?)?;
         Ok(code)
     }),
-    verb("outdate", M, NONE, |c| minor(c, |_, minor| Ok(Command::Outdate { minor }))),
-    verb("verify", R_N_V, accepts(&[("start", Takes::Value), ("stop", Takes::Value)], &[]), |c| {
-        peer(c, |c, peer_node_id| {
-            Ok(Command::Verify {
-                peer_node_id,
-                volume: c.number(2, "volume number")?,
-                start_sector: sectors(c, "start")?,
-                stop_sector: sectors(c, "stop")?,
-            })
-        })
+    on_minor("outdate", M, NONE, |_, minor| Ok(Command::Outdate { minor })),
+    on_peer("verify", R_N_V, flags(&[value("start"), value("stop")]), |c, peer_node_id| {
+        let (volume, start_sector, stop_sector) = (c.volume()?, sectors(c, "start")?, sectors(c, "stop")?);
+        Ok(Command::Verify { peer_node_id, volume, start_sector, stop_sector })
     }),
     verb("down", &["resource|all"], NONE, down),
-    verb("forget-peer", R_N, NONE, |c| peer(c, |_, peer_node_id| Ok(Command::ForgetPeer { peer_node_id }))),
-    verb("rename-resource", &["resource", "new_name"], NONE, |c| {
-        resource(c, |c| Ok(Command::RenameResource { new_name: c.word(1).to_owned() }))
+    on_peer("forget-peer", R_N, NONE, |_, peer_node_id| Ok(Command::ForgetPeer { peer_node_id })),
+    on_resource("rename-resource", &["resource", "new_name"], NONE, |c| {
+        Ok(Command::RenameResource { new_name: c.word(1).to_owned() })
     }),
     verb("udev", M, NONE, query::udev),
     verb("role", R, NONE, query::role),
@@ -295,55 +220,24 @@ pub const VERBS: &[Verb] = &[
     verb("dstate", M, NONE, query::dstate),
     verb("show-gi", R_N_V, NONE, query::show_gi),
     verb("get-gi", R_N_V, NONE, query::get_gi),
-    verb(
-        "show",
-        ANY,
-        accepts(&[("show-defaults", Takes::Switch), ("json", Takes::Switch)], &[]),
-        query::show,
-    ),
-    verb(
-        "status",
-        ANY,
-        accepts(
-            &[
-                ("verbose", Takes::Switch),
-                ("statistics", Takes::Switch),
-                ("color", Takes::Optional),
-                ("json", Takes::Switch),
-            ],
-            &[],
-        ),
-        query::status,
-    ),
+    verb("show", ANY, flags(&[switch("show-defaults"), switch("json")]), query::show),
+    verb("status", ANY, STATUS, query::status),
     verb("check-resize", M, NONE, query::check_resize),
-    verb(
-        "events2",
-        ANY,
-        accepts(
-            &[
-                ("timestamps", Takes::Switch),
-                ("statistics", Takes::Switch),
-                ("now", Takes::Switch),
-                ("poll", Takes::Switch),
-                ("full", Takes::Switch),
-                ("color", Takes::Optional),
-                ("diff", Takes::Optional),
-                ("rcvbuf", Takes::Value),
-            ],
-            &[],
-        ),
-        events::events2,
-    ),
-    verb("wait-connect-resource", R, accepts(&[], WAIT), wait::connect),
-    verb("wait-connect-connection", R_N, accepts(&[], WAIT), wait::connect),
-    verb("wait-connect-volume", R_N_V, accepts(&[], WAIT), wait::connect),
-    verb("wait-sync-resource", R, accepts(&[], WAIT), wait::sync),
-    verb("wait-sync-connection", R_N, accepts(&[], WAIT), wait::sync),
-    verb("wait-sync-volume", R_N_V, accepts(&[], WAIT), wait::sync),
+    verb("events2", ANY, EVENTS, events::events2),
+    verb("wait-connect-resource", R, WAIT, wait::connect),
+    verb("wait-connect-connection", R_N, WAIT, wait::connect),
+    verb("wait-connect-volume", R_N_V, WAIT, wait::connect),
+    verb("wait-sync-resource", R, WAIT, wait::sync),
+    verb("wait-sync-connection", R_N, WAIT, wait::sync),
+    verb("wait-sync-volume", R_N_V, WAIT, wait::sync),
 ];
 
+fn options(c: &Call<'_>) -> Options {
+    c.scanned.options.clone()
+}
+
 /// A command about the resource named first.
-fn resource(c: &Call<'_>, make: fn(&Call<'_>) -> Result<Command, Failure>) -> Result<i32, Failure> {
+fn resource(c: &Call<'_>, make: ResourceFn) -> Result<i32, Failure> {
     let name = c.word(0);
     if let Server::Kernel(kernel) = engines::server_of(name)? {
         return hand_over(&kernel, c.args);
@@ -352,7 +246,7 @@ fn resource(c: &Call<'_>, make: fn(&Call<'_>) -> Result<Command, Failure>) -> Re
 }
 
 /// A command about the connection named first.
-fn peer(c: &Call<'_>, make: fn(&Call<'_>, u8) -> Result<Command, Failure>) -> Result<i32, Failure> {
+fn peer(c: &Call<'_>, make: PeerFn) -> Result<i32, Failure> {
     let name = c.word(0);
     if let Server::Kernel(kernel) = engines::server_of(name)? {
         return hand_over(&kernel, c.args);
@@ -362,7 +256,7 @@ fn peer(c: &Call<'_>, make: fn(&Call<'_>, u8) -> Result<Command, Failure>) -> Re
 }
 
 /// A command about the minor named first.
-fn minor(c: &Call<'_>, make: fn(&Call<'_>, u32) -> Result<Command, Failure>) -> Result<i32, Failure> {
+fn minor(c: &Call<'_>, make: MinorFn) -> Result<i32, Failure> {
     let minor = c.minor(0)?;
     if let Server::Kernel(kernel) = engines::server_of_minor(minor)? {
         return hand_over(&kernel, c.args);
@@ -382,11 +276,7 @@ fn new_resource(c: &Call<'_>) -> Result<i32, Failure> {
     }
     let node_id = node_id(c.word(1))?;
     engines::start(&name)?;
-    order(
-        &name,
-        &name,
-        &Command::NewResource { name: name.clone(), node_id, options: c.scanned.options.clone() },
-    )
+    order(&name, &name, &Command::NewResource { name: name.clone(), node_id, options: options(c) })
 }
 
 /// An unknown resource is down already.
@@ -394,9 +284,7 @@ fn down(c: &Call<'_>) -> Result<i32, Failure> {
     let name = c.word(0);
     if name == "all" {
         let mut worst = 0;
-        for r in palisade_control::running_resources()
-            .map_err(|e| Failure::new(EXIT_USAGE, format!("Cannot list the engines: {e}.")))?
-        {
+        for r in super::running_resources()? {
             let result = take_down(&r, c).unwrap_or_else(|f| f.report());
             worst = worst.max(result);
         }
@@ -445,25 +333,26 @@ fn resize(c: &Call<'_>) -> Result<i32, Failure> {
 }
 
 fn resize_command(c: &Call<'_>, minor: u32) -> Result<Command, Failure> {
-    let number =
-        |name: &str| -> Result<Option<u32>, Failure> {
-            let Some(text) = c.scanned.flag(name) else { return Ok(None) };
-            let fits = |n: &u32| match number(name) {
-                Some(Kind::Number { min, max, .. }) => (min..=max).contains(&u64::from(*n)),
-                _ => false,
-            };
-            text.parse::<u32>().ok().filter(fits).map(Some).ok_or_else(|| {
-                Failure::new(EXIT_USAGE, format!("Option --{name}: invalid argument '{text}'"))
-            })
+    let number = |name: &str| -> Result<Option<u32>, Failure> {
+        let Some(text) = c.scanned.flag(name) else { return Ok(None) };
+        let fits = |n: &u32| match number(name) {
+            Some(Kind::Number { min, max, .. }) => (min..=max).contains(&u64::from(*n)),
+            _ => false,
         };
+        text.parse::<u32>().ok().filter(fits).map(Some).ok_or_else(|| invalid(name, text))
+    };
     Ok(Command::Resize {
         minor,
         size_sectors: sectors(c, "size")?.filter(|s| *s > 0),
-        assume_peer_has_space: c.scanned.is_set("assume-peer-has-space"),
-        assume_clean: c.scanned.is_set("assume-clean"),
+        assume_peer_has_space: c.is_set("assume-peer-has-space"),
+        assume_clean: c.is_set("assume-clean"),
         al_stripes: number("al-stripes")?,
         al_stripe_size_kib: number("al-stripe-size-kB")?,
     })
+}
+
+fn invalid(option: &str, text: &str) -> Failure {
+    Failure::new(EXIT_USAGE, format!("Option --{option}: invalid argument '{text}'"))
 }
 
 /// The reference's default is to reset the bitmap.
@@ -477,7 +366,7 @@ fn sectors(c: &Call<'_>, name: &str) -> Result<Option<u64>, Failure> {
     let size = options::find_in(Class::Attach, "size").and_then(|spec| spec.validate(text).ok());
     match size {
         Some(Canonical::Number(n)) => Ok(Some(n)),
-        _ => Err(Failure::new(EXIT_USAGE, format!("Option --{name}: invalid argument '{text}'"))),
+        _ => Err(invalid(name, text)),
     }
 }
 

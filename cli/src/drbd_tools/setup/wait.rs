@@ -140,7 +140,7 @@ fn wait(c: &Call<'_>, in_sync: bool, done: Done) -> Result<i32, Failure> {
     let name = c.word(0);
     let server = engines::server_of(name)?;
     let peer = c.scanned.words.get(1).map(|w| node_id(w).map(i32::from)).transpose()?;
-    let volume = if c.scanned.words.len() > 2 { Some(c.number(2, "volume number")?) } else { None };
+    let volume = if c.scanned.words.len() > 2 { Some(c.volume()?) } else { None };
     let wanted = Wanted { peer, volume, in_sync };
     let _shown = awaited(name, wanted);
     if let Server::Kernel(kernel) = server {
@@ -269,6 +269,27 @@ fn timeout_type(name: &str, (peer, volume): (i32, u16)) -> Result<TimeoutType, C
 mod tests {
     use super::*;
 
+    /// Waits for these peers to connect. Each has its state and whether it is a client.
+    fn waiter(peers: &[(ReplicationState, bool)]) -> Waiter {
+        let peer = |&(replication, client): &_| Awaited {
+            replication,
+            disk: DiskState::DUnknown,
+            client,
+            deadline: None,
+        };
+        Waiter {
+            limits: Timeouts::of(&Options::new()),
+            start: Instant::now(),
+            wanted: Wanted { peer: None, volume: None, in_sync: false },
+            done: |peer, _| peer.replication == ReplicationState::Established,
+            needs: Needs::All,
+            usable: false,
+            awaited: (1..).map(|id| (id, 0)).zip(peers.iter().map(peer)).collect(),
+            disks: BTreeMap::new(),
+            connections: BTreeMap::new(),
+        }
+    }
+
     #[test]
     fn what_the_cluster_was_like_decides_how_long_to_wait() {
         let given = [("wfc-timeout", "90"), ("degr-wfc-timeout", "60"), ("outdated-wfc-timeout", "30")];
@@ -285,23 +306,8 @@ mod tests {
         for (given, verdict) in [("no", Some(0)), ("yes", None)] {
             let waiter = Waiter {
                 limits: Timeouts::of(&[("wait-after-sb", given)].into_iter().collect()),
-                start: Instant::now(),
-                wanted: Wanted { peer: None, volume: None, in_sync: false },
-                done: |_, _| false,
-                needs: Needs::All,
-                usable: false,
-                awaited: [(
-                    (1, 0),
-                    Awaited {
-                        replication: ReplicationState::Off,
-                        disk: DiskState::DUnknown,
-                        client: false,
-                        deadline: None,
-                    },
-                )]
-                .into(),
-                disks: BTreeMap::new(),
                 connections: [(1, ConnectionState::StandAlone)].into(),
+                ..waiter(&[(ReplicationState::Off, false)])
             };
             assert_eq!(waiter.verdict(Instant::now()), verdict, "{given}");
         }
@@ -311,23 +317,7 @@ mod tests {
     fn a_boot_waits_only_for_the_peers_it_needs() {
         use ReplicationState::{Established, Off};
         let is_over = |needs, usable, peers: [(ReplicationState, bool); 2]| {
-            let peer = |(replication, client)| Awaited {
-                replication,
-                disk: DiskState::DUnknown,
-                client,
-                deadline: None,
-            };
-            let waiter = Waiter {
-                limits: Timeouts::of(&Options::new()),
-                start: Instant::now(),
-                wanted: Wanted { peer: None, volume: None, in_sync: false },
-                done: |peer, _| peer.replication == Established,
-                needs,
-                usable,
-                awaited: [(1, 0), (2, 0)].into_iter().zip(peers.map(peer)).collect(),
-                disks: BTreeMap::new(),
-                connections: BTreeMap::new(),
-            };
+            let waiter = Waiter { needs, usable, ..waiter(&peers) };
             waiter.verdict(Instant::now()) == Some(0)
         };
         let (no_tiebreaker, no_replica) =
