@@ -16,7 +16,7 @@ pub fn for_wire<T>(result: Result<T>) -> Result<T, String> {
 }
 
 /// What a node is to do.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Task {
     /// Keeps others from changing volumes there, until the end of the session. Answer: `()`.
     Lock {

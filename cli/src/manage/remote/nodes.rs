@@ -164,6 +164,15 @@ impl Nodes {
         found.with_context(|| format!("{name}: no session with this node"))
     }
 
+    /// As [`Self::each`], with the same task for the nodes whose names are chosen.
+    pub fn chosen<T: DeserializeOwned + Send>(
+        &self,
+        is_chosen: impl Fn(&str) -> bool + Sync,
+        task: &Task,
+    ) -> Result<Vec<(String, T)>> {
+        self.each(|node| is_chosen(&node.name).then(|| task.clone()))
+    }
+
     /// Has several carry out a task each, all at once; gives the answers in the order of the nodes, or all reasons.
     pub fn each<T: DeserializeOwned + Send>(
         &self,

@@ -65,8 +65,7 @@ pub fn run(args: &Args) -> Result<()> {
         bail!("aborted; nothing was removed");
     }
     let nodes = Nodes::connect(&names, &lock_holder(&format!("delete {name}")))?;
-    let mut facts: Vec<(String, Facts)> =
-        nodes.each(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
+    let mut facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
     if noted.is_some() {
         facts.retain(|(node, facts)| {
             let stays = !is_local(node) && excludes_this_node(facts);
@@ -92,8 +91,7 @@ pub fn run(args: &Args) -> Result<()> {
     let began = Instant::now();
     let mut states: Vec<(String, Option<ResourceStatus>)>;
     loop {
-        states =
-            nodes.each(|node| names.contains(&node.name).then(|| Task::Status { name: name.clone() }))?;
+        states = nodes.chosen(|node| names.contains(node), &Task::Status { name: name.clone() })?;
         let is_free = states.iter().all(|(_, state)| !state.as_ref().is_some_and(uses));
         if is_free || began.elapsed() >= DEMOTE_TIMEOUT {
             break;
@@ -105,10 +103,8 @@ pub fn run(args: &Args) -> Result<()> {
     notice(&format!("removing {name}"));
     // This node goes last. Until then it knows the others, and the same command can be given again.
     for last in [false, true] {
-        nodes.each::<()>(|node| {
-            (names.contains(&node.name) && is_local(&node.name) == last)
-                .then(|| Task::Remove { name: name.clone(), data: true })
-        })?;
+        let is_due = |node: &str| names.contains(node) && is_local(node) == last;
+        nodes.chosen::<()>(is_due, &Task::Remove { name: name.clone(), data: true })?;
     }
     let names = names.into_iter().collect::<Vec<_>>().join(", ");
     if facts.iter().all(|(_, facts)| facts.volume.is_none() && facts.unfinished.is_none()) {
@@ -121,8 +117,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// Fails if a chosen node cannot remove the volume. Warns of each disk that a removal would leave.
 pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync) -> Result<()> {
-    let left: Vec<(String, Option<PathBuf>)> =
-        nodes.each(|node| is_chosen(&node.name).then(|| Task::CheckRemove { name: name.to_owned() }))?;
+    let left = nodes.chosen::<Option<PathBuf>>(is_chosen, &Task::CheckRemove { name: name.to_owned() })?;
     for (node, path) in left.into_iter().filter_map(|(node, path)| Some((node, path?))) {
         notice(&format!(
             "{node}: {} is missing or does not belong to '{name}'; not removing it",

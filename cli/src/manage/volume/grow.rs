@@ -31,8 +31,7 @@ pub fn run(args: &Args) -> Result<()> {
     let (name, bytes) = (&args.name, args.size);
     let layout = load_layout(name)?;
     let nodes = sessions(&layout, &format!("grow {name}"))?;
-    let facts: Vec<(String, Facts)> =
-        nodes.each(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
+    let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
     if let Some((node, _)) = facts.iter().find(|(_, facts)| facts.unfinished.is_some()) {
         bail!("{node}: another operation on '{name}' was interrupted; repeat that command first");
     }
@@ -43,8 +42,7 @@ pub fn run(args: &Args) -> Result<()> {
         bail!("{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node");
     }
     let replicas = |host: &str| layout.member(host).is_some_and(|member| member.disk.is_some());
-    let spaces: Vec<(String, DiskSpace)> =
-        nodes.each(|node| replicas(&node.name).then(|| Task::PoolSpace { name: name.clone() }))?;
+    let spaces = nodes.chosen::<DiskSpace>(replicas, &Task::PoolSpace { name: name.clone() })?;
     let need = disk_bytes(bytes);
     let short = spaces.iter().filter(|(_, space)| need.saturating_sub(space.bytes) > space.free).map(
         |(node, space)| {
@@ -71,7 +69,7 @@ pub fn run(args: &Args) -> Result<()> {
     reasons.check()?;
     all_connected(name, &states)?;
     notice("growing the backing disks");
-    nodes.each::<()>(|node| replicas(&node.name).then(|| Task::GrowDisk { name: name.clone(), bytes }))?;
+    nodes.chosen::<()>(replicas, &Task::GrowDisk { name: name.clone(), bytes })?;
     // The files first: with the old size in them, the next adjust would shrink the volume again.
     nodes.each::<()>(|_| Some(Task::SetSize { name: name.clone(), bytes }))?;
     for member in layout.members.iter().filter(|member| nodes.get(&member.host).is_err()) {

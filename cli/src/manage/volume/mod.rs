@@ -117,16 +117,14 @@ fn sessions(layout: &Layout, what: &str) -> Result<Nodes> {
 
 /// Refuses if one of the chosen nodes has a resource of this name that is another volume.
 fn check_same(nodes: &Nodes, layout: &Layout, is_chosen: impl Fn(&str) -> bool + Sync) -> Result<()> {
-    let inspect = || Task::Inspect { name: layout.name.clone(), disk: None };
-    let facts: Vec<(String, Facts)> = nodes.each(|node| is_chosen(&node.name).then(inspect))?;
+    let facts = nodes.chosen::<Facts>(is_chosen, &Task::Inspect { name: layout.name.clone(), disk: None })?;
     placement::check_same_volume(layout, &facts)
 }
 
 /// The state of each replica that runs.
 fn replica_states(nodes: &Nodes, layout: &Layout) -> Result<Vec<(String, ResourceStatus)>> {
     let is_replica = |host: &str| layout.replicas().any(|member| member.host == host);
-    let states: Vec<(String, Option<ResourceStatus>)> =
-        nodes.each(|node| is_replica(&node.name).then(|| Task::Status { name: layout.name.clone() }))?;
+    let states = nodes.chosen::<Option<_>>(is_replica, &Task::Status { name: layout.name.clone() })?;
     Ok(states.into_iter().filter_map(|(node, state)| Some((node, state?))).collect())
 }
 

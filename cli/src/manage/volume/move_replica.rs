@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
 use palisade_control::{DiskState, ResourceStatus, Role};
@@ -113,8 +114,7 @@ fn facts(nodes: &Nodes, args: &Args) -> Result<Facts> {
 
 /// The file of the volume, which has to be the same on all nodes that have it.
 fn same_text(nodes: &Nodes, name: &str, has_file: impl Fn(&str) -> bool + Sync) -> Result<String> {
-    let files: Vec<(String, (std::path::PathBuf, String))> =
-        nodes.each(|node| has_file(&node.name).then(|| Task::ReadConfig { name: name.to_owned() }))?;
+    let files = nodes.chosen::<(PathBuf, String)>(has_file, &Task::ReadConfig { name: name.to_owned() })?;
     let Some((first, (path, text))) = files.first() else {
         bail!("'{name}' has no nodes");
     };
@@ -136,10 +136,8 @@ fn is_current(nodes: &Nodes, args: &Args, layout: &Layout, noted: &str) -> Resul
     let Args { name, from, to, .. } = args;
     let stages =
         [Some(noted.to_owned()), edit::without(name, noted, to).ok(), edit::without(name, noted, from).ok()];
-    let files: Vec<(String, (std::path::PathBuf, String))> = nodes.each(|node| {
-        (layout.member(&node.name).is_some() && node.name != *to)
-            .then(|| Task::ReadConfig { name: name.clone() })
-    })?;
+    let has_file = |host: &str| layout.member(host).is_some() && host != to;
+    let files = nodes.chosen::<(PathBuf, String)>(has_file, &Task::ReadConfig { name: name.clone() })?;
     Ok(files
         .iter()
         .all(|(_, (_, text))| with_thin_resync(name, text).is_ok_and(|text| stages.contains(&Some(text)))))
@@ -160,12 +158,8 @@ fn discard(nodes: &Nodes, args: &Args, layout: &Layout, begun: &IntentRecord, te
     nodes.get(to)?.request::<()>(&Task::Remove { name: name.clone(), data: false })?;
     let Some(gone) = layout.member(to) else { return Ok(()) };
     let text = edit::without(name, text, to)?;
-    nodes.each::<()>(|node| {
-        (node.name != *to).then(|| Task::Adjust { name: name.clone(), text: text.clone() })
-    })?;
-    nodes
-        .each::<()>(|node| (node.name != *to).then(|| Task::ForgetPeer { name: name.clone(), id: gone.id }))
-        .map(drop)
+    nodes.chosen::<()>(|host| host != to, &Task::Adjust { name: name.clone(), text })?;
+    nodes.chosen::<()>(|host| host != to, &Task::ForgetPeer { name: name.clone(), id: gone.id }).map(drop)
 }
 
 /// Notes on the new node what it is to get. Returns the file with that node in it.
@@ -201,9 +195,7 @@ fn join(nodes: &Nodes, args: &Args, text: &str) -> Result<()> {
     let Args { name, to, .. } = args;
     let (new, layout) = (nodes.get(to)?, edit::read(name, text)?);
     let adjust_others = |text: &str| {
-        nodes.each::<()>(|node| {
-            (node.name != *to).then(|| Task::Adjust { name: name.clone(), text: text.to_owned() })
-        })
+        nodes.chosen::<()>(|host| host != to, &Task::Adjust { name: name.clone(), text: text.to_owned() })
     };
     notice(&format!("{to}: creating a new replica"));
     let connected = adjust_others(text)
@@ -289,7 +281,7 @@ fn check_leftover(nodes: &Nodes, args: &Args, text: &str) -> Result<()> {
     if facts.volume.is_none() || facts.unfinished.is_some_and(|begun| begun.change == Change::Delete) {
         return Ok(());
     }
-    let (_, found): (std::path::PathBuf, String) = old.request(&Task::ReadConfig { name: name.clone() })?;
+    let (_, found): (PathBuf, String) = old.request(&Task::ReadConfig { name: name.clone() })?;
     if edit::without(name, &found, from).is_ok_and(|rest| rest == text) {
         return Ok(());
     }
@@ -300,27 +292,21 @@ fn check_leftover(nodes: &Nodes, args: &Args, text: &str) -> Result<()> {
 fn leave(nodes: &Nodes, args: &Args, text: &str) -> Result<()> {
     let Args { name, from, to, .. } = args;
     let layout = edit::read(name, text)?;
-    if layout.member(from).is_none() {
-        check_leftover(nodes, args, text)?;
-    }
     if let Some(old) = layout.member(from) {
         // The new node may have rebooted since its resync.
         let new = nodes.get(to)?;
         if state(new, name)?.is_none() {
-            let (_, text): (std::path::PathBuf, String) =
-                new.request(&Task::ReadConfig { name: name.clone() })?;
+            let (_, text): (PathBuf, String) = new.request(&Task::ReadConfig { name: name.clone() })?;
             new.request::<()>(&Task::Adjust { name: name.clone(), text })?;
         }
         wait(new, name, "", None, is_up_to_date)?;
         notice(&format!("{from}: removing the old replica"));
         let text = edit::without(name, text, from)?;
         let stays = |host: &str| host != from && layout.member(host).is_some();
-        nodes.each::<()>(|node| {
-            stays(&node.name).then(|| Task::Adjust { name: name.clone(), text: text.clone() })
-        })?;
-        nodes.each::<()>(|node| {
-            stays(&node.name).then(|| Task::ForgetPeer { name: name.clone(), id: old.id })
-        })?;
+        nodes.chosen::<()>(stays, &Task::Adjust { name: name.clone(), text })?;
+        nodes.chosen::<()>(stays, &Task::ForgetPeer { name: name.clone(), id: old.id })?;
+    } else {
+        check_leftover(nodes, args, text)?;
     }
     nodes.get(to)?.request::<()>(&Task::Finish { name: name.clone() })?;
     nodes.get(from)?.request::<()>(&Task::Remove { name: name.clone(), data: true })

@@ -127,22 +127,15 @@ pub fn addresses(nodes: &[(String, Facts)], network: Option<Network>) -> Result<
     // The node of the command is reached by nobody. The others know its address.
     let asking = nodes.iter().find_map(|(_, facts)| facts.ssh_endpoints).map(|(asking, _)| asking);
     let of = |(name, facts): &(String, Facts)| match network {
-        Some(network) => facts
-            .addresses
-            .iter()
-            .copied()
-            .find(|address| network.has(*address))
-            .with_context(|| format!("{name}: no address in {}/{}", network.address, network.bits)),
-        None => facts
-            .ssh_endpoints
-            .map(|(_, own)| own)
-            .or(asking)
-            .filter(|address| !address.is_loopback())
-            .with_context(|| {
-                format!(
-                    "{name}: cannot determine its address; specify the replication network with --network"
-                )
-            }),
+        Some(network) => {
+            let found = facts.addresses.iter().copied().find(|address| network.has(*address));
+            found.with_context(|| format!("{name}: no address in {}/{}", network.address, network.bits))
+        }
+        None => {
+            let found = facts.ssh_endpoints.map(|(_, own)| own).or(asking).filter(|own| !own.is_loopback());
+            let hint = "specify the replication network with --network";
+            found.with_context(|| format!("{name}: cannot determine its address; {hint}"))
+        }
     };
     Errors::try_collect(nodes.iter().map(of))
 }

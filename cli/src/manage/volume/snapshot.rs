@@ -24,17 +24,13 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
-    let label = args
-        .label
-        .clone()
-        .unwrap_or_else(|| jiff::ZonedDateTime::now().strftime("%Y%m%d-%H%M%S").to_string());
+    let now = || jiff::ZonedDateTime::now().strftime("%Y%m%d-%H%M%S").to_string();
+    let label = args.label.clone().unwrap_or_else(now);
     check_name(&label)?;
     let layout = load_layout(name)?;
     let nodes = sessions(&layout, &format!("snapshot {name}"))?;
     let has_disk = |host: &str| layout.replicas().any(|member| member.host == host);
-    nodes.each::<()>(|node| {
-        has_disk(&node.name).then(|| Task::CheckSnapshot { name: name.clone(), label: label.clone() })
-    })?;
+    nodes.chosen::<()>(has_disk, &Task::CheckSnapshot { name: name.clone(), label: label.clone() })?;
     // A session that ends lets the writes go on.
     let created = create(&nodes, &layout, &label);
     let resumed = nodes.each::<()>(|_| Some(Task::Resume { name: name.clone() }));
@@ -58,19 +54,14 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Result<Vec<(String, St
         bail!("{node}: I/O on '{name}' is suspended; see 'palisade explain {name}'");
     }
     let is_active = |host: &str| active.iter().any(|(node, _)| node == host);
-    nodes.each::<()>(|node| is_active(&node.name).then(|| Task::Freeze { name: name.clone() }))?;
+    nodes.chosen::<()>(is_active, &Task::Freeze { name: name.clone() })?;
     nodes.each::<()>(|_| Some(Task::Suspend { name: name.clone() }))?;
     for (node, _) in states(nodes, name)?.iter().filter(|(_, state)| state.role == Role::Primary) {
         // With protocols A and B a write completes before the peers have it.
         let has_arrived =
             |state: &ResourceStatus| state.connections.iter().all(|peer| peer.ap_in_flight.unwrap_or(0) == 0);
-        wait(
-            nodes.get(node)?,
-            name,
-            "in-flight writes to reach all replicas",
-            Some(CONNECT_TIMEOUT),
-            has_arrived,
-        )?;
+        let what = "in-flight writes to reach all replicas";
+        wait(nodes.get(node)?, name, what, Some(CONNECT_TIMEOUT), has_arrived)?;
     }
     let states = states(nodes, name)?;
     let (good, stale): (Vec<&str>, Vec<&str>) =
@@ -84,16 +75,12 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Result<Vec<(String, St
     for host in stale {
         notice(&format!("{host}: no snapshot taken: the replica is down, disconnected or not UpToDate"));
     }
-    nodes.each(|node| {
-        good.contains(&node.name.as_str())
-            .then(|| Task::Snapshot { name: name.clone(), label: label.to_owned() })
-    })
+    nodes.chosen(|host| good.contains(&host), &Task::Snapshot { name: name.clone(), label: label.to_owned() })
 }
 
 /// The state on each node where the volume runs. A Primary that the others have replaced is left out: it cannot write.
 fn states(nodes: &Nodes, name: &str) -> Result<Vec<(String, ResourceStatus)>> {
-    let all: Vec<(String, Option<ResourceStatus>)> =
-        nodes.each(|_| Some(Task::Status { name: name.to_owned() }))?;
+    let all = nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.to_owned() }))?;
     let is_deposed = |state: &ResourceStatus| {
         state.connections.iter().any(|peer| peer.waits_for.as_deref() == Some("own-demotion"))
     };
