@@ -59,13 +59,7 @@ impl Diagnosis<'_> {
                          continues on the peers"
                     )
                 });
-                Some(problem(
-                    Level::Bad,
-                    &about,
-                    "disk not responding",
-                    text.to_owned(),
-                    detach.into_iter().collect(),
-                ))
+                Some(problem(Level::Bad, &about, "disk not responding", text.into(), Vec::from_iter(detach)))
             }
             DiskState::Diskless | DiskState::Failed if !device.client && !is_told => {
                 let goes_on = if self.is_current_somewhere(device) {
@@ -165,18 +159,12 @@ impl Diagnosis<'_> {
                 (text.to_owned(), "discards the newer data".to_owned())
             }
             (false, _) => {
+                let away = names(&away);
                 let text = format!(
                     "The local disk is Inconsistent and no connected peer is UpToDate. A disconnected peer \
-                     may have the data: {}.",
-                    names(&away)
+                     may have the data: {away}."
                 );
-                (
-                    text,
-                    format!(
-                        "only if these peers and their newer data are permanently lost: {}",
-                        names(&away)
-                    ),
-                )
+                (text, format!("only if these peers and their newer data are permanently lost: {away}"))
             }
         };
         remedy.push(format!("{on}palisade drbdadm primary --force {name}   # {when}"));

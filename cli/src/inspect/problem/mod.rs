@@ -58,17 +58,11 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
     let mut found: Vec<Problem> = causes.into_iter().flatten().collect();
     let blocked = diagnosis.blocked_by_roster();
     if blocked.is_empty() {
-        found.extend(
-            [
-                diagnosis.cut_off(),
-                diagnosis.newer_data(),
-                diagnosis.quorum(),
-                diagnosis.no_data(),
-                diagnosis.declined_promotion(),
-            ]
-            .into_iter()
-            .flatten(),
-        );
+        found.extend(diagnosis.cut_off());
+        found.extend(diagnosis.newer_data());
+        found.extend(diagnosis.quorum());
+        found.extend(diagnosis.no_data());
+        found.extend(diagnosis.declined_promotion());
         found.extend(resource.connections.iter().flat_map(|peer| diagnosis.connection(peer)));
         found.extend(resource.devices.iter().filter_map(|device| diagnosis.disk(device)));
         found.extend(diagnosis.abstentions());

@@ -57,13 +57,8 @@ impl Diagnosis<'_> {
              on that node, or a read-only mount. Stop the reader, then retry the promotion."
         );
         let remedy = vec![format!("{who}# palisade explain {name}   # shows the reader")];
-        Some(problem(
-            Level::Weak,
-            &format!("{name}:{who}"),
-            &format!("{who} declined the promotion"),
-            text,
-            remedy,
-        ))
+        let short = format!("{who} declined the promotion");
+        Some(problem(Level::Weak, &format!("{name}:{who}"), &short, text, remedy))
     }
 
     pub(super) fn readers(&self) -> impl Iterator<Item = Problem> {

@@ -291,19 +291,10 @@ fn plain(name: &str) -> String {
 /// `who` runs where the volume is Primary, once it is.
 fn follow(volume: &Volume, rsc: &str) -> [Constraint; 2] {
     let (rsc, with) = (rsc.to_owned(), volume.id("ms"));
+    let (id, first, then) = (format!("{rsc}_after_promote"), (Action::Promote, with.clone()), rsc.clone());
     [
-        Constraint::Colocation {
-            id: format!("{rsc}_on_primary"),
-            rsc: rsc.clone(),
-            with: with.clone(),
-            promoted: true,
-        },
-        Constraint::Order {
-            id: format!("{rsc}_after_promote"),
-            first: (Action::Promote, with),
-            then: rsc,
-            mandatory: true,
-        },
+        Constraint::Colocation { id: format!("{rsc}_on_primary"), rsc, with, promoted: true },
+        Constraint::Order { id, first, then, mandatory: true },
     ]
 }
 
@@ -363,15 +354,14 @@ fn mariadb(params: &Params) -> Result<Filled> {
         // The agent's own choice is a folder that Debian 12 does not have, and then the server does not start.
         .with("log", format!("{data}/error.log"))
         .with("additional_parameters", format!("--bind-address={listen}"));
-    let mut filled = served(params, vec![mounted(params), server, address(params)]);
-    filled.before = vec![
+    let before = vec![
         not_at_boot("mariadb"),
         format!(
             "On the node that has the volume mounted: mariadb-install-db --user=mysql --datadir={}",
             shell_word(&data)
         ),
     ];
-    Ok(filled)
+    Ok(Filled { before, ..served(params, vec![mounted(params), server, address(params)]) })
 }
 
 fn postgresql(params: &Params) -> Result<Filled> {
@@ -383,8 +373,7 @@ fn postgresql(params: &Params) -> Result<Filled> {
         .with("config", format!("{data}/postgresql.conf"))
         .with("socketdir", "/run/postgresql")
         .with("start_opt", format!("-h {}", params.ip().any()));
-    let mut filled = served(params, vec![mounted(params), server, address(params)]);
-    filled.before = vec![
+    let before = vec![
         not_at_boot("postgresql"),
         format!(
             "On the node that has the volume mounted, as root: install -d -o postgres -g postgres -m 700 {}",
@@ -397,7 +386,7 @@ fn postgresql(params: &Params) -> Result<Filled> {
         "pgctl must exist on every node. With --resource, palisade example detects its path on this host."
             .to_owned(),
     ];
-    Ok(filled)
+    Ok(Filled { before, ..served(params, vec![mounted(params), server, address(params)]) })
 }
 
 fn nfs(params: &Params) -> Result<Filled> {
@@ -413,12 +402,11 @@ fn nfs(params: &Params) -> Result<Filled> {
         .with("clientspec", address.network())
         .with("options", "rw")
         .with("fsid", "1");
-    let mut filled = served(params, vec![mounted(params), server, export, self::address(params)]);
-    filled.before = vec![
+    let before = vec![
         not_at_boot("nfs-server"),
         format!("On the node that has the volume mounted: mkdir {}", shell_word(&exported)),
     ];
-    Ok(filled)
+    Ok(Filled { before, ..served(params, vec![mounted(params), server, export, self::address(params)]) })
 }
 
 /// The name of the iSCSI target.
@@ -468,11 +456,10 @@ fn web(params: &Params) -> Result<Filled> {
     let server = Primitive::new(params.volume.id("web"), "ocf:heartbeat:nginx")
         .with("httpd", "/usr/sbin/nginx")
         .with("configfile", "/etc/nginx/nginx.conf");
-    let mut filled = served(params, vec![mounted(params), server, address(params)]);
     let pages = params.below_mount("www");
-    filled.before =
+    let before =
         vec![not_at_boot("nginx"), format!("In the nginx configuration: root \"{}\";", in_quotes(&pages))];
-    Ok(filled)
+    Ok(Filled { before, ..served(params, vec![mounted(params), server, address(params)]) })
 }
 
 /// A text between quotation marks of another program's configuration.
@@ -556,17 +543,16 @@ fn lvm(params: &Params, mode: &str) -> Result<Filled> {
         .with("vgname", &group)
         .with("vg_access_mode", mode);
     let logical = format!("/dev/{group}/data");
-    let mut filled = served(params, vec![activated, mounted_from(params, &logical), address(params)]);
     let setting = match mode {
         "system_id" => "system_id_source = \"uname\"",
         _ => "volume_list with the node's local volume groups",
     };
     let device = shell_word(&params.volume.device);
-    filled.before = vec![
+    let before = vec![
         format!("In lvm.conf on every node: {setting}, and a global_filter that hides the backing disk"),
         format!("On the Primary: vgcreate {group} {device}; lvcreate -n data -l 100%FREE {group}"),
     ];
-    Ok(filled)
+    Ok(Filled { before, ..served(params, vec![activated, mounted_from(params, &logical), address(params)]) })
 }
 
 fn shared_filesystem(params: &Params, kind: &str) -> Result<Filled> {
@@ -588,18 +574,7 @@ fn shared_filesystem(params: &Params, kind: &str) -> Result<Filled> {
         meta.extend(everywhere.clone());
     }
     let mut constraints: Vec<Constraint> = follow(volume, &files).into();
-    constraints.push(Constraint::Colocation {
-        id: format!("{files}_with_dlm"),
-        rsc: files.clone(),
-        with: dlm.clone(),
-        promoted: false,
-    });
-    constraints.push(Constraint::Order {
-        id: format!("{files}_after_dlm"),
-        first: (Action::Start, dlm.clone()),
-        then: files.clone(),
-        mandatory: true,
-    });
+    constraints.extend(after("dlm", &dlm, &files));
     let resources = vec![
         replicated,
         Resource::Clone { id: dlm, of: lock_manager, meta: everywhere.clone() },
@@ -630,28 +605,22 @@ fn stacked(params: &Params) -> Result<Filled> {
     let mut constraints = Vec::new();
     constraints.extend(follow(lower, &link));
     constraints.extend(follow(lower, &upper.id("ms")));
-    constraints.extend(after_address(&link, &upper.id("ms")));
+    constraints.extend(after("link", &link, &upper.id("ms")));
     constraints.append(&mut filled.cluster.constraints);
     filled.cluster.constraints = constraints;
     filled.before = vec!["On the node at the remote site: systemctl enable --now palisade".to_owned()];
     Ok(filled)
 }
 
+/// `clone` runs where `first` runs, once it does. `what` names `first` in the IDs.
+///
 /// A volume that replicates over an address of the cluster needs it from the start.
-fn after_address(link: &str, clone: &str) -> [Constraint; 2] {
+fn after(what: &str, first: &str, clone: &str) -> [Constraint; 2] {
+    let (rsc, with) = (clone.to_owned(), first.to_owned());
+    let (id, first, then) = (format!("{clone}_after_{what}"), (Action::Start, with.clone()), rsc.clone());
     [
-        Constraint::Colocation {
-            id: format!("{clone}_with_link"),
-            rsc: clone.to_owned(),
-            with: link.to_owned(),
-            promoted: false,
-        },
-        Constraint::Order {
-            id: format!("{clone}_after_link"),
-            first: (Action::Start, link.to_owned()),
-            then: clone.to_owned(),
-            mandatory: true,
-        },
+        Constraint::Colocation { id: format!("{clone}_with_{what}"), rsc, with, promoted: false },
+        Constraint::Order { id, first, then, mandatory: true },
     ]
 }
 
@@ -675,7 +644,7 @@ fn floating(params: &Params, serves: bool) -> Result<Filled> {
     };
     let link = volume.id("link");
     let address = Resource::Primitive(address_of(link.clone(), own));
-    let mut constraints: Vec<Constraint> = after_address(&link, &volume.id("ms")).into();
+    let mut constraints: Vec<Constraint> = after("link", &link, &volume.id("ms")).into();
     let mut resources = vec![address];
     let mut replicated = replicated(volume, 1, drbd(volume));
     if let Resource::Clone { meta, .. } = &mut replicated {
