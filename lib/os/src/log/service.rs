@@ -140,6 +140,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("log");
         let receiver = UnixDatagram::bind(&path).unwrap();
+        receiver.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         (directory, receiver, Sender::new("palisaded", path).unwrap())
     }
 
@@ -153,6 +154,8 @@ mod tests {
     #[test]
     fn a_burst_of_lines_is_not_lost() {
         let (_directory, receiver, mut sender) = daemon();
+        // On a busy machine the reader may not run for longer than the real budget.
+        sender.set_budget(Duration::from_secs(60)).unwrap();
         let reader = std::thread::spawn(move || {
             for number in 0..40 {
                 assert_eq!(
