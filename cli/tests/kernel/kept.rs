@@ -189,10 +189,15 @@ const KNOWN_DIFFERENCES: &[(Why, &[Occurrence])] = &[
         ],
     ),
     (
-        Choice("a replica that the roster has dropped is Outdated, and the generation changes at once"),
+        Chance("whether the status is read before or after a majority has stored that a replica was dropped"),
         &[
             ("30-tiebreaker with a roster", "vm2: peer-disk: want DUnknown, got Outdated"),
             ("30-tiebreaker with a roster", "\"DUnknown\",, got \"peer-disk-state\": \"Outdated\""),
+        ],
+    ),
+    (
+        Choice("a replica that the roster has dropped is Outdated, and the generation changes at once"),
+        &[
             ("30-tiebreaker with a roster", "03-vm2-isolated vm1 drbdadm show-gi"),
             ("30-tiebreaker with a roster", "03-vm2-isolated vm2 drbdadm show-gi"),
             ("30-tiebreaker with a roster", "only ours: peer-client:no peer-disk:Outdated replication:Off"),
