@@ -58,7 +58,8 @@ mod tests {
     #[test]
     fn the_examples_are_valid_commands() {
         for (_, command) in EXAMPLES {
-            crate::commands::describe().try_get_matches_from(shlex::split(command).unwrap()).unwrap();
+            let words = command.split_whitespace().filter(|word| *word != "\\");
+            crate::commands::describe().try_get_matches_from(words).unwrap();
         }
     }
 }

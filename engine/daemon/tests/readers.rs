@@ -92,6 +92,7 @@ fn counters_begin_anew_with_a_connection() {
     let before = counters(&mut cluster);
     assert!(before.iter().all(|kib| *kib >= 1024), "{before:?}");
     drop(nbd);
+    support::until("no client", || (cluster.nodes[0].status().devices[0].open == Some(false)).then_some(()));
     cluster.nodes[0].ok(Command::Secondary { force: false });
     cluster.nodes[1].ok(Command::Disconnect { peer_node_id: 0, force: false });
     cluster.nodes[1].connect(0);
