@@ -42,7 +42,7 @@ fn agent() -> Option<Finding> {
     }
     let text =
         format!("Pacemaker is installed, but the resource agent ocf:palisade:drbd is missing from {root}.");
-    Some(Finding::error("cluster", "", text).mend("install the 'palisade-agents' package"))
+    Some(Finding::error("cluster", "", text).remedy("install the 'palisade-agents' package"))
 }
 
 /// Without a cluster manager systemd brings the resources up.
@@ -54,7 +54,7 @@ fn boot() -> Option<Finding> {
         return Some(Finding::good("cluster", "", "resources are started at boot."));
     }
     let text = "Pacemaker is not installed, and nothing starts the resources at boot.";
-    Some(Finding::warning("cluster", "", text).mend("systemctl enable palisade"))
+    Some(Finding::warning("cluster", "", text).remedy("systemctl enable palisade"))
 }
 
 /// What keeps a resource from being written on two sides of a broken network.
@@ -73,7 +73,7 @@ fn protection(view: &HostView, fences: bool) -> Finding {
                  brain, and one side's writes are then lost.";
             let remedy = "options { quorum majority; }   # with a third node, which needs no disk\n\
                           net { fencing resource-and-stonith; }   # with two nodes and a fence-peer handler";
-            Finding::warning("quorum", name, text).mend(remedy)
+            Finding::warning("quorum", name, text).remedy(remedy)
         }
     }
 }
@@ -95,7 +95,7 @@ fn fencing(resource: &str, file: &str) -> Option<Finding> {
         ),
         _ => {
             let text = "the fence handler would fail to prevent a lost peer from being promoted.";
-            Finding::error("fencing", resource, text).mend(format!("{command}   # shows the cause"))
+            Finding::error("fencing", resource, text).remedy(format!("{command}   # shows the cause"))
         }
     })
 }

@@ -89,7 +89,7 @@ fn ask(peer: &str, address: &str, request: &Request) -> Vec<Finding> {
             let text =
                 format!("cannot compare configuration and clock: {}.", palisade_os::error::report(&*why));
             let remedy = format!("ssh-copy-id root@{peer}   # or run 'palisade doctor' on that node too");
-            vec![Finding::advice("peers", peer, text).mend(remedy)]
+            vec![Finding::advice("peers", peer, text).remedy(remedy)]
         }
     }
 }
@@ -122,13 +122,13 @@ fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> V
     if answer.version != own {
         let text =
             format!("version mismatch: the peer has palisade {}, this node has {own}.", answer.version);
-        findings.push(Finding::advice("peers", peer, text).mend("install the same version on all nodes"));
+        findings.push(Finding::advice("peers", peer, text).remedy("install the same version on all nodes"));
     }
     let off = answer.time_ms.saturating_sub(ended).max(begun.saturating_sub(answer.time_ms));
     if Duration::from_millis(off) > CLOCK_SKEW_MAX {
         let text = format!("the peer's clock is off by {} s.", Duration::from_millis(off).as_secs_f32());
         findings.push(
-            Finding::warning("clock", peer, text).mend("systemctl enable --now chrony   # on both nodes"),
+            Finding::warning("clock", peer, text).remedy("systemctl enable --now chrony   # on both nodes"),
         );
     }
     for (resource, differences) in &answer.resources {
@@ -139,12 +139,12 @@ fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> V
         );
         let Some(differences) = differences else {
             let text = format!("{peer} does not have this resource configured for host {host}.");
-            findings.push(Finding::error("configuration", &about, text).mend(copy));
+            findings.push(Finding::error("configuration", &about, text).remedy(copy));
             continue;
         };
         for Difference { place, asking, answering } in differences {
             let text = format!("'{place}' differs: {asking} on {host}, {answering} on {peer}.");
-            findings.push(Finding::error("configuration", &about, text).mend(copy.clone()));
+            findings.push(Finding::error("configuration", &about, text).remedy(copy.clone()));
         }
     }
     if findings.is_empty() {

@@ -28,7 +28,7 @@ pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
     let host = adm::this_host();
     let Some(file) = file.map(str::to_owned).or_else(|| palisade_conf::default_file("/etc", &FileSource))
     else {
-        findings.push(Finding::error(AREA, "", "/etc/drbd.conf not found.").mend(EXAMPLE));
+        findings.push(Finding::error(AREA, "", "/etc/drbd.conf not found.").remedy(EXAMPLE));
         return Setup { host, file: String::new(), views: Vec::new() };
     };
     let report = lint::of_this_host(&file);
@@ -38,7 +38,7 @@ pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
             .as_ref()
             .map_or_else(|| file.clone(), |Spot { file, line, .. }| format!("{file}:{line}"));
         let finding = Finding::new(AREA, Some(found.rule.severity), &place, found.message.clone());
-        findings.push(finding.mend(found.help.clone()));
+        findings.push(finding.remedy(found.help.clone()));
     }
     let Ok(config) = Config::load(&file, &FileSource) else {
         return Setup { host, file, views: Vec::new() };
@@ -69,7 +69,7 @@ fn views(config: &Config, host: &HostIdentity, findings: &mut Vec<Finding>) -> V
         names.sort_unstable();
         names.dedup();
         findings.push(if names.is_empty() {
-            Finding::error(AREA, "", format!("{} defines no resources.", config.file())).mend(EXAMPLE)
+            Finding::error(AREA, "", format!("{} defines no resources.", config.file())).remedy(EXAMPLE)
         } else {
             let names = names.join(", ");
             let text = format!(
@@ -77,7 +77,7 @@ fn views(config: &Config, host: &HostIdentity, findings: &mut Vec<Finding>) -> V
                 host.name
             );
             let remedy = "hostnamectl set-hostname NAME   # or add this host to an 'on' section";
-            Finding::error("names", "", text).mend(remedy)
+            Finding::error("names", "", text).remedy(remedy)
         });
     }
     views

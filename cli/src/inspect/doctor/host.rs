@@ -48,7 +48,7 @@ fn program(findings: &mut Vec<Finding>) {
         }
         None => {
             let text = "cannot find palisaded next to this executable or in PATH.";
-            Finding::error("engine", "", text).mend("install the 'palisade' package, or set PALISADED")
+            Finding::error("engine", "", text).remedy("install the 'palisade' package, or set PALISADED")
         }
     });
 }
@@ -62,7 +62,7 @@ fn engine(resource: &str, findings: &mut Vec<Finding>) -> bool {
             "palisade drbdadm down {resource} && palisade drbdadm up {resource}   # when downtime is \
              acceptable"
         );
-        findings.push(Finding::advice("engine", resource, text).mend(remedy));
+        findings.push(Finding::advice("engine", resource, text).remedy(remedy));
     }
     let Ok(peer) = getsockopt(&client, sockopt::PeerCredentials) else { return false };
     let Ok(files) = fs::read_dir(format!("/proc/{}/fd", peer.pid())) else { return false };
@@ -70,7 +70,7 @@ fn engine(resource: &str, findings: &mut Vec<Finding>) -> bool {
     let has = files.flatten().any(|file| fs::read_link(file.path()).is_ok_and(|to| is_ring(&to)));
     if !has {
         let text = "the engine is not using io_uring, which reduces performance.";
-        findings.push(Finding::advice("io_uring", resource, text).mend(ALLOW_RINGS));
+        findings.push(Finding::advice("io_uring", resource, text).remedy(ALLOW_RINGS));
     }
     has
 }
@@ -79,7 +79,7 @@ const ALLOW_RINGS: &str = "sysctl -w kernel.io_uring_disabled=0   # before the r
 
 fn ring_setting(value: &str) -> Option<Finding> {
     let text = "io_uring is disabled on this node. Engines still work, but are slower.";
-    (value == "2").then(|| Finding::advice("io_uring", "", text).mend(ALLOW_RINGS))
+    (value == "2").then(|| Finding::advice("io_uring", "", text).remedy(ALLOW_RINGS))
 }
 
 /// Says what carries a device node, and why if there is something better.
@@ -98,7 +98,7 @@ fn carrier(volume: &str, minor: u32, is_bundled: bool, findings: &mut Vec<Findin
         }
         Some(MAJOR_LOOP) => {
             let text = format!("{path} is backed by FUSE and a loop device because nbd was not available.");
-            Finding::advice("device", volume, text).mend("modprobe nbd   # before the resource is started")
+            Finding::advice("device", volume, text).remedy("modprobe nbd   # before the resource is started")
         }
         Some(other) => {
             Finding::error("device", volume, format!("{path} belongs to another driver (major {other})."))
@@ -129,14 +129,14 @@ fn front_ends(root: &Path) -> Finding {
         return Finding::good("device", "", text);
     }
     let text = "this kernel supports neither nbd nor FUSE with loop devices; cannot create /dev/drbdN.";
-    Finding::error("device", "", text).mend("modprobe nbd   # or: modprobe -a fuse loop")
+    Finding::error("device", "", text).remedy("modprobe nbd   # or: modprobe -a fuse loop")
 }
 
 fn clock(findings: &mut Vec<Finding>) {
     if system::clock_is_synchronised() == Some(false) {
         let text = "the clock is not synchronised, so logs cannot be correlated across nodes.";
         let remedy = "systemctl enable --now chrony   # or systemd-timesyncd";
-        findings.push(Finding::advice("clock", "", text).mend(remedy));
+        findings.push(Finding::advice("clock", "", text).remedy(remedy));
     }
 }
 

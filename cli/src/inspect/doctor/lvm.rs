@@ -53,7 +53,7 @@ fn check(root: &Path, about: &str, number: &str, migrates: bool, is_scanned: boo
             "udevadm control --reload && udevadm trigger /sys/dev/block/{number}   # needs 60-palisade.rules and \
              61-palisade-contents.rules"
         );
-        return Some(Finding::warning(AREA, about, text).mend(remedy));
+        return Some(Finding::warning(AREA, about, text).remedy(remedy));
     }
     let mut entries = fs::read_dir(root.join("sys/dev/block").join(number)).into_iter().flatten().flatten();
     let has_partitions = entries.any(|entry| entry.path().join("partition").exists());
@@ -61,7 +61,7 @@ fn check(root: &Path, about: &str, number: &str, migrates: bool, is_scanned: boo
         let text = "this looks like a guest's disk, but LVM on this node scans it and will find the guest's \
              volume groups.";
         Finding::advice(AREA, about, text)
-            .mend(r#"add "r|/dev/drbd.*|" to global_filter in /etc/lvm/lvm.conf"#)
+            .remedy(r#"add "r|/dev/drbd.*|" to global_filter in /etc/lvm/lvm.conf"#)
     })
 }
 

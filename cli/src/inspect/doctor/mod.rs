@@ -81,7 +81,7 @@ fn running(findings: &mut Vec<Finding>) -> Vec<ResourceStatus> {
     all_status(STATUS_TIMEOUT).unwrap_or_else(|error| {
         let text = format!("cannot read resource status: {error}.");
         let remedy = "journalctl -b -u 'palisaded@*'   # shows why the engine is not responding";
-        findings.push(Finding::error("engine", "", text).mend(remedy));
+        findings.push(Finding::error("engine", "", text).remedy(remedy));
         Vec::new()
     })
 }

@@ -65,7 +65,7 @@ fn try_path(resource: &str, peer: &str, path: &PathView) -> Finding {
                 "palisade drbdadm adjust {resource}   # on both nodes; see the log for why the connection \
                  fails"
             );
-            Finding::advice(AREA, &about, text).mend(remedy)
+            Finding::advice(AREA, &about, text).remedy(remedy)
         }
         Err(error) => refused(&about, resource, peer, &shown, path.peer.port, &error),
     }
@@ -83,14 +83,14 @@ fn through_proxy(
         format!("{host}# drbd-proxy-ctl show hconnections   # shows why the remote side is not connected");
     let Some(error) = error else {
         let text = format!("the local proxy is reachable at {shown}, but the nodes are not connected.");
-        return Finding::advice(AREA, about, text).mend(show);
+        return Finding::advice(AREA, about, text).remedy(show);
     };
     let text = format!(
         "cannot connect to the local proxy at {shown} ({error}): it is stopped, is not configured for this \
          resource, or is not connected to the remote proxy."
     );
     let start = format!("{host}# systemctl start palisade-proxy && palisade drbdadm proxy-up {resource}");
-    Finding::warning(AREA, about, text).mend(format!("{start}\n{show}"))
+    Finding::warning(AREA, about, text).remedy(format!("{start}\n{show}"))
 }
 
 fn refused(
@@ -106,7 +106,7 @@ fn refused(
             "{peer} is there, but nothing listens at {shown}: the resource is down on that node, or StandAlone."
         );
         return Finding::warning(AREA, about, text)
-            .mend(format!("{peer}# palisade drbdadm adjust {resource}"));
+            .remedy(format!("{peer}# palisade drbdadm adjust {resource}"));
     }
     let text = format!(
         "cannot connect to {shown} ({error}): {peer} is down, or a firewall is dropping the packets."
@@ -115,7 +115,7 @@ fn refused(
         "{peer}# firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload\n\
          {peer}# ufw allow {port}/tcp   # if you use ufw"
     );
-    Finding::error(AREA, about, text).mend(remedy)
+    Finding::error(AREA, about, text).remedy(remedy)
 }
 
 fn address(path: &PathView) -> Option<SocketAddr> {

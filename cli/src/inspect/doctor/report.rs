@@ -44,13 +44,13 @@ impl Finding {
         Self { area, result, about: about.to_owned(), message, mend: String::new(), severity }
     }
 
-    /// Says what mends it.
-    pub fn mend(self, mend: impl Into<String>) -> Self {
-        Self { mend: mend.into(), ..self }
+    /// Adds how to fix it.
+    pub fn remedy(self, remedy: impl Into<String>) -> Self {
+        Self { mend: remedy.into(), ..self }
     }
 }
 
-/// One finding a line, and below it what mends it.
+/// One finding a line, and below it how to fix it.
 pub fn text(findings: &[Finding]) -> String {
     let mut text = String::new();
     for Finding { area, result, about, message, mend, .. } in findings {
@@ -92,7 +92,7 @@ mod tests {
     fn the_worst_finding_decides_the_exit_status() {
         let good = Finding::good("clock", "", "synchronised");
         let advice = Finding::advice("io_uring", "", "off");
-        let warning = Finding::warning("quorum", "r0", "none").mend("a\nb");
+        let warning = Finding::warning("quorum", "r0", "none").remedy("a\nb");
         let error = Finding::error("ports", "r0", "closed\nthere");
         assert_eq!(status(&[]), 0);
         assert_eq!(status(&[good.clone(), advice.clone()]), 0);

@@ -27,7 +27,7 @@ pub fn look(
         }
         let Some(status) = running.iter().find(|status| status.name == name) else {
             let remedy = format!("palisade drbdadm up {name}   # unless Pacemaker manages the resource");
-            findings.push(Finding::warning(AREA, name, "the resource is down.").mend(remedy));
+            findings.push(Finding::warning(AREA, name, "the resource is down.").remedy(remedy));
             continue;
         };
         let problems = problem::of(status);
@@ -60,7 +60,7 @@ fn finding(problem: Problem) -> Finding {
         Level::Weak => Finding::warning(area, &about, text),
         Level::Busy | Level::Good => Finding::advice(area, &about, text),
     };
-    found.mend(remedy.join("\n"))
+    found.remedy(remedy.join("\n"))
 }
 
 #[cfg(test)]
