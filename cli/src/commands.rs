@@ -88,7 +88,8 @@ pub fn main(args: &[String]) -> i32 {
                 );
             } else if is_invalid {
                 let commands = palisade.get_subcommands().filter(|command| !command.is_hide_set());
-                let hint = suggestion(word, commands.map(clap::Command::get_name));
+                let hint = nested_suggestion(&palisade, word)
+                    .unwrap_or_else(|| suggestion(word, commands.map(clap::Command::get_name)));
                 eprintln!("palisade: unknown command '{word}'.{hint} See 'palisade --help'.");
             } else {
                 eprint!("{error}");
@@ -102,10 +103,19 @@ pub fn main(args: &[String]) -> i32 {
     }
 }
 
+/// ` Did you mean 'palisade volume list'?` for a word that is a subcommand of other commands.
+fn nested_suggestion(palisade: &clap::Command, word: &str) -> Option<String> {
+    let drbdadm = generate::describe::drbdadm();
+    let has_it = |tool: &&clap::Command| tool.find_subcommand(word).is_some_and(|found| !found.is_hide_set());
+    let tools = std::iter::once(&drbdadm).chain(palisade.get_subcommands()).filter(has_it);
+    let found: Vec<String> = tools.map(|tool| format!("'palisade {} {word}'", tool.get_name())).collect();
+    (!found.is_empty()).then(|| format!(" Did you mean {}?", found.join(" or ")))
+}
+
 /// The resources that the configuration has for this host, or why it cannot be read.
 fn resources_here() -> anyhow::Result<Vec<String>> {
     let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(Vec::new()) };
-    let config = Config::load(&file, &FileSource)?;
+    let config = Config::load(&file, &FileSource).map_err(|why| anyhow::anyhow!(why.with_cause()))?;
     let host = adm::this_host();
     let here = config.resources().iter().filter(|resource| resource.view_as(&host).is_ok());
     Ok(here.map(|resource| resource.name.to_string()).collect())

@@ -67,6 +67,10 @@ fn what_cannot_work_is_named() {
         let (code, text) = test(dir.path(), policy, handlers, &[]);
         assert!(code == 1 && text.contains(what), "{what}: {text}");
     };
+    assert_eq!(
+        test(dir.path(), "", "", &[]),
+        (0, "r0: no fencing is configured (fencing dont-care)\n".into())
+    );
     says("fencing resource-only;", "", "there is no fence-peer handler");
     says("", &format!("fence-peer {};", here("x")), "it is never called");
     says(

@@ -286,6 +286,9 @@ fn a_wrong_subcommand_is_named_and_the_manual_has_the_right_ones() {
         );
         assert_eq!(ran.status.code(), Some(20));
     }
+    for (word, right) in [("list", "'palisade volume list'"), ("status", "'palisade drbdadm status'")] {
+        assert!(String::from_utf8_lossy(&palisade(&[word]).stderr).contains(right), "{word}");
+    }
     let folder = tempfile::tempdir().unwrap();
     assert!(palisade(&["generate", "man", folder.path().to_str().unwrap()]).status.success());
     let page = std::fs::read_to_string(folder.path().join("man8/palisade.8")).unwrap().replace('\\', "");

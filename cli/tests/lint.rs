@@ -46,6 +46,12 @@ files: 1, errors: 1, warnings: 0, advice: 0
     assert_eq!(got, expected);
 }
 
+#[test]
+fn a_resource_name_is_reported_as_a_missing_file() {
+    let got = text(&lint("", &["--json", "web"]));
+    assert!(got.contains("No such file") && got.contains("not a resource name"), "{got}");
+}
+
 /// The renderer gets an excerpt of the file.
 #[test]
 fn a_place_far_behind_is_shown_as_one_in_front() {

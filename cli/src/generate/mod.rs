@@ -2,7 +2,7 @@
 //! scan their arguments with. `make install` calls it; nothing of it is kept in the repository.
 
 mod conf_page;
-mod describe;
+pub mod describe;
 mod man;
 pub mod texts;
 

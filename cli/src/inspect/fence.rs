@@ -34,8 +34,9 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum FenceCommand {
-    /// Simulate the loss of each peer and show how it would be fenced; exit status 0 if fencing would work
-    /// for every peer
+    /// Simulate the loss of each peer and show how it would be fenced
+    ///
+    /// Exits with status 1 if it finds a problem, and otherwise with 0, even if no fencing is configured.
     Test(TestArgs),
 }
 
@@ -52,8 +53,7 @@ struct TestArgs {
     resources: Vec<String>,
 }
 
-/// Runs `palisade fence` with these arguments: 0 if fencing would work for every peer of every resource,
-/// 1 if not.
+/// Runs `palisade fence` with these arguments: 1 if it finds a problem, otherwise 0.
 pub fn run(args: &Args) -> i32 {
     let FenceCommand::Test(asked) = &args.command;
     test(asked).unwrap_or_else(|failure| failure.report())
@@ -93,7 +93,11 @@ fn test_resource(view: &HostView, asked: &TestArgs) -> Result<i32, Failure> {
     let text = view.handlers.value("fence-peer");
     let policies: Vec<&str> =
         view.peers.iter().map(|peer| peer.net.value("fencing").unwrap_or("dont-care")).collect();
-    print(&format!("{}: fencing {}\n", view.resource, policies.join(", ")));
+    if policies.iter().all(|policy| *policy == "dont-care") {
+        print(&format!("{}: no fencing is configured (fencing dont-care)\n", view.resource));
+    } else {
+        print(&format!("{}: fencing {}\n", view.resource, policies.join(", ")));
+    }
     let findings = findings(view, &policies);
     for finding in &findings {
         print(&format!("  problem: {finding}\n"));

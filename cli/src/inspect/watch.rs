@@ -88,8 +88,9 @@ fn look(names: &[String], is_first: bool) -> Result<Vec<ResourceStatus>, Failure
         names.iter().find(|name| is_first && all.iter().all(|resource| resource.name != **name))
     {
         let name = plain(name);
-        let text =
-            format!("palisade watch: '{name}' is not running on this node. Start it with: drbdadm up {name}");
+        let text = format!(
+            "palisade watch: '{name}' is not running on this node. If it is configured here, run: drbdadm up {name}"
+        );
         return Err(Failure::new(EXIT_UNKNOWN, text));
     }
     all.retain(|resource| names.is_empty() || names.contains(&resource.name));

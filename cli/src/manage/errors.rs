@@ -38,7 +38,11 @@ impl Errors {
         // Downcasting the `anyhow::Error` itself would skip any context that was added to a list.
         let messages = |error: &Error| match (**error).downcast_ref::<Self>() {
             Some(nested) => nested.messages(),
-            None => vec![palisade_os::error::report(&**error)],
+            None => vec![
+                (**error)
+                    .downcast_ref()
+                    .map_or_else(|| palisade_os::error::report(&**error), palisade_conf::Error::with_cause),
+            ],
         };
         self.0.iter().flat_map(messages).collect()
     }

@@ -148,7 +148,7 @@ pub enum Problem {
     #[error("{at}: conflicting use of {what} '{key}' ...\n{first}: {what} '{key}' first used here.")]
     Conflict { at: Loc, first: Loc, what: &'static str, key: String },
     #[error("{at}: Failed to open {what} file '{path}'.")]
-    MissingFile { at: Loc, what: &'static str, path: String },
+    MissingFile { at: Loc, what: &'static str, path: String, reason: Option<String> },
     #[error("{at}: reached eof while parsing this skip block.")]
     SkipAtEof { at: Loc },
     #[error("Resource name is empty.")]
@@ -351,6 +351,17 @@ impl Error {
     #[must_use]
     pub fn problems(&self) -> &[Problem] {
         &self.problems
+    }
+
+    /// The text, followed by the reason why a file cannot be opened, which `drbdadm` does not print.
+    #[must_use]
+    pub fn with_cause(&self) -> String {
+        match self.problems.last() {
+            Some(Problem::CannotOpen { reason, .. } | Problem::MissingFile { reason: Some(reason), .. }) => {
+                format!("{}: {reason}", self.to_string().trim_end_matches('.'))
+            }
+            _ => self.to_string(),
+        }
     }
 
     /// Whether the last problem ended reading, so that there may be more behind it.

@@ -34,6 +34,6 @@ pub enum StorageError {
     Udev { link: PathBuf, timeout: Duration },
     #[error("not enough space for a copy: {} has {} free, {} needed", directory.display(), human::size(*free), human::size(*needed))]
     NoSpace { directory: PathBuf, free: u64, needed: u64 },
-    #[error("cannot create a reflink copy of {}: {source}", path.display())]
+    #[error("cannot create a reflink copy of {} (needs XFS or btrfs): {source}", path.display())]
     Reflink { path: PathBuf, source: Box<Self> },
 }

@@ -88,7 +88,13 @@ fn ask(peer: &str, address: &str, request: &Request) -> Vec<Finding> {
         Err(why) => {
             let text =
                 format!("cannot compare configuration and clock: {}.", palisade_os::error::report(&*why));
-            let remedy = format!("ssh-copy-id root@{peer}   # or run 'palisade doctor' on that node too");
+            let is_login = text.contains("Permission denied") || text.contains("Host key verification");
+            let command = if is_login {
+                format!("ssh-copy-id root@{peer}   #")
+            } else {
+                format!("ssh root@{peer} true   # check that this works,")
+            };
+            let remedy = format!("{command} or run 'palisade doctor' on that node too");
             vec![Finding::advice("peers", peer, text).remedy(remedy)]
         }
     }

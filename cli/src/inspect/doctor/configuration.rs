@@ -9,7 +9,7 @@ use crate::drbd_tools::adm;
 use crate::inspect::lint;
 
 const AREA: &str = "configuration";
-const EXAMPLE: &str = "copy the file from another node, or generate one with 'palisade example'";
+const CREATE: &str = "copy the file from another node, or run 'palisade volume create'";
 
 /// What the other looks ask about.
 pub struct Setup {
@@ -28,7 +28,7 @@ pub fn look(file: Option<&str>, findings: &mut Vec<Finding>) -> Setup {
     let host = adm::this_host();
     let Some(file) = file.map(str::to_owned).or_else(|| palisade_conf::default_file("/etc", &FileSource))
     else {
-        findings.push(Finding::error(AREA, "", "/etc/drbd.conf not found.").remedy(EXAMPLE));
+        findings.push(Finding::error(AREA, "", "/etc/drbd.conf not found.").remedy(CREATE));
         return Setup { host, file: String::new(), views: Vec::new() };
     };
     let report = lint::of_this_host(&file);
@@ -69,7 +69,7 @@ fn views(config: &Config, host: &HostIdentity, findings: &mut Vec<Finding>) -> V
         names.sort_unstable();
         names.dedup();
         findings.push(if names.is_empty() {
-            Finding::error(AREA, "", format!("{} defines no resources.", config.file())).remedy(EXAMPLE)
+            Finding::error(AREA, "", format!("{} defines no resources.", config.file())).remedy(CREATE)
         } else {
             let names = names.join(", ");
             let text = format!(

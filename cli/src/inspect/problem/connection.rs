@@ -71,7 +71,11 @@ impl Diagnosis<'_> {
                     "palisade doctor   # only if the resource is up on that node: checks the network"
                         .to_owned(),
                 );
-                let text = format!("{who} is unreachable. {then}");
+                let text = format!(
+                    "{who} is unreachable or does not accept the connection. {then} If {who} is up, it may be \
+                     StandAlone; run 'palisade explain {}' there.",
+                    self.0.name
+                );
                 vec![problem(Level::Weak, &about, &format!("{who} offline"), text, remedy)]
             }
         }

@@ -35,6 +35,7 @@ impl Diagnosis<'_> {
         vec![
             format!("{on}palisade drbdadm create-md {name}/{volume}   # only if the disk is new"),
             format!("{on}palisade drbdadm adjust {name}"),
+            format!("{on}palisade doctor   # only if that fails: reports a missing backing disk"),
         ]
     }
 

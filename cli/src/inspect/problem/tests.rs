@@ -223,13 +223,18 @@ fn each_problem_names_what_ends_it() {
             &[
                 "bob# palisade drbdadm create-md r0/0   # only if the disk is new",
                 "bob# palisade drbdadm adjust r0",
+                "bob# palisade doctor   # only if that fails",
             ],
         ),
         (
             |r| r.devices[0].disk_state = DiskState::Diskless,
             Level::Bad,
             "I/O continues",
-            &["palisade drbdadm create-md r0/0   # only if the disk is new", "palisade drbdadm adjust r0"],
+            &[
+                "palisade drbdadm create-md r0/0   # only if the disk is new",
+                "palisade drbdadm adjust r0",
+                "palisade doctor   # only if that fails",
+            ],
         ),
         (
             |r| {

@@ -143,7 +143,7 @@ impl SideChanges {
 }
 
 /// All nodes of a resource, as the configuration of this one names them.
-fn hosts(name: &str) -> Result<BTreeSet<String>> {
+pub fn hosts(name: &str) -> Result<BTreeSet<String>> {
     let none = || anyhow!("resource '{name}' is not configured on this node");
     let file = palisade_conf::default_file("/etc", &FileSource).ok_or_else(none)?;
     let config = Config::load(&file, &FileSource)?;

@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, bail};
 use palisade_conf::hostnames_equal;
 use palisade_control::{ConnectionState, DiskState};
 
-use super::divergence::{Divergence, SideChanges, Sides};
+use super::divergence::{Divergence, SideChanges, Sides, hosts};
 use super::show;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
@@ -41,6 +41,10 @@ pub fn run(args: &Args) -> Result<()> {
     let mut divergences = sides.divergences();
     divergences.retain(|divergence| divergence.sides.iter().any(|side| hostnames_equal(&side.node, keep)));
     if divergences.is_empty() {
+        let nodes = Vec::from_iter(hosts(name)?);
+        if !nodes.iter().any(|node| hostnames_equal(node, keep)) {
+            bail!("{name}: unknown node '{keep}'; the nodes are: {}", nodes.join(", "));
+        }
         bail!(
             sides.errors.and(anyhow!(
                 "{name}: {keep} is not in a split brain; see 'palisade split-brain show {name}'"

@@ -14,7 +14,7 @@ use palisade_storage::zfs::{self, Zfs};
 use palisade_storage::{Space, files};
 use serde::{Deserialize, Serialize};
 
-pub use pools::{all, choose};
+pub use pools::{all, choose, no_pool};
 
 /// Part of a volume that may change before its thick snapshot overflows, in percent.
 const SNAPSHOT_PERCENT: u32 = 20;

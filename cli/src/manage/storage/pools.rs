@@ -127,9 +127,12 @@ fn pick(
     if pools.len() > 1 {
         bail!("found several pools ({}); choose one with --pool", list(&pools));
     }
-    pools.into_values().next().with_context(|| {
-        format!("no pool found; create a volume group or a ZFS pool, or define a pool in {FILE}")
-    })
+    pools.into_values().next().with_context(no_pool)
+}
+
+/// The message for a node without pools.
+pub fn no_pool() -> String {
+    format!("no pool found; create a volume group or a ZFS pool, or define a pool in {FILE}")
 }
 
 #[cfg(test)]

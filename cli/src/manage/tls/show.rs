@@ -45,14 +45,14 @@ pub fn run(args: &Args) -> Result<()> {
     } else {
         reports.iter().for_each(|(node, report)| print!("{}", text(node, report)));
     }
-    let errors = reports.iter().flat_map(|(node, report)| {
-        report
-            .troubles
-            .iter()
-            .filter(|trouble| trouble.is_error)
-            .map(move |trouble| anyhow!("{node}: {}", trouble.text))
-    });
-    reasons.extend(errors);
+    for (node, report) in &reports {
+        for trouble in report.troubles.iter().filter(|trouble| trouble.is_error) {
+            reasons.push(anyhow!("{node}: {}", trouble.text));
+            if !trouble.text.contains(&trouble.mend) {
+                reasons.push(anyhow!("{node}: to fix it: {}", trouble.mend));
+            }
+        }
+    }
     reasons.check()
 }
 
@@ -61,14 +61,16 @@ fn text(node: &str, report: &Report) -> String {
     let mut text = String::new();
     for used in &report.used {
         let told = &used.told;
-        let what = if told.is_authority { "CA certificate" } else { "certificate" };
         let (names, until) = (told.names.join(", "), date(told.ends));
-        text += &format!("{node}: {what} for {names} is valid until {until} ({})\n", used.at);
+        let what = if told.is_authority {
+            format!("CA certificate '{names}'")
+        } else {
+            format!("certificate for {names}")
+        };
+        text += &format!("{node}: {what} is valid until {until} ({})\n", used.at);
     }
-    for trouble in &report.troubles {
-        if !trouble.is_error {
-            text += &format!("{node}: {}\n", trouble.text);
-        }
+    for trouble in report.troubles.iter().filter(|trouble| !trouble.is_error) {
+        text += &format!("{node}: {}\n", trouble.text);
         if !trouble.mend.is_empty() {
             text += &format!("    {}\n", trouble.mend);
         }

@@ -23,7 +23,8 @@ const UNFINISHED: &str = "Repeat the command to continue, or run 'palisade volum
 
 /// Create a replicated volume on two or more nodes
 ///
-/// After a power failure, repeat the command to resume it. Any other failure is rolled back.
+/// An error is rolled back unless the volume may already hold data. If the command is interrupted (Ctrl-C, a signal,
+/// a lost node or a power failure), repeat it to resume, or clean up with 'palisade volume delete'.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume, also used as the resource name
@@ -102,7 +103,7 @@ pub fn run(args: &Args) -> Result<()> {
     let (nodes, mut reasons) = Nodes::reach(&wanted, &lock_holder(&format!("create {name}")));
     // The others are asked all the same: everything that is in the way is told at once.
     let facts = inspect_nodes(&nodes, args, &mut reasons)?;
-    let begun = facts.iter().find_map(|(_, facts)| facts.unfinished.clone());
+    let begun = facts.iter().find_map(|(node, facts)| Some((node, facts.unfinished.clone()?)));
     let is_new = begun.is_none();
     let user = wanted.iter().find(|host| is_local(host)).or(args.on.first()).map_or("", String::as_str);
     if let (Some(kind), Ok(user)) = (&args.mkfs, nodes.get(user)) {
@@ -110,7 +111,7 @@ pub fn run(args: &Args) -> Result<()> {
         reasons.extend(user.request::<()>(&check).err());
     }
     let layout = match begun {
-        Some(begun) => resumed(args, begun).and_then(|layout| {
+        Some((node, begun)) => resumed(args, node, begun).and_then(|layout| {
             let mut conflicts = placement::taken_since(&facts);
             conflicts.ok(placement::check_same_volume(&layout, &facts));
             conflicts.check()?;
@@ -188,8 +189,8 @@ fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Errors) -> Result<Vec
 }
 
 /// What an interrupted command has begun, if this one wants the same.
-fn resumed(args: &Args, begun: IntentRecord) -> Result<Layout> {
-    let layout = begun.layout;
+fn resumed(args: &Args, node: &str, begun: IntentRecord) -> Result<Layout> {
+    let layout = &begun.layout;
     let same = |(member, name): (&Member, &String)| member.host == *name;
     let names = args.on.iter().chain(&args.tiebreaker);
     let is_same = begun.change == Change::Create
@@ -198,18 +199,9 @@ fn resumed(args: &Args, begun: IntentRecord) -> Result<Layout> {
         && layout.members.iter().zip(names).all(same);
     if is_same {
         notice(&format!("{}: resuming the interrupted operation", layout.name));
-        return Ok(layout);
+        return Ok(begun.layout);
     }
-    let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
-    Err(anyhow!(
-        "another operation on '{}' was interrupted ({:?}, {} on {}); repeat that command, or run \
-         'palisade volume delete {}'",
-        layout.name,
-        begun.change,
-        human::size(layout.bytes),
-        hosts.join(", "),
-        layout.name
-    ))
+    Err(super::interrupted::refusal(node, &begun))
 }
 
 fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {

@@ -21,6 +21,8 @@ fn uses(state: &ResourceStatus) -> bool {
 }
 
 /// Delete a volume and its data from all its nodes
+///
+/// If it fails or is interrupted, repeat the command to finish it.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
@@ -99,7 +101,9 @@ pub fn run(args: &Args) -> Result<()> {
         std::thread::sleep(POLL_INTERVAL);
     }
     let used = states.iter().filter(|(_, state)| state.as_ref().is_some_and(uses));
-    used.map(|(node, _)| anyhow!("{node}: '{name}' is in use")).collect::<Errors>().check()?;
+    let hint =
+        format!("unmount it or stop its users there; if it stays Primary, run 'drbdadm secondary {name}'");
+    used.map(|(node, _)| anyhow!("{node}: '{name}' is in use; {hint}")).collect::<Errors>().check()?;
     notice(&format!("removing {name}"));
     // This node goes last. Until then it knows the others, and the same command can be given again.
     for last in [false, true] {

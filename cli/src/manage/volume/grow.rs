@@ -17,7 +17,8 @@ const STEP_MAX: u64 = 64 << 20;
 
 /// Grow a volume and, if it is mounted, its file system
 ///
-/// If it fails or is interrupted, the volume keeps its size; repeat the command to resume.
+/// If it fails or is interrupted, nothing is rolled back: the volume may have grown without its file system. Repeat
+/// the command to resume.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
@@ -32,8 +33,10 @@ pub fn run(args: &Args) -> Result<()> {
     let layout = load_layout(name)?;
     let nodes = sessions(&layout, &format!("grow {name}"))?;
     let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
-    if let Some((node, _)) = facts.iter().find(|(_, facts)| facts.unfinished.is_some()) {
-        bail!("{node}: another operation on '{name}' was interrupted; repeat that command first");
+    if let Some((node, begun)) =
+        facts.iter().find_map(|(node, facts)| Some((node, facts.unfinished.as_ref()?)))
+    {
+        bail!(super::interrupted::refusal(node, begun));
     }
     let states = replica_states(&nodes, &layout)?;
     // What is at the path of a detached disk may be anything.
@@ -86,9 +89,11 @@ pub fn run(args: &Args) -> Result<()> {
 }
 
 fn grow_filesystem(nodes: &Nodes, name: &str) -> Result<()> {
+    let hint = "the volume was grown, but its file system was not; fix the cause and repeat the command, or grow \
+                the file system manually";
     let stretched: Vec<(String, Option<String>)> = nodes
         .each(|_| Some(Task::GrowFilesystem { name: name.to_owned() }))
-        .map_err(|why| Errors::from(why).and(anyhow!("the volume was grown, but its file system was not")))?;
+        .map_err(|why| Errors::from(why).and(anyhow!(hint)))?;
     if let Some((node, at)) = stretched.into_iter().find_map(|(node, at)| Some((node, at?))) {
         println!("{name}: the file system at {at} on {node} now fills the volume");
     } else {

@@ -1,8 +1,9 @@
 //! Commands that were interrupted on this node, for `palisade explain` and `palisade doctor`. It changes no note.
 
+use palisade_conf::hostnames_equal;
+
 use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::remote::node;
-use crate::manage::remote::nodes::is_local;
 use crate::manage::volume::edit;
 
 /// A command that left its note on this node.
@@ -19,11 +20,22 @@ pub struct Interrupted {
 /// All of them. Empty while a command runs, and for users other than root, who cannot read the notes.
 #[must_use]
 pub fn interrupted() -> Vec<Interrupted> {
-    node::abandoned_records().iter().map(Interrupted::of).collect()
+    node::abandoned_records().iter().map(|record| Interrupted::of(&palisade_os::hostname(), record)).collect()
+}
+
+/// The error of a command that finds the note of another one on a node.
+pub(super) fn refusal(node: &str, record: &IntentRecord) -> anyhow::Error {
+    let Interrupted { name, remedy, .. } = Interrupted::of(node, record);
+    let quoted = |line: &String| match line.split_once("   # ") {
+        Some((command, comment)) => format!("'{command}' ({comment})"),
+        None => format!("'{line}'"),
+    };
+    let commands = remedy.iter().map(quoted).collect::<Vec<_>>().join(" or ");
+    anyhow::anyhow!("{node}: another operation on '{name}' was interrupted; first run {commands}")
 }
 
 impl Interrupted {
-    fn of(record: &IntentRecord) -> Self {
+    fn of(node: &str, record: &IntentRecord) -> Self {
         let (layout, name) = (&record.layout, &record.layout.name);
         let delete = format!("palisade volume delete {name}");
         let (what, remedy) = match record.change {
@@ -47,8 +59,10 @@ impl Interrupted {
                 let from = record.replaces.as_deref().unwrap_or("FROM");
                 // Only the file in the note has the new node in it.
                 let joined = edit::read(name, &record.text).map(|joined| joined.members).unwrap_or_default();
-                let to =
-                    joined.iter().find(|member| is_local(&member.host)).map_or("TO", |member| &member.host);
+                let to = joined
+                    .iter()
+                    .find(|member| hostnames_equal(&member.host, node))
+                    .map_or("TO", |member| &member.host);
                 ("'palisade volume move'", vec![format!("palisade volume move {name} {from} {to}")])
             }
             // The last step of a move leaves the same note on the old node, and a delete would remove every replica.

@@ -1,7 +1,7 @@
 //! `palisade volume`: creates, changes and deletes a replicated volume on all its nodes with one command.
 //!
 //! **All or nothing.** Every node records a change before it begins. A failure is rolled back as long as the volume holds
-//! no data. After a power cut the same command resumes from those records.
+//! no data. After a signal or a power cut the same command resumes from those records.
 
 pub mod create;
 pub mod delete;

@@ -20,8 +20,8 @@ use crate::manage::volume::layout::{Layout, Member, THIN_RESYNC_BYTES};
 
 /// Move one replica of a volume to another node
 ///
-/// The volume stays available, but must not be in use on the source node. After a power failure, repeat the command
-/// to resume it.
+/// The volume stays available, but must not be in use on the source node. If the command is interrupted
+/// (Ctrl-C, a signal, a lost node or a power failure), repeat it to resume.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
@@ -68,7 +68,7 @@ pub fn run(args: &Args) -> Result<()> {
         Some(begun)
             if begun.change != Change::Join || begun.replaces.as_ref().is_some_and(|old| old != from) =>
         {
-            bail!("{to}: another operation on '{name}' was interrupted");
+            bail!(super::interrupted::refusal(to, &begun));
         }
         // The note's copy of the file must not undo what was changed since, above all the size.
         Some(begun) if !is_current(&nodes, args, &layout, &begun.text)? => {

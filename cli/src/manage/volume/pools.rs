@@ -33,6 +33,9 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{}", serde_json::to_string_pretty(&rows)?);
         return Ok(());
     }
+    if rows.is_empty() {
+        super::notice(&format!("palisade volume: {}.", storage::no_pool()));
+    }
     for Row { name, place, free, size } in rows {
         println!("{name}: {} of {} free ({place})", human::size(free), human::size(size));
     }

@@ -13,7 +13,7 @@ use crate::manage::volume::layout::{Layout, check_name};
 /// Take a snapshot of a volume on every node that has a disk
 ///
 /// A mounted file system is frozen and writes are suspended while the snapshots are taken. They are ordinary LVM or
-/// ZFS snapshots, or file copies.
+/// ZFS snapshots, or reflink copies in a directory pool, which needs XFS or btrfs.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume

@@ -169,9 +169,13 @@ fn help(problem: &Problem) -> String {
         Problem::AddressNotLocal { host, .. } => {
             format!("correct the address of '{host}', or bring up the interface that has it")
         }
-        Problem::MissingFile { .. } | Problem::CannotOpen { .. } => {
-            "correct the path, or create the file".to_owned()
+        Problem::CannotOpen { path, reason } if !path.contains(['/', '.']) => {
+            format!("{reason}; specify a file, not a resource name")
         }
+        Problem::CannotOpen { reason, .. } | Problem::MissingFile { reason: Some(reason), .. } => {
+            format!("{reason}; check the path and the permissions")
+        }
+        Problem::MissingFile { .. } => "correct the path, or create the file".to_owned(),
         _ => String::new(),
     }
 }

@@ -47,7 +47,7 @@ macro_rules! rules {
 
 rules! {
     UNREADABLE Error "unreadable" "a file that cannot be read"
-        "every command fails while the configuration references the file";
+        "the configuration cannot be used unless all its files can be read";
     SYNTAX Error "syntax" "a syntax error"
         "no resource in the configuration can be used until this is fixed";
     UNKNOWN_WORD Error "unknown-word" "an unknown keyword"
@@ -143,7 +143,7 @@ rules! {
     RESYNC_AFTER_LOOP Error "resync-after-loop" "a resync-after dependency cycle"
         "no resource in the cycle is ever resynced";
     NO_GUARANTEE Advice "no-guarantee" "options that are incompatible with the guarantee"
-        "without the roster, overlapping failures can lose a flushed write or leave the volume waiting for an administrator";
+        "overlapping failures can lose a flushed write or leave the volume waiting for an administrator; see docs/guarantee.md";
     STACKED Advice "stacked" "stacked resources"
         "a third node in a connection-mesh replicates without a second layer and without manual failover";
     PROXY_CSUMS Advice "proxy-csums" "a proxy without checksum-based resync"

@@ -394,7 +394,12 @@ impl<'r, 't> Parser<'r, 't> {
                 self.run.out.notices.push(Notice::NoIncludeMatch { at, pattern: name.into() });
                 return Ok(());
             }
-            return Err(Box::new(Problem::MissingFile { at, what: "include", path: name.into() }));
+            return Err(Box::new(Problem::MissingFile {
+                at,
+                what: "include",
+                path: name.into(),
+                reason: None,
+            }));
         }
         for path in found {
             if self.run.files_read.contains(&self.source.canonical(&path)) {
@@ -402,8 +407,13 @@ impl<'r, 't> Parser<'r, 't> {
             }
             let text = match open(self.source, &path) {
                 Ok(text) => text,
-                Err(Problem::CannotOpen { .. }) => {
-                    return Err(Box::new(Problem::MissingFile { at, what: "include", path }));
+                Err(Problem::CannotOpen { reason, .. }) => {
+                    return Err(Box::new(Problem::MissingFile {
+                        at,
+                        what: "include",
+                        path,
+                        reason: Some(reason),
+                    }));
                 }
                 Err(problem) => return Err(Box::new(problem)),
             };

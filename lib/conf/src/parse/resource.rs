@@ -172,8 +172,13 @@ impl Parser<'_, '_> {
         let path = self.beside(&name);
         let text = match open(self.source, &path) {
             Ok(text) => text,
-            Err(Problem::CannotOpen { .. }) => {
-                return Err(Box::new(Problem::MissingFile { at, what: "template", path: name.into() }));
+            Err(Problem::CannotOpen { reason, .. }) => {
+                return Err(Box::new(Problem::MissingFile {
+                    at,
+                    what: "template",
+                    path: name.into(),
+                    reason: Some(reason),
+                }));
             }
             Err(problem) => return Err(Box::new(problem)),
         };

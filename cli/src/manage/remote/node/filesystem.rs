@@ -152,10 +152,17 @@ pub fn grow(name: &str) -> Result<Option<String>> {
     let Some(mount) = mounts(&device)?.into_iter().next() else { return Ok(None) };
     let at = mount.mount_point.display().to_string();
     match mount.fs_type.as_str() {
-        "ext2" | "ext3" | "ext4" => tool::run_to_end("resize2fs", &[&device.to_string_lossy()]),
+        "ext2" | "ext3" | "ext4" => tool::run_to_end("resize2fs", &[&device.to_string_lossy()])
+            .map_err(|why| anyhow!("{}", without_version(&report(&*why)))),
         "xfs" => tool::run_to_end("xfs_growfs", &[&at]),
         "btrfs" => tool::run_to_end("btrfs", &["filesystem", "resize", "max", &at]),
         other => bail!("cannot grow the {other} file system at {at}; resize it manually"),
     }?;
     Ok(Some(at))
+}
+
+/// resize2fs prints its version and date before the reason.
+fn without_version(error: &str) -> &str {
+    let rest = error.strip_prefix("resize2fs: resize2fs ").and_then(|rest| rest.split_once(") "));
+    rest.map_or(error, |(_, reason)| reason)
 }
