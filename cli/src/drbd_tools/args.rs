@@ -101,10 +101,6 @@ pub const FORCE: Accepts = flags(&[switch("force")]);
 pub const RESET: Accepts = flags(&[switch("reset-bitmap")]);
 pub const WAIT: Accepts = class(&[Class::Startup]);
 pub const PRIMARY: Accepts = Accepts { aliases: &[("overwrite-data-of-peer", "force")], ..FORCE };
-pub const CONNECT: Accepts = Accepts {
-    aliases: &[("dry-run", "tentative")],
-    ..flags(&[switch("discard-my-data"), switch("tentative")])
-};
 pub const RESIZE: Accepts = flags(&[
     value("size"),
     switch("assume-peer-has-space"),

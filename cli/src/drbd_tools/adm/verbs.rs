@@ -9,7 +9,7 @@ use super::objects::{Resolved, Target};
 use super::request::Request;
 use super::{adjust, bring_up, metadata, plain, proxy, resize, sh, waiting};
 use crate::drbd_tools::args::{Accepts, class, flags, optional, switch, value};
-use crate::drbd_tools::args::{CONNECT, FORCE, NONE, PRIMARY, RESET, RESIZE, WAIT};
+use crate::drbd_tools::args::{FORCE, NONE, PRIMARY, RESET, RESIZE, WAIT};
 use crate::output::Failure;
 
 /// What a command runs on.
@@ -86,6 +86,10 @@ pub struct Verb {
 
 const ADJUST: Accepts =
     flags(&[switch("discard-my-data"), switch("tentative"), switch("skip-disk"), switch("skip-net")]);
+const CONNECT: Accepts = Accepts {
+    aliases: &[("dry-run", "tentative")],
+    ..flags(&[switch("discard-my-data"), switch("tentative")])
+};
 const INVALIDATE: Accepts =
     flags(&[switch("force"), switch("reset-bitmap"), value("sync-from-peer-node-id")]);
 const CREATE_MD: Accepts = flags(&[

@@ -6,7 +6,7 @@ use palisade_control::{Command, Endpoint, MetaIndex, Options, Refusal, code};
 use super::shrink::Shrink;
 use super::{Call, EXIT_USAGE, events, freeze, hand_over, order, query, resource_of_minor, wait};
 use crate::drbd_tools::args::{Accepts, class, flags, optional, switch, value};
-use crate::drbd_tools::args::{CONNECT, FORCE, NONE, PRIMARY, RESET, RESIZE, WAIT};
+use crate::drbd_tools::args::{FORCE, NONE, PRIMARY, RESET, RESIZE, WAIT};
 use crate::engines::{self, Server, minors};
 use crate::output::Failure;
 
@@ -59,6 +59,10 @@ const M: &[&str] = &["minor"];
 const PATH: &[&str] = &["resource", "peer_node_id", "local-addr", "remote-addr"];
 const ATTACH: &[&str] = &["minor", "lower_dev", "meta_data_dev", "meta_data_index"];
 
+const CONNECT: Accepts = Accepts {
+    aliases: &[("dry-run", "tentative")],
+    ..flags(&[switch("tentative"), switch("discard-my-data")])
+};
 const DETACH: Accepts = flags(&[switch("force"), switch("diskless")]);
 const NEW_UUID: Accepts = flags(&[switch("clear-bitmap"), switch("force-resync")]);
 const INVALIDATE: Accepts = flags(&[value("sync-from-peer-node-id"), switch("reset-bitmap")]);
