@@ -49,7 +49,10 @@ fn one_side_gives_way_and_keeps_a_copy() {
     must(&lab, "bob", "umount /mnt");
     until("the end of its use", || shell(&lab, "bob", "palisade drbdadm status web").out.contains("open:no"));
     refused(&format!("{resolve} </dev/null"), "nothing was changed");
-    refused("palisade split-brain resolve web --keep charlie --yes", "charlie is not in a split brain");
+    refused(
+        "palisade split-brain resolve web --keep charlie --yes",
+        "unknown node 'charlie'; the nodes are: alice, bob",
+    );
     assert!(explained("bob").contains("Split brain"));
 
     // In a real terminal, with the answer of somebody who has read what will be lost.
