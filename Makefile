@@ -32,7 +32,10 @@ BOOT_UNITS := palisade.service palisade@.service palisade@.target palisade-confi
 	lvchange@.service reconfigure-suspend-or-error@.service)
 UNITS := palisaded@.service palisade-outdater.service palisade-notify.service palisade-peers@.service \
 	palisade-tiebreaker.service palisade-proxy.service palisade-metrics.service \
+	palisade-catch-up.service palisade-pending.service palisade-doctor.service palisade-doctor.timer \
 	palisade-volumes.service palisade-volumes.socket $(BOOT_UNITS)
+# It runs at every boot, without being enabled.
+CATCH_UP_LINK := $(ROOT)/lib/systemd/system/multi-user.target.wants/palisade-catch-up.service
 # Once more beside the agent and the handlers, which may be installed without the engine.
 AGENT_PAGES := fencing.md notify.md snapshot.md
 UDEV_RULES := $(addprefix lib/udev/rules.d/,60-palisade.rules 61-palisade-contents.rules)
@@ -100,6 +103,8 @@ install-units:
 		sed 's|@SBINDIR@|$(PREFIX)/sbin|; s|@LIBDIR@|$(PREFIX)/lib/palisade|' packaging/systemd/$${file##*/} \
 			> $(ROOT)/$$file || exit 1; done
 	chmod 755 $(ROOT)/lib/palisade/palisade-boot
+	install -d $(dir $(CATCH_UP_LINK))
+	ln -sfn ../palisade-catch-up.service $(CATCH_UP_LINK)
 	install -D -m 644 packaging/tmpfiles.conf $(ROOT)/lib/tmpfiles.d/palisade.conf
 	install -D -m 644 packaging/sysctl.conf $(ROOT)/lib/sysctl.d/60-palisade.conf
 	ln -sfn ../palisade-boot $(ROOT)/lib/palisade/compat/drbd-service-shim.sh
@@ -134,7 +139,7 @@ install-proxmox:
 
 uninstall:  ## remove the installed files
 	rm -f $(addprefix $(ROOT)/sbin/,$(SERVERS)) $(addprefix $(ROOT)/lib/systemd/system/,$(UNITS))
-	rm -f $(ROOT)/sbin/fence_palisade $(SHARE)/man/man8/fence_palisade.8
+	rm -f $(CATCH_UP_LINK) $(ROOT)/sbin/fence_palisade $(SHARE)/man/man8/fence_palisade.8
 	rm -f $(addprefix $(ROOT)/,$(UDEV_RULES)) $(ROOT)/lib/tmpfiles.d/palisade.conf $(ROOT)/lib/sysctl.d/60-palisade.conf
 	rm -rf $(ROOT)/lib/palisade $(SHARE)/doc/palisade $(SHARE)/doc/palisade-agents $(SHARE)/doc/palisade-tiebreaker \
 		$(SHARE)/doc/palisade-proxy $(ROOT)/lib/ocf/resource.d/palisade

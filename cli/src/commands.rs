@@ -1,12 +1,14 @@
 //! Parses the command line of `palisade`, and dispatches to its commands.
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use palisade_conf::{Config, FileSource};
+use palisade_conf::{Config, FileSource, HostView};
 
 use crate::drbd_tools::{adm, client};
 use crate::inspect::problem::{self, Problem};
-use crate::inspect::{doctor, explain, fence, lint, metrics, top, watch};
-use crate::manage::{cluster, example, handlers, node, service, split_brain, tls, upgrade_engine, volume};
+use crate::inspect::{doctor, explain, fence, lint, metrics, report, status, top, watch};
+use crate::manage::{
+    cluster, example, handlers, node, service, split_brain, tls, upgrade, upgrade_engine, volume,
+};
 use crate::output::{print, suggestion};
 use crate::{EXIT_USAGE, generate, help};
 
@@ -22,6 +24,9 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Status(status::Args),
+    Report(report::Args),
+    Upgrade(upgrade::Args),
     Doctor(doctor::Args),
     Lint(lint::Args),
     Fence(fence::Args),
@@ -59,6 +64,9 @@ pub fn main(args: &[String]) -> i32 {
     let called = std::iter::once("palisade").chain(args.iter().map(String::as_str));
     match describe().try_get_matches_from(called).and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => match cli.command {
+            Command::Status(args) => status::run(&args),
+            Command::Report(args) => report::run(&args),
+            Command::Upgrade(args) => upgrade::run(&args),
             Command::Doctor(args) => doctor::run(&args),
             Command::Lint(args) => lint::run(&args),
             Command::Fence(args) => fence::run(&args),
@@ -119,12 +127,11 @@ fn nested_suggestion(palisade: &clap::Command, word: &str) -> Option<String> {
 }
 
 /// The resources that the configuration has for this host, or why it cannot be read.
-fn resources_here() -> anyhow::Result<Vec<String>> {
+fn resources_here() -> anyhow::Result<Vec<HostView>> {
     let Some(file) = palisade_conf::default_file("/etc", &FileSource) else { return Ok(Vec::new()) };
     let config = Config::load(&file, &FileSource).map_err(|why| anyhow::anyhow!(why.with_cause()))?;
     let host = adm::this_host();
-    let here = config.resources().iter().filter(|resource| resource.view_as(&host).is_ok());
-    Ok(here.map(|resource| resource.name.to_string()).collect())
+    Ok(config.resources().iter().filter_map(|resource| resource.view_as(&host).ok()).collect())
 }
 
 /// The commands that have to be repeated.

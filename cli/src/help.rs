@@ -8,9 +8,9 @@ use clap::Command;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run services that fail over", &["cluster", "service", "node"]),
     ("Create and change volumes", &["volume", "example", "tls"]),
-    ("Find and fix problems", &["explain", "doctor", "split-brain", "lint", "fence"]),
-    ("Monitor", &["top", "watch", "metrics", "notify"]),
-    ("Maintain", &["upgrade-engine", "snapshot"]),
+    ("Find and fix problems", &["explain", "doctor", "split-brain", "lint", "fence", "report"]),
+    ("Monitor", &["status", "top", "watch", "metrics", "notify"]),
+    ("Maintain", &["upgrade", "upgrade-engine", "snapshot"]),
     ("Use DRBD's commands and clients", &["drbdadm", "drbdsetup", "drbdmeta", "client"]),
 ];
 
@@ -25,7 +25,9 @@ pub const EXAMPLES: &[(&str, &str)] = &[
         "Create a volume on two servers, with a third as tiebreaker, and mount it",
         "palisade volume create web --size 10G --on alice,bob --tiebreaker charlie \\\n    --mkfs ext4 --mount /srv/web",
     ),
-    ("Find out what is wrong with it and how to fix it", "palisade explain web"),
+    ("Show all nodes, services and volumes", "palisade status"),
+    ("Find out what is wrong with a volume and how to fix it", "palisade explain web"),
+    ("Replace a dead server", "palisade node replace bob dave"),
 ];
 
 /// Replaces the flat list of commands in the help of `palisade`.

@@ -58,6 +58,39 @@ groups:
         annotations:
           summary: "{{ $labels.name }} is out of sync with {{ $labels.conn_name }} by {{ $value | humanize1024 }}B"
           description: "Online verify found differences, or a resync did not start. Reconnecting the peer resyncs it, but may overwrite the good replica. Run 'palisade explain' first."
+      - alert: PalisadeDiskHung
+        expr: palisade_device_disk_hung == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.name }} is not responding on {{ $labels.instance }}"
+          description: "I/O is stalled. Run 'palisade explain' on that node."
+      - alert: PalisadePoolFull
+        expr: palisade_doctor_finding{area="pool"} == 1
+        labels: {severity: '{{ if eq $labels.result "error" }}critical{{ else }}warning{{ end }}'}
+        annotations:
+          summary: "{{ $labels.about }} is running out of space on {{ $labels.instance }}"
+          description: "A replica in a full pool is detached. Run 'palisade doctor' on that node."
+      - alert: PalisadeNetwork
+        expr: palisade_doctor_finding{area=~"mtu|firewall|port-in-use|flapping|ports"} == 1
+        for: 6m
+        labels: {severity: warning}
+        annotations:
+          summary: "Network problem ({{ $labels.area }}) with {{ $labels.about }} on {{ $labels.instance }}"
+          description: "Run 'palisade doctor' on that node for the cause and the fix."
+      - alert: PalisadeBoot
+        expr: palisade_doctor_finding{area="boot"} == 1
+        for: 6m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.about }} holds up the boot of {{ $labels.instance }}, or does not start at boot"
+          description: "Run 'palisade doctor' on that node for the cause and the fix."
+      - alert: PalisadeChecksStale
+        expr: time() - palisade_doctor_timestamp_seconds > 1800
+        labels: {severity: warning}
+        annotations:
+          summary: "'palisade doctor' has not finished on {{ $labels.instance }} for 30 minutes"
+          description: "The alerts for pools, network and boot are out of date. See 'systemctl status palisade-doctor'."
       - alert: PalisadeMetricsGone
         expr: up{job=~".*(palisade|drbd).*"} == 0
         for: 5m

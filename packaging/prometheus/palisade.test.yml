@@ -15,6 +15,8 @@ tests:
       - {series: 'drbd_peerdevice_outofsync_bytes{instance="alice", name="web", conn_name="bob", volume="0"}', values: 0x120}
       - {series: 'palisade_engine_up{instance="alice", name="web"}', values: 1x120}
       - {series: 'up{job="palisade", instance="alice"}', values: 1x120}
+      - {series: 'palisade_device_disk_hung{instance="alice", name="web"}', values: 0x120}
+      - {series: 'palisade_doctor_timestamp_seconds{instance="alice"}', values: 0+60x120}
     alert_rule_test:
       - {eval_time: 2h, alertname: PalisadeSplitBrain}
       - {eval_time: 2h, alertname: PalisadeEngineDown}
@@ -25,6 +27,8 @@ tests:
       - {eval_time: 2h, alertname: PalisadePeerAway}
       - {eval_time: 2h, alertname: PalisadeDiffers}
       - {eval_time: 2h, alertname: PalisadeMetricsGone}
+      - {eval_time: 2h, alertname: PalisadeDiskHung}
+      - {eval_time: 2h, alertname: PalisadeChecksStale}
   - name: each problem
     interval: 1m
     input_series:
@@ -103,3 +107,47 @@ tests:
             exp_annotations:
               summary: The engine for db is down or hung on alice
               description: "No other metrics are available for this resource. Run 'palisade explain' on that node."
+  - name: the problems of the host
+    interval: 1m
+    input_series:
+      - {series: 'palisade_device_disk_hung{instance="alice", name="web"}', values: 1x60}
+      - {series: 'palisade_doctor_timestamp_seconds{instance="alice"}', values: 0x60}
+      - {series: 'palisade_doctor_finding{instance="alice", area="pool", result="error", about="pool fast"}', values: 1x60}
+      - {series: 'palisade_doctor_finding{instance="alice", area="mtu", result="error", about="bob"}', values: 1x60}
+      - {series: 'palisade_doctor_finding{instance="alice", area="boot", result="warning", about="web"}', values: 1x60}
+    alert_rule_test:
+      - eval_time: 1h
+        alertname: PalisadeDiskHung
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: alice, name: web}
+            exp_annotations:
+              summary: The disk of web is not responding on alice
+              description: I/O is stalled. Run 'palisade explain' on that node.
+      - eval_time: 1h
+        alertname: PalisadePoolFull
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: alice, area: pool, result: error, about: pool fast}
+            exp_annotations:
+              summary: pool fast is running out of space on alice
+              description: A replica in a full pool is detached. Run 'palisade doctor' on that node.
+      - eval_time: 1h
+        alertname: PalisadeNetwork
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: alice, area: mtu, result: error, about: bob}
+            exp_annotations:
+              summary: Network problem (mtu) with bob on alice
+              description: Run 'palisade doctor' on that node for the cause and the fix.
+      - eval_time: 1h
+        alertname: PalisadeBoot
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: alice, area: boot, result: warning, about: web}
+            exp_annotations:
+              summary: web holds up the boot of alice, or does not start at boot
+              description: Run 'palisade doctor' on that node for the cause and the fix.
+      - eval_time: 1h
+        alertname: PalisadeChecksStale
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: alice}
+            exp_annotations:
+              summary: "'palisade doctor' has not finished on alice for 30 minutes"
+              description: The alerts for pools, network and boot are out of date. See 'systemctl status palisade-doctor'.

@@ -18,28 +18,39 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// On standard error: programs parse what `status` prints on standard output, which stays as the reference has it.
 pub fn tell(resources: &[String]) {
-    let Some(installed) = ENGINE.find().ok().and_then(|program| program.metadata().ok()) else { return };
     let mut running = running_resources().unwrap_or_default();
     running.retain(|name| resources.is_empty() || resources.contains(name));
-    for name in running {
+    for (name, version) in outdated(running) {
+        eprintln!(
+            "{name}: an old engine (version {version}) is still running; palisaded was replaced after it started. \
+             To switch to the new one, restart the resource or run 'palisade upgrade-engine {name}'."
+        );
+    }
+}
+
+/// Those of these resources whose engine is old, each with its version.
+pub fn outdated(resources: impl IntoIterator<Item = String>) -> impl Iterator<Item = (String, String)> {
+    let installed = ENGINE.find().ok().and_then(|program| program.metadata().ok());
+    resources.into_iter().filter_map(move |name| {
+        let installed = installed.as_ref()?;
         // An engine makes its socket when it starts. One that is younger than the program need not be woken to ask.
         let is_younger = socket_path(&name).metadata().is_ok_and(|socket| {
             (socket.mtime(), socket.mtime_nsec()) > (installed.ctime(), installed.ctime_nsec())
         });
-        if let Some(version) = (!is_younger).then(|| version_if_old(&name)).flatten() {
-            eprintln!(
-                "{name}: an old engine (version {version}) is still running; palisaded was replaced after it started. \
-                 To switch to the new one, restart the resource or run 'palisade upgrade-engine {name}'."
-            );
-        }
-    }
+        let version = (!is_younger).then(|| version_if_old(&name))??;
+        Some((name, version))
+    })
+}
+
+pub fn runs_replaced_program(pid: i32) -> bool {
+    is_replaced(&proc_dir(), pid)
 }
 
 /// The version of an engine whose program was replaced. Two builds may have the same number, so the process decides.
 pub fn version_if_old(resource: &str) -> Option<String> {
     let client = Client::connect(resource, CONNECT_TIMEOUT).ok()?;
     let engine = getsockopt(&client, sockopt::PeerCredentials).ok()?;
-    is_replaced(&proc_dir(), engine.pid()).then(|| client.engine_version().to_owned())
+    runs_replaced_program(engine.pid()).then(|| client.engine_version().to_owned())
 }
 
 /// Whether the program of a process was removed, and another one is in its place.

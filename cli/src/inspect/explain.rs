@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use palisade_control::{ResourceStatus, Role, render::plain, running_resources, tiebreaker};
+use palisade_conf::HostView;
+use palisade_control::{DiskState, ResourceStatus, Role, render::plain, running_resources, tiebreaker};
 use palisade_os::clock::unix_time;
 use palisade_os::error::report;
 use palisade_os::human;
@@ -12,7 +13,8 @@ use serde::Serialize;
 
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::guarantee::{self, Missing};
-use crate::inspect::problem::{self, Problem};
+use crate::inspect::host::{self, boot, links, pools};
+use crate::inspect::problem::{self, Level, Problem};
 
 /// An engine answers at once, unless it hangs or the machine is very busy.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,12 +47,14 @@ struct Explained {
     unguaranteed: Vec<Missing>,
     #[serde(skip)]
     runs: bool,
+    #[serde(skip)]
+    state: Option<ResourceStatus>,
 }
 
 /// Runs the command; prints, and gives the exit status. `configured` are the resources that this host is to have, or why
 /// that is not known. `interrupted` are the problems made by [`problem::interrupted`].
 #[must_use]
-pub fn run(args: &Args, configured: Result<Vec<String>>, interrupted: Vec<Problem>) -> i32 {
+pub fn run(args: &Args, configured: Result<Vec<HostView>>, interrupted: Vec<Problem>) -> i32 {
     let configured = configured.unwrap_or_else(|why| {
         eprintln!(
             "palisade explain: cannot determine which resources are configured for this node: {}",
@@ -81,7 +85,8 @@ pub fn run(args: &Args, configured: Result<Vec<String>>, interrupted: Vec<Proble
     i32::from(explained.iter().any(|one| !one.problems.is_empty()))
 }
 
-fn explain(wanted: Option<&str>, configured: &[String], interrupted: Vec<Problem>) -> Result<Vec<Explained>> {
+fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) -> Result<Vec<Explained>> {
+    let configured: Vec<String> = views.iter().map(|view| view.resource.clone()).collect();
     let runs = |status: &ResourceStatus| Explained {
         name: status.name.clone(),
         role: status.role,
@@ -89,6 +94,7 @@ fn explain(wanted: Option<&str>, configured: &[String], interrupted: Vec<Problem
         guaranteed: status.is_guaranteed(),
         unguaranteed: guarantee::missing(status),
         runs: true,
+        state: Some(status.clone()),
     };
     let broken = |name: &str, problem, runs| Explained {
         name: name.to_owned(),
@@ -97,6 +103,7 @@ fn explain(wanted: Option<&str>, configured: &[String], interrupted: Vec<Problem
         guaranteed: false,
         unguaranteed: Vec::new(),
         runs,
+        state: None,
     };
     let is_wanted = |name: &str| wanted.is_none_or(|wanted| wanted == name);
     let of_kernel = of_kernel(wanted, STATUS_TIMEOUT)?;
@@ -133,8 +140,35 @@ fn explain(wanted: Option<&str>, configured: &[String], interrupted: Vec<Problem
             None => explained.push(broken(&problem.about.clone(), problem, false)),
         }
     }
+    add_causes(views, &mut explained);
     explained.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(explained)
+}
+
+/// Adds to the problems of each resource what causes them on this host, or follows from them.
+fn add_causes(views: &[HostView], explained: &mut [Explained]) {
+    let is_troubled = |one: &Explained| one.problems.iter().any(|problem| problem.level >= Level::Weak);
+    let names: BTreeSet<&str> =
+        explained.iter().filter(|one| is_troubled(one)).map(|one| one.name.as_str()).collect();
+    let views: Vec<HostView> =
+        views.iter().filter(|view| names.contains(view.resource.as_str())).cloned().collect();
+    if views.is_empty() {
+        return;
+    }
+    let running: Vec<&ResourceStatus> = explained.iter().filter_map(|one| one.state.as_ref()).collect();
+    let causes = [links::ports_in_use(&views, &running), boot::waiting(&running)].concat();
+    let has_lost_disk = |state: &&ResourceStatus| {
+        state.devices.iter().any(|one| one.disk_state <= DiskState::Failed && !one.client)
+    };
+    let usage =
+        if running.iter().any(has_lost_disk) { pools::usage(&pools::disks(&views)) } else { Vec::new() };
+    let maintenance = host::in_maintenance();
+    for one in explained.iter_mut().filter(|one| is_troubled(one)) {
+        let own: Vec<_> = usage.iter().filter(|pool| pool.volumes.contains(&one.name)).cloned().collect();
+        one.problems.splice(..0, pools::problems(&own, &[]));
+        one.problems.extend(causes.iter().filter(|cause| cause.is_about(&one.name)).cloned());
+        maintenance.explain(&one.name, &mut one.problems);
+    }
 }
 
 fn text(one: &Explained) -> String {

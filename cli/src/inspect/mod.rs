@@ -2,8 +2,10 @@
 //!
 //! | command | module |
 //! | --- | --- |
-//! | `palisade explain` | [`explain`]; the diagnoses are in [`problem`] |
+//! | `palisade status` | [`status`] |
+//! | `palisade explain` | [`explain`]; the diagnoses are in [`problem`] and [`host`] |
 //! | `palisade doctor` | [`doctor`] |
+//! | `palisade report` | [`report`] |
 //! | `palisade lint` | [`lint`] |
 //! | `palisade fence test` | [`fence`] |
 //! | `palisade top` | [`top`] |
@@ -15,9 +17,12 @@ mod engines;
 pub mod explain;
 pub mod fence;
 mod guarantee;
+mod host;
 pub mod lint;
 pub mod metrics;
 pub mod problem;
+pub mod report;
 mod requests;
+pub mod status;
 pub mod top;
 pub mod watch;

@@ -10,6 +10,7 @@
 //! | `palisade split-brain` | [`split_brain`] |
 //! | `palisade tls` | [`tls`] |
 //! | `palisade example` | [`example`] |
+//! | `palisade upgrade` | [`upgrade`] |
 //! | `palisade upgrade-engine` | [`upgrade_engine`] |
 //! | `palisade notify`, `palisade snapshot` | [`handlers`] executes the programs of `notify-handlers/` and `snapshot-handlers/` |
 //!
@@ -17,17 +18,18 @@
 //! report through [`errors`].
 
 pub mod cluster;
-mod errors;
+pub mod errors;
 pub mod example;
 pub mod fence_agent;
 pub mod handlers;
 pub mod node;
-mod pacemaker;
-mod remote;
+pub mod pacemaker;
+pub mod remote;
 pub mod service;
 pub mod split_brain;
-mod storage;
+pub mod storage;
 pub mod tls;
+pub mod upgrade;
 pub mod upgrade_engine;
 pub mod volume;
 
@@ -55,7 +57,7 @@ fn confirmed(question: &str, name: &str) -> bool {
 }
 
 /// Prints a command's errors, if any, and returns its exit status.
-fn exit_status(command: &str, result: anyhow::Result<()>) -> i32 {
+pub fn exit_status(command: &str, result: anyhow::Result<()>) -> i32 {
     let Err(error) = result else { return 0 };
     for reason in errors::Errors::from(error).messages() {
         let reason = reason.trim_end().trim_end_matches('.');

@@ -10,7 +10,7 @@ use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
 use serde::{Deserialize, Serialize};
 
-use super::example::cluster::{Cluster, RoleNames};
+use super::example::cluster::{Cluster, Constraint, RoleNames};
 use super::example::xml;
 use super::remote::message::Task;
 use super::remote::node::tool::COMMAND_TIMEOUT;
@@ -53,6 +53,15 @@ pub struct Call {
 }
 
 impl Call {
+    pub fn new(tool: Tool, args: &[&str]) -> Self {
+        Self { tool, args: args.iter().map(|arg| (*arg).to_owned()).collect(), input: String::new() }
+    }
+
+    /// Prints what [`Status::parse`] reads.
+    pub fn status() -> Self {
+        Self::new(Tool::CrmMon, &["--output-as=xml", "--inactive"])
+    }
+
     /// Runs it on this node, and returns its standard output.
     pub fn run(self) -> Result<String> {
         let program = match self.tool {
@@ -87,8 +96,7 @@ impl Pacemaker<'_> {
     }
 
     fn call(self, tool: Tool, args: &[&str], input: String) -> Result<String> {
-        let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-        self.0.request(&Task::Pacemaker(Call { tool, args, input }))
+        self.0.request(&Task::Pacemaker(Call { input, ..Call::new(tool, args) }))
     }
 
     pub fn cib(self) -> Result<Cib> {
@@ -99,7 +107,7 @@ impl Pacemaker<'_> {
     }
 
     pub fn status(self) -> Result<Status> {
-        let text = self.run(Tool::CrmMon, &["--output-as=xml", "--inactive"])?;
+        let text: String = self.0.request(&Task::Pacemaker(Call::status()))?;
         Status::parse(&text).context("cannot parse the output of crm_mon")
     }
 
@@ -121,6 +129,12 @@ impl Pacemaker<'_> {
     pub fn merge(self, section: &str, element: String) -> Result<()> {
         let args = ["--modify", "--allow-create", "--scope", section, "--xml-pipe"];
         self.call(Tool::Cibadmin, &args, element).map(drop)
+    }
+
+    /// Replaces the constraint that has the same ID.
+    pub fn replace_constraint(self, constraint: &Constraint) -> Result<()> {
+        let args = ["--replace", "--scope", "constraints", "--xml-pipe"];
+        self.call(Tool::Cibadmin, &args, xml::constraint(constraint, roles())).map(drop)
     }
 
     /// Removes the elements with these IDs, all or nothing. The schema allows no quotes in an ID.

@@ -101,7 +101,7 @@ impl CurrentUpgrade {
 }
 
 /// Why an engine was not replaced.
-enum UpgradeError {
+pub enum UpgradeError {
     /// The old engine keeps running.
     Skipped(String),
     /// The old engine has exited, and the new one has not reached its role.
@@ -115,7 +115,8 @@ fn role(resource: &str) -> Result<(Option<Role>, String), ClientError> {
     Ok((role, client.engine_version().to_owned()))
 }
 
-fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
+/// Replaces one engine, and says how that went.
+pub fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
     let skipped = |e: ClientError| UpgradeError::Skipped(format!("{e}."));
     let (before, old) = role(resource).map_err(skipped)?;
     if before.is_none() {

@@ -59,6 +59,14 @@ fn of(resource: &ResourceStatus, wanted: Wanted) -> Vec<Work> {
     works
 }
 
+/// The resyncs and verifies of a resource with all its peers.
+pub fn all_running(resource: &ResourceStatus) -> impl Iterator<Item = Work> + '_ {
+    let peers = resource.connections.iter();
+    peers.flat_map(move |peer| {
+        peer.peer_devices.iter().filter_map(move |device| running(resource, peer, device))
+    })
+}
+
 /// The resync or verify of a volume with a peer, if one runs or is about to.
 pub fn running(
     resource: &ResourceStatus,

@@ -480,6 +480,7 @@ impl Engine {
             Output::RunHandler { id, call } => self.run_handler(id, &call),
             Output::States(states) => {
                 self.orphans_see(&states);
+                self.history_sees(&states);
                 self.passes(&states);
             }
             Output::Event(event) => {

@@ -1,6 +1,6 @@
 //! The file in which an engine keeps what it remembers for the next one (`lib/control/src/history.rs`).
 
-use crate::core_api::Time;
+use crate::core_api::{State, Time};
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
 use palisade_control::{History, Urgency, Verified};
@@ -69,6 +69,16 @@ impl Engine {
                 Ok(0)
             });
             self.ring.push(Token::HistoryWritten, written);
+        }
+    }
+
+    /// Sees states that may not last until the end of the turn.
+    pub(crate) fn history_sees(&mut self, states: &State) {
+        if let Some(core) =
+            self.core.as_ref().filter(|_| self.past.history.peers.values().any(|peer| peer.together))
+        {
+            let step = self.status_of(&core.status_in(states));
+            self.past.history.note_failures(&step, unix_seconds());
         }
     }
 

@@ -40,6 +40,20 @@ pub struct PeerHistory {
     pub since: u64,
     /// The last verify of each volume.
     pub verified: BTreeMap<u16, Verified>,
+    /// When the connection has failed recently. A disconnect by either node is no failure.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<u64>,
+}
+
+impl PeerHistory {
+    /// How long a failure is remembered.
+    pub const RECENT_SECONDS: u64 = 600;
+
+    /// How often the connection has failed in that time.
+    #[must_use]
+    pub fn recent_failures(&self, now: u64) -> usize {
+        self.failures.iter().filter(|at| now.saturating_sub(**at) < Self::RECENT_SECONDS).count()
+    }
 }
 
 /// A time as Primary.
@@ -143,6 +157,21 @@ impl History {
             }
         }
         urgency
+    }
+
+    /// Notes the connections that have just failed. Their states do not last until [`Self::pass`].
+    pub fn note_failures(&mut self, step: &ResourceStatus, now: u64) {
+        use ConnectionState::{BrokenPipe, NetworkFailure, ProtocolError, Timeout};
+        let failed = step.connections.iter().filter(|one| {
+            matches!(one.connection_state, Timeout | BrokenPipe | NetworkFailure | ProtocolError)
+        });
+        for connection in failed {
+            let peer = self.peers.get_mut(&connection.peer_node_id);
+            if let Some(peer) = peer.filter(|peer| peer.together && peer.failures.last() != Some(&now)) {
+                peer.failures.retain(|at| (0..PeerHistory::RECENT_SECONDS).contains(&now.wrapping_sub(*at)));
+                peer.failures.push(now);
+            }
+        }
     }
 
     fn is_primary(&self) -> bool {

@@ -30,6 +30,11 @@ pub fn bytes(path: &Path) -> Result<Option<u64>> {
     }
 }
 
+/// The bytes that a file occupies.
+pub fn allocated(path: &Path) -> Result<u64> {
+    Ok(fs::metadata(path).map_err(failed("stat", path))?.blocks() * 512)
+}
+
 /// Whether the path is a regular file that is one hole.
 pub fn is_blank(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.blocks() == 0)
@@ -45,7 +50,7 @@ pub fn create(path: &Path, bytes: u64) -> Result<()> {
 
 /// Copies every allocated block, if there is space for them. `target` must not exist.
 pub fn copy(path: &Path, target: &Path) -> Result<()> {
-    let needed = fs::metadata(path).map_err(failed("stat", path))?.blocks() * 512;
+    let needed = allocated(path)?;
     let directory = target.parent().unwrap_or(Path::new("/"));
     let free = space(directory)?.free;
     if free < needed {

@@ -60,8 +60,8 @@ fn a_cluster_is_created_changed_and_destroyed() {
     fails(&lab, "alice", "palisade cluster create alice bob dave", &["with the nodes alice, bob, charlie"]);
     fails(&lab, "alice", "palisade cluster remove charlie", &["two nodes would remain"]);
 
-    fails(&lab, "alice", "palisade cluster add dave", &["2 Corosync links"]);
-    let add = "palisade cluster add dave --network 10.43.70.0/24 --network 10.43.71.0/24";
+    let add = "palisade cluster add dave";
+    fails(&lab, "alice", &format!("{add} --network 10.43.70.0/24"), &["2 Corosync links"]);
     interrupt(&lab, "alice", add, "writing corosync.conf");
     succeeds(&lab, "alice", add);
     online(&lab, "dave", "alice bob charlie dave");
@@ -71,7 +71,7 @@ fn a_cluster_is_created_changed_and_destroyed() {
     succeeds(&lab, "dave", "! grep bob /etc/corosync/corosync.conf && ! cibadmin -Q -o nodes | grep bob");
     lab.order("start", &["bob"]).unwrap();
     booted(&lab, "bob");
-    succeeds(&lab, "bob", "palisade cluster destroy palisade --local --yes");
+    shows(&lab, "bob", "test -e /etc/corosync/corosync.conf || echo left", "left");
     online(&lab, "alice", "alice charlie dave");
 
     succeeds(&lab, "alice", resource);

@@ -5,6 +5,7 @@
 use palisade_ocf_tests::{Lab, Ran, staged};
 use palisade_testing::Wait;
 use std::io::{BufRead, BufReader};
+use std::process::Child;
 
 pub const NODES: [&str; 4] = ["alice", "bob", "charlie", "dave"];
 
@@ -81,4 +82,49 @@ pub fn some_servers(count: usize) -> Lab {
         lab.write(node, "/root/.bashrc", "echo 'Welcome to this server.'\n").unwrap();
     }
     lab
+}
+
+/// Waits until `palisade status` finds nothing wrong, and returns its JSON.
+#[track_caller]
+pub fn healthy(lab: &Lab, node: &str) -> serde_json::Value {
+    shows(lab, node, "palisade status --all", "OK: ");
+    status(lab, node)
+}
+
+pub fn status(lab: &Lab, node: &str) -> serde_json::Value {
+    serde_json::from_str(&shell(lab, node, "palisade status --json").out).unwrap()
+}
+
+/// Powers a node on, and waits until it has booted.
+pub fn power_on(lab: &Lab, node: &str) {
+    lab.order("start", &[node]).unwrap();
+    booted(lab, node);
+}
+
+/// A client that repeats a command with a rising `$n` until [`Load::finish`].
+pub struct Load<'l> {
+    lab: &'l Lab,
+    node: &'l str,
+    process: Child,
+}
+
+impl<'l> Load<'l> {
+    pub fn start(lab: &'l Lab, node: &'l str, command: &str) -> Self {
+        let line = format!(
+            "rm -f /root/load.*; n=0; until test -e /root/load.stop; do n=$((n + 1)); \
+             if {command}; then echo $n >>/root/load.done; else echo $n >>/root/load.failed; fi; sleep 0.1; done >/root/load.log 2>&1"
+        );
+        let process = lab.begin(node, &["sh", "-c", &line]).unwrap();
+        shows(lab, node, "test -s /root/load.done && echo started", "started");
+        Self { lab, node, process }
+    }
+
+    /// Returns the numbers that were acknowledged, and the errors of the others.
+    pub fn finish(mut self) -> (Vec<u32>, String) {
+        succeeds(self.lab, self.node, "touch /root/load.stop");
+        self.process.wait().unwrap();
+        let done = succeeds(self.lab, self.node, "cat /root/load.done");
+        let errors = shell(self.lab, self.node, "cat /root/load.failed && cat /root/load.log").out;
+        (done.lines().map(|line| line.parse().unwrap()).collect(), errors)
+    }
 }

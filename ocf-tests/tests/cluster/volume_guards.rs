@@ -272,7 +272,7 @@ fn small_tiebreaker(site: &PoolServers) {
     );
     until("the tiebreaker", || shell(&site.0, "alice", "palisade explain web").success);
     until("its own view", || shell(&site.0, "charlie", "palisade explain web").success);
-    assert!(site.run("charlie", "palisade volume list").ends_with("Diskless"));
+    assert!(site.run("charlie", "palisade volume list").contains("Diskless"));
     let doctor = shell(&site.0, "charlie", "palisade doctor --no-ssh").out;
     assert!(doctor.contains("served by palisade-tiebreaker") && !doctor.contains("drbdadm up"), "{doctor}");
     site.volume("snapshot web beside");
@@ -387,5 +387,6 @@ fn the_remains_of_a_move_do_no_harm() {
     site.run("alice", "palisade explain web && test -f /var/lib/volumes/web");
 
     site.run("bob", "palisade drbdadm detach web && rm /var/lib/volumes/web");
-    site.refused("volume move web bob dave", "bob: disk /var/lib/volumes/web is missing");
+    assert!(site.volume("move web bob dave").contains("bob: /var/lib/volumes/web is missing"));
+    site.run("dave", "palisade drbdadm dstate web | grep ^UpToDate");
 }

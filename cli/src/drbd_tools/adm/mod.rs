@@ -9,7 +9,7 @@ mod lines;
 pub mod loaded_config;
 mod metadata;
 mod objects;
-mod parallel;
+pub mod parallel;
 mod plain;
 mod proxy;
 pub mod request;

@@ -1,4 +1,4 @@
-//! Who brings the resources up, and what keeps two nodes from writing at once: quorum and fencing.
+//! Pacemaker's agent, and what keeps two nodes from writing at once: quorum and fencing.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -13,10 +13,6 @@ use super::report::Finding;
 const OCF_ROOT: &str = "/usr/lib/ocf";
 const AGENTS: [&str; 2] = ["resource.d/palisade/drbd", "resource.d/linbit/drbd"];
 
-/// Where an enabled unit has its link.
-const ENABLED: [&str; 2] = ["palisade.service", "drbd.service"];
-const WANTS: &str = "/etc/systemd/system/multi-user.target.wants";
-
 /// Skips the resources in `voted`: `palisade-tiebreaker` needs no agent and fences nobody.
 pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>) {
     let needs_engine = |view: &&HostView| voted.iter().all(|status| status.name != view.resource);
@@ -24,7 +20,7 @@ pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>
     if views.is_empty() {
         return;
     }
-    findings.extend(if palisade_os::program::find("cibadmin").is_ok() { agent() } else { boot() });
+    findings.extend(palisade_os::program::find("cibadmin").is_ok().then(agent));
     for view in views {
         let fences =
             view.peers.iter().any(|peer| peer.net.value("fencing").is_some_and(|value| value != "dont-care"));
@@ -35,26 +31,14 @@ pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>
     }
 }
 
-fn agent() -> Option<Finding> {
+fn agent() -> Finding {
     let root = std::env::var("OCF_ROOT").unwrap_or_else(|_| OCF_ROOT.to_owned());
     if AGENTS.iter().any(|agent| Path::new(&root).join(agent).exists()) {
-        return Some(Finding::good("cluster", "", "Pacemaker and the resource agent are installed."));
+        return Finding::good("cluster", "", "Pacemaker and the resource agent are installed.");
     }
     let text =
         format!("Pacemaker is installed, but the resource agent ocf:palisade:drbd is missing from {root}.");
-    Some(Finding::error("cluster", "", text).remedy("install the 'palisade-agents' package"))
-}
-
-/// Without a cluster manager systemd brings the resources up.
-fn boot() -> Option<Finding> {
-    if !Path::new("/run/systemd/system").is_dir() {
-        return None;
-    }
-    if ENABLED.iter().any(|unit| Path::new(WANTS).join(unit).symlink_metadata().is_ok()) {
-        return Some(Finding::good("cluster", "", "resources are started at boot."));
-    }
-    let text = "Pacemaker is not installed, and nothing starts the resources at boot.";
-    Some(Finding::warning("cluster", "", text).remedy("systemctl enable palisade"))
+    Finding::error("cluster", "", text).remedy("install the 'palisade-agents' package")
 }
 
 /// What keeps a resource from being written on two sides of a broken network.

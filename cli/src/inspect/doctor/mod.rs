@@ -3,12 +3,14 @@
 //!
 //! Each file looks at one area and gives findings. `report.rs` prints them.
 
+mod causes;
 mod cluster;
 mod compare;
 mod configuration;
 mod host;
 mod lvm;
 mod peers;
+pub mod record;
 mod report;
 mod resources;
 mod settings;
@@ -29,8 +31,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Check this node and its peers for problems
 ///
-/// Checks the configuration, engine, io_uring, devices, clock, cluster, fencing and quorum. Also checks that
-/// each peer is reachable and, over ssh, that it has the same configuration.
+/// Checks the configuration, engine, io_uring, devices, pools, clock, boot, cluster, fencing and quorum. Also checks
+/// the network to each peer and, over ssh, that it has the same configuration.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Exit status: 0 no problems, 1 warnings, 2 errors, 20 the check could not be run.")]
 pub struct Args {
@@ -43,6 +45,9 @@ pub struct Args {
     /// Skip the checks that need ssh to the peers
     #[arg(long)]
     no_ssh: bool,
+    /// Also store the result for 'palisade metrics'
+    #[arg(long)]
+    record: bool,
     /// Respond to a JSON request from another node's doctor, read from standard input
     #[arg(long, hide = true)]
     answer: bool,
@@ -68,9 +73,15 @@ fn check(args: &Args) -> Result<i32, Failure> {
     lvm::look(&setup.views, &running, &mut findings);
     resources::look(&setup.views, &running, &voted, &mut findings);
     cluster::look(&setup, &voted, &mut findings);
-    peers::look(&setup.views, &[running, voted].concat(), &mut findings);
+    let running = [running, voted].concat();
+    peers::look(&setup.views, &running, &mut findings);
+    causes::look(&setup.views, &running, &mut findings);
     if !args.no_ssh {
         compare::look(&setup, &mut findings);
+    }
+    if args.record {
+        record::Record::write(&findings)
+            .map_err(|why| Failure::new(crate::EXIT_USAGE, format!("palisade doctor: {why:#}.")))?;
     }
     print(&if args.json { report::json(&findings) } else { report::text(&findings) });
     Ok(report::status(&findings))

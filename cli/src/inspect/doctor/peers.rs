@@ -8,6 +8,7 @@ use palisade_conf::view::{HostView, PathView};
 use palisade_control::{ConnectionState, ResourceStatus};
 
 use super::report::Finding;
+use crate::inspect::host::links::open_port;
 
 const AREA: &str = "ports";
 
@@ -111,11 +112,7 @@ fn refused(
     let text = format!(
         "cannot connect to {shown} ({error}): {peer} is down, or a firewall is dropping the packets."
     );
-    let remedy = format!(
-        "{peer}# firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload\n\
-         {peer}# ufw allow {port}/tcp   # if you use ufw"
-    );
-    Finding::error(AREA, about, text).remedy(remedy)
+    Finding::error(AREA, about, text).remedy(open_port(peer, port).join("\n"))
 }
 
 fn address(path: &PathView) -> Option<SocketAddr> {

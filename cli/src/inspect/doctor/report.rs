@@ -4,6 +4,7 @@ use palisade_conf::lint::Severity;
 use serde::Serialize;
 
 use super::{EXIT_ERRORS, EXIT_WARNINGS};
+use crate::inspect::problem::{Level, Problem};
 
 /// One result of a look.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -42,6 +43,21 @@ impl Finding {
     pub fn new(area: &'static str, severity: Option<Severity>, about: &str, message: String) -> Self {
         let result = severity.map_or("ok", Severity::word);
         Self { area, result, about: about.to_owned(), message, mend: String::new(), severity }
+    }
+
+    pub fn of(area: &'static str, Problem { level, about, text, remedy, .. }: Problem) -> Self {
+        let severity = match level {
+            Level::Bad => Severity::Error,
+            Level::Weak => Severity::Warning,
+            Level::Busy | Level::Good => Severity::Advice,
+        };
+        Self::new(area, Some(severity), &about, text).remedy(remedy.join("\n"))
+    }
+
+    /// The area, the result and the subject of a warning or an error.
+    pub fn labels(&self) -> Option<[String; 3]> {
+        (self.severity >= Some(Severity::Warning))
+            .then(|| [self.area, self.result, &self.about].map(str::to_owned))
     }
 
     /// Adds how to fix it.

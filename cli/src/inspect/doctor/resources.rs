@@ -1,7 +1,7 @@
 //! The resources of this host as they run. What is wrong with them is said by [`crate::inspect::problem`].
 
-use crate::inspect::guarantee;
-use crate::inspect::problem::{self, Level, Problem};
+use crate::inspect::problem::{self, Problem};
+use crate::inspect::{guarantee, host};
 use palisade_conf::view::HostView;
 use palisade_control::Guarantee;
 use palisade_control::ResourceStatus;
@@ -18,6 +18,7 @@ pub fn look(
     findings: &mut Vec<Finding>,
 ) {
     findings.extend(crate::commands::interrupted_commands().into_iter().map(finding));
+    let maintenance = host::in_maintenance();
     for view in views {
         let name = view.resource.as_str();
         if let Some(status) = voted.iter().find(|status| status.name == name) {
@@ -30,7 +31,8 @@ pub fn look(
             findings.push(Finding::warning(AREA, name, "the resource is down.").remedy(remedy));
             continue;
         };
-        let problems = problem::of(status);
+        let mut problems = problem::of(status);
+        maintenance.explain(name, &mut problems);
         if problems.is_empty() {
             let text = format!("up, {}, and UpToDate.", status.role);
             findings.push(Finding::good(AREA, name, text));
@@ -47,20 +49,14 @@ pub fn look(
 }
 
 fn finding(problem: Problem) -> Finding {
-    let Problem { level, about, text, remedy, .. } = problem;
-    let area = if about.contains(':') {
+    let area = if problem.about.contains(':') {
         "connection"
-    } else if about.contains('/') {
+    } else if problem.about.contains('/') {
         "disk"
     } else {
         AREA
     };
-    let found = match level {
-        Level::Bad => Finding::error(area, &about, text),
-        Level::Weak => Finding::warning(area, &about, text),
-        Level::Busy | Level::Good => Finding::advice(area, &about, text),
-    };
-    found.remedy(remedy.join("\n"))
+    Finding::of(area, problem)
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ mod system;
 use std::io::IsTerminal;
 
 use clap::{Parser, ValueEnum};
-use palisade_conf::FileSource;
 use palisade_conf::lint::{Facts, NoFacts, RULES, Report, Rule, Severity, lint};
+use palisade_conf::{FileSource, Source};
 
 use crate::output::{Failure, print, suggestion};
 use system::HostFacts;
@@ -61,7 +61,12 @@ pub fn run(args: &Args) -> i32 {
 
 /// The findings about one file, with this host's files, disks, addresses and links in mind.
 pub fn of_this_host(file: &str) -> Report {
-    lint(file, &FileSource, &HostFacts::new())
+    of_source(file, &FileSource)
+}
+
+/// The same for files that may not be on disk yet.
+pub fn of_source(file: &str, source: &dyn Source) -> Report {
+    lint(file, source, &HostFacts::new())
 }
 
 fn check(args: &Args) -> Result<i32, Failure> {

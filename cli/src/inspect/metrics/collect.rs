@@ -12,6 +12,7 @@ use palisade_control::{
 use palisade_os::metrics::{Kind, Labels, Metrics};
 
 use super::since::Since;
+use crate::inspect::doctor::record::Record;
 use crate::inspect::requests::Requests;
 
 /// A state is a label with the name of the metric itself.
@@ -121,6 +122,7 @@ pub fn text(
     all: &[ResourceStatus],
     up: &BTreeMap<String, bool>,
     requests: &HashMap<u32, Requests>,
+    doctor: Option<&Record>,
     since: &Since,
     now: Instant,
 ) -> String {
@@ -136,7 +138,22 @@ pub fn text(
     connections(&mut metrics, all, since, now);
     peer_devices(&mut metrics, all);
     verifies(&mut metrics, all);
+    doctor.iter().for_each(|record| findings(&mut metrics, record));
     metrics.into_text()
+}
+
+fn findings(metrics: &mut Metrics, record: &Record) {
+    let help = "Unix time of the last 'palisade doctor --record'.";
+    metrics.add_one(Kind::Gauge, "palisade_doctor_timestamp_seconds", help, record.at as f64);
+    let labels = |finding: &[String; 3]| {
+        (sorted(["area", "result", "about"].into_iter().zip(finding.clone()).collect()), 1.0)
+    };
+    metrics.add(
+        Kind::Gauge,
+        "palisade_doctor_finding",
+        "A warning or an error of that check.",
+        record.findings.iter().map(labels),
+    );
 }
 
 fn resources(metrics: &mut Metrics, all: &[ResourceStatus], since: &Since, now: Instant) {
@@ -169,6 +186,9 @@ fn devices(metrics: &mut Metrics, all: &[ResourceStatus], since: &Since, now: In
         "Whether the guarantee applies (the roster is active).",
         DeviceStatus::is_guaranteed,
     );
+    of.is("palisade_device_disk_hung", "Whether the backing disk has stopped responding.", |d| {
+        d.statistics.is_some_and(|s| s.blocked_lower)
+    });
     of.is("drbd_device_open", "Whether the device is open.", |d| d.open == Some(true));
     of.is("drbd_device_alsuspended", "Whether activity log updates are suspended.", |d| {
         d.statistics.is_some_and(|s| s.al_suspended)
@@ -296,7 +316,8 @@ mod tests {
         let all: Vec<ResourceStatus> = ResourceStatus::read_all(STATUS).unwrap();
         let requests = Requests { reads: 8, read_ms: 4, writes: 2, write_ms: 3000 };
         let up = BTreeMap::from([("r0".to_owned(), true), ("dead".to_owned(), false)]);
-        text(&all, &up, &HashMap::from([(7, requests)]), &Since::default(), Instant::now())
+        let doctor = Record { at: 1, findings: [["mtu", "error", "bob"].map(str::to_owned)].into() };
+        text(&all, &up, &HashMap::from([(7, requests)]), Some(&doctor), &Since::default(), Instant::now())
     }
 
     #[test]
@@ -314,6 +335,7 @@ mod tests {
             r#"palisade_device_writes_total{minor="7",name="r0",volume="0"} 2"#,
             r#"palisade_device_write_seconds_total{minor="7",name="r0",volume="0"} 3"#,
             r#"palisade_peerdevice_verify_differed_bytes{conn_name="b\"ob",name="r0",peer_node_id="1",volume="0"} 4096"#,
+            r#"palisade_doctor_finding{about="bob",area="mtu",result="error"} 1"#,
             "# TYPE drbd_peerdevice_sent_bytes counter",
         ] {
             assert!(shown.lines().any(|found| found == line), "{line} is not in\n{shown}");

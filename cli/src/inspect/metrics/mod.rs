@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use palisade_control::running_resources;
 use palisade_os::error::report;
 
+use crate::inspect::doctor::record::Record;
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::requests::Requests;
 use http::Page;
@@ -108,7 +109,7 @@ fn collect(engines: &Engines, since: &mut Since) -> Result<String> {
         }
     }
     since.look(&all, began);
-    Ok(collect::text(&all, &up, &Requests::of_all(&all), since, began))
+    Ok(collect::text(&all, &up, &Requests::of_all(&all), Record::read().as_ref(), since, began))
 }
 
 #[cfg(test)]

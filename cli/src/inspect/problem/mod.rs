@@ -13,12 +13,12 @@ use palisade_control::{
     ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState,
     ResourceStatus,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub use display::progress;
 
 /// How bad it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
     /// Nothing to do.
@@ -32,7 +32,7 @@ pub enum Level {
 }
 
 /// One problem.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// How bad it is.
     pub level: Level,
@@ -43,11 +43,18 @@ pub struct Problem {
     /// In sentences.
     pub text: String,
     /// When it began, in seconds since 1970, if the engine remembers.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
     /// Commands that end it, in this order. Those for another node begin with its name, as in `bob# …`. One that ends in
     /// `# only …` is for that case alone.
     pub remedy: Vec<String>,
+}
+
+impl Problem {
+    /// Whether it is about a resource, or about one of its volumes or peers.
+    pub fn is_about(&self, resource: &str) -> bool {
+        self.about.split([':', '/']).next() == Some(resource)
+    }
 }
 
 /// All problems of a resource, the worst first. What has one cause is told once.
@@ -125,6 +132,14 @@ pub fn interrupted(name: &str, what: &str, remedy: Vec<String>) -> Problem {
     problem(Level::Bad, name, "command interrupted", text, remedy)
 }
 
+/// A `drbd.conf` that cannot be loaded. The error may quote a secret, so only `palisade lint` shows it.
+#[must_use]
+pub fn invalid_configuration() -> Problem {
+    let text =
+        "drbd.conf is invalid, so no resource can start there; run 'palisade lint' on that node.".to_owned();
+    problem(Level::Bad, "drbd.conf", "invalid configuration", text, vec!["palisade lint".to_owned()])
+}
+
 /// An engine that cannot be asked, and why: the words of whoever tried. `process` is its number, if that is known.
 #[must_use]
 pub fn silent(name: &str, why: &str, process: Option<i32>) -> Problem {
@@ -146,7 +161,7 @@ pub fn other_version(name: &str, version: &str, process: Option<i32>) -> Problem
     problem(Level::Bad, name, "engine version mismatch", text, remedy)
 }
 
-fn problem(level: Level, about: &str, short: &str, text: String, remedy: Vec<String>) -> Problem {
+pub(super) fn problem(level: Level, about: &str, short: &str, text: String, remedy: Vec<String>) -> Problem {
     Problem { level, about: about.to_owned(), short: short.to_owned(), text, since: None, remedy }
 }
 

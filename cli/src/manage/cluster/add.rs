@@ -1,6 +1,6 @@
 //! `palisade cluster add`.
 
-use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -9,97 +9,157 @@ use palisade_pacemaker::cib::Cib;
 use super::corosync::Conf;
 use super::fencing::{self, Devices, Method};
 use super::join::{self, Server};
-use super::{local, on};
+use super::{local, on, remove};
+use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{Pacemaker, Tool, is_fence_device, primitives};
+use crate::manage::remote::node::inventory;
 use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::volume::placement::Network;
 use crate::manage::{fence_agent, lock_holder};
 
 /// Add a node to the cluster
 ///
-/// Run it on a member, while all members are up. It also brings back a member that was reinstalled. If the command is
-/// interrupted, repeat it to resume.
+/// Run it on a member, while all members are up. If the command is interrupted, repeat it to resume.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The new node, named as in 'uname -n'
-    node: String,
-    /// Network of each Corosync link, in their order (default: the one that ssh uses)
+    pub node: String,
+    /// Network of each Corosync link, in their order (default: those of this node)
     #[arg(long)]
-    network: Vec<Network>,
+    pub network: Vec<Network>,
     /// TOML file with the new node's fence device, if the cluster uses such devices
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
-    fence_devices: Option<PathBuf>,
+    pub fence_devices: Option<PathBuf>,
+}
+
+/// A node that can be added.
+pub struct Plan {
+    /// The members afterwards.
+    nodes: Nodes,
+    servers: Vec<Server>,
+    before: Conf,
+    conf: Conf,
+    key: Option<Vec<u8>>,
+    method: Option<Method>,
+    new: String,
+    /// The node that is down, and leaves in the same change.
+    ousted: Option<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let (new, local) = (&args.node, Node::local()?);
-    let pacemaker = Pacemaker(&local);
-    let cib = pacemaker.cib()?;
-    pacemaker.quorate_status()?;
-    let before = Conf::installed()?;
-    let members: BTreeSet<String> = before.node_names().into_iter().chain([new.clone()]).collect();
-    let (nodes, mut reasons) = Nodes::reach(&members, &lock_holder(&format!("cluster add {new}")));
-    let servers = join::inspect(&nodes, &mut reasons);
-    let find = |name: &str| servers.iter().find(|server| server.name == name);
-    let (Some(own), Some(newcomer)) = (find(&local.name), find(new)) else { bail!(reasons) };
-    for server in &servers {
-        let is_ours = server
-            .conf
-            .as_ref()
-            .map(|theirs| theirs.name() == before.name() && server.facts.key == own.facts.key);
-        match is_ours {
-            Some(false) => reasons.push(anyhow!(
-                "{}: is in another cluster; run 'palisade cluster destroy' there first",
-                server.name
-            )),
-            None if server.name != *new => reasons
-                .push(anyhow!("{0}: is not configured; run 'palisade cluster add {0}' first", server.name)),
-            _ => {}
-        }
-    }
-    let method = reasons.ok(fencing_for(args, &cib, own, pacemaker)).flatten();
-    if let Some(method) = &method {
-        reasons.ok(method.check(&nodes, &members, &[new.clone()].into()));
-    }
-    let Some(conf) = reasons.ok(with_newcomer(args, &before, &servers, newcomer)) else { bail!(reasons) };
-    reasons.ok(join::check_ports(&nodes, &servers, &conf));
-    reasons.check()?;
-    before.check_unchanged()?;
+    let members = Conf::installed()?.node_names().into_iter().chain([args.node.clone()]).collect();
+    let (nodes, reasons) = Nodes::reach(&members, &lock_holder(&format!("cluster add {}", args.node)));
+    Plan::new(&nodes, args, None, reasons)?.execute()
+}
 
-    join::configure(&nodes, &servers, &conf, own.facts.key.clone())?;
-    on(&nodes, |_| true, local::Task::Update(conf.text()))?;
-    match &method {
-        Some(Method::Watchdog(device)) => {
-            on(&nodes, |node| node == new, local::Task::EnableWatchdog(device.clone()))?;
+impl Plan {
+    /// Runs all checks, and changes nothing. `ousted` is replaced in one change: with one more node that is not online yet,
+    /// the others would lose quorum.
+    pub fn new(nodes: &Nodes, args: &Args, ousted: Option<&str>, mut reasons: Errors) -> Result<Self> {
+        let (new, local) = (&args.node, Node::local()?);
+        let pacemaker = Pacemaker(&local);
+        let (cib, status, before) = (pacemaker.cib()?, pacemaker.quorate_status()?, Conf::installed()?);
+        let mut members = before.node_names();
+        members.retain(|node| Some(node.as_str()) != ousted);
+        members.insert(new.clone());
+        let nodes = nodes.only(|node| members.contains(node));
+        if reasons.is_empty() {
+            let missing = members.iter().filter(|node| !nodes.has(node));
+            reasons.extend(missing.map(|node| {
+                anyhow!("{node}: is unreachable; the cluster can change only with all other nodes up")
+            }));
         }
-        Some(Method::Devices(devices)) => pacemaker.load(&devices.configuration(None))?,
-        Some(Method::Palisade) | None => {}
+        reasons.extend(ousted.and_then(|old| remove::check_fenced(old, &status).err()));
+        let servers = join::inspect(&nodes, &mut reasons);
+        let find = |name: &str| servers.iter().find(|server| server.name == name);
+        let (Some(own), Some(newcomer)) = (find(&local.name), find(new)) else { bail!(reasons) };
+        for server in &servers {
+            let is_ours = server
+                .conf
+                .as_ref()
+                .map(|theirs| theirs.name() == before.name() && server.facts.key == own.facts.key);
+            match is_ours {
+                Some(false) => reasons.push(anyhow!(
+                    "{}: is in another cluster; run 'palisade cluster destroy' there first",
+                    server.name
+                )),
+                None if server.name != *new => reasons.push(anyhow!(
+                    "{0}: is not configured; run 'palisade node replace {0}' first",
+                    server.name
+                )),
+                _ => {}
+            }
+        }
+        let method = reasons.ok(fencing_for(args, &cib, own, pacemaker)).flatten();
+        if let Some(method) = &method {
+            reasons.ok(method.check(&nodes, &members, &[new.clone()].into()));
+        }
+        let conf = with_newcomer(args, &before, &servers, newcomer);
+        let conf = conf.and_then(|conf| ousted.map_or(Ok(conf.clone()), |old| conf.without_node(old)));
+        let Some(conf) = reasons.ok(conf) else { bail!(reasons) };
+        reasons.ok(join::check_ports(&nodes, &servers, &conf));
+        reasons.check()?;
+        let (key, new, ousted) = (own.facts.key.clone(), new.clone(), ousted.map(str::to_owned));
+        Ok(Self { nodes, servers, before, conf, key, method, new, ousted })
     }
-    pacemaker.run(Tool::CorosyncCfgtool, &["-R"])?;
-    join::start(&nodes, pacemaker, &conf)?;
-    println!("{new}: online in cluster '{}'", conf.name());
-    Ok(())
+
+    pub fn execute(&self) -> Result<()> {
+        let (Self { nodes, conf, new, .. }, local) = (self, Node::local()?);
+        let pacemaker = Pacemaker(&local);
+        self.before.check_unchanged()?;
+        if let Some(old) = self.ousted.as_ref().filter(|old| self.before.node_names().contains(*old)) {
+            remove::postpone_leaving(nodes, old, &self.before, self.key.clone())?;
+        }
+        join::configure(nodes, &self.servers, conf, self.key.clone())?;
+        on(nodes, |_| true, local::Task::Update(conf.text()))?;
+        match &self.method {
+            Some(Method::Watchdog(device)) => {
+                on(nodes, |node| node == new, local::Task::EnableWatchdog(device.clone()))?;
+            }
+            Some(Method::Devices(devices)) => pacemaker.load(&devices.configuration(None))?,
+            Some(Method::Palisade) | None => {}
+        }
+        pacemaker.run(Tool::CorosyncCfgtool, &["-R"])?;
+        self.ousted.iter().try_for_each(|old| remove::forget(pacemaker, old))?;
+        join::start(nodes, pacemaker, conf)?;
+        println!("{new}: online in cluster '{}'", conf.name());
+        Ok(())
+    }
 }
 
 fn with_newcomer(args: &Args, before: &Conf, servers: &[Server], newcomer: &Server) -> Result<Conf> {
-    if before.node_names().contains(&newcomer.name) {
-        return Ok(before.clone());
+    let new = &newcomer.name;
+    let parsed =
+        |node: &str| before.addresses(node).into_iter().filter_map(|address| address.parse::<IpAddr>().ok());
+    if before.node_names().contains(new) {
+        return match parsed(new).find(|address| !newcomer.facts.node.addresses.contains(address)) {
+            Some(old) => Err(anyhow!(
+                "{new}: the cluster knows it as {old}; give it that address again, or another name"
+            )),
+            None => Ok(before.clone()),
+        };
     }
-    let links = before.addresses(&palisade_os::hostname()).len();
-    if args.network.len().max(1) != links {
+    let own = palisade_os::hostname();
+    let local = inventory::networks();
+    let of_links =
+        parsed(&own).filter_map(|address| local.iter().copied().find(|network| network.address == address));
+    let mut networks = args.network.clone();
+    let has_all =
+        |network: &Network| newcomer.facts.node.addresses.iter().any(|address| network.has(*address));
+    networks.extend(of_links.filter(|network| args.network.is_empty() && has_all(network)));
+    let links = before.addresses(&own).len();
+    if networks.len().max(1) != links {
         bail!("the cluster has {links} Corosync links; specify the network of each with --network");
     }
-    let addresses = join::addresses(servers, &args.network)?;
+    let addresses = join::addresses(servers, &networks)?;
     let of = |name: &str| addresses.iter().find(|(node, _)| node == name).map(|(_, addresses)| addresses);
     // The same choice must give this node the addresses that it has.
-    let own = palisade_os::hostname();
-    let mut pairs = before.addresses(&own).into_iter().zip(of(&own).into_iter().flatten());
     if let Some((used, found)) =
-        pairs.find(|(used, found)| used.parse().is_ok_and(|used: std::net::IpAddr| used != **found))
+        parsed(&own).zip(of(&own).into_iter().flatten()).find(|(used, found)| used != *found)
     {
         bail!("Corosync uses {used} on this node, not {found}; specify its network with --network");
     }
-    before.with_node(&newcomer.name, of(&newcomer.name).context("the new node has no address")?)
+    before.with_node(new, of(new).context("the new node has no address")?)
 }
 
 /// What has to be checked or set up so that the new node can be fenced.

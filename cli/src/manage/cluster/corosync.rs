@@ -80,6 +80,12 @@ nodelist {{
         Self::parse(&text)
     }
 
+    /// The nodes of this node's cluster; empty if it is in none.
+    pub fn member_names() -> BTreeSet<String> {
+        let conf = Self::installed().ok().filter(|conf| !conf.is_placeholder());
+        conf.map(|conf| conf.node_names()).unwrap_or_default()
+    }
+
     /// Fails if this is no longer the file of this node, as after waiting for the lock of another command.
     pub fn check_unchanged(&self) -> Result<()> {
         if Self::installed()?.lines != self.lines {

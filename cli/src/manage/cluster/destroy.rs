@@ -23,7 +23,7 @@ pub struct Args {
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
-    /// Remove it only from this node, as after 'palisade cluster remove' while the node was down
+    /// Remove it only from this node, as on a removed node that no other node can reach
     #[arg(long)]
     local: bool,
     /// With --local: even if this node's stale copy of the configuration has resources

@@ -140,6 +140,17 @@ pub fn execute(task: Task, sockets: &mut Vec<UdpSocket>) -> Result<Value> {
     Ok(Value::Null)
 }
 
+/// Leaves a cluster that has removed this node while it was down. Any other cluster is left alone.
+pub fn leave(key: Option<&[u8]>, members: &BTreeSet<String>) -> Result<Option<String>> {
+    if corosync::Conf::member_names() != *members || read(KEY_FILE)?.as_deref() != key {
+        return Ok(None);
+    }
+    for task in [Task::Stop, Task::Unconfigure] {
+        execute(task, &mut Vec::new())?;
+    }
+    Ok(Some(format!("its cluster configuration was moved to {BACKUPS}")))
+}
+
 fn facts() -> Result<Facts> {
     let missing = REQUIRED.iter().filter(|(needed, _)| program::find(needed).is_err());
     let conf = read(corosync::FILE)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());

@@ -3,14 +3,14 @@
 //! It keeps no record of its own. A node gets `corosync.conf` last, so an interrupted command leaves a cluster that the same
 //! command adopts and completes.
 
-mod add;
+pub mod add;
 pub mod corosync;
 mod create;
 mod destroy;
 mod fencing;
 mod join;
 pub mod local;
-mod remove;
+pub mod remove;
 
 use anyhow::Result;
 use palisade_pacemaker::cib::Cib;
@@ -58,6 +58,6 @@ fn on(nodes: &Nodes, is_chosen: impl Fn(&str) -> bool + Sync, task: local::Task)
 }
 
 /// Names, separated by commas.
-fn listed<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
+pub fn listed<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
     names.into_iter().map(|name| name.as_ref().to_owned()).collect::<Vec<_>>().join(", ")
 }

@@ -1,23 +1,26 @@
 //! `palisade cluster remove`.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, anyhow, bail};
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::status::Status;
 
 use super::corosync::Conf;
 use super::local::{self, BACKUPS, Facts};
-use super::{fencing, on};
+use super::{fencing, listed, on};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{Pacemaker, Tool};
 use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Node, Nodes, is_local};
+use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
+use crate::manage::remote::pending::{self, Action};
 use crate::manage::service::Service;
-use crate::manage::{lock_holder, notice};
+use crate::manage::{fence_agent, lock_holder, notice};
 
 /// Remove a node from the cluster
 ///
-/// Run it on another member. The node may be down, but must not be part of a service. Its volumes and their data are not
-/// touched. If the command is interrupted, repeat it to resume.
+/// Run it on another member. The node may be down, but must not be part of a service; 'palisade node remove' also moves its
+/// volumes and services. If the command is interrupted, repeat it to resume.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The node to remove
@@ -25,30 +28,47 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let (old, local) = (&args.node, Node::local()?);
+    let (old, conf) = (&args.node, Conf::installed()?);
+    let names = conf.node_names().into_iter().chain([old.clone()]).collect();
+    let (nodes, absent) = Nodes::available(&names, &lock_holder(&format!("cluster remove {old}")))?;
+    execute(&nodes, &absent, old)
+}
+
+/// Fails if a node could not leave the cluster, even after it has left all volumes. `joining` nodes will be added first.
+pub fn check(absent: &Absent, old: &str, joining: usize) -> Result<()> {
     if is_local(old) {
         bail!("a node cannot remove itself; run the command on another node");
     }
+    let local = Node::local()?;
+    let (cib, status, conf) =
+        (Pacemaker(&local).cib()?, Pacemaker(&local).quorate_status()?, Conf::installed()?);
+    if status.node(old).is_none() && !conf.node_names().contains(old) {
+        bail!("{old} is not a node of cluster '{}'", conf.name());
+    }
+    let staying = conf.without_node(old)?.node_names();
+    let is_online = status.node(old).is_some_and(|node| node.is_online);
+    let needed = absent.iter().filter(|(node, _)| staying.contains(*node) || *node == old && is_online);
+    let mut reasons: Errors = needed.map(|(node, reason)| anyhow!("{node}: {reason}")).collect();
+    reasons.ok(check_fenced(old, &status));
+    match staying.len() + joining {
+        ..2 => reasons.push(anyhow!("a cluster needs at least two nodes; use 'palisade cluster destroy'")),
+        2 if !fencing::has_device(&cib) => reasons.push(anyhow!(
+            "two nodes would remain, and could not fence each other; first add another node, or a fence device"
+        )),
+        _ => {}
+    }
+    reasons.check()
+}
+
+pub fn execute(nodes: &Nodes, absent: &Absent, old: &str) -> Result<()> {
+    let local = Node::local()?;
     let pacemaker = Pacemaker(&local);
-    let (cib, status) = (pacemaker.cib()?, pacemaker.quorate_status()?);
+    let mut reasons: Errors = check(absent, old, 0).err().into_iter().collect();
     let before = Conf::installed()?;
-    let is_known = status.node(old).is_some();
-    if !is_known && !before.node_names().contains(old) {
-        bail!("{old} is not a node of cluster '{}'", before.name());
-    }
-    let conf = before.without_node(old)?;
-    let staying = conf.node_names();
-    let holder = lock_holder(&format!("cluster remove {old}"));
-    let (nodes, unreachable) = Nodes::reach(&staying.iter().chain([old]).cloned().collect(), &holder);
-    let mut reasons = objections(old, staying.len(), &cib, &status);
-    let is_down = !status.node(old).is_some_and(|node| node.is_online);
-    if nodes.0.iter().filter(|node| node.name != *old || !is_down).count()
-        < staying.len() + usize::from(!is_down)
-    {
-        reasons.push(unreachable.into());
-    }
+    reasons.ok(check_unused(&nodes.only(|node| node != old), &pacemaker.cib()?, &before, old));
     reasons.check()?;
-    before.check_unchanged()?;
+    let conf = before.without_node(old)?;
+    let nodes = &nodes.only(|node| node == old || conf.node_names().contains(node));
 
     // A node that was reinstalled under the same name may belong to another cluster by now.
     let ask = |node: &Node| node.request::<Facts>(&Task::Cluster(local::Task::Inspect));
@@ -60,41 +80,59 @@ pub fn run(args: &Args) -> Result<()> {
     let is_cleaned = nodes.get(old).and_then(ask).is_ok_and(is_member);
     if is_cleaned {
         notice(&format!("{old}: stopping Pacemaker and Corosync"));
-        on(&nodes, |node| node == old, local::Task::Stop)?;
-        on(&nodes, |node| node == old, local::Task::Unconfigure)?;
+        on(nodes, |node| node == old, local::Task::Stop)?;
+        on(nodes, |node| node == old, local::Task::Unconfigure)?;
+    } else if !nodes.has(old) && before.node_names().contains(old) {
+        postpone_leaving(nodes, old, &before, own.key.clone())?;
     }
-    on(&nodes, |node| node != old, local::Task::Update(conf.text()))?;
+    on(nodes, |node| node != old, local::Task::Update(conf.text()))?;
     pacemaker.run(Tool::CorosyncCfgtool, &["-R"])?;
-    if is_known {
-        pacemaker.run(Tool::CrmNode, &["--force", "--remove", old])?;
-    }
+    forget(pacemaker, old)?;
     println!("{old}: removed from cluster '{}'", conf.name());
     if is_cleaned {
         notice(&format!("Its configuration was moved to {BACKUPS} there."));
-    } else if nodes.get(old).is_err() {
-        notice(&format!(
-            "{old} is unreachable. If it returns, run 'palisade cluster destroy {} --local' there.",
-            conf.name()
-        ));
     }
     Ok(())
 }
 
-fn objections(old: &str, staying: usize, cib: &Cib, status: &Status) -> Errors {
+/// Has a node that is down leave the cluster when it returns.
+pub fn postpone_leaving(nodes: &Nodes, old: &str, conf: &Conf, key: Option<Vec<u8>>) -> Result<()> {
+    let action = Action::LeaveCluster { key, members: conf.node_names() };
+    pending::store(nodes, &format!("leave cluster {}", conf.name()), action, [old.to_owned()].into())
+        .map(drop)
+}
+
+/// Removes a node from Pacemaker that Corosync no longer has.
+pub fn forget(pacemaker: Pacemaker<'_>, old: &str) -> Result<()> {
+    if pacemaker.status()?.node(old).is_some() {
+        pacemaker.run(Tool::CrmNode, &["--force", "--remove", old])?;
+    }
+    Ok(())
+}
+
+pub fn check_fenced(old: &str, status: &Status) -> Result<()> {
+    if status.node(old).is_some_and(|node| node.is_unclean) {
+        bail!("{old} is lost and not fenced; if it is powered off, run 'stonith_admin --confirm {old}'");
+    }
+    Ok(())
+}
+
+/// Fails for the services of a node, and for the volumes that `fence_palisade` could not fence without it.
+fn check_unused(others: &Nodes, cib: &Cib, conf: &Conf, old: &str) -> Result<()> {
     let services =
         Service::all(cib).into_iter().filter(|service| service.nodes.iter().any(|node| node == old));
-    let mut reasons: Errors = services
-        .map(|service| anyhow!("{old} is a node of service '{}'; delete the service first", service.name))
-        .collect();
-    if status.node(old).is_some_and(|node| node.is_unclean) {
-        reasons.push(anyhow!(
-            "{old} is lost and not fenced; if it is powered off, run 'stonith_admin --confirm {old}'"
-        ));
+    let mut names: BTreeSet<String> = services.map(|service| service.name).collect();
+    if fence_agent::is_used(cib) {
+        let members = conf.without_node(old)?.node_names();
+        let task = Task::Fence(fence_agent::local::Task { store: None, about: None, members });
+        let reports = others.survey::<fence_agent::local::Report>(&task, &mut Errors::default());
+        names.extend(reports.into_iter().flat_map(|(_, report)| report.unsuitable));
     }
-    if staying < 2 {
-        reasons.push(anyhow!("a cluster needs at least two nodes; use 'palisade cluster destroy'"));
-    } else if staying == 2 && !fencing::has_device(cib) {
-        reasons.push(anyhow!("two nodes would remain, and could not fence each other; first add another node, or a fence device"));
+    if !names.is_empty() {
+        bail!(
+            "{old} is still needed by {}; use 'palisade node remove {old}' or 'palisade node replace'",
+            listed(names)
+        );
     }
-    reasons
+    Ok(())
 }

@@ -309,7 +309,7 @@ fn drbd(volume: &Volume) -> Primitive {
 }
 
 /// Nodes without a disk could serve the data over the network, but are not meant to.
-fn never_promoted(volume: &Volume) -> impl Iterator<Item = Constraint> + '_ {
+pub fn never_promoted(volume: &Volume) -> impl Iterator<Item = Constraint> + '_ {
     volume.nodes.iter().filter(|node| node.is_diskless).map(|node| Constraint::NeverPromoted {
         id: format!("{}_never_on_{}", volume.id("ms"), plain(&node.name)),
         rsc: volume.id("ms"),

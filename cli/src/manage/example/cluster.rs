@@ -66,6 +66,17 @@ pub enum Constraint {
     NeverPromoted { id: String, rsc: String, node: String },
 }
 
+impl Constraint {
+    pub fn id(&self) -> &str {
+        let (Self::Colocation { id, .. }
+        | Self::Order { id, .. }
+        | Self::Never { id, .. }
+        | Self::OnlyOn { id, .. }
+        | Self::NeverPromoted { id, .. }) = self;
+        id
+    }
+}
+
 /// An operation of an agent; times are in seconds.
 #[derive(Debug, Clone, Copy)]
 pub struct Operation {

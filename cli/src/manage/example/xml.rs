@@ -157,6 +157,13 @@ impl Writer {
     }
 }
 
+/// One constraint alone.
+pub fn constraint(constraint: &Constraint, roles: RoleNames) -> String {
+    let mut writer = Writer { out: String::new(), depth: 0 };
+    writer.constraint(constraint, roles);
+    writer.out
+}
+
 /// The element with everything in it.
 pub fn text(cluster: &Cluster, roles: RoleNames) -> String {
     let mut writer = Writer { out: String::new(), depth: 0 };

@@ -57,11 +57,6 @@ pub fn main(args: &[String]) -> i32 {
     })
 }
 
-/// Whether the cluster of this node uses the agent.
-pub fn is_configured() -> bool {
-    pacemaker::stored_cib().and_then(|text| Cib::parse(&text).ok()).is_some_and(|cib| is_used(&cib))
-}
-
 pub fn is_used(cib: &Cib) -> bool {
     pacemaker::primitives(cib).any(|primitive| primitive.get("type") == Some(NAME))
 }

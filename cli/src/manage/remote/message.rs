@@ -3,13 +3,16 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use crate::manage::storage::Disk;
+use crate::manage::volume::edit::Edit;
 use crate::manage::volume::layout::Layout;
-use crate::manage::{cluster, fence_agent, pacemaker, service};
+use crate::manage::volume::placement::Network;
+use crate::manage::{cluster, fence_agent, pacemaker, service, tls, upgrade};
 
 /// Turns an error into the text that is sent to the other node.
 pub fn for_wire<T>(result: Result<T>) -> Result<T, String> {
@@ -76,12 +79,24 @@ pub enum Task {
         /// Its name.
         name: String,
     },
-    /// Forgets a node that has left. Answer: `()`.
+    /// Forgets a node that has left. Only the released version sends this. Answer: `()`.
     ForgetPeer {
         /// The volume.
         name: String,
         /// Its node id.
         id: u32,
+    },
+    /// Answer: the [`Finding`](crate::manage::volume::set::Finding)s of lint that these edits would add.
+    LintEdits {
+        /// The volume.
+        name: String,
+        edits: Vec<Edit>,
+    },
+    /// Drops the connection to a peer and establishes it again. Answer: `()`.
+    CycleConnection {
+        /// The volume.
+        name: String,
+        peer: String,
     },
     /// Takes the volume down and removes its disk, file and note, as far as they are there. Answer: `()`.
     Remove {
@@ -124,6 +139,9 @@ pub enum Task {
         /// The new part of all disks reads as zeroes.
         #[serde(rename = "equal")]
         assume_clean: bool,
+        /// A replica that is down gets its larger disk later.
+        #[serde(default)]
+        assume_space: bool,
     },
     /// Flushes and freezes the file system where the volume is mounted, until [`Task::Resume`] or the end of the session.
     /// Answer: `()`.
@@ -258,12 +276,30 @@ pub enum Task {
         /// How others call the node.
         name: String,
     },
+    /// A step in giving certificates to the nodes that have none.
+    Tls(tls::provide::Task),
     /// Removes the intent record and enables the volume at boot. Answer: `()`.
     #[serde(rename = "End")]
     Finish {
         /// The volume.
         name: String,
+        /// Pacemaker starts it instead.
+        #[serde(default)]
+        is_in_cluster: bool,
     },
+    /// Answer: [`Overview`](super::discover::Overview).
+    Overview,
+    /// Answer: [`Report`](crate::inspect::status::local::Report).
+    Report,
+    /// Answer: the names and contents of the files of `palisade report`.
+    Collect {
+        /// How far back the logs reach.
+        hours: u32,
+    },
+    /// A step of `palisade upgrade`.
+    Upgrade(upgrade::local::Task),
+    /// A step in the delivery of a pending change.
+    Pending(super::node::pending::Task),
     /// A step of `palisade cluster`.
     Cluster(cluster::local::Task),
     /// A step of `palisade service`.
@@ -283,6 +319,7 @@ impl Task {
                 | Self::GrowFilesystem { .. }
                 | Self::CopyDisks { .. }
                 | Self::Freeze { .. }
+                | Self::Upgrade(_)
                 | Self::Service(service::local::Task::Prepare(_))
                 | Self::Cluster(cluster::local::Task::Stop)
         )
@@ -301,10 +338,16 @@ pub enum Replace {
 }
 
 /// A request to plan a new disk.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct DiskRequest {
-    /// In which pool; none: the only one.
+    /// In which pool; none: the one that gives it a path of `like`, or else the only one.
     pub pool: Option<String>,
+    /// The disks of the other replicas.
+    #[serde(default)]
+    pub like: Vec<PathBuf>,
+    /// The disk that this node had before it was reinstalled.
+    #[serde(default)]
+    pub former: Option<PathBuf>,
 }
 
 /// What a node tells of itself.
@@ -341,6 +384,21 @@ pub struct Facts {
     /// Its cluster relies on `fence_palisade`, which needs three votes in every volume.
     #[serde(default)]
     pub needs_majority: bool,
+    /// The nodes of its Corosync cluster.
+    #[serde(default)]
+    pub cluster_nodes: BTreeSet<String>,
+    /// Pacemaker has a resource for the volume.
+    #[serde(default)]
+    pub is_in_cluster: bool,
+    /// The networks of its addresses.
+    #[serde(default)]
+    pub networks: Vec<Network>,
+    /// The options of its `common` section, with their values.
+    #[serde(default)]
+    pub common: BTreeSet<(String, String)>,
+    /// [`DiskRequest::former`] still has metadata, and no other resource uses it.
+    #[serde(default)]
+    pub has_former_disk: bool,
     /// What was begun there with this volume and is not finished.
     pub unfinished: Option<IntentRecord>,
 }
@@ -371,6 +429,9 @@ pub struct DiskSpace {
     pub bytes: u64,
     /// Bytes of the volume.
     pub volume_bytes: u64,
+    /// Bytes that a thin disk occupies.
+    #[serde(default)]
+    pub allocated: Option<u64>,
 }
 
 /// What a command does.
@@ -402,6 +463,9 @@ pub struct IntentRecord {
     /// Of [`Change::Join`]: the node whose replica this one replaces.
     #[serde(default)]
     pub replaces: Option<String>,
+    /// Of [`Change::Join`]: the command line that resumes it.
+    #[serde(default)]
+    pub command: Option<String>,
     /// The metadata has been created.
     #[serde(rename = "is_made")]
     pub has_metadata: bool,
@@ -420,6 +484,7 @@ impl IntentRecord {
             disk,
             claim: None,
             replaces: None,
+            command: None,
             has_metadata: false,
             is_committed: false,
         }

@@ -1,6 +1,6 @@
 //! Sessions with the nodes of a volume, each through `ssh`, and with this node through a process of its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -13,8 +13,10 @@ use palisade_os::ssh;
 use serde::de::DeserializeOwned;
 
 use crate::manage::errors::Errors;
+use crate::manage::notice;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::HEARTBEAT_TIMEOUT;
+use crate::manage::remote::pending;
 
 /// Longest time for one task: programs on the other side have limits of their own.
 const TASK_TIMEOUT: Duration = Duration::from_secs(300);
@@ -28,17 +30,29 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of bytes read from ssh's standard error.
 const STDERR_BYTES_MAX: u64 = 64 << 10;
 
-/// A session with one node.
+/// A node that is down, or that ssh cannot log in to.
+#[derive(Debug, thiserror::Error)]
+#[error("{node}: {reason}")]
+pub struct Unreachable {
+    pub node: String,
+    pub reason: String,
+}
+
+/// The nodes that are unreachable, each with the reason.
+pub type Absent = BTreeMap<String, String>;
+
+/// A session with one node. It ends with the last clone.
+#[derive(Clone)]
 pub struct Node {
     /// Its name.
     pub name: String,
-    session: Mutex<Session>,
-    /// Also used for the signs of life.
-    input: Arc<Mutex<Option<ChildStdin>>>,
+    session: Arc<Mutex<Session>>,
 }
 
 struct Session {
     child: Child,
+    /// Also used for the heartbeats.
+    input: Arc<Mutex<Option<ChildStdin>>>,
     answers: Receiver<String>,
     /// What was written to standard error, at the end of the session.
     stderr: Receiver<String>,
@@ -50,7 +64,8 @@ impl Node {
         Self::connect(&palisade_os::hostname(), CONNECT_TIMEOUT)
     }
 
-    fn connect(name: &str, timeout: Duration) -> Result<Self> {
+    /// Starts a session without taking the lock.
+    pub fn connect(name: &str, timeout: Duration) -> Result<Self> {
         let mut command = if is_local(name) {
             let own = palisade_os::program::current().context("cannot locate the palisade executable")?;
             let mut command = Command::new(own);
@@ -96,7 +111,10 @@ impl Node {
                 std::thread::sleep(HEARTBEAT_TIMEOUT / 4);
             }
         });
-        Ok(Self { name: name.to_owned(), session: Mutex::new(Session { child, answers, stderr }), input })
+        Ok(Self {
+            name: name.to_owned(),
+            session: Arc::new(Mutex::new(Session { child, input, answers, stderr })),
+        })
     }
 
     /// Has the node carry out a task.
@@ -106,7 +124,7 @@ impl Node {
         let mut text = serde_json::to_vec(task).with_context(|| self.name.clone())?;
         text.push(b'\n');
         // A session that has ended says why on its standard error.
-        if let Some(input) = self.input.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+        if let Some(input) = session.input.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             let _ = input.write_all(&text).and_then(|()| input.flush());
         }
         let end = (!task.is_unbounded()).then(|| Instant::now() + TASK_TIMEOUT);
@@ -118,19 +136,19 @@ impl Node {
         .find_map(|line| serde_json::from_str::<Result<serde_json::Value, String>>(&line).ok());
         let Some(answer) = answer else {
             let stderr = session.stderr.recv_timeout(STDERR_TIMEOUT).unwrap_or_default();
-            return Err(named(ssh::reason(&stderr).unwrap_or("node stopped responding")));
+            let reason = ssh::reason(&stderr).unwrap_or("node stopped responding").trim_end_matches('.');
+            return Err(Unreachable { node: self.name.clone(), reason: reason.to_owned() }.into());
         };
         serde_json::from_value(answer.map_err(|why| named(&why))?)
             .with_context(|| format!("{}: cannot parse the response", self.name))
     }
 }
 
-impl Drop for Node {
+impl Drop for Session {
     fn drop(&mut self) {
         // Its end ends the session on the other side.
         drop(self.input.lock().unwrap_or_else(PoisonError::into_inner).take());
-        let session = self.session.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let _ = session.child.wait();
+        let _ = self.child.wait();
     }
 }
 
@@ -151,11 +169,47 @@ impl Nodes {
 
     /// As [`Self::connect`], but gives those that can be had, and why the others cannot.
     pub fn reach(names: &BTreeSet<String>, holder: &str) -> (Self, Errors) {
+        let (nodes, reasons) = Self::lock(names, holder);
+        // A command must not find a node in the state that it had before it was down.
+        for why in pending::deliver(&nodes).messages() {
+            notice(&format!("warning: {why}"));
+        }
+        (nodes, reasons)
+    }
+
+    /// As [`Self::connect`], but leaves out the nodes that are unreachable.
+    pub fn available(names: &BTreeSet<String>, holder: &str) -> Result<(Self, Absent)> {
+        let (nodes, reasons) = Self::reach(names, holder);
+        let (mut absent, mut others) = (Absent::new(), Errors::default());
+        for error in reasons {
+            match error.downcast::<Unreachable>() {
+                Ok(Unreachable { node, reason }) => drop(absent.insert(node, reason)),
+                Err(error) => others.push(error),
+            }
+        }
+        others.check().map(|()| (nodes, absent))
+    }
+
+    /// As [`Self::reach`], without delivering the pending changes.
+    pub fn lock(names: &BTreeSet<String>, holder: &str) -> (Self, Errors) {
         let (Self(mut nodes), mut reasons) = Self::unlocked(names, CONNECT_TIMEOUT);
         // In the order of their names: two commands at once never wait for each other.
         let lock = Task::Lock { holder: holder.to_owned() };
         nodes.retain(|node| reasons.ok(node.request::<()>(&lock)).is_some());
         (Self(nodes), reasons)
+    }
+
+    /// The same sessions, with the chosen nodes only.
+    pub fn only(&self, is_chosen: impl Fn(&str) -> bool) -> Self {
+        Self(self.0.iter().filter(|node| is_chosen(&node.name)).cloned().collect())
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.get(name).is_ok()
+    }
+
+    pub fn names(&self) -> BTreeSet<String> {
+        self.0.iter().map(|node| node.name.clone()).collect()
     }
 
     /// Starts sessions without taking the locks. A node that is down fails its first task after `timeout`.
@@ -193,6 +247,13 @@ impl Nodes {
         self.ask(|_| Some(task.clone())).into_iter().filter_map(|answer| reasons.ok(answer)).collect()
     }
 
+    /// Sends one task to all at once, and returns each node's answer or error.
+    pub fn results<T: DeserializeOwned + Send>(&self, task: &Task) -> Vec<(String, Result<T>)> {
+        let answers =
+            self.ask(|_| Some(task.clone())).into_iter().map(|answer| answer.map(|(_, value)| value));
+        self.0.iter().map(|node| node.name.clone()).zip(answers).collect()
+    }
+
     fn ask<T: DeserializeOwned + Send>(
         &self,
         task: impl Fn(&Node) -> Option<Task> + Sync,
@@ -201,7 +262,10 @@ impl Nodes {
             let task = &task;
             let ask = |node: &Node| task(node).map(|task| Ok((node.name.clone(), node.request(&task)?)));
             let asked: Vec<_> = self.0.iter().map(|node| scope.spawn(move || ask(node))).collect();
-            asked.into_iter().filter_map(|asked| asked.join().ok().flatten()).collect()
+            asked
+                .into_iter()
+                .filter_map(|asked| asked.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                .collect()
         })
     }
 }

@@ -12,8 +12,11 @@ use super::{Service, everywhere};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::Pacemaker;
 use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::remote::nodes::{Absent, Node, Nodes};
+use crate::manage::remote::pending::Action;
+use crate::manage::volume::edit::Edit;
 use crate::manage::volume::layout::check_name;
+use crate::manage::volume::view::View;
 use crate::manage::{example, lock_holder, notice, volume};
 
 /// The IDs of the constraints that the fence handler and the `move` and `ban` of Pacemaker's tools leave behind.
@@ -25,7 +28,7 @@ const MEMBERS: [&str; 11] =
 
 /// Stop a service and remove it from the cluster; its volume and data are kept
 ///
-/// If the command is interrupted, repeat it to resume.
+/// A node that is down catches up when it returns. If the command is interrupted, repeat it to resume.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the service
@@ -50,7 +53,9 @@ pub fn run(args: &Args) -> Result<()> {
         (Err(why), None) => bail!("{why}. After an interruption, run this on a node of its volume"),
     };
     let names: BTreeSet<String> = members.iter().cloned().collect();
-    let (nodes, mut reasons) = Nodes::reach(&names, &lock_holder(&format!("service delete {name}")));
+    let (nodes, absent) = Nodes::available(&names, &lock_holder(&format!("service delete {name}")))?;
+    let mut reasons = Errors::default();
+    let view = if absent.is_empty() { None } else { Some(view_without(&nodes, &absent, name)?) };
     // Again, now that no other command can change it.
     let cib = pacemaker.cib()?;
     let service = is_loaded.then(|| Service::find(&cib, name)).transpose()?;
@@ -74,11 +79,16 @@ pub fn run(args: &Args) -> Result<()> {
         remove_from_cluster(pacemaker, service)?;
     }
     if args.delete_volume.is_some() {
+        view.iter().try_for_each(View::postpone_deletion)?;
         if is_guest {
             everywhere(&nodes, local::Task::RemoveGuest(name.clone()))?;
         }
         delete_volume(&nodes, name)?;
     } else {
+        if let Some(view) = view.filter(View::is_service) {
+            let update = view.update(vec![Edit::RemoveServiceOptions])?;
+            view.postpone(&format!("delete the service {name}"), Action::Update(update))?;
+        }
         everywhere(&nodes, local::Task::TakeBack(name.clone()))?;
     }
     everywhere(&nodes, local::Task::RemoveIntent(name.clone()))?;
@@ -89,6 +99,16 @@ pub fn run(args: &Args) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The volume, while some of its nodes are down.
+fn view_without(nodes: &Nodes, absent: &Absent, name: &str) -> Result<View> {
+    let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.to_owned(), disk: None }))?;
+    let Some(layout) = facts.into_iter().find_map(|(_, facts)| facts.volume?.ok()) else {
+        bail!(absent.iter().map(|(node, reason)| anyhow!("{node}: {reason}")).collect::<Errors>());
+    };
+    let view = View::of(nodes, absent, &layout)?;
+    view.check_may_change().map(|()| view)
 }
 
 /// Fails if a node has another volume of this name, or if anything but the service uses it.
@@ -105,8 +125,7 @@ fn check_volume(nodes: &Nodes, name: &str, is_loaded: bool) -> Result<()> {
 fn check_unused(nodes: &Nodes, name: &str) -> Result<()> {
     everywhere(nodes, local::Task::Release(name.to_owned()))?;
     let states = nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.to_owned() }))?;
-    let is_open = |state: &ResourceStatus| state.devices.iter().any(|device| device.open == Some(true));
-    let users = states.iter().filter(|(_, state)| state.as_ref().is_some_and(is_open));
+    let users = states.iter().filter(|(_, state)| state.as_ref().is_some_and(volume::is_open));
     users.map(|(node, _)| anyhow!("{node}: '{name}' is in use; unmount it there")).collect::<Errors>().check()
 }
 
@@ -127,7 +146,7 @@ fn constraints<'c>(cib: &'c Cib, service: &'c Service) -> impl Iterator<Item = (
         let of_group = ["on_primary", "after_promote", "nodes"].map(|end| format!("{}_{end}", service.group));
         let of_clone = [format!("{}_nodes", service.clone), service.move_constraint()];
         let is_own = of_group.iter().chain(&of_clone).any(|own| own == id)
-            || id.starts_with(&format!("{}_never_on_", service.clone))
+            || id.starts_with(&service.ban_prefix())
             || TEMPORARY.iter().any(|start| id.starts_with(start));
         (id, is_own)
     })

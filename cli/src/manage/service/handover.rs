@@ -1,7 +1,8 @@
 //! Hands a volume over to Pacemaker, and takes it back: the options in its file, and its start at boot.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 
+use crate::manage::errors::Errors;
 use crate::manage::example::volume::{Volume, id};
 use crate::manage::example::{self, shell_word};
 use crate::manage::remote::message::Task;
@@ -75,6 +76,20 @@ pub fn edited(volume: &Volume, text: &str, token_ms: u32) -> Result<String> {
             edit::with_service_options(name, &text, section, &statements.join(" "))
         }
     })
+}
+
+/// Fails for each option that a service needs, and that a change of its volume would take away.
+pub fn check_options_kept(before: &Volume, after: &Volume) -> Result<()> {
+    let quorum = ("options", "quorum", "majority".to_owned());
+    let needed =
+        required(before).into_iter().chain(before.has("options", "quorum", "majority").then_some(quorum));
+    let lost = needed.filter(|(section, option, value)| match *section {
+        "handlers" => before.has_handler(option) && !after.has_handler(option),
+        _ => before.has(section, option, value) && !after.has(section, option, value),
+    });
+    lost.map(|(_, option, value)| anyhow!("the service '{}' needs '{option} {value};'", before.resource))
+        .collect::<Errors>()
+        .check()
 }
 
 pub fn hand_over(name: &str, token_ms: u32) -> Result<()> {

@@ -93,6 +93,11 @@ impl Service {
         format!("{}_move", self.clone)
     }
 
+    /// How the IDs of the constraints begin that keep a diskless node from being promoted.
+    pub fn ban_prefix(&self) -> String {
+        format!("{}_never_on_", self.clone)
+    }
+
     /// Where clients connect.
     pub fn endpoint(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(self.address?, kind::port(&self.kind)?))

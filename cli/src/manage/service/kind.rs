@@ -51,6 +51,13 @@ impl Kind {
         }
     }
 
+    /// The kind of an example, unless it has a unit or a definition.
+    pub fn without_argument(example: &str) -> Option<Self> {
+        [Self::Postgresql, Self::Mariadb, Self::Nfs, Self::Lio, Self::Tgt, Self::Nbd]
+            .into_iter()
+            .find(|kind| kind.example() == example)
+    }
+
     pub fn has_filesystem(&self) -> bool {
         matches!(self, Self::Unit(_) | Self::Postgresql | Self::Mariadb | Self::Nfs)
     }
@@ -81,26 +88,21 @@ impl Kind {
                 Resource::Primitive(_) => continue,
             };
             meta.push(("failure-timeout", FAILURE_TIMEOUT.to_owned()));
-            // Other nodes need not have the software, so they are not even probed.
-            let nodes = hosts(&params.volume, needs_disk);
-            cluster.constraints.push(Constraint::OnlyOn {
-                id: format!("{id}_nodes"),
-                rsc: id.clone(),
-                nodes,
-            });
+            cluster.constraints.push(only_on(id, &params.volume, needs_disk));
         }
         Ok(cluster)
     }
 }
 
-/// The nodes of a volume, or only those with a disk.
-fn hosts(volume: &Volume, needs_disk: bool) -> Vec<String> {
-    volume
-        .nodes
-        .iter()
-        .filter(|node| !needs_disk || !node.is_diskless)
-        .map(|node| node.name.clone())
-        .collect()
+/// Limits a resource to the nodes of a volume, or to those with a disk. Other nodes need not have the software, so they are
+/// not even probed.
+pub fn only_on(id: &str, volume: &Volume, needs_disk: bool) -> Constraint {
+    let nodes = volume.nodes.iter().filter(|node| !needs_disk || !node.is_diskless);
+    Constraint::OnlyOn {
+        id: format!("{id}_nodes"),
+        rsc: id.to_owned(),
+        nodes: nodes.map(|node| node.name.clone()).collect(),
+    }
 }
 
 /// The name of the example that a member of a group is the server of.

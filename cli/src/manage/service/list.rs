@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use anyhow::Result;
 use palisade_pacemaker::status::Status;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::Service;
 use crate::manage::pacemaker::Pacemaker;
@@ -19,17 +19,18 @@ pub struct Args {
     json: bool,
 }
 
-#[derive(Serialize)]
-struct Row {
-    name: String,
-    kind: String,
-    state: &'static str,
-    node: Option<String>,
-    address: Option<IpAddr>,
-    mount: Option<String>,
-    replicas: Vec<String>,
+/// A service and its state, also for `palisade status`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Row {
+    pub name: String,
+    pub kind: String,
+    pub state: String,
+    pub node: Option<String>,
+    pub address: Option<IpAddr>,
+    pub mount: Option<String>,
+    pub replicas: Vec<String>,
     /// The replicas whose node is offline or in maintenance.
-    unavailable: Vec<String>,
+    pub unavailable: Vec<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -40,19 +41,23 @@ pub fn run(args: &Args) -> Result<()> {
         print(&format!("{}\n", serde_json::to_string_pretty(&rows)?));
         return Ok(());
     }
+    print(&text(rows));
+    Ok(())
+}
+
+pub fn text(rows: Vec<Row>) -> String {
     let cells = rows.into_iter().map(|row| {
         let replica =
             |node: &String| if row.unavailable.contains(node) { format!("({node})") } else { node.clone() };
         let replicas = row.replicas.iter().map(replica).collect::<Vec<_>>().join(",");
         let [node, address] = [row.node, row.address.map(|ip| ip.to_string())]
             .map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
-        [row.name, row.kind, row.state.to_owned(), node, address, replicas]
+        [row.name, row.kind, row.state, node, address, replicas]
     });
-    print(&table(["NAME", "KIND", "STATE", "NODE", "ADDRESS", "REPLICAS"], cells));
-    Ok(())
+    table(["NAME", "KIND", "STATE", "NODE", "ADDRESS", "REPLICAS"], cells)
 }
 
-fn row(service: Service, status: &Status) -> Row {
+pub fn row(service: Service, status: &Status) -> Row {
     let node = service.runs_on(status).filter(|_| status.has_quorum).map(str::to_owned);
     let is_changing =
         status.instances.iter().any(|instance| service.has(&instance.id) && !instance.is_settled);
@@ -69,5 +74,5 @@ fn row(service: Service, status: &Status) -> Row {
     let is_available = |name: &&String| status.is_available(name);
     let unavailable = service.replicas.iter().filter(|name| !is_available(name)).cloned().collect();
     let Service { name, kind, address, mount, replicas, .. } = service;
-    Row { name, kind, state, node, address, mount, replicas, unavailable }
+    Row { name, kind, state: state.to_owned(), node, address, mount, replicas, unavailable }
 }

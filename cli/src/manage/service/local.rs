@@ -42,7 +42,9 @@ pub enum Task {
     FindFilesystem(String),
     /// Sets up what the service needs outside its volume. Answer: whether that has created the file of a guest.
     Install(Question),
-    /// Removes the file of a guest.
+    /// Answer: the definition of a guest.
+    ReadGuest(String),
+    /// Removes the file of a guest, unless it is the administrator's.
     RemoveGuest(String),
     /// Creates the file system and the data directory, unless the volume has them.
     Prepare(Preparation),
@@ -71,6 +73,7 @@ pub fn execute(task: Task) -> Result<Value> {
         Task::CheckAddress(address) => done(requirements::check_unused(address)),
         Task::FindFilesystem(name) => Ok(data::filesystem_on_disk(&name)?.into()),
         Task::Install(question) => Ok(requirements::install(&question)?.into()),
+        Task::ReadGuest(name) => Ok(requirements::read_guest(&name)?.into()),
         Task::RemoveGuest(name) => done(requirements::remove_guest(&name)),
         Task::Prepare(preparation) => done(data::prepare(&preparation)),
         Task::Release(name) => done(data::release(&name)),

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`kind`] | the kinds, and the configuration of each |
 //! | [`in_cluster`] | a service as the CIB and the status have it |
+//! | [`placement`] | follows its volume to other nodes |
 //! | [`local`] | the tasks on each node: [`requirements`], [`data`] and [`handover`] |
 //!
 //! The other files each have one subcommand, except that `start` and `stop` share one.
@@ -17,9 +18,10 @@ mod delete;
 mod handover;
 mod in_cluster;
 mod kind;
-mod list;
+pub mod list;
 pub mod local;
-mod move_service;
+pub mod move_service;
+pub mod placement;
 mod requirements;
 mod start_stop;
 
@@ -28,6 +30,7 @@ use anyhow::Result;
 use super::remote::message::Task;
 use super::remote::nodes::Nodes;
 
+pub use handover::check_options_kept;
 pub use in_cluster::Service;
 pub use local::interrupted;
 

@@ -40,19 +40,29 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let nodes =
         Nodes::connect(&BTreeSet::from([from.to_owned()]), &lock_holder(&format!("service move {name}")))?;
-    let state =
-        volume::state(nodes.get(from)?, name)?.with_context(|| format!("{from}: '{name}' is not up"))?;
+    relocate(pacemaker, &service, &before, nodes.get(from)?, args.node.as_ref())
+}
+
+/// Moves a service off the node that runs it, to `wanted` or to the first other one that can run it.
+pub fn relocate(
+    pacemaker: Pacemaker<'_>,
+    service: &Service,
+    before: &Status,
+    active: &Node,
+    wanted: Option<&String>,
+) -> Result<()> {
+    let (name, from) = (&service.name, &active.name);
+    let state = volume::state(active, name)?.with_context(|| format!("{from}: '{name}' is not up"))?;
     let mut reasons = Errors::default();
-    let others = service.replicas.iter().filter(|node| *node != from && args.node.is_none());
-    let mut candidates = args.node.iter().chain(others);
-    let Some(to) =
-        candidates.find(|node| reasons.ok(check_target(&service, node, &before, &state)).is_some())
+    let others = service.replicas.iter().filter(|node| *node != from && wanted.is_none());
+    let mut candidates = wanted.into_iter().chain(others);
+    let Some(to) = candidates.find(|node| reasons.ok(check_target(service, node, before, &state)).is_some())
     else {
         bail!(reasons)
     };
-    service.clear_failures(pacemaker, &before)?;
-    pacemaker.merge("constraints", preference(&service, to)?.to_xml())?;
-    let moved = service.wait(pacemaker, &before, &format!("move to {to}"), |status| {
+    service.clear_failures(pacemaker, before)?;
+    pacemaker.merge("constraints", preference(service, to)?.to_xml())?;
+    let moved = service.wait(pacemaker, before, &format!("move to {to}"), |status| {
         (service.runs_on(status) == Some(to)).then_some(())
     });
     let removed = pacemaker.remove(&[&service.move_constraint()]);

@@ -18,6 +18,7 @@ use super::kind::{self, Kind};
 use crate::manage::errors::Errors;
 use crate::manage::example::params::Address;
 use crate::manage::example::{self, catalogue};
+use crate::manage::remote::node::intent::Store;
 use crate::manage::remote::node::{filesystem, inventory, tool};
 
 /// How long another host may take to answer for an address.
@@ -25,6 +26,9 @@ const NEIGHBOUR_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The port of the discard protocol: a connection to it has no effect.
 const DISCARD_PORT: u16 = 9;
+
+/// The definitions of guests as [`install`] has written them.
+const GUESTS: Store = Store("/var/lib/palisade/guests");
 
 const NFSDCLD_FILE: &str = "/etc/systemd/system/nfsdcld.service.d/palisade.conf";
 
@@ -79,6 +83,23 @@ pub fn inspect(question: &Question) -> Findings {
         problems.extend(port.and_then(|port| check_port(SocketAddr::new(address.ip, port)).err()));
     }
     Findings { problems: problems.messages(), ..found }
+}
+
+/// Why two nodes could not run the service on the same files.
+pub fn mismatches(kind: &Kind, (first, own): (&str, &Findings), (node, theirs): (&str, &Findings)) -> Errors {
+    let mut reasons = Errors::default();
+    if let (Some(user), Some(one), Some(other)) = (kind.user(), own.owner, theirs.owner)
+        && one != other
+    {
+        let [one, other] = [one, other].map(|(uid, gid)| format!("{uid}:{gid}"));
+        reasons.push(anyhow!("user {user} is {one} on {first} and {other} on {node}; they must be equal to share files, see usermod(8) and groupmod(8)"));
+    }
+    if let (Some(one), Some(other)) = (&own.release, &theirs.release)
+        && (one != other || own.postgresql != theirs.postgresql)
+    {
+        reasons.push(anyhow!("{first} has release {one} of the server and {node} has {other}; install the same one, at the same path"));
+    }
+    reasons
 }
 
 /// What a kind runs, and Debian's package of each.
@@ -228,6 +249,8 @@ pub fn check_unused(Address { ip, .. }: Address) -> Result<()> {
 pub fn install(Question { name, kind, .. }: &Question) -> Result<bool> {
     match kind {
         Kind::Guest(definition) if !file::exists(&guest_file(name)) => {
+            // First, so that no crash leaves a copy that would pass for the administrator's.
+            GUESTS.write(name, definition)?;
             file::replace(&guest_file(name), definition, file::PRIVATE)?;
             return Ok(true);
         }
@@ -244,8 +267,20 @@ pub fn install(Question { name, kind, .. }: &Question) -> Result<bool> {
     Ok(false)
 }
 
+pub fn read_guest(name: &str) -> Result<String> {
+    let path = guest_file(name);
+    fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Removes the file of a guest, if [`install`] created it and nobody has edited it since.
 pub fn remove_guest(name: &str) -> Result<()> {
-    Ok(file::remove(&guest_file(name))?)
+    if GUESTS
+        .read::<String>(name)?
+        .is_some_and(|created| read_guest(name).is_ok_and(|found| found == created))
+    {
+        file::remove(&guest_file(name))?;
+    }
+    GUESTS.remove(name)
 }
 
 #[cfg(test)]

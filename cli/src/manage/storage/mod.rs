@@ -14,7 +14,7 @@ use palisade_storage::zfs::{self, Zfs};
 use palisade_storage::{Space, files};
 use serde::{Deserialize, Serialize};
 
-pub use pools::{all, choose, no_pool};
+pub use pools::{Usage, all, choose, no_pool, usage};
 
 /// Part of a volume that may change before its thick snapshot overflows, in percent.
 const SNAPSHOT_PERCENT: u32 = 20;
@@ -76,6 +76,11 @@ impl Pool {
             Self::Zfs { dataset } => zfs()?.space(dataset)?,
             Self::Files { directory } => files::space(directory)?,
         })
+    }
+
+    /// Whether a disk occupies only what was written to it.
+    pub fn is_thin(&self) -> bool {
+        matches!(self, Self::Lvm { thin: Some(_), .. } | Self::Files { .. })
     }
 
     /// Whether new disks read as zeroes, so that two of them are equal.
@@ -150,6 +155,18 @@ impl Disk {
             Pool::Zfs { .. } if !self.exists()? => None,
             Pool::Zfs { .. } => Some(zfs()?.numbers(&self.full_name(), ["volsize"])?[0]),
             Pool::Files { .. } => files::bytes(&self.path())?,
+        })
+    }
+
+    /// How much of its pool it occupies; `None` unless it is thin.
+    pub fn allocated(&self) -> Result<Option<u64>> {
+        Ok(match &self.pool {
+            // A thin volume has the same two fields as its pool.
+            Pool::Lvm { group, thin: Some(_) } => {
+                lvm()?.space(group, Some(&self.name)).ok().map(|space| space.total.saturating_sub(space.free))
+            }
+            Pool::Files { .. } => Some(files::allocated(&self.path())?),
+            Pool::Lvm { .. } | Pool::Zfs { .. } => None,
         })
     }
 

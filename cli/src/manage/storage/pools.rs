@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use super::{Pool, lvm, zfs};
+use super::{Disk, Pool, lvm, zfs};
 
 const FILE: &str = "/etc/palisade/pools.toml";
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -91,6 +91,51 @@ pub fn all() -> Result<BTreeMap<String, Pool>> {
     let mut pools = found();
     pools.extend(configured()?);
     Ok(pools)
+}
+
+/// How full a pool is. Sizes are bytes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Usage {
+    pub name: String,
+    pub size: u64,
+    pub free: u64,
+    /// Its disks take space as they are written.
+    pub thin: bool,
+    /// The resources that have a disk in it.
+    pub volumes: Vec<String>,
+}
+
+impl Usage {
+    pub fn percent_used(&self) -> u64 {
+        (u128::from(self.size.saturating_sub(self.free)) * 100).checked_div(self.size.into()).unwrap_or(100)
+            as u64
+    }
+}
+
+/// The usage of this node's pools, and of the directories that have disks. `disks` are resources with a disk of theirs.
+pub fn usage(disks: &[(String, PathBuf)]) -> Result<Vec<Usage>> {
+    let mut pools = configured()?;
+    // Asking LVM takes its time.
+    if pools.is_empty() && disks.is_empty() || disks.iter().any(|(_, path)| path.starts_with("/dev")) {
+        let known: Vec<Pool> = pools.values().cloned().collect();
+        pools.extend(found().into_iter().filter(|(_, pool)| !known.contains(pool)));
+    }
+    for directory in disks.iter().filter(|(_, path)| path.is_file()).filter_map(|(_, path)| path.parent()) {
+        let pool = Pool::Files { directory: directory.to_owned() };
+        if !pools.values().any(|known| *known == pool) {
+            pools.insert(pool.to_string(), pool);
+        }
+    }
+    let of = |(name, pool): (String, Pool)| {
+        let parent = Disk { pool: pool.clone(), name: "disk".to_owned() }.path();
+        let own = disks.iter().filter(|(_, path)| path.parent() == parent.parent());
+        // Asking for its space would create the directory.
+        let is_missing = matches!(&pool, Pool::Files { directory } if !directory.exists());
+        let space = Some(&pool).filter(|_| !is_missing)?.space().ok()?;
+        let volumes = own.map(|(resource, _)| resource.clone()).collect();
+        Some(Usage { name, size: space.total, free: space.free, thin: pool.is_thin(), volumes })
+    };
+    Ok(pools.into_iter().filter_map(of).collect())
 }
 
 /// The pool of that name, or without a name the only one. Configured pools go before those that are found.

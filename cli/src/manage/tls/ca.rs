@@ -11,6 +11,9 @@ use palisade_tls::{date, now};
 
 const DIRECTORY: &str = "/etc/palisade/tls";
 
+/// How the name of a CA begins.
+pub const NAME: &str = "Replication of";
+
 fn path_of(file: &str) -> PathBuf {
     Path::new(DIRECTORY).join(file)
 }
@@ -34,7 +37,7 @@ pub fn leftover<'n>(nodes: impl Iterator<Item = &'n String>) -> Option<PathBuf> 
 
 /// Makes one and keeps it.
 pub fn create(cluster: &str) -> Result<(Authority, String)> {
-    let pair = new_authority(&format!("Replication of {cluster}"), now())?;
+    let pair = new_authority(&format!("{NAME} {cluster}"), now())?;
     let authority = Authority::open(&pair)?;
     file::replace(&path_of("ca.key"), &pair.key, PRIVATE)?;
     file::replace(&path_of("ca.crt"), &pair.certificate, PRIVATE)?;

@@ -15,7 +15,7 @@ use crate::manage::remote::message::{Replace, Task};
 use crate::manage::remote::nodes::{Nodes, is_local};
 
 /// Certificates are made for a node on which nobody renews them for years. `palisade doctor` warns before their end.
-const DAYS: &str = "1095";
+pub const DAYS: u32 = 1095;
 
 /// Create a CA for this cluster and issue a certificate for each node
 ///
@@ -51,7 +51,7 @@ struct NodeArgs {
     #[arg(long)]
     ssh: bool,
     /// Validity period of the certificates, in days
-    #[arg(long, default_value = DAYS, value_parser = clap::value_parser!(u32).range(1..=10_950))]
+    #[arg(long, default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=10_950))]
     days: u32,
 }
 
@@ -138,9 +138,7 @@ pub fn init(args: &Init) -> Result<()> {
     let cluster = names.keys().cloned().collect::<Vec<_>>().join(", ");
     let (authority, certificate) = ca::create(&cluster)?;
     keys.issue(&authority, &certificate, &names, args.nodes.days)?;
-    println!(
-        "Next, on each node: add 'tls yes;' to a 'net' section, run 'drbdadm adjust all', and reconnect"
-    );
+    println!("Next, encrypt each volume: palisade volume set NAME tls=yes");
     Ok(())
 }
 

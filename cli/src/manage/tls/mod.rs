@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`ca`] | the cluster's CA, on the node where it was created |
 //! | [`issue`] | `init` and `renew`: a certificate for each node |
+//! | [`provide`] | certificates for the nodes that have none, on behalf of other commands |
 //! | [`show`] | until when they hold |
 //! | [`node_files`] | the key, certificate and `tlshd` configuration of each node |
 //!
@@ -12,6 +13,7 @@
 mod ca;
 mod issue;
 pub mod node_files;
+pub mod provide;
 mod show;
 
 use clap::{Args as ClapArgs, Subcommand};

@@ -1,5 +1,6 @@
 //! The part of `palisade tls` that runs on each node: its private key, and the files that the engine and `tlshd` read.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -108,6 +109,18 @@ fn conflicting_file(
 /// Whether a trust store contains the authority. The administrator may have added others.
 fn trusts(store: &Path, authority: &str) -> bool {
     fs::read_to_string(store).is_ok_and(|text| text.contains(authority.trim()))
+}
+
+pub fn trust_store() -> PathBuf {
+    path_of(AUTHORITY)
+}
+
+/// Adds the authorities that the trust store lacks.
+pub fn trust(authorities: &BTreeSet<String>) -> Result<()> {
+    let store = trust_store();
+    let before = fs::read_to_string(&store).map_err(failed("read", &store))?;
+    let missing: String = authorities.iter().filter(|one| !trusts(&store, one)).map(String::as_str).collect();
+    Ok(file::edit(&store, format!("{}\n{missing}", before.trim_end()))?)
 }
 
 /// Installs a certificate for the own key, and that of its authority. Established connections continue.

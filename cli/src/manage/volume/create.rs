@@ -143,11 +143,7 @@ pub fn plan(nodes: &Nodes, args: &Args, mut reasons: Errors) -> Result<Plan> {
             Task::CheckFilesystem { name: args.name.clone(), kind: kind.clone(), at: args.mount.clone() };
         reasons.extend(user.request::<()>(&check).err());
     }
-    if args.nodes().len() == 2 && facts.iter().any(|(_, facts)| facts.needs_majority) {
-        reasons.push(anyhow!(
-            "this cluster uses fence_palisade, which cannot fence a volume of two nodes; add --tiebreaker"
-        ));
-    }
+    reasons.ok(placement::check_fenceable(&args.name, &args.nodes(), facts.iter().map(|(_, facts)| facts)));
     let layout = match begun {
         Some((node, begun)) => resumed(args, node, begun).and_then(|layout| {
             let mut conflicts = placement::taken_since(&facts);
@@ -180,7 +176,9 @@ pub fn execute(nodes: &Nodes, args: &Args, plan: &Plan) -> Result<bool> {
         };
         roll_back(nodes, name, plan.is_new && nodes.0.iter().all(is_idle));
     })?;
-    nodes.each::<()>(|_| Some(Task::Finish { name: name.clone() })).inspect_err(|_| notice(UNFINISHED))?;
+    nodes
+        .each::<()>(|_| Some(Task::Finish { name: name.clone(), is_in_cluster: false }))
+        .inspect_err(|_| notice(UNFINISHED))?;
     Ok(assume_clean)
 }
 
@@ -218,7 +216,10 @@ fn check_ports(nodes: &Nodes, layout: &Layout) -> Result<()> {
 fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Errors) -> Result<Vec<(String, Facts)>> {
     let asked = unix_millis();
     let answers = nodes.each(|node| {
-        let disk = args.on.contains(&node.name).then(|| DiskRequest { pool: args.pool.clone() });
+        let disk = args
+            .on
+            .contains(&node.name)
+            .then(|| DiskRequest { pool: args.pool.clone(), ..DiskRequest::default() });
         Some(Task::Inspect { name: args.name.clone(), disk })
     })?;
     let position = |name: &String| args.on.iter().position(|other| other == name).unwrap_or(usize::MAX);
@@ -330,7 +331,7 @@ fn provision(nodes: &Nodes, layout: &Layout, facts: &[(String, Facts)]) -> Resul
     notice("connecting the nodes");
     let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
     let first = nodes.get(replicas.first().copied().unwrap_or_default())?;
-    wait_connected(first, layout)?;
+    wait_connected(first, layout, |_| true)?;
 
     // From here on it may hold data.
     nodes.each::<()>(one(|name| Task::Commit { name }))?;

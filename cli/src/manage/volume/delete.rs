@@ -5,9 +5,12 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow, bail};
-use palisade_control::{ResourceStatus, Role};
+use palisade_control::ResourceStatus;
 
-use super::{DEMOTE_TIMEOUT, POLL_INTERVAL, check_no_service, load_layout, lock_holder, notice, placement};
+use super::view::View;
+use super::{
+    DEMOTE_TIMEOUT, POLL_INTERVAL, check_no_service, is_in_use, load_layout, lock_holder, notice, placement,
+};
 use crate::manage::confirmed;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Facts, Task};
@@ -15,14 +18,9 @@ use crate::manage::remote::node::{holders, interrupted_layout};
 use crate::manage::remote::nodes::{Nodes, is_local};
 use crate::manage::volume::layout::Layout;
 
-/// Whether somebody uses a volume.
-fn uses(state: &ResourceStatus) -> bool {
-    state.role == Role::Primary || state.devices.iter().any(|device| device.open == Some(true))
-}
-
 /// Delete a volume and its data from all its nodes
 ///
-/// If it fails or is interrupted, repeat the command to finish it.
+/// If it fails or is interrupted, repeat the command to finish it. A node that is down deletes its copy when it returns.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
@@ -68,8 +66,18 @@ pub fn run(args: &Args) -> Result<()> {
     if !args.yes && !confirmed(&question, name) {
         bail!("aborted; nothing was removed");
     }
-    let nodes = Nodes::connect(&names, &lock_holder(&format!("delete {name}")))?;
-    check_no_service(&nodes, name, "delete")?;
+    let (nodes, absent) = Nodes::available(&names, &lock_holder(&format!("delete {name}")))?;
+    check_no_service(&nodes, name)?;
+    let view = match (&layout, absent.first_key_value()) {
+        (_, None) => None,
+        // A container engine there may still have it, and an unfinished volume has no file to identify it by.
+        (Some(layout), Some(_)) if !args.unless_held && noted.is_none() => {
+            Some(View::of(&nodes, &absent, layout)?)
+        }
+        (_, Some((node, reason))) => bail!("{node}: {reason}"),
+    };
+    view.iter().try_for_each(View::check_may_change)?;
+    names.retain(|name| nodes.has(name));
     let mut facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
     if noted.is_some() {
         facts.retain(|(node, facts)| {
@@ -97,16 +105,17 @@ pub fn run(args: &Args) -> Result<()> {
     let mut states: Vec<(String, Option<ResourceStatus>)>;
     loop {
         states = nodes.chosen(|node| names.contains(node), &Task::Status { name: name.clone() })?;
-        let is_free = states.iter().all(|(_, state)| !state.as_ref().is_some_and(uses));
+        let is_free = states.iter().all(|(_, state)| !state.as_ref().is_some_and(is_in_use));
         if is_free || began.elapsed() >= DEMOTE_TIMEOUT {
             break;
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    let used = states.iter().filter(|(_, state)| state.as_ref().is_some_and(uses));
+    let used = states.iter().filter(|(_, state)| state.as_ref().is_some_and(is_in_use));
     let hint =
         format!("unmount it or stop its users there; if it stays Primary, run 'drbdadm secondary {name}'");
     used.map(|(node, _)| anyhow!("{node}: '{name}' is in use; {hint}")).collect::<Errors>().check()?;
+    view.iter().try_for_each(View::postpone_deletion)?;
     notice(&format!("removing {name}"));
     // This node goes last. Until then it knows the others, and the same command can be given again.
     for last in [false, true] {

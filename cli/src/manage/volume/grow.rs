@@ -1,15 +1,19 @@
 //! `palisade volume grow`.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, anyhow, bail};
 use palisade_control::{DeviceStatus, DiskState};
 use palisade_os::human;
 
+use super::edit::{self, Edit};
 use super::size::parse;
-use super::{all_connected, edit, load_layout, notice, replica_states, sessions};
+use super::view::View;
+use super::{all_connected, notice};
 use crate::manage::errors::Errors;
-use crate::manage::remote::message::{DiskSpace, Facts, Task};
-use crate::manage::remote::node::tasks;
+use crate::manage::remote::message::{DiskSpace, Task};
 use crate::manage::remote::nodes::Nodes;
+use crate::manage::remote::pending::Action;
 use crate::manage::volume::layout::disk_bytes;
 
 /// Largest step in which a pool makes disks.
@@ -18,7 +22,7 @@ const STEP_MAX: u64 = 64 << 20;
 /// Grow a volume and, if it is mounted, its file system
 ///
 /// If it fails or is interrupted, nothing is rolled back: the volume may have grown without its file system. Repeat
-/// the command to resume.
+/// the command to resume. A node that is down grows its disk when it returns.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
@@ -30,22 +34,18 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let (name, bytes) = (&args.name, args.size);
-    let layout = load_layout(name)?;
-    let nodes = sessions(&layout, &format!("grow {name}"))?;
-    let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
-    if let Some((node, begun)) =
-        facts.iter().find_map(|(node, facts)| Some((node, facts.unfinished.as_ref()?)))
-    {
-        bail!(super::interrupted::refusal(node, begun));
-    }
-    let states = replica_states(&nodes, &layout)?;
+    let view = View::lock(name, &[], &format!("grow {name}"))?;
+    view.check_finished()?;
+    view.check_may_change()?;
+    let (nodes, states) = (&view.nodes, view.replica_states());
     // What is at the path of a detached disk may be anything.
     let is_detached = |device: &DeviceStatus| device.disk_state == DiskState::Diskless;
     if let Some((node, _)) = states.iter().find(|(_, state)| state.devices.iter().any(is_detached)) {
         bail!("{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node");
     }
-    let replicas = |host: &str| layout.member(host).is_some_and(|member| member.disk.is_some());
+    let replicas = |host: &str| view.layout.is_replica(host);
     let spaces = nodes.chosen::<DiskSpace>(replicas, &Task::PoolSpace { name: name.clone() })?;
+    let Some((first, first_space)) = spaces.first() else { bail!("no replica of '{name}' is reachable") };
     let need = disk_bytes(bytes);
     let short = spaces.iter().filter(|(_, space)| need.saturating_sub(space.bytes) > space.free).map(
         |(node, space)| {
@@ -55,37 +55,46 @@ pub fn run(args: &Args) -> Result<()> {
     );
     let mut reasons: Errors = short.collect();
     // Pools have steps of their own: a volume without the option `size` may be a little larger than it was asked for.
-    let is_exact = edit::has_option(name, &tasks::file(name)?.1, "size");
+    let is_exact = edit::has_option(name, &view.text, "size");
     let is_rounded =
         |space: &DiskSpace| !is_exact && space.volume_bytes > bytes && space.bytes < need + STEP_MAX;
     if spaces.iter().all(|(_, space)| space.volume_bytes == bytes || is_rounded(space)) {
-        println!("{name}: size is already {}", human::size(spaces[0].1.volume_bytes));
+        println!("{name}: size is already {}", human::size(first_space.volume_bytes));
         // An interrupted command may not have come to the file system.
-        return grow_filesystem(&nodes, name);
+        return grow_filesystem(nodes, name);
     }
     if spaces.iter().any(|(_, space)| space.volume_bytes > bytes) {
         reasons.push(anyhow!(
             "'{name}' is already {}; shrinking is not supported",
-            human::size(spaces[0].1.volume_bytes)
+            human::size(first_space.volume_bytes)
         ));
     }
     reasons.check()?;
     all_connected(name, &states)?;
+    let absent: BTreeSet<String> = view.absent().map(|member| member.host.clone()).collect();
+    let lacks_replica = absent.iter().any(|host| replicas(host));
+    if lacks_replica {
+        view.current_replica(&[])?;
+    }
     notice("growing the backing disks");
     nodes.chosen::<()>(replicas, &Task::GrowDisk { name: name.clone(), bytes })?;
+    if !absent.is_empty() {
+        let update = view.update(vec![Edit::Size(bytes)])?;
+        view.postpone(&format!("grow {name} to {}", human::size(bytes)), Action::Update(update))?;
+        if states.iter().any(|(_, state)| state.is_guaranteed()) {
+            notice("A resize suspends the guarantee until all nodes are connected and in sync again.");
+        }
+    }
     // The files first: with the old size in them, the next adjust would shrink the volume again.
     nodes.each::<()>(|_| Some(Task::SetSize { name: name.clone(), bytes }))?;
-    for member in layout.members.iter().filter(|member| nodes.get(&member.host).is_err()) {
-        notice(&format!(
-            "{}: its configuration file still has the old size; copy the file from another node",
-            member.host
-        ));
-    }
-    let assume_clean = spaces.iter().all(|(_, space)| space.is_zeroed);
-    let first = nodes.get(&spaces[0].0)?;
-    first.request::<()>(&Task::Resize { name: name.clone(), assume_clean })?;
+    let assume_clean = !lacks_replica && spaces.iter().all(|(_, space)| space.is_zeroed);
+    nodes.get(first)?.request::<()>(&Task::Resize {
+        name: name.clone(),
+        assume_clean,
+        assume_space: lacks_replica,
+    })?;
     println!("{name}: {}", human::size(bytes));
-    grow_filesystem(&nodes, name)
+    grow_filesystem(nodes, name)
 }
 
 fn grow_filesystem(nodes: &Nodes, name: &str) -> Result<()> {

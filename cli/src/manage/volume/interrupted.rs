@@ -24,7 +24,7 @@ pub fn interrupted() -> Vec<Interrupted> {
 }
 
 /// The error of a command that finds the note of another one on a node.
-pub(super) fn refusal(node: &str, record: &IntentRecord) -> anyhow::Error {
+pub fn refusal(node: &str, record: &IntentRecord) -> anyhow::Error {
     let Interrupted { name, remedy, .. } = Interrupted::of(node, record);
     let quoted = |line: &String| match line.split_once("   # ") {
         Some((command, comment)) => format!("'{command}' ({comment})"),
@@ -55,6 +55,10 @@ impl Interrupted {
                     vec![create, format!("{delete}   # only to remove the volume instead")],
                 )
             }
+            Change::Join if record.command.is_some() => {
+                ("Adding this node to the volume", Vec::from_iter(record.command.clone()))
+            }
+            // The released version recorded no command line.
             Change::Join => {
                 let from = record.replaces.as_deref().unwrap_or("FROM");
                 // Only the file in the note has the new node in it.
@@ -66,18 +70,15 @@ impl Interrupted {
                 ("'palisade volume move'", vec![format!("palisade volume move {name} {from} {to}")])
             }
             // The last step of a move leaves the same note on the old node, and a delete would remove every replica.
-            Change::Delete => {
-                let on_move = format!(
-                    "palisade volume move {name} FROM TO   # only if it was being moved off this node"
-                );
-                (
-                    "Removing the volume from this node",
-                    vec![
-                        format!("{delete}   # only if it was being deleted: removes it from all nodes"),
-                        on_move,
-                    ],
-                )
-            }
+            Change::Delete => (
+                "Removing the volume from this node",
+                vec![
+                    format!("{delete}   # only if it was being deleted: removes it from all nodes"),
+                    format!(
+                        "palisade volume move {name} FROM TO   # only if it was being moved off this node"
+                    ),
+                ],
+            ),
         };
         Self { name: name.clone(), what, remedy }
     }

@@ -1,5 +1,6 @@
 //! A volume as all its nodes have it, and the file in `/etc/drbd.d` that says so.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -171,6 +172,15 @@ impl Layout {
         self.minor == other.minor
             && common.len() >= self.members.len().min(2)
             && common.iter().all(|(own, theirs)| (own.id, own.port) == (theirs.id, theirs.port))
+    }
+
+    /// The names of all its nodes.
+    pub fn hosts(&self) -> BTreeSet<String> {
+        self.members.iter().map(|member| member.host.clone()).collect()
+    }
+
+    pub fn is_replica(&self, host: &str) -> bool {
+        self.member(host).is_some_and(|member| member.disk.is_some())
     }
 
     /// The nodes with a disk.

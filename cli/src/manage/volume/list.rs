@@ -6,10 +6,14 @@ use palisade_control::{ResourceStatus, all_status, tiebreaker};
 use palisade_os::human;
 use serde::Serialize;
 
+use crate::drbd_tools::adm::this_host;
+use crate::inspect::status::Health;
+use crate::inspect::status::local::Resource;
+use crate::inspect::status::volume::{State, Volume};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::volume::layout::Layout;
 
-/// List the volumes on this node
+/// List the volumes on this node, as it sees them
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Print JSON
@@ -33,6 +37,13 @@ struct Row {
     primary: Option<String>,
     /// Of the disk here, or `Down`.
     state: String,
+    /// The rest is as in `palisade status`, but as this node sees it.
+    health: Health,
+    volume_state: State,
+    copies: usize,
+    current_copies: usize,
+    #[serde(skip)]
+    redundancy: String,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -45,11 +56,15 @@ pub fn run(args: &Args) -> Result<()> {
     let config = Config::load(&file, &FileSource)?;
     let mut states = all_status(std::time::Duration::from_secs(10))?;
     states.extend(tiebreaker::resources());
-    let mut rows = Vec::new();
+    let (mut rows, host) = (Vec::new(), this_host());
     for resource in config.resources() {
         // Others have their place in 'drbdadm status'.
         let Ok(layout) = Layout::of(resource) else { continue };
-        rows.push(row(layout, states.iter().find(|state| state.name == resource.name)));
+        let state = states.iter().find(|state| state.name == resource.name);
+        let own = resource.view_as(&host).ok().map(|view| Resource::of(&view, state.cloned()));
+        let judged =
+            own.and_then(|own| Volume::of(&[&own], &[own.hosts.first()?.name.as_str()].into(), None));
+        rows.push(row(layout, state, judged.as_ref()));
     }
     if args.json {
         println!("{}", serde_json::to_string_pretty(&rows)?);
@@ -66,7 +81,7 @@ pub fn names() -> Result<Vec<String>> {
     Ok(config.resources().iter().filter_map(|resource| Some(Layout::of(resource).ok()?.name)).collect())
 }
 
-fn row(layout: Layout, state: Option<&ResourceStatus>) -> Row {
+fn row(layout: Layout, state: Option<&ResourceStatus>, judged: Option<&Volume>) -> Row {
     let device = state.and_then(|state| state.devices.first());
     let is_primary = |role: palisade_control::Role| role == palisade_control::Role::Primary;
     let own = layout.members.iter().find(|member| is_local(&member.host)).map(|member| member.host.clone());
@@ -86,16 +101,31 @@ fn row(layout: Layout, state: Option<&ResourceStatus>) -> Row {
         diskless: hosts(false),
         primary,
         state: device.map_or_else(|| "Down".to_owned(), |device| device.disk_state.to_string()),
+        health: judged.map_or(Health::Critical, |volume| volume.health),
+        volume_state: judged.map_or(State::Down, |volume| volume.state),
+        copies: layout.replicas().count(),
+        current_copies: judged.map_or(0, |volume| volume.current_copies),
+        redundancy: judged.map_or_else(|| "-".to_owned(), Volume::redundancy),
         name: layout.name,
     }
 }
 
 fn table(rows: &[Row]) -> String {
-    let head = ["NAME", "SIZE", "DEVICE", "REPLICAS", "IN USE ON", "STATE"];
+    let head = ["NAME", "SIZE", "DEVICE", "REPLICAS", "IN USE ON", "STATE", "VOLUME", "COPIES"];
     let cells = rows.iter().map(|row| {
         let size = row.size.map_or_else(|| "-".to_owned(), human::size);
         let primary = row.primary.clone().unwrap_or_else(|| "-".to_owned());
-        [row.name.clone(), size, row.device.clone(), row.replicas.join(","), primary, row.state.clone()]
+        let (replicas, state) = (row.replicas.join(","), row.volume_state.to_string());
+        [
+            row.name.clone(),
+            size,
+            row.device.clone(),
+            replicas,
+            primary,
+            row.state.clone(),
+            state,
+            row.redundancy.clone(),
+        ]
     });
     crate::output::table(head, cells)
 }
@@ -114,9 +144,14 @@ mod tests {
             diskless: Vec::new(),
             primary: None,
             state: "UpToDate".to_owned(),
+            health: Health::Ok,
+            volume_state: State::Ok,
+            copies: 2,
+            current_copies: 2,
+            redundancy: "2 of 2".to_owned(),
         };
-        let shown = "NAME  SIZE    DEVICE        REPLICAS   IN USE ON  STATE\n\
-                     web   10 GiB  /dev/drbd100  alice,bob  -          UpToDate\n";
+        let shown = "NAME  SIZE    DEVICE        REPLICAS   IN USE ON  STATE     VOLUME  COPIES\n\
+                     web   10 GiB  /dev/drbd100  alice,bob  -          UpToDate  ok      2 of 2\n";
         assert_eq!(table(&[row]), shown);
     }
 }

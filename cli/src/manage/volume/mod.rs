@@ -2,7 +2,11 @@
 //!
 //! **All or nothing.** Every node records a change before it begins. A failure is rolled back as long as the volume holds
 //! no data. After a signal or a power cut the same command resumes from those records.
+//!
+//! Each subcommand has a file of its name. [`view`] reads a volume from the nodes that are up, and [`members`] changes which
+//! nodes it has.
 
+mod add_replica;
 pub mod create;
 pub mod delete;
 pub mod edit;
@@ -10,23 +14,26 @@ pub mod grow;
 pub mod interrupted;
 pub mod layout;
 pub mod list;
+pub mod members;
 pub mod move_replica;
 pub mod placement;
 mod plugin;
 pub mod pools;
+mod remove_replica;
+pub mod set;
 pub mod size;
 pub mod snapshot;
+pub mod view;
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use palisade_conf::{Config, FileSource, hostnames_equal};
-use palisade_control::{ConnectionState, DiskState, ResourceStatus, Role};
+use palisade_control::{ConnectionState, ConnectionStatus, DiskState, ResourceStatus, Role};
 
 use super::notice;
 use crate::manage::errors::Errors;
-use crate::manage::remote::message::{Facts, Task};
+use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::volume::layout::{Layout, Member};
 
@@ -54,6 +61,9 @@ enum Command {
     List(list::Args),
     Pools(pools::Args),
     Grow(grow::Args),
+    Set(set::Args),
+    AddReplica(add_replica::Args),
+    RemoveReplica(remove_replica::Args),
     Move(move_replica::Args),
     Snapshot(snapshot::Args),
     Delete(delete::Args),
@@ -71,6 +81,9 @@ pub fn run(args: &Args) -> i32 {
         Command::List(args) => list::run(args),
         Command::Pools(args) => pools::run(args),
         Command::Grow(args) => grow::run(args),
+        Command::Set(args) => set::run(args),
+        Command::AddReplica(args) => add_replica::run(args),
+        Command::RemoveReplica(args) => remove_replica::run(args),
         Command::Move(args) => move_replica::run(args),
         Command::Snapshot(args) => snapshot::run(args),
         Command::Delete(args) => delete::run(args),
@@ -92,47 +105,16 @@ pub fn load_layout(name: &str) -> Result<Layout> {
     Layout::of(config.resource(name).ok_or_else(none)?)
 }
 
-/// Fails for a volume that Pacemaker runs a service on. `verb` is what cannot be done.
-fn check_no_service(nodes: &Nodes, name: &str, verb: &str) -> Result<()> {
+/// Fails for a volume that Pacemaker runs a service on.
+fn check_no_service(nodes: &Nodes, name: &str) -> Result<()> {
     let files =
         nodes.survey::<(String, String)>(&Task::ReadConfig { name: name.to_owned() }, &mut Errors::default());
     if files.iter().any(|(_, (_, text))| edit::has_service_options(name, text)) {
         bail!(
-            "cannot {verb} '{name}' while it belongs to a service; first run 'palisade service delete {name}', which keeps the data"
+            "cannot delete '{name}' while it belongs to a service; first run 'palisade service delete {name}', which keeps the data"
         );
     }
     Ok(())
-}
-
-/// Sessions with the nodes of a volume. A diskless node that cannot be reached is reported and left out: it may be down,
-/// or have only `palisade-tiebreaker`.
-fn sessions(layout: &Layout, what: &str) -> Result<Nodes> {
-    let names: BTreeSet<String> = layout.members.iter().map(|member| member.host.clone()).collect();
-    let (nodes, reasons) = Nodes::reach(&names, &lock_holder(what));
-    if layout.replicas().any(|member| nodes.get(&member.host).is_err()) {
-        return Err(reasons.into());
-    }
-    check_same(&nodes, layout, |_| true)?;
-    let first = layout.replicas().next().map_or("", |member| &member.host);
-    let peers = state(nodes.get(first)?, &layout.name)?.map(|state| state.connections);
-    if peers.iter().flatten().any(|peer| peer.peer_role == Role::Primary && nodes.get(&peer.name).is_err()) {
-        return Err(reasons.into());
-    }
-    reasons.messages().iter().for_each(|why| notice(&format!("skipping diskless node {why}")));
-    Ok(nodes)
-}
-
-/// Refuses if one of the chosen nodes has a resource of this name that is another volume.
-fn check_same(nodes: &Nodes, layout: &Layout, is_chosen: impl Fn(&str) -> bool + Sync) -> Result<()> {
-    let facts = nodes.chosen::<Facts>(is_chosen, &Task::Inspect { name: layout.name.clone(), disk: None })?;
-    placement::check_same_volume(layout, &facts)
-}
-
-/// The state of each replica that runs.
-fn replica_states(nodes: &Nodes, layout: &Layout) -> Result<Vec<(String, ResourceStatus)>> {
-    let is_replica = |host: &str| layout.replicas().any(|member| member.host == host);
-    let states = nodes.chosen::<Option<_>>(is_replica, &Task::Status { name: layout.name.clone() })?;
-    Ok(states.into_iter().filter_map(|(node, state)| Some((node, state?))).collect())
 }
 
 /// Fails if one of these nodes is not connected to another.
@@ -172,9 +154,9 @@ fn wait(
     }
 }
 
-/// Waits until a node is connected to all its peers.
-fn wait_connected(node: &Node, layout: &Layout) -> Result<()> {
-    let peers = layout.members.iter().filter(|member| member.host != node.name);
+/// Waits until a node is connected to the chosen peers.
+fn wait_connected(node: &Node, layout: &Layout, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
+    let peers = layout.members.iter().filter(|member| member.host != node.name && is_chosen(&member.host));
     let peers: Vec<&Member> = peers.collect();
     let mut missing = peers.clone();
     let waited = wait(node, &layout.name, "its peers to connect", Some(CONNECT_TIMEOUT), |state| {
@@ -194,6 +176,26 @@ fn wait_connected(node: &Node, layout: &Layout) -> Result<()> {
         };
         std::iter::once(why).chain(missing.into_iter().map(hint)).collect::<Errors>().into()
     })
+}
+
+/// Whether something uses a volume on a node.
+pub fn is_in_use(state: &ResourceStatus) -> bool {
+    state.role == Role::Primary || is_open(state)
+}
+
+pub fn is_open(state: &ResourceStatus) -> bool {
+    state.devices.iter().any(|device| device.open == Some(true))
+}
+
+/// Whether a node's own disk is UpToDate.
+pub fn is_up_to_date(state: &ResourceStatus) -> bool {
+    state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate)
+}
+
+/// Whether a node is connected to a peer.
+pub fn is_connected(state: &ResourceStatus, peer: &str) -> bool {
+    let is_it = |one: &&ConnectionStatus| hostnames_equal(&one.name, peer);
+    state.connections.iter().find(is_it).is_some_and(|one| one.connection_state == ConnectionState::Connected)
 }
 
 /// Whether a node sees all disks of a volume as UpToDate.

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::Range;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use palisade_os::human;
+use serde::{Deserialize, Serialize};
 
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Facts, PlannedDisk};
@@ -18,7 +19,7 @@ const MINORS_FROM: u32 = 100;
 const PORTS_FROM: u16 = 7790;
 
 /// A network, such as `10.0.1.0/24`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
     pub address: IpAddr,
     pub bits: u32,
@@ -72,26 +73,49 @@ pub fn node_errors(name: &str, facts: &Facts, version: &str, asked_ms: Range<u64
 
 /// The disk for a volume of that size, or why there is none.
 pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f PlannedDisk> {
+    let planned = untaken_disk(name, facts)?;
+    check_space(name, planned, disk_bytes(bytes)).map(|()| planned)
+}
+
+/// The planned disk, whether or not its pool has the space.
+pub fn untaken_disk<'f>(name: &str, facts: &'f Facts) -> Result<&'f PlannedDisk> {
     let named = |why: &str| anyhow!("{name}: {why}");
     let planned = facts.disk.as_ref().ok_or_else(|| named("no disk was requested"))?;
     let planned = planned.as_ref().map_err(|why| named(why))?;
-    let need = disk_bytes(bytes);
-    if planned.is_taken {
-        return Err(taken(name, planned));
-    }
+    if planned.is_taken { Err(taken(name, planned)) } else { Ok(planned) }
+}
+
+pub fn check_space(name: &str, planned: &PlannedDisk, need: u64) -> Result<()> {
     if planned.free < need {
         let (free, need) = (human::size(planned.free), human::size(need));
-        return Err(named(&format!(
-            "not enough space: pool {} has {free} free, {need} needed",
-            planned.disk.pool
-        )));
+        bail!("{name}: not enough space: pool {} has {free} free, {need} needed", planned.disk.pool);
     }
-    Ok(planned)
+    Ok(())
+}
+
+/// Fails if the cluster of a node uses `fence_palisade`, and could not fence a member of a volume with these nodes.
+pub fn check_fenceable<'f>(
+    name: &str,
+    hosts: &BTreeSet<String>,
+    mut nodes: impl Iterator<Item = &'f Facts>,
+) -> Result<()> {
+    let Some(facts) = nodes.find(|facts| facts.needs_majority) else { return Ok(()) };
+    if hosts.intersection(&facts.cluster_nodes).count().saturating_sub(1) * 2 > hosts.len() {
+        return Ok(());
+    }
+    match hosts.difference(&facts.cluster_nodes).next() {
+        Some(outside) if hosts.len() > 2 => bail!(
+            "this cluster uses fence_palisade, which cannot fence '{name}' while {outside} is outside the cluster; run 'palisade cluster add {outside}'"
+        ),
+        _ => bail!(
+            "this cluster uses fence_palisade, which cannot fence '{name}' with only two nodes; add --tiebreaker, or a third replica"
+        ),
+    }
 }
 
 fn taken(name: &str, planned: &PlannedDisk) -> anyhow::Error {
     let path = planned.disk.path();
-    anyhow!("{name}: {} already exists; choose another name", path.display())
+    anyhow!("{name}: {} already exists; choose another name or pool, or remove it", path.display())
 }
 
 /// Disks that somebody else made where an interrupted command had not come to yet.
@@ -161,6 +185,11 @@ mod tests {
             disk: Some(Ok(PlannedDisk { disk, free: 20 << 30, is_zeroed: true, is_taken: false })),
             is_held: false,
             needs_majority: false,
+            cluster_nodes: BTreeSet::new(),
+            is_in_cluster: false,
+            networks: Vec::new(),
+            common: BTreeSet::new(),
+            has_former_disk: false,
             unfinished: None,
         }
     }

@@ -4,7 +4,8 @@ use anyhow::{Result, bail};
 use palisade_conf::hostnames_equal;
 use palisade_control::{DiskState, ResourceStatus, Role};
 
-use super::{CONNECT_TIMEOUT, all_connected, load_layout, notice, sessions, wait};
+use super::view::View;
+use super::{CONNECT_TIMEOUT, all_connected, notice, wait};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
@@ -27,9 +28,8 @@ pub fn run(args: &Args) -> Result<()> {
     let now = || jiff::ZonedDateTime::now().strftime("%Y%m%d-%H%M%S").to_string();
     let label = args.label.clone().unwrap_or_else(now);
     check_name(&label)?;
-    let layout = load_layout(name)?;
-    let nodes = sessions(&layout, &format!("snapshot {name}"))?;
-    let has_disk = |host: &str| layout.replicas().any(|member| member.host == host);
+    let View { nodes, layout, .. } = View::lock(name, &[], &format!("snapshot {name}"))?;
+    let has_disk = |host: &str| layout.is_replica(host);
     nodes.chosen::<()>(has_disk, &Task::CheckSnapshot { name: name.clone(), label: label.clone() })?;
     // A session that ends lets the writes go on.
     let created = create(&nodes, &layout, &label);

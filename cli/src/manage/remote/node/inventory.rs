@@ -11,13 +11,16 @@ use palisade_conf::{Config, FileSource, MetaDisk, Resource};
 use palisade_os::clock::unix_millis;
 use palisade_os::error::report;
 use palisade_os::file;
+use palisade_pacemaker::cib::Cib;
 
 use super::{holders, intent, tool};
+use crate::manage::cluster::corosync::Conf;
 use crate::manage::remote::message::{DiskRequest, Facts, PlannedDisk, for_wire};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::storage::{self, Disk};
 use crate::manage::volume::layout::Layout;
 use crate::manage::volume::placement::Network;
+use crate::manage::{fence_agent, pacemaker};
 
 /// Long enough for three SYNs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,6 +35,8 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         None
     });
     let resource = config.as_ref().and_then(|config| config.resource(name));
+    let cib = pacemaker::stored_cib().and_then(|text| Cib::parse(&text).ok());
+    let former = disk.and_then(|wanted| wanted.former.as_deref());
     Facts {
         host: palisade_os::hostname(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -45,7 +50,13 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         name_conflict: (resource.is_none() && unfinished.is_none()).then(|| name_conflict(name)).flatten(),
         disk: disk.map(|wanted| for_wire(plan_disk(name, wanted, config.as_ref()))),
         is_held: holders::is_held(name),
-        needs_majority: crate::manage::fence_agent::is_configured(),
+        needs_majority: cib.as_ref().is_some_and(fence_agent::is_used),
+        cluster_nodes: Conf::member_names(),
+        is_in_cluster: cib.is_some_and(|cib| !cib.promotables_of_drbd(name).is_empty()),
+        networks: networks(),
+        common: common(config.as_ref()),
+        has_former_disk: former
+            .is_some_and(|path| users(config.as_ref(), path).is_empty() && has_metadata(path)),
         unfinished,
     }
 }
@@ -93,8 +104,39 @@ pub fn users<'c>(config: Option<&'c Config>, path: &Path) -> Vec<&'c str> {
         .collect()
 }
 
+/// Whether a disk ends with internal metadata.
+pub fn has_metadata(path: &Path) -> bool {
+    let is_valid = |format| {
+        tool::drbdmeta(&["-", format, &path.to_string_lossy(), "internal", "dump-superblock"]).is_ok()
+    };
+    ["v09", "v08"].into_iter().any(is_valid)
+}
+
+fn common(config: Option<&Config>) -> BTreeSet<(String, String)> {
+    let Some(body) = config.and_then(|config| config.common.as_ref()).map(|common| &common.body) else {
+        return BTreeSet::new();
+    };
+    let disk = &body.disk;
+    let lists = [
+        &body.options,
+        &body.net,
+        &body.startup,
+        &body.handlers,
+        &disk.attach,
+        &disk.device,
+        &disk.peer_device,
+    ];
+    lists.into_iter().flatten().map(|option| (option.name().to_owned(), option.value().to_owned())).collect()
+}
+
 fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Result<PlannedDisk> {
-    let pool = storage::choose(wanted.pool.as_deref())?;
+    let pool = storage::choose(wanted.pool.as_deref()).or_else(|why| {
+        let pools = storage::all().ok().filter(|_| wanted.pool.is_none()).unwrap_or_default();
+        let gives = |path: &PathBuf| {
+            pools.values().find(|pool| Disk { pool: (*pool).clone(), name: name.to_owned() }.path() == *path)
+        };
+        wanted.like.iter().find_map(gives).cloned().ok_or(why)
+    })?;
     let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
     let disk = Disk { pool, name: name.to_owned() };
     let is_taken = disk.exists()? || !users(config, &disk.path()).is_empty();

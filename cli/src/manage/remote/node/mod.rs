@@ -7,7 +7,8 @@ pub mod filesystem;
 pub mod holders;
 pub mod intent;
 pub mod inventory;
-mod remove;
+pub mod pending;
+pub mod remove;
 pub mod tasks;
 pub mod tool;
 
@@ -21,11 +22,14 @@ use anyhow::{Context, Result, anyhow};
 use palisade_os::lock::{Lock, LockError};
 use serde_json::Value;
 
+use crate::inspect::{report, status};
+use crate::manage::remote::discover;
 use crate::manage::remote::message::{IntentRecord, Task, for_wire};
 use crate::manage::split_brain::side;
 use crate::manage::storage::Disk;
 use crate::manage::volume::layout::Layout;
-use crate::manage::{cluster, fence_agent, service, tls};
+use crate::manage::volume::set;
+use crate::manage::{cluster, fence_agent, service, tls, upgrade};
 
 /// A session is closed after this long without input. The requesting node sends empty lines as heartbeats.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,6 +74,7 @@ struct Session {
     snapshots: Vec<Disk>,
     listener: Option<TcpListener>,
     link_sockets: Vec<UdpSocket>,
+    has_stored_pending: bool,
 }
 
 /// Serves one session.
@@ -107,6 +112,9 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Resul
         }
     };
     let _ = session.release();
+    if session.has_stored_pending {
+        pending::start_retries();
+    }
     result
 }
 
@@ -158,6 +166,16 @@ impl Session {
                 Ok(Value::Null)
             }
             Task::Resume { .. } => return self.release().map(|()| Value::Null),
+            Task::LintEdits { name, edits } => serde_json::to_value(set::lint(&name, &edits)?),
+            Task::Overview => serde_json::to_value(discover::Overview::of_this_node()),
+            Task::Report => serde_json::to_value(status::local::report()),
+            Task::Collect { hours } => serde_json::to_value(report::collect::files(hours)),
+            Task::Tls(task) => return tls::provide::execute(task),
+            Task::Upgrade(task) => return upgrade::local::execute(task),
+            Task::Pending(task) => {
+                self.has_stored_pending |= matches!(task, pending::Task::Store(_));
+                return pending::execute(task);
+            }
             Task::Cluster(task) => return cluster::local::execute(task, &mut self.link_sockets),
             Task::Service(task) => return service::local::execute(task),
             Task::Fence(task) => serde_json::to_value(fence_agent::local::execute(&task)?),

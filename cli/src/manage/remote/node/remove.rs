@@ -28,9 +28,21 @@ pub fn check(name: &str) -> Result<Option<PathBuf>> {
 /// Removes what there is of the volume. Without `data`, only a volume that was begun and holds none.
 pub fn run(name: &str, data: bool) -> Result<()> {
     let config = inventory::configuration()?;
-    let Some(record) = plan(name, data, config.as_ref())? else { return Ok(()) };
-    check_others(&record, config.as_ref())?;
-    intent::write(&record)?;
+    plan(name, data, config.as_ref())?.map_or(Ok(()), |record| execute(&record, config))
+}
+
+/// Removes the volume from this node, but leaves its disk. Returns the path of that disk.
+pub fn all_but_disk(name: &str) -> Result<Option<PathBuf>> {
+    let config = inventory::configuration()?;
+    let Some(record) = plan(name, true, config.as_ref())? else { return Ok(None) };
+    let disk = record.disk.as_ref().map(Disk::path);
+    execute(&IntentRecord { disk: None, ..record }, config).map(|()| disk)
+}
+
+fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
+    let name = &record.layout.name;
+    check_others(record, config.as_ref())?;
+    intent::write(record)?;
     let runs = tool::state(name)?.is_some();
     if runs {
         tool::drbdsetup(&["down", name])?;
@@ -103,10 +115,7 @@ fn disk_at(path: &Path) -> Result<Option<Disk>> {
 fn lacks_metadata(resource: &Resource, path: &Path) -> bool {
     let mut volumes = resource.body.hosts.iter().flat_map(|host| host.volumes.iter());
     let is_internal = volumes.all(|volume| matches!(volume.meta_disk, None | Some(MetaDisk::Internal)));
-    let has_metadata = |format| {
-        tool::drbdmeta(&["-", format, &path.to_string_lossy(), "internal", "dump-superblock"]).is_ok()
-    };
-    is_internal && path.is_file() && !["v09", "v08"].into_iter().any(has_metadata)
+    is_internal && path.is_file() && !inventory::has_metadata(path)
 }
 
 fn check_others(record: &IntentRecord, config: Option<&Config>) -> Result<()> {

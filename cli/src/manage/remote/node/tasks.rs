@@ -8,13 +8,13 @@ use palisade_control::{DeviceStatus, DiskState};
 use palisade_os::file::{self, PRIVATE};
 
 use super::{filesystem, intent, inventory, remove, tool};
-use crate::manage::remote::message::{DiskSpace, Task};
+use crate::manage::remote::message::{Change, DiskSpace, IntentRecord, Task};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::split_brain::side;
 use crate::manage::storage::Disk;
 use crate::manage::tls;
-use crate::manage::volume::edit;
-use crate::manage::volume::layout::{Layout, disk_bytes};
+use crate::manage::volume::edit::{self, Edit};
+use crate::manage::volume::layout::{Layout, Member, disk_bytes};
 
 /// The data generation of new metadata.
 const JUST_CREATED: &str = "0000000000000004:";
@@ -60,10 +60,14 @@ pub fn execute(task: Task) -> Result<()> {
             let after = edit::with_size(&name, &before, bytes)?;
             if after == before { Ok(()) } else { Ok(file::edit(&path, &after)?) }
         }
-        Task::Resize { name, assume_clean } => {
-            let clean: &[&str] = if assume_clean { &["--", "--assume-clean"] } else { &[] };
-            tool::drbdadm(&[clean, &["resize", &name]].concat()).map(drop)
+        Task::Resize { name, assume_clean, assume_space } => {
+            let flags = [(assume_clean, "--assume-clean"), (assume_space, "--assume-peer-has-space")];
+            let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag);
+            tool::drbdadm(&["resize", &name].into_iter().chain(flags).collect::<Vec<_>>()).map(drop)
         }
+        Task::CycleConnection { name, peer } => ["disconnect", "connect"]
+            .into_iter()
+            .try_for_each(|verb| tool::drbdadm(&[verb, &format!("{name}:{peer}")]).map(drop)),
         Task::TlsCertificate { authority, certificate } => tls::node_files::install(&authority, &certificate),
         Task::CheckSnapshot { name, label } => check_snapshot(&name, &label),
         Task::Demote { name } => side::demote(&name),
@@ -72,8 +76,10 @@ pub fn execute(task: Task) -> Result<()> {
         Task::CheckFilesystem { name, kind, at } => filesystem::check(&name, &kind, at.as_deref()),
         Task::Format { name, kind, is_new } => filesystem::format(&name, &kind, is_new),
         Task::Mount { name, at } => filesystem::mount(&name, &at),
-        Task::Finish { name } => {
-            tool::systemctl("enable", &name)?;
+        Task::Finish { name, is_in_cluster } => {
+            if !is_in_cluster {
+                tool::systemctl("enable", &name)?;
+            }
             intent::remove(&name)
         }
         task => Err(anyhow!("unexpected request: {task:?}")),
@@ -92,9 +98,14 @@ fn provision(name: &str) -> Result<()> {
         }
     }
     let path = inventory::file_of(name);
-    if !file::exists(&path) {
+    if let Some(member) = gets_a_disk(&record) {
+        let (path, text) = file(name)?;
+        file::edit(&path, edit::apply(name, &text, &[Edit::PutMember(member)])?)?;
+        // A tiebreaker process has the port that the engine needs.
+        tool::reload_tiebreaker()?;
+    } else if !file::exists(&path) && self::file(name).is_err() {
         file::replace(&path, &record.text, PRIVATE)?;
-    } else if !fs::read(&path).is_ok_and(|found| found == record.text.as_bytes()) {
+    } else if !has_words(&record) {
         bail!("{} already exists with different contents", path.display());
     }
     if palisade_conf::default_file("/etc", &palisade_conf::FileSource).is_none() {
@@ -103,14 +114,33 @@ fn provision(name: &str) -> Result<()> {
     if inventory::configuration()?.is_none_or(|config| config.resource(name).is_none()) {
         bail!("drbd.conf does not include /etc/drbd.d/*.res; add 'include \"drbd.d/*.res\";'");
     }
-    // A volume that runs has its metadata, whatever the note says.
-    if record.disk.is_some() && !record.has_metadata && tool::state(name)?.is_none() {
+    // An attached disk has its metadata, whatever the record says.
+    if record.disk.is_some() && !record.has_metadata && !is_attached(name)? {
         let peers = format!("--max-peers={}", crate::manage::volume::layout::PEERS_MAX);
         tool::drbdadm(&["create-md", "--force", &peers, name])?;
         record.has_metadata = true;
         intent::write(&record)?;
     }
     tool::drbdadm(&["adjust", name]).map(drop)
+}
+
+/// This node's new section, if it is a diskless member that becomes a replica.
+fn gets_a_disk(record: &IntentRecord) -> Option<Member> {
+    let name = &record.layout.name;
+    let own = |layout: Layout| layout.members.into_iter().find(|member| is_local(&member.host));
+    let (now, wanted) =
+        (own(edit::read(name, &file(name).ok()?.1).ok()?)?, own(edit::read(name, &record.text).ok()?)?);
+    (record.change == Change::Join && now.disk.is_none() && wanted.disk.is_some() && now.id == wanted.id)
+        .then_some(wanted)
+}
+
+/// Whether the file of the volume is the recorded one. A member that joins may have its own comments.
+fn has_words(record: &IntentRecord) -> bool {
+    let name = &record.layout.name;
+    let words = |text: &str| edit::words(name, text).ok();
+    fs::read(inventory::file_of(name)).is_ok_and(|found| found == record.text.as_bytes())
+        || record.change == Change::Join
+            && file(name).is_ok_and(|(_, text)| words(&text) == words(&record.text))
 }
 
 /// Makes all replicas of a new volume current. Where their disks may differ, the others are resynced from this one.
@@ -162,6 +192,7 @@ pub fn disk_space(name: &str) -> Result<DiskSpace> {
         free: disk.pool.space()?.free,
         is_zeroed: disk.pool.is_zeroed()?,
         bytes: disk.bytes()?.unwrap_or(0),
+        allocated: disk.allocated()?,
         volume_bytes: statistics.map_or(0, |statistics| statistics.size * 1024),
     })
 }

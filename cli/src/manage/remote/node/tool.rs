@@ -9,6 +9,8 @@ use palisade_control::ResourceStatus;
 use palisade_os::child;
 use palisade_os::file::failed;
 
+use crate::engines::systemd_escape;
+
 /// Longest time for one command.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -52,8 +54,13 @@ pub fn systemctl(verb: &str, name: &str) -> Result<()> {
     if !has_systemd() {
         return Ok(());
     }
-    let unit = run("systemd-escape", &["--template=palisade@.target", name])?;
-    change_units(verb, &[unit.trim()])
+    change_units(verb, &[&format!("palisade@{}.target", systemd_escape(name))])
+}
+
+/// Drops the jobs that would start a volume.
+pub fn cancel_start(name: &str) -> Result<()> {
+    let units = ["target", "service"].map(|kind| format!("palisade@{}.{kind}", systemd_escape(name)));
+    run("systemctl", &["stop", "--no-block", &units[0], &units[1]]).map(drop)
 }
 
 pub fn has_systemd() -> bool {

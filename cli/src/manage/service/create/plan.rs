@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
-use palisade_control::{DiskState, ResourceStatus, Role};
+use palisade_control::{ResourceStatus, Role};
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
@@ -24,7 +24,7 @@ use crate::manage::service::local::{self, Intent};
 use crate::manage::service::requirements::{self, Findings, Question};
 use crate::manage::service::{Service, handover};
 use crate::manage::volume::layout::check_name;
-use crate::manage::volume::{create, load_layout, placement};
+use crate::manage::volume::{create, is_open, is_up_to_date, load_layout, placement};
 use crate::manage::{cluster, fence_agent, lock_holder, notice};
 
 const DEFINITION_BYTES_MAX: u64 = 1 << 20;
@@ -58,10 +58,7 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<(Nodes, Plan)> {
         None => {
             let layout = load_layout(name)
                 .map_err(|why| Errors::from(why).and(anyhow!("to create it, add --size and --on")))?;
-            (
-                layout.members.iter().map(|one| one.host.clone()).collect(),
-                layout.replicas().map(|one| one.host.clone()).collect(),
-            )
+            (layout.hosts(), layout.replicas().map(|one| one.host.clone()).collect())
         }
     };
     let (nodes, mut reasons) = Nodes::reach(&members, &lock_holder(&format!("service create {name}")));
@@ -314,16 +311,14 @@ fn check_existing(
             reasons.push(anyhow!("{node}: '{name}' is not up; run 'palisade drbdadm up {name}' there"));
             continue;
         };
-        if state.devices.iter().any(|device| device.open == Some(true)) {
+        if is_open(&state) {
             reasons
                 .push(anyhow!("{node}: '{name}' is in use; unmount it there, and remove it from /etc/fstab"));
         } else if state.role == Role::Primary && !is_resumed {
             reasons
                 .push(anyhow!("{node}: '{name}' is Primary; run 'palisade drbdadm secondary {name}' there"));
         }
-        if replicas.contains(&node)
-            && state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate)
-        {
+        if replicas.contains(&node) && is_up_to_date(&state) {
             current.push((state.role != Role::Primary, node));
         }
     }
@@ -402,17 +397,7 @@ fn inspect_replicas(
     );
     let Some((first, own)) = answers.first() else { return Findings::default() };
     for (node, theirs) in &answers {
-        if let (Some(user), Some(one), Some(other)) = (question.kind.user(), own.owner, theirs.owner)
-            && one != other
-        {
-            let [one, other] = [one, other].map(|(uid, gid)| format!("{uid}:{gid}"));
-            reasons.push(anyhow!("user {user} is {one} on {first} and {other} on {node}; they must be equal to share files, see usermod(8) and groupmod(8)"));
-        }
-        if let (Some(one), Some(other)) = (&own.release, &theirs.release)
-            && (one != other || own.postgresql != theirs.postgresql)
-        {
-            reasons.push(anyhow!("{first} has release {one} of the server and {node} has {other}; install the same one, at the same path"));
-        }
+        reasons.extend(requirements::mismatches(&question.kind, (first, own), (node, theirs)));
     }
     // Only a node with that network can ask it.
     if let (Some(address), Some(_), Ok(node)) = (question.address, own.prefix, nodes.get(first)) {

@@ -1,27 +1,94 @@
 //! Changes the nodes, the size or the options in the file of a volume. Everything else in it stays as the administrator wrote it.
 
+mod options;
+
 use std::ops::Range;
 
 use anyhow::{Context, Result, anyhow};
 use palisade_conf::{Config, MemorySource};
+use serde::{Deserialize, Serialize};
 
 use crate::manage::volume::layout::{HEADER, Layout, Member, quoted, size_value};
 
+/// One change of a resource. Each node applies it to its own file, and so keeps its own comments.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Edit {
+    /// Sets an option to a value as it is to be written, or removes it.
+    Set {
+        section: String,
+        option: String,
+        value: Option<String>,
+    },
+    Size(u64),
+    /// Adds a node, or replaces its section.
+    PutMember(Member),
+    RemoveMember(String),
+    RemoveServiceOptions,
+    /// Replaces the whole resource with this text.
+    Restore(String),
+}
+
+impl Edit {
+    pub fn set(section: &str, option: &str, value: impl Into<String>) -> Self {
+        Self::Set { section: section.to_owned(), option: option.to_owned(), value: Some(value.into()) }
+    }
+}
+
+/// The text after these edits.
+pub fn apply(name: &str, text: &str, edits: &[Edit]) -> Result<String> {
+    edits.iter().try_fold(text.to_owned(), |mut text, edit| match edit {
+        Edit::Set { section, option, value } => {
+            options::with_option(name, &text, section, option, value.as_deref())
+        }
+        Edit::Size(bytes) => with_size(name, &text, *bytes),
+        Edit::PutMember(member) => with(name, &text, read(name, &text)?.minor, member),
+        Edit::RemoveMember(host) => without(name, &text, host),
+        Edit::RemoveServiceOptions => without_service_options(name, &text),
+        Edit::Restore(section) => {
+            text.replace_range(span(name, &text)?, section);
+            checked(name, text, |_| true)
+        }
+    })
+}
+
 /// The volume of a text.
 pub fn read(name: &str, text: &str) -> Result<Layout> {
-    let source = MemorySource::new().with("/volume", text);
+    let source = MemorySource::new().with("/volume", section(name, text)?);
     let config = Config::load("/volume", &source)?;
     Layout::of(config.resource(name).with_context(|| format!("resource '{name}' not found in the file"))?)
 }
 
-/// The text with one more node.
-pub fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<String> {
+/// The text of one resource of a file.
+pub fn section<'t>(name: &str, text: &'t str) -> Result<&'t str> {
+    Ok(text.get(span(name, text)?).unwrap_or_default())
+}
+
+/// The words of a resource. Two files with the same ones differ only in comments, layout and other resources.
+pub fn words(name: &str, text: &str) -> Result<Vec<String>> {
+    Ok(tokens(section(name, text)?).into_iter().map(|(word, _)| word).collect())
+}
+
+/// Whether `palisade volume create` wrote the file.
+pub fn is_generated(text: &str) -> bool {
+    text.starts_with(HEADER)
+}
+
+/// The text with one more node, or with another section for a node that it has.
+fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<String> {
     let parts = Parts::of(name, text)?;
-    let mut new = text.to_owned();
-    // From the end on, so that the places before stay right.
-    new.insert_str(parts.mesh.end, &format!(" {}", quoted(&member.host)));
-    new.insert_str(parts.hosts_end, &format!("\n{}", member.section(minor).trim_end()));
-    checked(name, new, |found| found.member(&member.host).is_some())
+    let (mut new, section) = (text.to_owned(), member.section(minor));
+    if let Some((_, old)) = parts.sections.iter().find(|(named, _)| *named == member.host) {
+        new.replace_range(old.clone(), section.trim());
+    } else {
+        let mut insertions = [
+            (parts.mesh.end, format!(" {}", quoted(&member.host))),
+            (parts.hosts_end, format!("\n{}", section.trim_end())),
+        ];
+        // From the end on, so that the earlier position stays valid.
+        insertions.sort();
+        insertions.iter().rev().for_each(|(at, added)| new.insert_str(*at, added));
+    }
+    checked(name, new, |found| found.member(&member.host) == Some(member))
 }
 
 /// The text without a node.
@@ -32,7 +99,9 @@ pub fn without(name: &str, text: &str, host: &str) -> Result<String> {
     let in_mesh = parts.named.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
     let in_mesh = in_mesh.with_context(|| format!("{host} is not in the connection-mesh of '{name}'"))?;
     let mut new = text.to_owned();
-    for range in [in_mesh, section] {
+    let mut ranges = [in_mesh, section];
+    ranges.sort_by_key(|range| std::cmp::Reverse(range.start));
+    for range in ranges {
         // With the blanks before it, and so with its line.
         let begin = new.get(..range.start).map_or(range.start, |before| before.trim_end().len());
         new.replace_range(begin..range.end, "");
@@ -50,9 +119,9 @@ pub fn with_size(name: &str, text: &str, bytes: u64) -> Result<String> {
 }
 
 /// The text with an option of the `disk` section, if it lacks the option and was written by `create`.
-pub fn with_disk_option(name: &str, text: &str, option: &str, value: &str) -> Result<String> {
+fn with_disk_option(name: &str, text: &str, option: &str, value: &str) -> Result<String> {
     let mut new = text.to_owned();
-    if !text.starts_with(HEADER) || !values(name, text, option)?.is_empty() {
+    if !is_generated(text) || !values(name, text, option)?.is_empty() {
         return Ok(new);
     }
     let tokens = tokens(text);
@@ -96,9 +165,7 @@ pub fn has_service_options(name: &str, text: &str) -> bool {
 
 /// The marked lines of a resource, each with the line break before it.
 fn service_lines(name: &str, text: &str) -> Result<Vec<Range<usize>>> {
-    let tokens = tokens(text);
-    let resource = resource(name, &tokens)?;
-    let within = tokens[resource.start].1.start..tokens[resource.end].1.end;
+    let within = span(name, text)?;
     let marks = text.match_indices(SERVICE_MARK).map(|(at, _)| at).filter(|at| within.contains(at));
     Ok(marks.filter_map(|at| Some(text.get(..at)?.rfind('\n')?..at + SERVICE_MARK.len())).collect())
 }
@@ -133,14 +200,19 @@ fn values(name: &str, text: &str, option: &str) -> Result<Vec<Range<usize>>> {
 
 /// The text without a resource; `None` if only comments would be left.
 pub fn without_resource(name: &str, text: &str) -> Result<Option<String>> {
-    let tokens = tokens(text);
-    let section = resource(name, &tokens)?;
     let mut rest = text.to_owned();
-    rest.replace_range(tokens[section.start].1.start..tokens[section.end].1.end, "");
-    Ok((section.len() + 1 < tokens.len()).then_some(rest))
+    rest.replace_range(span(name, text)?, "");
+    Ok((!tokens(&rest).is_empty()).then_some(rest))
 }
 
-type Token = (String, Range<usize>);
+/// Where a resource is in a text.
+fn span(name: &str, text: &str) -> Result<Range<usize>> {
+    let tokens = tokens(text);
+    let resource = resource(name, &tokens)?;
+    Ok(tokens[resource.start].1.start..tokens[resource.end].1.end)
+}
+
+pub type Token = (String, Range<usize>);
 
 /// The index of the brace that closes the one at `open`.
 fn closing(tokens: &[Token], open: usize) -> Option<usize> {
@@ -212,7 +284,7 @@ impl Parts {
 }
 
 /// Words, braces and semicolons with their places; without comments and quotes.
-fn tokens(text: &str) -> Vec<Token> {
+pub fn tokens(text: &str) -> Vec<Token> {
     let mut found = Vec::new();
     let mut rest = text.char_indices().peekable();
     while let Some((begin, first)) = rest.next() {
@@ -262,6 +334,10 @@ mod tests {
         let two = without("web", &three, "bob").unwrap();
         assert!(!two.contains("bob") && two.contains("hosts alice \"dave\";"), "{two}");
         assert_eq!(without("web", &three, "dave").unwrap(), TEXT);
+        let diskless = Member { disk: None, ..dave };
+        let changed = apply("web", &three, &[Edit::PutMember(diskless.clone())]).unwrap();
+        assert_eq!(read("web", &changed).unwrap().members.last(), Some(&diskless));
+        assert_eq!(words("web", &TEXT.replace("# mine", "")).unwrap(), words("web", TEXT).unwrap());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `palisade node`: takes a node out of service for maintenance, and brings it back.
+//! `palisade node maintenance`: takes a node out of service for maintenance, and brings it back.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,13 +9,13 @@ use palisade_control::{ConnectionState, ConnectionStatus, DeviceStatus, DiskStat
 use palisade_os::Deadline;
 use palisade_pacemaker::status::Status;
 
-use super::errors::Errors;
-use super::pacemaker::{Pacemaker, Tool};
-use super::remote::message::Task;
-use super::remote::nodes::{Node, Nodes};
-use super::service::Service;
-use super::volume::{self, POLL_INTERVAL};
-use super::{lock_holder, notice};
+use crate::manage::errors::Errors;
+use crate::manage::pacemaker::{Pacemaker, Tool};
+use crate::manage::remote::message::Task;
+use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::service::Service;
+use crate::manage::volume::{self, POLL_INTERVAL};
+use crate::manage::{lock_holder, notice};
 use crate::progress::{Progress, Work, resyncs};
 
 /// How long a node may take to stop what is not a service, or to start its volumes.
@@ -24,35 +24,23 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a volume may lack redundancy while no resync runs.
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Take a node of the cluster out of service, and bring it back
+/// Move all services off a node so that it can be rebooted, or let it run them again
+///
+/// 'on' refuses if a service could not run without the node. It lasts across reboots. 'off' returns when the volume of
+/// every service on the node is fully redundant again; the services stay where they are.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    #[command(subcommand)]
-    command: Command,
+    /// Name of the node
+    node: String,
+    #[arg(value_parser = ["on", "off"])]
+    state: String,
 }
 
-#[derive(Debug, clap::Subcommand)]
-enum Command {
-    /// Move all services off a node so that it can be rebooted, or let it run them again
-    ///
-    /// 'on' refuses if a service could not run without the node. It lasts across reboots. 'off' returns when the volume of
-    /// every service on the node is fully redundant again; the services stay where they are.
-    Maintenance {
-        /// Name of the node
-        node: String,
-        #[arg(value_parser = ["on", "off"])]
-        state: String,
-    },
+pub fn run(args: &Args) -> Result<()> {
+    set(&args.node, args.state == "on")
 }
 
-/// Runs a command, and returns the exit status.
-#[must_use]
-pub fn run(args: &Args) -> i32 {
-    let Command::Maintenance { node, state } = &args.command;
-    super::exit_status("node", maintenance(node, state == "on"))
-}
-
-fn maintenance(name: &str, is_on: bool) -> Result<()> {
+pub fn set(name: &str, is_on: bool) -> Result<()> {
     let local = Node::local()?;
     let pacemaker = Pacemaker(&local);
     let mut services = Service::all(&pacemaker.cib()?);
@@ -99,7 +87,7 @@ fn check_survives(service: &Service, leaving: &str, nodes: &Nodes, status: &Stat
     let mut reason = "no other node has a current copy";
     for replica in service.replicas.iter().filter(|node| stays(node)) {
         let Some(state) = volume::state(nodes.get(replica)?, &service.name)? else { continue };
-        if state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate) {
+        if volume::is_up_to_date(&state) {
             let votes =
                 1 + state.connections.iter().filter(|peer| is_connected(peer) && stays(&peer.name)).count();
             // Of two nodes, fencing decides.
@@ -148,7 +136,7 @@ fn end(pacemaker: Pacemaker<'_>, name: &str, services: &[Service]) -> Result<()>
         Ok((is_online && services.iter().all(is_up)).then(|| status.clone()))
     })?;
     let (nodes, reasons) =
-        Nodes::unlocked(&BTreeSet::from([name.to_owned()]), super::remote::nodes::CONNECT_TIMEOUT);
+        Nodes::unlocked(&BTreeSet::from([name.to_owned()]), crate::manage::remote::nodes::CONNECT_TIMEOUT);
     reasons.check()?;
     let mut reasons = Errors::default();
     for service in services {
@@ -176,7 +164,7 @@ fn attach(node: &Node, resource: &str) -> Result<()> {
 }
 
 /// Waits until a node is connected to each available peer, and all their disks are UpToDate.
-fn wait_redundant(node: &Node, resource: &str, is_available: impl Fn(&str) -> bool) -> Result<()> {
+pub fn wait_redundant(node: &Node, resource: &str, is_available: impl Fn(&str) -> bool) -> Result<()> {
     let shown = Arc::new(Mutex::new(Vec::new()));
     let read = Arc::clone(&shown);
     let _progress =
@@ -195,16 +183,10 @@ fn wait_redundant(node: &Node, resource: &str, is_available: impl Fn(&str) -> bo
         if state.connections.iter().all(is_connected) && volume::all_up_to_date(&state) {
             return Ok(());
         }
-        let pairs = state
-            .connections
-            .iter()
-            .flat_map(|peer| peer.peer_devices.iter().map(move |device| (peer, device)));
-        let running: Vec<Work> =
-            pairs.clone().filter_map(|(peer, device)| resyncs::running(&state, peer, device)).collect();
+        let mut replicas = state.connections.iter().flat_map(|peer| &peer.peer_devices);
+        let running: Vec<Work> = resyncs::all_running(&state).collect();
         // A tiebreaker sees only that its peers resync each other.
-        if !running.is_empty()
-            || pairs.clone().any(|(_, device)| device.peer_disk_state == DiskState::Inconsistent)
-        {
+        if !running.is_empty() || replicas.any(|device| device.peer_disk_state == DiskState::Inconsistent) {
             stall = Deadline::after(STALL_TIMEOUT);
         } else if stall.is_over() {
             bail!(

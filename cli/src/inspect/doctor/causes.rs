@@ -1,0 +1,22 @@
+//! The problems of [`host`](crate::inspect::host), each in an area of its own, so that an alert can name it.
+
+use palisade_conf::view::HostView;
+use palisade_control::ResourceStatus;
+
+use super::report::Finding;
+use crate::inspect::host::{boot, links, pools};
+
+pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
+    let running: Vec<&ResourceStatus> = running.iter().collect();
+    let areas = [
+        ("pool", pools::problems(&pools::usage(&pools::disks(views)), &running)),
+        ("boot", boot::problems(views, &running)),
+        ("flapping", links::flapping(&running)),
+        ("port-in-use", links::ports_in_use(views, &running)),
+        ("firewall", links::one_way_firewalls(views, &running)),
+        ("mtu", links::mtu_mismatches(views, &running)),
+    ];
+    for (area, problems) in areas {
+        findings.extend(problems.into_iter().map(|problem| Finding::of(area, problem)));
+    }
+}

@@ -1,0 +1,59 @@
+//! Problems whose cause is in the host, and that the state of a resource does not show. `palisade doctor` looks for all of
+//! them; `explain` and `status` only for those that take no time.
+//!
+//! | file | problems |
+//! | --- | --- |
+//! | [`pools`] | a pool that is full, or soon will be |
+//! | [`boot`] | a resource that nothing starts at boot; a boot that waits |
+//! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
+
+pub mod boot;
+pub mod links;
+pub mod pools;
+
+use palisade_conf::hostnames_equal;
+use palisade_pacemaker::cib::Cib;
+
+use crate::inspect::problem::{Level, Problem};
+use crate::manage::pacemaker::stored_cib;
+
+fn cib() -> Option<Cib> {
+    Cib::parse(&stored_cib()?).ok()
+}
+
+/// The nodes that are in maintenance, where Pacemaker has stopped its resources on purpose.
+pub struct Maintenance(Option<Cib>);
+
+/// As far as this user may read Pacemaker's configuration.
+pub fn in_maintenance() -> Maintenance {
+    Maintenance(cib())
+}
+
+impl Maintenance {
+    /// Replaces the remedies that would work against Pacemaker, or give up data that is only out of service.
+    pub fn explain(&self, resource: &str, problems: &mut [Problem]) {
+        let Some(cib) = self
+            .0
+            .as_ref()
+            .filter(|cib| !problems.is_empty() && !cib.promotables_of_drbd(resource).is_empty())
+        else {
+            return;
+        };
+        let standby =
+            cib.nodes().filter(|node| matches!(node.attribute("standby"), Some("on" | "true" | "yes" | "1")));
+        for node in standby.filter_map(|node| node.attribute("#uname")) {
+            let is_here = hostnames_equal(node, &palisade_os::hostname());
+            for problem in problems.iter_mut() {
+                let is_stopped_here = is_here && problem.short == "down";
+                if is_stopped_here || problem.remedy.iter().any(|line| line.starts_with(&format!("{node}# ")))
+                {
+                    problem.text += &format!(" {node} is in maintenance.");
+                    problem.remedy = vec![format!("palisade node maintenance {node} off")];
+                }
+                if is_stopped_here {
+                    (problem.level, problem.short) = (Level::Weak, "in maintenance".to_owned());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Thin pools that are full, or soon will be.
+
+use std::path::PathBuf;
+
+use palisade_conf::HostView;
+use palisade_control::ResourceStatus;
+use palisade_os::human;
+
+use crate::inspect::problem::{Level, Problem, problem};
+use crate::manage::storage::{self, Usage};
+
+const WARNING_PERCENT: u64 = 80;
+
+/// With less, a write of a few extents fails.
+const FULL_BYTES: u64 = 32 << 20;
+
+/// The resources of this node, each with a disk of its own.
+pub fn disks(views: &[HostView]) -> Vec<(String, PathBuf)> {
+    let of = |view: &HostView| {
+        let disks = view.volumes.iter().filter_map(|volume| volume.disk.as_ref());
+        disks.map(|disk| (view.resource.clone(), PathBuf::from(disk))).collect::<Vec<_>>()
+    };
+    views.iter().flat_map(of).collect()
+}
+
+/// A `pools.toml` that is invalid is reported by the commands that need it.
+pub fn usage(disks: &[(String, PathBuf)]) -> Vec<Usage> {
+    storage::usage(disks).unwrap_or_default()
+}
+
+/// A pool is a problem only if its volumes could still fill it.
+pub fn problems(pools: &[Usage], running: &[&ResourceStatus]) -> Vec<Problem> {
+    let of = |pool: &Usage| {
+        let own = running
+            .iter()
+            .filter(|state| pool.volumes.contains(&state.name))
+            .flat_map(|state| &state.devices);
+        let promised: u64 =
+            own.filter_map(|device| device.statistics).map(|statistics| statistics.size * 1024).sum();
+        let (name, free) = (&pool.name, human::size(pool.free));
+        let remedy = vec![
+            "lvextend -L +SIZE VG/POOL   # only for a thin pool; otherwise free space in its file system"
+                .to_owned(),
+        ];
+        if pool.free < FULL_BYTES {
+            let text = format!(
+                "Pool {name} is full ({free} free). A replica that needs more space fails and is detached; free some, then \
+                 run 'palisade drbdadm adjust all'."
+            );
+            return Some(problem(Level::Bad, &format!("pool {name}"), "pool is full", text, remedy));
+        }
+        let text = format!(
+            "Pool {name} is {} % full ({free} free), and its volumes can fill it.",
+            pool.percent_used()
+        );
+        (pool.percent_used() >= WARNING_PERCENT && promised > pool.free)
+            .then(|| problem(Level::Weak, &format!("pool {name}"), "pool is almost full", text, remedy))
+    };
+    pools.iter().filter(|pool| pool.thin && !pool.volumes.is_empty()).filter_map(of).collect()
+}
+
+pub fn not_responding() -> Problem {
+    let text = "The pools cannot be queried: LVM, ZFS or a file system is not responding.".to_owned();
+    problem(Level::Weak, "pools", "pools not responding", text, vec!["journalctl -k -e".to_owned()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pool_that_its_volumes_can_fill_is_a_problem() {
+        let json = r#"[{"name": "web", "role": "Primary", "devices": [{"volume": 0, "minor": 0, "disk-state": "UpToDate", "size": 10485760}]}]"#;
+        let web = ResourceStatus::read_all(json).unwrap().remove(0);
+        let level = |size: u64, free: u64, thin| {
+            let pool = Usage {
+                name: "fast".to_owned(),
+                size: size << 30,
+                free: free << 20,
+                thin,
+                volumes: vec!["web".to_owned()],
+            };
+            problems(&[pool], &[&web]).pop().map(|problem| problem.level)
+        };
+        assert_eq!(
+            [level(20, 5000, true), level(20, 4000, true), level(20, 4, true)],
+            [None, Some(Level::Weak), Some(Level::Bad)]
+        );
+        assert_eq!([level(1000, 20_000, true), level(20, 0, false)], [None, None]);
+    }
+}

@@ -1,0 +1,242 @@
+//! What a node reports about itself. The report has no secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use palisade_conf::{Config, HostView};
+use palisade_control::{ConnectionState, ResourceStatus, all_status, tiebreaker};
+use palisade_os::Deadline;
+use palisade_pacemaker::cib::Cib;
+use palisade_pacemaker::status::Status;
+use serde::{Deserialize, Serialize};
+
+use crate::drbd_tools::adm::this_host;
+use crate::engines::old;
+use crate::inspect::engines::{Answer, Engines, of_kernel};
+use crate::inspect::host::{self, boot, links, pools};
+use crate::inspect::problem::{self, Problem};
+use crate::manage::cluster::corosync::Conf;
+use crate::manage::pacemaker::{Call, Tool};
+use crate::manage::remote::discover::Overview;
+use crate::manage::remote::node::{inventory, pending};
+use crate::manage::service::Service;
+use crate::manage::service::list::{self, Row};
+use crate::manage::storage::Usage;
+
+/// For an engine, for LVM and for Pacemaker, each of which may hang.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Up to so many engines are woken and asked. Of more, the state files count, in which a hang shows only after 30 s.
+const ASKED_MAX: usize = 64;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    pub version: String,
+    /// The nodes of its cluster and of its resources.
+    pub peers: BTreeSet<String>,
+    /// Those of them that an engine or Corosync is connected to.
+    pub sees: BTreeSet<String>,
+    pub resources: Vec<Resource>,
+    pub old_engines: Vec<String>,
+    pub pools: Vec<Usage>,
+    /// It is configured to be in a cluster.
+    pub is_in_cluster: bool,
+    /// Unless Pacemaker is not running.
+    pub cluster: Option<Cluster>,
+    pub pending: Vec<Waiting>,
+    /// Those that are not about one of its resources.
+    pub problems: Vec<Problem>,
+}
+
+/// A resource of this node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Resource {
+    pub name: String,
+    pub hosts: Vec<Host>,
+    /// The option `quorum`, unless it is off.
+    pub quorum: Option<String>,
+    /// Unless it is down here.
+    pub state: Option<ResourceStatus>,
+    pub problems: Vec<Problem>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Host {
+    pub name: String,
+    pub id: u32,
+    pub has_disk: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Cluster {
+    pub has_quorum: bool,
+    pub nodes: BTreeMap<String, ClusterNode>,
+    pub services: Vec<Row>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ClusterNode {
+    pub is_online: bool,
+    pub is_standby: bool,
+    pub is_unclean: bool,
+}
+
+/// A change that a node does not have yet.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Waiting {
+    pub id: String,
+    pub node: String,
+    pub change: String,
+    /// Seconds since 1970.
+    pub since: u64,
+    /// Why the node could not apply it.
+    pub error: Option<String>,
+}
+
+impl Resource {
+    /// With the problems that its state shows.
+    pub fn of(view: &HostView, state: Option<ResourceStatus>) -> Self {
+        let own = Host {
+            name: view.host_names.first().cloned().unwrap_or_default(),
+            id: view.node_id,
+            has_disk: view.volumes.iter().any(|volume| volume.disk.is_some()),
+        };
+        let peers = view.peers.iter().map(|peer| Host {
+            name: peer.host_name().to_owned(),
+            id: peer.node_id,
+            has_disk: !peer.diskless,
+        });
+        Self {
+            name: view.resource.clone(),
+            hosts: std::iter::once(own).chain(peers).collect(),
+            quorum: view.options.value("quorum").filter(|quorum| *quorum != "off").map(str::to_owned),
+            problems: state.iter().flat_map(problem::of).collect(),
+            state,
+        }
+    }
+}
+
+pub fn report() -> Report {
+    let (deadline, is_in_cluster) = (Deadline::after(TIMEOUT), !Conf::member_names().is_empty());
+    let cluster = in_background(move || is_in_cluster.then(cluster).flatten());
+    let (config, mut problems) = match inventory::configuration() {
+        Ok(config) => (config, Vec::new()),
+        Err(_) => (None, vec![problem::invalid_configuration()]),
+    };
+    let this = this_host();
+    let views: Vec<HostView> =
+        config.iter().flat_map(Config::resources).filter_map(|one| one.view_as(&this).ok()).collect();
+    let disks = pools::disks(&views);
+    let usage = in_background(move || pools::usage(&disks));
+    let mut resources = resources(&views);
+    let running: Vec<&ResourceStatus> =
+        resources.iter().filter_map(|resource| resource.state.as_ref()).collect();
+    let connected = running
+        .iter()
+        .flat_map(|state| &state.connections)
+        .filter(|peer| peer.connection_state == ConnectionState::Connected);
+    let mut sees: BTreeSet<String> = connected.map(|peer| peer.name.clone()).collect();
+    let old_engines =
+        old::outdated(running.iter().map(|state| state.name.clone())).map(|(name, _)| name).collect();
+    let usage = usage.recv_timeout(deadline.left());
+    problems.extend(usage.is_err().then(pools::not_responding));
+    let usage = usage.unwrap_or_default();
+    let found =
+        [pools::problems(&usage, &running), boot::problems(&views, &running), links::flapping(&running)];
+    for problem in found.into_iter().flatten().chain(crate::commands::interrupted_commands()) {
+        match resources.iter_mut().find(|resource| problem.is_about(&resource.name)) {
+            Some(resource) => resource.problems.push(problem),
+            None => problems.push(problem),
+        }
+    }
+    let standby = host::in_maintenance();
+    resources.iter_mut().for_each(|resource| standby.explain(&resource.name, &mut resource.problems));
+    let cluster = cluster.recv_timeout(deadline.left()).ok().flatten();
+    sees.extend(
+        cluster
+            .iter()
+            .flat_map(|cluster| &cluster.nodes)
+            .filter(|(_, node)| node.is_online)
+            .map(|(name, _)| name.clone()),
+    );
+    Report {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        peers: Overview::of(config.as_ref()).peers,
+        pools: usage,
+        pending: waiting(),
+        sees,
+        resources,
+        old_engines,
+        is_in_cluster,
+        cluster,
+        problems,
+    }
+}
+
+/// The thread is not joined, so that work which hangs holds up nobody.
+fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> mpsc::Receiver<T> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || sender.send(work()));
+    receiver
+}
+
+fn resources(views: &[HostView]) -> Vec<Resource> {
+    let engines = Engines::new(TIMEOUT);
+    let (mut states, mut answers) = match (views.len() > ASKED_MAX).then(|| all_status(TIMEOUT)) {
+        Some(Ok(states)) => (states, BTreeMap::new()),
+        _ => (
+            of_kernel(None, TIMEOUT).unwrap_or_default(),
+            engines.answers(views.iter().map(|view| view.resource.clone()).collect()),
+        ),
+    };
+    let by_name = |states: Vec<ResourceStatus>| {
+        states.into_iter().map(|state| (state.name.clone(), state)).collect::<BTreeMap<_, _>>()
+    };
+    let (mut states, mut voted) = (by_name(std::mem::take(&mut states)), by_name(tiebreaker::resources()));
+    let of = |view: &HostView| {
+        let name = &view.resource;
+        let without_state = |problem| Resource { problems: vec![problem], ..Resource::of(view, None) };
+        match (states.remove(name), answers.remove(name), voted.remove(name)) {
+            (Some(state), ..) => Resource::of(view, Some(state)),
+            (_, Some(Answer::Runs(state)), _) => Resource::of(view, Some(*state)),
+            (_, Some(Answer::Silent(problem)), _) => without_state(problem),
+            (.., Some(state)) => {
+                Resource { problems: problem::of_tiebreaker(&state), ..Resource::of(view, Some(state)) }
+            }
+            _ => without_state(problem::down(name, engines.has_died(name))),
+        }
+    };
+    views.iter().map(of).collect()
+}
+
+fn cluster() -> Option<Cluster> {
+    let cib = in_background(|| Cib::parse(&Call::new(Tool::Cibadmin, &["--query"]).run().ok()?).ok());
+    let status = Status::parse(&Call::status().run().ok()?).ok()?;
+    let services =
+        Service::all(&cib.recv().ok()??).into_iter().map(|service| list::row(service, &status)).collect();
+    let nodes = status.nodes.iter().map(|node| {
+        (
+            node.name.clone(),
+            ClusterNode {
+                is_online: node.is_online,
+                is_standby: node.is_standby,
+                is_unclean: node.is_unclean && status.has_quorum,
+            },
+        )
+    });
+    Some(Cluster { has_quorum: status.has_quorum, nodes: nodes.collect(), services })
+}
+
+fn waiting() -> Vec<Waiting> {
+    let of = |change: crate::manage::remote::pending::Pending| {
+        change.nodes.clone().into_iter().map(move |node| Waiting {
+            id: change.id.clone(),
+            change: change.summary.clone(),
+            since: change.stamp / 1000,
+            error: change.errors.get(&node).cloned(),
+            node,
+        })
+    };
+    pending::all().into_iter().flat_map(of).collect()
+}

@@ -1,0 +1,201 @@
+//! `palisade status`: all nodes, services and volumes, from any node. It takes no lock and changes nothing.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | [`local`] | what each node reports about itself |
+//! | [`volume`] | judges one volume from the reports of its nodes |
+//! | [`text`] | the tables |
+//!
+//! `docs/status.md` documents the JSON, which is [`Status`].
+
+pub mod local;
+mod text;
+pub mod volume;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::inspect::problem::{Level, Problem};
+use crate::manage::remote::discover::{self, Answers, Patience};
+use crate::manage::remote::message::Task;
+use crate::manage::service::list::Row;
+use crate::manage::storage::Usage;
+use crate::output::print;
+use local::{Cluster, Report, Waiting};
+use volume::Volume;
+
+/// A node to which nothing is connected gets this long, so that the command ends within a second.
+const UNSEEN_TIMEOUT: Duration = Duration::from_millis(800);
+const SEEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+const EXIT_UNKNOWN: i32 = 3;
+
+/// Show all nodes, services and volumes, and whether they would survive a failure
+///
+/// Asks the other nodes over ssh, as root. It does not wait for nodes that are down.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Exit status: 0 ok, 1 warning, 2 critical, 3 unknown, as for monitoring plugins.")]
+pub struct Args {
+    /// List every volume and problem, even if they do not fit on one screen
+    #[arg(long, short)]
+    all: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    /// Wait this long for each node, also for one that seems to be down
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=600))]
+    timeout: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Health {
+    Ok,
+    /// Redundancy is reduced, or something needs attention.
+    Warning,
+    /// A volume or a service is unavailable, or replicas have diverged.
+    Critical,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Status {
+    pub health: Health,
+    pub nodes: Vec<Node>,
+    pub services: Vec<Row>,
+    pub volumes: Vec<Volume>,
+    pub pending: Vec<Waiting>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Node {
+    pub name: String,
+    pub health: Health,
+    /// `up`, `maintenance`, `no-cluster`, `no-ssh`, `unfenced` or `down`.
+    pub state: &'static str,
+    /// Why it did not answer.
+    pub error: Option<String>,
+    pub version: Option<String>,
+    /// The resources whose engine is older than the installed program.
+    pub old_engines: Vec<String>,
+    pub pools: Vec<Usage>,
+    /// Those that are not about one volume.
+    pub problems: Vec<Problem>,
+}
+
+/// Runs the command, and returns the exit status.
+#[must_use]
+pub fn run(args: &Args) -> i32 {
+    if !nix::unistd::geteuid().is_root() {
+        eprintln!("palisade status: must run as root; 'palisade top' shows this node without it.");
+        return EXIT_UNKNOWN;
+    }
+    let status = gather(args.timeout.map(Duration::from_secs));
+    // It has only strings as keys, so this cannot fail.
+    print(&if args.json {
+        serde_json::to_string_pretty(&status).unwrap_or_default() + "\n"
+    } else {
+        text::of(&status, args.all)
+    });
+    match status.health {
+        _ if status.volumes.is_empty() && status.nodes.len() < 2 => EXIT_UNKNOWN,
+        Health::Ok => 0,
+        Health::Warning => 1,
+        Health::Critical => 2,
+    }
+}
+
+/// Asks all nodes.
+pub fn gather(timeout: Option<Duration>) -> Status {
+    let patience = Patience {
+        unseen: timeout.unwrap_or(UNSEEN_TIMEOUT),
+        seen: timeout.unwrap_or(SEEN_TIMEOUT),
+        sees: &|report: &Report, node| report.sees.contains(node),
+    };
+    Status::of(&discover::ask_all(&Task::Report, |report: &Report| report.peers.clone(), &patience))
+}
+
+impl Status {
+    fn of(answers: &Answers<Report>) -> Self {
+        let reports: BTreeMap<&str, &Report> = answers
+            .iter()
+            .filter_map(|(node, answer)| Some((node.as_str(), answer.as_ref().ok()?)))
+            .collect();
+        // Only the partition with quorum knows where the services run.
+        let cluster = reports
+            .values()
+            .filter_map(|report| report.cluster.as_ref())
+            .max_by_key(|cluster| cluster.has_quorum);
+        let services = cluster.map(|cluster| cluster.services.clone()).unwrap_or_default();
+        let volumes = volume::all(&reports, cluster);
+        let nodes: Vec<Node> = answers
+            .iter()
+            .map(|(name, answer)| Node::of(name, answer, &reports, cluster, &volumes))
+            .collect();
+        let pending = pending(&reports);
+        let of_services = services.iter().map(|service| match &*service.state {
+            "running" | "stopped" => Health::Ok,
+            "starting" | "stopping" => Health::Warning,
+            _ => Health::Critical,
+        });
+        // What waits for a node that was removed is only a precaution.
+        let is_due = |change: &Waiting| change.error.is_some() || answers.contains_key(&change.node);
+        let all = nodes
+            .iter()
+            .map(|node| node.health)
+            .chain(volumes.iter().map(|volume| volume.health))
+            .chain(of_services);
+        let health =
+            all.chain(pending.iter().any(is_due).then_some(Health::Warning)).max().unwrap_or(Health::Ok);
+        Self { health, nodes, services, volumes, pending }
+    }
+}
+
+/// The changes that some node lacks, as far as all their holders know.
+fn pending(reports: &BTreeMap<&str, &Report>) -> Vec<Waiting> {
+    let mut seen = BTreeSet::new();
+    let mut all: Vec<Waiting> = reports.values().flat_map(|report| report.pending.clone()).collect();
+    all.retain(|change| seen.insert((change.node.clone(), change.id.clone())));
+    all.sort_by_key(|change| (change.node.clone(), change.since));
+    all
+}
+
+impl Node {
+    fn of(
+        name: &str,
+        answer: &Result<Report, String>,
+        reports: &BTreeMap<&str, &Report>,
+        cluster: Option<&Cluster>,
+        volumes: &[Volume],
+    ) -> Self {
+        let report = answer.as_ref().ok();
+        let in_cluster = cluster.and_then(|cluster| cluster.nodes.get(name));
+        let is_member = in_cluster.is_some() || report.is_some_and(|report| report.is_in_cluster);
+        let state = match (report, in_cluster) {
+            (_, Some(node)) if node.is_unclean => "unfenced",
+            (None, _) if reports.values().any(|report| report.sees.contains(name)) => "no-ssh",
+            (None, _) => "down",
+            (_, Some(node)) if node.is_standby => "maintenance",
+            (_, node) if is_member && !node.is_some_and(|node| node.is_online) => "no-cluster",
+            _ => "up",
+        };
+        // A small tiebreaker need not have ssh.
+        let mut members = volumes.iter().flat_map(|volume| &volume.members);
+        let is_only_voter = !is_member && !members.any(|member| member.node == name && member.has_disk);
+        let problems = report.map(|report| report.problems.clone()).unwrap_or_default();
+        let is_fine = (state == "up" || state == "no-ssh" && is_only_voter)
+            && problems.iter().all(|one| one.level < Level::Weak);
+        Self {
+            name: name.to_owned(),
+            health: if is_fine { Health::Ok } else { Health::Warning },
+            state,
+            error: answer.as_ref().err().cloned(),
+            version: report.map(|report| report.version.clone()),
+            old_engines: report.map(|report| report.old_engines.clone()).unwrap_or_default(),
+            pools: report.map(|report| report.pools.clone()).unwrap_or_default(),
+            problems,
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! The tables of `palisade status`.
+
+use std::collections::BTreeMap;
+
+use jiff::{Timestamp, ZonedDateTime};
+use palisade_control::render::plain;
+use palisade_os::human;
+
+use super::volume::{State, Volume};
+use super::{Health, Node, Status};
+use crate::inspect::problem::Level;
+use crate::manage::cluster::listed;
+use crate::manage::service::list;
+use crate::output::table;
+
+/// With these, three nodes fit on one screen.
+const VOLUMES_MAX: usize = 12;
+const NOTES_MAX: usize = 8;
+
+pub fn of(status: &Status, all: bool) -> String {
+    let mut parts =
+        vec![summary(status), table(["NODE", "STATE", "VERSION", "POOLS"], status.nodes.iter().map(node))];
+    if !status.services.is_empty() {
+        parts.push(list::text(status.services.clone()).replacen("NAME   ", "SERVICE", 1));
+    }
+    if !status.volumes.is_empty() {
+        parts.push(volumes(&status.volumes, if all { usize::MAX } else { VOLUMES_MAX }));
+    }
+    let notes = notes(status);
+    let shown = if all { notes.len() } else { NOTES_MAX };
+    let mut lines: String = notes.iter().take(shown).map(|note| format!("{}\n", plain(note))).collect();
+    if notes.len() > shown {
+        lines += &format!("… and {} more; see 'palisade status --all'\n", notes.len() - shown);
+    }
+    parts.extend(Some(lines).filter(|lines| !lines.is_empty()));
+    parts.join("\n")
+}
+
+/// The first line, which is all that a monitor shows.
+fn summary(status: &Status) -> String {
+    if status.volumes.is_empty() && status.nodes.len() < 2 {
+        return "UNKNOWN: this node has no volumes and is in no cluster\n".to_owned();
+    }
+    let word = match status.health {
+        Health::Ok => "OK",
+        Health::Warning => "WARNING",
+        Health::Critical => "CRITICAL",
+    };
+    let up = status.nodes.iter().filter(|node| matches!(node.state, "up" | "no-ssh")).count();
+    let running = status.services.iter().filter(|service| service.state == "running").count();
+    let whole = status.volumes.iter().filter(|volume| volume.is_whole()).count();
+    let counts = [
+        (up, status.nodes.len(), "nodes up"),
+        (running, status.services.len(), "services running"),
+        (whole, status.volumes.len(), "volumes redundant"),
+    ];
+    let counts = counts
+        .into_iter()
+        .filter(|(_, all, _)| *all > 0)
+        .map(|(good, all, what)| format!("{good} of {all} {what}"));
+    format!("{word}: {}\n", listed(counts))
+}
+
+fn node(node: &Node) -> [String; 4] {
+    let old = if node.old_engines.is_empty() { "" } else { " (old engines)" };
+    let version = node.version.as_ref().map_or_else(|| "-".to_owned(), |version| format!("{version}{old}"));
+    let pools = node
+        .pools
+        .iter()
+        .map(|pool| format!("{} {} % of {}", pool.name, pool.percent_used(), human::size(pool.size)));
+    [node.name.clone(), node.state.to_owned(), version, or_dash(listed(pools))]
+}
+
+fn or_dash(cell: String) -> String {
+    if cell.is_empty() { "-".to_owned() } else { cell }
+}
+
+fn volumes(volumes: &[Volume], limit: usize) -> String {
+    let mut sorted: Vec<&Volume> = volumes.iter().collect();
+    sorted.sort_by_key(|volume| std::cmp::Reverse(volume.health));
+    let row = |volume: &&Volume| {
+        let survives = match &volume.cannot_lose[..] {
+            _ if !matches!(volume.state, State::Ok | State::Degraded) => "-".to_owned(),
+            [] => "any node".to_owned(),
+            needed => format!("not {}", needed.join(",")),
+        };
+        [
+            volume.name.clone(),
+            or_dash(volume.size.map(human::size).unwrap_or_default()),
+            volume.state.to_string(),
+            or_dash(volume.in_use_on.join(",")),
+            volume.redundancy(),
+            if volume.guaranteed { "yes" } else { "no" }.to_owned(),
+            survives,
+        ]
+    };
+    let head = ["VOLUME", "SIZE", "STATE", "IN USE ON", "COPIES", "GUARANTEE", "SURVIVES LOSS OF"];
+    let mut text = table(head, sorted.iter().take(limit).map(row));
+    let mut rest: BTreeMap<String, usize> = BTreeMap::new();
+    sorted.iter().skip(limit).for_each(|volume| *rest.entry(volume.state.to_string()).or_default() += 1);
+    if !rest.is_empty() {
+        let counts = listed(rest.iter().map(|(state, count)| format!("{count} {state}")));
+        text += &format!("… and {counts}; see 'palisade status --all'\n");
+    }
+    text
+}
+
+/// What the tables do not show, one line each. The same problem of many volumes is one line.
+fn notes(status: &Status) -> Vec<String> {
+    let mut lines = Vec::new();
+    for node in status.nodes.iter().filter(|node| node.health != Health::Ok) {
+        lines.extend(node.error.iter().map(|why| format!("{}: {why}", node.name)));
+        lines.extend(node.problems.iter().map(|problem| format!("{}: {}", node.name, problem.text)));
+    }
+    // A link that is down is reported from both ends, and the table of nodes has the cause.
+    let absent: Vec<String> = status
+        .nodes
+        .iter()
+        .filter(|node| node.state == "down")
+        .map(|node| format!(":{}", node.name))
+        .collect();
+    let mut problems: Vec<(_, Vec<&str>)> = Vec::new();
+    for (volume, one) in
+        status.volumes.iter().flat_map(|volume| volume.problems.iter().map(move |one| (volume, one)))
+    {
+        let is_shown =
+            one.problem.level < Level::Bad && absent.iter().any(|node| one.problem.about.ends_with(node));
+        if one.problem.level < Level::Weak || is_shown {
+            continue;
+        }
+        let key = (one.node.as_str(), one.problem.short.as_str());
+        match problems.iter_mut().find(|(known, _)| *known == key) {
+            Some((_, names)) => names.push(&volume.name),
+            None => problems.push((key, vec![&volume.name])),
+        }
+    }
+    lines.extend(problems.iter().map(|((node, short), names)| format!("{node}: {}: {short}", some(names))));
+    if !problems.is_empty() {
+        lines.push(
+            "Run 'palisade explain' and 'palisade doctor' on that node for the cause and the fix.".to_owned(),
+        );
+    }
+    let mut pending: BTreeMap<(&str, Option<&str>), (u64, Vec<&str>)> = BTreeMap::new();
+    for change in &status.pending {
+        pending
+            .entry((&change.node, change.error.as_deref()))
+            .or_insert((change.since, Vec::new()))
+            .1
+            .push(&change.change);
+    }
+    lines.extend(pending.iter().map(|((node, error), (since, changes))| {
+        let is_removed = status.nodes.iter().all(|known| known.name != *node);
+        let end = match error {
+            Some(why) => format!("; failed: {why}"),
+            None if is_removed => format!("; if it will never return, run 'palisade node forget {node}'"),
+            None => String::new(),
+        };
+        format!("{node}: pending since {}: {}{end}", moment(*since).unwrap_or_default(), some(changes))
+    }));
+    for (volume, resync) in
+        status.volumes.iter().flat_map(|volume| volume.resyncs.iter().map(move |one| (volume, one)))
+    {
+        let left = resync
+            .seconds_left
+            .map(|left| format!(", {} left", human::duration(std::time::Duration::from_secs(left))));
+        lines.push(format!(
+            "{}: resync from {} to {}: {} %{}",
+            volume.name,
+            resync.from,
+            resync.to,
+            resync.percent,
+            left.unwrap_or_default()
+        ));
+    }
+    if status.nodes.iter().any(|node| !node.old_engines.is_empty()) {
+        lines.push("Some engines are older than the installed version; run 'palisade upgrade'.".to_owned());
+    }
+    lines
+}
+
+/// The first few of a list.
+fn some(items: &[&str]) -> String {
+    match items.split_at_checked(3) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", listed(first), rest.len()),
+        _ => listed(items),
+    }
+}
+
+/// Seconds since 1970 in local time: `14:02`, or `Dec 24 14:02` if that is not today.
+pub fn moment(seconds: u64) -> Option<String> {
+    let now = ZonedDateTime::now();
+    let then =
+        Timestamp::from_second(seconds.try_into().ok()?).ok()?.to_zoned_datetime(now.time_zone().clone());
+    Some(then.strftime(if then.date() == now.date() { "%H:%M" } else { "%b %-d %H:%M" }).to_string())
+}

@@ -1,0 +1,518 @@
+//! Judges a volume from the reports of its nodes. Where two reports disagree, the worse one counts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use palisade_control::render::{done_of_all, ms_left};
+use palisade_control::{
+    ConnectionState, ConnectionStatus, DiskState, ReplicationState, ResourceStatus, Role,
+};
+use palisade_roster::{NodeId, NodeMask, Roster};
+use serde::Serialize;
+
+use super::Health;
+use super::local::{Cluster, Host, Report, Resource};
+use crate::inspect::problem::{Level, Problem};
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Volume {
+    pub name: String,
+    pub health: Health,
+    pub state: State,
+    /// Bytes; `None` while it is down everywhere.
+    pub size: Option<u64>,
+    /// The nodes that are Primary.
+    pub in_use_on: Vec<String>,
+    /// How many replicas it is configured to have.
+    pub copies: usize,
+    /// How many of them are reachable and have every write.
+    pub current_copies: usize,
+    /// Since when a copy or a vote is missing, in seconds since 1970, if an engine remembers.
+    pub since: Option<u64>,
+    pub guaranteed: bool,
+    /// The nodes without any one of which it would be unavailable.
+    pub cannot_lose: Vec<String>,
+    pub members: Vec<Member>,
+    pub links: Vec<Link>,
+    pub resyncs: Vec<Resync>,
+    pub problems: Vec<NodeProblem>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum State {
+    Ok,
+    /// It is available, but a copy, a vote or a link is missing.
+    Degraded,
+    /// No node can serve it, or its Primary cannot.
+    Unavailable,
+    SplitBrain,
+    /// It runs on none of the nodes that have answered.
+    Down,
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ok => "ok",
+            Self::Degraded => "degraded",
+            Self::Unavailable => "unavailable",
+            Self::SplitBrain => "split-brain",
+            Self::Down => "down",
+        })
+    }
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Member {
+    pub node: String,
+    pub has_disk: bool,
+    /// In DRBD's words, or `Down`.
+    pub disk: String,
+    pub current: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Link {
+    pub nodes: [String; 2],
+    pub connected: bool,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Resync {
+    pub from: String,
+    pub to: String,
+    pub percent: u64,
+    pub seconds_left: Option<u64>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct NodeProblem {
+    /// The node that reports it, and on which its commands are to be run.
+    pub node: String,
+    #[serde(flatten)]
+    pub problem: Problem,
+}
+
+/// All volumes, sorted by name.
+pub fn all(reports: &BTreeMap<&str, &Report>, cluster: Option<&Cluster>) -> Vec<Volume> {
+    let mut groups: BTreeMap<&str, Vec<Vec<&Resource>>> = BTreeMap::new();
+    for resource in reports.values().flat_map(|report| &report.resources) {
+        // Nodes that do not name each other have different volumes of one name.
+        let names = |one: &Resource, other: &Resource| one.hosts.iter().any(|host| host.name == own(other));
+        let same_name = groups.entry(&resource.name).or_default();
+        match same_name
+            .iter_mut()
+            .find(|group| group.iter().any(|one| names(one, resource) && names(resource, one)))
+        {
+            Some(group) => group.push(resource),
+            None => same_name.push(vec![resource]),
+        }
+    }
+    let answered: BTreeSet<&str> = reports.keys().copied().collect();
+    groups.into_values().flatten().filter_map(|group| Volume::of(&group, &answered, cluster)).collect()
+}
+
+fn own(resource: &Resource) -> &str {
+    resource.hosts.first().map_or("", |host| &host.name)
+}
+
+/// The reports about one volume.
+struct Evidence<'r> {
+    reports: &'r [&'r Resource],
+    /// The nodes that have answered, even if they do not have the volume.
+    answered: &'r BTreeSet<&'r str>,
+    hosts: Vec<&'r Host>,
+}
+
+impl<'r> Evidence<'r> {
+    fn state(&self, host: &str) -> Option<&'r ResourceStatus> {
+        self.reports.iter().find(|report| own(report) == host)?.state.as_ref()
+    }
+
+    fn running(&self) -> impl Iterator<Item = (&'r Host, &'r ResourceStatus)> {
+        self.hosts.iter().filter_map(|host| Some((*host, self.state(&host.name)?)))
+    }
+
+    fn peer(&self, from: &Host, to: &Host) -> Option<&'r ConnectionStatus> {
+        let peers = &self.state(&from.name)?.connections;
+        // DRBD 8.4 has one peer, without an ID.
+        peers.iter().find(|peer| i64::from(peer.peer_node_id) == i64::from(to.id) || peer.peer_node_id < 0)
+    }
+
+    /// `None` if neither end has answered.
+    fn is_linked(&self, one: &Host, other: &Host) -> Option<bool> {
+        let says = |from: &Host, to: &Host| {
+            let is_connected =
+                self.peer(from, to).is_some_and(|peer| peer.connection_state == ConnectionState::Connected);
+            self.answered.contains(from.name.as_str()).then_some(is_connected)
+        };
+        says(one, other).into_iter().chain(says(other, one)).min()
+    }
+
+    fn reaches(&self, from: &Host, to: &Host) -> bool {
+        from.id == to.id || self.is_linked(from, to) == Some(true)
+    }
+
+    /// Whether a node has every write, by its own word and by that of `leader`.
+    fn is_current(&self, leader: &Host, host: &Host) -> bool {
+        let is_good = |state: &ResourceStatus| {
+            state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate)
+        };
+        let is_vouched_for = host.id == leader.id
+            || self.peer(leader, host).is_some_and(|peer| {
+                let is_equal = |one: &palisade_control::PeerDeviceStatus| {
+                    one.peer_disk_state == DiskState::UpToDate && one.out_of_sync == 0
+                };
+                !peer.peer_devices.is_empty() && peer.peer_devices.iter().all(is_equal)
+            });
+        host.has_disk
+            && self.reaches(leader, host)
+            && is_vouched_for
+            && self.state(&host.name).is_none_or(is_good)
+    }
+
+    fn current(&self, leader: &Host) -> Vec<&'r Host> {
+        self.hosts.iter().copied().filter(|host| self.is_current(leader, host)).collect()
+    }
+
+    /// The node whose view counts: the Primary, or else the one that reaches most copies. It can serve the volume.
+    fn leader(&self) -> Option<&'r Host> {
+        let candidates =
+            self.running().filter(|(host, state)| can_serve(state) && !self.current(host).is_empty());
+        let rank = |(host, state): &(&Host, &ResourceStatus)| {
+            (state.role == Role::Primary, self.current(host).len(), host.has_disk)
+        };
+        candidates.max_by_key(rank).map(|(host, _)| host)
+    }
+
+    fn is_primary(&self, host: &Host) -> bool {
+        match self.state(&host.name) {
+            Some(state) => state.role == Role::Primary,
+            None => self.running().any(|(other, _)| {
+                self.reaches(other, host)
+                    && self.peer(other, host).is_some_and(|peer| peer.peer_role == Role::Primary)
+            }),
+        }
+    }
+
+    /// Whether the nodes that `leader` reaches could go on without `lost`.
+    fn survives(&self, leader: &Host, lost: &Host) -> bool {
+        let left: Vec<&Host> = self
+            .hosts
+            .iter()
+            .copied()
+            .filter(|host| host.id != lost.id && self.reaches(leader, host))
+            .collect();
+        let id = |host: &Host| NodeId::new(host.id.try_into().ok()?);
+        let rosters = self.state(&leader.name).into_iter().flat_map(|state| state.obstacles.rosters.values());
+        let mut rosters =
+            rosters.filter_map(|status| Some((status, Roster::from(status.record?)))).peekable();
+        let quorum = self.reports.iter().find_map(|report| report.quorum.as_deref());
+        let has_quorum = if rosters.peek().is_some() {
+            rosters.all(|(status, roster)| {
+                let voting = left.iter().filter(|host| {
+                    !status.abstaining.iter().any(|one| i64::from(*one) == i64::from(host.id))
+                });
+                let votes: NodeMask = voting.filter_map(|host| id(host)).collect();
+                // Without quorum, a roster exists only where a fence replaces the peer's vote.
+                roster.is_quorum(votes, id(lost).filter(|_| quorum.is_none()))
+                    && !roster.holders.and(votes).is_empty()
+            })
+        } else {
+            quorum.is_none_or(|quorum| has_drbd_quorum(quorum, &self.hosts, &left))
+        };
+        has_quorum && left.iter().any(|host| self.is_current(leader, host))
+    }
+
+    fn since(&self, leader: &Host) -> Option<u64> {
+        let history = self.state(&leader.name)?.history.as_ref()?;
+        let missing = self
+            .hosts
+            .iter()
+            .filter(|host| !self.reaches(leader, host) || host.has_disk && !self.is_current(leader, host));
+        let of = |host: &&Host| {
+            let disks = self
+                .state(&host.name)
+                .filter(|_| self.reaches(leader, host))
+                .and_then(|state| state.history.as_ref());
+            let of_disk = disks.and_then(|history| history.disks.values().map(|(_, since)| *since).max());
+            of_disk.or_else(|| Some(history.peers.get(&host.id.try_into().ok()?)?.since))
+        };
+        missing.filter_map(of).min()
+    }
+
+    fn member(&self, host: &Host, leader: Option<&Host>) -> Member {
+        let seen = self
+            .running()
+            .filter(|(other, _)| self.reaches(other, host))
+            .filter_map(|(other, _)| self.peer(other, host));
+        let disk = match self.state(&host.name) {
+            Some(state) => state.devices.iter().map(|device| device.disk_state).min(),
+            None => seen.flat_map(|peer| &peer.peer_devices).map(|device| device.peer_disk_state).min(),
+        };
+        let unknown = if self.answered.contains(host.name.as_str()) { "Down" } else { "DUnknown" };
+        Member {
+            node: host.name.clone(),
+            has_disk: host.has_disk,
+            disk: disk.map_or_else(|| unknown.to_owned(), |disk| disk.to_string()),
+            current: leader.is_some_and(|leader| self.is_current(leader, host)),
+        }
+    }
+
+    fn pairs(&self) -> impl Iterator<Item = (&'r Host, &'r Host)> {
+        self.hosts
+            .iter()
+            .flat_map(|one| self.hosts.iter().filter(|other| other.id != one.id).map(|other| (*one, *other)))
+    }
+
+    fn links(&self) -> Vec<Link> {
+        // Two clients need no connection.
+        let is_configured = |one: &Host, other: &Host| {
+            self.reports
+                .iter()
+                .all(|report| own(report) != one.name || report.hosts.iter().any(|host| host.id == other.id))
+        };
+        let pairs = self.pairs().filter(|(one, other)| {
+            one.id < other.id && is_configured(one, other) && is_configured(other, one)
+        });
+        pairs
+            .filter_map(|(one, other)| {
+                Some(Link {
+                    nodes: [one.name.clone(), other.name.clone()],
+                    connected: self.is_linked(one, other)?,
+                })
+            })
+            .collect()
+    }
+
+    fn resyncs(&self) -> Vec<Resync> {
+        let of = |(from, to): (&Host, &Host)| {
+            let devices = |one, other| self.peer(one, other).into_iter().flat_map(|peer| &peer.peer_devices);
+            let target = devices(to, from).find(|one| one.replication_state == ReplicationState::SyncTarget);
+            let device = target.or_else(|| {
+                devices(from, to).find(|one| one.replication_state == ReplicationState::SyncSource)
+            })?;
+            let (done, all) = done_of_all(device).unwrap_or_default();
+            let (percent, seconds_left) =
+                ((done * 100).checked_div(all).unwrap_or(0), ms_left(device).map(|ms| ms / 1000));
+            Some(Resync { from: from.name.clone(), to: to.name.clone(), percent, seconds_left })
+        };
+        self.pairs().filter_map(of).collect()
+    }
+}
+
+fn can_serve(state: &ResourceStatus) -> bool {
+    let is_deposed = state.obstacles.rosters.values().any(|roster| roster.deposed)
+        || state.connections.iter().any(|peer| peer.waits_for.as_deref() == Some("own-demotion"));
+    state.devices.iter().all(|device| device.quorum) && !state.suspended() && !is_deposed
+}
+
+/// Only replicas vote. Diskless nodes break a tie.
+fn has_drbd_quorum(quorum: &str, all: &[&Host], left: &[&Host]) -> bool {
+    let count = |hosts: &[&Host], has_disk| hosts.iter().filter(|host| host.has_disk == has_disk).count();
+    let (replicas, of) = (count(left, true), count(all, true));
+    match quorum {
+        "majority" => replicas * 2 > of || replicas * 2 == of && count(left, false) * 2 > count(all, false),
+        "all" => replicas == of,
+        number => number.parse().is_ok_and(|needed: usize| replicas >= needed),
+    }
+}
+
+/// Whether Pacemaker would run a service without a node.
+fn service_survives(cluster: &Cluster, name: &str, lost: &str, current: &[&Host]) -> bool {
+    if cluster.services.iter().all(|service| service.name != name) {
+        return true;
+    }
+    let online = cluster.nodes.iter().filter(|(node, state)| *node != lost && state.is_online).count();
+    let can_run = |host: &&Host| {
+        host.name != lost
+            && cluster.nodes.get(&host.name).is_some_and(|node| node.is_online && !node.is_standby)
+    };
+    (online * 2 > cluster.nodes.len() || cluster.nodes.len() == 2) && current.iter().any(can_run)
+}
+
+impl Volume {
+    /// `answered` are the nodes whose reports were asked for and have arrived.
+    pub fn of(reports: &[&Resource], answered: &BTreeSet<&str>, cluster: Option<&Cluster>) -> Option<Self> {
+        let name = reports.first()?.name.clone();
+        let hosts: BTreeMap<&str, &Host> =
+            reports.iter().flat_map(|report| &report.hosts).map(|host| (&*host.name, host)).collect();
+        let evidence = Evidence { reports, answered, hosts: hosts.into_values().collect() };
+        let (leader, links) = (evidence.leader(), evidence.links());
+        let current = leader.map(|leader| evidence.current(leader)).unwrap_or_default();
+        let copies = evidence.hosts.iter().filter(|host| host.has_disk).count();
+        let primaries: Vec<&Host> =
+            evidence.hosts.iter().copied().filter(|host| evidence.is_primary(host)).collect();
+        let serving: Vec<&Host> = primaries
+            .iter()
+            .copied()
+            .filter(|host| evidence.state(&host.name).is_none_or(can_serve))
+            .collect();
+        let is_split =
+            evidence.running().any(|(_, state)| state.connections.iter().any(|peer| peer.split_brain))
+                || serving.iter().any(|one| serving.iter().any(|other| !evidence.reaches(one, other)));
+        let abstains = evidence
+            .running()
+            .any(|(_, state)| state.obstacles.rosters.values().any(|roster| !roster.abstaining.is_empty()));
+        let state = match leader {
+            _ if is_split => State::SplitBrain,
+            None if evidence.running().next().is_none() => State::Down,
+            None => State::Unavailable,
+            Some(_) if serving.is_empty() && !primaries.is_empty() => State::Unavailable,
+            Some(_) if current.len() < copies || abstains || links.iter().any(|link| !link.connected) => {
+                State::Degraded
+            }
+            Some(_) => State::Ok,
+        };
+        let is_needed = |lost: &&&Host| {
+            let survives = leader.is_some_and(|leader| evidence.survives(leader, lost));
+            !survives
+                || cluster.is_some_and(|cluster| !service_survives(cluster, &name, &lost.name, &current))
+        };
+        let problems = reports.iter().flat_map(|report| {
+            report
+                .problems
+                .iter()
+                .map(|problem| NodeProblem { node: own(report).to_owned(), problem: problem.clone() })
+        });
+        let mut problems: Vec<NodeProblem> = problems.collect();
+        problems.sort_by_key(|one| std::cmp::Reverse(one.problem.level));
+        let sizes = evidence.running().map(|(_, state)| {
+            state.devices.iter().filter_map(|device| device.statistics).map(|one| one.size * 1024).sum()
+        });
+        Some(Self {
+            health: match state {
+                State::Ok if problems.iter().all(|one| one.problem.level < Level::Weak) => Health::Ok,
+                State::Ok | State::Degraded => Health::Warning,
+                State::Unavailable | State::SplitBrain | State::Down => Health::Critical,
+            },
+            size: sizes.max().filter(|size| *size > 0),
+            in_use_on: primaries.iter().map(|host| host.name.clone()).collect(),
+            current_copies: current.len(),
+            since: leader.and_then(|leader| evidence.since(leader)),
+            guaranteed: leader
+                .and_then(|leader| evidence.state(&leader.name))
+                .is_some_and(ResourceStatus::is_guaranteed),
+            cannot_lose: evidence.hosts.iter().filter(is_needed).map(|host| host.name.clone()).collect(),
+            members: evidence.hosts.iter().map(|host| evidence.member(host, leader)).collect(),
+            resyncs: evidence.resyncs(),
+            name,
+            state,
+            copies,
+            links,
+            problems,
+        })
+    }
+
+    /// Whether it has all its copies, votes and links.
+    pub fn is_whole(&self) -> bool {
+        self.state == State::Ok
+    }
+
+    /// As `1 of 2 since 14:02`.
+    pub fn redundancy(&self) -> String {
+        let since = self.since.filter(|_| self.current_copies < self.copies).and_then(super::text::moment);
+        format!(
+            "{} of {}{}",
+            self.current_copies,
+            self.copies,
+            since.map(|at| format!(" since {at}")).unwrap_or_default()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use palisade_control::{DeviceStatus, PeerDeviceStatus};
+
+    const NAMES: [&str; 3] = ["alice", "bob", "charlie"];
+
+    /// A healthy node of two replicas and a tiebreaker. alice is Primary.
+    fn healthy(own: usize) -> Resource {
+        let host = |id: usize| Host { name: NAMES[id].to_owned(), id: id as u32, has_disk: id < 2 };
+        let disk = |id| if id < 2 { DiskState::UpToDate } else { DiskState::Diskless };
+        let role = |id| if id == 0 { Role::Primary } else { Role::Secondary };
+        let peers = || (0..3).filter(|id| *id != own);
+        let mut state = ResourceStatus::new("web".to_owned(), own as i32, role(own));
+        state.devices.push(DeviceStatus::new(0, 100, disk(own)));
+        state.connections.extend(peers().map(|id| ConnectionStatus {
+            peer_devices: vec![PeerDeviceStatus::new(0, ReplicationState::Established, disk(id))],
+            ..ConnectionStatus::new(id as i32, NAMES[id].to_owned(), ConnectionState::Connected, role(id))
+        }));
+        let hosts = std::iter::once(own).chain(peers()).map(host).collect();
+        Resource {
+            name: "web".to_owned(),
+            hosts,
+            quorum: Some("majority".to_owned()),
+            state: Some(state),
+            problems: Vec::new(),
+        }
+    }
+
+    fn judged(
+        answering: &[usize],
+        change: impl Fn(usize, &mut ResourceStatus),
+    ) -> (State, usize, Vec<String>) {
+        let mut reports: Vec<Resource> = answering.iter().copied().map(healthy).collect();
+        reports
+            .iter_mut()
+            .zip(answering)
+            .for_each(|(report, id)| change(*id, report.state.as_mut().unwrap()));
+        let answered = answering.iter().map(|id| NAMES[*id]).collect();
+        let volume = Volume::of(&reports.iter().collect::<Vec<_>>(), &answered, None).unwrap();
+        (volume.state, volume.current_copies, volume.cannot_lose)
+    }
+
+    fn lose(state: &mut ResourceStatus, id: i32) {
+        let peers = state.connections.iter_mut().filter(|peer| peer.peer_node_id == id);
+        peers.for_each(|peer| peer.connection_state = ConnectionState::Connecting);
+    }
+
+    #[test]
+    fn a_missing_copy_or_vote_shows_what_else_must_not_fail() {
+        assert_eq!(judged(&[0, 1, 2], |_, _| {}), (State::Ok, 2, vec![]));
+        let needed = |names: [&str; 2]| names.map(str::to_owned).to_vec();
+        assert_eq!(
+            judged(&[0, 2], |_, state| lose(state, 1)),
+            (State::Degraded, 1, needed(["alice", "charlie"]))
+        );
+        assert_eq!(
+            judged(&[0, 1], |_, state| lose(state, 2)),
+            (State::Degraded, 2, needed(["alice", "bob"]))
+        );
+    }
+
+    #[test]
+    fn the_worse_report_counts() {
+        let only_on_bob = |change: fn(&mut ResourceStatus)| {
+            let (state, current, _) = judged(&[0, 1, 2], |id, state| {
+                if id == 1 {
+                    change(state);
+                }
+            });
+            (state, current)
+        };
+        assert_eq!(only_on_bob(|state| lose(state, 0)), (State::Degraded, 1));
+        assert_eq!(
+            only_on_bob(|state| state.devices[0].disk_state = DiskState::Failed),
+            (State::Degraded, 1)
+        );
+        assert_eq!(only_on_bob(|state| state.connections[0].split_brain = true).0, State::SplitBrain);
+        assert_eq!(judged(&[0], |_, state| state.connections[0].peer_devices[0].out_of_sync = 4).1, 1);
+    }
+
+    #[test]
+    fn a_primary_that_cannot_write_is_unavailable_and_two_that_can_are_split() {
+        assert_eq!(judged(&[0, 1, 2], |id, state| state.devices[0].quorum = id != 0).0, State::Unavailable);
+        let split = |id, state: &mut ResourceStatus| {
+            state.role = Role::Primary;
+            lose(state, 1 - id as i32);
+        };
+        assert_eq!(judged(&[0, 1], split).0, State::SplitBrain);
+    }
+}

@@ -1,0 +1,71 @@
+//! `palisade node catch-up`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::manage::errors::Errors;
+use crate::manage::remote::discover::Overview;
+use crate::manage::remote::message::Task;
+use crate::manage::remote::node::pending::{self as stored, Task as Step};
+use crate::manage::remote::nodes::Nodes;
+use crate::manage::remote::pending::{self, Pending};
+use crate::manage::{lock_holder, notice};
+
+/// A boot waits this long for the peers that are down.
+const SSH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause between attempts doubles from the first to the second.
+const RETRY_INTERVALS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
+
+/// Deliver the changes that were made while a node was down
+///
+/// systemd runs this at boot, before any volume starts, and retries it while a change is pending. 'palisade status' lists
+/// the pending changes.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Repeat until this node stores no pending change
+    #[arg(long)]
+    retry: bool,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    if !args.retry {
+        return attempt(Overview::of_this_node().peers);
+    }
+    let [mut interval, longest] = RETRY_INTERVALS;
+    let (mut reported, mut count) = (Vec::new(), 0);
+    loop {
+        let changes = stored::all().len();
+        if changes == 0 {
+            return Ok(());
+        }
+        if changes > count {
+            interval = RETRY_INTERVALS[0];
+        }
+        count = changes;
+        std::thread::sleep(interval);
+        interval = longest.min(2 * interval);
+        let errors = attempt(BTreeSet::new()).err().into_iter().collect::<Errors>().messages();
+        errors.iter().filter(|why| !reported.contains(*why)).for_each(|why| notice(why));
+        reported = errors;
+    }
+}
+
+/// Asks these peers and the nodes of this node's own pending changes. It takes their locks only if there is something to do.
+fn attempt(mut names: BTreeSet<String>) -> Result<()> {
+    names.extend(stored::all().into_iter().flat_map(|change| change.nodes.into_iter().chain(change.holders)));
+    names.insert(palisade_os::hostname());
+    let (nodes, _) = Nodes::unlocked(&names, SSH_TIMEOUT);
+    let lists = nodes.survey::<Vec<Pending>>(&Task::Pending(Step::List), &mut Errors::default());
+    let up = nodes.only(|node| lists.iter().any(|(answered, _)| answered == node));
+    let is_due =
+        |(change, differs): &(Pending, bool)| *differs || change.nodes.iter().any(|node| up.has(node));
+    if !pending::collect(&up).iter().any(is_due) {
+        return Ok(());
+    }
+    let (locked, mut reasons) = Nodes::lock(&up.names(), &lock_holder("node catch-up"));
+    reasons.extend(pending::deliver(&locked));
+    reasons.check()
+}

@@ -1,0 +1,30 @@
+//! `palisade node forget`.
+
+use anyhow::{Result, bail};
+
+use super::site::Site;
+use crate::manage::remote::pending;
+
+/// Discard the changes that wait for a node
+///
+/// Use it for a node that was replaced or removed and will never return, or after you have made the changes there by hand.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the node
+    node: String,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let node = &args.node;
+    let site = Site::lock(&[], &format!("node forget {node}"))?;
+    let mut changes = pending::collect(&site.nodes);
+    changes.retain(|(change, _)| change.nodes.contains(node));
+    if changes.is_empty() {
+        bail!("no change is pending for {node}");
+    }
+    for (mut change, _) in changes {
+        pending::withdraw(&site.nodes, &mut change, |awaited| awaited == node)?;
+        println!("{node}: discarded: {}", change.summary);
+    }
+    Ok(())
+}

@@ -1,0 +1,42 @@
+//! `palisade node`: commands about one server and everything on it. Each has a file of its name.
+
+mod add;
+mod catch_up;
+mod forget;
+pub mod maintenance;
+mod remove;
+mod replace;
+mod site;
+
+/// Add, replace, remove or maintain a server
+///
+/// Connects to the other nodes over ssh, as root.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    Add(add::Args),
+    Replace(replace::Args),
+    Remove(remove::Args),
+    Maintenance(maintenance::Args),
+    CatchUp(catch_up::Args),
+    Forget(forget::Args),
+}
+
+/// Runs a command, and returns the exit status.
+#[must_use]
+pub fn run(args: &Args) -> i32 {
+    let result = match &args.command {
+        Command::Add(args) => add::run(args),
+        Command::Replace(args) => replace::run(args),
+        Command::Remove(args) => remove::run(args),
+        Command::Maintenance(args) => maintenance::run(args),
+        Command::CatchUp(args) => catch_up::run(args),
+        Command::Forget(args) => forget::run(args),
+    };
+    super::exit_status("node", result)
+}

@@ -1,0 +1,118 @@
+//! `palisade node remove`.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, anyhow, bail};
+
+use super::site::{Site, check_distinct};
+use crate::manage::cluster::{self, corosync::Conf};
+use crate::manage::errors::Errors;
+use crate::manage::remote::nodes::is_local;
+use crate::manage::volume::members::{self, Newcomer, Plan, Request};
+
+/// Move all volumes and services off a server, and remove it from the cluster
+///
+/// Run it on another node; this one may be down. Each replica and tiebreaker moves to a node that does not have the volume
+/// yet. If there is no such node, the volume continues with fewer. If the command is interrupted, repeat it to resume.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The node to remove
+    node: String,
+    /// Pool for the new backing disks (default: the only one, or the one that the other replicas use)
+    #[arg(long)]
+    pool: Option<String>,
+    /// Even if only one copy of a volume remains
+    #[arg(long)]
+    force: bool,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let old = &args.node;
+    if is_local(old) {
+        bail!("a node cannot remove itself; run the command on another node");
+    }
+    let site = Site::lock(&[], &format!("node remove {old}"))?;
+    let is_in_cluster = Conf::member_names().contains(old);
+    // How many volumes each node has. The one with the fewest gets the next.
+    let others = site.overviews.iter().filter(|(node, _)| *node != old);
+    let mut load: BTreeMap<&str, usize> =
+        others.map(|(node, overview)| (node.as_str(), overview.volumes.len())).collect();
+    let successor = |name: &str| {
+        let mut overviews = site.overviews.iter();
+        overviews
+            .find(|(_, overview)| overview.joining.get(name) == Some(&Some(old.clone())))
+            .map(|(node, _)| node.as_str())
+    };
+    let (mut plans, mut moves, mut reasons) = (Vec::new(), Vec::new(), Errors::default());
+    for (name, node) in site.volumes(old, |name, hosts| hosts.contains(old) || successor(name).is_some()) {
+        let planned = plan(&site, args, (name, node), successor(name), &load);
+        if let Some((plan, to)) = reasons.ok(planned) {
+            to.iter().for_each(|to| *load.entry(to).or_default() += 1);
+            moves.push(to.map_or_else(
+                || format!("{name}: removed from {old}"),
+                |to| format!("{name}: moved from {old} to {to}"),
+            ));
+            plans.push(plan);
+        }
+    }
+    reasons.ok(members::check_space(&plans));
+    reasons.ok(Site::check_in_cluster(&plans));
+    if is_in_cluster {
+        reasons.ok(cluster::remove::check(&site.absent, old, 0));
+    }
+    check_distinct(&reasons)?;
+    if plans.is_empty() && !is_in_cluster {
+        bail!("{old} is not a node of any volume or cluster; see 'palisade status'");
+    }
+
+    if is_in_cluster {
+        site.move_services_off(old)?;
+    }
+    plans.iter().try_for_each(members::start)?;
+    members::complete(&plans)?;
+    moves.iter().for_each(|line| println!("{line}"));
+    if is_in_cluster { cluster::remove::execute(&site.nodes, &site.absent, old) } else { Ok(()) }
+}
+
+/// The plan for one volume, and the node that takes the old one's place.
+fn plan<'s>(
+    site: &'s Site,
+    args: &Args,
+    (name, node): (&str, &str),
+    successor: Option<&'s str>,
+    load: &BTreeMap<&'s str, usize>,
+) -> Result<(Plan, Option<&'s str>)> {
+    let (old, layout) = (&args.node, site.view(name, node)?.layout);
+    let request = |to: Option<&str>| Request {
+        newcomer: to.map(|to| Newcomer {
+            host: to.to_owned(),
+            has_disk: layout.is_replica(old) || layout.is_replica(to),
+            pool: args.pool.clone(),
+            network: None,
+        }),
+        leaver: Some(old.clone()),
+        allows_one_copy: args.force,
+        changes_cluster: true,
+        command: format!("palisade node remove {old}"),
+    };
+    let cluster = Conf::member_names();
+    let is_candidate =
+        |host: &&str| layout.member(host).is_none() && (cluster.is_empty() || cluster.contains(*host));
+    let mut candidates: Vec<&str> =
+        successor.map_or_else(|| load.keys().copied().filter(is_candidate).collect(), |to| vec![to]);
+    candidates.sort_by_key(|host| load.get(host));
+    if candidates.is_empty() {
+        return Ok((Plan::new(site.view(name, node)?, &request(None))?, None));
+    }
+    let mut reasons = Errors::default();
+    for to in candidates {
+        let plan = Plan::new(site.view(name, node)?, &request(Some(to)));
+        let fits = |plan: Plan| members::check_space(std::slice::from_ref(&plan)).map(|()| plan);
+        if let Some(plan) = reasons.ok(plan.and_then(fits)) {
+            return Ok((plan, Some(to)));
+        }
+    }
+    bail!(reasons.and(anyhow!(
+        "to let '{name}' continue with fewer nodes, run 'palisade volume remove-replica {name} {old}'"
+    )))
+}

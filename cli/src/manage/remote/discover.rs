@@ -1,0 +1,134 @@
+//! Finds the nodes that belong together: those that share a volume or a cluster with this one, and theirs in turn.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use palisade_conf::{Config, hostnames_equal};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::message::{Change, Task};
+use super::node::{intent, inventory, pending};
+use super::nodes::{CONNECT_TIMEOUT, Node, Unreachable, is_local};
+use crate::manage::cluster::corosync::Conf;
+
+/// What a node is part of.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Overview {
+    /// The nodes of its cluster and of its resources.
+    pub peers: BTreeSet<String>,
+    /// Its resources, each with its nodes.
+    pub volumes: BTreeMap<String, BTreeSet<String>>,
+    /// The volumes that it has begun to join, each with the node that it replaces.
+    pub joining: BTreeMap<String, Option<String>>,
+    /// The nodes for which it has pending changes.
+    pub awaited: BTreeSet<String>,
+}
+
+impl Overview {
+    /// A configuration that cannot be read counts as empty.
+    pub fn of_this_node() -> Self {
+        Self::of(inventory::configuration().ok().flatten().as_ref())
+    }
+
+    pub fn of(config: Option<&Config>) -> Self {
+        let volumes = config.into_iter().flat_map(Config::resources).map(|resource| {
+            let hosts =
+                resource.body.hosts.iter().filter(|host| matches!(host.kind, palisade_conf::HostKind::On(_)));
+            let names = hosts.filter_map(|host| Some(host.names().first()?.to_string()));
+            (resource.name.to_string(), names.collect::<BTreeSet<_>>())
+        });
+        let volumes: BTreeMap<_, _> =
+            volumes.filter(|(_, hosts)| hosts.iter().any(|host| is_local(host))).collect();
+        let joining = intent::all().into_iter().filter(|record| record.change == Change::Join);
+        Self {
+            peers: volumes.values().flatten().cloned().chain(Conf::member_names()).collect(),
+            joining: joining.map(|record| (record.layout.name, record.replaces)).collect(),
+            awaited: pending::all().into_iter().flat_map(|change| change.nodes).collect(),
+            volumes,
+        }
+    }
+}
+
+/// The answer of each node, or why there is none.
+pub type Answers<T> = BTreeMap<String, Result<T, String>>;
+
+/// How long to wait for the nodes.
+pub struct Patience<'p, T> {
+    /// For a node that nothing shows to be up.
+    pub unseen: Duration,
+    /// For any other node.
+    pub seen: Duration,
+    /// Whether an answer shows that a node is up.
+    pub sees: &'p dyn Fn(&T, &str) -> bool,
+}
+
+enum Event<T> {
+    LoggedIn,
+    Answered(Result<T, String>),
+}
+
+/// Sends a task to this node, to its peers and to theirs, all at once. It takes no lock. `peers` are those that an
+/// answer names.
+pub fn ask_all<T: DeserializeOwned + Send + 'static>(
+    task: &Task,
+    peers: impl Fn(&T) -> BTreeSet<String>,
+    patience: &Patience<'_, T>,
+) -> Answers<T> {
+    let (began, (sender, events)) = (Instant::now(), mpsc::channel());
+    let ask = |name: String| {
+        let (sender, task, timeout) = (sender.clone(), task.clone(), patience.seen.min(CONNECT_TIMEOUT));
+        // It is not joined: a node that is down must not hold up the command.
+        std::thread::spawn(move || {
+            let answer = Node::connect(&name, timeout).and_then(|node| {
+                node.request::<()>(&Task::Listen(None))?;
+                let _ = sender.send((name.clone(), Event::LoggedIn));
+                node.request(&task)
+            });
+            let reason = |error: anyhow::Error| match error.downcast::<Unreachable>() {
+                Ok(unreachable) => unreachable.reason,
+                Err(error) => format!("{error:#}").trim_start_matches(&format!("{name}: ")).to_owned(),
+            };
+            sender.send((name.clone(), Event::Answered(answer.map_err(reason))))
+        });
+    };
+    let mut answers = Answers::new();
+    // The nodes that were asked, each with whether it is known to be up.
+    let mut waiting = BTreeMap::from([(palisade_os::hostname(), true)]);
+    ask(palisade_os::hostname());
+    let mut named = Overview::of_this_node().peers;
+    loop {
+        for name in std::mem::take(&mut named) {
+            if !waiting.keys().chain(answers.keys()).any(|known| hostnames_equal(known, &name)) {
+                waiting.insert(name.clone(), false);
+                ask(name);
+            }
+        }
+        let is_seen = |name: &str| answers.values().flatten().any(|answer| (patience.sees)(answer, name));
+        let limits = waiting
+            .iter()
+            .map(|(name, is_up)| if *is_up || is_seen(name) { patience.seen } else { patience.unseen });
+        let Some(left) = limits.max().and_then(|limit| limit.checked_sub(began.elapsed())) else { break };
+        match events.recv_timeout(left) {
+            Ok((name, Event::LoggedIn)) => drop(waiting.insert(name, true)),
+            Ok((name, Event::Answered(answer))) => {
+                waiting.remove(&name);
+                named = answer.as_ref().map(&peers).unwrap_or_default();
+                answers.insert(name, answer);
+            }
+            Err(_) => break,
+        }
+    }
+    let silent = format!("no answer within {:.1} s", began.elapsed().as_secs_f32());
+    answers.extend(waiting.into_keys().map(|name| (name, Err(silent.clone()))));
+    answers
+}
+
+/// The overview of every node. One that is down takes as long as ssh needs to give up.
+pub fn overviews() -> Answers<Overview> {
+    let limit = 3 * CONNECT_TIMEOUT;
+    let patience = Patience { unseen: limit, seen: limit, sees: &|_, _| false };
+    ask_all(&Task::Overview, |overview: &Overview| overview.peers.clone(), &patience)
+}

@@ -1,0 +1,182 @@
+//! Stores [pending changes](crate::manage::remote::pending) on this node, and applies those that are meant for it.
+
+use std::path::Path;
+
+use anyhow::{Result, bail};
+use palisade_conf::hostnames_equal;
+use palisade_control::{ConnectionState, DiskState};
+use palisade_os::file;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::intent::{self, Store};
+use super::{inventory, remove, tasks, tool};
+use crate::manage::cluster;
+use crate::manage::remote::message::Change;
+use crate::manage::remote::nodes::is_local;
+use crate::manage::remote::pending::{Action, Pending, Update};
+use crate::manage::volume::edit::{self, Edit};
+use crate::manage::volume::is_in_use;
+use crate::manage::volume::layout::disk_bytes;
+
+/// `palisade-pending.service` runs while this directory has files.
+const CHANGES: Store = Store("/var/lib/palisade/pending");
+
+/// The IDs of the changes that this node has applied. A holder that was down may offer one of them again.
+const APPLIED: &str = "/var/lib/palisade/applied";
+const APPLIED_MAX: usize = 4096;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Task {
+    /// Answer: the stored changes.
+    List,
+    /// Stores a change, or removes it if no node lacks it.
+    Store(Box<Pending>),
+    /// Answer: what the administrator should know, if anything.
+    Apply(Box<Pending>),
+    /// Connects to a peer if the connection is StandAlone.
+    Reconnect { volume: String, peer: String },
+}
+
+pub fn execute(task: Task) -> Result<Value> {
+    match task {
+        Task::List => return Ok(serde_json::to_value(all())?),
+        Task::Apply(change) => return Ok(apply_once(&change)?.into()),
+        Task::Store(change) if change.nodes.is_empty() => CHANGES.remove(&change.id)?,
+        Task::Store(change) => CHANGES.write(&change.id, &change)?,
+        Task::Reconnect { volume, peer } => reconnect(&volume, &peer)?,
+    }
+    Ok(Value::Null)
+}
+
+pub fn all() -> Vec<Pending> {
+    CHANGES.all()
+}
+
+/// Has systemd deliver what is still pending. Without it, the next command does.
+pub fn start_retries() {
+    if tool::has_systemd() && !all().is_empty() {
+        let _ = tool::run("systemctl", &["start", "--no-block", "palisade-pending.service"]);
+    }
+}
+
+fn apply_once(change: &Pending) -> Result<Option<String>> {
+    let text = file::read_text(APPLIED.as_ref(), 64 * APPLIED_MAX as u64).unwrap_or_default();
+    let mut applied: Vec<&str> = text.lines().collect();
+    if applied.contains(&change.id.as_str()) {
+        return Ok(None);
+    }
+    let remark = match &change.action {
+        Action::Update(update) => apply(update)?,
+        Action::Delete { volume, before } => {
+            checked_file(volume, &[before])?;
+            leave(volume, false)?
+        }
+        Action::LeaveCluster { key, members } => cluster::local::leave(key.as_deref(), members)?,
+    };
+    applied.push(&change.id);
+    applied.drain(..applied.len().saturating_sub(APPLIED_MAX));
+    file::replace(Path::new(APPLIED), applied.join("\n") + "\n", file::PRIVATE)?;
+    Ok(remark)
+}
+
+/// The text of a volume's file; `None` if this node does not have the volume. Fails unless it has the expected words.
+fn checked_file(volume: &str, expected: &[&Vec<String>]) -> Result<Option<String>> {
+    if inventory::configuration()?.is_none_or(|config| config.resource(volume).is_none()) {
+        return Ok(None);
+    }
+    let (path, text) = tasks::file(volume)?;
+    if !expected.contains(&&edit::words(volume, &text)?) {
+        bail!(
+            "{} was changed on this node only; make the change by hand, then run 'palisade node forget {}'",
+            path.display(),
+            palisade_os::hostname()
+        );
+    }
+    Ok(Some(text))
+}
+
+fn apply(update: &Update) -> Result<Option<String>> {
+    let name = &update.volume;
+    let text = checked_file(name, &[&update.before, &update.after])?;
+    if !update.members.iter().any(|member| is_local(member)) {
+        return leave(name, update.keeps_disk);
+    }
+    // A node that was reinstalled gets the current file from `palisade node replace`.
+    let Some(old) = text else { return Ok(None) };
+    let is_edited = edit::words(name, &old)? == update.after;
+    let new = if is_edited { old.clone() } else { edit::apply(name, &old, &update.edits)? };
+    let state = tool::state(name)?;
+    // Before the file changes: after a crash, it must still tell which nodes to forget.
+    for gone in edit::read(name, &old)?.members.iter().filter(|member| !update.members.contains(&member.host))
+    {
+        forget(name, &gone.host, gone.id, state.is_some());
+    }
+    let is_attached = state
+        .as_ref()
+        .is_some_and(|state| state.devices.iter().all(|one| one.disk_state != DiskState::Diskless));
+    for edit in &update.edits {
+        match edit {
+            Edit::Size(bytes) if tasks::own_disk_path(name)?.is_some() => {
+                // A node cannot resize on its own, but an attach finds the larger disk.
+                if is_attached {
+                    tool::drbdadm(&["detach", name])?;
+                }
+                tasks::own_disk(name)?.grow(disk_bytes(*bytes))?;
+            }
+            Edit::RemoveServiceOptions => tool::systemctl("enable", name)?,
+            _ => {}
+        }
+    }
+    if new != old {
+        file::edit(&tasks::file(name)?.0, &new)?;
+    }
+    match state {
+        None => drop(tool::reload_tiebreaker()?),
+        Some(_) if is_attached => drop(tool::drbdadm(&["adjust", name])?),
+        // A disk that has failed, or was detached on purpose, stays detached.
+        Some(_) => drop(tool::drbdadm(&["adjust", "--skip-disk", name])?),
+    }
+    Ok(None)
+}
+
+/// A peer that stays in the metadata counts for quorum and limits the size. Both steps fail if they were done before, or if
+/// the peer has never connected.
+fn forget(volume: &str, host: &str, id: u32, is_up: bool) {
+    if is_up {
+        for verb in ["del-peer", "forget-peer"] {
+            let _ = tool::drbdsetup(&[verb, volume, &id.to_string()]);
+        }
+    } else {
+        let _ = tool::drbdadm(&["forget-peer", "--force", &format!("{volume}:{host}")]);
+    }
+}
+
+fn leave(volume: &str, keeps_disk: bool) -> Result<Option<String>> {
+    // Without its file, only the rest of an interrupted removal belongs to this volume.
+    let is_begun = intent::read(volume)?.is_some_and(|record| record.change == Change::Delete);
+    if tasks::file(volume).is_err() && !is_begun {
+        return Ok(None);
+    }
+    if tool::state(volume)?.as_ref().is_some_and(is_in_use) {
+        bail!("'{volume}' is in use; unmount it or stop its users there");
+    }
+    let kept =
+        if keeps_disk { remove::all_but_disk(volume)? } else { remove::run(volume, true).map(|()| None)? };
+    // At boot, its start is queued already.
+    let _ = tool::cancel_start(volume);
+    Ok(kept.map(|disk| format!("{} was kept; remove it if you do not need its old data", disk.display())))
+}
+
+fn reconnect(volume: &str, peer: &str) -> Result<()> {
+    let peers = tool::state(volume)?.map(|state| state.connections).unwrap_or_default();
+    let is_given_up = peers.iter().any(|one| {
+        hostnames_equal(&one.name, peer)
+            && one.connection_state == ConnectionState::StandAlone
+            && !one.split_brain
+    });
+    if is_given_up {
+        tool::drbdadm(&["connect", &format!("{volume}:{peer}")])?;
+    }
+    Ok(())
+}

@@ -1,0 +1,185 @@
+//! Changes that take effect on several nodes, of which some may be down.
+//!
+//! A change is first stored on every node that is up, and then applied. It stays stored until the last node has it. Whoever
+//! meets that node next delivers it: the node itself when it boots, `palisade-pending.service` on the others, or any
+//! command that locks it. A node applies a change only to the exact resource that it was made for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use palisade_os::clock::unix_millis;
+use serde::{Deserialize, Serialize};
+
+use super::message::Task;
+use super::node::pending::Task as Step;
+use super::nodes::Nodes;
+use crate::manage::errors::Errors;
+use crate::manage::volume::create::random_hex;
+use crate::manage::volume::edit::Edit;
+use crate::manage::{notice, tls};
+
+/// A change that some node does not have yet. It is stored as JSON, and contains secrets.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Pending {
+    pub id: String,
+    /// Milliseconds since 1970, or more if an earlier change has a later time. It orders the changes.
+    pub stamp: u64,
+    /// For people, as in `grow web to 20 GiB`.
+    pub summary: String,
+    pub action: Action,
+    /// The nodes that do not have it.
+    pub nodes: BTreeSet<String>,
+    /// The nodes that store it.
+    pub holders: BTreeSet<String>,
+    /// Why the last attempt failed, for the nodes that were up.
+    pub errors: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Action {
+    Update(Update),
+    /// Removes the volume with its data, if it still has these words.
+    Delete {
+        volume: String,
+        before: Vec<String>,
+    },
+    /// Stops the cluster on a node that was removed from it, if that node still has this key and these members.
+    LeaveCluster {
+        key: Option<Vec<u8>>,
+        members: BTreeSet<String>,
+    },
+}
+
+/// A change of a volume's configuration. A node that it removes takes the volume down and forgets it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Update {
+    pub volume: String,
+    pub edits: Vec<Edit>,
+    /// The [words](crate::manage::volume::edit::words) of the resource before and after the edits.
+    pub before: Vec<String>,
+    pub after: Vec<String>,
+    /// The nodes of the volume afterwards.
+    pub members: BTreeSet<String>,
+    /// A node that is removed keeps its disk.
+    pub keeps_disk: bool,
+    /// The volume uses TLS afterwards.
+    pub needs_certificates: bool,
+}
+
+impl Action {
+    pub fn volume(&self) -> Option<&str> {
+        match self {
+            Self::Update(Update { volume, .. }) | Self::Delete { volume, .. } => Some(volume),
+            Self::LeaveCluster { .. } => None,
+        }
+    }
+}
+
+/// Stores a change for `targets` on all `nodes`, and applies nothing yet.
+pub fn store(nodes: &Nodes, summary: &str, action: Action, targets: BTreeSet<String>) -> Result<Pending> {
+    let after = collect(nodes).last().map_or(0, |(last, _)| last.stamp.saturating_add(1));
+    let change = Pending {
+        id: random_hex()?,
+        stamp: unix_millis().max(after),
+        summary: summary.to_owned(),
+        action,
+        nodes: targets,
+        holders: nodes.names(),
+        errors: BTreeMap::new(),
+    };
+    save(nodes, &change).map(|()| change)
+}
+
+/// Applies a stored change on those of its nodes that are among `nodes`. The others get it later.
+pub fn apply(nodes: &Nodes, change: &mut Pending) -> Result<()> {
+    let mut reasons = apply_on(nodes, change, |_| true);
+    reasons.ok(save(nodes, change));
+    reasons.check()
+}
+
+/// Drops a change for the chosen nodes, which then never get it.
+pub fn withdraw(nodes: &Nodes, change: &mut Pending, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
+    change.nodes.retain(|node| !is_chosen(node));
+    save(nodes, change)
+}
+
+/// The changes that these nodes store, oldest first. Each comes with whether their copies differ.
+pub fn collect(nodes: &Nodes) -> Vec<(Pending, bool)> {
+    // A node of the released version does not know the request, and stores nothing.
+    let lists = nodes.survey::<Vec<Pending>>(&Task::Pending(Step::List), &mut Errors::default());
+    let mut merged: BTreeMap<(u64, String), (Pending, bool)> = BTreeMap::new();
+    for copy in lists.into_iter().flat_map(|(_, list)| list) {
+        let (known, differs) =
+            merged.entry((copy.stamp, copy.id.clone())).or_insert_with(|| (copy.clone(), false));
+        *differs |= known.nodes != copy.nodes;
+        known.nodes.retain(|node| copy.nodes.contains(node));
+    }
+    merged.into_values().collect()
+}
+
+/// Brings locked nodes up to date with each other's pending changes. Returns why some are still pending.
+pub fn deliver(nodes: &Nodes) -> Errors {
+    let mut reasons = Errors::default();
+    // Later changes of a volume build on one that has failed.
+    let mut stuck: BTreeSet<(String, Option<String>)> = BTreeSet::new();
+    let mut updated: BTreeSet<(String, String)> = BTreeSet::new();
+    for (mut change, differs) in collect(nodes) {
+        let volume = change.action.volume().map(str::to_owned);
+        let is_due = |node: &String| nodes.has(node) && !stuck.contains(&(node.clone(), volume.clone()));
+        let due: BTreeSet<String> = change.nodes.iter().filter(|node| is_due(node)).cloned().collect();
+        if due.is_empty() && !differs {
+            continue;
+        }
+        let failures = apply_on(nodes, &mut change, |node| due.contains(node)).into_iter();
+        reasons.extend(failures.map(|why| why.context(format!("cannot apply '{}'", change.summary))));
+        for node in due {
+            if change.nodes.contains(&node) {
+                stuck.insert((node, volume.clone()));
+            } else {
+                notice(&format!("{node}: caught up: {}", change.summary));
+                updated.extend(volume.clone().map(|volume| (volume, node)));
+            }
+        }
+        reasons.ok(save(nodes, &change));
+    }
+    // Its peers may have given up on a node whose options or size were out of date.
+    for (volume, peer) in updated {
+        let task = Task::Pending(Step::Reconnect { volume, peer: peer.clone() });
+        reasons.ok(nodes.chosen::<()>(|node| node != peer, &task));
+    }
+    reasons
+}
+
+fn apply_on(nodes: &Nodes, change: &mut Pending, is_chosen: impl Fn(&str) -> bool) -> Errors {
+    let mut reasons = Errors::default();
+    let targets = nodes.only(|node| change.nodes.contains(node) && is_chosen(node));
+    let update = if let Action::Update(update) = &change.action { Some(update.clone()) } else { None };
+    let stays = |node: &str| update.as_ref().is_none_or(|update| update.members.contains(node));
+    if update.as_ref().is_some_and(|update| update.needs_certificates) && !targets.0.is_empty() {
+        reasons.ok(tls::provide::run(nodes, stays));
+    }
+    // A node that leaves goes last, when no other counts on it any more.
+    for is_staying in [true, false] {
+        let group = targets.only(|node| stays(node) == is_staying && reasons.is_empty());
+        let task = Task::Pending(Step::Apply(Box::new(change.clone())));
+        for (node, answer) in group.results::<Option<String>>(&task) {
+            match answer {
+                Ok(remark) => {
+                    change.nodes.remove(&node);
+                    change.errors.remove(&node);
+                    remark.iter().for_each(|remark| notice(&format!("{node}: {remark}")));
+                }
+                Err(why) => {
+                    change.errors.insert(node, format!("{why:#}"));
+                    reasons.push(why);
+                }
+            }
+        }
+    }
+    reasons
+}
+
+fn save(nodes: &Nodes, change: &Pending) -> Result<()> {
+    let task = Task::Pending(Step::Store(Box::new(change.clone())));
+    nodes.chosen::<()>(|node| change.holders.contains(node), &task).map(drop)
+}

@@ -1,0 +1,131 @@
+//! Makes a service follow its volume to other nodes.
+
+use anyhow::{Context, Result, anyhow};
+use palisade_pacemaker::cib::Cib;
+
+use super::Service;
+use super::in_cluster::ACTION_TIMEOUT;
+use super::kind::{self, Kind};
+use super::local;
+use super::requirements::{self, Findings, Question};
+use crate::manage::errors::Errors;
+use crate::manage::example::catalogue;
+use crate::manage::example::cluster::{Cluster, Constraint};
+use crate::manage::example::params::Address;
+use crate::manage::example::volume::Volume;
+use crate::manage::pacemaker::{Pacemaker, Tool, meta};
+use crate::manage::remote::message::Task;
+use crate::manage::remote::nodes::Node;
+use crate::manage::volume::edit;
+use crate::manage::volume::view::View;
+
+/// The service of a volume, through a node that has both.
+pub struct ServiceNodes<'v> {
+    view: &'v View,
+    /// A replica in the cluster.
+    model: &'v Node,
+    cib: Cib,
+    service: Service,
+}
+
+impl<'v> ServiceNodes<'v> {
+    pub fn of(view: &'v View) -> Result<Self> {
+        let mut reasons = Errors::default();
+        for (host, _) in view.files.iter().filter(|(host, _)| view.layout.is_replica(host)) {
+            let model = view.nodes.get(host)?;
+            let pacemaker = Pacemaker(model);
+            if let Some(cib) = reasons.ok(pacemaker.quorate_status().and_then(|_| pacemaker.cib())) {
+                let service = Service::find(&cib, view.name())?;
+                if service.replicas.contains(host) {
+                    return Ok(Self { view, model, service, cib });
+                }
+            }
+        }
+        Err(reasons
+            .and(anyhow!("no node that can run the service '{}' is in a quorate cluster", view.name()))
+            .into())
+    }
+
+    /// What `palisade service create` asked of the first nodes.
+    fn question(&self) -> Result<Question> {
+        let Service { name, mount, address, members, .. } = &self.service;
+        let members = || members.iter().filter_map(|id| self.cib.resource(id));
+        let kind = match self.service.kind.as_str() {
+            "systemd" => {
+                let unit = members()
+                    .find(|member| member.get("class") == Some("systemd"))
+                    .and_then(|member| member.get("type"));
+                Kind::Unit(unit.unwrap_or_default().trim_end_matches(".service").to_owned())
+            }
+            "kvm" => Kind::Guest(self.model.request(&Task::Service(local::Task::ReadGuest(name.clone())))?),
+            other => {
+                Kind::without_argument(other).with_context(|| format!("unknown kind of service '{other}'"))?
+            }
+        };
+        let fstype = members().find_map(|member| self.cib.parameter(member, "fstype")).unwrap_or("ext4");
+        let filesystem = mount.clone().map(|at| (at, fstype.to_owned()));
+        Ok(Question {
+            name: name.clone(),
+            kind,
+            filesystem,
+            address: address.map(|ip| Address { ip, prefix: None }),
+        })
+    }
+
+    /// Fails for all that a node lacks to run the service.
+    pub fn check_can_run(&self, host: &str) -> Result<()> {
+        let question = self.question()?;
+        let ask =
+            |node: &Node| node.request::<Findings>(&Task::Service(local::Task::Inspect(question.clone())));
+        let (model, new) = (ask(self.model)?, ask(self.view.nodes.get(host)?)?);
+        let mut reasons: Errors = new.problems.iter().map(|why| anyhow!("{host}: {why}")).collect();
+        reasons.extend(requirements::mismatches(&question.kind, (&self.model.name, &model), (host, &new)));
+        reasons.check()
+    }
+
+    /// Lets Pacemaker run the service on the nodes of this resource file, and returns when it has left all others.
+    pub fn place(&self, text: &str) -> Result<()> {
+        let (pacemaker, service, name) = (Pacemaker(self.model), &self.service, self.view.name());
+        let volume = Volume::of_text(name, edit::section(name, text)?)?;
+        let is_new = |host: &str| {
+            volume.nodes.iter().any(|node| node.name == host && !node.is_diskless) && host != self.model.name
+        };
+        self.view.nodes.chosen::<bool>(is_new, &Task::Service(local::Task::Install(self.question()?)))?;
+        let count = volume.nodes.len();
+        let clone = self.cib.resource(&service.clone);
+        let before = clone.and_then(|clone| meta(clone, "clone-max")?.parse::<usize>().ok()).unwrap_or(0);
+        let set_count = || {
+            let args =
+                ["--resource", &service.clone, "--meta", "--set-parameter", "clone-max", "--parameter-value"];
+            pacemaker.run(Tool::CrmResource, &[&args[..], &[&count.to_string()]].concat()).map(drop)
+        };
+        if count > before {
+            set_count()?;
+        }
+        // First, so that a new diskless node is never promoted.
+        let bans: Vec<Constraint> = catalogue::never_promoted(&volume).collect();
+        let stale: Vec<&str> = self
+            .cib
+            .configuration("constraints")
+            .into_iter()
+            .flat_map(|all| &all.children)
+            .filter_map(|constraint| constraint.id())
+            .filter(|id| id.starts_with(&service.ban_prefix()) && !bans.iter().any(|ban| ban.id() == *id))
+            .collect();
+        pacemaker.load(&Cluster { constraints: bans, ..Cluster::default() })?;
+        for (id, needs_disk) in [(&service.group, true), (&service.clone, false)] {
+            pacemaker.replace_constraint(&kind::only_on(id, &volume, needs_disk))?;
+        }
+        pacemaker.wait(&format!("'{name}' to leave its former nodes"), ACTION_TIMEOUT, |status| {
+            let is_placed = |host: &str| volume.nodes.iter().any(|node| node.name == host);
+            Ok(status
+                .active(&service.replica)
+                .all(|one| one.node.as_deref().is_some_and(is_placed))
+                .then_some(()))
+        })?;
+        if !stale.is_empty() {
+            pacemaker.remove(&stale)?;
+        }
+        if count < before { set_count() } else { Ok(()) }
+    }
+}

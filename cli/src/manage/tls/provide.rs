@@ -1,0 +1,120 @@
+//! Gives a certificate to each node that has none, for the commands that turn TLS on or add a node.
+//!
+//! The CA of any node signs it. If that node is gone, this one creates a second CA, and all nodes trust both.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use anyhow::{Context, Result, bail};
+use palisade_tls::authority::read;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::issue::DAYS;
+use super::{ca, node_files};
+use crate::manage::notice;
+use crate::manage::remote::message::{self, Replace};
+use crate::manage::remote::nodes::{Nodes, is_local};
+
+const END_OF_CERTIFICATE: &str = "-----END CERTIFICATE-----";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Task {
+    /// Answer: [`State`].
+    Inspect,
+    /// Signs a node's public key, with a new CA if this node has none. Answer: the certificates of the CA and of the node.
+    Sign { node: String, key: Vec<u8> },
+    /// Adds these CAs to the trust store.
+    Trust(BTreeSet<String>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct State {
+    has_certificate: bool,
+    has_ca: bool,
+    /// The CAs of `palisade tls` that it trusts, as PEM.
+    authorities: BTreeSet<String>,
+}
+
+pub fn execute(task: Task) -> Result<Value> {
+    Ok(match task {
+        Task::Inspect => {
+            let store = fs::read_to_string(node_files::trust_store()).unwrap_or_default();
+            let used = node_files::report(&palisade_os::hostname()).used;
+            serde_json::to_value(State {
+                has_certificate: used.iter().any(|used| !used.told.is_authority),
+                has_ca: ca::exists(),
+                authorities: own_authorities(&store),
+            })?
+        }
+        Task::Sign { node, key } => {
+            if let Some(path) = ca::leftover([].iter()).filter(|_| !ca::exists()) {
+                bail!("{} already exists; move it aside", path.display());
+            }
+            let (authority, certificate) =
+                if ca::exists() { ca::open()? } else { ca::create(&palisade_os::hostname())? };
+            serde_json::to_value((certificate, authority.sign(&[node], &key, DAYS, palisade_tls::now())?))?
+        }
+        Task::Trust(authorities) => node_files::trust(&authorities).map(|()| Value::Null)?,
+    })
+}
+
+fn own_authorities(store: &str) -> BTreeSet<String> {
+    let blocks =
+        store.split_inclusive(END_OF_CERTIFICATE).filter_map(|block| block.get(block.find("-----BEGIN")?..));
+    let is_own = |block: &&str| {
+        read(block).is_some_and(|found| found.names.iter().any(|name| name.starts_with(ca::NAME)))
+    };
+    blocks.filter(is_own).map(|block| format!("{block}\n")).collect()
+}
+
+/// Fails if [`run`] could not give the chosen nodes their certificates. It changes nothing.
+pub fn check(nodes: &Nodes, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
+    inspect(nodes, is_chosen).map(drop)
+}
+
+fn inspect(nodes: &Nodes, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<(String, State)>> {
+    let states = nodes.each::<State>(|_| Some(message::Task::Tls(Task::Inspect)))?;
+    let chosen = || states.iter().filter(|(node, _)| is_chosen(node));
+    let foreign = chosen().find(|(_, state)| state.has_certificate && state.authorities.is_empty());
+    if let Some(((other, _), (node, _))) = foreign.zip(chosen().find(|(_, state)| !state.has_certificate)) {
+        bail!(
+            "{node}: has no certificate, and that of {other} is not from 'palisade tls'; install one from the same CA"
+        );
+    }
+    Ok(states)
+}
+
+/// Makes sure that the chosen nodes have certificates and accept each other's.
+pub fn run(nodes: &Nodes, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
+    let states = inspect(nodes, &is_chosen)?;
+    let step = message::Task::Tls;
+    let signer = states
+        .iter()
+        .max_by_key(|(node, state)| (state.has_ca, is_local(node)))
+        .context("no node is reachable")?;
+    let chosen = || states.iter().filter(|(node, _)| is_chosen(node));
+    let mut authorities: BTreeSet<String> =
+        chosen().flat_map(|(_, state)| state.authorities.clone()).collect();
+    for (name, state) in chosen().filter(|(_, state)| !state.has_certificate) {
+        let node = nodes.get(name)?;
+        // An interrupted command may have installed the trust store already.
+        let replace = state.authorities.first().cloned().map_or(Replace::Nothing, Replace::Of);
+        let key = node.request(&message::Task::TlsKey { replace })?;
+        let (authority, certificate): (String, String) =
+            nodes.get(&signer.0)?.request(&step(Task::Sign { node: name.clone(), key }))?;
+        authorities.extend(own_authorities(&authority));
+        node.request::<()>(&message::Task::TlsCertificate { authority, certificate })?;
+        notice(&format!("{name}: certificate installed, signed by the CA on {}", signer.0));
+    }
+    let is_behind = |node: &str| {
+        let is_foreign = |state: &State| state.has_certificate && state.authorities.is_empty();
+        states
+            .iter()
+            .any(|(name, state)| name == node && state.authorities != authorities && !is_foreign(state))
+    };
+    nodes
+        .only(|node| is_chosen(node) && is_behind(node))
+        .each::<()>(|_| Some(step(Task::Trust(authorities.clone()))))
+        .map(drop)
+}

@@ -1,0 +1,158 @@
+//! `palisade upgrade`: switches all nodes to the installed version, one at a time.
+
+pub mod local;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use palisade_os::Deadline;
+
+use super::errors::Errors;
+use super::node::maintenance;
+use super::remote::discover;
+use super::remote::message::Task;
+use super::remote::nodes::{Node, Nodes};
+use super::{lock_holder, notice};
+use crate::inspect::status::{self, Status};
+use local::{Engine, Facts};
+
+/// How long the volumes may lack redundancy after a step, while no resync runs.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Switch all nodes to the installed version, one node at a time
+///
+/// Install the new packages on every node first. Engines are replaced while they run where that is possible, and restarted
+/// otherwise; services move to another node for that. Every volume must be fully redundant before each step. The command
+/// stops at the first problem; repeat it to continue.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Print what runs an old version, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Runs the command, and returns the exit status.
+#[must_use]
+pub fn run(args: &Args) -> i32 {
+    super::exit_status("upgrade", upgrade(args))
+}
+
+fn upgrade(args: &Args) -> Result<()> {
+    let names = discover::overviews().into_keys().collect();
+    let nodes = Nodes::connect(&names, &lock_holder("upgrade"))?;
+    let mut reasons = Errors::default();
+    let mut all: Vec<(String, Facts)> = Vec::new();
+    for (node, facts) in nodes.results::<Facts>(&Task::Upgrade(local::Task::Inspect)) {
+        let hint = || {
+            anyhow!(
+                "{node}: has another version than this node ({}); install the same one",
+                env!("CARGO_PKG_VERSION")
+            )
+        };
+        match facts {
+            Ok(facts) if facts.version == env!("CARGO_PKG_VERSION") => all.push((node, facts)),
+            Err(why) if !why.to_string().contains("cannot parse the request") => reasons.push(why),
+            _ => reasons.push(hint()),
+        }
+    }
+    reasons.check()?;
+    drop(nodes);
+    all.retain(|(_, facts)| !facts.engines.is_empty() || !facts.daemons.is_empty());
+    // A fault of the new version shows on a Secondary first.
+    all.sort_by_key(|(_, facts)| facts.engines.iter().filter(|engine| engine.is_primary).count());
+    for (node, facts) in &all {
+        let old = facts.engines.iter().map(|engine| &engine.resource).chain(&facts.daemons);
+        notice(&format!("{node}: to upgrade: {}", super::cluster::listed(old)));
+    }
+    if args.dry_run {
+        return Ok(());
+    }
+    for (name, _) in &all {
+        upgrade_node(name).map_err(|why| {
+            Errors::from(why).and(anyhow!("stopped at {name}; fix the cause, and repeat the command"))
+        })?;
+        println!("{name}: upgraded");
+    }
+    println!("All nodes run version {}.", env!("CARGO_PKG_VERSION"));
+    Ok(())
+}
+
+fn upgrade_node(name: &str) -> Result<()> {
+    let status = redundant()?;
+    let names = status.nodes.iter().map(|node| node.name.clone()).collect();
+    let nodes = Nodes::connect(&names, &lock_holder("upgrade"))?;
+    let node = nodes.get(name)?;
+    let facts: Facts = node.request(&Task::Upgrade(local::Task::Inspect))?;
+    let mut left: BTreeMap<String, (Engine, String)> = BTreeMap::new();
+    for engine in facts.engines {
+        match step(node, local::Task::ReplaceEngine(engine.resource.clone()))? {
+            Ok::<String, String>(done) => notice(&format!("{name}: {}: {done}", engine.resource)),
+            Err(why) => drop(left.insert(engine.resource.clone(), (engine, why))),
+        }
+    }
+    let is_service = |resource: &str| status.services.iter().any(|service| service.name == resource);
+    let has_services = left.keys().any(|resource| is_service(resource));
+    left.retain(|resource, _| !is_service(resource));
+    for (resource, (engine, why)) in &left {
+        let volume = status.volumes.iter().find(|volume| volume.name == *resource);
+        let is_used_elsewhere = volume.is_some_and(|volume| !volume.in_use_on.is_empty());
+        if engine.is_in_use {
+            bail!(
+                "{name}: '{resource}' is in use, and its engine cannot be replaced live: {why} Move its workload to another node"
+            );
+        } else if is_used_elsewhere
+            && volume.is_some_and(|volume| volume.cannot_lose.iter().any(|node| node == name))
+        {
+            bail!(
+                "{name}: '{resource}' would stop without this node, and its engine cannot be replaced live: {why} Stop using it"
+            );
+        }
+        step::<()>(node, local::Task::RestartEngine(resource.clone()))?;
+        notice(&format!("{name}: {resource}: restarted"));
+    }
+    for unit in facts.daemons {
+        redundant()?;
+        step::<()>(node, local::Task::RestartDaemon(unit.clone()))?;
+        notice(&format!("{name}: {unit}: restarted"));
+    }
+    // Maintenance takes the locks itself.
+    drop(nodes);
+    if has_services {
+        redundant()?;
+        notice(&format!("{name}: restarting the volumes of its services"));
+        maintenance::set(name, true)?;
+        maintenance::set(name, false)?;
+    }
+    redundant().map(drop)
+}
+
+fn step<T: serde::de::DeserializeOwned>(node: &Node, task: local::Task) -> Result<T> {
+    node.request(&Task::Upgrade(task))
+}
+
+/// Waits until every volume has all its copies and votes, and every service runs.
+fn redundant() -> Result<Status> {
+    let mut deadline = Deadline::after(RECOVERY_TIMEOUT);
+    loop {
+        let status = status::gather(None);
+        let volumes = status.volumes.iter().filter(|volume| !volume.is_whole());
+        let mut reasons: Errors = volumes
+            .map(|volume| anyhow!("'{}' is {}; see 'palisade status'", volume.name, volume.state))
+            .collect();
+        let services =
+            status.services.iter().filter(|service| !matches!(&*service.state, "running" | "stopped"));
+        reasons
+            .extend(services.map(|service| anyhow!("the service '{}' is {}", service.name, service.state)));
+        if reasons.is_empty() {
+            return Ok(status);
+        }
+        if status.volumes.iter().any(|volume| !volume.resyncs.is_empty()) {
+            deadline = Deadline::after(RECOVERY_TIMEOUT);
+        } else if deadline.is_over() {
+            bail!(reasons);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

@@ -1,0 +1,44 @@
+//! `palisade volume add-replica`.
+
+use anyhow::Result;
+
+use super::members::{self, Newcomer, Plan, Request};
+use super::placement::Network;
+use super::view::View;
+
+/// Add a replica or a tiebreaker to a volume
+///
+/// The volume stays available, and the command returns when the new replica is in sync. A diskless node of the volume gets
+/// a disk. If the command is interrupted, repeat it to resume.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the volume
+    name: String,
+    /// Node to add
+    node: String,
+    /// Add the node without a disk, only for its vote
+    #[arg(long, conflicts_with = "pool")]
+    tiebreaker: bool,
+    /// Pool for the new backing disk, as for 'create'
+    #[arg(long)]
+    pool: Option<String>,
+    /// Replication network on the new node (default: that of the other nodes)
+    #[arg(long)]
+    network: Option<Network>,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let Args { name, node, tiebreaker, .. } = args;
+    let view = View::lock(name, &[node], &format!("add-replica {name}"))?;
+    let newcomer = Newcomer {
+        host: node.clone(),
+        has_disk: !tiebreaker,
+        pool: args.pool.clone(),
+        network: args.network,
+    };
+    let option = if *tiebreaker { " --tiebreaker" } else { "" };
+    let command = format!("palisade volume add-replica {name} {node}{option}");
+    members::execute(Plan::new(view, &Request { newcomer: Some(newcomer), command, ..Request::default() })?)?;
+    println!("{name}: {node} {}", if *tiebreaker { "is a tiebreaker" } else { "has a current copy" });
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! Changes which nodes a volume has, for `palisade volume` and `palisade node`. Many volumes can change at once.
+//!
+//! A node that runs the volume leaves only when its successor is in sync. One that is down leaves in the same change in
+//! which its successor joins: two missing replicas would cost the others their quorum. It keeps its disk, because it may
+//! have been thought dead wrongly.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | [`plan`] | the checks, and what the new node gets; changes nothing |
+//! | [`progress`] | waits for the resyncs |
+
+mod plan;
+mod progress;
+
+use anyhow::{Result, anyhow, bail};
+use palisade_control::Role;
+
+use super::edit::{self, Edit};
+use super::view::View;
+use super::{notice, state, wait_connected};
+use crate::manage::errors::Errors;
+use crate::manage::remote::message::Task;
+use crate::manage::service::placement::ServiceNodes;
+use crate::manage::tls;
+use plan::{Join, Start};
+pub use plan::{Newcomer, Plan, Request, check_space};
+
+/// Carries out one plan.
+pub fn execute(plan: Plan) -> Result<()> {
+    check_space(std::slice::from_ref(&plan))?;
+    start(&plan)?;
+    complete(&[plan])
+}
+
+/// Adds the new node to the volume and brings it up there. Its resync then runs by itself.
+pub fn start(plan: &Plan) -> Result<()> {
+    let (view, name) = (&plan.view, plan.view.name());
+    let Some(join) = &plan.join else { return Ok(()) };
+    let new = view.nodes.get(&join.host)?;
+    match &join.start {
+        Start::Synced => {
+            // It may have rebooted since its resync.
+            if state(new, name)?.is_none() {
+                let (_, text): (String, String) = new.request(&Task::ReadConfig { name: name.to_owned() })?;
+                new.request::<()>(&Task::Adjust { name: name.to_owned(), text })?;
+            }
+            return Ok(());
+        }
+        Start::Resume => notice(&format!("{name}: resuming the interrupted operation")),
+        Start::New(record) => new.request::<()>(&Task::RecordIntent(record.clone()))?,
+    }
+    let what = if join.has_disk { "a new replica" } else { "a tiebreaker" };
+    notice(&format!("{}: creating {what} of {name}", join.host));
+    let begin = || {
+        if view.uses_tls(&view.text) {
+            tls::provide::run(&view.nodes, |node| node == join.host || view.layout.member(node).is_some())?;
+        }
+        let mut update = view.update(join.edits.clone())?;
+        update.keeps_disk = true;
+        if update.before != update.after {
+            let summary = match &join.ousts {
+                Some(old) => format!("replace {old} with {} in {name}", join.host),
+                None => format!("add {} to {name}", join.host),
+            };
+            view.change(&summary, update, Some(&join.host))?;
+        }
+        new.request::<()>(&Task::Provision { name: name.to_owned() })
+    };
+    begin().map_err(|why| roll_back(view, join, why))
+}
+
+/// Waits until the new nodes are in sync, and then removes the old ones.
+pub fn complete(plans: &[Plan]) -> Result<()> {
+    let joins = || plans.iter().filter_map(|plan| Some((&plan.view, plan.join.as_ref()?)));
+    for (view, join) in joins() {
+        let layout = edit::read(view.name(), &edit::apply(view.name(), &view.text, &join.edits)?)?;
+        let is_running = |host: &str| view.state(host).is_some();
+        wait_connected(view.nodes.get(&join.host)?, &layout, is_running)
+            .map_err(|why| roll_back(view, join, why))?;
+    }
+    let replicas = joins().filter(|(_, join)| join.has_disk);
+    let replicas = replicas.map(|(view, join)| Ok((view.nodes.get(&join.host)?, view.name())));
+    progress::wait_synced(Errors::try_collect(replicas)?)?;
+    Errors::try_collect(plans.iter().map(finish)).map(drop)
+}
+
+fn finish(plan: &Plan) -> Result<()> {
+    let name = plan.view.name().to_owned();
+    let new = plan.join.as_ref().map(|join| plan.view.nodes.get(&join.host)).transpose()?;
+    new.iter().try_for_each(|new| new.request::<()>(&Task::Commit { name: name.clone() }))?;
+    let view = plan.view.again()?;
+    let leaver = plan.leaver.as_deref().filter(|host| view.layout.member(host).is_some());
+    let mut edits = Vec::from_iter(leaver.map(|host| Edit::RemoveMember(host.to_owned())));
+    let is_up = leaver.is_some_and(|host| view.state(host).is_some());
+    if let Some(host) = leaver {
+        view.current_replica(&[host])?;
+        if !is_up {
+            edits.extend(plan::new_secret(&view, host)?);
+        }
+    }
+    edits.extend(plan::majority_for_three(&view, plan));
+    let mut update = view.update(edits)?;
+    // Unless the copy on another node is known to be the better one, this may be the last chance to get at the data.
+    update.keeps_disk = !is_up || leaver.is_some_and(|host| !view.is_seen(host));
+    let keeps_disk = update.keeps_disk;
+    if view.is_service() {
+        ServiceNodes::of(&view)?.place(&edit::apply(&name, &view.text, &update.edits)?)?;
+    }
+    if let Some(host) = leaver {
+        if view.nodes.has(host)
+            && state(view.nodes.get(host)?, &name)?.is_some_and(|state| state.role == Role::Primary)
+        {
+            bail!("{host}: '{name}' is in use; move its workload to another node, and repeat the command");
+        }
+        notice(&format!("{host}: removing {name}"));
+    }
+    if update.before != update.after {
+        let summary = leaver
+            .map_or_else(|| format!("set quorum of {name}"), |host| format!("remove {host} from {name}"));
+        view.change(&summary, update, None)?;
+    }
+    let is_in_cluster = plan.view.facts.iter().any(|(_, facts)| facts.is_in_cluster);
+    if is_in_cluster && !view.is_service() && plan.view.layout.hosts() != view.again()?.layout.hosts() {
+        notice(&format!(
+            "{name}: Pacemaker manages it; adapt 'clone-max' and its location constraints to the new nodes"
+        ));
+    }
+    new.iter().try_for_each(|new| new.request::<()>(&Task::Finish { name: name.clone(), is_in_cluster }))?;
+    let gone = plan.join.as_ref().and_then(|join| join.ousts.as_deref()).or(leaver.filter(|_| keeps_disk));
+    let disk = gone.filter(|host| !view.nodes.has(host)).and_then(|host| plan.view.layout.member(host));
+    if let Some((host, disk)) = disk.and_then(|member| Some((&member.host, member.disk.as_ref()?))) {
+        notice(&format!(
+            "{host}: if it returns, it drops {name} and keeps the old data in {}",
+            disk.display()
+        ));
+    }
+    Ok(())
+}
+
+/// Takes a node out again that has only been added. Any other change stays, and the same command resumes it.
+fn roll_back(view: &View, join: &Join, why: anyhow::Error) -> anyhow::Error {
+    let (name, host) = (view.name(), &join.host);
+    let undo = || {
+        let view = view.again()?;
+        if view.layout.member(host).is_some() {
+            let update = view.update(vec![Edit::RemoveMember(host.clone())])?;
+            view.change(&format!("remove {host} from {name}"), update, Some(host))?;
+        }
+        view.nodes.get(host)?.request::<()>(&Task::Remove { name: name.to_owned(), data: false })
+    };
+    let last = match join.can_roll_back.then(undo) {
+        Some(Ok(())) => anyhow!("rolled back; {host} was not added to '{name}'"),
+        Some(Err(why)) => anyhow!("rollback failed: {why:#}; repeat the command to continue"),
+        None => anyhow!("fix the cause, and repeat the command to continue"),
+    };
+    Errors::from(why).and(last).into()
+}

@@ -1,0 +1,401 @@
+//! The checks before a volume gains or loses a node, and what the new node gets.
+//!
+//! It changes nothing, except that it discards the remains of an interrupted command that cannot be resumed.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, anyhow, bail};
+use palisade_control::Role;
+use palisade_os::clock::unix_millis;
+
+use crate::manage::errors::Errors;
+use crate::manage::example::volume::Volume;
+use crate::manage::remote::message::{
+    Change, DiskRequest, DiskSpace, Facts, IntentRecord, PlannedDisk, Task,
+};
+use crate::manage::service::placement::ServiceNodes;
+use crate::manage::volume::create::random_hex;
+use crate::manage::volume::edit::{self, Edit};
+use crate::manage::volume::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES, disk_bytes, quoted};
+use crate::manage::volume::placement::{self, Network};
+use crate::manage::volume::view::View;
+use crate::manage::volume::{all_connected, delete, interrupted};
+use crate::manage::{notice, tls};
+
+/// A change of a volume's nodes.
+#[derive(Clone, Default)]
+pub struct Request {
+    /// The node that gets the volume. It may be a member that was reinstalled, or a diskless one that gets a disk.
+    pub newcomer: Option<Newcomer>,
+    /// The node that leaves.
+    pub leaver: Option<String>,
+    /// The volume may be left with one copy.
+    pub allows_one_copy: bool,
+    /// The command also moves services off the leaver, and adds the newcomer to the cluster.
+    pub changes_cluster: bool,
+    /// The command line that resumes it.
+    pub command: String,
+}
+
+#[derive(Clone, Default)]
+pub struct Newcomer {
+    pub host: String,
+    pub has_disk: bool,
+    pub pool: Option<String>,
+    pub network: Option<Network>,
+}
+
+pub struct Plan {
+    pub view: View,
+    pub(super) join: Option<Join>,
+    /// The node that leaves at the end.
+    pub(super) leaver: Option<String>,
+}
+
+pub(super) struct Join {
+    pub host: String,
+    pub has_disk: bool,
+    pub start: Start,
+    /// What the other members change in their files.
+    pub edits: Vec<Edit>,
+    /// The node that leaves with these edits, because it is down.
+    pub ousts: Option<String>,
+    pub can_roll_back: bool,
+    /// The new disk, and the bytes that it needs.
+    pub space: Option<(PlannedDisk, u64)>,
+}
+
+pub(super) enum Start {
+    New(Box<IntentRecord>),
+    /// An interrupted command has changed the other members already.
+    Resume,
+    /// It had also finished the resync.
+    Synced,
+}
+
+impl Plan {
+    pub fn new(mut view: View, request: &Request) -> Result<Self> {
+        view.check_may_change()?;
+        let join = match &request.newcomer {
+            Some(newcomer) => Some(Join::new(&mut view, request, newcomer)?),
+            None => view.check_finished().and_then(|()| view.check_agreed()).map(|()| None)?,
+        };
+        let is_ousted = join.as_ref().is_some_and(|join| join.ousts.is_some());
+        let is_other =
+            |host: &String| request.newcomer.as_ref().is_none_or(|newcomer| newcomer.host != *host);
+        let leaver =
+            request.leaver.clone().filter(|host| view.layout.member(host).is_some() && is_other(host));
+        let plan = Self { leaver: leaver.clone().filter(|_| !is_ousted), view, join };
+        plan.check_result(request, leaver.as_deref())?;
+        Ok(plan)
+    }
+
+    fn check_result(&self, request: &Request, leaver: Option<&str>) -> Result<()> {
+        let (view, name, mut reasons) = (&self.view, self.view.name(), Errors::default());
+        let mut hosts = view.layout.hosts();
+        let mut copies = view.layout.replicas().filter(|member| Some(member.host.as_str()) != leaver).count();
+        if let Some(join) = &self.join {
+            copies += usize::from(join.has_disk && !view.layout.is_replica(&join.host));
+            hosts.insert(join.host.clone());
+        }
+        if let Some(host) = leaver {
+            hosts.remove(host);
+            let is_moved = request.changes_cluster && view.is_service();
+            if view.state(host).is_some_and(|state| state.role == Role::Primary) && !is_moved {
+                let how = if view.is_service() {
+                    format!("run 'palisade service move {name}'")
+                } else {
+                    "move its workload to another node".to_owned()
+                };
+                reasons.push(anyhow!("{host}: '{name}' is in use; {how} first"));
+            }
+            if view.has_volume(host) {
+                reasons.ok(delete::check(&view.nodes, name, |node| node == host));
+            }
+            if self.join.is_none() {
+                reasons.ok(view.current_replica(&[host]));
+            }
+            if hosts.len() < 2 {
+                bail!("'{name}' needs at least two nodes; add another one first, or delete the volume");
+            } else if copies < 2 && view.layout.replicas().count() > copies && !request.allows_one_copy {
+                reasons.push(anyhow!(
+                    "only one copy of '{name}' would remain; add another replica first, or use --force"
+                ));
+            }
+        }
+        if hosts.len() > PEERS_MAX as usize + 1 {
+            reasons.push(anyhow!("'{name}' cannot have more than {} nodes", PEERS_MAX + 1));
+        }
+        let mut facts: Vec<Facts> = view.facts.iter().map(|(_, facts)| facts.clone()).collect();
+        for facts in facts.iter_mut().filter(|_| request.changes_cluster) {
+            facts.cluster_nodes.extend(self.join.iter().map(|join| join.host.clone()));
+        }
+        reasons.ok(placement::check_fenceable(name, &hosts, facts.iter()));
+        if let Some(join) = self.join.as_ref().filter(|_| view.is_service()) {
+            if !facts.iter().any(|facts| facts.cluster_nodes.contains(&join.host)) {
+                reasons
+                    .push(anyhow!("{0} is not in the cluster; run 'palisade node add {0}' first", join.host));
+            }
+            if join.has_disk {
+                reasons.ok(ServiceNodes::of(view).and_then(|service| service.check_can_run(&join.host)));
+            }
+        }
+        reasons.check()
+    }
+}
+
+/// Fails for each pool that cannot hold all its new disks.
+pub fn check_space(plans: &[Plan]) -> Result<()> {
+    let mut pools: BTreeMap<(&str, String), (&PlannedDisk, u64)> = BTreeMap::new();
+    for join in plans.iter().filter_map(|plan| plan.join.as_ref()) {
+        if let Some((planned, bytes)) = &join.space {
+            pools.entry((&join.host, planned.disk.pool.to_string())).or_insert((planned, 0)).1 += bytes;
+        }
+    }
+    let checks =
+        pools.into_iter().map(|((host, _), (planned, bytes))| placement::check_space(host, planned, bytes));
+    Errors::try_collect(checks).map(drop)
+}
+
+impl Join {
+    fn new(view: &mut View, request: &Request, newcomer: &Newcomer) -> Result<Self> {
+        let (name, host) = (view.name().to_owned(), &newcomer.host);
+        let leaver = request.leaver.as_deref();
+        if let Some(begun) = inspect(view, newcomer, leaver)?.0.unfinished {
+            let is_other = begun.replaces.is_some() && begun.replaces.as_deref() != leaver;
+            if begun.change != Change::Join || is_other {
+                bail!(interrupted::refusal(host, &begun));
+            }
+            if let Some(resumed) = Self::resumed(view, host, &begun)? {
+                return Ok(resumed);
+            }
+        }
+        view.facts.retain(|(node, facts)| node != host || facts.volume.is_some());
+        view.check_finished()?;
+        view.check_agreed()?;
+        let ousts = leaver
+            .filter(|old| old != host && view.layout.member(old).is_some() && view.state(old).is_none());
+        let source = view.current_replica(&[host, ousts.unwrap_or(host)])?;
+        all_connected(&name, &view.replica_states())?;
+        let space: DiskSpace = view.nodes.get(source)?.request(&Task::PoolSpace { name: name.clone() })?;
+        let (facts, mut reasons) = inspect(view, newcomer, leaver)?;
+        reasons.ok(check_common(view, source, host, &facts));
+        if view.uses_tls(&view.text) {
+            reasons.ok(tls::provide::check(&view.nodes, |node| {
+                node == host || view.layout.member(node).is_some()
+            }));
+        }
+        let former = view.layout.member(host);
+        let keeps_disk = facts.has_former_disk && facts.volume.is_none();
+        let needs_disk = newcomer.has_disk && !keeps_disk;
+        let planned = needs_disk.then(|| reasons.ok(placement::untaken_disk(host, &facts))).flatten();
+        let disk = planned
+            .map(|planned| planned.disk.path())
+            .or_else(|| former?.disk.clone().filter(|_| keeps_disk));
+        let Some(member) = reasons.ok(member(view, newcomer, &facts, disk)) else { bail!(reasons) };
+        reasons.check()?;
+
+        let mut edits = Vec::from_iter((former != Some(&member)).then_some(Edit::PutMember(member)));
+        edits.extend(ousts.map(|old| Edit::RemoveMember(old.to_owned())));
+        // The machine that had this place may come back.
+        if let Some(old) = ousts.or(former.filter(|_| facts.volume.is_none()).map(|_| host.as_str())) {
+            edits.extend(new_secret(view, old)?);
+        }
+        let is_thin = planned.is_some_and(|planned| planned.disk.pool.is_thin());
+        if is_thin && !edit::has_option(&name, &view.text, "rs-discard-granularity") {
+            edits.push(Edit::set("disk", "rs-discard-granularity", THIN_RESYNC_BYTES.to_string()));
+        }
+        let text = file_for_newcomer(&name, &edit::apply(&name, &view.text, &edits)?)?;
+        let layout = Layout { bytes: space.volume_bytes, ..view.layout.clone() };
+        let record = IntentRecord {
+            claim: planned.map(|_| random_hex()).transpose()?,
+            replaces: leaver.map(str::to_owned),
+            command: Some(request.command.clone()),
+            ..IntentRecord::new(Change::Join, layout, text, planned.map(|planned| planned.disk.clone()))
+        };
+        let need = space.allocated.filter(|_| is_thin).unwrap_or_else(|| disk_bytes(space.volume_bytes));
+        Ok(Self {
+            host: host.clone(),
+            has_disk: newcomer.has_disk,
+            start: Start::New(Box::new(record)),
+            can_roll_back: former.is_none() && ousts.is_none(),
+            ousts: ousts.map(str::to_owned),
+            space: planned.map(|planned| (planned.clone(), need)),
+            edits,
+        })
+    }
+
+    /// Continues an interrupted join. If the volume has changed since, it removes what was begun, and returns `None`.
+    fn resumed(view: &mut View, host: &str, begun: &IntentRecord) -> Result<Option<Self>> {
+        let name = view.name().to_owned();
+        let joined = edit::read(&name, &begun.text)?;
+        // Other nodes may be adding a volume of the same name there.
+        if !view.layout.is_same(&begun.layout) && !view.layout.is_same(&joined) {
+            bail!("{host}: '{name}' is a different volume on that node; refusing to modify it");
+        }
+        // The released version changed the files one by one.
+        if begun.command.is_none() && view.check_agreed().is_err() {
+            let stages = [host, begun.replaces.as_deref().unwrap_or(host)]
+                .map(|host| edit::without(&name, &begun.text, host).ok());
+            let is_stage = |node: &str| {
+                view.files.iter().any(|(of, text)| of == node && stages.contains(&Some(text.clone())))
+            };
+            view.nodes
+                .chosen::<()>(is_stage, &Task::Adjust { name: name.clone(), text: begun.text.clone() })?;
+            *view = view.again()?;
+        }
+        view.check_agreed()?;
+        let was_member = begun.layout.member(host).is_some();
+        let is_current = file_for_newcomer(&name, &view.text)? == begun.text;
+        let start = match view.layout.member(host) {
+            Some(_) if begun.is_committed => Start::Synced,
+            Some(_) if is_current => Start::Resume,
+            // A diskless member that was getting a disk keeps its file and its vote.
+            Some(_) if was_member && !begun.layout.is_replica(host) && joined.is_replica(host) => {
+                let member = joined.member(host).cloned().filter(|_| !view.layout.is_replica(host));
+                let edits = Vec::from_iter(member.map(Edit::PutMember));
+                return Ok(Some(Self { edits, ..Self::continued(host, &joined, Start::Resume, false) }));
+            }
+            _ => {
+                view.current_replica(&[host])?;
+                notice(&format!(
+                    "{name}: the configuration has changed since the command was interrupted; starting over"
+                ));
+                view.nodes.get(host)?.request::<()>(&Task::Remove { name, data: false })?;
+                *view = view.again()?;
+                return Ok(None);
+            }
+        };
+        let has_ousted = begun.replaces.as_ref().is_some_and(|old| joined.member(old).is_none());
+        let can_roll_back = !was_member && !has_ousted && matches!(start, Start::Resume);
+        Ok(Some(Self::continued(host, &joined, start, can_roll_back)))
+    }
+
+    fn continued(host: &str, joined: &Layout, start: Start, can_roll_back: bool) -> Self {
+        let has_disk = joined.is_replica(host);
+        Self {
+            host: host.to_owned(),
+            has_disk,
+            start,
+            edits: Vec::new(),
+            ousts: None,
+            can_roll_back,
+            space: None,
+        }
+    }
+}
+
+/// Asks the newcomer, and returns what speaks against using that node at all.
+fn inspect(view: &View, newcomer: &Newcomer, leaver: Option<&str>) -> Result<(Facts, Errors)> {
+    let host = &newcomer.host;
+    let disk_of = |host: &str| view.layout.member(host)?.disk.clone();
+    let like = leaver
+        .and_then(disk_of)
+        .into_iter()
+        .chain(view.layout.replicas().filter_map(|member| member.disk.clone()));
+    let request = DiskRequest { pool: newcomer.pool.clone(), like: like.collect(), former: disk_of(host) };
+    let task = Task::Inspect { name: view.name().to_owned(), disk: newcomer.has_disk.then_some(request) };
+    let asked = unix_millis();
+    let facts: Facts = view.nodes.get(host)?.request(&task)?;
+    let reasons = placement::node_errors(host, &facts, env!("CARGO_PKG_VERSION"), asked..unix_millis());
+    Ok((facts, reasons))
+}
+
+/// The newcomer's section, or all that speaks against it.
+fn member(view: &View, newcomer: &Newcomer, facts: &Facts, disk: Option<PathBuf>) -> Result<Member> {
+    let (layout, host, name) = (&view.layout, &newcomer.host, view.name());
+    let former = layout.member(host);
+    if let Some(former) = former.filter(|_| facts.volume.is_some()) {
+        return match (&former.disk, newcomer.has_disk) {
+            (None, true) => Ok(Member { disk, ..former.clone() }),
+            (None, false) => Err(anyhow!("{host} is already a diskless node of '{name}'")),
+            (Some(_), _) => Err(anyhow!("{host} already has a replica of '{name}'")),
+        };
+    }
+    let mut reasons = Errors::default();
+    if facts.volume.is_some() {
+        reasons.push(anyhow!("{host}: resource '{name}' already exists"));
+    }
+    if facts.minors.contains(&layout.minor) {
+        reasons.push(anyhow!(
+            "{host}: /dev/drbd{} is in use, and '{name}' needs that minor number",
+            layout.minor
+        ));
+    }
+    let port = former.or(layout.members.first()).map_or(0, |member| member.port);
+    if facts.ports.contains(&port) {
+        reasons.push(anyhow!("{host}: port {port} is in use; free it, or choose another node"));
+    }
+    let address = reasons.ok(address(layout, newcomer, facts));
+    let unused = || (0..32).find(|id| layout.members.iter().all(|member| member.id != *id));
+    let id = former.map(|member| member.id).or_else(unused).context("no node ID is free")?;
+    match address.filter(|_| reasons.is_empty()) {
+        Some(address) => Ok(Member { host: host.clone(), id, address, port, disk }),
+        None => Err(reasons.into()),
+    }
+}
+
+/// The newcomer's address: the one that it had, one in the network of the other members, or the one that ssh reaches.
+fn address(layout: &Layout, newcomer: &Newcomer, facts: &Facts) -> Result<IpAddr> {
+    let host = &newcomer.host;
+    if let Some(network) = newcomer.network {
+        let found = facts.addresses.iter().copied().find(|address| network.has(*address));
+        return found.with_context(|| format!("{host}: no address in {}/{}", network.address, network.bits));
+    }
+    let former =
+        layout.member(host).map(|member| member.address).filter(|address| facts.addresses.contains(address));
+    let is_shared = |network: &&Network| layout.members.iter().any(|member| network.has(member.address));
+    let near = facts.networks.iter().find(is_shared).map(|network| network.address);
+    let is_same_family =
+        |own: &IpAddr| layout.members.iter().all(|member| member.address.is_ipv4() == own.is_ipv4());
+    let reached = facts
+        .ssh_endpoints
+        .map(|(_, own)| own)
+        .filter(|own| facts.addresses.contains(own) && is_same_family(own));
+    let hint = "specify the replication network with --network";
+    former.or(near).or(reached).with_context(|| format!("{host}: cannot determine its address; {hint}"))
+}
+
+/// The newcomer gets only the volume's own file, so it needs the options that the volume inherits.
+fn check_common(view: &View, source: &str, host: &str, facts: &Facts) -> Result<()> {
+    let inherited = view.facts.iter().filter(|(node, _)| node == source).flat_map(|(_, facts)| &facts.common);
+    let missing: Vec<&str> =
+        inherited.filter(|set| !facts.common.contains(set)).map(|(option, _)| option.as_str()).collect();
+    if !missing.is_empty() {
+        bail!(
+            "{host}: its 'common' section differs from that on {source} in {}; copy the file that has it, usually /etc/drbd.d/global_common.conf",
+            missing.join(", ")
+        );
+    }
+    Ok(())
+}
+
+/// The whole file, unless it has other sections.
+fn file_for_newcomer(name: &str, text: &str) -> Result<String> {
+    Ok(match edit::without_resource(name, text)? {
+        Some(_) => format!("{}\n", edit::section(name, text)?),
+        None => text.to_owned(),
+    })
+}
+
+/// The edit that locks out the machine `old`. A tiebreaker without ssh would be locked out as well, and then there is none.
+pub(super) fn new_secret(view: &View, old: &str) -> Result<Option<Edit>> {
+    let is_deaf = view.absent().any(|member| member.host != old && view.is_seen(&member.host));
+    if is_deaf || !edit::has_option(view.name(), &view.text, "shared-secret") {
+        return Ok(None);
+    }
+    Ok(Some(Edit::set("net", "shared-secret", quoted(&random_hex()?))))
+}
+
+/// The edit that gives a generated volume quorum when it has got its third node, as `create` would have.
+pub(super) fn majority_for_three(view: &View, plan: &Plan) -> Option<Edit> {
+    let has_grown = plan.join.is_some() && plan.leaver.is_none() && view.layout.members.len() == 3;
+    let is_off =
+        Volume::of_text(view.name(), &view.text).is_ok_and(|volume| volume.has("options", "quorum", "off"));
+    let is_replaced =
+        plan.join.as_ref().is_some_and(|join| !join.can_roll_back && !matches!(join.start, Start::Synced));
+    (has_grown && is_off && !is_replaced && edit::is_generated(&view.text))
+        .then(|| Edit::set("options", "quorum", "majority"))
+}

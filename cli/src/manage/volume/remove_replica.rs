@@ -1,0 +1,42 @@
+//! `palisade volume remove-replica`.
+
+use anyhow::{Result, bail};
+
+use super::members::{self, Plan, Request};
+use super::notice;
+use super::view::View;
+
+/// Remove a replica or a tiebreaker from a volume, and delete its copy
+///
+/// Another node must have a current copy. The node may be down: then it keeps its disk, and drops the volume when it
+/// returns.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the volume
+    name: String,
+    /// Node to remove
+    node: String,
+    /// Even if only one copy remains
+    #[arg(long)]
+    force: bool,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let Args { name, node, force } = args;
+    let mut view = View::lock(name, &[], &format!("remove-replica {name}"))?;
+    if view.layout.member(node).is_none() {
+        bail!("{node} is not a node of '{name}'");
+    }
+    // This is also the way to abandon a node that an interrupted command was adding.
+    view.facts.iter_mut().filter(|(host, _)| host == node).for_each(|(_, facts)| facts.unfinished = None);
+    let left = view.layout.members.len() - 1;
+    let request = Request { leaver: Some(node.clone()), allows_one_copy: *force, ..Request::default() };
+    members::execute(Plan::new(view, &request)?)?;
+    println!("{name}: removed from {node}");
+    if left == 2 {
+        notice(
+            "Two nodes have no majority without each other. Add a third with 'palisade volume add-replica --tiebreaker'.",
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,266 @@
+//! A volume as the nodes that are up have it, and the changes of its configuration on all its nodes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use palisade_control::{ResourceStatus, Role};
+use palisade_os::Deadline;
+
+use super::edit::{self, Edit};
+use super::layout::{Layout, Member};
+use super::{
+    POLL_INTERVAL, interrupted, is_connected, is_up_to_date, load_layout, lock_holder, notice, placement,
+};
+use crate::manage::errors::Errors;
+use crate::manage::example::volume::Volume;
+use crate::manage::remote::message::{Facts, Task};
+use crate::manage::remote::nodes::{Absent, Nodes};
+use crate::manage::remote::pending::{self, Action, Update};
+
+/// With the default `ping-int`, an engine notices within this time that a peer has died.
+const LOSS_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A snapshot of the volume. After a change, [`View::again`] gives the new one.
+pub struct View {
+    /// The sessions, which may include nodes that are not members.
+    pub nodes: Nodes,
+    unreachable: Absent,
+    pub layout: Layout,
+    /// The file of the first node that has the finished volume.
+    pub text: String,
+    /// The files of all such nodes.
+    pub files: Vec<(String, String)>,
+    /// Of the members that are up.
+    pub facts: Vec<(String, Facts)>,
+    /// Of the members on which an engine runs it.
+    pub states: Vec<(String, ResourceStatus)>,
+}
+
+impl View {
+    /// Locks the nodes of a volume of this node, and `more`, which have to be up.
+    pub fn lock(name: &str, more: &[&str], what: &str) -> Result<Self> {
+        let mut hosts = load_layout(name)?.hosts();
+        loop {
+            let names = hosts.iter().cloned().chain(more.iter().map(|host| (*host).to_owned())).collect();
+            let (nodes, absent) = Nodes::available(&names, &lock_holder(what))?;
+            if let Some((node, reason)) = absent.iter().find(|(node, _)| more.contains(&node.as_str())) {
+                bail!("{node}: {reason}");
+            }
+            // Another command may have changed it while this one waited for the locks.
+            let layout = load_layout(name)?;
+            if layout.hosts().is_subset(&hosts) {
+                let view = Self::of(&nodes, &absent, &layout)?;
+                view.absent().for_each(|member| notice(&view.why_absent(&member.host)));
+                return Ok(view);
+            }
+            hosts.extend(layout.hosts());
+        }
+    }
+
+    /// Reads the volume from the members of `layout` that are among the locked `nodes`.
+    pub fn of(nodes: &Nodes, unreachable: &Absent, layout: &Layout) -> Result<Self> {
+        let name = &layout.name;
+        let is_member = |host: &str| layout.member(host).is_some();
+        let mut facts =
+            nodes.chosen::<Facts>(is_member, &Task::Inspect { name: name.clone(), disk: None })?;
+        facts.sort_by_key(|(node, _)| layout.members.iter().position(|member| member.host == *node));
+        placement::check_same_volume(layout, &facts)?;
+        let has_it = |host: &str| facts.iter().any(|(node, facts)| node == host && facts.volume.is_some());
+        let is_joining = |host: &str| {
+            facts.iter().any(|(node, facts)| {
+                node == host && facts.unfinished.as_ref().is_some_and(|begun| !begun.is_committed)
+            })
+        };
+        let files = nodes.chosen::<(String, String)>(has_it, &Task::ReadConfig { name: name.clone() })?;
+        let mut files: Vec<_> = files.into_iter().map(|(node, (_, text))| (node, text)).collect();
+        files.sort_by_key(|(node, _)| is_joining(node));
+        let (_, text) =
+            files.first().cloned().with_context(|| format!("no node of '{name}' is reachable"))?;
+        files.retain(|(node, _)| !is_joining(node));
+        let layout = edit::read(name, &text).unwrap_or_else(|_| layout.clone());
+        let (nodes, unreachable) = (nodes.only(|_| true), unreachable.clone());
+        let mut view = Self { nodes, unreachable, layout, text, files, facts, states: Vec::new() };
+        view.await_losses()?;
+        Ok(view)
+    }
+
+    pub fn again(&self) -> Result<Self> {
+        let first = self.files.iter().filter(|(node, _)| self.nodes.has(node));
+        let task = Task::Inspect { name: self.name().to_owned(), disk: None };
+        let mut layouts = first
+            .filter_map(|(node, _)| self.nodes.get(node).ok()?.request::<Facts>(&task).ok()?.volume?.ok());
+        Self::of(&self.nodes, &self.unreachable, &layouts.next().unwrap_or_else(|| self.layout.clone()))
+    }
+
+    /// Reads the states. Fails if a node that stores or uses the data is unreachable by ssh but still replicates.
+    fn await_losses(&mut self) -> Result<()> {
+        let deadline = Deadline::after(LOSS_TIMEOUT);
+        loop {
+            let task = Task::Status { name: self.name().to_owned() };
+            let states = self.nodes.chosen::<Option<ResourceStatus>>(|host| self.has_volume(host), &task)?;
+            self.states = states.into_iter().filter_map(|(node, state)| Some((node, state?))).collect();
+            let is_primary = |host: &str| {
+                let mut peers = self.states.iter().flat_map(|(_, state)| &state.connections);
+                peers.any(|peer| peer.name == host && peer.peer_role == Role::Primary)
+            };
+            let is_needed = |member: &&Member| member.disk.is_some() || is_primary(&member.host);
+            let Some(alive) = self.absent().filter(is_needed).find(|member| self.is_seen(&member.host))
+            else {
+                return Ok(());
+            };
+            if deadline.is_over() {
+                bail!(
+                    "{}, but it is up and replicates '{}'; fix ssh",
+                    self.why_absent(&alive.host),
+                    self.name()
+                );
+            }
+            deadline.sleep(POLL_INTERVAL);
+        }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.layout.name
+    }
+
+    /// The members that are unreachable.
+    pub fn absent(&self) -> impl Iterator<Item = &Member> {
+        self.layout.members.iter().filter(|member| !self.nodes.has(&member.host))
+    }
+
+    fn why_absent(&self, host: &str) -> String {
+        format!("{host} is unreachable ({})", self.unreachable.get(host).map_or("no session", String::as_str))
+    }
+
+    /// Whether a node is up and has the volume in its configuration.
+    pub fn has_volume(&self, host: &str) -> bool {
+        self.facts.iter().any(|(node, facts)| node == host && facts.volume.is_some())
+    }
+
+    /// Whether any engine is connected to a node.
+    pub fn is_seen(&self, host: &str) -> bool {
+        self.states.iter().any(|(_, state)| is_connected(state, host))
+    }
+
+    pub fn state(&self, host: &str) -> Option<&ResourceStatus> {
+        self.states.iter().find(|(node, _)| node == host).map(|(_, state)| state)
+    }
+
+    pub fn replica_states(&self) -> Vec<(String, ResourceStatus)> {
+        self.states.iter().filter(|(node, _)| self.layout.is_replica(node)).cloned().collect()
+    }
+
+    pub fn is_service(&self) -> bool {
+        edit::has_service_options(self.name(), &self.text)
+    }
+
+    /// A replica that has every write and quorum, other than `except`.
+    pub fn current_replica(&self, except: &[&str]) -> Result<&str> {
+        let name = self.name();
+        let is_current = |(node, state): &&(String, ResourceStatus)| {
+            !except.contains(&node.as_str()) && is_up_to_date(state) && has_quorum(state)
+        };
+        let found =
+            self.states.iter().filter(is_current).min_by_key(|(_, state)| state.role != Role::Primary);
+        let besides =
+            except.iter().find(|host| self.layout.is_replica(host)).map(|host| format!(" other than {host}"));
+        found.map(|(node, _)| node.as_str()).with_context(|| {
+            format!(
+                "no reachable node{} has a current copy of '{name}' and quorum; see 'palisade explain {name}'",
+                besides.unwrap_or_default()
+            )
+        })
+    }
+
+    /// Fails if a command was interrupted on a member.
+    pub fn check_finished(&self) -> Result<()> {
+        let begun = self.facts.iter().find_map(|(node, facts)| Some((node, facts.unfinished.as_ref()?)));
+        begun.map_or(Ok(()), |(node, begun)| Err(interrupted::refusal(node, begun)))
+    }
+
+    /// Fails if the unreachable nodes could be using and changing the volume without the others.
+    pub fn check_may_change(&self) -> Result<()> {
+        let absent: Vec<&str> = self.absent().map(|member| member.host.as_str()).collect();
+        if absent.len() * 2 > self.layout.members.len()
+            && !self.states.iter().any(|(_, state)| has_quorum(state))
+        {
+            bail!(
+                "most nodes of '{}' are unreachable ({}), and may be using it; run the command on one of them",
+                self.name(),
+                absent.join(", ")
+            );
+        }
+        Ok(())
+    }
+
+    /// Fails unless the resource is the same on all nodes, apart from comments and layout.
+    pub fn check_agreed(&self) -> Result<()> {
+        let (name, words) = (self.name(), edit::words(self.name(), &self.text)?);
+        let first = self.files.first().map_or("", |(node, _)| node);
+        let others =
+            self.files.iter().filter(|(_, text)| edit::words(name, text).ok().as_ref() != Some(&words));
+        let error = |(node, _): &(String, String)| {
+            anyhow!(
+                "{node}: the configuration of '{name}' differs from that on {first}; copy the correct file to all nodes"
+            )
+        };
+        others.map(error).collect::<Errors>().check()
+    }
+
+    /// Whether the resource or the `common` section has `tls yes`.
+    pub fn uses_tls(&self, text: &str) -> bool {
+        let inherits =
+            self.facts.iter().any(|(_, facts)| facts.common.contains(&("tls".to_owned(), "yes".to_owned())));
+        let own = edit::section(self.name(), text).and_then(|section| Volume::of_text(self.name(), section));
+        own.is_ok_and(|own| if own.sets("net", "tls") { own.has("net", "tls", "yes") } else { inherits })
+    }
+
+    /// The change that these edits make.
+    pub fn update(&self, edits: Vec<Edit>) -> Result<Update> {
+        let name = self.name();
+        let text = edit::apply(name, &self.text, &edits)?;
+        Ok(Update {
+            volume: name.to_owned(),
+            before: edit::words(name, &self.text)?,
+            after: edit::words(name, &text)?,
+            members: edit::read(name, &text)?.hosts(),
+            keeps_disk: false,
+            needs_certificates: self.uses_tls(&text),
+            edits,
+        })
+    }
+
+    /// Stores a change for all members except `skipped`, and applies it on those that are up.
+    pub fn change(&self, summary: &str, update: Update, skipped: Option<&str>) -> Result<()> {
+        let mut targets = self.layout.hosts();
+        targets.retain(|host| Some(host.as_str()) != skipped);
+        let mut change = pending::store(&self.nodes, summary, Action::Update(update), targets)?;
+        pending::apply(&self.nodes, &mut change)
+    }
+
+    /// Stores a change for the members that are unreachable. The caller changes the others.
+    pub fn postpone(&self, summary: &str, action: Action) -> Result<()> {
+        let absent: BTreeSet<String> = self.absent().map(|member| member.host.clone()).collect();
+        if !absent.is_empty() {
+            pending::store(&self.nodes, summary, action, absent)?;
+            self.report_pending();
+        }
+        Ok(())
+    }
+
+    pub fn postpone_deletion(&self) -> Result<()> {
+        let (volume, before) = (self.name().to_owned(), edit::words(self.name(), &self.text)?);
+        self.postpone(&format!("delete {volume}"), Action::Delete { volume, before })
+    }
+
+    pub fn report_pending(&self) {
+        for member in self.absent() {
+            notice(&format!("{}: gets this change when it is reachable again", member.host));
+        }
+    }
+}
+
+fn has_quorum(state: &ResourceStatus) -> bool {
+    state.devices.iter().all(|device| device.quorum)
+}

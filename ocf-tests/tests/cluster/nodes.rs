@@ -1,0 +1,233 @@
+//! `palisade node replace`, `add` and `remove`, and `palisade upgrade`.
+
+#![allow(clippy::unwrap_used)]
+
+use crate::servers::{
+    Load, NODES, fails, healthy, interrupt, power_on, servers, shell, shows, some_servers, succeeds,
+};
+use palisade_ocf_tests::{Lab, Turn};
+
+const PSQL: &str = "PGPASSWORD=secret PGCONNECT_TIMEOUT=10 psql -h 10.43.70.100 -U postgres -Atqc";
+
+/// What a fresh installation lacks, apart from the disks.
+const REINSTALL: &str = "rm -rf /etc/drbd.conf /etc/drbd.d /var/lib/drbd /var/lib/palisade /etc/palisade/tls /etc/tlshd* \
+    /etc/corosync/corosync.conf /etc/corosync/authkey /var/lib/pacemaker/cib/* /etc/systemd/system/*/palisade@* \
+    /etc/systemd/system/*/corosync.service /etc/systemd/system/*/pacemaker.service; sync";
+
+fn create(lab: &Lab, node: &str, name: &str, nodes: &str) {
+    succeeds(lab, node, &format!("palisade volume create {name} --size 16M {nodes}"));
+}
+
+/// A server with PostgreSQL and other volumes dies and is replaced, under load. Then all nodes reboot.
+fn replace_a_dead_server(volumes: usize) {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    succeeds(
+        &lab,
+        "alice",
+        "palisade service create db --postgresql --size 200M --on alice,bob --ip 10.43.70.100/24",
+    );
+    let set_up = "alter user postgres password 'secret'; create table numbers (number int)";
+    succeeds(&lab, "bob", "palisade service move db bob");
+    succeeds(&lab, "bob", &format!("runuser -u postgres -- psql -h /run/postgresql_db -c \"{set_up}\""));
+    for number in 1..volumes {
+        let nodes = if number % 2 == 0 {
+            "--on alice,charlie --tiebreaker bob"
+        } else {
+            "--on alice,bob --tiebreaker charlie"
+        };
+        create(&lab, "alice", &format!("v{number}"), nodes);
+    }
+    // The CA dies with bob.
+    succeeds(&lab, "bob", "palisade volume set db tls=yes");
+    succeeds(&lab, "bob", "echo kept | dd of=/dev/drbd101 conv=fsync status=none");
+    healthy(&lab, "alice");
+    let load = Load::start(&lab, "charlie", &format!("{PSQL} \"insert into numbers values ($n)\""));
+    lab.power_cut("bob").unwrap();
+    shows(&lab, "charlie", "palisade service list", "running  alice");
+    let (before, _) = load.finish();
+    let load = Load::start(&lab, "charlie", &format!("{PSQL} \"insert into numbers values (100000 + $n)\""));
+
+    let replace = "palisade node replace bob dave";
+    let tiny = "mkdir -p /var/lib/volumes && mount -t tmpfs -o size=8M none /var/lib/volumes";
+    succeeds(&lab, "dave", &format!("{tiny} && mkdir -p /srv/db && touch /srv/db/mine"));
+    fails(&lab, "alice", replace, &["dave: /srv/db is not empty"]);
+    succeeds(&lab, "dave", "rm /srv/db/mine");
+    fails(&lab, "alice", replace, &["dave: not enough space"]);
+    succeeds(&lab, "dave", "umount /var/lib/volumes && test ! -e /etc/drbd.d");
+    for step in ["creating a new replica of v1", "writing corosync.conf"] {
+        interrupt(&lab, "alice", replace, step);
+    }
+    shows(&lab, "dave", "palisade explain", replace);
+    assert!(
+        succeeds(&lab, "charlie", replace)
+            .contains(&format!("has taken over from bob, with {volumes} volumes"))
+    );
+    let (during, errors) = load.finish();
+    assert_eq!(errors, "");
+    let status = healthy(&lab, "dave");
+    assert!(
+        status["volumes"].as_array().unwrap().iter().all(|volume| volume["guaranteed"] == true),
+        "{status}"
+    );
+    let used: u32 = succeeds(&lab, "dave", "du -k /var/lib/volumes/v1 | cut -f1").trim().parse().unwrap();
+    assert!(used < 2048, "the thin replica has allocated {used} KiB");
+
+    // It was only thought dead.
+    power_on(&lab, "bob");
+    shows(&lab, "alice", "palisade status --json", "\"pending\": []");
+    let left = "ls /etc/drbd.d/*.res /etc/corosync/corosync.conf /etc/systemd/system/*/palisade@*; pidof palisaded corosync";
+    assert_eq!(shell(&lab, "bob", left).out, "");
+    assert_eq!(succeeds(&lab, "bob", "head -c 4 /var/lib/volumes/v1"), "kept");
+
+    let nodes = ["alice", "charlie", "dave"];
+    lab.order("freeze", &nodes).unwrap();
+    for verb in ["kill", "start"] {
+        nodes.iter().for_each(|node| drop(lab.order(verb, &[node]).unwrap()));
+    }
+    lab.order("wait", &["--ssh"]).unwrap();
+    assert_eq!(healthy(&lab, "alice")["volumes"].as_array().unwrap().len(), volumes);
+    succeeds(&lab, "alice", "palisade service move db dave");
+    let kept = succeeds(&lab, "alice", &format!("{PSQL} 'select number from numbers'"));
+    let kept: Vec<u32> = kept.lines().map(|line| line.parse().unwrap()).collect();
+    assert!(
+        before
+            .into_iter()
+            .chain(during.into_iter().map(|n| 100_000 + n))
+            .all(|number| kept.contains(&number))
+    );
+    assert_eq!(succeeds(&lab, "dave", "head -c 4 /dev/drbd101"), "kept");
+}
+
+#[test]
+fn a_dead_server_is_replaced_under_load() {
+    replace_a_dead_server(3);
+}
+
+#[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn a_dead_server_with_twenty_volumes_is_replaced_under_load() {
+    replace_a_dead_server(20);
+}
+
+#[test]
+fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    for name in ["kept", "lost"] {
+        create(&lab, "alice", name, "--on alice,bob");
+    }
+    fails(&lab, "alice", "palisade node remove bob --force", &["needs at least two nodes"]);
+    succeeds(&lab, "alice", "palisade node add charlie");
+    succeeds(
+        &lab,
+        "charlie",
+        "grep 'quorum majority' /etc/drbd.d/kept.res && systemctl is-enabled palisade@kept.target",
+    );
+    healthy(&lab, "alice");
+    fails(&lab, "alice", "palisade node replace bob charlie", &["charlie is already a node of 'kept'"]);
+    fails(&lab, "alice", "palisade node replace nobody dave", &["nobody is not a node of any volume"]);
+
+    let secret = "grep shared-secret /etc/drbd.d/kept.res";
+    let before = succeeds(&lab, "alice", secret);
+    succeeds(
+        &lab,
+        "bob",
+        &format!("rm /var/lib/volumes/lost && echo mine >/var/lib/volumes/lost && {REINSTALL}"),
+    );
+    lab.power_cut("bob").unwrap();
+    power_on(&lab, "bob");
+    shows(
+        &lab,
+        "alice",
+        "echo new | tee /dev/drbd100 /dev/drbd101 >/dev/null && sync && echo written",
+        "written",
+    );
+    fails(&lab, "alice", "palisade node replace bob", &["bob: /var/lib/volumes/lost already exists"]);
+    assert_eq!(succeeds(&lab, "bob", "cat /var/lib/volumes/lost && rm /var/lib/volumes/lost"), "mine\n");
+    succeeds(&lab, "alice", "palisade node replace bob");
+    healthy(&lab, "bob");
+    assert_eq!(succeeds(&lab, "bob", "head -qc 4 /var/lib/volumes/kept /var/lib/volumes/lost"), "new\nnew\n");
+    assert_ne!(succeeds(&lab, "bob", secret), before);
+
+    fails(&lab, "alice", "palisade node remove bob", &["only one copy of 'kept'"]);
+    succeeds(&lab, "alice", "palisade node add dave --volumes kept");
+    let removed = succeeds(&lab, "alice", "palisade node remove bob");
+    assert!(
+        removed.contains("kept: removed from bob") && removed.contains("lost: moved from bob to dave"),
+        "{removed}"
+    );
+    assert_eq!(shell(&lab, "bob", "ls /var/lib/volumes; ls /etc/drbd.d").out, "");
+    assert_eq!(healthy(&lab, "dave")["nodes"].as_array().unwrap().len(), 3);
+}
+
+#[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn members_of_a_cluster_are_reinstalled_and_retired() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    succeeds(&lab, "alice", "palisade service create disk --nbd --size 32M --on alice,bob --ip 10.43.70.100");
+    let io =
+        |command: &str| format!("qemu-io -f raw -c '{command} -P 7 0 64k' -c flush nbd://10.43.70.100/disk");
+    succeeds(&lab, "alice", &io("write"));
+    healthy(&lab, "alice");
+    succeeds(&lab, "bob", &format!("rm /var/lib/volumes/disk; {REINSTALL}"));
+    lab.power_cut("bob").unwrap();
+    shows(&lab, "alice", "crm_mon -1", "OFFLINE: [ bob ]");
+    power_on(&lab, "bob");
+    succeeds(&lab, "alice", "palisade node replace bob");
+    healthy(&lab, "bob");
+
+    succeeds(&lab, "alice", "palisade service move disk bob && palisade node replace bob dave");
+    assert_eq!(
+        shell(&lab, "bob", "ls /var/lib/volumes /etc/drbd.d/* /etc/corosync/corosync.conf | grep -v :").out,
+        ""
+    );
+    succeeds(&lab, "alice", "palisade node add bob && palisade node remove charlie");
+    healthy(&lab, "bob");
+    succeeds(&lab, "alice", &format!("palisade service move disk dave && {}", io("read")));
+
+    lab.power_cut("bob").unwrap();
+    shows(&lab, "alice", "crm_mon -1", "OFFLINE: [ bob ]");
+    succeeds(&lab, "alice", "palisade service delete disk");
+    power_on(&lab, "bob");
+    shows(
+        &lab,
+        "bob",
+        "systemctl is-enabled palisade@disk.target; grep -c 'palisade service' /etc/drbd.d/disk.res",
+        "enabled\n0",
+    );
+    healthy(&lab, "bob");
+}
+
+#[test]
+fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    let install = |line: &str| NODES[..3].iter().for_each(|node| drop(succeeds(&lab, node, line)));
+    // The lab binds the programs, and a package manager replaces files.
+    install(
+        "cp /usr/sbin/palisaded /root/engine && umount /usr/sbin/palisaded && ln -f /root/engine /usr/sbin/palisaded",
+    );
+    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    succeeds(&lab, "alice", "palisade service create disk --nbd --size 32M --on alice,bob --ip 10.43.70.100");
+    create(&lab, "alice", "web", "--on alice,bob --tiebreaker charlie --mkfs ext4 --mount /srv/web");
+    let load = Load::start(&lab, "alice", "echo $n | dd of=/srv/web/count conv=fsync status=none");
+    healthy(&lab, "alice");
+    install("rm /usr/sbin/palisaded && ln /root/engine /usr/sbin/palisaded");
+    assert!(succeeds(&lab, "bob", "palisade status").contains("run 'palisade upgrade'"));
+
+    // A FUSE device cannot outlive its engine.
+    fails(&lab, "bob", "palisade upgrade", &["alice: 'web' is in use", "stopped at alice"]);
+    assert_eq!(load.finish().1, "");
+    succeeds(&lab, "alice", "umount /srv/web");
+    shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
+    assert!(succeeds(&lab, "bob", "palisade upgrade").contains("alice: upgraded"));
+    let status = healthy(&lab, "bob");
+    assert!(
+        status["nodes"].as_array().unwrap().iter().all(|node| node["old-engines"] == serde_json::json!([])),
+        "{status}"
+    );
+}

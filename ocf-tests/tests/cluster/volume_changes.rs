@@ -1,0 +1,158 @@
+//! `palisade volume set`, `add-replica` and `remove-replica`, and all changes while a node is down.
+
+#![allow(clippy::unwrap_used)]
+
+use crate::servers::{Load, fails, healthy, interrupt, power_on, servers, shell, shows, succeeds};
+use palisade_ocf_tests::{Lab, Turn};
+
+const WRITE: &str = "echo $n | dd of=/srv/web/count conv=fsync,notrunc status=none";
+
+fn create(lab: &Lab, name: &str, more: &str) {
+    succeeds(
+        lab,
+        "alice",
+        &format!("palisade volume create {name} --size 16M --on alice,bob --tiebreaker charlie {more}"),
+    );
+}
+
+#[track_caller]
+fn volume(lab: &Lab, words: &str) -> String {
+    succeeds(lab, "alice", &format!("palisade volume {words} 2>&1"))
+}
+
+#[track_caller]
+fn refused(lab: &Lab, words: &str, reasons: &[&str]) {
+    fails(lab, "alice", &format!("palisade volume {words}"), reasons);
+}
+
+#[test]
+fn options_and_nodes_change_under_load() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    create(&lab, "web", "--mkfs ext4 --mount /srv/web");
+    succeeds(&lab, "bob", "sed -i 's/quorum majority;/& # ours/' /etc/drbd.d/web.res");
+    let before = succeeds(&lab, "alice", "cat /etc/drbd.d/web.res");
+    let load = Load::start(&lab, "alice", WRITE);
+
+    refused(&lab, "set web protocl=A ping-int=x", &["Did you mean 'protocol'?", "invalid value 'x'"]);
+    refused(&lab, "set web protocol=A", &["[no-guarantee]", "--force"]);
+    refused(&lab, "set web split-brain=/missing --force", &["[handler-missing]"]);
+    assert!(volume(&lab, "set web c-max-rate=200M --dry-run").contains("+        c-max-rate 200M;"));
+    assert_eq!(succeeds(&lab, "alice", "cat /etc/drbd.d/web.res"), before);
+    let both =
+        "palisade volume set web c-max-rate=200M & ssh bob palisade volume set web ko-count=5 && wait $!";
+    succeeds(&lab, "alice", both);
+    for node in ["alice", "bob"] {
+        succeeds(
+            &lab,
+            node,
+            "palisade drbdsetup show web >/tmp/shown; grep 'ko-count.*5' /tmp/shown && grep 204800k /tmp/shown",
+        );
+    }
+    succeeds(&lab, "bob", "grep 'majority; # ours' /etc/drbd.d/web.res");
+    volume(&lab, "set web c-max-rate= ko-count=");
+    assert_eq!(succeeds(&lab, "alice", "cat /etc/drbd.d/web.res"), before);
+
+    succeeds(&lab, "charlie", "mkdir /etc/tlshd.d && echo mine >/etc/tlshd.d/tls.crt");
+    refused(&lab, "set web tls=yes", &["charlie: another certificate already exists", "rolled back"]);
+    assert_eq!(succeeds(&lab, "charlie", "cat /etc/tlshd.d/tls.crt && rm /etc/tlshd.d/tls.crt"), "mine\n");
+    interrupt(&lab, "alice", "palisade volume set web tls=yes", "reconnecting");
+    volume(&lab, "set web tls=yes");
+    let encrypted = "palisade drbdsetup status web --json | grep -c '\"tls\": true'";
+    assert_eq!(succeeds(&lab, "bob", encrypted), "2\n");
+
+    refused(&lab, "remove-replica web bob", &["only one copy"]);
+    refused(&lab, "remove-replica web alice --force", &["'web' is in use"]);
+    succeeds(&lab, "dave", "mkdir -p /var/lib/volumes && echo mine >/var/lib/volumes/web");
+    refused(&lab, "add-replica web dave", &["dave: /var/lib/volumes/web already exists"]);
+    assert_eq!(succeeds(&lab, "dave", "cat /var/lib/volumes/web && rm /var/lib/volumes/web"), "mine\n");
+    interrupt(&lab, "alice", "palisade volume add-replica web dave", "creating a new replica");
+    volume(&lab, "add-replica web dave");
+    assert_eq!(succeeds(&lab, "dave", encrypted), "3\n");
+    volume(&lab, "add-replica web charlie");
+    succeeds(&lab, "bob", "echo mine >/var/lib/volumes/web.old");
+    volume(&lab, "remove-replica web bob");
+    assert_eq!(shell(&lab, "bob", "ls /var/lib/volumes; ls /etc/drbd.d; pidof palisaded").out, "web.old\n");
+    volume(&lab, "remove-replica web charlie");
+    volume(&lab, "add-replica web bob --tiebreaker");
+    let web = &healthy(&lab, "bob")["volumes"][0];
+    assert!(
+        web["copies"] == 2 && web["guaranteed"] == true && web["cannot-lose"].as_array().unwrap().is_empty(),
+        "{web}"
+    );
+
+    let (done, errors) = load.finish();
+    assert_eq!(errors, "");
+    succeeds(&lab, "alice", "umount /srv/web");
+    shows(&lab, "dave", "mount /dev/drbd100 /mnt && cat /mnt/count", &format!("{}\n", done.last().unwrap()));
+}
+
+#[test]
+fn a_node_that_was_down_catches_up() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    create(&lab, "web", "--mkfs ext4 --mount /srv/web");
+    for name in ["big", "gone", "moved", "edited"] {
+        create(&lab, name, "");
+    }
+    healthy(&lab, "alice");
+    succeeds(
+        &lab,
+        "bob",
+        "sed -i 's/quorum majority;/& auto-promote-timeout 7;/' /etc/drbd.d/edited.res && sync",
+    );
+    let load = Load::start(&lab, "alice", WRITE);
+    lab.power_cut("bob").unwrap();
+    // A node that fails at once spares each command the wait for ssh.
+    succeeds(&lab, "alice", "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
+    shows(&lab, "alice", "palisade volume list | grep -c 'degraded  1 of 2 since'", "5");
+
+    assert!(volume(&lab, "set web tls=yes").contains("bob: gets this change when it is reachable again"));
+    volume(&lab, "set web ko-count=5");
+    volume(&lab, "grow big 32M");
+    succeeds(&lab, "alice", "echo end | dd of=/dev/drbd101 bs=1M seek=31 conv=fsync status=none");
+    volume(&lab, "delete gone --yes");
+    succeeds(&lab, "alice", "palisade volume create gone --size 8M --on alice,dave --tiebreaker charlie");
+    volume(&lab, "move moved bob dave");
+    volume(&lab, "delete edited --yes");
+    shows(&lab, "charlie", "palisade status", "bob: pending since");
+
+    // Only bob itself can fetch the changes.
+    succeeds(&lab, "charlie", "systemctl stop palisade-pending");
+    succeeds(&lab, "dave", "systemctl stop palisade-pending");
+    power_on(&lab, "bob");
+    shows(&lab, "bob", "systemctl is-active palisade-catch-up | grep -x active", "active");
+    assert_eq!(
+        succeeds(&lab, "bob", "ls /etc/drbd.d /var/lib/volumes | xargs"),
+        "/etc/drbd.d: big.res edited.res web.res /var/lib/volumes: big edited moved web\n"
+    );
+    succeeds(&lab, "alice", "rm /root/.ssh/config");
+    shows(
+        &lab,
+        "alice",
+        "palisade status",
+        "failed: bob: /etc/drbd.d/edited.res was changed on this node only",
+    );
+    succeeds(&lab, "alice", "palisade node forget bob");
+    succeeds(
+        &lab,
+        "bob",
+        "systemctl -q disable --now palisade@edited.target; palisade drbdadm down edited; rm /etc/drbd.d/edited.res",
+    );
+    assert_eq!(healthy(&lab, "bob")["pending"], serde_json::json!([]));
+    assert_eq!(
+        succeeds(&lab, "bob", "dd if=/var/lib/volumes/big bs=1M skip=31 status=none | head -c 3"),
+        "end"
+    );
+
+    // A node that returns from a partition does not boot, so the others deliver.
+    lab.partition(&["charlie"]).unwrap();
+    volume(&lab, "set web ko-count=6");
+    lab.order("heal", &[]).unwrap();
+    shows(&lab, "charlie", "cat /etc/drbd.d/web.res", "ko-count 6;");
+    healthy(&lab, "charlie");
+    assert_eq!(load.finish().1, "");
+
+    succeeds(&lab, "alice", "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
+    refused(&lab, "delete big --yes", &["bob is unreachable", "it is up and replicates 'big'"]);
+}
