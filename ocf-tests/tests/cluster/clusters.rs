@@ -76,9 +76,9 @@ fn a_cluster_is_created_changed_and_destroyed() {
 
     succeeds(&lab, "alice", resource);
     fails(&lab, "alice", "palisade cluster destroy other --yes", &["in cluster 'palisade'"]);
-    fails(&lab, "alice", "palisade cluster destroy palisade", &["--yes"]);
     fails(&lab, "alice", "palisade cluster destroy palisade --yes", &["still has resources (mine)"]);
     succeeds(&lab, "alice", "crm_resource -r mine -D -t primitive");
+    fails(&lab, "alice", "palisade cluster destroy palisade", &["--yes"]);
     interrupt(&lab, "alice", "palisade cluster destroy palisade --yes", "stopping Pacemaker");
     succeeds(&lab, "alice", "palisade cluster destroy palisade --yes");
     let is_gone = "test ! -e /etc/corosync/corosync.conf && ! pidof corosync && ! systemctl is-enabled corosync pacemaker && \

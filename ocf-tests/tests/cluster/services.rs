@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{fails, interrupt, shell, shows, some_servers, succeeds};
+use crate::servers::{fails, interrupt, power_on, shell, shows, some_servers, succeeds};
 use palisade_ocf_tests::cib::meaning;
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -220,6 +220,16 @@ fn a_guest_boots_on_the_other_node_after_a_power_cut() {
     assert_eq!(succeeds(&lab, first, "virsh domstate vm").trim(), "running");
     lab.power_cut(first).unwrap();
     shows(&lab, second, "virsh domstate vm", "running");
+
+    power_on(&lab, first);
+    succeeds(&lab, second, &format!("palisade node maintenance {first} off"));
+    succeeds(&lab, first, "echo '<!-- mine -->' >>/etc/pacemaker/guest_vm.xml");
+    succeeds(
+        &lab,
+        second,
+        "palisade service delete vm --delete-volume vm && test ! -e /etc/pacemaker/guest_vm.xml",
+    );
+    succeeds(&lab, first, "grep mine /etc/pacemaker/guest_vm.xml");
 }
 
 #[test]

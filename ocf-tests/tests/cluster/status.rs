@@ -106,10 +106,6 @@ fn doctor_names_the_causes_on_the_host() {
     }
     names("alice", "flapping", "The connection to charlie keeps breaking");
 
-    let squat = "systemd-run -q python3 -c 'import socket, signal; s = socket.create_server((\"\", 7790)); signal.pause()'";
-    succeeds(&lab, "charlie", &format!("palisade drbdadm disconnect web && {squat}"));
-    names("charlie", "port-in-use", "python3 (PID");
-
     let small = "mv /var/lib/volumes /root/pool && mkdir /var/lib/volumes && mount -t tmpfs -o size=200M none /var/lib/volumes";
     succeeds(
         &lab,
@@ -123,4 +119,8 @@ fn doctor_names_the_causes_on_the_host() {
     shell(&lab, "bob", "cat /dev/zero >>/var/lib/volumes/filler");
     succeeds(&lab, "alice", "dd if=/dev/urandom of=/srv/web/file bs=1M count=16 conv=fsync status=none");
     shows(&lab, "bob", "palisade explain web", "Pool files is full");
+
+    let squat = "systemd-run -q python3 -c 'import socket, signal; s = socket.create_server((\"\", 7790)); signal.pause()'";
+    succeeds(&lab, "charlie", &format!("palisade drbdadm disconnect web && {squat}"));
+    names("charlie", "port-in-use", "python3 (PID");
 }

@@ -109,6 +109,7 @@ fn a_node_that_was_down_catches_up() {
 
     assert!(volume(&lab, "set web tls=yes").contains("bob: gets this change when it is reachable again"));
     volume(&lab, "set web ko-count=5");
+    refused(&lab, "remove-replica web charlie", &["no majority while bob is not connected"]);
     volume(&lab, "grow big 32M");
     succeeds(&lab, "alice", "echo end | dd of=/dev/drbd101 bs=1M seek=31 conv=fsync status=none");
     volume(&lab, "delete gone --yes");

@@ -1,5 +1,7 @@
 //! `palisade cluster destroy`.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, anyhow, bail};
 use palisade_pacemaker::cib::Cib;
 
@@ -10,6 +12,7 @@ use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{is_fence_device, primitives};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Nodes, is_local};
+use crate::manage::service::Service;
 use crate::manage::{confirmed, lock_holder, notice};
 
 /// Stop the cluster and remove its configuration from all nodes
@@ -39,10 +42,6 @@ pub fn run(args: &Args) -> Result<()> {
     let mut members = conf.node_names();
     members.retain(|node| !args.local && !conf.is_placeholder() && !is_local(node));
     members.insert(palisade_os::hostname());
-    let question = format!("This removes the cluster from {}. Type its name to confirm", listed(&members));
-    if !args.yes && !confirmed(&question, name) {
-        bail!("aborted; nothing was removed");
-    }
     let nodes = Nodes::connect(&members, &lock_holder("cluster destroy")).map_err(|why| {
         Errors::from(why)
             .and(anyhow!("start those nodes, or run the command with --local on each of the others"))
@@ -62,7 +61,10 @@ pub fn run(args: &Args) -> Result<()> {
     let cibs = facts.iter().filter_map(|(_, facts)| Cib::parse(facts.cib.as_deref()?).ok());
     let newest = cibs.max_by_key(Cib::version);
     let resources = newest.iter().flat_map(primitives).filter(|one| !is_fence_device(one));
-    let resources: Vec<&str> = resources.filter_map(|one| one.id()).collect();
+    let services = newest.as_ref().map(Service::all).unwrap_or_default();
+    let owner =
+        |id| services.iter().find(|service| service.has(id)).map_or(id, |service| service.name.as_str());
+    let resources: BTreeSet<&str> = resources.filter_map(|one| one.id()).map(owner).collect();
     // The copy on a node that was removed is stale.
     let is_stale = args.force && !is_quorate();
     if !resources.is_empty() && !is_stale {
@@ -70,6 +72,10 @@ pub fn run(args: &Args) -> Result<()> {
             "the cluster still has resources ({}); remove them first, with 'palisade service delete', pcs or crmsh. On a node that was removed, use --local --force",
             listed(resources)
         );
+    }
+    let question = format!("This removes the cluster from {}. Type its name to confirm", listed(&members));
+    if !args.yes && !confirmed(&question, name) {
+        bail!("aborted; nothing was removed");
     }
     let is_member = |node: &str| facts.iter().any(|(member, _)| member == node);
     notice("stopping Pacemaker and Corosync");

@@ -9,6 +9,7 @@ use palisade_control::{ConnectionState, ConnectionStatus, DeviceStatus, DiskStat
 use palisade_os::Deadline;
 use palisade_pacemaker::status::Status;
 
+use crate::manage::cluster::corosync::Conf;
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{Pacemaker, Tool};
 use crate::manage::remote::message::Task;
@@ -20,6 +21,9 @@ use crate::progress::{Progress, Work, resyncs};
 
 /// How long a node may take to stop what is not a service, or to start its volumes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How long this node may take to join its cluster after a boot.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a volume may lack redundancy while no resync runs.
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
@@ -43,6 +47,12 @@ pub fn run(args: &Args) -> Result<()> {
 pub fn set(name: &str, is_on: bool) -> Result<()> {
     let local = Node::local()?;
     let pacemaker = Pacemaker(&local);
+    if !is_on && !Conf::member_names().is_empty() {
+        // This node may have just rebooted.
+        pacemaker.wait("this node to join the cluster", JOIN_TIMEOUT, |status| {
+            Ok(status.has_quorum.then_some(()))
+        })?;
+    }
     let mut services = Service::all(&pacemaker.cib()?);
     services.retain(|service| service.nodes.iter().any(|node| node == name));
     let status = pacemaker.quorate_status()?;

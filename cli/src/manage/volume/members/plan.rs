@@ -2,7 +2,7 @@
 //!
 //! It changes nothing, except that it discards the remains of an interrupted command that cannot be resumed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -10,6 +10,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::Role;
 use palisade_os::clock::unix_millis;
 
+use crate::manage::cluster::listed;
 use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
 use crate::manage::remote::message::{
@@ -21,7 +22,7 @@ use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES, disk_bytes, quoted};
 use crate::manage::volume::placement::{self, Network};
 use crate::manage::volume::view::View;
-use crate::manage::volume::{all_connected, delete, interrupted};
+use crate::manage::volume::{all_connected, delete, interrupted, is_connected};
 use crate::manage::{notice, tls};
 
 /// A change of a volume's nodes.
@@ -63,6 +64,8 @@ pub(super) struct Join {
     /// The node that leaves with these edits, because it is down.
     pub ousts: Option<String>,
     pub can_roll_back: bool,
+    /// How many nodes the volume had when the command began.
+    nodes_before: usize,
     /// The new disk, and the bytes that it needs.
     pub space: Option<(PlannedDisk, u64)>,
 }
@@ -115,7 +118,9 @@ impl Plan {
                 reasons.ok(delete::check(&view.nodes, name, |node| node == host));
             }
             if self.join.is_none() {
-                reasons.ok(view.current_replica(&[host]));
+                reasons.ok(view
+                    .current_replica(&[host])
+                    .and_then(|source| check_majority(view, source, &hosts)));
             }
             if hosts.len() < 2 {
                 bail!("'{name}' needs at least two nodes; add another one first, or delete the volume");
@@ -144,6 +149,21 @@ impl Plan {
         }
         reasons.check()
     }
+}
+
+/// Fails if `source` would not reach a majority of these nodes.
+fn check_majority(view: &View, source: &str, hosts: &BTreeSet<String>) -> Result<()> {
+    let (name, state) = (view.name(), view.state(source));
+    let is_missing =
+        |host: &&String| *host != source && !state.is_some_and(|state| is_connected(state, host));
+    let missing: Vec<&String> = hosts.iter().filter(is_missing).collect();
+    if missing.len() * 2 >= hosts.len() && !missing.is_empty() {
+        bail!(
+            "'{name}' would have no majority while {} is not connected; bring it back or replace it first",
+            listed(missing)
+        );
+    }
+    Ok(())
 }
 
 /// Fails for each pool that cannot hold all its new disks.
@@ -221,6 +241,7 @@ impl Join {
             has_disk: newcomer.has_disk,
             start: Start::New(Box::new(record)),
             can_roll_back: former.is_none() && ousts.is_none(),
+            nodes_before: view.layout.members.len(),
             ousts: ousts.map(str::to_owned),
             space: planned.map(|planned| (planned.clone(), need)),
             edits,
@@ -256,7 +277,10 @@ impl Join {
             Some(_) if was_member && !begun.layout.is_replica(host) && joined.is_replica(host) => {
                 let member = joined.member(host).cloned().filter(|_| !view.layout.is_replica(host));
                 let edits = Vec::from_iter(member.map(Edit::PutMember));
-                return Ok(Some(Self { edits, ..Self::continued(host, &joined, Start::Resume, false) }));
+                return Ok(Some(Self {
+                    edits,
+                    ..Self::continued(host, begun, &joined, Start::Resume, false)
+                }));
             }
             _ => {
                 view.current_replica(&[host])?;
@@ -270,10 +294,16 @@ impl Join {
         };
         let has_ousted = begun.replaces.as_ref().is_some_and(|old| joined.member(old).is_none());
         let can_roll_back = !was_member && !has_ousted && matches!(start, Start::Resume);
-        Ok(Some(Self::continued(host, &joined, start, can_roll_back)))
+        Ok(Some(Self::continued(host, begun, &joined, start, can_roll_back)))
     }
 
-    fn continued(host: &str, joined: &Layout, start: Start, can_roll_back: bool) -> Self {
+    fn continued(
+        host: &str,
+        begun: &IntentRecord,
+        joined: &Layout,
+        start: Start,
+        can_roll_back: bool,
+    ) -> Self {
         let has_disk = joined.is_replica(host);
         Self {
             host: host.to_owned(),
@@ -281,6 +311,7 @@ impl Join {
             start,
             edits: Vec::new(),
             ousts: None,
+            nodes_before: begun.layout.members.len(),
             can_roll_back,
             space: None,
         }
@@ -391,11 +422,11 @@ pub(super) fn new_secret(view: &View, old: &str) -> Result<Option<Edit>> {
 
 /// The edit that gives a generated volume quorum when it has got its third node, as `create` would have.
 pub(super) fn majority_for_three(view: &View, plan: &Plan) -> Option<Edit> {
-    let has_grown = plan.join.is_some() && plan.leaver.is_none() && view.layout.members.len() == 3;
+    let has_grown = plan.join.as_ref().is_some_and(|join| join.nodes_before == 2)
+        && plan.leaver.is_none()
+        && view.layout.members.len() == 3;
     let is_off =
         Volume::of_text(view.name(), &view.text).is_ok_and(|volume| volume.has("options", "quorum", "off"));
-    let is_replaced =
-        plan.join.as_ref().is_some_and(|join| !join.can_roll_back && !matches!(join.start, Start::Synced));
-    (has_grown && is_off && !is_replaced && edit::is_generated(&view.text))
+    (has_grown && is_off && edit::is_generated(&view.text))
         .then(|| Edit::set("options", "quorum", "majority"))
 }
