@@ -50,8 +50,8 @@ completions = for name in $(1); do \
 	install -D -m 644 -t $(SHARE)/zsh/$(ZSH_FOLDER) $(GENERATED)/zsh/_$$name && \
 	install -D -m 644 -t $(SHARE)/fish/vendor_completions.d $(GENERATED)/fish/$$name.fish || exit 1; done
 
-.PHONY: help build install install-units install-drbd-names install-linstor install-proxmox uninstall deb rpm setup demo demo-down test bench soak fmt \
-	lint lint-sources clean
+.PHONY: help build install install-units install-drbd-names install-linstor install-proxmox install-cockpit uninstall deb rpm setup demo demo-down \
+	test bench soak fmt lint lint-sources clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 14
@@ -72,7 +72,7 @@ install: build install-units  ## install under $(DESTDIR)$(PREFIX)
 	$(call handlers,palisade-snapshot,$(SNAPSHOT_HANDLERS))
 	for name in $(OCF_AGENTS); do \
 		ln -sfn ../../../palisade/palisade-agents $(ROOT)/lib/ocf/resource.d/palisade/$$name || exit 1; done
-	install -D -m 644 -t $(SHARE)/doc/palisade packaging/notify.toml $(wildcard docs/*.md docs/*.svg)
+	install -D -m 644 -t $(SHARE)/doc/palisade packaging/notify.toml $(wildcard docs/*.md docs/*.svg docs/*.png)
 	install -D -m 644 -t $(SHARE)/doc/palisade-agents packaging/notify.toml $(addprefix docs/,$(AGENT_PAGES))
 	packaging/licences palisade palisaded > $(SHARE)/doc/palisade/licences.txt
 	packaging/licences $(HELPERS) > $(SHARE)/doc/palisade-agents/licences.txt
@@ -137,12 +137,16 @@ install-linstor:
 install-proxmox:
 	install -D -m 644 -t $(SHARE)/perl5/PVE/Storage/Custom packaging/proxmox/PalisadePlugin.pm
 
+# For the package that is installed where Cockpit is.
+install-cockpit:
+	install -D -m 644 -t $(SHARE)/cockpit/palisade $(wildcard packaging/cockpit/*)
+
 uninstall:  ## remove the installed files
 	rm -f $(addprefix $(ROOT)/sbin/,$(SERVERS)) $(addprefix $(ROOT)/lib/systemd/system/,$(UNITS))
 	rm -f $(CATCH_UP_LINK) $(ROOT)/sbin/fence_palisade $(SHARE)/man/man8/fence_palisade.8
 	rm -f $(addprefix $(ROOT)/,$(UDEV_RULES)) $(ROOT)/lib/tmpfiles.d/palisade.conf $(ROOT)/lib/sysctl.d/60-palisade.conf
 	rm -rf $(ROOT)/lib/palisade $(SHARE)/doc/palisade $(SHARE)/doc/palisade-agents $(SHARE)/doc/palisade-tiebreaker \
-		$(SHARE)/doc/palisade-proxy $(ROOT)/lib/ocf/resource.d/palisade
+		$(SHARE)/doc/palisade-proxy $(ROOT)/lib/ocf/resource.d/palisade $(SHARE)/cockpit/palisade
 	rm -f $(SHARE)/man/man5/palisade-drbd.conf.5 $(SHARE)/man/man5/drbd.conf.5 $(TOOLS:%=$(SHARE)/man/man8/%.8)
 	rm -f $(SHARE)/man/man8/palisaded.8 $(SHARE)/man/man8/palisade-tiebreaker.8 $(SHARE)/man/man8/palisade-proxy.8
 	grep -lsZ '^\.TH .* Palisade$$' $(SHARE)/man/man8/palisade-*.8 | xargs -0 rm -f

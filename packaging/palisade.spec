@@ -89,6 +89,19 @@ LINSTOR provisions replicated volumes, including for Proxmox VE, Kubernetes,
 Incus, CloudStack and OpenNebula. With this package its satellite runs on
 Palisade, and no node needs the DRBD kernel module.
 
+%package cockpit
+Summary:        Cockpit page for Palisade
+Group:          System Environment/Daemons
+BuildArch:      noarch
+Requires:       palisade >= %{version}
+Requires:       cockpit-bridge >= 287
+Suggests:       cockpit
+
+%description cockpit
+A page for the Cockpit web console that shows the nodes, services and volumes
+of a cluster, and explains their problems. It can move a service, put a node
+into maintenance and take a snapshot.
+
 %prep
 %autosetup
 
@@ -96,11 +109,11 @@ Palisade, and no node needs the DRBD kernel module.
 make build
 
 %install
-make -o build install install-drbd-names install-linstor DESTDIR=%{buildroot} PREFIX=/usr ZSH_FOLDER=site-functions
+make -o build install install-drbd-names install-linstor install-cockpit DESTDIR=%{buildroot} PREFIX=/usr ZSH_FOLDER=site-functions
 # rpm does so as well, but not where sh is dash.
 find %{buildroot}/usr/share/man -type f -exec gzip -9n {} +
 mkdir -p %{lists}
-for package in palisade palisade-agents palisade-tiebreaker palisade-proxy palisade-drbd-utils palisade-linstor; do
+for package in palisade palisade-agents palisade-tiebreaker palisade-proxy palisade-drbd-utils palisade-linstor palisade-cockpit; do
     # Manual pages are compressed by now.
     sed -n 's|^usr/|/usr/|; \|/man/|s|[^*]$|&*|; \|^/usr/|p' packaging/debian/$package.install > %{lists}/$package
 done
@@ -127,6 +140,9 @@ done
 %license LICENSE
 
 %files linstor -f %{lists}/palisade-linstor
+%license LICENSE
+
+%files cockpit -f %{lists}/palisade-cockpit
 %license LICENSE
 
 %post -f packaging/debian/palisade.postinst
