@@ -68,7 +68,11 @@ fn a_cluster_is_created_changed_and_destroyed() {
     lab.power_cut("bob").unwrap();
     shows(&lab, "alice", "crm_mon -1", "OFFLINE: [ bob ]");
     succeeds(&lab, "alice", "palisade cluster remove bob");
-    succeeds(&lab, "dave", "! grep bob /etc/corosync/corosync.conf && ! cibadmin -Q -o nodes | grep bob");
+    succeeds(
+        &lab,
+        "dave",
+        "! grep bob /etc/corosync/corosync.conf && ! cibadmin -Q -o nodes | grep bob && ! crm_node -l | grep bob",
+    );
     lab.order("start", &["bob"]).unwrap();
     booted(&lab, "bob");
     shows(&lab, "bob", "test -e /etc/corosync/corosync.conf || echo left", "left");

@@ -160,9 +160,11 @@ pub fn report() -> Report {
             .filter(|(_, node)| node.is_online)
             .map(|(name, _)| name.clone()),
     );
+    let mut peers = Overview::of(config.as_ref()).peers;
+    peers.extend(cluster.iter().flat_map(|cluster| cluster.nodes.keys().cloned()));
     Report {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        peers: Overview::of(config.as_ref()).peers,
+        peers,
         pools: usage,
         pending: waiting(),
         sees,

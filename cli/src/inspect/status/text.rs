@@ -21,7 +21,7 @@ pub fn of(status: &Status, all: bool) -> String {
     let mut parts =
         vec![summary(status), table(["NODE", "STATE", "VERSION", "POOLS"], status.nodes.iter().map(node))];
     if !status.services.is_empty() {
-        parts.push(list::text(status.services.clone()).replacen("NAME   ", "SERVICE", 1));
+        parts.push(list::text("SERVICE", status.services.clone()));
     }
     if !status.volumes.is_empty() {
         parts.push(volumes(&status.volumes, if all { usize::MAX } else { VOLUMES_MAX }));

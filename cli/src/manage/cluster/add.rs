@@ -92,7 +92,9 @@ impl Plan {
         }
         let method = reasons.ok(fencing_for(args, &cib, own, pacemaker)).flatten();
         if let Some(method) = &method {
-            reasons.ok(method.check(&nodes, &members, &[new.clone()].into()));
+            // The volumes may still have the ousted node.
+            let known = members.iter().cloned().chain(ousted.map(str::to_owned)).collect();
+            reasons.ok(method.check(&nodes, &known, &[new.clone()].into()));
         }
         let conf = with_newcomer(args, &before, &servers, newcomer);
         let conf = conf.and_then(|conf| ousted.map_or(Ok(conf.clone()), |old| conf.without_node(old)));
@@ -120,7 +122,7 @@ impl Plan {
             Some(Method::Palisade) | None => {}
         }
         pacemaker.run(Tool::CorosyncCfgtool, &["-R"])?;
-        self.ousted.iter().try_for_each(|old| remove::forget(pacemaker, old))?;
+        self.ousted.iter().try_for_each(|old| remove::forget(nodes, pacemaker, old))?;
         join::start(nodes, pacemaker, conf)?;
         println!("{new}: online in cluster '{}'", conf.name());
         Ok(())

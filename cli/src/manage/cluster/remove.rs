@@ -1,6 +1,7 @@
 //! `palisade cluster remove`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use palisade_pacemaker::cib::Cib;
@@ -16,6 +17,8 @@ use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
 use crate::manage::remote::pending::{self, Action};
 use crate::manage::service::Service;
 use crate::manage::{fence_agent, lock_holder, notice};
+
+const FORGET_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Remove a node from the cluster
 ///
@@ -87,7 +90,7 @@ pub fn execute(nodes: &Nodes, absent: &Absent, old: &str) -> Result<()> {
     }
     on(nodes, |node| node != old, local::Task::Update(conf.text()))?;
     pacemaker.run(Tool::CorosyncCfgtool, &["-R"])?;
-    forget(pacemaker, old)?;
+    forget(nodes, pacemaker, old)?;
     println!("{old}: removed from cluster '{}'", conf.name());
     if is_cleaned {
         notice(&format!("Its configuration was moved to {BACKUPS} there."));
@@ -103,11 +106,20 @@ pub fn postpone_leaving(nodes: &Nodes, old: &str, conf: &Conf, key: Option<Vec<u
 }
 
 /// Removes a node from Pacemaker that Corosync no longer has.
-pub fn forget(pacemaker: Pacemaker<'_>, old: &str) -> Result<()> {
-    if pacemaker.status()?.node(old).is_some() {
-        pacemaker.run(Tool::CrmNode, &["--force", "--remove", old])?;
-    }
-    Ok(())
+///
+/// `crm_node` of Pacemaker 2.1 may exit before the controller has read its request. A controller that remembers the node
+/// puts it back into the CIB, and after the next cold start nothing runs until that node is fenced.
+pub fn forget(nodes: &Nodes, pacemaker: Pacemaker<'_>, old: &str) -> Result<()> {
+    let lists_it = |node: &Node| {
+        let list = Pacemaker(node).run(Tool::CrmNode, &["--list"]).unwrap_or_default();
+        list.lines().any(|line| line.split_whitespace().nth(1) == Some(old))
+    };
+    pacemaker.wait(&format!("Pacemaker to forget {old}"), FORGET_TIMEOUT, |status| {
+        if status.node(old).is_none() && !nodes.0.iter().any(lists_it) {
+            return Ok(Some(()));
+        }
+        pacemaker.run(Tool::CrmNode, &["--force", "--remove", old]).map(|_| None)
+    })
 }
 
 pub fn check_fenced(old: &str, status: &Status) -> Result<()> {

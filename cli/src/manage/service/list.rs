@@ -41,11 +41,12 @@ pub fn run(args: &Args) -> Result<()> {
         print(&format!("{}\n", serde_json::to_string_pretty(&rows)?));
         return Ok(());
     }
-    print(&text(rows));
+    print(&text("NAME", rows));
     Ok(())
 }
 
-pub fn text(rows: Vec<Row>) -> String {
+/// `title` is the heading of the first column.
+pub fn text(title: &str, rows: Vec<Row>) -> String {
     let cells = rows.into_iter().map(|row| {
         let replica =
             |node: &String| if row.unavailable.contains(node) { format!("({node})") } else { node.clone() };
@@ -54,7 +55,7 @@ pub fn text(rows: Vec<Row>) -> String {
             .map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
         [row.name, row.kind, row.state, node, address, replicas]
     });
-    table(["NAME", "KIND", "STATE", "NODE", "ADDRESS", "REPLICAS"], cells)
+    table([title, "KIND", "STATE", "NODE", "ADDRESS", "REPLICAS"], cells)
 }
 
 pub fn row(service: Service, status: &Status) -> Row {

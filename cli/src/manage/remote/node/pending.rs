@@ -115,17 +115,16 @@ fn apply(update: &Update) -> Result<Option<String>> {
     let is_attached = state
         .as_ref()
         .is_some_and(|state| state.devices.iter().all(|one| one.disk_state != DiskState::Diskless));
-    for edit in &update.edits {
-        match edit {
-            Edit::Size(bytes) if tasks::own_disk_path(name)?.is_some() => {
-                // A node cannot resize on its own, but an attach finds the larger disk.
-                if is_attached {
-                    tool::drbdadm(&["detach", name])?;
-                }
-                tasks::own_disk(name)?.grow(disk_bytes(*bytes))?;
-            }
-            Edit::RemoveServiceOptions => tool::systemctl("enable", name)?,
-            _ => {}
+    let size =
+        update.edits.iter().find_map(|edit| if let Edit::Size(bytes) = edit { Some(*bytes) } else { None });
+    if let Some(bytes) = size
+        && tasks::own_disk_path(name)?.is_some()
+    {
+        // First, so that a pool without space costs no replica.
+        tasks::own_disk(name)?.grow(disk_bytes(bytes))?;
+        // A node cannot resize on its own, but an attach finds the larger disk.
+        if is_attached {
+            tool::drbdadm(&["detach", name])?;
         }
     }
     if new != old {
@@ -136,6 +135,10 @@ fn apply(update: &Update) -> Result<Option<String>> {
         Some(_) if is_attached => drop(tool::drbdadm(&["adjust", name])?),
         // A disk that has failed, or was detached on purpose, stays detached.
         Some(_) => drop(tool::drbdadm(&["adjust", "--skip-disk", name])?),
+    }
+    if update.edits.iter().any(|edit| matches!(edit, Edit::RemoveServiceOptions)) {
+        tool::systemctl("enable", name)?;
+        tool::queue_job("start", name)?;
     }
     Ok(None)
 }
@@ -163,8 +166,7 @@ fn leave(volume: &str, keeps_disk: bool) -> Result<Option<String>> {
     }
     let kept =
         if keeps_disk { remove::all_but_disk(volume)? } else { remove::run(volume, true).map(|()| None)? };
-    // At boot, its start is queued already.
-    let _ = tool::cancel_start(volume);
+    tool::queue_job("stop", volume)?;
     Ok(kept.map(|disk| format!("{} was kept; remove it if you do not need its old data", disk.display())))
 }
 

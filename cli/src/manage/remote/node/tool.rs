@@ -57,10 +57,13 @@ pub fn systemctl(verb: &str, name: &str) -> Result<()> {
     change_units(verb, &[&format!("palisade@{}.target", systemd_escape(name))])
 }
 
-/// Drops the jobs that would start a volume.
-pub fn cancel_start(name: &str) -> Result<()> {
+/// Has systemd start or stop a volume, without waiting. It has planned a boot before any change is applied.
+pub fn queue_job(verb: &str, name: &str) -> Result<()> {
+    if !has_systemd() {
+        return Ok(());
+    }
     let units = ["target", "service"].map(|kind| format!("palisade@{}.{kind}", systemd_escape(name)));
-    run("systemctl", &["stop", "--no-block", &units[0], &units[1]]).map(drop)
+    run("systemctl", &[verb, "--no-block", &units[0], &units[1]]).map(drop)
 }
 
 pub fn has_systemd() -> bool {
