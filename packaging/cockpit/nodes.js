@@ -7,10 +7,10 @@ import { actionButton, bar, card, row, state, table } from "./widgets.js";
 const COLUMNS = ["Name", "State", "Version", "Pools"];
 
 /** @param {import("./status.js").Report} report @param {import("./main.js").View} view */
-export function nodes({ status, hasCluster }, view) {
+export function nodes({ status }, view) {
     return card("nodes", "Nodes", table(COLUMNS, status.nodes.map(node => row(node.name, COLUMNS,
         [node.name, state(nodeTone(node), node.state), node.version, node.pools.length > 0 && node.pools.map(pool)],
-        hasCluster && ["up", "maintenance"].includes(node.state) && actionButton(maintenance(node), view)))));
+        node["in-cluster"] && ["up", "maintenance"].includes(node.state) && actionButton(maintenance(node), view)))));
 }
 
 /** @param {import("./status.js").ClusterNode} node @returns {import("./widgets.js").Tone} */

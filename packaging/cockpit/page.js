@@ -11,7 +11,7 @@ import { alert, state } from "./widgets.js";
 
 /** @typedef {import("./poller.js").Poller} Poller */
 
-const HEALTH = { ok: "OK", warning: "Warning", critical: "Critical" };
+const HEALTH = { ok: "OK", warning: "Warning", critical: "Critical", unknown: "Unknown" };
 
 /** @param {Poller} poller @param {import("./main.js").View} view */
 export function page(poller, view) {
@@ -33,9 +33,9 @@ export function page(poller, view) {
 function summary(status) {
     const count = (all, isGood, what) => all.length > 0 && `${all.filter(isGood).length} of ${all.length} ${what}`;
     const counts = [
-        count(status.nodes, node => ["up", "no-ssh"].includes(node.state), "nodes up"),
+        count(status.nodes, node => node.state === "up" || node.health === "ok", "nodes up"),
         count(status.services, service => service.state === "running", "services running"),
-        count(status.volumes, volume => volume.state === "ok", "volumes redundant"),
+        count(status.volumes, volume => volume.state === "ok" && volume.copies > 1, "volumes redundant"),
     ];
     return state(status.health, [h("strong", {}, `${HEALTH[status.health]}: `), counts.filter(Boolean).join(", ")]);
 }

@@ -10,7 +10,8 @@ const TONES = { running: "ok", stopped: "idle", starting: "busy", stopping: "bus
 export function services({ status }, view) {
     if (status.services.length === 0) return null;
     return card("services", "Services", table(COLUMNS, status.services.map(service => {
-        const replicas = service.replicas.map(node => service.unavailable.includes(node) ? `${node} (unavailable)` : node);
+        const replicas = service.replicas.map(node =>
+            service.unavailable.includes(node) ? `${node} (unavailable)` : service.failed.includes(node) ? `${node} (failed)` : node);
         const { name, kind, node, address } = service;
         return row(name, COLUMNS,
             [name, state(TONES[service.state] ?? "critical", service.state), kind, node, address, replicas.join(", ")],

@@ -3,14 +3,14 @@
 import { run } from "./command.js";
 
 /**
- * @typedef {"ok" | "warning" | "critical"} Health
+ * @typedef {"ok" | "warning" | "critical" | "unknown"} Health
  * @typedef {{level: "busy" | "weak" | "bad", about: string, short: string, text: string, remedy: string[],
  *     since?: number, node?: string}} Problem
  * @typedef {{name: string, size: number, free: number}} Pool
  * @typedef {{name: string, health: Health, state: string, version: ?string, error: ?string, "old-engines": string[],
- *     pools: Pool[], problems: Problem[]}} ClusterNode
+ *     local: boolean, "in-cluster": boolean, pools: Pool[], problems: Problem[]}} ClusterNode
  * @typedef {{name: string, kind: string, state: string, node: ?string, address: ?string, replicas: string[],
- *     unavailable: string[]}} Service
+ *     unavailable: string[], failed: string[]}} Service
  * @typedef {{from: string, to: string, percent: number, "seconds-left": ?number}} Resync
  * @typedef {{name: string, health: Health, state: string, size: ?number, "in-use-on": string[], copies: number,
  *     "current-copies": number, since: ?number, guaranteed: boolean, "cannot-lose": string[],
@@ -19,7 +19,7 @@ import { run } from "./command.js";
  * @typedef {{id: string, node: string, change: string, since: number, error: ?string}} Pending
  * @typedef {{health: Health, nodes: ClusterNode[], services: Service[], volumes: Volume[], pending: Pending[]}} Status
  *
- * @typedef {{status: Status, localNode: string, hasCluster: boolean}} Report
+ * @typedef {{status: Status}} Report
  * @typedef {{kind: "no-access" | "not-installed" | "not-configured" | "failed", message?: string}} Failure
  */
 
@@ -27,27 +27,16 @@ import { run } from "./command.js";
 const TIMEOUT_MS = 30_000;
 const EXIT_UNKNOWN = 3;
 
-/** @type {string | undefined} */
-let localNode;
-
 /** @returns {Promise<{report: Report} | {failure: Failure}>} */
 export async function readStatus() {
-    const result = await query("palisade", "status", "--json");
+    const result = await run(["palisade", "status", "--json"], { timeoutMs: TIMEOUT_MS });
     const status = result.exitStatus === null ? null : parse(result.output);
     if (!status) return { failure: failureOf(result) };
     if (result.exitStatus === EXIT_UNKNOWN) {
         // An invalid configuration also has no volumes, and must not look like a new server.
         if (status.nodes.every(node => node.problems.length === 0)) return { failure: { kind: "not-configured" } };
     }
-    localNode ||= (await query("uname", "-n")).output.trim();
-    // The status does not distinguish a cluster without services from no cluster.
-    const hasCluster = status.services.length > 0 || (await query("palisade", "service", "list", "--json")).exitStatus === 0;
-    return { report: { status, localNode, hasCluster } };
-}
-
-/** @param {string[]} argv */
-function query(...argv) {
-    return run(argv, { timeoutMs: TIMEOUT_MS });
+    return { report: { status } };
 }
 
 /** @param {string} text @returns {Status | null} */

@@ -17,7 +17,8 @@ const COLUMNS = ["Name", "State", "Size", "In use on", "Current copies", "Surviv
 const WORST_FIRST = ["critical", "warning", "ok"];
 
 /** @param {import("./status.js").Report} report @param {View} view */
-export function volumes({ status, localNode }, view) {
+export function volumes({ status }, view) {
+    const localNode = status.nodes.find(node => node.local)?.name ?? "This node";
     if (status.volumes.length === 0) return card("volumes", "Volumes", h("p", {}, "No volumes"));
     const rank = volume => WORST_FIRST.indexOf(volume.health);
     const found = status.volumes.filter(volume => matches(volume, view.filter)).sort((one, other) => rank(one) - rank(other));

@@ -55,6 +55,7 @@ fn options_and_nodes_change_under_load() {
 
     succeeds(&lab, "charlie", "mkdir /etc/tlshd.d && echo mine >/etc/tlshd.d/tls.crt");
     refused(&lab, "set web tls=yes", &["charlie: another certificate already exists", "rolled back"]);
+    succeeds(&lab, "bob", "grep 'majority; # ours' /etc/drbd.d/web.res");
     assert_eq!(succeeds(&lab, "charlie", "cat /etc/tlshd.d/tls.crt && rm /etc/tlshd.d/tls.crt"), "mine\n");
     interrupt(&lab, "alice", "palisade volume set web tls=yes", "reconnecting");
     volume(&lab, "set web tls=yes");
@@ -69,6 +70,8 @@ fn options_and_nodes_change_under_load() {
     interrupt(&lab, "alice", "palisade volume add-replica web dave", "creating a new replica");
     volume(&lab, "add-replica web dave");
     assert_eq!(succeeds(&lab, "dave", encrypted), "3\n");
+    volume(&lab, "add-replica web charlie");
+    succeeds(&lab, "charlie", "palisade drbdadm down web && rm /var/lib/volumes/web");
     volume(&lab, "add-replica web charlie");
     succeeds(&lab, "bob", "echo mine >/var/lib/volumes/web.old");
     volume(&lab, "remove-replica web bob");
@@ -110,6 +113,8 @@ fn a_node_that_was_down_catches_up() {
     assert!(volume(&lab, "set web tls=yes").contains("bob: gets this change when it is reachable again"));
     volume(&lab, "set web ko-count=5");
     refused(&lab, "remove-replica web charlie", &["no majority while bob is not connected"]);
+    refused(&lab, "move moved alice dave", &["would lose quorum without alice, because bob"]);
+    refused(&lab, "move moved charlie dave", &["would lose quorum without charlie, because bob"]);
     volume(&lab, "grow big 32M");
     succeeds(&lab, "alice", "echo end | dd of=/dev/drbd101 bs=1M seek=31 conv=fsync status=none");
     volume(&lab, "delete gone --yes");
@@ -156,4 +161,31 @@ fn a_node_that_was_down_catches_up() {
 
     succeeds(&lab, "alice", "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
     refused(&lab, "delete big --yes", &["bob is unreachable", "it is up and replicates 'big'"]);
+}
+
+#[test]
+fn a_node_fails_in_the_middle_of_a_move() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    create(&lab, "web", "");
+    succeeds(&lab, "alice", "palisade volume create two --size 16M --on alice,bob");
+    succeeds(&lab, "alice", "echo kept | dd of=/dev/drbd100 conv=fsync status=none");
+    succeeds(&lab, "dave", "mkdir -p /var/lib/volumes");
+    // The resync cannot finish before the interruption.
+    volume(&lab, "set web resync-rate=250k c-plan-ahead=0 --force");
+    succeeds(&lab, "alice", "dd if=/dev/urandom of=/dev/drbd100 bs=1M seek=1 count=8 conv=fsync status=none");
+    interrupt(&lab, "alice", "palisade volume move web alice dave", "% of");
+    lab.power_cut("bob").unwrap();
+    for node in ["alice", "charlie"] {
+        succeeds(&lab, node, "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
+    }
+    succeeds(&lab, "dave", "palisade drbdadm peer-device-options --resync-rate=100M web");
+
+    refused(&lab, "move web alice dave", &["would lose quorum without alice, because bob"]);
+    volume(&lab, "remove-replica web bob");
+    volume(&lab, "move web alice dave --force");
+    shows(&lab, "dave", "head -c 4 /dev/drbd100", "kept");
+
+    refused(&lab, "move two bob dave", &["does not use quorum, so bob may have newer data"]);
+    volume(&lab, "move two bob dave --force");
 }

@@ -78,7 +78,7 @@ impl Secrets {
             let is_handler = path.last().is_some_and(|section| section == "handlers");
             // A missing semicolon joins two statements.
             let secret_from =
-                statement.iter().position(|word| word.contains("secret")).or(is_handler.then_some(0));
+                is_handler.then_some(0).or_else(|| statement.iter().position(|word| word.contains("secret")));
             for value in statement.iter_mut().skip(secret_from.map_or(usize::MAX, |at| at + 1)) {
                 let program = value
                     .split_whitespace()
@@ -171,7 +171,8 @@ mod tests {
         let mut secrets = Secrets::default();
         let resource = secrets.resource_file(
             "resource web { # was: s3cret0\n net { protocol C shared-secret \"s3cret1\"; }\n\
-             handlers { split-brain \"/bin/curl -u me:s3cret2\"; pri-lost \"KEY=s3cret3 x\"; fence-peer /bin/fence; } }",
+             handlers { split-brain \"/bin/curl -u me:s3cret2\"; pri-lost \"KEY=s3cret3 x\"; fence-peer /bin/fence;\n\
+             out-of-sync \"/bin/tell --secret=s3cret8\"; } }",
         );
         let cib = secrets.cib(
             r#"<cib><configuration><instance_attributes><nvpair name="ip" value="10.0.0.1"/><nvpair name="passwd" value="s3cret4"/>

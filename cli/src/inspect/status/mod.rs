@@ -13,13 +13,14 @@ mod text;
 pub mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
 use crate::inspect::problem::{Level, Problem};
 use crate::manage::remote::discover::{self, Answers, Patience};
 use crate::manage::remote::message::Task;
+use crate::manage::remote::nodes::is_local;
 use crate::manage::service::list::Row;
 use crate::manage::storage::Usage;
 use crate::output::print;
@@ -29,6 +30,9 @@ use volume::Volume;
 /// A node to which nothing is connected gets this long, so that the command ends within a second.
 const UNSEEN_TIMEOUT: Duration = Duration::from_millis(800);
 const SEEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Answers that are older than this are requested again.
+const STALE_AFTER: Duration = Duration::from_secs(3);
 
 const EXIT_UNKNOWN: i32 = 3;
 
@@ -57,6 +61,8 @@ pub enum Health {
     Warning,
     /// A volume or a service is unavailable, or replicas have diverged.
     Critical,
+    /// There is nothing to judge.
+    Unknown,
 }
 
 #[derive(Debug, Serialize)]
@@ -75,6 +81,9 @@ pub struct Node {
     pub health: Health,
     /// `up`, `maintenance`, `no-cluster`, `no-ssh`, `unfenced` or `down`.
     pub state: &'static str,
+    /// The command runs on it.
+    pub local: bool,
+    pub in_cluster: bool,
     /// Why it did not answer.
     pub error: Option<String>,
     pub version: Option<String>,
@@ -100,10 +109,10 @@ pub fn run(args: &Args) -> i32 {
         text::of(&status, args.all)
     });
     match status.health {
-        _ if status.volumes.is_empty() && status.nodes.len() < 2 => EXIT_UNKNOWN,
         Health::Ok => 0,
         Health::Warning => 1,
         Health::Critical => 2,
+        Health::Unknown => EXIT_UNKNOWN,
     }
 }
 
@@ -114,7 +123,19 @@ pub fn gather(timeout: Option<Duration>) -> Status {
         seen: timeout.unwrap_or(SEEN_TIMEOUT),
         sees: &|report: &Report, node| report.sees.contains(node),
     };
-    Status::of(&discover::ask_all(&Task::Report, |report: &Report| report.peers.clone(), &patience))
+    let ask = |patience: &Patience<'_, Report>| {
+        discover::ask_all(&Task::Report, |report: &Report| report.peers.clone(), patience)
+    };
+    let began = Instant::now();
+    let mut answers = ask(&patience);
+    // The others answered when the silent node had only just failed, and may have taken over since.
+    if began.elapsed() > STALE_AFTER && answers.values().any(Result::is_err) {
+        let has_answered = |_: &Report, node: &str| answers.get(node).is_some_and(Result::is_ok);
+        let mut fresh = ask(&Patience { unseen: UNSEEN_TIMEOUT, sees: &has_answered, ..patience });
+        fresh.retain(|node, answer| answer.is_ok() || answers.get(node).is_none_or(Result::is_ok));
+        answers.extend(fresh);
+    }
+    Status::of(&answers)
 }
 
 impl Status {
@@ -136,6 +157,7 @@ impl Status {
             .collect();
         let pending = pending(&reports);
         let of_services = services.iter().map(|service| match &*service.state {
+            "running" if !service.failed.is_empty() => Health::Warning,
             "running" | "stopped" => Health::Ok,
             "starting" | "stopping" => Health::Warning,
             _ => Health::Critical,
@@ -149,6 +171,7 @@ impl Status {
             .chain(of_services);
         let health =
             all.chain(pending.iter().any(is_due).then_some(Health::Warning)).max().unwrap_or(Health::Ok);
+        let health = if volumes.is_empty() && nodes.len() < 2 { Health::Unknown } else { health };
         Self { health, nodes, services, volumes, pending }
     }
 }
@@ -191,6 +214,8 @@ impl Node {
             name: name.to_owned(),
             health: if is_fine { Health::Ok } else { Health::Warning },
             state,
+            local: is_local(name),
+            in_cluster: is_member,
             error: answer.as_ref().err().cloned(),
             version: report.map(|report| report.version.clone()),
             old_engines: report.map(|report| report.old_engines.clone()).unwrap_or_default(),

@@ -38,17 +38,15 @@ pub fn of(status: &Status, all: bool) -> String {
 
 /// The first line, which is all that a monitor shows.
 fn summary(status: &Status) -> String {
-    if status.volumes.is_empty() && status.nodes.len() < 2 {
-        return "UNKNOWN: this node has no volumes and is in no cluster\n".to_owned();
-    }
     let word = match status.health {
         Health::Ok => "OK",
         Health::Warning => "WARNING",
         Health::Critical => "CRITICAL",
+        Health::Unknown => return "UNKNOWN: this node has no volumes and is in no cluster\n".to_owned(),
     };
-    let up = status.nodes.iter().filter(|node| matches!(node.state, "up" | "no-ssh")).count();
+    let up = status.nodes.iter().filter(|node| node.state == "up" || node.health == Health::Ok).count();
     let running = status.services.iter().filter(|service| service.state == "running").count();
-    let whole = status.volumes.iter().filter(|volume| volume.is_whole()).count();
+    let whole = status.volumes.iter().filter(|volume| volume.is_whole() && volume.copies > 1).count();
     let counts = [
         (up, status.nodes.len(), "nodes up"),
         (running, status.services.len(), "services running"),
@@ -111,6 +109,13 @@ fn notes(status: &Status) -> Vec<String> {
     for node in status.nodes.iter().filter(|node| node.health != Health::Ok) {
         lines.extend(node.error.iter().map(|why| format!("{}: {why}", node.name)));
         lines.extend(node.problems.iter().map(|problem| format!("{}: {}", node.name, problem.text)));
+    }
+    for service in status.services.iter().filter(|one| one.state == "running" && !one.failed.is_empty()) {
+        lines.push(format!(
+            "{0}: has failed or is not ready on {1}; see 'crm_mon -1f', then run 'palisade service start {0}'",
+            service.name,
+            listed(&service.failed)
+        ));
     }
     // A link that is down is reported from both ends, and the table of nodes has the cause.
     let absent: Vec<String> = status

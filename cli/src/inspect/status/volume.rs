@@ -324,12 +324,11 @@ fn has_drbd_quorum(quorum: &str, all: &[&Host], left: &[&Host]) -> bool {
 
 /// Whether Pacemaker would run a service without a node.
 fn service_survives(cluster: &Cluster, name: &str, lost: &str, current: &[&Host]) -> bool {
-    if cluster.services.iter().all(|service| service.name != name) {
-        return true;
-    }
+    let Some(service) = cluster.services.iter().find(|service| service.name == name) else { return true };
     let online = cluster.nodes.iter().filter(|(node, state)| *node != lost && state.is_online).count();
     let can_run = |host: &&Host| {
         host.name != lost
+            && (!service.failed.contains(&host.name) || service.node.as_ref() == Some(&host.name))
             && cluster.nodes.get(&host.name).is_some_and(|node| node.is_online && !node.is_standby)
     };
     (online * 2 > cluster.nodes.len() || cluster.nodes.len() == 2) && current.iter().any(can_run)
@@ -350,7 +349,11 @@ impl Volume {
         let serving: Vec<&Host> = primaries
             .iter()
             .copied()
-            .filter(|host| evidence.state(&host.name).is_none_or(can_serve))
+            .filter(|host| {
+                evidence
+                    .state(&host.name)
+                    .is_none_or(|state| can_serve(state) && !evidence.current(host).is_empty())
+            })
             .collect();
         let is_split =
             evidence.running().any(|(_, state)| state.connections.iter().any(|peer| peer.split_brain))

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 
 use super::site::Site;
+use crate::manage::notice;
 use crate::manage::remote::pending;
 
 /// Discard the changes that wait for a node
@@ -23,8 +24,13 @@ pub fn run(args: &Args) -> Result<()> {
         bail!("no change is pending for {node}");
     }
     for (mut change, _) in changes {
-        pending::withdraw(&site.nodes, &mut change, |awaited| awaited == node)?;
+        pending::withdraw(&site.nodes, &mut change, node)?;
         println!("{node}: discarded: {}", change.summary);
+        for holder in change.holders.iter().filter(|holder| *holder != node && !site.nodes.has(holder)) {
+            notice(&format!(
+                "warning: {holder} is down and also stores it; repeat the command when it is back"
+            ));
+        }
     }
     Ok(())
 }

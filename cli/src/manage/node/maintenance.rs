@@ -28,6 +28,9 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a volume may lack redundancy while no resync runs.
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// The node attribute that is set while [`restart`] has the node in maintenance.
+const RESTARTING: &str = "palisade-restarting";
+
 /// Move all services off a node so that it can be rebooted, or let it run them again
 ///
 /// 'on' refuses if a service could not run without the node. It lasts across reboots. 'off' returns when the volume of
@@ -44,7 +47,27 @@ pub fn run(args: &Args) -> Result<()> {
     set(&args.node, args.state == "on")
 }
 
-pub fn set(name: &str, is_on: bool) -> Result<()> {
+/// Restarts the volumes of a node's services, which run elsewhere meanwhile.
+pub fn restart(name: &str) -> Result<()> {
+    let args = ["--node", name, "--name", RESTARTING, "--update", "true"];
+    Pacemaker(&Node::local()?).run(Tool::CrmAttribute, &args)?;
+    set(name, true)?;
+    set(name, false)
+}
+
+/// Ends the maintenance that an interrupted [`restart`] has begun.
+pub fn finish_restarts() -> Result<()> {
+    let local = Node::local()?;
+    for name in Conf::member_names() {
+        let args = ["--node", &name, "--name", RESTARTING, "--query", "--quiet", "--default", "false"];
+        if Pacemaker(&local).run(Tool::CrmAttribute, &args)?.trim() == "true" {
+            set(&name, false)?;
+        }
+    }
+    Ok(())
+}
+
+fn set(name: &str, is_on: bool) -> Result<()> {
     let local = Node::local()?;
     let pacemaker = Pacemaker(&local);
     if !is_on && !Conf::member_names().is_empty() {
@@ -131,6 +154,7 @@ fn has_data(state: &ResourceStatus) -> bool {
 
 fn end(pacemaker: Pacemaker<'_>, name: &str, services: &[Service]) -> Result<()> {
     set_standby(pacemaker, name, "off")?;
+    pacemaker.run(Tool::CrmAttribute, &["--node", name, "--name", RESTARTING, "--delete"])?;
     let before = pacemaker.status()?;
     // A replica that failed to start here may have been repaired since.
     services.iter().try_for_each(|service| service.clear_failures(pacemaker, &before))?;

@@ -7,7 +7,8 @@ use anyhow::{Result, anyhow, bail};
 use super::site::{Site, check_distinct};
 use crate::manage::cluster::{self, corosync::Conf};
 use crate::manage::errors::Errors;
-use crate::manage::remote::nodes::is_local;
+use crate::manage::pacemaker::Pacemaker;
+use crate::manage::remote::nodes::{Node, is_local};
 use crate::manage::volume::members::{self, Newcomer, Plan, Request};
 
 /// Move all volumes and services off a server, and remove it from the cluster
@@ -21,7 +22,7 @@ pub struct Args {
     /// Pool for the new backing disks (default: the only one, or the one that the other replicas use)
     #[arg(long)]
     pool: Option<String>,
-    /// Even if only one copy of a volume remains
+    /// Even if only one copy of a volume remains, or if the node is down and a volume does not use quorum
     #[arg(long)]
     force: bool,
 }
@@ -32,7 +33,10 @@ pub fn run(args: &Args) -> Result<()> {
         bail!("a node cannot remove itself; run the command on another node");
     }
     let site = Site::lock(&[], &format!("node remove {old}"))?;
-    let is_in_cluster = Conf::member_names().contains(old);
+    let members = Conf::member_names();
+    // An interrupted command may have come as far as corosync.conf.
+    let is_in_cluster = members.contains(old)
+        || !members.is_empty() && Pacemaker(&Node::local()?).status()?.node(old).is_some();
     // How many volumes each node has. The one with the fewest gets the next.
     let others = site.overviews.iter().filter(|(node, _)| *node != old);
     let mut load: BTreeMap<&str, usize> =
@@ -91,7 +95,7 @@ fn plan<'s>(
             network: None,
         }),
         leaver: Some(old.clone()),
-        allows_one_copy: args.force,
+        force: args.force,
         changes_cluster: true,
         command: format!("palisade node remove {old}"),
     };

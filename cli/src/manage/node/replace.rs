@@ -21,6 +21,9 @@ pub struct Args {
     new: Option<String>,
     #[command(flatten)]
     newcomer: NewcomerArgs,
+    /// Confirm that the old node is off, for volumes that do not use quorum
+    #[arg(long)]
+    force: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -69,13 +72,14 @@ pub fn run(args: &Args) -> Result<()> {
 
 fn plan_volumes(site: &Site, args: &Args, command: &str, reasons: &mut Errors) -> Vec<Plan> {
     let (old, new) = (&args.old, args.new.as_ref().unwrap_or(&args.old));
-    let has =
-        |name: &str| site.overviews.get(new).is_some_and(|overview| overview.volumes.contains_key(name));
     let is_due = |name: &str, hosts: &std::collections::BTreeSet<String>| {
-        hosts.contains(old) && (old != new || !has(name)) || hosts.contains(new) && site.is_joining(new, name)
+        hosts.contains(old) || hosts.contains(new) && site.is_joining(new, name)
     };
     let plan = |(name, node): (&str, &str)| {
         let view = site.view(name, node)?;
+        if old == new && view.has_volume(new) && !view.is_joining(new) && !view.has_lost_disk(new) {
+            return Ok(None);
+        }
         if old != new && view.layout.member(new).is_some() && !site.is_joining(new, name) {
             bail!(
                 "{new} is already a node of '{name}'; choose another successor, or run 'palisade volume move {name} {old} OTHER'"
@@ -85,13 +89,14 @@ fn plan_volumes(site: &Site, args: &Args, command: &str, reasons: &mut Errors) -
         let request = Request {
             newcomer: Some(args.newcomer.newcomer(new, has_disk)),
             leaver: Some(old.clone()),
+            force: args.force,
             changes_cluster: true,
             command: command.to_owned(),
             ..Request::default()
         };
-        Plan::new(view, &request)
+        Plan::new(view, &request).map(Some)
     };
-    site.volumes(old, is_due).into_iter().filter_map(|volume| reasons.ok(plan(volume))).collect()
+    site.volumes(old, is_due).into_iter().filter_map(|volume| reasons.ok(plan(volume)).flatten()).collect()
 }
 
 /// When the successor joins the cluster.

@@ -396,9 +396,12 @@ pub struct Facts {
     /// The options of its `common` section, with their values.
     #[serde(default)]
     pub common: BTreeSet<(String, String)>,
-    /// [`DiskRequest::former`] still has metadata, and no other resource uses it.
+    /// The volume's backing disk on this node does not exist.
     #[serde(default)]
-    pub has_former_disk: bool,
+    pub is_disk_missing: bool,
+    /// The size of [`DiskRequest::former`], if it still has metadata and no resource uses it.
+    #[serde(default)]
+    pub former_disk_bytes: Option<u64>,
     /// What was begun there with this volume and is not finished.
     pub unfinished: Option<IntentRecord>,
 }

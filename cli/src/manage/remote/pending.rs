@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::message::Task;
 use super::node::pending::Task as Step;
-use super::nodes::Nodes;
+use super::nodes::{Nodes, Unreachable};
 use crate::manage::errors::Errors;
 use crate::manage::volume::create::random_hex;
 use crate::manage::volume::edit::Edit;
@@ -33,6 +33,8 @@ pub struct Pending {
     pub holders: BTreeSet<String>,
     /// Why the last attempt failed, for the nodes that were up.
     pub errors: BTreeMap<String, String>,
+    /// The ID of the change that this one undoes, and that no node may apply any more.
+    pub reverts: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -55,6 +57,8 @@ pub enum Action {
 pub struct Update {
     pub volume: String,
     pub edits: Vec<Edit>,
+    /// For the nodes that get other edits, with the same result apart from comments.
+    pub own_edits: BTreeMap<String, Vec<Edit>>,
     /// The [words](crate::manage::volume::edit::words) of the resource before and after the edits.
     pub before: Vec<String>,
     pub after: Vec<String>,
@@ -77,8 +81,24 @@ impl Action {
 
 /// Stores a change for `targets` on all `nodes`, and applies nothing yet.
 pub fn store(nodes: &Nodes, summary: &str, action: Action, targets: BTreeSet<String>) -> Result<Pending> {
+    let change = new(nodes, summary, action, targets)?;
+    save(nodes, &change).map(|()| change)
+}
+
+/// Undoes a change on all its `targets`, whether or not they have it. The undo is stored before the change is dropped, so
+/// an interruption leaves one of the two pending.
+pub fn revert(nodes: &Nodes, mut change: Pending, undo: Update, targets: BTreeSet<String>) -> Result<()> {
+    let mut undo = new(nodes, &format!("undo '{}'", change.summary), Action::Update(undo), targets)?;
+    undo.reverts = Some(change.id.clone());
+    save(nodes, &undo)?;
+    change.nodes.clear();
+    save(nodes, &change)?;
+    apply(nodes, &mut undo)
+}
+
+fn new(nodes: &Nodes, summary: &str, action: Action, targets: BTreeSet<String>) -> Result<Pending> {
     let after = collect(nodes).last().map_or(0, |(last, _)| last.stamp.saturating_add(1));
-    let change = Pending {
+    Ok(Pending {
         id: random_hex()?,
         stamp: unix_millis().max(after),
         summary: summary.to_owned(),
@@ -86,8 +106,8 @@ pub fn store(nodes: &Nodes, summary: &str, action: Action, targets: BTreeSet<Str
         nodes: targets,
         holders: nodes.names(),
         errors: BTreeMap::new(),
-    };
-    save(nodes, &change).map(|()| change)
+        reverts: None,
+    })
 }
 
 /// Applies a stored change on those of its nodes that are among `nodes`. The others get it later.
@@ -97,9 +117,10 @@ pub fn apply(nodes: &Nodes, change: &mut Pending) -> Result<()> {
     reasons.check()
 }
 
-/// Drops a change for the chosen nodes, which then never get it.
-pub fn withdraw(nodes: &Nodes, change: &mut Pending, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
-    change.nodes.retain(|node| !is_chosen(node));
+/// Drops a change for one node. If that node is up, it also refuses the change from a holder that is down now.
+pub fn withdraw(nodes: &Nodes, change: &mut Pending, node: &str) -> Result<()> {
+    nodes.chosen::<()>(|name| name == node, &Task::Pending(Step::Skip(change.id.clone())))?;
+    change.nodes.remove(node);
     save(nodes, change)
 }
 
@@ -113,6 +134,12 @@ pub fn collect(nodes: &Nodes) -> Vec<(Pending, bool)> {
             merged.entry((copy.stamp, copy.id.clone())).or_insert_with(|| (copy.clone(), false));
         *differs |= known.nodes != copy.nodes;
         known.nodes.retain(|node| copy.nodes.contains(node));
+    }
+    let reverted: BTreeSet<String> =
+        merged.values().filter_map(|(change, _)| change.reverts.clone()).collect();
+    for (change, differs) in merged.values_mut().filter(|(change, _)| reverted.contains(&change.id)) {
+        change.nodes.clear();
+        *differs = true;
     }
     merged.into_values().collect()
 }
@@ -129,6 +156,10 @@ pub fn deliver(nodes: &Nodes) -> Errors {
         let due: BTreeSet<String> = change.nodes.iter().filter(|node| is_due(node)).cloned().collect();
         if due.is_empty() && !differs {
             continue;
+        }
+        // The copy that made this disk needless may have been lost since.
+        if let Action::Update(update) = &mut change.action {
+            update.keeps_disk |= update.members.iter().any(|member| !nodes.has(member));
         }
         let failures = apply_on(nodes, &mut change, |node| due.contains(node)).into_iter();
         reasons.extend(failures.map(|why| why.context(format!("cannot apply '{}'", change.summary))));
@@ -179,7 +210,10 @@ fn apply_on(nodes: &Nodes, change: &mut Pending, is_chosen: impl Fn(&str) -> boo
     reasons
 }
 
+/// A holder that was lost meanwhile is no error: [`collect`] merges its copy when it returns.
 fn save(nodes: &Nodes, change: &Pending) -> Result<()> {
     let task = Task::Pending(Step::Store(Box::new(change.clone())));
-    nodes.chosen::<()>(|node| change.holders.contains(node), &task).map(drop)
+    let answers = nodes.only(|node| change.holders.contains(node)).results::<()>(&task);
+    let errors = answers.into_iter().filter_map(|(_, answer)| answer.err());
+    errors.filter(|why| !why.is::<Unreachable>()).collect::<Errors>().check()
 }

@@ -55,7 +55,7 @@ pub fn run(args: &Args) -> Result<()> {
     let names: BTreeSet<String> = members.iter().cloned().collect();
     let (nodes, absent) = Nodes::available(&names, &lock_holder(&format!("service delete {name}")))?;
     let mut reasons = Errors::default();
-    let view = if absent.is_empty() { None } else { Some(view_without(&nodes, &absent, name)?) };
+    let view = if absent.is_empty() { None } else { view_without(&nodes, &absent, name, is_loaded)? };
     // Again, now that no other command can change it.
     let cib = pacemaker.cib()?;
     let service = is_loaded.then(|| Service::find(&cib, name)).transpose()?;
@@ -101,14 +101,17 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The volume, while some of its nodes are down.
-fn view_without(nodes: &Nodes, absent: &Absent, name: &str) -> Result<View> {
+/// The volume, while some of its nodes are down. `None` if an interrupted command has removed it from the others.
+fn view_without(nodes: &Nodes, absent: &Absent, name: &str, is_loaded: bool) -> Result<Option<View>> {
     let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.to_owned(), disk: None }))?;
     let Some(layout) = facts.into_iter().find_map(|(_, facts)| facts.volume?.ok()) else {
+        if !is_loaded {
+            return Ok(None);
+        }
         bail!(absent.iter().map(|(node, reason)| anyhow!("{node}: {reason}")).collect::<Errors>());
     };
     let view = View::of(nodes, absent, &layout)?;
-    view.check_may_change().map(|()| view)
+    view.check_may_change().map(|()| Some(view))
 }
 
 /// Fails if a node has another volume of this name, or if anything but the service uses it.

@@ -31,6 +31,8 @@ pub struct Row {
     pub replicas: Vec<String>,
     /// The replicas whose node is offline or in maintenance.
     pub unavailable: Vec<String>,
+    /// The other replicas on which it has failed, or on which Pacemaker does not run its volume.
+    pub failed: Vec<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -74,6 +76,13 @@ pub fn row(service: Service, status: &Status) -> Row {
     };
     let is_available = |name: &&String| status.is_available(name);
     let unavailable = service.replicas.iter().filter(|name| !is_available(name)).cloned().collect();
+    let has_failed = |name: &&String| {
+        let mut failures = service.failures(status).filter(|one| one.node == **name);
+        // Pacemaker has recovered the volume from any other failure if it runs there.
+        failures.any(|one| one.resource != service.replica)
+            || node.is_some() && !status.active(&service.replica).any(|one| one.node.as_ref() == Some(name))
+    };
+    let failed = service.replicas.iter().filter(is_available).filter(has_failed).cloned().collect();
     let Service { name, kind, address, mount, replicas, .. } = service;
-    Row { name, kind, state: state.to_owned(), node, address, mount, replicas, unavailable }
+    Row { name, kind, state: state.to_owned(), node, address, mount, replicas, unavailable, failed }
 }

@@ -126,6 +126,13 @@ impl<'v> ServiceNodes<'v> {
         if !stale.is_empty() {
             pacemaker.remove(&stale)?;
         }
+        // A node that had this service before may still be barred by a failure from then.
+        let status = pacemaker.status()?;
+        let is_added =
+            |node: &str| !service.replicas.iter().any(|known| known == node) || self.view.is_joining(node);
+        if service.failures(&status).any(|failure| is_added(&failure.node)) {
+            service.clear_failures(pacemaker, &status)?;
+        }
         if count < before { set_count() } else { Ok(()) }
     }
 }

@@ -69,6 +69,7 @@ fn upgrade(args: &Args) -> Result<()> {
     if args.dry_run {
         return Ok(());
     }
+    maintenance::finish_restarts()?;
     for (name, _) in &all {
         upgrade_node(name).map_err(|why| {
             Errors::from(why).and(anyhow!("stopped at {name}; fix the cause, and repeat the command"))
@@ -122,8 +123,7 @@ fn upgrade_node(name: &str) -> Result<()> {
     if has_services {
         redundant()?;
         notice(&format!("{name}: restarting the volumes of its services"));
-        maintenance::set(name, true)?;
-        maintenance::set(name, false)?;
+        maintenance::restart(name)?;
     }
     redundant().map(drop)
 }

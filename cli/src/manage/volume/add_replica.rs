@@ -8,8 +8,8 @@ use super::view::View;
 
 /// Add a replica or a tiebreaker to a volume
 ///
-/// The volume stays available, and the command returns when the new replica is in sync. A diskless node of the volume gets
-/// a disk. If the command is interrupted, repeat it to resume.
+/// The volume stays available, and the command returns when the new replica is in sync. A diskless node of the volume, or one
+/// whose disk no longer exists, gets a new disk. If the command is interrupted, repeat it to resume.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume

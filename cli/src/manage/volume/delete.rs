@@ -13,8 +13,8 @@ use super::{
 };
 use crate::manage::confirmed;
 use crate::manage::errors::Errors;
-use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::node::{holders, interrupted_layout};
+use crate::manage::remote::message::{Change, Facts, Task};
+use crate::manage::remote::node::{holders, intent, interrupted_layout};
 use crate::manage::remote::nodes::{Nodes, is_local};
 use crate::manage::volume::layout::Layout;
 
@@ -57,6 +57,7 @@ pub fn run(args: &Args) -> Result<()> {
         Some(layout) => layout.members.iter().map(|member| member.host.clone()).collect(),
         None => args.on.iter().cloned().collect(),
     };
+    let was_member = layout.is_some() && names.iter().any(|node| is_local(node));
     // The note of a move does not name the node that it was going to.
     if noted.is_some() && !names.iter().any(|node| is_local(node)) {
         names.insert(palisade_os::hostname());
@@ -68,8 +69,10 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let (nodes, absent) = Nodes::available(&names, &lock_holder(&format!("delete {name}")))?;
     check_no_service(&nodes, name)?;
-    let view = match (&layout, absent.first_key_value()) {
+    let mut view = match (&layout, absent.first_key_value()) {
         (_, None) => None,
+        // This node goes last, so the others have been dealt with.
+        _ if intent::read(name)?.is_some_and(|record| record.change == Change::Delete) => None,
         // A container engine there may still have it, and an unfinished volume has no file to identify it by.
         (Some(layout), Some(_)) if !args.unless_held && noted.is_none() => {
             Some(View::of(&nodes, &absent, layout)?)
@@ -99,6 +102,13 @@ pub fn run(args: &Args) -> Result<()> {
     let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
     if let Some(layout) = layout.or_else(theirs) {
         placement::check_same_volume(&layout, &facts)?;
+    }
+    // This node was replaced while it was down. The volume lives on, and is no longer its to delete.
+    let successor = facts.iter().find(|(_, facts)| excludes_this_node(facts));
+    if let Some((node, _)) = successor.filter(|_| was_member) {
+        notice(&format!("'{name}' on {node} no longer includes this node; removing only the local copy"));
+        names.retain(|node| is_local(node));
+        view = None;
     }
     check(&nodes, name, |node| names.contains(node))?;
     let began = Instant::now();

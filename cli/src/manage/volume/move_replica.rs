@@ -27,6 +27,9 @@ pub struct Args {
     /// Replication network on the new node (default: that of the other nodes)
     #[arg(long)]
     network: Option<Network>,
+    /// Even if only one copy remains, or if the source node is down and the volume does not use quorum
+    #[arg(long)]
+    force: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -44,8 +47,7 @@ pub fn run(args: &Args) -> Result<()> {
         );
     }
     let view = View::lock(name, &[to], &format!("move {name}"))?;
-    let is_joining = view.facts.iter().any(|(node, facts)| node == to && facts.unfinished.is_some());
-    if view.layout.member(from).is_none() && view.has_volume(to) && !is_joining {
+    if view.layout.member(from).is_none() && view.has_volume(to) && !view.is_joining(to) {
         let text = view.text.clone();
         drop(view);
         remove_leftover(args, &text)?;
@@ -56,6 +58,7 @@ pub fn run(args: &Args) -> Result<()> {
         let request = Request {
             newcomer: Some(newcomer),
             leaver: Some(from.clone()),
+            force: args.force,
             command: format!("palisade volume move {name} {from} {to}"),
             ..Request::default()
         };

@@ -189,7 +189,8 @@ mod tests {
             is_in_cluster: false,
             networks: Vec::new(),
             common: BTreeSet::new(),
-            has_former_disk: false,
+            is_disk_missing: false,
+            former_disk_bytes: None,
             unfinished: None,
         }
     }

@@ -16,7 +16,7 @@ pub struct Args {
     name: String,
     /// Node to remove
     node: String,
-    /// Even if only one copy remains
+    /// Even if only one copy remains, or if the node is down and the volume does not use quorum
     #[arg(long)]
     force: bool,
 }
@@ -30,7 +30,7 @@ pub fn run(args: &Args) -> Result<()> {
     // This is also the way to abandon a node that an interrupted command was adding.
     view.facts.iter_mut().filter(|(host, _)| host == node).for_each(|(_, facts)| facts.unfinished = None);
     let left = view.layout.members.len() - 1;
-    let request = Request { leaver: Some(node.clone()), allows_one_copy: *force, ..Request::default() };
+    let request = Request { leaver: Some(node.clone()), force: *force, ..Request::default() };
     members::execute(Plan::new(view, &request)?)?;
     println!("{name}: removed from {node}");
     if left == 2 {

@@ -18,7 +18,6 @@ use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::tasks;
-use crate::manage::remote::pending::{self, Action};
 use crate::manage::{service, tls};
 use crate::output::suggestion;
 
@@ -76,15 +75,7 @@ pub fn run(args: &Args) -> Result<()> {
     let update = view.update(edits)?;
     let is_change = update.before != update.after;
     if is_change {
-        let mut change = pending::store(
-            &view.nodes,
-            &format!("set {} of {name}", keys.join(", ")),
-            Action::Update(update),
-            view.layout.hosts(),
-        )?;
-        if let Err(why) = pending::apply(&view.nodes, &mut change) {
-            bail!(Errors::from(why).and(roll_back(&view, &text, change)));
-        }
+        view.change_or_revert(&format!("set {} of {name}", keys.join(", ")), update, None)?;
         view.report_pending();
     }
     // Also without a change: an interrupted command may not have come this far.
@@ -262,24 +253,6 @@ fn print_changes(before: &str, after: &str) {
                 if line.contains("shared-secret") { " (a line with the shared secret)" } else { line }
             );
         }
-    }
-}
-
-/// Returns the last line of the error.
-fn roll_back(view: &View, text: &str, mut change: pending::Pending) -> anyhow::Error {
-    let name = view.name();
-    let mut undo = || {
-        pending::withdraw(&view.nodes, &mut change, |_| true)?;
-        let mut update = view.update(vec![Edit::Restore(edit::section(name, &view.text)?.to_owned())])?;
-        update.before = edit::words(name, text)?;
-        let nodes = view.nodes.names();
-        let mut back =
-            pending::store(&view.nodes, &format!("roll back {name}"), Action::Update(update), nodes)?;
-        pending::apply(&view.nodes, &mut back)
-    };
-    match undo() {
-        Ok(()) => anyhow!("rolled back; '{name}' is unchanged"),
-        Err(why) => anyhow!("the rollback is pending ({why:#}); see 'palisade status'"),
     }
 }
 

@@ -1,10 +1,10 @@
 //! A volume as the nodes that are up have it, and the changes of its configuration on all its nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use palisade_control::{ResourceStatus, Role};
+use palisade_control::{DiskState, ResourceStatus, Role};
 use palisade_os::Deadline;
 
 use super::edit::{self, Edit};
@@ -138,6 +138,19 @@ impl View {
         self.facts.iter().any(|(node, facts)| node == host && facts.volume.is_some())
     }
 
+    /// Whether a command has begun to change the volume on a node.
+    pub fn is_joining(&self, host: &str) -> bool {
+        self.facts.iter().any(|(node, facts)| node == host && facts.unfinished.is_some())
+    }
+
+    /// Whether a replica's backing disk no longer exists, and its engine does not hold it open.
+    pub fn has_lost_disk(&self, host: &str) -> bool {
+        let is_attached =
+            |state: &ResourceStatus| state.devices.iter().any(|one| one.disk_state != DiskState::Diskless);
+        self.facts.iter().any(|(node, facts)| node == host && facts.is_disk_missing)
+            && !self.state(host).is_some_and(is_attached)
+    }
+
     /// Whether any engine is connected to a node.
     pub fn is_seen(&self, host: &str) -> bool {
         self.states.iter().any(|(_, state)| is_connected(state, host))
@@ -171,6 +184,11 @@ impl View {
                 besides.unwrap_or_default()
             )
         })
+    }
+
+    /// Whether a current replica is connected to `host`, and so has all its writes. Fails if there is no other current one.
+    pub fn has_equal_copy(&self, host: &str) -> Result<bool> {
+        Ok(self.state(self.current_replica(&[host])?).is_some_and(|state| is_connected(state, host)))
     }
 
     /// Fails if a command was interrupted on a member.
@@ -216,6 +234,16 @@ impl View {
         own.is_ok_and(|own| if own.sets("net", "tls") { own.has("net", "tls", "yes") } else { inherits })
     }
 
+    /// Whether the resource or the `common` section turns quorum on.
+    pub fn uses_quorum(&self) -> bool {
+        let mut common = self.facts.iter().flat_map(|(_, facts)| &facts.common);
+        let inherits = common.any(|(option, value)| option == "quorum" && value != "off");
+        let own = edit::section(self.name(), &self.text).and_then(|text| Volume::of_text(self.name(), text));
+        own.is_ok_and(|own| {
+            if own.sets("options", "quorum") { !own.has("options", "quorum", "off") } else { inherits }
+        })
+    }
+
     /// The change that these edits make.
     pub fn update(&self, edits: Vec<Edit>) -> Result<Update> {
         let name = self.name();
@@ -228,15 +256,40 @@ impl View {
             keeps_disk: false,
             needs_certificates: self.uses_tls(&text),
             edits,
+            own_edits: BTreeMap::new(),
         })
     }
 
     /// Stores a change for all members except `skipped`, and applies it on those that are up.
     pub fn change(&self, summary: &str, update: Update, skipped: Option<&str>) -> Result<()> {
-        let mut targets = self.layout.hosts();
-        targets.retain(|host| Some(host.as_str()) != skipped);
-        let mut change = pending::store(&self.nodes, summary, Action::Update(update), targets)?;
+        let mut change =
+            pending::store(&self.nodes, summary, Action::Update(update), self.hosts_but(skipped))?;
         pending::apply(&self.nodes, &mut change)
+    }
+
+    /// As [`Self::change`], but if a node fails, all get their old resource back.
+    pub fn change_or_revert(&self, summary: &str, update: Update, skipped: Option<&str>) -> Result<()> {
+        let name = self.name();
+        let restore = |text: &str| anyhow::Ok(vec![Edit::Restore(edit::section(name, text)?.to_owned())]);
+        let own_edits = self.files.iter().map(|(node, text)| Ok((node.clone(), restore(text)?)));
+        let undo = Update {
+            before: update.after.clone(),
+            own_edits: own_edits.collect::<Result<_>>()?,
+            ..self.update(restore(&self.text)?)?
+        };
+        let mut change =
+            pending::store(&self.nodes, summary, Action::Update(update), self.hosts_but(skipped))?;
+        let Err(why) = pending::apply(&self.nodes, &mut change) else { return Ok(()) };
+        bail!(Errors::from(why).and(
+            match pending::revert(&self.nodes, change, undo, self.hosts_but(skipped)) {
+                Ok(()) => anyhow!("rolled back; '{name}' is unchanged"),
+                Err(why) => anyhow!("the rollback is pending ({why:#}); see 'palisade status'"),
+            }
+        ))
+    }
+
+    fn hosts_but(&self, skipped: Option<&str>) -> BTreeSet<String> {
+        self.layout.hosts().into_iter().filter(|host| Some(host.as_str()) != skipped).collect()
     }
 
     /// Stores a change for the members that are unreachable. The caller changes the others.

@@ -1,6 +1,7 @@
 //! Takes inventory of this node: its configuration, addresses, and the minors and ports in use.
 
 use std::collections::BTreeSet;
+use std::io::{Seek, SeekFrom};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -37,6 +38,9 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
     let resource = config.as_ref().and_then(|config| config.resource(name));
     let cib = pacemaker::stored_cib().and_then(|text| Cib::parse(&text).ok());
     let former = disk.and_then(|wanted| wanted.former.as_deref());
+    let members =
+        resource.and_then(|resource| Layout::of(resource).ok()).into_iter().flat_map(|layout| layout.members);
+    let own_disk = members.filter(|member| is_local(&member.host)).find_map(|member| member.disk);
     Facts {
         host: palisade_os::hostname(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -55,8 +59,10 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         is_in_cluster: cib.is_some_and(|cib| !cib.promotables_of_drbd(name).is_empty()),
         networks: networks(),
         common: common(config.as_ref()),
-        has_former_disk: former
-            .is_some_and(|path| users(config.as_ref(), path).is_empty() && has_metadata(path)),
+        is_disk_missing: own_disk.is_some_and(|path| path.try_exists().is_ok_and(|exists| !exists)),
+        former_disk_bytes: former
+            .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))
+            .and_then(|path| std::fs::File::open(path).ok()?.seek(SeekFrom::End(0)).ok()),
         unfinished,
     }
 }
@@ -139,7 +145,7 @@ fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Resul
     })?;
     let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
     let disk = Disk { pool, name: name.to_owned() };
-    let is_taken = disk.exists()? || !users(config, &disk.path()).is_empty();
+    let is_taken = disk.exists()? || users(config, &disk.path()).iter().any(|user| *user != name);
     Ok(PlannedDisk { disk, free, is_zeroed, is_taken })
 }
 

@@ -34,6 +34,8 @@ pub enum Task {
     Store(Box<Pending>),
     /// Answer: what the administrator should know, if anything.
     Apply(Box<Pending>),
+    /// Records the change with this ID as applied.
+    Skip(String),
     /// Connects to a peer if the connection is StandAlone.
     Reconnect { volume: String, peer: String },
 }
@@ -44,6 +46,7 @@ pub fn execute(task: Task) -> Result<Value> {
         Task::Apply(change) => return Ok(apply_once(&change)?.into()),
         Task::Store(change) if change.nodes.is_empty() => CHANGES.remove(&change.id)?,
         Task::Store(change) => CHANGES.write(&change.id, &change)?,
+        Task::Skip(id) => record_applied([id])?,
         Task::Reconnect { volume, peer } => reconnect(&volume, &peer)?,
     }
     Ok(Value::Null)
@@ -60,10 +63,20 @@ pub fn start_retries() {
     }
 }
 
-fn apply_once(change: &Pending) -> Result<Option<String>> {
+fn applied() -> Vec<String> {
     let text = file::read_text(APPLIED.as_ref(), 64 * APPLIED_MAX as u64).unwrap_or_default();
-    let mut applied: Vec<&str> = text.lines().collect();
-    if applied.contains(&change.id.as_str()) {
+    text.lines().map(str::to_owned).collect()
+}
+
+fn record_applied(ids: impl IntoIterator<Item = String>) -> Result<()> {
+    let mut applied = applied();
+    applied.extend(ids);
+    applied.drain(..applied.len().saturating_sub(APPLIED_MAX));
+    Ok(file::replace(Path::new(APPLIED), applied.join("\n") + "\n", file::PRIVATE)?)
+}
+
+fn apply_once(change: &Pending) -> Result<Option<String>> {
+    if applied().contains(&change.id) {
         return Ok(None);
     }
     let remark = match &change.action {
@@ -74,9 +87,7 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
         }
         Action::LeaveCluster { key, members } => cluster::local::leave(key.as_deref(), members)?,
     };
-    applied.push(&change.id);
-    applied.drain(..applied.len().saturating_sub(APPLIED_MAX));
-    file::replace(Path::new(APPLIED), applied.join("\n") + "\n", file::PRIVATE)?;
+    record_applied(change.reverts.iter().chain([&change.id]).cloned())?;
     Ok(remark)
 }
 
@@ -105,7 +116,9 @@ fn apply(update: &Update) -> Result<Option<String>> {
     // A node that was reinstalled gets the current file from `palisade node replace`.
     let Some(old) = text else { return Ok(None) };
     let is_edited = edit::words(name, &old)? == update.after;
-    let new = if is_edited { old.clone() } else { edit::apply(name, &old, &update.edits)? };
+    let own = update.own_edits.iter().find(|(node, _)| is_local(node));
+    let edits = own.map_or(&update.edits, |(_, edits)| edits);
+    let new = if is_edited { old.clone() } else { edit::apply(name, &old, edits)? };
     let state = tool::state(name)?;
     // Before the file changes: after a crash, it must still tell which nodes to forget.
     for gone in edit::read(name, &old)?.members.iter().filter(|member| !update.members.contains(&member.host))
@@ -132,7 +145,8 @@ fn apply(update: &Update) -> Result<Option<String>> {
     }
     match state {
         None => drop(tool::reload_tiebreaker()?),
-        Some(_) if is_attached => drop(tool::drbdadm(&["adjust", name])?),
+        // An earlier attempt to grow it may have left the disk detached.
+        Some(_) if is_attached || size.is_some() => drop(tool::drbdadm(&["adjust", name])?),
         // A disk that has failed, or was detached on purpose, stays detached.
         Some(_) => drop(tool::drbdadm(&["adjust", "--skip-disk", name])?),
     }
@@ -162,6 +176,11 @@ fn leave(volume: &str, keeps_disk: bool) -> Result<Option<String>> {
         return Ok(None);
     }
     if tool::state(volume)?.as_ref().is_some_and(is_in_use) {
+        if keeps_disk {
+            bail!(
+                "'{volume}' is still in use on this removed node, and no other node has what it wrote since; copy what you need, then unmount it or stop its users there"
+            );
+        }
         bail!("'{volume}' is in use; unmount it or stop its users there");
     }
     let kept =

@@ -8,16 +8,18 @@
 //! | --- | --- |
 //! | [`plan`] | the checks, and what the new node gets; changes nothing |
 //! | [`progress`] | waits for the resyncs |
+//! | [`votes`] | whether the volume keeps quorum when a running node leaves |
 
 mod plan;
 mod progress;
+mod votes;
 
 use anyhow::{Result, anyhow, bail};
 use palisade_control::Role;
 
 use super::edit::{self, Edit};
 use super::view::View;
-use super::{notice, state, wait_connected};
+use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
 use crate::manage::service::placement::ServiceNodes;
@@ -37,6 +39,14 @@ pub fn start(plan: &Plan) -> Result<()> {
     let (view, name) = (&plan.view, plan.view.name());
     let Some(join) = &plan.join else { return Ok(()) };
     let new = view.nodes.get(&join.host)?;
+    let prepared;
+    let view = if join.preparation.is_empty() {
+        view
+    } else {
+        view.change_or_revert(&format!("keep {name} thin"), view.update(join.preparation.clone())?, None)?;
+        prepared = view.again()?;
+        &prepared
+    };
     match &join.start {
         Start::Synced => {
             // It may have rebooted since its resync.
@@ -62,7 +72,8 @@ pub fn start(plan: &Plan) -> Result<()> {
                 Some(old) => format!("replace {old} with {} in {name}", join.host),
                 None => format!("add {} to {name}", join.host),
             };
-            view.change(&summary, update, Some(&join.host))?;
+            let change = if join.can_roll_back { View::change_or_revert } else { View::change };
+            change(view, &summary, update, Some(&join.host))?;
         }
         new.request::<()>(&Task::Provision { name: name.to_owned() })
     };
@@ -92,17 +103,18 @@ fn finish(plan: &Plan) -> Result<()> {
     let leaver = plan.leaver.as_deref().filter(|host| view.layout.member(host).is_some());
     let mut edits = Vec::from_iter(leaver.map(|host| Edit::RemoveMember(host.to_owned())));
     let is_up = leaver.is_some_and(|host| view.state(host).is_some());
+    // Unless the copy on another node is known to be as good, this may be the last chance to get at the data.
+    let mut keeps_disk = !is_up;
     if let Some(host) = leaver {
-        view.current_replica(&[host])?;
+        keeps_disk |= !view.has_equal_copy(host)?;
+        votes::wait_dispensable(&view, view.current_replica(&[host])?, host)?;
         if !is_up {
             edits.extend(plan::new_secret(&view, host)?);
         }
     }
     edits.extend(plan::majority_for_three(&view, plan));
     let mut update = view.update(edits)?;
-    // Unless the copy on another node is known to be the better one, this may be the last chance to get at the data.
-    update.keeps_disk = !is_up || leaver.is_some_and(|host| !view.is_seen(host));
-    let keeps_disk = update.keeps_disk;
+    update.keeps_disk = keeps_disk;
     if view.is_service() {
         ServiceNodes::of(&view)?.place(&edit::apply(&name, &view.text, &update.edits)?)?;
     }
@@ -143,6 +155,11 @@ fn roll_back(view: &View, join: &Join, why: anyhow::Error) -> anyhow::Error {
     let undo = || {
         let view = view.again()?;
         if view.layout.member(host).is_some() {
+            let may_have_writes =
+                view.state(host).is_some_and(is_up_to_date) && !view.has_equal_copy(host)?;
+            if may_have_writes || view.state(host).is_some_and(is_in_use) {
+                bail!("{host} is in use, or may have the newest data");
+            }
             let update = view.update(vec![Edit::RemoveMember(host.clone())])?;
             view.change(&format!("remove {host} from {name}"), update, Some(host))?;
         }

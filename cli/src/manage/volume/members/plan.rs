@@ -10,6 +10,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::Role;
 use palisade_os::clock::unix_millis;
 
+use super::votes;
 use crate::manage::cluster::listed;
 use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
@@ -32,8 +33,8 @@ pub struct Request {
     pub newcomer: Option<Newcomer>,
     /// The node that leaves.
     pub leaver: Option<String>,
-    /// The volume may be left with one copy.
-    pub allows_one_copy: bool,
+    /// The volume may be left with one copy, and an unreachable leaver is known not to write.
+    pub force: bool,
     /// The command also moves services off the leaver, and adds the newcomer to the cluster.
     pub changes_cluster: bool,
     /// The command line that resumes it.
@@ -59,6 +60,8 @@ pub(super) struct Join {
     pub host: String,
     pub has_disk: bool,
     pub start: Start,
+    /// What all members change first, including a diskless one that is the newcomer.
+    pub preparation: Vec<Edit>,
     /// What the other members change in their files.
     pub edits: Vec<Edit>,
     /// The node that leaves with these edits, because it is down.
@@ -81,6 +84,16 @@ pub(super) enum Start {
 impl Plan {
     pub fn new(mut view: View, request: &Request) -> Result<Self> {
         view.check_may_change()?;
+        // A command whose new node is in sync may be waiting for this very change: see `votes`.
+        if let Some(leaver) = request.leaver.as_ref().filter(|host| !view.nodes.has(host)) {
+            for (_, facts) in &mut view.facts {
+                facts.unfinished.take_if(|begun| {
+                    begun.change == Change::Join
+                        && begun.is_committed
+                        && begun.replaces.as_ref().is_some_and(|old| old != leaver)
+                });
+            }
+        }
         let join = match &request.newcomer {
             Some(newcomer) => Some(Join::new(&mut view, request, newcomer)?),
             None => view.check_finished().and_then(|()| view.check_agreed()).map(|()| None)?,
@@ -114,8 +127,19 @@ impl Plan {
                 };
                 reasons.push(anyhow!("{host}: '{name}' is in use; {how} first"));
             }
+            let is_used_here = view.states.iter().any(|(_, state)| state.role == Role::Primary);
+            let may_write = !view.nodes.has(host) && view.layout.is_replica(host) && !view.uses_quorum();
+            if may_write && !is_used_here && !view.is_service() && !request.force {
+                reasons.push(anyhow!(
+                    "'{name}' does not use quorum, so {host} may have newer data, or may still be writing; make sure that it is off, then use --force"
+                ));
+            }
             if view.has_volume(host) {
                 reasons.ok(delete::check(&view.nodes, name, |node| node == host));
+            }
+            if self.join.as_ref().is_none_or(|join| matches!(join.start, Start::New(_))) {
+                let added = self.join.as_ref().map(|join| (join.host.as_str(), join.has_disk));
+                reasons.ok(votes::check_planned(view, host, added));
             }
             if self.join.is_none() {
                 reasons.ok(view
@@ -124,7 +148,7 @@ impl Plan {
             }
             if hosts.len() < 2 {
                 bail!("'{name}' needs at least two nodes; add another one first, or delete the volume");
-            } else if copies < 2 && view.layout.replicas().count() > copies && !request.allows_one_copy {
+            } else if copies < 2 && view.layout.replicas().count() > copies && !request.force {
                 reasons.push(anyhow!(
                     "only one copy of '{name}' would remain; add another replica first, or use --force"
                 ));
@@ -208,7 +232,8 @@ impl Join {
             }));
         }
         let former = view.layout.member(host);
-        let keeps_disk = facts.has_former_disk && facts.volume.is_none();
+        // The volume may have grown while that node was down.
+        let keeps_disk = facts.former_disk_bytes > Some(space.volume_bytes) && facts.volume.is_none();
         let needs_disk = newcomer.has_disk && !keeps_disk;
         let planned = needs_disk.then(|| reasons.ok(placement::untaken_disk(host, &facts))).flatten();
         let disk = planned
@@ -224,10 +249,13 @@ impl Join {
             edits.extend(new_secret(view, old)?);
         }
         let is_thin = planned.is_some_and(|planned| planned.disk.pool.is_thin());
+        let mut preparation = Vec::new();
         if is_thin && !edit::has_option(&name, &view.text, "rs-discard-granularity") {
-            edits.push(Edit::set("disk", "rs-discard-granularity", THIN_RESYNC_BYTES.to_string()));
+            let list = if view.has_volume(host) { &mut preparation } else { &mut edits };
+            list.push(Edit::set("disk", "rs-discard-granularity", THIN_RESYNC_BYTES.to_string()));
         }
-        let text = file_for_newcomer(&name, &edit::apply(&name, &view.text, &edits)?)?;
+        let text = edit::apply(&name, &view.text, &[&preparation[..], &edits].concat())?;
+        let text = file_for_newcomer(&name, &text)?;
         let layout = Layout { bytes: space.volume_bytes, ..view.layout.clone() };
         let record = IntentRecord {
             claim: planned.map(|_| random_hex()).transpose()?,
@@ -244,6 +272,7 @@ impl Join {
             nodes_before: view.layout.members.len(),
             ousts: ousts.map(str::to_owned),
             space: planned.map(|planned| (planned.clone(), need)),
+            preparation,
             edits,
         })
     }
@@ -309,6 +338,7 @@ impl Join {
             host: host.to_owned(),
             has_disk,
             start,
+            preparation: Vec::new(),
             edits: Vec::new(),
             ousts: None,
             nodes_before: begun.layout.members.len(),
@@ -342,6 +372,13 @@ fn member(view: &View, newcomer: &Newcomer, facts: &Facts, disk: Option<PathBuf>
         return match (&former.disk, newcomer.has_disk) {
             (None, true) => Ok(Member { disk, ..former.clone() }),
             (None, false) => Err(anyhow!("{host} is already a diskless node of '{name}'")),
+            (Some(path), true) if view.has_lost_disk(host) => match disk {
+                Some(other) if other != *path => Err(anyhow!(
+                    "{host}: {} is missing, and is not in this pool; create it by hand, or choose its pool with --pool",
+                    path.display()
+                )),
+                _ => Ok(former.clone()),
+            },
             (Some(_), _) => Err(anyhow!("{host} already has a replica of '{name}'")),
         };
     }

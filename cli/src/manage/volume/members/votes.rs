@@ -1,0 +1,84 @@
+//! Keeps a running node in its volume while the others need its vote.
+//!
+//! The engines retire a voter only after it has left the configuration, and that decision needs a majority of the voters that
+//! still include it. Without one, the volume would stop.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Error, Result, anyhow};
+use palisade_control::ResourceStatus;
+use palisade_os::Deadline;
+use palisade_roster::{NodeId, NodeMask, Roster};
+
+use crate::manage::cluster::listed;
+use crate::manage::volume::layout::Member;
+use crate::manage::volume::view::View;
+use crate::manage::volume::{POLL_INTERVAL, is_connected, state};
+
+/// How long a new node may take to become a voter.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Predicts [`wait_dispensable`] before anything changes. `added` is the new node, with whether it gets a disk.
+pub fn check_planned(view: &View, leaver: &str, added: Option<(&str, bool)>) -> Result<()> {
+    if !view.is_seen(leaver) || !view.states.iter().any(|(_, state)| state.is_guaranteed()) {
+        return Ok(());
+    }
+    let mut voters: BTreeSet<&str> = view.layout.replicas().map(|member| member.host.as_str()).collect();
+    voters.extend(added.filter(|(_, has_disk)| *has_disk).map(|(host, _)| host));
+    // Diskless nodes vote only to break a tie.
+    if voters.len().is_multiple_of(2) {
+        let diskless = view.layout.members.iter().filter(|member| member.disk.is_none());
+        let count = if voters.len() == 2 { usize::MAX } else { 1 };
+        voters.extend(
+            diskless.map(|member| member.host.as_str()).chain(added.map(|(host, _)| host)).take(count),
+        );
+    }
+    let stays = |host: &&&str| {
+        **host != leaver && (view.is_seen(host) || added.is_some_and(|(new, _)| new == **host))
+    };
+    if voters.contains(leaver) && voters.iter().filter(stays).count() * 2 <= voters.len() {
+        return Err(refusal(view, leaver));
+    }
+    Ok(())
+}
+
+/// Waits until the other voters that `source` reaches are a majority.
+pub fn wait_dispensable(view: &View, source: &str, leaver: &str) -> Result<()> {
+    let deadline = Deadline::after(ADMISSION_TIMEOUT);
+    let is_needed = |state: &ResourceStatus| {
+        let stays = |member: &&Member| {
+            member.host != leaver && (member.host == source || is_connected(state, &member.host))
+        };
+        let ids = view
+            .layout
+            .members
+            .iter()
+            .filter(stays)
+            .filter_map(|member| NodeId::new(member.id.try_into().ok()?));
+        let votes: NodeMask = ids.collect();
+        let mut rosters =
+            state.obstacles.rosters.values().filter_map(|status| status.record.map(Roster::from));
+        is_connected(state, leaver) && rosters.any(|roster| !roster.is_quorum(votes, None))
+    };
+    while state(view.nodes.get(source)?, view.name())?.as_ref().is_some_and(is_needed) {
+        if deadline.is_over() {
+            return Err(refusal(view, leaver));
+        }
+        deadline.sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn refusal(view: &View, leaver: &str) -> Error {
+    let missing: Vec<&String> =
+        view.layout.members.iter().map(|member| &member.host).filter(|host| !view.is_seen(host)).collect();
+    let why = format!("'{}' would lose quorum without {leaver}", view.name());
+    if missing.is_empty() {
+        return anyhow!("{why}; see 'palisade explain {}', then repeat the command", view.name());
+    }
+    anyhow!(
+        "{why}, because {} is not connected; bring it back, replace it or remove it first",
+        listed(missing)
+    )
+}
