@@ -189,3 +189,36 @@ fn a_node_fails_in_the_middle_of_a_move() {
     refused(&lab, "move two bob dave", &["does not use quorum, so bob may have newer data"]);
     volume(&lab, "move two bob dave --force");
 }
+
+#[test]
+fn a_resource_of_one_hand_written_file_on_all_hosts_changes_its_nodes() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    let write = "mkdir -p /var/lib/volumes && cat >/etc/drbd.conf <<END
+# ours
+resource r0 {
+    device minor 0; disk /var/lib/volumes/r0.img; meta-disk internal;
+    on alice { node-id 0; address $(getent hosts alice | cut -d' ' -f1):7700; }
+    on bob { node-id 1; address $(getent hosts bob | cut -d' ' -f1):7700; }
+}
+END
+for node in bob charlie; do ssh $node 'cat >/etc/drbd.conf' </etc/drbd.conf; done";
+    succeeds(&lab, "alice", write);
+    let start = "mkdir -p /var/lib/volumes && truncate -s 16M /var/lib/volumes/r0.img && \
+        palisade drbdadm create-md --force r0 && palisade drbdadm up r0";
+    for node in ["alice", "bob"] {
+        succeeds(&lab, node, start);
+    }
+    succeeds(&lab, "alice", "palisade drbdadm primary --force r0 && echo kept | dd of=/dev/drbd0 conv=fsync");
+    shows(&lab, "alice", "palisade volume list", "2 of 2");
+
+    volume(&lab, "add-replica r0 charlie --tiebreaker");
+    // The metadata has no slot for a third replica.
+    fails(&lab, "alice", "palisade node replace bob dave", &["bitmap slot", "rolled back"]);
+    shows(&lab, "charlie", "palisade status --json", "\"pending\": []");
+    lab.power_cut("bob").unwrap();
+    succeeds(&lab, "alice", "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
+    succeeds(&lab, "alice", "palisade node replace bob dave");
+    succeeds(&lab, "charlie", "grep '# ours' /etc/drbd.conf && grep dave /etc/drbd.conf");
+    assert_eq!(succeeds(&lab, "dave", "head -c 4 /var/lib/volumes/r0"), "kept");
+}

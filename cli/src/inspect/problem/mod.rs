@@ -125,11 +125,14 @@ pub fn of_tiebreaker(resource: &ResourceStatus) -> Vec<Problem> {
     .collect()
 }
 
+/// The summary of [`interrupted`].
+pub const INTERRUPTED: &str = "command interrupted";
+
 /// A `palisade volume` command that was interrupted. `what` names it as the subject of a sentence.
 #[must_use]
 pub fn interrupted(name: &str, what: &str, remedy: Vec<String>) -> Problem {
     let text = format!("{what} was interrupted. Run the command again before you change anything else.");
-    problem(Level::Bad, name, "command interrupted", text, remedy)
+    problem(Level::Bad, name, INTERRUPTED, text, remedy)
 }
 
 /// A `drbd.conf` that cannot be loaded. The error may quote a secret, so only `palisade lint` shows it.

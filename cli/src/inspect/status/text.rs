@@ -1,6 +1,6 @@
 //! The tables of `palisade status`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{Timestamp, ZonedDateTime};
 use palisade_control::render::plain;
@@ -8,7 +8,7 @@ use palisade_os::human;
 
 use super::volume::{State, Volume};
 use super::{Health, Node, Status};
-use crate::inspect::problem::Level;
+use crate::inspect::problem::{INTERRUPTED, Level};
 use crate::manage::cluster::listed;
 use crate::manage::service::list;
 use crate::output::table;
@@ -140,6 +140,12 @@ fn notes(status: &Status) -> Vec<String> {
         }
     }
     lines.extend(problems.iter().map(|((node, short), names)| format!("{node}: {}: {short}", some(names))));
+    let of_volumes = status.volumes.iter().flat_map(|volume| &volume.problems).map(|one| &one.problem);
+    let all = status.nodes.iter().flat_map(|node| &node.problems).chain(of_volumes);
+    let commands =
+        all.filter(|problem| problem.short == INTERRUPTED).filter_map(|problem| problem.remedy.first());
+    lines
+        .extend(commands.collect::<BTreeSet<_>>().into_iter().map(|command| format!("To resume: {command}")));
     if !problems.is_empty() {
         lines.push(
             "Run 'palisade explain' and 'palisade doctor' on that node for the cause and the fix.".to_owned(),

@@ -66,7 +66,8 @@ pub fn run(args: &Args) -> Result<()> {
         cluster::remove::execute(&site.nodes, &site.absent, old)?;
     }
     let count = plans.len();
-    println!("{new}: has taken over from {old}, with {count} volume{}", if count == 1 { "" } else { "s" });
+    let what = if old == new { "is back".to_owned() } else { format!("has taken over from {old}") };
+    println!("{new}: {what}, with {count} volume{}", if count == 1 { "" } else { "s" });
     Ok(())
 }
 

@@ -138,6 +138,9 @@ impl Site {
             let status = pacemaker.quorate_status()?;
             if service.runs_on(&status) == Some(host) {
                 move_service::relocate(pacemaker, &service, &status, self.nodes.get(host)?, None)?;
+            } else {
+                // An interrupted command may have left it, and it would pull the service back after a failover.
+                pacemaker.remove(&[&service.move_constraint()])?;
             }
         }
         Ok(())

@@ -127,7 +127,8 @@ fn data_directory(
     }
     fs::DirBuilder::new().mode(0o700).create(&new).map_err(failed("create", &new))?;
     chown(&new, Some(uid), Some(gid)).map_err(failed("chown", &new))?;
-    initialise(&new)?;
+    // It may have failed because the volume is full.
+    initialise(&new).inspect_err(|_| drop(fs::remove_dir_all(&new)))?;
     tool::run_to_end("sync", &["-f", &new.to_string_lossy()])?;
     Ok(fs::rename(&new, &path).map_err(failed("create", &path))?)
 }

@@ -80,6 +80,15 @@ impl Member {
 
     /// Its section of the file.
     pub fn section(&self, minor: u32) -> String {
+        self.section_with(minor, |statements| format!("volume 0 {{ {statements} }}"))
+    }
+
+    /// For a resource whose nodes have no `volume` section.
+    pub fn implicit_section(&self, minor: u32) -> String {
+        self.section_with(minor, |statements| statements)
+    }
+
+    fn section_with(&self, minor: u32, wrap: impl Fn(String) -> String) -> String {
         let Self { host, id, address, port, disk } = self;
         let address = match address {
             IpAddr::V4(address) => format!("{address}:{port}"),
@@ -90,9 +99,9 @@ impl Member {
             None => "disk none;".to_owned(),
         };
         let host = quoted(host);
+        let volume = wrap(format!("device /dev/drbd{minor} minor {minor}; {disk}"));
         format!(
-            "    on {host} {{\n        node-id {id};\n        address {address};\n        \
-             volume 0 {{ device /dev/drbd{minor} minor {minor}; {disk} }}\n    }}\n"
+            "    on {host} {{\n        node-id {id};\n        address {address};\n        {volume}\n    }}\n"
         )
     }
 }

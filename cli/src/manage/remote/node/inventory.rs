@@ -1,5 +1,6 @@
 //! Takes inventory of this node: its configuration, addresses, and the minors and ports in use.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io::{Seek, SeekFrom};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use nix::sys::socket::SockaddrStorage;
-use palisade_conf::{Config, FileSource, MetaDisk, Resource};
+use palisade_conf::{Config, FileSource, MetaDisk, Resource, Source};
 use palisade_os::clock::unix_millis;
 use palisade_os::error::report;
 use palisade_os::file;
@@ -22,6 +23,9 @@ use crate::manage::storage::{self, Disk};
 use crate::manage::volume::layout::Layout;
 use crate::manage::volume::placement::Network;
 use crate::manage::{fence_agent, pacemaker};
+
+pub const NOT_INCLUDED: &str =
+    "drbd.conf does not include /etc/drbd.d/*.res; add 'include \"drbd.d/*.res\";'";
 
 /// Long enough for three SYNs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,8 +88,33 @@ fn name_conflict(name: &str) -> Option<String> {
     if file::exists(&file) {
         return Some(format!("{} already exists; choose another name", file.display()));
     }
+    if !may_include(&file) {
+        return Some(NOT_INCLUDED.to_owned());
+    }
     (!matches!(tool::state(name), Ok(None)))
         .then(|| format!("resource '{name}' is up but is not in drbd.conf; choose another name"))
+}
+
+/// Whether an `include` searches the directory of a file that does not exist yet. A missing `drbd.conf` will be created.
+fn may_include(file: &Path) -> bool {
+    struct Recorder(RefCell<Vec<PathBuf>>);
+    impl Source for Recorder {
+        fn read(&self, path: &str) -> std::io::Result<Vec<u8>> {
+            FileSource.read(path)
+        }
+        fn glob(&self, pattern: &str) -> Vec<String> {
+            self.0.borrow_mut().extend(pattern.contains(['*', '?', '[']).then(|| pattern.into()));
+            FileSource.glob(pattern)
+        }
+        fn canonical(&self, path: &str) -> String {
+            FileSource.canonical(path)
+        }
+    }
+    let Some(main) = palisade_conf::default_file("/etc", &FileSource) else { return true };
+    let recorder = Recorder(RefCell::default());
+    let directory = |path: &Path| path.parent().map(|parent| FileSource.canonical(&parent.to_string_lossy()));
+    Config::load(&main, &recorder).is_err()
+        || recorder.0.take().iter().any(|pattern| directory(pattern) == directory(file))
 }
 
 /// The resources that have a path as disk or meta-disk on this node, whether or not it exists now.

@@ -103,6 +103,9 @@ fn provision(name: &str) -> Result<()> {
         file::edit(&path, edit::apply(name, &text, &[Edit::PutMember(member)])?)?;
         // A tiebreaker process has the port that the engine needs.
         tool::reload_tiebreaker()?;
+    } else if let Some((path, text)) = copy_without_this_node(&record) {
+        let section = edit::section(name, &record.text)?.to_owned();
+        file::edit(&path, edit::apply(name, &text, &[Edit::Restore(section)])?)?;
     } else if !file::exists(&path) && self::file(name).is_err() {
         file::replace(&path, &record.text, PRIVATE)?;
     } else if !has_words(&record) {
@@ -112,7 +115,7 @@ fn provision(name: &str) -> Result<()> {
         file::replace(Path::new("/etc/drbd.conf"), CONFIGURATION, PRIVATE)?;
     }
     if inventory::configuration()?.is_none_or(|config| config.resource(name).is_none()) {
-        bail!("drbd.conf does not include /etc/drbd.d/*.res; add 'include \"drbd.d/*.res\";'");
+        bail!(inventory::NOT_INCLUDED);
     }
     // An attached disk has its metadata, whatever the record says.
     if record.disk.is_some() && !record.has_metadata && !is_attached(name)? {
@@ -132,6 +135,15 @@ fn gets_a_disk(record: &IntentRecord) -> Option<Member> {
         (own(edit::read(name, &file(name).ok()?.1).ok()?)?, own(edit::read(name, &record.text).ok()?)?);
     (record.change == Change::Join && now.disk.is_none() && wanted.disk.is_some() && now.id == wanted.id)
         .then_some(wanted)
+}
+
+/// The file in which this node has the resource as it was before this node joined.
+fn copy_without_this_node(record: &IntentRecord) -> Option<(PathBuf, String)> {
+    let (path, text) = file(&record.layout.name).ok()?;
+    let found = edit::read(&record.layout.name, &text).ok()?;
+    let is_outside = !found.members.iter().any(|member| is_local(&member.host));
+    (record.change == Change::Join && is_outside && found.members == record.layout.members)
+        .then_some((path, text))
 }
 
 /// Whether the file of the volume is the recorded one. A member that joins may have its own comments.

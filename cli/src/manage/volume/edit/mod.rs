@@ -75,8 +75,10 @@ pub fn is_generated(text: &str) -> bool {
 
 /// The text with one more node, or with another section for a node that it has.
 fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<String> {
-    let parts = Parts::of(name, text)?;
-    let (mut new, section) = (text.to_owned(), member.section(minor));
+    let mut new = with_mesh(name, text)?;
+    let parts = Parts::of(name, &new)?;
+    let is_explicit = words(name, text)?.windows(3).any(|three| three[0] == "volume" && three[2] == "{");
+    let section = if is_explicit { member.section(minor) } else { member.implicit_section(minor) };
     if let Some((_, old)) = parts.sections.iter().find(|(named, _)| *named == member.host) {
         new.replace_range(old.clone(), section.trim());
     } else {
@@ -89,6 +91,24 @@ fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<String> {
         insertions.iter().rev().for_each(|(at, added)| new.insert_str(*at, added));
     }
     checked(name, new, |found| found.member(&member.host) == Some(member))
+}
+
+/// Two nodes connect without being told to. A third one needs a mesh.
+fn with_mesh(name: &str, text: &str) -> Result<String> {
+    let (tokens, mut new) = (tokens(text), text.to_owned());
+    let resource = resource(name, &tokens)?;
+    if ["connection", "connection-mesh"]
+        .iter()
+        .all(|keyword| subsection(&tokens, &resource, keyword).is_none())
+    {
+        let hosts: Vec<String> =
+            read(name, text)?.members.iter().map(|member| quoted(&member.host)).collect();
+        new.insert_str(
+            tokens[resource.end].1.start,
+            &format!("    connection-mesh {{ hosts {}; }}\n", hosts.join(" ")),
+        );
+    }
+    Ok(new)
 }
 
 /// The text without a node.
@@ -338,6 +358,24 @@ mod tests {
         let changed = apply("web", &three, &[Edit::PutMember(diskless.clone())]).unwrap();
         assert_eq!(read("web", &changed).unwrap().members.last(), Some(&diskless));
         assert_eq!(words("web", &TEXT.replace("# mine", "")).unwrap(), words("web", TEXT).unwrap());
+    }
+
+    #[test]
+    fn a_resource_without_volume_sections_or_a_mesh_gets_a_node() {
+        let text = "resource r0 {\n\tdevice minor 0; disk /dev/sdb; meta-disk internal;\n\
+            \ton alice { node-id 0; address 10.0.0.1:7700; } # rack 1\n\ton bob { node-id 1; address 10.0.0.2:7700; }\n}\n";
+        for disk in [None, Some("/dev/vg0/r0".into())] {
+            let dave = Member {
+                host: "dave".to_owned(),
+                id: 2,
+                address: "10.0.0.4".parse().unwrap(),
+                port: 7700,
+                disk,
+            };
+            let new =
+                apply("r0", text, &[Edit::PutMember(dave), Edit::RemoveMember("bob".to_owned())]).unwrap();
+            assert!(new.contains("# rack 1") && new.contains("hosts \"alice\" \"dave\";"), "{new}");
+        }
     }
 
     #[test]

@@ -239,7 +239,9 @@ impl Join {
         let disk = planned
             .map(|planned| planned.disk.path())
             .or_else(|| former?.disk.clone().filter(|_| keeps_disk));
-        let Some(member) = reasons.ok(member(view, newcomer, &facts, disk)) else { bail!(reasons) };
+        // Administrators often copy one drbd.conf to all hosts.
+        let has_copy = former.is_none() && facts.volume.is_some() && has_same_words(view, host)?;
+        let Some(member) = reasons.ok(member(view, newcomer, &facts, disk, has_copy)) else { bail!(reasons) };
         reasons.check()?;
 
         let mut edits = Vec::from_iter((former != Some(&member)).then_some(Edit::PutMember(member)));
@@ -268,7 +270,7 @@ impl Join {
             host: host.clone(),
             has_disk: newcomer.has_disk,
             start: Start::New(Box::new(record)),
-            can_roll_back: former.is_none() && ousts.is_none(),
+            can_roll_back: former.is_none() && ousts.is_none() && !has_copy,
             nodes_before: view.layout.members.len(),
             ousts: ousts.map(str::to_owned),
             space: planned.map(|planned| (planned.clone(), need)),
@@ -364,8 +366,22 @@ fn inspect(view: &View, newcomer: &Newcomer, leaver: Option<&str>) -> Result<(Fa
     Ok((facts, reasons))
 }
 
-/// The newcomer's section, or all that speaks against it.
-fn member(view: &View, newcomer: &Newcomer, facts: &Facts, disk: Option<PathBuf>) -> Result<Member> {
+fn has_same_words(view: &View, host: &str) -> Result<bool> {
+    let name = view.name();
+    let (_, text): (String, String) =
+        view.nodes.get(host)?.request(&Task::ReadConfig { name: name.to_owned() })?;
+    Ok(edit::words(name, &text)? == edit::words(name, &view.text)?)
+}
+
+/// The newcomer's section, or all that speaks against it. With `has_copy`, its configuration reserves the name, the minor
+/// number and the port for this very volume.
+fn member(
+    view: &View,
+    newcomer: &Newcomer,
+    facts: &Facts,
+    disk: Option<PathBuf>,
+    has_copy: bool,
+) -> Result<Member> {
     let (layout, host, name) = (&view.layout, &newcomer.host, view.name());
     let former = layout.member(host);
     if let Some(former) = former.filter(|_| facts.volume.is_some()) {
@@ -383,17 +399,19 @@ fn member(view: &View, newcomer: &Newcomer, facts: &Facts, disk: Option<PathBuf>
         };
     }
     let mut reasons = Errors::default();
-    if facts.volume.is_some() {
-        reasons.push(anyhow!("{host}: resource '{name}' already exists"));
+    if facts.volume.is_some() && !has_copy {
+        bail!(
+            "{host}: its configuration has another resource '{name}'; remove that one, or copy the current one there"
+        );
     }
-    if facts.minors.contains(&layout.minor) {
+    if facts.minors.contains(&layout.minor) && !has_copy {
         reasons.push(anyhow!(
             "{host}: /dev/drbd{} is in use, and '{name}' needs that minor number",
             layout.minor
         ));
     }
     let port = former.or(layout.members.first()).map_or(0, |member| member.port);
-    if facts.ports.contains(&port) {
+    if facts.ports.contains(&port) && !has_copy {
         reasons.push(anyhow!("{host}: port {port} is in use; free it, or choose another node"));
     }
     let address = reasons.ok(address(layout, newcomer, facts));
