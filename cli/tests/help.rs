@@ -286,7 +286,7 @@ fn a_wrong_subcommand_is_named_and_the_manual_has_the_right_ones() {
         );
         assert_eq!(ran.status.code(), Some(20));
     }
-    for (word, right) in [("list", "'palisade volume list'"), ("status", "'palisade drbdadm status'")] {
+    for (word, right) in [("list", "'palisade volume list'"), ("adjust", "'palisade drbdadm adjust'")] {
         assert!(String::from_utf8_lossy(&palisade(&[word]).stderr).contains(right), "{word}");
     }
     let folder = tempfile::tempdir().unwrap();

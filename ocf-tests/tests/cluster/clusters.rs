@@ -96,7 +96,7 @@ fn a_cluster_is_created_changed_and_destroyed() {
 #[ignore = "minutes: part of ocf-tests/soak"]
 fn two_nodes_fail_over_with_a_power_switch() {
     let _turn = Turn::take().unwrap();
-    let lab = some_servers(2);
+    let lab = some_servers(3);
     let create = "palisade cluster create alice bob --fence-devices /root/devices.toml";
     lab.write("alice", "/root/devices.toml", "[switch]\nagent = 'fence_none'\nnodes = ['alice']\n").unwrap();
     fails(&lab, "alice", create, &["can fence bob", "cannot find fence_none"]);
@@ -112,6 +112,10 @@ fn two_nodes_fail_over_with_a_power_switch() {
     succeeds(&lab, "bob", "qemu-io -f raw -c 'read -P 7 0 64k' nbd://10.43.70.100/disk");
     succeeds(&lab, "bob", "palisade node maintenance alice off");
     succeeds(&lab, "bob", "palisade node maintenance bob on && palisade node maintenance bob off");
+    // One of two nodes must still win if they fence each other.
+    lab.write("bob", "/root/more.toml", "[more]\nagent = 'fence_lab'\nnodes = ['charlie']\n").unwrap();
+    succeeds(&lab, "bob", "palisade node replace alice charlie --fence-devices /root/more.toml");
+    succeeds(&lab, "bob", "cibadmin --query --scope resources | grep bob:5s");
     succeeds(&lab, "bob", "palisade service delete disk && palisade volume delete disk --yes");
 }
 

@@ -188,6 +188,16 @@ fn a_node_fails_in_the_middle_of_a_move() {
 
     refused(&lab, "move two bob dave", &["does not use quorum, so bob may have newer data"]);
     volume(&lab, "move two bob dave --force");
+
+    // bob returns without having been told.
+    succeeds(&lab, "alice", "palisade node forget bob");
+    power_on(&lab, "bob");
+    fails(&lab, "bob", "palisade volume set web ko-count=5", &["does not include this node"]);
+    fails(&lab, "bob", "palisade volume delete two --yes", &["different volume", "--on bob"]);
+    succeeds(&lab, "bob", "palisade volume delete two --yes --on bob && test ! -e /var/lib/volumes/two");
+    succeeds(&lab, "bob", "palisade volume delete web --yes && test ! -e /var/lib/volumes/web");
+    succeeds(&lab, "alice", "test -e /var/lib/volumes/two");
+    succeeds(&lab, "charlie", "test -e /etc/drbd.d/web.res");
 }
 
 #[test]

@@ -17,6 +17,9 @@ use palisade_pacemaker::cib::Cib;
 use crate::inspect::problem::{Level, Problem};
 use crate::manage::pacemaker::stored_cib;
 
+const MANAGED: &str =
+    " Pacemaker manages it, and starts nothing without quorum or until a lost node is fenced.";
+
 fn cib() -> Option<Cib> {
     Cib::parse(&stored_cib()?).ok()
 }
@@ -39,6 +42,13 @@ impl Maintenance {
         else {
             return;
         };
+        for problem in problems.iter_mut().filter(|problem| problem.short == "down") {
+            problem.text += MANAGED;
+            problem.remedy = vec![
+                "crm_mon -1f   # shows what Pacemaker waits for, and what has failed".to_owned(),
+                format!("palisade service start {resource}   # only for a service: retries after a failure"),
+            ];
+        }
         let standby =
             cib.nodes().filter(|node| matches!(node.attribute("standby"), Some("on" | "true" | "yes" | "1")));
         for node in standby.filter_map(|node| node.attribute("#uname")) {
@@ -47,7 +57,7 @@ impl Maintenance {
                 let is_stopped_here = is_here && problem.short == "down";
                 if is_stopped_here || problem.remedy.iter().any(|line| line.starts_with(&format!("{node}# ")))
                 {
-                    problem.text += &format!(" {node} is in maintenance.");
+                    problem.text = problem.text.replace(MANAGED, "") + &format!(" {node} is in maintenance.");
                     problem.remedy = vec![format!("palisade node maintenance {node} off")];
                 }
                 if is_stopped_here {

@@ -151,10 +151,10 @@ fn notes(status: &Status) -> Vec<String> {
             "Run 'palisade explain' and 'palisade doctor' on that node for the cause and the fix.".to_owned(),
         );
     }
-    let mut pending: BTreeMap<(&str, Option<&str>), (u64, Vec<&str>)> = BTreeMap::new();
+    let mut pending: BTreeMap<_, (u64, Vec<&str>)> = BTreeMap::new();
     for change in &status.pending {
         pending
-            .entry((&change.node, change.error.as_deref()))
+            .entry((change.node.as_str(), change.error.as_deref()))
             .or_insert((change.since, Vec::new()))
             .1
             .push(&change.change);

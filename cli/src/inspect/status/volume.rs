@@ -184,7 +184,10 @@ impl<'r> Evidence<'r> {
         let candidates =
             self.running().filter(|(host, state)| can_serve(state) && !self.current(host).is_empty());
         let rank = |(host, state): &(&Host, &ResourceStatus)| {
-            (state.role == Role::Primary, self.current(host).len(), host.has_disk)
+            // Without quorum, two disconnected copies are both UpToDate. The newer one has writes to send.
+            let mut peers = state.connections.iter().flat_map(|peer| &peer.peer_devices);
+            let is_ahead = peers.any(|device| device.out_of_sync > 0);
+            (state.role == Role::Primary, self.current(host).len(), is_ahead, host.has_disk)
         };
         candidates.max_by_key(rank).map(|(host, _)| host)
     }
@@ -199,20 +202,22 @@ impl<'r> Evidence<'r> {
         }
     }
 
-    /// Whether the nodes that `leader` reaches could go on without `lost`.
+    /// Whether one of the current copies could go on without `lost`.
     fn survives(&self, leader: &Host, lost: &Host) -> bool {
-        let left: Vec<&Host> = self
-            .hosts
-            .iter()
-            .copied()
-            .filter(|host| host.id != lost.id && self.reaches(leader, host))
-            .collect();
+        let mut copies = self.current(leader).into_iter().filter(|copy| copy.id != lost.id);
+        copies.any(|copy| self.keeps_quorum(leader, copy, lost))
+    }
+
+    fn keeps_quorum(&self, leader: &Host, copy: &Host, lost: &Host) -> bool {
+        let stays =
+            |host: &&Host| host.id != lost.id && self.reaches(leader, host) && self.reaches(copy, host);
+        let left: Vec<&Host> = self.hosts.iter().copied().filter(stays).collect();
         let id = |host: &Host| NodeId::new(host.id.try_into().ok()?);
         let rosters = self.state(&leader.name).into_iter().flat_map(|state| state.obstacles.rosters.values());
         let mut rosters =
             rosters.filter_map(|status| Some((status, Roster::from(status.record?)))).peekable();
         let quorum = self.reports.iter().find_map(|report| report.quorum.as_deref());
-        let has_quorum = if rosters.peek().is_some() {
+        if rosters.peek().is_some() {
             rosters.all(|(status, roster)| {
                 let voting = left.iter().filter(|host| {
                     !status.abstaining.iter().any(|one| i64::from(*one) == i64::from(host.id))
@@ -224,8 +229,7 @@ impl<'r> Evidence<'r> {
             })
         } else {
             quorum.is_none_or(|quorum| has_drbd_quorum(quorum, &self.hosts, &left))
-        };
-        has_quorum && left.iter().any(|host| self.is_current(leader, host))
+        }
     }
 
     fn since(&self, leader: &Host) -> Option<u64> {
@@ -491,6 +495,16 @@ mod tests {
     }
 
     #[test]
+    fn two_nodes_that_cannot_reach_each_other_need_the_third() {
+        let (_, _, needed) = judged(&[1, 2], |id, state| {
+            if id == 2 {
+                lose(state, 0);
+            }
+        });
+        assert_eq!(needed, ["bob"]);
+    }
+
+    #[test]
     fn the_worse_report_counts() {
         let only_on_bob = |change: fn(&mut ResourceStatus)| {
             let (state, current, _) = judged(&[0, 1, 2], |id, state| {
@@ -507,6 +521,19 @@ mod tests {
         );
         assert_eq!(only_on_bob(|state| state.connections[0].split_brain = true).0, State::SplitBrain);
         assert_eq!(judged(&[0], |_, state| state.connections[0].peer_devices[0].out_of_sync = 4).1, 1);
+    }
+
+    #[test]
+    fn of_two_disconnected_copies_the_one_with_unsent_writes_is_current() {
+        for ahead in [0, 1] {
+            let (_, current, needed) = judged(&[0, 1], |id, state| {
+                state.role = Role::Secondary;
+                lose(state, 1 - id as i32);
+                state.connections[0].peer_devices[0].out_of_sync = if id == ahead { 4 } else { 0 };
+            });
+            assert!(current == 1 && needed.contains(&NAMES[ahead].to_owned()), "{needed:?}");
+            assert!(!needed.contains(&NAMES[1 - ahead].to_owned()), "{needed:?}");
+        }
     }
 
     #[test]

@@ -121,6 +121,7 @@ impl Plan {
             Some(Method::Devices(devices)) => pacemaker.load(&devices.configuration(None))?,
             Some(Method::Palisade) | None => {}
         }
+        fencing::ensure_delay(pacemaker, &conf.node_names())?;
         pacemaker.run(Tool::CorosyncCfgtool, &["-R"])?;
         self.ousted.iter().try_for_each(|old| remove::forget(nodes, pacemaker, old))?;
         join::start(nodes, pacemaker, conf)?;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_pacemaker::cib::Cib;
+use palisade_pacemaker::cib::xml::Element;
 use serde::Deserialize;
 
 use super::local;
@@ -12,7 +13,7 @@ use crate::manage::errors::Errors;
 use crate::manage::example::catalogue;
 use crate::manage::example::cluster::{Cluster, Constraint, Primitive, Resource};
 use crate::manage::fence_agent;
-use crate::manage::pacemaker::{is_fence_device, primitives};
+use crate::manage::pacemaker::{Pacemaker, Tool, is_fence_device, primitives};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
 
@@ -130,10 +131,8 @@ impl Devices {
             let mut primitive = Primitive::new(id.clone(), format!("stonith:{}", device.agent));
             primitive.parameters = device.options();
             let delay = first.filter(|first| device.nodes.iter().any(|node| node == first));
-            let defaults = [
-                ("pcmk_host_list", Some(device.nodes.join(" "))),
-                ("pcmk_delay_base", delay.map(|first| format!("{first}:5s"))),
-            ];
+            let defaults =
+                [("pcmk_host_list", Some(device.nodes.join(" "))), ("pcmk_delay_base", delay.map(delay_for))];
             for (name, value) in defaults.into_iter().filter(|(name, _)| !device.options.contains_key(*name))
             {
                 primitive.parameters.extend(value.map(|value| (name.to_owned(), value)));
@@ -231,6 +230,44 @@ pub fn has_watchdog(cib: &Cib) -> bool {
 /// Whether the cluster has a device that works without a majority.
 pub fn has_device(cib: &Cib) -> bool {
     primitives(cib).any(|one| is_fence_device(one) && one.get("type") != Some(fence_agent::NAME))
+}
+
+/// The value of `pcmk_delay_base` that lets a node fence its peer first.
+fn delay_for(node: &str) -> String {
+    format!("{node}:5s")
+}
+
+/// Two nodes that lose each other would both be powered off. Delays the fencing of the first, unless one is delayed already.
+pub fn ensure_delay(pacemaker: Pacemaker<'_>, members: &BTreeSet<String>) -> Result<()> {
+    let Some(first) = members.first().filter(|_| members.len() == 2) else { return Ok(()) };
+    let cib = pacemaker.cib()?;
+    let devices = |node: &str| {
+        let fences_it = |device: &&Element| {
+            cib.parameter(device, "pcmk_host_list")
+                .is_none_or(|list| list.split([' ', ',']).any(|one| one == node))
+        };
+        primitives(&cib).filter(|one| is_fence_device(one)).filter(fences_it).collect::<Vec<_>>()
+    };
+    let is_delayed = |node: &String| {
+        let names_it = |base: &str| {
+            !base.contains(':') || base.split([';', ' ']).any(|entry| entry.starts_with(&format!("{node}:")))
+        };
+        devices(node).into_iter().any(|device| {
+            ["pcmk_delay_max", "delay"].iter().any(|name| cib.parameter(device, name).is_some())
+                || cib.parameter(device, "pcmk_delay_base").is_some_and(names_it)
+        })
+    };
+    if members.iter().any(is_delayed) {
+        return Ok(());
+    }
+    for id in devices(first).into_iter().filter_map(Element::id) {
+        let value = delay_for(first);
+        pacemaker.run(
+            Tool::CrmResource,
+            &["--resource", id, "--set-parameter", "pcmk_delay_base", "--parameter-value", &value],
+        )?;
+    }
+    Ok(())
 }
 
 pub fn has_any(cib: &Cib) -> bool {

@@ -88,6 +88,7 @@ pub fn execute(nodes: &Nodes, absent: &Absent, old: &str) -> Result<()> {
     } else if !nodes.has(old) && before.node_names().contains(old) {
         postpone_leaving(nodes, old, &before, own.key.clone())?;
     }
+    fencing::ensure_delay(pacemaker, &conf.node_names())?;
     on(nodes, |node| node != old, local::Task::Update(conf.text()))?;
     pacemaker.run(Tool::CorosyncCfgtool, &["-R"])?;
     forget(nodes, pacemaker, old)?;

@@ -4,7 +4,9 @@ use anyhow::{Result, bail};
 
 use super::site::Site;
 use crate::manage::notice;
-use crate::manage::remote::pending;
+use crate::manage::remote::pending::{self, Action};
+use crate::manage::volume::edit::Edit;
+use crate::manage::volume::layout::disk_bytes;
 
 /// Discard the changes that wait for a node
 ///
@@ -26,6 +28,14 @@ pub fn run(args: &Args) -> Result<()> {
     for (mut change, _) in changes {
         pending::withdraw(&site.nodes, &mut change, node)?;
         println!("{node}: discarded: {}", change.summary);
+        if let Action::Update(update) = &change.action
+            && let [Edit::Size(bytes)] = update.edits[..]
+        {
+            let (name, size) = (&update.volume, disk_bytes(bytes));
+            notice(&format!(
+                "warning: if {node} keeps '{name}', grow its backing disk to {size} bytes by hand"
+            ));
+        }
         for holder in change.holders.iter().filter(|holder| *holder != node && !site.nodes.has(holder)) {
             notice(&format!(
                 "warning: {holder} is down and also stores it; repeat the command when it is back"

@@ -116,6 +116,9 @@ fn plan<'s>(
             return Ok((plan, Some(to)));
         }
     }
+    if layout.members.len() <= 2 {
+        bail!(reasons);
+    }
     bail!(reasons.and(anyhow!(
         "to let '{name}' continue with fewer nodes, run 'palisade volume remove-replica {name} {old}'"
     )))

@@ -93,7 +93,6 @@ fn plan_volumes(site: &Site, args: &Args, command: &str, reasons: &mut Errors) -
             force: args.force,
             changes_cluster: true,
             command: command.to_owned(),
-            ..Request::default()
         };
         Plan::new(view, &request).map(Some)
     };

@@ -57,7 +57,6 @@ pub fn run(args: &Args) -> Result<()> {
         Some(layout) => layout.members.iter().map(|member| member.host.clone()).collect(),
         None => args.on.iter().cloned().collect(),
     };
-    let was_member = layout.is_some() && names.iter().any(|node| is_local(node));
     // The note of a move does not name the node that it was going to.
     if noted.is_some() && !names.iter().any(|node| is_local(node)) {
         names.insert(palisade_os::hostname());
@@ -67,9 +66,15 @@ pub fn run(args: &Args) -> Result<()> {
     if !args.yes && !confirmed(&question, name) {
         bail!("aborted; nothing was removed");
     }
-    let (nodes, absent) = Nodes::available(&names, &lock_holder(&format!("delete {name}")))?;
+    let (mut nodes, mut absent) = Nodes::available(&names, &lock_holder(&format!("delete {name}")))?;
+    if let Some(layout) = layout.as_ref().filter(|_| noted.is_none())
+        && is_left_behind(&nodes, layout, &args.on)?
+    {
+        nodes = nodes.only(is_local);
+        absent.clear();
+    }
     check_no_service(&nodes, name)?;
-    let mut view = match (&layout, absent.first_key_value()) {
+    let view = match (&layout, absent.first_key_value()) {
         (_, None) => None,
         // This node goes last, so the others have been dealt with.
         _ if intent::read(name)?.is_some_and(|record| record.change == Change::Delete) => None,
@@ -103,13 +108,6 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(layout) = layout.or_else(theirs) {
         placement::check_same_volume(&layout, &facts)?;
     }
-    // This node was replaced while it was down. The volume lives on, and is no longer its to delete.
-    let successor = facts.iter().find(|(_, facts)| excludes_this_node(facts));
-    if let Some((node, _)) = successor.filter(|_| was_member) {
-        notice(&format!("'{name}' on {node} no longer includes this node; removing only the local copy"));
-        names.retain(|node| is_local(node));
-        view = None;
-    }
     check(&nodes, name, |node| names.contains(node))?;
     let began = Instant::now();
     let mut states: Vec<(String, Option<ResourceStatus>)>;
@@ -141,6 +139,22 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
+/// Whether this node was removed or replaced while it was down. The volume then lives on, and is no longer its to delete.
+fn is_left_behind(nodes: &Nodes, layout: &Layout, on: &[String]) -> Result<bool> {
+    let name = &layout.name;
+    let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
+    let other = facts.iter().find(|(_, facts)| excludes_this_node(facts));
+    let Some((node, _)) = other.filter(|_| layout.members.iter().any(|member| is_local(&member.host))) else {
+        return Ok(false);
+    };
+    if !matches!(on, [only] if is_local(only)) {
+        let hint = anyhow!("to remove only the copy on this node, add --on {}", palisade_os::hostname());
+        placement::check_same_volume(layout, &facts).map_err(|why| Errors::from(why).and(hint))?;
+    }
+    notice(&format!("'{name}' on {node} does not include this node; removing only the local copy"));
+    Ok(true)
+}
+
 /// Fails if a chosen node cannot remove the volume. Warns of each disk that a removal would leave.
 pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync) -> Result<()> {
     let left = nodes.chosen::<Option<PathBuf>>(is_chosen, &Task::CheckRemove { name: name.to_owned() })?;
@@ -155,7 +169,7 @@ pub fn check(nodes: &Nodes, name: &str, is_chosen: impl Fn(&str) -> bool + Sync)
 
 /// Whether a node has a finished volume that this node is no part of. Then this node has only the remains of a move or of an
 /// earlier volume of that name.
-fn excludes_this_node(facts: &Facts) -> bool {
+pub fn excludes_this_node(facts: &Facts) -> bool {
     let excludes = |layout: &Layout| !layout.members.iter().any(|member| is_local(&member.host));
     facts.unfinished.is_none()
         && facts.volume.as_ref().is_some_and(|volume| volume.as_ref().is_ok_and(excludes))

@@ -114,10 +114,10 @@ impl Layout {
         let mark = if self.for_containers { format!("{CONTAINER_MARK}\n") } else { String::new() };
         let size = size_value(self.bytes);
         // Two nodes have no majority without each other.
-        let quorum = if members.len() > 2 { "majority" } else { "off" };
+        let quorum = if members.len() > 2 { "majority;\n        on-no-quorum io-error" } else { "off" };
         let mut text = format!(
             "{HEADER}'. You may edit this file: do so on every node, then run 'drbdadm adjust {name}'.\n\
-             {mark}resource \"{name}\" {{\n    options {{\n        quorum {quorum};\n        on-no-quorum io-error;\n    }}\n    \
+             {mark}resource \"{name}\" {{\n    options {{\n        quorum {quorum};\n    }}\n    \
              disk {{\n        size {size};   # 'palisade volume grow' raises this limit; 'drbdadm resize' does not\n        \
              rs-discard-granularity {THIN_RESYNC_BYTES};\n    }}\n    \
              net {{\n        cram-hmac-alg sha256;\n        shared-secret \"{secret}\";\n{migrates}    }}\n"

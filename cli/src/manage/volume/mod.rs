@@ -170,7 +170,7 @@ fn wait_connected(node: &Node, layout: &Layout, is_chosen: impl Fn(&str) -> bool
         let hint = |member: &Member| {
             let Member { host, address, port, .. } = member;
             anyhow!(
-                "{}: not connected to {host} at {address}; is a firewall blocking TCP port {port}?",
+                "{}: not connected to {host} at {address}; is a firewall blocking TCP port {port}? If not, the log there has the cause",
                 node.name
             )
         };

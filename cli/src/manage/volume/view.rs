@@ -10,12 +10,13 @@ use palisade_os::Deadline;
 use super::edit::{self, Edit};
 use super::layout::{Layout, Member};
 use super::{
-    POLL_INTERVAL, interrupted, is_connected, is_up_to_date, load_layout, lock_holder, notice, placement,
+    POLL_INTERVAL, delete, interrupted, is_connected, is_up_to_date, load_layout, lock_holder, notice,
+    placement,
 };
 use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
 use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::{Absent, Nodes};
+use crate::manage::remote::nodes::{Absent, Nodes, is_local};
 use crate::manage::remote::pending::{self, Action, Update};
 
 /// With the default `ping-int`, an engine notices within this time that a peer has died.
@@ -50,6 +51,7 @@ impl View {
             // Another command may have changed it while this one waited for the locks.
             let layout = load_layout(name)?;
             if layout.hosts().is_subset(&hosts) {
+                check_not_left_behind(&nodes, &layout)?;
                 let view = Self::of(&nodes, &absent, &layout)?;
                 view.absent().for_each(|member| notice(&view.why_absent(&member.host)));
                 return Ok(view);
@@ -311,6 +313,21 @@ impl View {
         for member in self.absent() {
             notice(&format!("{}: gets this change when it is reachable again", member.host));
         }
+    }
+}
+
+/// Fails on a node that was taken out of the volume while it was down, and has not been told.
+fn check_not_left_behind(nodes: &Nodes, layout: &Layout) -> Result<()> {
+    let name = &layout.name;
+    let task = Task::Inspect { name: name.clone(), disk: None };
+    let facts = nodes.chosen::<Facts>(|host| layout.member(host).is_some(), &task)?;
+    placement::check_same_volume(layout, &facts)?;
+    let is_member = facts.iter().any(|(node, facts)| is_local(node) && facts.unfinished.is_none());
+    match facts.iter().find(|(_, facts)| is_member && delete::excludes_this_node(facts)) {
+        Some((node, _)) => bail!(
+            "'{name}' on {node} does not include this node; run the command there. 'palisade volume delete {name}' here removes only the local copy"
+        ),
+        None => Ok(()),
     }
 }
 

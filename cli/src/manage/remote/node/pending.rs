@@ -11,13 +11,13 @@ use serde_json::Value;
 
 use super::intent::{self, Store};
 use super::{inventory, remove, tasks, tool};
-use crate::manage::cluster;
 use crate::manage::remote::message::Change;
 use crate::manage::remote::nodes::is_local;
 use crate::manage::remote::pending::{Action, Pending, Update};
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::is_in_use;
 use crate::manage::volume::layout::disk_bytes;
+use crate::manage::{cluster, service};
 
 /// `palisade-pending.service` runs while this directory has files.
 const CHANGES: Store = Store("/var/lib/palisade/pending");
@@ -83,6 +83,7 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
         Action::Update(update) => apply(update)?,
         Action::Delete { volume, before } => {
             checked_file(volume, &[before])?;
+            forget_service_command(volume)?;
             leave(volume, false)?
         }
         Action::LeaveCluster { key, members } => cluster::local::leave(key.as_deref(), members)?,
@@ -151,10 +152,16 @@ fn apply(update: &Update) -> Result<Option<String>> {
         Some(_) => drop(tool::drbdadm(&["adjust", "--skip-disk", name])?),
     }
     if update.edits.iter().any(|edit| matches!(edit, Edit::RemoveServiceOptions)) {
+        forget_service_command(name)?;
         tool::systemctl("enable", name)?;
         tool::queue_job("start", name)?;
     }
     Ok(None)
+}
+
+/// This node may have failed during the command that another node has finished.
+fn forget_service_command(name: &str) -> Result<()> {
+    service::local::execute(service::local::Task::RemoveIntent(name.to_owned())).map(drop)
 }
 
 /// A peer that stays in the metadata counts for quorum and limits the size. Both steps fail if they were done before, or if

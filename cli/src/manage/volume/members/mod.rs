@@ -22,6 +22,7 @@ use super::view::View;
 use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
+use crate::manage::remote::node::pending::Task as Step;
 use crate::manage::service::placement::ServiceNodes;
 use crate::manage::tls;
 use plan::{Join, Start};
@@ -59,8 +60,12 @@ pub fn start(plan: &Plan) -> Result<()> {
         Start::Resume => notice(&format!("{name}: resuming the interrupted operation")),
         Start::New(record) => new.request::<()>(&Task::RecordIntent(record.clone()))?,
     }
-    let what = if join.has_disk { "a new replica" } else { "a tiebreaker" };
-    notice(&format!("{}: creating {what} of {name}", join.host));
+    let what = match &join.start {
+        _ if !join.has_disk => "creating a tiebreaker",
+        Start::New(record) if record.disk.is_none() => "attaching its old replica",
+        _ => "creating a new replica",
+    };
+    notice(&format!("{}: {what} of {name}", join.host));
     let begin = || {
         if view.uses_tls(&view.text) {
             tls::provide::run(&view.nodes, |node| node == join.host || view.layout.member(node).is_some())?;
@@ -75,7 +80,10 @@ pub fn start(plan: &Plan) -> Result<()> {
             let change = if join.can_roll_back { View::change_or_revert } else { View::change };
             change(view, &summary, update, Some(&join.host))?;
         }
-        new.request::<()>(&Task::Provision { name: name.to_owned() })
+        new.request::<()>(&Task::Provision { name: name.to_owned() })?;
+        // They may have rejected it in an earlier attempt.
+        let reconnect = Step::Reconnect { volume: name.to_owned(), peer: join.host.clone() };
+        view.nodes.chosen::<()>(|host| view.state(host).is_some(), &Task::Pending(reconnect)).map(drop)
     };
     begin().map_err(|why| roll_back(view, join, why))
 }

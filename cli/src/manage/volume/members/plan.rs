@@ -475,13 +475,19 @@ pub(super) fn new_secret(view: &View, old: &str) -> Result<Option<Edit>> {
     Ok(Some(Edit::set("net", "shared-secret", quoted(&random_hex()?))))
 }
 
-/// The edit that gives a generated volume quorum when it has got its third node, as `create` would have.
-pub(super) fn majority_for_three(view: &View, plan: &Plan) -> Option<Edit> {
+/// The edits that give a generated volume quorum when it has got its third node, as `create` would have.
+pub(super) fn majority_for_three(view: &View, plan: &Plan) -> Vec<Edit> {
     let has_grown = plan.join.as_ref().is_some_and(|join| join.nodes_before == 2)
         && plan.leaver.is_none()
         && view.layout.members.len() == 3;
     let is_off =
         Volume::of_text(view.name(), &view.text).is_ok_and(|volume| volume.has("options", "quorum", "off"));
-    (has_grown && is_off && edit::is_generated(&view.text))
-        .then(|| Edit::set("options", "quorum", "majority"))
+    if !(has_grown && is_off && edit::is_generated(&view.text)) {
+        return Vec::new();
+    }
+    let mut edits = vec![Edit::set("options", "quorum", "majority")];
+    if !edit::has_option(view.name(), &view.text, "on-no-quorum") {
+        edits.push(Edit::set("options", "on-no-quorum", "io-error"));
+    }
+    edits
 }
