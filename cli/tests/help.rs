@@ -317,7 +317,9 @@ fn every_subcommand_has_a_packaged_manual_page() {
     for command in commands.into_iter().filter(|command| !command.starts_with("drbd")) {
         assert!(page(command).contains(&format!(".SH NAME\npalisade-{command} - ")), "{command}");
         let packaged = include_str!("../../packaging/debian/palisade.install");
-        assert!(packaged.contains(&format!("man8/palisade-{command}*\n")), "{command} is not packaged");
+        let mut patterns =
+            packaged.lines().filter_map(|line| line.split_once("man8/palisade-")?.1.strip_suffix('*'));
+        assert!(patterns.any(|start| command.starts_with(start)), "{command} is not packaged");
         let help = run(PALISADE, &["help", command]);
         for verb in help.find("Commands:").map(|start| listed(&help[start..])).unwrap_or_default() {
             let page = page(&format!("{command}-{verb}"));

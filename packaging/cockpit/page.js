@@ -19,7 +19,9 @@ export function page(poller, view) {
     return [
         h("header", {}, h("h1", {}, "Palisade"),
             h("p", { id: "summary", role: "status" }, report && (isStale ? state("idle", "Unknown") : summary(report.status)))),
-        h("div", { id: "notices" }, report && isStale && staleNotice(poller), view.tasks.map(task => task.notice())),
+        h("div", { id: "notices" }, report && isStale && staleNotice(poller),
+            report?.status.obstacle && alert("warning", "Services cannot fail over safely", h("p", {}, report.status.obstacle)),
+            view.tasks.map(task => task.notice())),
         report
             // A disabled fieldset would take the focus from its buttons. The commands do their own checks.
             ? h("div", { id: "status", class: isStale && "stale" },
@@ -35,7 +37,7 @@ function summary(status) {
     const counts = [
         count(status.nodes, node => node.state === "up" || node.health === "ok", "nodes up"),
         count(status.services, service => service.state === "running", "services running"),
-        count(status.volumes, volume => volume.state === "ok" && volume.copies > 1, "volumes redundant"),
+        count(status.volumes, volume => volume.state === "ok" && volume["cannot-lose"].length === 0, "volumes redundant"),
     ];
     return state(status.health, [h("strong", {}, `${HEALTH[status.health]}: `), counts.filter(Boolean).join(", ")]);
 }

@@ -17,7 +17,7 @@ import { run } from "./command.js";
  *     members: {node: string, "has-disk": boolean, disk: string, current: boolean}[],
  *     links: {nodes: string[], connected: boolean}[], resyncs: Resync[], problems: Problem[]}} Volume
  * @typedef {{id: string, node: string, change: string, since: number, error: ?string}} Pending
- * @typedef {{health: Health, nodes: ClusterNode[], services: Service[], volumes: Volume[], pending: Pending[]}} Status
+ * @typedef {{health: Health, nodes: ClusterNode[], services: Service[], volumes: Volume[], pending: Pending[], obstacle: ?string}} Status
  *
  * @typedef {{status: Status}} Report
  * @typedef {{kind: "no-access" | "not-installed" | "not-configured" | "failed", message?: string}} Failure

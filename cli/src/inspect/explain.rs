@@ -147,6 +147,11 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
 
 /// Adds to the problems of each resource what causes them on this host, or follows from them.
 fn add_causes(views: &[HostView], explained: &mut [Explained]) {
+    for problem in pools::missing_disks(&pools::disks(views)) {
+        if let Some(one) = explained.iter_mut().find(|one| problem.is_about(&one.name)) {
+            one.problems.push(problem);
+        }
+    }
     let is_troubled = |one: &Explained| one.problems.iter().any(|problem| problem.level >= Level::Weak);
     let names: BTreeSet<&str> =
         explained.iter().filter(|one| is_troubled(one)).map(|one| one.name.as_str()).collect();

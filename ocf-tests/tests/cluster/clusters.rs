@@ -106,6 +106,14 @@ fn two_nodes_fail_over_with_a_power_switch() {
     succeeds(&lab, "alice", "palisade service create disk --nbd --size 32M --on alice,bob --ip 10.43.70.100");
     succeeds(&lab, "bob", "palisade service move disk alice");
     shows(&lab, "bob", "palisade explain disk", "has the guarantee");
+    succeeds(
+        &lab,
+        "bob",
+        "crm_resource --ban -r service_disk -N bob && crm_attribute -n stonith-enabled -v false",
+    );
+    fails(&lab, "bob", "palisade node maintenance alice on", &["a constraint keeps it off"]);
+    fails(&lab, "bob", "palisade status >&2", &["alice,(bob)", "not alice", "fencing is disabled"]);
+    succeeds(&lab, "bob", "crm_resource --clear -r service_disk && crm_attribute -n stonith-enabled -v true");
     succeeds(&lab, "bob", "qemu-io -f raw -c 'write -P 7 0 64k' -c flush nbd://10.43.70.100/disk");
     lab.power_cut("alice").unwrap();
     shows(&lab, "bob", "palisade service list", "running  bob");
@@ -116,6 +124,15 @@ fn two_nodes_fail_over_with_a_power_switch() {
     lab.write("bob", "/root/more.toml", "[more]\nagent = 'fence_lab'\nnodes = ['charlie']\n").unwrap();
     succeeds(&lab, "bob", "palisade node replace alice charlie --fence-devices /root/more.toml");
     succeeds(&lab, "bob", "cibadmin --query --scope resources | grep bob:5s");
+    // With a third node the volume uses quorum, and without it fencing again.
+    succeeds(&lab, "bob", "palisade node add alice && grep 'quorum majority' /etc/drbd.d/disk.res");
+    succeeds(&lab, "bob", "palisade node remove alice");
+    shows(&lab, "bob", "palisade status", "yes        any node");
+    succeeds(&lab, "bob", "palisade service move disk charlie");
+    lab.power_cut("charlie").unwrap();
+    shows(&lab, "bob", "palisade service list", "running  bob");
+    succeeds(&lab, "bob", "qemu-io -f raw -c 'read -P 7 0 64k' nbd://10.43.70.100/disk");
+    succeeds(&lab, "bob", "palisade node maintenance charlie off");
     succeeds(&lab, "bob", "palisade service delete disk && palisade volume delete disk --yes");
 }
 

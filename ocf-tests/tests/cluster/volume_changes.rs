@@ -71,7 +71,10 @@ fn options_and_nodes_change_under_load() {
     volume(&lab, "add-replica web dave");
     assert_eq!(succeeds(&lab, "dave", encrypted), "3\n");
     volume(&lab, "add-replica web charlie");
-    succeeds(&lab, "charlie", "palisade drbdadm down web && rm /var/lib/volumes/web");
+    succeeds(&lab, "charlie", "rm /var/lib/volumes/web");
+    shows(&lab, "alice", "palisade status", "charlie: web: backing disk is missing");
+    shows(&lab, "charlie", "palisade explain", "palisade volume add-replica web charlie");
+    succeeds(&lab, "charlie", "palisade drbdadm detach web");
     volume(&lab, "add-replica web charlie");
     succeeds(&lab, "bob", "echo mine >/var/lib/volumes/web.old");
     volume(&lab, "remove-replica web bob");
@@ -186,6 +189,8 @@ fn a_node_fails_in_the_middle_of_a_move() {
     volume(&lab, "move web alice dave --force");
     shows(&lab, "dave", "head -c 4 /dev/drbd100", "kept");
 
+    assert!(volume(&lab, "add-replica two charlie --tiebreaker").contains("quorum stays off"));
+    succeeds(&lab, "alice", "echo more | dd of=/dev/drbd101 conv=fsync status=none");
     refused(&lab, "move two bob dave", &["does not use quorum, so bob may have newer data"]);
     volume(&lab, "move two bob dave --force");
 

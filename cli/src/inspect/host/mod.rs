@@ -3,7 +3,7 @@
 //!
 //! | file | problems |
 //! | --- | --- |
-//! | [`pools`] | a pool that is full, or soon will be |
+//! | [`pools`] | a pool that is full, or soon will be; a missing backing disk |
 //! | [`boot`] | a resource that nothing starts at boot; a boot that waits |
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
 

@@ -1,4 +1,4 @@
-//! Thin pools that are full, or soon will be.
+//! Thin pools that are full or soon will be, and backing disks that are gone.
 
 use std::path::PathBuf;
 
@@ -57,6 +57,26 @@ pub fn problems(pools: &[Usage], running: &[&ResourceStatus]) -> Vec<Problem> {
             .then(|| problem(Level::Weak, &format!("pool {name}"), "pool is almost full", text, remedy))
     };
     pools.iter().filter(|pool| pool.thin && !pool.volumes.is_empty()).filter_map(of).collect()
+}
+
+/// An engine keeps using a file that was deleted, so nothing else shows the loss before the next start.
+pub fn missing_disks(disks: &[(String, PathBuf)]) -> Vec<Problem> {
+    let missing = disks.iter().filter(|(_, path)| path.try_exists().is_ok_and(|exists| !exists));
+    let of = |(name, path): &(String, PathBuf)| {
+        let text = format!(
+            "The backing disk {} does not exist. Its pool may not be mounted or active.",
+            path.display()
+        );
+        let remedy = vec![
+            format!("palisade drbdadm detach {name}   # only if it is lost for good, and still attached"),
+            format!(
+                "palisade volume add-replica {name} {}   # only then: creates it again",
+                palisade_os::hostname()
+            ),
+        ];
+        problem(Level::Weak, name, "backing disk is missing", text, remedy)
+    };
+    missing.map(of).collect()
 }
 
 pub fn not_responding() -> Problem {

@@ -147,11 +147,17 @@ impl Diagnosis<'_> {
             )
         } else {
             remedy.extend(is_primary.then(|| self.give_up_use("to stop using it on this node")));
-            format!(
-                "No quorum: too few nodes are connected, and the others may have taken over. {then} until \
+            if missing.is_empty() {
+                format!(
+                    "No quorum: all nodes are connected, but too few of them have a current disk. {then}."
+                )
+            } else {
+                format!(
+                    "No quorum: too few nodes are connected, and the others may have taken over. {then} until \
                  enough nodes reconnect. Missing: {}.",
-                names(&missing)
-            )
+                    names(&missing)
+                )
+            }
         };
         Some(problem(Level::Bad, name, "no quorum", text, remedy))
     }

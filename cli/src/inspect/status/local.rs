@@ -16,7 +16,7 @@ use crate::engines::old;
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::host::{self, boot, links, pools};
 use crate::inspect::problem::{self, Problem};
-use crate::manage::cluster::corosync::Conf;
+use crate::manage::cluster::{corosync::Conf, settings};
 use crate::manage::pacemaker::{Call, Tool};
 use crate::manage::remote::discover::Overview;
 use crate::manage::remote::node::{inventory, pending};
@@ -73,6 +73,8 @@ pub struct Cluster {
     pub has_quorum: bool,
     pub nodes: BTreeMap<String, ClusterNode>,
     pub services: Vec<Row>,
+    /// Why no service would fail over.
+    pub obstacle: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -128,7 +130,7 @@ pub fn report() -> Report {
     let views: Vec<HostView> =
         config.iter().flat_map(Config::resources).filter_map(|one| one.view_as(&this).ok()).collect();
     let disks = pools::disks(&views);
-    let usage = in_background(move || pools::usage(&disks));
+    let usage = in_background(move || (pools::usage(&disks), pools::missing_disks(&disks)));
     let mut resources = resources(&views);
     let running: Vec<&ResourceStatus> =
         resources.iter().filter_map(|resource| resource.state.as_ref()).collect();
@@ -141,9 +143,13 @@ pub fn report() -> Report {
         old::outdated(running.iter().map(|state| state.name.clone())).map(|(name, _)| name).collect();
     let usage = usage.recv_timeout(deadline.left());
     problems.extend(usage.is_err().then(pools::not_responding));
-    let usage = usage.unwrap_or_default();
-    let found =
-        [pools::problems(&usage, &running), boot::problems(&views, &running), links::flapping(&running)];
+    let (usage, missing_disks) = usage.unwrap_or_default();
+    let found = [
+        pools::problems(&usage, &running),
+        missing_disks,
+        boot::problems(&views, &running),
+        links::flapping(&running),
+    ];
     for problem in found.into_iter().flatten().chain(crate::commands::interrupted_commands()) {
         match resources.iter_mut().find(|resource| problem.is_about(&resource.name)) {
             Some(resource) => resource.problems.push(problem),
@@ -215,8 +221,10 @@ fn resources(views: &[HostView]) -> Vec<Resource> {
 fn cluster() -> Option<Cluster> {
     let cib = in_background(|| Cib::parse(&Call::new(Tool::Cibadmin, &["--query"]).run().ok()?).ok());
     let status = Status::parse(&Call::status().run().ok()?).ok()?;
-    let services =
-        Service::all(&cib.recv().ok()??).into_iter().map(|service| list::row(service, &status)).collect();
+    let cib = cib.recv().ok()??;
+    let services: Vec<Row> =
+        Service::all(&cib).into_iter().map(|service| list::row(service, &status)).collect();
+    let obstacle = settings::obstacle(&cib).filter(|_| !services.is_empty()).map(str::to_owned);
     let nodes = status.nodes.iter().map(|node| {
         (
             node.name.clone(),
@@ -227,7 +235,7 @@ fn cluster() -> Option<Cluster> {
             },
         )
     });
-    Some(Cluster { has_quorum: status.has_quorum, nodes: nodes.collect(), services })
+    Some(Cluster { has_quorum: status.has_quorum, nodes: nodes.collect(), services, obstacle })
 }
 
 fn waiting() -> Vec<Waiting> {

@@ -72,6 +72,8 @@ pub struct Status {
     pub services: Vec<Row>,
     pub volumes: Vec<Volume>,
     pub pending: Vec<Waiting>,
+    /// A setting of Pacemaker with which the services would not fail over.
+    pub obstacle: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -156,8 +158,9 @@ impl Status {
             .map(|(name, answer)| Node::of(name, answer, &reports, cluster, &volumes))
             .collect();
         let pending = pending(&reports);
+        let obstacle = cluster.and_then(|cluster| cluster.obstacle.clone());
         let of_services = services.iter().map(|service| match &*service.state {
-            "running" if !service.failed.is_empty() => Health::Warning,
+            "running" if !service.failed.is_empty() || !service.unavailable.is_empty() => Health::Warning,
             "running" | "stopped" => Health::Ok,
             "starting" | "stopping" => Health::Warning,
             _ => Health::Critical,
@@ -168,11 +171,12 @@ impl Status {
             .iter()
             .map(|node| node.health)
             .chain(volumes.iter().map(|volume| volume.health))
-            .chain(of_services);
+            .chain(of_services)
+            .chain(obstacle.iter().map(|_| Health::Warning));
         let health =
             all.chain(pending.iter().any(is_due).then_some(Health::Warning)).max().unwrap_or(Health::Ok);
         let health = if volumes.is_empty() && nodes.len() < 2 { Health::Unknown } else { health };
-        Self { health, nodes, services, volumes, pending }
+        Self { health, nodes, services, volumes, pending, obstacle }
     }
 }
 

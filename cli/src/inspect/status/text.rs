@@ -46,7 +46,8 @@ fn summary(status: &Status) -> String {
     };
     let up = status.nodes.iter().filter(|node| node.state == "up" || node.health == Health::Ok).count();
     let running = status.services.iter().filter(|service| service.state == "running").count();
-    let whole = status.volumes.iter().filter(|volume| volume.is_whole() && volume.copies > 1).count();
+    let whole =
+        status.volumes.iter().filter(|volume| volume.is_whole() && volume.cannot_lose.is_empty()).count();
     let counts = [
         (up, status.nodes.len(), "nodes up"),
         (running, status.services.len(), "services running"),
@@ -105,7 +106,8 @@ fn volumes(volumes: &[Volume], limit: usize) -> String {
 
 /// What the tables do not show, one line each. The same problem of many volumes is one line.
 fn notes(status: &Status) -> Vec<String> {
-    let mut lines = Vec::new();
+    let mut lines =
+        Vec::from_iter(status.obstacle.iter().map(|why| format!("Services cannot fail over safely: {why}")));
     for node in status.nodes.iter().filter(|node| node.health != Health::Ok) {
         lines.extend(node.error.iter().map(|why| format!("{}: {why}", node.name)));
         lines.extend(node.problems.iter().map(|problem| format!("{}: {}", node.name, problem.text)));

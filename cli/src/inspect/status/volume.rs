@@ -332,10 +332,14 @@ fn service_survives(cluster: &Cluster, name: &str, lost: &str, current: &[&Host]
     let online = cluster.nodes.iter().filter(|(node, state)| *node != lost && state.is_online).count();
     let can_run = |host: &&Host| {
         host.name != lost
+            && !service.unavailable.contains(&host.name)
             && (!service.failed.contains(&host.name) || service.node.as_ref() == Some(&host.name))
             && cluster.nodes.get(&host.name).is_some_and(|node| node.is_online && !node.is_standby)
     };
-    (online * 2 > cluster.nodes.len() || cluster.nodes.len() == 2) && current.iter().any(can_run)
+    let needs_failover = service.node.as_deref() == Some(lost);
+    !(needs_failover && cluster.obstacle.is_some())
+        && (online * 2 > cluster.nodes.len() || cluster.nodes.len() == 2)
+        && current.iter().any(can_run)
 }
 
 impl Volume {

@@ -139,6 +139,9 @@ fn check_arguments(args: &Args, members: &BTreeSet<String>) -> Result<Option<Met
 /// The method to set up; `None` if the cluster has one already.
 fn choose_fencing(wanted: Option<Method>, servers: &[Server]) -> Result<Option<Method>> {
     let cib = join::newest_cib(servers);
+    if let Some(why) = cib.and_then(super::settings::ignores_quorum) {
+        bail!(why);
+    }
     if let Some(cib) = cib.filter(|cib| fencing::has_any(cib)) {
         if wanted.is_some_and(|wanted| !wanted.is_in(cib)) {
             bail!("the cluster is already fenced by {}; change that with pcs or crmsh", fencing_of(cib));

@@ -11,6 +11,7 @@ mod fencing;
 mod join;
 pub mod local;
 pub mod remove;
+pub mod settings;
 
 use anyhow::Result;
 use palisade_pacemaker::cib::Cib;

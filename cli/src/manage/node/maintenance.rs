@@ -103,7 +103,12 @@ fn begin(pacemaker: Pacemaker<'_>, name: &str, services: &[Service], status: &St
     for service in running {
         let elsewhere =
             |status: &Status| service.runs_on(status).filter(|node| *node != name).map(str::to_owned);
-        let node = service.wait(pacemaker, &before, &format!("leave {name}"), elsewhere)?;
+        // A rule of the administrator's may leave it no other node.
+        let node = service.wait(pacemaker, &before, "start on another node", elsewhere).map_err(|why| {
+            let undone = set_standby(pacemaker, name, "off");
+            Errors::from(why)
+                .and(undone.err().unwrap_or_else(|| anyhow!("rolled back; {name} is not in maintenance")))
+        })?;
         println!("{}: running on {node}", service.name);
     }
     pacemaker.wait(&format!("{name} to stop its resources"), NODE_TIMEOUT, |status| {
@@ -119,6 +124,10 @@ fn check_survives(service: &Service, leaving: &str, nodes: &Nodes, status: &Stat
     let stays = |node: &str| node != leaving && status.is_available(node);
     let mut reason = "no other node has a current copy";
     for replica in service.replicas.iter().filter(|node| stays(node)) {
+        if service.banned.contains(replica) {
+            reason = "a constraint keeps it off the other nodes";
+            continue;
+        }
         let Some(state) = volume::state(nodes.get(replica)?, &service.name)? else { continue };
         if volume::is_up_to_date(&state) {
             let votes =

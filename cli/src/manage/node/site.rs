@@ -81,7 +81,7 @@ impl Site {
         let mut named = overviews.values().flat_map(|overview| &overview.peers);
         if let Some(node) = named.find(|node| !nodes.has(node) && !absent.contains_key(*node)) {
             bail!(
-                "{node} shares a volume or a cluster with one of these nodes, but not with this one; run the command there"
+                "{node} shares a volume or a cluster with one of these nodes, but not with this one; run the command on a node whose 'palisade status' lists all of them"
             );
         }
         Ok(Self { nodes, absent, overviews })

@@ -20,7 +20,7 @@ use crate::manage::volume::view::View;
 use crate::manage::{example, lock_holder, notice, volume};
 
 /// The IDs of the constraints that the fence handler and the `move` and `ban` of Pacemaker's tools leave behind.
-const TEMPORARY: [&str; 3] = ["drbd-fence-by-handler-", "cli-prefer-", "cli-ban-"];
+const TEMPORARY: [&str; 3] = [super::in_cluster::FENCE_PREFIX, "cli-prefer-", "cli-ban-"];
 
 /// The first part of the ID of each primitive that a service may have.
 const MEMBERS: [&str; 11] =

@@ -7,7 +7,7 @@ use crate::manage::example::volume::{Volume, id};
 use crate::manage::example::{self, shell_word};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::{inventory, tasks, tool};
-use crate::manage::volume::edit;
+use crate::manage::volume::edit::{self, Edit};
 
 /// A section, and an option in it with its value.
 type Setting = (&'static str, &'static str, String);
@@ -51,8 +51,8 @@ fn advised(volume: &Volume, token_ms: u32) -> Vec<Setting> {
     settings
 }
 
-/// The file of a volume with the options for a service.
-pub fn edited(volume: &Volume, text: &str, token_ms: u32) -> Result<String> {
+/// The required options that the volume lacks. Fails if its text sets one of them to another value.
+fn missing(volume: &Volume, text: &str) -> Result<Vec<Setting>> {
     let name = &volume.resource;
     let mut settings = required(volume);
     settings.retain(|(section, option, value)| match *section {
@@ -66,16 +66,36 @@ pub fn edited(volume: &Volume, text: &str, token_ms: u32) -> Result<String> {
             "a service needs '{option} {value};', but '{name}' sets another value; change it on every node"
         );
     }
-    settings.extend(advised(volume, token_ms));
-    ["handlers", "net", "options"].into_iter().try_fold(text.to_owned(), |text, section| {
+    Ok(settings)
+}
+
+fn additions(settings: &[Setting]) -> Vec<Edit> {
+    let of = |section: &str| {
         let own = settings.iter().filter(|(of, ..)| *of == section);
         let statements: Vec<String> = own.map(|(_, option, value)| format!("{option} {value};")).collect();
-        if statements.is_empty() {
-            Ok(text)
-        } else {
-            edit::with_service_options(name, &text, section, &statements.join(" "))
-        }
-    })
+        (!statements.is_empty()).then(|| Edit::AddServiceOptions {
+            section: section.to_owned(),
+            statements: statements.join(" "),
+        })
+    };
+    ["handlers", "net", "options"].into_iter().filter_map(of).collect()
+}
+
+/// The file of a volume with the options for a service.
+pub fn edited(volume: &Volume, text: &str, token_ms: u32) -> Result<String> {
+    let settings = [missing(volume, text)?, advised(volume, token_ms)].concat();
+    edit::apply(&volume.resource, text, &additions(&settings))
+}
+
+/// The edits that replace quorum with fencing. With quorum, a service of two nodes would stop when either fails.
+pub fn for_two_nodes(name: &str, text: &str) -> Result<Vec<Edit>> {
+    let mut edits = vec![
+        Edit::set("options", "quorum", "off"),
+        Edit::Set { section: "options".to_owned(), option: "on-no-quorum".to_owned(), value: None },
+    ];
+    let text = edit::apply(name, text, &edits)?;
+    edits.extend(additions(&missing(&Volume::of_text(name, edit::section(name, &text)?)?, &text)?));
+    Ok(edits)
 }
 
 /// Fails for each option that a service needs, and that a change of its volume would take away.

@@ -19,6 +19,9 @@ pub const ACTION_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a service may be without any action in progress while it is awaited.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
+/// How the IDs of the fence handler's constraints begin.
+pub const FENCE_PREFIX: &str = "drbd-fence-by-handler-";
+
 pub struct Service {
     /// Also the name of its volume.
     pub name: String,
@@ -35,6 +38,8 @@ pub struct Service {
     /// The nodes of its volume, and those that can run it.
     pub nodes: Vec<String>,
     pub replicas: Vec<String>,
+    /// The nodes that a constraint such as that of `pcs resource ban` keeps it off.
+    pub banned: Vec<String>,
     /// It is meant to be stopped.
     pub is_stopped: bool,
 }
@@ -73,7 +78,14 @@ impl Service {
         };
         let is_stopped =
             |resource| meta(resource, "target-role").is_some_and(|role| role.eq_ignore_ascii_case("stopped"));
+        let is_ban = |constraint: &&Element| {
+            let mut parts = group.walk().chain(clone.walk()).filter_map(Element::id);
+            constraint.get("score") == Some("-INFINITY") && parts.any(|id| constraint.get("rsc") == Some(id))
+        };
+        let locations =
+            cib.configuration("constraints").into_iter().flat_map(|all| all.named("rsc_location"));
         Some(Self {
+            banned: locations.filter(is_ban).filter_map(|ban| ban.get("node")).map(str::to_owned).collect(),
             name: cib.parameter(replica, "drbd_resource")?.to_owned(),
             kind: kind.to_owned(),
             group: id.to_owned(),

@@ -29,7 +29,7 @@ pub struct Row {
     pub address: Option<IpAddr>,
     pub mount: Option<String>,
     pub replicas: Vec<String>,
-    /// The replicas whose node is offline or in maintenance.
+    /// The replicas whose node is offline, in maintenance, or banned by a constraint.
     pub unavailable: Vec<String>,
     /// The other replicas on which it has failed, or on which Pacemaker does not run its volume.
     pub failed: Vec<String>,
@@ -74,7 +74,7 @@ pub fn row(service: Service, status: &Status) -> Row {
         (false, is_active) if is_active || is_changing => "starting",
         _ => "down",
     };
-    let is_available = |name: &&String| status.is_available(name);
+    let is_available = |name: &&String| status.is_available(name) && !service.banned.contains(name);
     let unavailable = service.replicas.iter().filter(|name| !is_available(name)).cloned().collect();
     let has_failed = |name: &&String| {
         let mut failures = service.failures(status).filter(|one| one.node == **name);

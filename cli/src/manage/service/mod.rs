@@ -30,7 +30,7 @@ use anyhow::Result;
 use super::remote::message::Task;
 use super::remote::nodes::Nodes;
 
-pub use handover::check_options_kept;
+pub use handover::{check_options_kept, for_two_nodes};
 pub use in_cluster::Service;
 pub use local::interrupted;
 

@@ -84,6 +84,9 @@ fn check_target(service: &Service, node: &String, status: &Status, state: &Resou
         _ if !service.replicas.contains(node) => {
             Err(anyhow!("'{name}' can run only on {}", service.replicas.join(" and ")))
         }
+        _ if service.banned.contains(node) => {
+            Err(anyhow!("a constraint keeps '{name}' off {node}; see 'crm_resource -a -r {}'", service.group))
+        }
         Some(found) if found.is_standby => {
             Err(anyhow!("{node} is in maintenance; run 'palisade node maintenance {node} off'"))
         }

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, anyhow};
 use palisade_pacemaker::cib::Cib;
 
 use super::Service;
-use super::in_cluster::ACTION_TIMEOUT;
+use super::in_cluster::{ACTION_TIMEOUT, FENCE_PREFIX};
 use super::kind::{self, Kind};
 use super::local;
 use super::requirements::{self, Findings, Question};
@@ -16,8 +16,8 @@ use crate::manage::example::volume::Volume;
 use crate::manage::pacemaker::{Pacemaker, Tool, meta};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Node;
-use crate::manage::volume::edit;
 use crate::manage::volume::view::View;
+use crate::manage::volume::{self, edit};
 
 /// The service of a volume, through a node that has both.
 pub struct ServiceNodes<'v> {
@@ -134,5 +134,25 @@ impl<'v> ServiceNodes<'v> {
             service.clear_failures(pacemaker, &status)?;
         }
         if count < before { set_count() } else { Ok(()) }
+    }
+
+    /// Removes the constraint that the fence handler placed when a node left. No resync with that node will ever do so.
+    pub fn unfence(&self) -> Result<()> {
+        let (pacemaker, name) = (Pacemaker(self.model), self.view.name());
+        let id = format!("{FENCE_PREFIX}{name}-{}", self.service.clone);
+        let Some(constraint) = self.cib.constraint(&id) else { return Ok(()) };
+        let is_whole = || {
+            let states = self.view.again()?.replica_states();
+            let are_current = states.iter().all(|(_, state)| volume::all_up_to_date(state));
+            anyhow::Ok(states.len() == self.view.layout.replicas().count() && are_current)
+        };
+        if is_whole()? {
+            pacemaker.remove(&[&id])?;
+            // The handler would have relied on it for a replica that failed just now.
+            if !is_whole().unwrap_or(false) {
+                pacemaker.merge("constraints", constraint.to_xml())?;
+            }
+        }
+        Ok(())
     }
 }

@@ -23,6 +23,11 @@ pub enum Edit {
     /// Adds a node, or replaces its section.
     PutMember(Member),
     RemoveMember(String),
+    /// Adds statements that [`Edit::RemoveServiceOptions`] removes.
+    AddServiceOptions {
+        section: String,
+        statements: String,
+    },
     RemoveServiceOptions,
     /// Replaces the whole resource with this text.
     Restore(String),
@@ -43,6 +48,9 @@ pub fn apply(name: &str, text: &str, edits: &[Edit]) -> Result<String> {
         Edit::Size(bytes) => with_size(name, &text, *bytes),
         Edit::PutMember(member) => with(name, &text, read(name, &text)?.minor, member),
         Edit::RemoveMember(host) => without(name, &text, host),
+        Edit::AddServiceOptions { section, statements } => {
+            with_service_options(name, &text, section, statements)
+        }
         Edit::RemoveServiceOptions => without_service_options(name, &text),
         Edit::Restore(section) => {
             text.replace_range(span(name, &text)?, section);
@@ -158,7 +166,7 @@ fn with_disk_option(name: &str, text: &str, option: &str, value: &str) -> Result
 const SERVICE_MARK: &str = "   # added by 'palisade service', and removed with the service";
 
 /// The text with statements added to one of its sections, in a way that [`without_service_options`] undoes.
-pub fn with_service_options(name: &str, text: &str, section: &str, statements: &str) -> Result<String> {
+fn with_service_options(name: &str, text: &str, section: &str, statements: &str) -> Result<String> {
     let tokens = tokens(text);
     let resource = resource(name, &tokens)?;
     let (open, line) = match subsection(&tokens, &resource, section) {

@@ -120,7 +120,7 @@ fn finish(plan: &Plan) -> Result<()> {
             edits.extend(plan::new_secret(&view, host)?);
         }
     }
-    edits.extend(plan::majority_for_three(&view, plan));
+    edits.extend(plan::quorum_edits(&view, plan, leaver)?);
     let mut update = view.update(edits)?;
     update.keeps_disk = keeps_disk;
     if view.is_service() {
@@ -132,12 +132,19 @@ fn finish(plan: &Plan) -> Result<()> {
         {
             bail!("{host}: '{name}' is in use; move its workload to another node, and repeat the command");
         }
-        notice(&format!("{host}: removing {name}"));
+        notice(&if view.nodes.has(host) {
+            format!("{host}: removing {name}")
+        } else {
+            format!("{name}: dropping {host}")
+        });
     }
     if update.before != update.after {
         let summary = leaver
             .map_or_else(|| format!("set quorum of {name}"), |host| format!("remove {host} from {name}"));
         view.change(&summary, update, None)?;
+    }
+    if view.is_service() {
+        ServiceNodes::of(&view.again()?)?.unfence()?;
     }
     let is_in_cluster = plan.view.facts.iter().any(|(_, facts)| facts.is_in_cluster);
     if is_in_cluster && !view.is_service() && plan.view.layout.hosts() != view.again()?.layout.hosts() {

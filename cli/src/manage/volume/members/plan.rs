@@ -13,7 +13,6 @@ use palisade_os::clock::unix_millis;
 use super::votes;
 use crate::manage::cluster::listed;
 use crate::manage::errors::Errors;
-use crate::manage::example::volume::Volume;
 use crate::manage::remote::message::{
     Change, DiskRequest, DiskSpace, Facts, IntentRecord, PlannedDisk, Task,
 };
@@ -24,7 +23,7 @@ use crate::manage::volume::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES
 use crate::manage::volume::placement::{self, Network};
 use crate::manage::volume::view::View;
 use crate::manage::volume::{all_connected, delete, interrupted, is_connected};
-use crate::manage::{notice, tls};
+use crate::manage::{notice, service, tls};
 
 /// A change of a volume's nodes.
 #[derive(Clone, Default)]
@@ -145,6 +144,9 @@ impl Plan {
                 reasons.ok(view
                     .current_replica(&[host])
                     .and_then(|source| check_majority(view, source, &hosts)));
+            }
+            if hosts.len() == 2 && view.is_service() && view.uses_quorum() {
+                reasons.ok(service::for_two_nodes(name, &view.text));
             }
             if hosts.len() < 2 {
                 bail!("'{name}' needs at least two nodes; add another one first, or delete the volume");
@@ -475,19 +477,28 @@ pub(super) fn new_secret(view: &View, old: &str) -> Result<Option<Edit>> {
     Ok(Some(Edit::set("net", "shared-secret", quoted(&random_hex()?))))
 }
 
-/// The edits that give a generated volume quorum when it has got its third node, as `create` would have.
-pub(super) fn majority_for_three(view: &View, plan: &Plan) -> Vec<Edit> {
-    let has_grown = plan.join.as_ref().is_some_and(|join| join.nodes_before == 2)
-        && plan.leaver.is_none()
-        && view.layout.members.len() == 3;
-    let is_off =
-        Volume::of_text(view.name(), &view.text).is_ok_and(|volume| volume.has("options", "quorum", "off"));
-    if !(has_grown && is_off && edit::is_generated(&view.text)) {
-        return Vec::new();
+/// The edits that give a volume the quorum that `volume create` and `service create` choose for its new number of nodes.
+pub(super) fn quorum_edits(view: &View, plan: &Plan, leaver: Option<&str>) -> Result<Vec<Edit>> {
+    let (name, count) = (view.name(), view.layout.members.len());
+    if leaver.is_some() && count == 3 && view.is_service() && view.uses_quorum() {
+        return service::for_two_nodes(name, &view.text);
+    }
+    let has_grown =
+        plan.join.as_ref().is_some_and(|join| join.nodes_before == 2) && plan.leaver.is_none() && count == 3;
+    if !has_grown || view.uses_quorum() || !edit::is_generated(&view.text) {
+        return Ok(Vec::new());
+    }
+    // Quorum would stop the volume: a node that has just arrived does not break a tie.
+    if let Some(member) = view.layout.members.iter().find(|member| !view.is_seen(&member.host)) {
+        notice(&format!(
+            "{name}: quorum stays off while {} is not connected; afterwards run 'palisade volume set {name} quorum=majority on-no-quorum=io-error'",
+            member.host
+        ));
+        return Ok(Vec::new());
     }
     let mut edits = vec![Edit::set("options", "quorum", "majority")];
-    if !edit::has_option(view.name(), &view.text, "on-no-quorum") {
+    if !edit::has_option(name, &view.text, "on-no-quorum") {
         edits.push(Edit::set("options", "on-no-quorum", "io-error"));
     }
-    edits
+    Ok(edits)
 }
