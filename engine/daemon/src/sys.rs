@@ -101,9 +101,14 @@ pub fn block_sizes(fd: BorrowedFd<'_>) -> io::Result<(u32, u32)> {
 /// the kernel cannot tell.
 #[must_use]
 pub fn direct_alignment(fd: BorrowedFd<'_>) -> Option<(u32, u32)> {
-    let stat = fs::statx(fd, c"", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
+    const DIO_READ_ALIGN: StatxFlags = StatxFlags::from_bits_retain(0x2_0000);
+    let stat = fs::statx(fd, c"", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN | DIO_READ_ALIGN).ok()?;
+    // Once a file has been reflinked, XFS prefers writes of whole blocks, and still accepts the sectors that reads need.
+    // A snapshot must not change the sector size of the volume.
+    let has_own = stat.stx_mask & DIO_READ_ALIGN.bits() != 0 && stat.stx_dio_read_offset_align != 0;
+    let offset = if has_own { stat.stx_dio_read_offset_align } else { stat.stx_dio_offset_align };
     (stat.stx_mask & StatxFlags::DIOALIGN.bits() != 0 && stat.stx_dio_offset_align != 0)
-        .then_some((stat.stx_dio_mem_align, stat.stx_dio_offset_align))
+        .then_some((stat.stx_dio_mem_align, offset))
 }
 
 /// Rejects a number that the kernel would read as negative.

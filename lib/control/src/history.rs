@@ -34,6 +34,9 @@ pub struct History {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct PeerHistory {
+    /// Its name. Another node may get its ID later.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
     /// Both nodes replicate to each other.
     pub together: bool,
     /// Since when they do, or do not.
@@ -150,6 +153,12 @@ impl History {
         // An engine that begins has no peers yet: those of the file stay.
         for connection in &status.connections {
             let peer = self.peers.entry(connection.peer_node_id).or_default();
+            if peer.name != connection.name && !connection.name.is_empty() {
+                if !peer.name.is_empty() {
+                    *peer = PeerHistory::default();
+                }
+                peer.name.clone_from(&connection.name);
+            }
             let together = are_together(connection);
             if peer.together != together || peer.since == 0 {
                 urgency = urgency.max(if peer.together { Urgency::Now } else { Urgency::Later });
@@ -226,6 +235,16 @@ mod tests {
         assert_eq!(History::read(&path), Some(history));
         std::fs::write(&path, "{").unwrap();
         assert_eq!(History::read(&path), None);
+    }
+
+    #[test]
+    fn a_node_does_not_inherit_the_past_of_its_id() {
+        let (mut history, mut status) = (History::default(), status("Secondary", "Connecting", "Off"));
+        for (name, now, since) in [("bob", 10, 10), ("bob", 20, 10), ("dave", 30, 30)] {
+            status.connections[0].name = name.to_owned();
+            history.pass(&status, now);
+            assert_eq!(history.peers[&1].since, since);
+        }
     }
 
     #[test]

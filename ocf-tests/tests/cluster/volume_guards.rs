@@ -228,6 +228,12 @@ fn snapshot(site: &PoolServers) {
     site.refused("volume snapshot web old", "choose another label");
     site.refused(&format!("volume create web.old {THREE}"), "already exists");
     assert_eq!(read("old"), "first");
+    // XFS reports another alignment for a file that shares blocks.
+    let sector_size = "blockdev --getss $(palisade drbdadm sh-dev web)";
+    let before = site.run("bob", sector_size);
+    site.run("bob", "palisade drbdadm down web && palisade drbdadm up web");
+    until("the resync", || shell(&site.0, "alice", "palisade explain web").success);
+    assert_eq!(site.run("bob", sector_size), before);
 
     // What the administrator has frozen stays frozen.
     site.run("alice", "fsfreeze -f /srv/web");

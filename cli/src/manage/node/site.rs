@@ -67,24 +67,29 @@ impl Site {
                 Err(reason) => drop(absent.insert(node, reason)),
             }
         }
-        let (nodes, lost) = Nodes::available(&names, &lock_holder(command))?;
-        absent.retain(|node, _| !nodes.has(node));
-        absent.extend(lost);
-        for (node, reason) in &absent {
-            if needed.contains(&node.as_str()) {
-                bail!("{node}: {reason}");
+        loop {
+            let (nodes, lost) = Nodes::available(&names, &lock_holder(command))?;
+            absent.retain(|node, _| !nodes.has(node));
+            absent.extend(lost);
+            let overviews: BTreeMap<String, Overview> =
+                nodes.each(|_| Some(Task::Overview))?.into_iter().collect();
+            // A needed node may share volumes with nodes that this one does not know.
+            let named = overviews.values().flat_map(|overview| &overview.peers);
+            let unknown: Vec<&String> =
+                named.filter(|node| !nodes.has(node) && !absent.contains_key(*node)).collect();
+            if !unknown.is_empty() {
+                names.retain(|node| nodes.has(node));
+                names.extend(unknown.into_iter().cloned());
+                continue;
             }
-            notice(&format!("{node} is unreachable ({reason})"));
+            for (node, reason) in &absent {
+                if needed.contains(&node.as_str()) {
+                    bail!("{node}: {reason}");
+                }
+                notice(&format!("{node} is unreachable ({reason})"));
+            }
+            return Ok(Self { nodes, absent, overviews });
         }
-        let overviews: BTreeMap<String, Overview> =
-            nodes.each(|_| Some(Task::Overview))?.into_iter().collect();
-        let mut named = overviews.values().flat_map(|overview| &overview.peers);
-        if let Some(node) = named.find(|node| !nodes.has(node) && !absent.contains_key(*node)) {
-            bail!(
-                "{node} shares a volume or a cluster with one of these nodes, but not with this one; run the command on a node whose 'palisade status' lists all of them"
-            );
-        }
-        Ok(Self { nodes, absent, overviews })
     }
 
     /// The volumes that `is_chosen` selects by their name and nodes, each with a node that has it. `ignored` is not asked.

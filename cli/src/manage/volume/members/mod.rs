@@ -143,6 +143,14 @@ fn finish(plan: &Plan) -> Result<()> {
             .map_or_else(|| format!("set quorum of {name}"), |host| format!("remove {host} from {name}"));
         view.change(&summary, update, None)?;
     }
+    // An engine refuses this while another one is still connected to that node, as it may have been during the change.
+    if let Some(member) = leaver.and_then(|host| view.layout.member(host)) {
+        let stays =
+            |host: &str| host != member.host && view.state(host).is_some() && view.layout.is_replica(host);
+        for node in view.nodes.only(stays).0 {
+            node.request::<()>(&Task::ForgetPeer { name: name.clone(), id: member.id })?;
+        }
+    }
     if view.is_service() {
         ServiceNodes::of(&view.again()?)?.unfence()?;
     }
