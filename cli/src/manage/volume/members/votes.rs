@@ -16,8 +16,8 @@ use crate::manage::volume::layout::Member;
 use crate::manage::volume::view::View;
 use crate::manage::volume::{POLL_INTERVAL, is_connected, state};
 
-/// How long a new node may take to become a voter.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the voters may take to change. Without a Primary, they first wait for a lost one to return.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Predicts [`wait_dispensable`] before anything changes. `added` is the new node, with whether it gets a disk.
 pub fn check_planned(view: &View, leaver: &str, added: Option<(&str, bool)>) -> Result<()> {
@@ -59,15 +59,21 @@ pub fn wait_dispensable(view: &View, source: &str, leaver: &str) -> Result<()> {
         let votes: NodeMask = ids.collect();
         let mut rosters =
             state.obstacles.rosters.values().filter_map(|status| status.record.map(Roster::from));
-        is_connected(state, leaver) && rosters.any(|roster| !roster.is_quorum(votes, None))
+        is_connected(state, leaver) && rosters.any(|roster| !can_go_on(roster, votes))
     };
+    let is_hopeless = check_planned(view, leaver, None).is_err();
     while state(view.nodes.get(source)?, view.name())?.as_ref().is_some_and(is_needed) {
-        if deadline.is_over() {
+        if is_hopeless || deadline.is_over() {
             return Err(refusal(view, leaver));
         }
         deadline.sleep(POLL_INTERVAL);
     }
     Ok(())
+}
+
+/// An undecided roster may still give way to the one before it.
+fn can_go_on(roster: Roster, votes: NodeMask) -> bool {
+    roster.decided && roster.is_quorum(votes, None) && !roster.holders.and(votes).is_empty()
 }
 
 fn refusal(view: &View, leaver: &str) -> Error {
