@@ -177,6 +177,7 @@ fn a_node_fails_in_the_middle_of_a_move() {
     // The resync cannot finish before the interruption.
     volume(&lab, "set web resync-rate=250k c-plan-ahead=0 --force");
     succeeds(&lab, "alice", "dd if=/dev/urandom of=/dev/drbd100 bs=1M seek=1 count=8 conv=fsync status=none");
+    shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
     interrupt(&lab, "alice", "palisade volume move web alice dave", "% of");
     lab.power_cut("bob").unwrap();
     for node in ["alice", "charlie"] {
@@ -191,6 +192,7 @@ fn a_node_fails_in_the_middle_of_a_move() {
 
     assert!(volume(&lab, "add-replica two charlie --tiebreaker").contains("quorum stays off"));
     succeeds(&lab, "alice", "echo more | dd of=/dev/drbd101 conv=fsync status=none");
+    shows(&lab, "alice", "palisade drbdadm role two", "Secondary");
     refused(&lab, "move two bob dave", &["does not use quorum, so bob may have newer data"]);
     volume(&lab, "move two bob dave --force");
 

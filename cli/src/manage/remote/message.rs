@@ -86,6 +86,8 @@ pub enum Task {
         /// Its node id.
         id: u32,
     },
+    /// Stops the engine of a volume.
+    Down { name: String },
     /// Answer: the [`Finding`](crate::manage::volume::set::Finding)s of lint that these edits would add.
     LintEdits {
         /// The volume.

@@ -115,8 +115,8 @@ impl Usage {
 /// The usage of this node's pools, and of the directories that have disks. `disks` are resources with a disk of theirs.
 pub fn usage(disks: &[(String, PathBuf)]) -> Result<Vec<Usage>> {
     let mut pools = configured()?;
-    // Asking LVM takes its time.
-    if pools.is_empty() && disks.is_empty() || disks.iter().any(|(_, path)| path.starts_with("/dev")) {
+    // Asking LVM is slow, so only a node with a block device does.
+    if disks.iter().any(|(_, path)| path.starts_with("/dev")) {
         let known: Vec<Pool> = pools.values().cloned().collect();
         pools.extend(found().into_iter().filter(|(_, pool)| !known.contains(pool)));
     }

@@ -53,6 +53,7 @@ pub fn execute(task: Task) -> Result<()> {
             let _ = tool::drbdsetup(&["forget-peer", &name, &id.to_string()]);
             Ok(())
         }
+        Task::Down { name } => tool::drbdadm(&["down", &name]).map(drop),
         Task::Remove { name, data } => remove::run(&name, data),
         Task::GrowDisk { name, bytes } => own_disk(&name)?.grow(disk_bytes(bytes)),
         Task::SetSize { name, bytes } => {

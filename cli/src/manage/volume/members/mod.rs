@@ -132,6 +132,11 @@ fn finish(plan: &Plan) -> Result<()> {
         {
             bail!("{host}: '{name}' is in use; move its workload to another node, and repeat the command");
         }
+        // While only some nodes have dropped it, it could lead the others and end up as the only current copy.
+        if is_up && view.layout.is_replica(host) {
+            view.nodes.get(host)?.request::<()>(&Task::Down { name: name.clone() })?;
+            view.again()?.current_replica(&[host])?;
+        }
         notice(&if view.nodes.has(host) {
             format!("{host}: removing {name}")
         } else {
