@@ -16,7 +16,7 @@ use flate2::write::GzEncoder;
 use palisade_os::file;
 
 use crate::inspect::status;
-use crate::manage::remote::discover::{self, Patience};
+use crate::manage::remote::discover::{self, Timeouts};
 use crate::manage::remote::message::Task;
 use collect::Collection;
 
@@ -61,9 +61,9 @@ fn report(args: &Args) -> Result<()> {
 
 fn gather(hours: u32) -> Result<Vec<(String, String)>> {
     let mut files = vec![("status.json".to_owned(), serde_json::to_string_pretty(&status::gather(None))?)];
-    let patience = Patience { unseen: NODE_TIMEOUT, seen: NODE_TIMEOUT, sees: &|_, _| false };
+    let timeouts = Timeouts { unseen: NODE_TIMEOUT, seen: NODE_TIMEOUT, sees: &|_, _| false };
     for (node, answer) in
-        discover::ask_all(&Task::Collect { hours }, |all: &Collection| all.peers.clone(), &patience)
+        discover::ask_all(&Task::Collect { hours }, |all: &Collection| all.peers.clone(), &timeouts)
     {
         let own = match answer {
             Ok(all) => all.files,

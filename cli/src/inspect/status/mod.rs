@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::inspect::problem::{Level, Problem};
-use crate::manage::remote::discover::{self, Answers, Patience};
+use crate::manage::remote::discover::{self, Answers, Timeouts};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::is_local;
 use crate::manage::service::list::Row;
@@ -120,20 +120,20 @@ pub fn run(args: &Args) -> i32 {
 
 /// Asks all nodes.
 pub fn gather(timeout: Option<Duration>) -> Status {
-    let patience = Patience {
+    let timeouts = Timeouts {
         unseen: timeout.unwrap_or(UNSEEN_TIMEOUT),
         seen: timeout.unwrap_or(SEEN_TIMEOUT),
         sees: &|report: &Report, node| report.sees.contains(node),
     };
-    let ask = |patience: &Patience<'_, Report>| {
-        discover::ask_all(&Task::Report, |report: &Report| report.peers.clone(), patience)
+    let ask = |timeouts: &Timeouts<'_, Report>| {
+        discover::ask_all(&Task::Report, |report: &Report| report.peers.clone(), timeouts)
     };
     let began = Instant::now();
-    let mut answers = ask(&patience);
+    let mut answers = ask(&timeouts);
     // The others answered when the silent node had only just failed, and may have taken over since.
     if began.elapsed() > STALE_AFTER && answers.values().any(Result::is_err) {
         let has_answered = |_: &Report, node: &str| answers.get(node).is_some_and(Result::is_ok);
-        let mut fresh = ask(&Patience { unseen: UNSEEN_TIMEOUT, sees: &has_answered, ..patience });
+        let mut fresh = ask(&Timeouts { unseen: UNSEEN_TIMEOUT, sees: &has_answered, ..timeouts });
         fresh.retain(|node, answer| answer.is_ok() || answers.get(node).is_none_or(Result::is_ok));
         answers.extend(fresh);
     }

@@ -56,7 +56,7 @@ impl Overview {
 pub type Answers<T> = BTreeMap<String, Result<T, String>>;
 
 /// How long to wait for the nodes.
-pub struct Patience<'p, T> {
+pub struct Timeouts<'p, T> {
     /// For a node that nothing shows to be up.
     pub unseen: Duration,
     /// For any other node.
@@ -75,11 +75,11 @@ enum Event<T> {
 pub fn ask_all<T: DeserializeOwned + Send + 'static>(
     task: &Task,
     peers: impl Fn(&T) -> BTreeSet<String>,
-    patience: &Patience<'_, T>,
+    timeouts: &Timeouts<'_, T>,
 ) -> Answers<T> {
     let (began, (sender, events)) = (Instant::now(), mpsc::channel());
     let ask = |name: String| {
-        let (sender, task, timeout) = (sender.clone(), task.clone(), patience.seen.min(CONNECT_TIMEOUT));
+        let (sender, task, timeout) = (sender.clone(), task.clone(), timeouts.seen.min(CONNECT_TIMEOUT));
         // It is not joined: a node that is down must not hold up the command.
         std::thread::spawn(move || {
             let answer = Node::connect(&name, timeout).and_then(|node| {
@@ -106,10 +106,10 @@ pub fn ask_all<T: DeserializeOwned + Send + 'static>(
                 ask(name);
             }
         }
-        let is_seen = |name: &str| answers.values().flatten().any(|answer| (patience.sees)(answer, name));
+        let is_seen = |name: &str| answers.values().flatten().any(|answer| (timeouts.sees)(answer, name));
         let limits = waiting
             .iter()
-            .map(|(name, is_up)| if *is_up || is_seen(name) { patience.seen } else { patience.unseen });
+            .map(|(name, is_up)| if *is_up || is_seen(name) { timeouts.seen } else { timeouts.unseen });
         let Some(left) = limits.max().and_then(|limit| limit.checked_sub(began.elapsed())) else { break };
         match events.recv_timeout(left) {
             Ok((name, Event::LoggedIn)) => drop(waiting.insert(name, true)),
@@ -129,6 +129,6 @@ pub fn ask_all<T: DeserializeOwned + Send + 'static>(
 /// The overview of every node. One that is down takes as long as ssh needs to give up.
 pub fn overviews() -> Answers<Overview> {
     let limit = 3 * CONNECT_TIMEOUT;
-    let patience = Patience { unseen: limit, seen: limit, sees: &|_, _| false };
-    ask_all(&Task::Overview, |overview: &Overview| overview.peers.clone(), &patience)
+    let timeouts = Timeouts { unseen: limit, seen: limit, sees: &|_, _| false };
+    ask_all(&Task::Overview, |overview: &Overview| overview.peers.clone(), &timeouts)
 }

@@ -28,7 +28,8 @@ pub struct Args {
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
-    /// Nodes to delete from if the volume is not configured on this node, as after an interrupted 'create'
+    /// Nodes to delete from if the volume is not configured on this node, as after an interrupted 'create'. On a node
+    /// that was replaced, its own name deletes only its old copy
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
     on: Vec<String>,
     /// Keep the volume if a container engine of another node has it.
