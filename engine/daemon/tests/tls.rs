@@ -153,7 +153,7 @@ fn one_side_without_tls_is_told_on_both_and_connects_when_it_follows() {
 #[test]
 fn a_silent_caller_is_left_in_time() {
     let mut setup = setup();
-    setup.net.push(("timeout", "10"));
+    setup.net.extend([("timeout", "9"), ("socket-check-timeout", "1")]);
     let mut cluster = Cluster::prepare(&setup);
     let authority = new_authority("test", now()).unwrap();
     (0..2).for_each(|node| certify(&cluster, node, &authority, 0));
@@ -172,6 +172,23 @@ fn a_silent_caller_is_left_in_time() {
     cluster.up(1);
     cluster.connected();
     assert_eq!(cluster.nodes[0].connection(1).tls_trouble, None);
+}
+
+/// After crossed connects, one node checks its sockets twice. A longer check has the same effect in every attempt.
+#[test]
+fn a_peer_that_starts_one_socket_check_later_connects() {
+    let mut setup = setup();
+    setup.net.extend([("timeout", "5"), ("socket-check-timeout", "15")]);
+    let mut cluster = Cluster::prepare(&setup);
+    let authority = new_authority("test", now()).unwrap();
+    (0..2).for_each(|node| certify(&cluster, node, &authority, 0));
+    cluster.up(1);
+    cluster.nodes[1].ok(Command::Disconnect { peer_node_id: 0, force: false });
+    let options = [("socket-check-timeout", "30")].into_iter().collect();
+    cluster.nodes[1].ok(Command::NetOptions { peer_node_id: 0, options, set_defaults: false });
+    cluster.nodes[1].connect(0);
+    cluster.up(0);
+    cluster.connected();
 }
 
 /// Threads do the I/O where io_uring is forbidden.

@@ -1,6 +1,7 @@
 //! `tls yes`: both handshakes of a link at the same time (`spec/wire-protocol.md` §2.8). They begin when both sockets are
 //! there and were checked.
 
+use crate::options::Transport;
 use crate::sockets::{self, NonBlocking};
 use palisade_tls::{Failure, Handshake, Keys, Role, Session, Step};
 use std::io::{ErrorKind, Read};
@@ -40,7 +41,14 @@ pub fn is_tls(bytes: &[u8]) -> bool {
     matches!(bytes, [21 | 22, 3, ..])
 }
 
-/// What a node says when the handshakes take longer than `timeout`.
+/// How long both handshakes may take. If the nodes' connects have crossed, the peer checks its sockets a second time, and
+/// starts that much later.
+#[must_use]
+pub fn limit(transport: &Transport) -> Duration {
+    transport.timeout + transport.check
+}
+
+/// What a node says when the handshakes take longer than their [`limit`].
 #[must_use]
 pub fn late(peer: &str, limit: Duration) -> Failure {
     let limit = limit.as_secs_f32();

@@ -6,7 +6,7 @@
 use super::dial::{Fd, Path};
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
-use palisade_host::secure::{Sessions, agree, pause, role};
+use palisade_host::secure::{Sessions, agree, limit, pause, role};
 use palisade_tls::Failure;
 use std::io;
 use std::os::fd::AsFd;
@@ -42,7 +42,7 @@ impl Engine {
         let (attempt, name) = (self.id(), self.peer_name(peer));
         let Some(p) = self.net.peers.get_mut(&peer) else { return };
         let keys = p.transport.tls.clone().unwrap_or_default();
-        let limit = p.transport.timeout;
+        let limit = limit(&p.transport);
         let end = |fd: &Fd, accepted| Ok::<_, io::Error>((fd.try_clone()?, role(accepted)));
         let ends = end(&sockets.data, sockets.data_accepted)
             .and_then(|data| Ok((data, end(&sockets.control, sockets.resolve_conflicts)?)));

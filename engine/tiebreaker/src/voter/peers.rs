@@ -172,7 +172,7 @@ impl Voter {
         let Some(peer) = self.peer(id) else { return };
         peer.established = peer.dialer.take().and_then(|dialer| dialer.established_path());
         peer.drop_dial(io);
-        let (keys, timeout) = (peer.transport.tls.clone(), peer.transport.timeout);
+        let (keys, timeout) = (peer.transport.tls.clone(), secure::limit(&peer.transport));
         let resolve_conflicts = control.1;
         let sockets = alone(data.0).and_then(|data| Ok([data, alone(control.0)?]));
         let watched = sockets.and_then(|sockets| Ok((watch(&sockets, source, io)?, sockets)));
@@ -215,7 +215,7 @@ impl Voter {
                 peer.securing = Some(securing);
                 return;
             }
-            Ok(false) => secure::late(&name, peer.transport.timeout),
+            Ok(false) => secure::late(&name, secure::limit(&peer.transport)),
             Ok(true) => {
                 let Securing { handshakes, tokens, resolve_conflicts, .. } = securing;
                 return match handshakes.finish() {
