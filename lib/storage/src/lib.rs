@@ -25,4 +25,6 @@ pub struct Space {
     pub free: u64,
     /// Free and used.
     pub total: u64,
+    /// How full the metadata of an LVM thin pool is. The pool fails when either part is full.
+    pub metadata_percent: Option<u8>,
 }

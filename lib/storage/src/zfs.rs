@@ -83,7 +83,7 @@ impl Zfs {
     /// The space of a dataset.
     pub fn space(&self, dataset: &str) -> Result<Space> {
         let [free, used] = self.numbers(dataset, ["available", "used"])?;
-        Ok(Space { free, total: free.saturating_add(used) })
+        Ok(Space { free, total: free.saturating_add(used), metadata_percent: None })
     }
 
     /// Sets a property.

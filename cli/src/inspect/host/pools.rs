@@ -56,7 +56,18 @@ pub fn problems(pools: &[Usage], running: &[&ResourceStatus]) -> Vec<Problem> {
         (pool.percent_used() >= WARNING_PERCENT && promised > pool.free)
             .then(|| problem(Level::Weak, &format!("pool {name}"), "pool is almost full", text, remedy))
     };
-    pools.iter().filter(|pool| pool.thin && !pool.volumes.is_empty()).filter_map(of).collect()
+    let used = pools.iter().filter(|pool| pool.thin && !pool.volumes.is_empty());
+    used.flat_map(|pool| [of(pool), metadata(pool)]).flatten().collect()
+}
+
+fn metadata(pool: &Usage) -> Option<Problem> {
+    let percent = pool.metadata_percent.filter(|percent| u64::from(*percent) >= WARNING_PERCENT)?;
+    let text = format!(
+        "The metadata of pool {} is {percent} % full. When it is full, the pool fails and its replicas are detached.",
+        pool.name
+    );
+    let remedy = vec!["lvextend --poolmetadatasize +SIZE VG/POOL".to_owned()];
+    Some(problem(Level::Weak, &format!("pool {}", pool.name), "pool metadata is almost full", text, remedy))
 }
 
 /// An engine keeps using a file that was deleted, so nothing else shows the loss before the next start.
@@ -98,6 +109,7 @@ mod tests {
                 size: size << 30,
                 free: free << 20,
                 thin,
+                metadata_percent: None,
                 volumes: vec!["web".to_owned()],
             };
             problems(&[pool], &[&web]).pop().map(|problem| problem.level)
@@ -107,5 +119,23 @@ mod tests {
             [None, Some(Level::Weak), Some(Level::Bad)]
         );
         assert_eq!([level(1000, 20_000, true), level(20, 0, false)], [None, None]);
+    }
+
+    #[test]
+    fn an_empty_pool_can_run_out_of_metadata() {
+        let found = |percent| {
+            let (name, volumes) = ("fast".to_owned(), vec!["web".to_owned()]);
+            let pool = Usage {
+                name,
+                size: 1 << 40,
+                free: 1 << 40,
+                thin: true,
+                metadata_percent: Some(percent),
+                volumes,
+            };
+            problems(&[pool], &[]).pop().map(|problem| problem.text)
+        };
+        assert_eq!(found(79), None);
+        assert!(found(80).unwrap().starts_with("The metadata of pool fast is 80 % full"));
     }
 }

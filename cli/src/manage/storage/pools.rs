@@ -95,12 +95,15 @@ pub fn all() -> Result<BTreeMap<String, Pool>> {
 
 /// How full a pool is. Sizes are bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct Usage {
     pub name: String,
     pub size: u64,
     pub free: u64,
     /// Its disks take space as they are written.
     pub thin: bool,
+    /// How full the metadata of an LVM thin pool is.
+    pub metadata_percent: Option<u8>,
     /// The resources that have a disk in it.
     pub volumes: Vec<String>,
 }
@@ -133,7 +136,14 @@ pub fn usage(disks: &[(String, PathBuf)]) -> Result<Vec<Usage>> {
         let is_missing = matches!(&pool, Pool::Files { directory } if !directory.exists());
         let space = Some(&pool).filter(|_| !is_missing)?.space().ok()?;
         let volumes = own.map(|(resource, _)| resource.clone()).collect();
-        Some(Usage { name, size: space.total, free: space.free, thin: pool.is_thin(), volumes })
+        Some(Usage {
+            name,
+            size: space.total,
+            free: space.free,
+            thin: pool.is_thin(),
+            metadata_percent: space.metadata_percent,
+            volumes,
+        })
     };
     Ok(pools.into_iter().filter_map(of).collect())
 }

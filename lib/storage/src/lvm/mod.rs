@@ -112,20 +112,25 @@ impl Lvm {
     /// The space of a volume group, or of a thin pool in it.
     pub fn space(&self, group: &str, thin_pool: Option<&str>) -> Result<Space> {
         let pool = thin_pool.map_or_else(|| group.to_owned(), |thin| format!("{group}/{thin}"));
-        let numbers = |program, fields| {
-            let rows = self.rows(program, fields, &[&pool])?;
-            let row = rows
-                .first()
-                .and_then(|[a, b]: &[String; 2]| a.parse::<f64>().ok().zip(b.parse::<f64>().ok()));
-            row.ok_or_else(|| StorageError::PoolNotFound(pool.clone()))
-        };
-        let (free, total) = if thin_pool.is_some() {
-            let (total, used) = numbers("lvs", ["lv_size", "data_percent"])?;
-            (total * (100.0 - used) / 100.0, total)
+        let number = |text: &str| text.parse::<f64>().ok();
+        let space = if thin_pool.is_some() {
+            let rows = self.rows("lvs", ["lv_size", "data_percent", "metadata_percent"], &[&pool])?;
+            rows.first().and_then(|[total, used, metadata]| {
+                let total = number(total)?;
+                let free = total * (100.0 - number(used)?) / 100.0;
+                let metadata_percent = number(metadata).map(|percent| percent as u8);
+                Some(Space { free: free as u64, total: total as u64, metadata_percent })
+            })
         } else {
-            numbers("vgs", ["vg_free", "vg_size"])?
+            self.rows("vgs", ["vg_free", "vg_size"], &[&pool])?.first().and_then(|[free, total]| {
+                Some(Space {
+                    free: number(free)? as u64,
+                    total: number(total)? as u64,
+                    metadata_percent: None,
+                })
+            })
         };
-        Ok(Space { free: free as u64, total: total as u64 })
+        space.ok_or(StorageError::PoolNotFound(pool))
     }
 
     /// Whether a thin pool zeroes blocks before it hands them out.
