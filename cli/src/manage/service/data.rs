@@ -18,6 +18,9 @@ use crate::manage::remote::node::{filesystem, tasks, tool};
 /// A data directory has this name until it is complete, so a directory of this name is never the user's.
 const UNFINISHED: &str = ".palisade-unfinished";
 
+/// The user and group ID that an NFS server gives a client's root.
+const SQUASHED_ID: &str = "65534";
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Preparation {
     pub name: String,
@@ -90,8 +93,20 @@ fn fill(root: &Path, preparation: &Preparation) -> Result<()> {
             tool::run_to_end("mariadb-install-db", &["--user=mysql", "--skip-test-db", &directory]).map(drop)
         }),
         Kind::Nfs if !file::exists(&root.join("export")) => {
-            // As /tmp: a client's root is squashed, and could not even create a directory for its users.
-            tool::run("mkdir", &["--mode=1777", "--", &root.join("export").to_string_lossy()]).map(drop)
+            // As /tmp, for every user. A client's root is squashed to the owner: with `fs.protected_regular`, it could not
+            // open its own files in a sticky directory of another user.
+            let directory = root.join("export");
+            let args = [
+                "-d",
+                "--mode=1777",
+                "-o",
+                SQUASHED_ID,
+                "-g",
+                SQUASHED_ID,
+                "--",
+                &directory.to_string_lossy(),
+            ];
+            tool::run("install", &args).map(drop)
         }
         _ => Ok(()),
     }
