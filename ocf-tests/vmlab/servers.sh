@@ -1,0 +1,52 @@
+#!/bin/bash
+# Sourced by the tests that run `palisade` over ssh: machines that reach each other, and helpers for their steps.
+
+vmlab=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/vmlab
+export VMLAB_CACHE=${VMLAB_CACHE:-/var/tmp/palisade-vmlab}
+VMLAB_STATE=$(mktemp -d "${TMPDIR:-/tmp}/palisade-servers.XXXXXX")
+export VMLAB_STATE
+
+cleanup() {
+    local status=$?
+    "$vmlab" down || true
+    rm -rf "$VMLAB_STATE"
+    exit "$status"
+}
+trap cleanup EXIT
+
+now() { cut -d. -f1 /proc/uptime; }
+begin=$(now)
+step() { printf '[%3d s] %s\n' "$(($(now) - begin))" "$*"; }
+fail() { echo "FAILED: $*" >&2; exit 1; }
+on() { "$vmlab" exec -t 180 "$1" -- sh -c "$2"; }
+like() { [[ $2 =~ $3 ]] || fail "$1: '$2' is not like '$3'"; }
+
+# build_image NAME [OPTION]...: builds it once, with ssh. The options are those of `vmlab build`.
+build_image() {
+    [[ -e $VMLAB_CACHE/$1.built ]] ||
+        "$vmlab" build --force --image "$@" --extra openssh-server openssh-client libtirpc3
+    touch "$VMLAB_CACHE/$1.built"
+}
+
+# install_server VM PROGRAMS: installs palisade and palisaded from that directory, and lets root log in from the others.
+install_server() {
+    local file
+    if [[ ! -e $VMLAB_STATE/key ]]; then
+        ssh-keygen -q -t ed25519 -N '' -f "$VMLAB_STATE/key"
+        { printf '* '; cat "$VMLAB_STATE/key.pub"; } >"$VMLAB_STATE/known"
+        for file in palisade palisaded; do strip -o "$VMLAB_STATE/$file" "$2/$file"; done
+    fi
+    for file in palisade palisaded; do "$vmlab" push "$1" "$VMLAB_STATE/$file" "/usr/sbin/$file"; done
+    for file in key key.pub known; do "$vmlab" push "$1" "$VMLAB_STATE/$file" "/root/$file"; done
+    on "$1" 'mkdir -p -m 700 /root/.ssh /run/sshd; cd /root
+        # The packages were unpacked, and their scripts did not run.
+        grep -q ^sshd: /etc/passwd || echo sshd:x:110:65534::/run/sshd:/usr/sbin/nologin >>/etc/passwd
+        cp key .ssh/id_ed25519; cp key.pub .ssh/authorized_keys; cp known .ssh/known_hosts; chmod 600 .ssh/* key
+        /usr/sbin/sshd -f /dev/null -o StrictModes=no -o UsePAM=no -o KexAlgorithms=curve25519-sha256 -h /root/key
+        modprobe nbd; chmod 755 /usr/sbin/palisade*; rm -f /etc/drbd.conf'
+}
+
+# create_zfs_pool VM DISK: creates the pool `tank`. By default, its cache would take half of the memory.
+create_zfs_pool() {
+    on "$1" "modprobe zfs zfs_arc_max=67108864; zpool create -m none tank /dev/disk/by-id/virtio-data$2 && udevadm settle"
+}
