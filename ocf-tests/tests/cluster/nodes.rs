@@ -115,7 +115,7 @@ fn a_dead_server_with_twenty_volumes_is_replaced_under_load() {
 fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    for name in ["kept", "lost"] {
+    for name in ["kept", "lost", "grown"] {
         create(&lab, "alice", name, "--on alice,bob");
     }
     fails(&lab, "alice", "palisade node remove bob --force", &["needs at least two nodes"]);
@@ -129,6 +129,14 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
     fails(&lab, "alice", "palisade node replace bob charlie", &["charlie is already a node of 'kept'"]);
     fails(&lab, "alice", "palisade node replace nobody dave", &["nobody is not a node of any volume"]);
 
+    succeeds(&lab, "bob", "palisade drbdadm down grown");
+    fails(
+        &lab,
+        "alice",
+        "palisade volume grow grown 64M",
+        &["run 'ssh bob palisade drbdadm up grown' first"],
+    );
+
     let secret = "grep shared-secret /etc/drbd.d/kept.res";
     let before = succeeds(&lab, "alice", secret);
     succeeds(
@@ -137,6 +145,7 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
         &format!("rm /var/lib/volumes/lost && echo mine >/var/lib/volumes/lost && {REINSTALL}"),
     );
     lab.power_cut("bob").unwrap();
+    succeeds(&lab, "alice", "palisade volume grow grown 64M");
     power_on(&lab, "bob");
     shows(
         &lab,
@@ -144,7 +153,13 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
         "echo new | tee /dev/drbd100 /dev/drbd101 >/dev/null && sync && echo written",
         "written",
     );
-    fails(&lab, "alice", "palisade node replace bob", &["bob: /var/lib/volumes/lost already exists"]);
+    fails(
+        &lab,
+        "alice",
+        "palisade node replace bob",
+        &["bob: /var/lib/volumes/lost already exists", "bob: /var/lib/volumes/grown is too small"],
+    );
+    succeeds(&lab, "bob", "rm /var/lib/volumes/grown");
     assert_eq!(succeeds(&lab, "bob", "cat /var/lib/volumes/lost && rm /var/lib/volumes/lost"), "mine\n");
     succeeds(&lab, "alice", "palisade node replace bob");
     healthy(&lab, "bob");
@@ -185,7 +200,10 @@ fn members_of_a_cluster_are_reinstalled_and_retired() {
         shell(&lab, "bob", "ls /var/lib/volumes /etc/drbd.d/* /etc/corosync/corosync.conf | grep -v :").out,
         ""
     );
-    succeeds(&lab, "alice", "palisade node add bob && palisade node remove charlie");
+    // The volume would keep two of its three nodes, but the cluster only two of four.
+    succeeds(&lab, "alice", "palisade node add bob && palisade node maintenance bob on");
+    fails(&lab, "alice", "palisade node maintenance charlie on", &["would lose quorum", "maintenance: bob"]);
+    succeeds(&lab, "alice", "palisade node maintenance bob off && palisade node remove charlie");
     healthy(&lab, "bob");
     succeeds(&lab, "alice", &format!("palisade service move disk dave && {}", io("read")));
 
@@ -224,7 +242,10 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     assert_eq!(load.finish().1, "");
     succeeds(&lab, "alice", "umount /srv/web");
     shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
-    assert!(succeeds(&lab, "bob", "palisade upgrade").contains("alice: upgraded"));
+    interrupt(&lab, "bob", "palisade upgrade >&2", "alice: in maintenance");
+    shows(&lab, "bob", "palisade explain disk", "alice is in maintenance for an upgrade");
+    shows(&lab, "bob", "palisade upgrade --dry-run 2>&1", "alice: to take out of maintenance");
+    assert!(succeeds(&lab, "bob", "palisade upgrade").contains("All nodes run version"));
     let status = healthy(&lab, "bob");
     assert!(
         status["nodes"].as_array().unwrap().iter().all(|node| node["old-engines"] == serde_json::json!([])),

@@ -15,6 +15,7 @@ use palisade_conf::hostnames_equal;
 use palisade_pacemaker::cib::Cib;
 
 use crate::inspect::problem::{Level, Problem};
+use crate::manage::node::maintenance::RESTARTING;
 use crate::manage::pacemaker::stored_cib;
 
 const MANAGED: &str =
@@ -51,14 +52,22 @@ impl Maintenance {
         }
         let standby =
             cib.nodes().filter(|node| matches!(node.attribute("standby"), Some("on" | "true" | "yes" | "1")));
-        for node in standby.filter_map(|node| node.attribute("#uname")) {
+        for entry in standby {
+            let Some(node) = entry.attribute("#uname") else { continue };
+            let (why, remedy) = match entry.attribute(RESTARTING) {
+                Some(_) => {
+                    (" for an upgrade; if that was interrupted, repeat it", "palisade upgrade".to_owned())
+                }
+                None => ("", format!("palisade node maintenance {node} off")),
+            };
             let is_here = hostnames_equal(node, &palisade_os::hostname());
             for problem in problems.iter_mut() {
                 let is_stopped_here = is_here && problem.short == "down";
                 if is_stopped_here || problem.remedy.iter().any(|line| line.starts_with(&format!("{node}# ")))
                 {
-                    problem.text = problem.text.replace(MANAGED, "") + &format!(" {node} is in maintenance.");
-                    problem.remedy = vec![format!("palisade node maintenance {node} off")];
+                    problem.text =
+                        problem.text.replace(MANAGED, "") + &format!(" {node} is in maintenance{why}.");
+                    problem.remedy = vec![remedy.clone()];
                 }
                 if is_stopped_here {
                     (problem.level, problem.short) = (Level::Weak, "in maintenance".to_owned());

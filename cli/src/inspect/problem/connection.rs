@@ -39,6 +39,7 @@ impl Diagnosis<'_> {
             );
             let remedy = vec![
                 format!("{who}# systemctl start pacemaker"),
+                format!("palisade node replace {who}   # only if it was reinstalled"),
                 format!(
                     "fence_palisade --action on --plug {who}   # only if it is not to rejoin the cluster"
                 ),

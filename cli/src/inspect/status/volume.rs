@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::Health;
 use super::local::{Cluster, Host, Report, Resource};
 use crate::inspect::problem::{Level, Problem};
+use crate::manage::cluster::corosync;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -338,7 +339,7 @@ fn service_survives(cluster: &Cluster, name: &str, lost: &str, current: &[&Host]
     };
     let needs_failover = service.node.as_deref() == Some(lost);
     !(needs_failover && cluster.obstacle.is_some())
-        && (online * 2 > cluster.nodes.len() || cluster.nodes.len() == 2)
+        && corosync::has_quorum(online, cluster.nodes.len())
         && current.iter().any(can_run)
 }
 

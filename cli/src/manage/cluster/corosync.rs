@@ -220,6 +220,11 @@ nodelist {{
     }
 }
 
+/// Whether `votes` of `nodes` keep a cluster or its volumes running. Of two nodes, fencing decides.
+pub fn has_quorum(votes: usize, nodes: usize) -> bool {
+    votes * 2 > nodes || nodes == 2
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

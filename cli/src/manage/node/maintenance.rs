@@ -9,11 +9,12 @@ use palisade_control::{ConnectionState, ConnectionStatus, DeviceStatus, DiskStat
 use palisade_os::Deadline;
 use palisade_pacemaker::status::Status;
 
-use crate::manage::cluster::corosync::Conf;
+use crate::manage::cluster::corosync::{Conf, has_quorum};
+use crate::manage::cluster::listed;
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{Pacemaker, Tool};
 use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes};
 use crate::manage::service::Service;
 use crate::manage::volume::{self, POLL_INTERVAL};
 use crate::manage::{lock_holder, notice};
@@ -29,7 +30,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The node attribute that is set while [`restart`] has the node in maintenance.
-const RESTARTING: &str = "palisade-restarting";
+pub const RESTARTING: &str = "palisade-restarting";
 
 /// Move all services off a node so that it can be rebooted, or let it run them again
 ///
@@ -55,19 +56,19 @@ pub fn restart(name: &str) -> Result<()> {
     set(name, false)
 }
 
-/// Ends the maintenance that an interrupted [`restart`] has begun.
-pub fn finish_restarts() -> Result<()> {
-    let local = Node::local()?;
+/// The nodes that an interrupted [`restart`] has left in maintenance.
+pub fn interrupted_restarts() -> Result<Vec<String>> {
+    let (local, mut found) = (Node::local()?, Vec::new());
     for name in Conf::member_names() {
         let args = ["--node", &name, "--name", RESTARTING, "--query", "--quiet", "--default", "false"];
         if Pacemaker(&local).run(Tool::CrmAttribute, &args)?.trim() == "true" {
-            set(&name, false)?;
+            found.push(name);
         }
     }
-    Ok(())
+    Ok(found)
 }
 
-fn set(name: &str, is_on: bool) -> Result<()> {
+pub fn set(name: &str, is_on: bool) -> Result<()> {
     let local = Node::local()?;
     let pacemaker = Pacemaker(&local);
     if !is_on && !Conf::member_names().is_empty() {
@@ -98,6 +99,7 @@ fn begin(pacemaker: Pacemaker<'_>, name: &str, services: &[Service], status: &St
     let before = pacemaker.quorate_status()?;
     let running: Vec<&Service> = services.iter().filter(|service| !service.is_stopped).collect();
     Errors::try_collect(running.iter().map(|service| check_survives(service, name, &nodes, &before)))?;
+    check_quorum(pacemaker, name, &before)?;
 
     set_standby(pacemaker, name, "on")?;
     for service in running {
@@ -118,6 +120,22 @@ fn begin(pacemaker: Pacemaker<'_>, name: &str, services: &[Service], status: &St
     Ok(())
 }
 
+/// A node in maintenance still votes in Corosync, but it is about to be rebooted. That stops every service if the others are
+/// no majority, also those that do not use this node.
+fn check_quorum(pacemaker: Pacemaker<'_>, leaving: &str, status: &Status) -> Result<()> {
+    let others = status.nodes.iter().filter(|node| node.name != leaving);
+    let (staying, missing): (Vec<_>, Vec<_>) = others.partition(|node| status.is_available(&node.name));
+    if has_quorum(staying.len(), status.nodes.len())
+        || Service::all(&pacemaker.cib()?).iter().all(|service| service.is_stopped)
+    {
+        return Ok(());
+    }
+    bail!(
+        "the cluster would lose quorum without {leaving}; offline or in maintenance: {}. Bring a node back first, or stop all services",
+        listed(missing.iter().map(|node| &node.name))
+    );
+}
+
 /// Fails unless another node has the data, and keeps quorum without this one.
 fn check_survives(service: &Service, leaving: &str, nodes: &Nodes, status: &Status) -> Result<()> {
     service.check_managed(status)?;
@@ -132,8 +150,7 @@ fn check_survives(service: &Service, leaving: &str, nodes: &Nodes, status: &Stat
         if volume::is_up_to_date(&state) {
             let votes =
                 1 + state.connections.iter().filter(|peer| is_connected(peer) && stays(&peer.name)).count();
-            // Of two nodes, fencing decides.
-            if service.nodes.len() == 2 || votes * 2 > service.nodes.len() {
+            if has_quorum(votes, service.nodes.len()) {
                 return Ok(());
             }
             reason = "the other nodes would not be a majority";
@@ -178,21 +195,30 @@ fn end(pacemaker: Pacemaker<'_>, name: &str, services: &[Service]) -> Result<()>
         let is_online = status.node(name).is_some_and(|node| node.is_online);
         Ok((is_online && services.iter().all(is_up)).then(|| status.clone()))
     })?;
-    let (nodes, reasons) =
-        Nodes::unlocked(&BTreeSet::from([name.to_owned()]), crate::manage::remote::nodes::CONNECT_TIMEOUT);
+    let is_available = |node: &str| status.is_available(node);
+    let names = services.iter().flat_map(|service| &service.nodes).filter(|node| is_available(node));
+    let (nodes, reasons) = Nodes::unlocked(&names.cloned().collect(), CONNECT_TIMEOUT);
     reasons.check()?;
     let mut reasons = Errors::default();
     for service in services {
         reasons.ok(attach(nodes.get(name)?, &service.name));
-        let is_available = |node: &str| status.is_available(node);
-        reasons.ok(wait_redundant(nodes.get(name)?, &service.name, is_available));
-        let missing = service.nodes.iter().filter(|node| !is_available(node));
-        reasons.extend(missing.map(|node| {
+        // Only the other nodes know of the links between them.
+        let others =
+            service.nodes.iter().map(String::as_str).filter(|node| *node != name && is_available(node));
+        let mut all = std::iter::once(name).chain(others);
+        reasons.ok(all.try_for_each(|node| wait_redundant(nodes.get(node)?, &service.name, is_available)));
+        // The volume may have nodes that are not in the cluster.
+        let peers =
+            volume::state(nodes.get(name)?, &service.name)?.into_iter().flat_map(|state| state.connections);
+        let lost = peers.filter(|peer| !is_connected(peer)).map(|peer| peer.name);
+        let missing: BTreeSet<String> =
+            service.nodes.iter().filter(|node| !is_available(node)).cloned().chain(lost).collect();
+        reasons.extend(missing.iter().map(|node| {
             anyhow!("'{}' is not fully redundant: {node} is offline or in maintenance", service.name)
         }));
     }
     reasons.check()?;
-    println!("{name}: in service, and all its volumes are fully redundant");
+    println!("{name}: in service, and the volumes of its services are fully redundant");
     Ok(())
 }
 

@@ -66,10 +66,14 @@ fn upgrade(args: &Args) -> Result<()> {
         let old = facts.engines.iter().map(|engine| &engine.resource).chain(&facts.daemons);
         notice(&format!("{node}: to upgrade: {}", super::cluster::listed(old)));
     }
-    if args.dry_run {
+    let interrupted = maintenance::interrupted_restarts()?;
+    for node in &interrupted {
+        notice(&format!("{node}: to take out of maintenance, after an interrupted upgrade"));
+    }
+    if args.dry_run && !(all.is_empty() && interrupted.is_empty()) {
         return Ok(());
     }
-    maintenance::finish_restarts()?;
+    interrupted.iter().try_for_each(|node| maintenance::set(node, false))?;
     for (name, _) in &all {
         upgrade_node(name).map_err(|why| {
             Errors::from(why).and(anyhow!("stopped at {name}; fix the cause, and repeat the command"))
@@ -148,6 +152,10 @@ fn redundant() -> Result<Status> {
         if reasons.is_empty() {
             return Ok(status);
         }
+        let standby = status.nodes.iter().filter(|node| node.state == "maintenance");
+        reasons.extend(standby.map(|node| {
+            anyhow!("{0} is in maintenance; run 'palisade node maintenance {0} off'", node.name)
+        }));
         if status.volumes.iter().any(|volume| !volume.resyncs.is_empty()) {
             deadline = Deadline::after(RECOVERY_TIMEOUT);
         } else if deadline.is_over() {

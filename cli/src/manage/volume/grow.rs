@@ -43,6 +43,14 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some((node, _)) = states.iter().find(|(_, state)| state.devices.iter().any(is_detached)) {
         bail!("{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node");
     }
+    let is_stopped = |host: &&String| view.nodes.has(host) && view.state(host).is_none();
+    if let Some(node) = view.layout.replicas().map(|member| &member.host).find(is_stopped) {
+        let start = match view.is_service() {
+            true => format!("palisade node maintenance {node} off"),
+            false => format!("ssh {node} palisade drbdadm up {name}"),
+        };
+        bail!("{node}: '{name}' is not up; run '{start}' first, or shut that node down");
+    }
     let replicas = |host: &str| view.layout.is_replica(host);
     let spaces = nodes.chosen::<DiskSpace>(replicas, &Task::PoolSpace { name: name.clone() })?;
     let Some((first, first_space)) = spaces.first() else { bail!("no replica of '{name}' is reachable") };

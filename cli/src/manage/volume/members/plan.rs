@@ -237,7 +237,18 @@ impl Join {
         // The volume may have grown while that node was down.
         let keeps_disk = facts.former_disk_bytes > Some(space.volume_bytes) && facts.volume.is_none();
         let needs_disk = newcomer.has_disk && !keeps_disk;
-        let planned = needs_disk.then(|| reasons.ok(placement::untaken_disk(host, &facts))).flatten();
+        let outgrown = former
+            .and_then(|former| former.disk.as_ref())
+            .filter(|_| facts.former_disk_bytes.is_some() && facts.volume.is_none());
+        let planned = needs_disk.then(|| placement::untaken_disk(host, &facts)).and_then(|planned| {
+            reasons.ok(planned.map_err(|why| match outgrown {
+                Some(path) => anyhow!(
+                    "{host}: {} is too small, because '{name}' has grown since; remove that disk, and it is created again",
+                    path.display()
+                ),
+                None => why,
+            }))
+        });
         let disk = planned
             .map(|planned| planned.disk.path())
             .or_else(|| former?.disk.clone().filter(|_| keeps_disk));
