@@ -102,8 +102,8 @@ pub struct Extent {
     pub hole: bool,
     /// Reads as zeroes.
     pub zero: bool,
-    /// Marked in the bitmap of at least one peer: not on every replica yet.
-    pub out_of_sync: bool,
+    /// Set in the export's [bitmap](crate::nbd::Export::bitmap).
+    pub dirty: bool,
 }
 
 /// Why a request failed, as far as a block client can be told.

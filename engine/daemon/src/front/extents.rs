@@ -124,13 +124,13 @@ fn merge(len: u64, holes: Runs, lacking: Runs) -> Vec<Extent> {
     let (mut holes, mut lacking) = (whole(holes).into_iter(), whole(lacking).into_iter());
     let (mut hole, mut lack) = (holes.next(), lacking.next());
     let mut out = Vec::new();
-    while let (Some((h, is_hole)), Some((l, out_of_sync))) = (hole, lack) {
+    while let (Some((h, is_hole)), Some((l, dirty))) = (hole, lack) {
         let len = h.min(l);
         if len > 0 {
-            out.push(Extent { len, hole: is_hole, zero: is_hole, out_of_sync });
+            out.push(Extent { len, hole: is_hole, zero: is_hole, dirty });
         }
         hole = if h > len { Some((h - len, is_hole)) } else { holes.next() };
-        lack = if l > len { Some((l - len, out_of_sync)) } else { lacking.next() };
+        lack = if l > len { Some((l - len, dirty)) } else { lacking.next() };
     }
     out
 }
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn two_lists_become_one() {
-        let states = |e: Vec<Extent>| e.iter().map(|e| (e.len, e.hole, e.out_of_sync)).collect::<Vec<_>>();
+        let states = |e: Vec<Extent>| e.iter().map(|e| (e.len, e.hole, e.dirty)).collect::<Vec<_>>();
         let merged = merge(100, vec![(40, true), (60, false)], vec![(30, false), (20, true)]);
         assert_eq!(states(merged), [(30, true, false), (10, true, true), (10, false, true)]);
         assert_eq!(states(merge(100, Vec::new(), Vec::new())), [(100, false, false)]);

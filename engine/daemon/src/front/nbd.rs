@@ -7,7 +7,7 @@ use crate::ring::{Buf, Fd, Key, Op, SEND_CHUNKS_MAX};
 use crate::sys;
 use bytes::Bytes;
 use palisade_export::Errno;
-use palisade_export::nbd::{Export, Limits, Session};
+use palisade_export::nbd::{CONTEXT_OUT_OF_SYNC, Export, Limits, Session};
 use std::collections::VecDeque;
 use std::io;
 use std::net::TcpListener;
@@ -140,6 +140,7 @@ impl Engine {
             read_only: false,
             discard: offer.discard,
             rotational: false,
+            bitmap: Some(CONTEXT_OUT_OF_SYNC.to_owned()),
         };
         let session = Session::new(Arc::new([export]), Limits::default(), self.pool.clone());
         let client = Client {

@@ -65,6 +65,7 @@ impl Carrier for Nbd {
             read_only: params.read_only,
             discard: params.discard,
             rotational: false,
+            bitmap: None,
         };
         let session = Session::transmission(export.clone(), Limits::default(), pool.clone());
         let pump =

@@ -195,6 +195,7 @@ mod tests {
             read_only: false,
             discard: true,
             rotational: false,
+            bitmap: None,
         };
         let pool = BufferPool::new(0);
         let (sender, notes) = channel::<Notification<()>>().unwrap();
@@ -250,6 +251,7 @@ mod tests {
             read_only: true,
             discard: false,
             rotational: false,
+            bitmap: None,
         };
         let (sender, notes) = channel::<Notification<()>>().unwrap();
         let session = Session::transmission(export, Limits::default(), BufferPool::new(0));

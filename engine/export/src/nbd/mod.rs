@@ -35,5 +35,9 @@ pub const CONTEXT_ALLOCATION: &str = "base:allocation";
 /// Name of the metadata context with what is not on every replica yet (status bit 0).
 pub const CONTEXT_OUT_OF_SYNC: &str = "palisade:out-of-sync";
 
+/// Prefix of the metadata context with what has changed since a checkpoint (status bit 0). Backup tools for QEMU ask for
+/// it by this name.
+pub const CONTEXT_DIRTY_BITMAP: &str = "qemu:dirty-bitmap:";
+
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
 //! Fixed newstyle negotiation: the client's flags and options until it has chosen an export.
 
+use super::CONTEXT_ALLOCATION;
 use super::proto::{self, Reader};
 use super::session::{Close, Export, Phase, Session};
-use super::{CONTEXT_ALLOCATION, CONTEXT_OUT_OF_SYNC};
 use bytes::BufMut;
 
 /// Bytes of an option header: magic, option, length.
@@ -17,16 +17,14 @@ const NAME_MAX: usize = 4096;
 
 /// Identifiers of the metadata contexts on the wire.
 pub(super) const ID_ALLOCATION: u32 = 1;
-pub(super) const ID_OUT_OF_SYNC: u32 = 2;
-
-const KNOWN: [(u32, &str); 2] = [(ID_ALLOCATION, CONTEXT_ALLOCATION), (ID_OUT_OF_SYNC, CONTEXT_OUT_OF_SYNC)];
+pub(super) const ID_BITMAP: u32 = 2;
 
 /// Metadata contexts chosen by SET_META_CONTEXT, valid for one export only.
 #[derive(Debug, Default)]
 pub(super) struct Contexts {
     export: Option<usize>,
     pub allocation: bool,
-    pub out_of_sync: bool,
+    pub bitmap: bool,
 }
 
 impl Session {
@@ -190,12 +188,12 @@ impl Session {
             self.put_option_error(option, proto::REP_ERR_UNKNOWN, "No such export.");
             return;
         };
-        for (id, known) in KNOWN {
+        let bitmap = self.export_info(index).and_then(|export| export.bitmap.clone());
+        let bitmap = bitmap.as_deref().map(|name| (ID_BITMAP, name));
+        for (id, known) in [(ID_ALLOCATION, CONTEXT_ALLOCATION)].into_iter().chain(bitmap) {
             let wanted = queries.iter().any(|query| {
                 // `base:` lists a whole namespace but chooses nothing (protocol).
-                let namespace = query.strip_suffix(b":").is_some_and(|space| {
-                    known.split(':').next().is_some_and(|known| known.as_bytes() == space)
-                });
+                let namespace = query.ends_with(b":") && known.as_bytes().starts_with(query);
                 *query == known.as_bytes() || (!set && namespace)
             });
             if !wanted && (set || !queries.is_empty()) {
@@ -208,7 +206,7 @@ impl Session {
             if set {
                 self.contexts.export = Some(index);
                 self.contexts.allocation |= id == ID_ALLOCATION;
-                self.contexts.out_of_sync |= id == ID_OUT_OF_SYNC;
+                self.contexts.bitmap |= id == ID_BITMAP;
             }
         }
         self.put_option_reply(option, proto::REP_ACK, &[]);

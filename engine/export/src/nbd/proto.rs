@@ -73,8 +73,8 @@ pub(super) const REQUEST_LEN: usize = 28;
 
 pub(super) const STATE_HOLE: u32 = 1;
 pub(super) const STATE_ZERO: u32 = 1 << 1;
-/// Our context's only bit: not on every replica.
-pub(super) const STATE_OUT_OF_SYNC: u32 = 1;
+/// The only bit of a bitmap's context.
+pub(super) const STATE_DIRTY: u32 = 1;
 
 /// A big-endian reader that fails instead of running over the end.
 pub(super) struct Reader<'a>(pub &'a [u8]);

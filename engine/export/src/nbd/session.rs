@@ -36,6 +36,8 @@ pub struct Export {
     pub discard: bool,
     /// The disks turn.
     pub rotational: bool,
+    /// Name of the metadata context that reports [`Extent::dirty`](crate::Extent::dirty), if there is one.
+    pub bitmap: Option<String>,
 }
 
 /// Bounds of one session.

@@ -19,6 +19,7 @@ fn export(name: &str) -> Export {
         read_only: false,
         discard: true,
         rotational: false,
+        bitmap: Some(super::CONTEXT_OUT_OF_SYNC.into()),
     }
 }
 
@@ -253,7 +254,7 @@ fn block_status_speaks_both_contexts() {
     s.receive(&request(0, proto::CMD_BLOCK_STATUS, 3, 0, 8192));
     let status = s.next_request().unwrap();
     assert_eq!(status.op, Op::BlockStatus { offset: 0, len: 8192, one: false });
-    let extent = |len, hole, out_of_sync| Extent { len, hole, zero: hole, out_of_sync };
+    let extent = |len, hole, dirty| Extent { len, hole, zero: hole, dirty };
     let extents = vec![extent(4096, false, false), extent(1024, false, true), extent(9999, true, true)];
     s.complete(status.id, Reply::Status(extents.clone()));
     let expected = [chunk(0, 5, 3, &[1, 5120, 0, 3072, 3]), chunk(1, 5, 3, &[2, 4096, 0, 4096, 1])];

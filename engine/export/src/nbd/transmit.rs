@@ -1,6 +1,6 @@
 //! Transmission: request headers in, checked requests out; replies in, reply bytes out.
 
-use super::negotiate::{ID_ALLOCATION, ID_OUT_OF_SYNC};
+use super::negotiate::{ID_ALLOCATION, ID_BITMAP};
 use super::proto::{self, Reader};
 use super::session::{Close, Phase, Session};
 use crate::{BlockRequest, Errno, Extent, Op, Reply};
@@ -127,7 +127,7 @@ impl Session {
             return Err(WireError::Invalid);
         }
         if header.command == proto::CMD_BLOCK_STATUS
-            && (header.len == 0 || !(self.contexts.allocation || self.contexts.out_of_sync))
+            && (header.len == 0 || !(self.contexts.allocation || self.contexts.bitmap))
         {
             return Err(WireError::Invalid);
         }
@@ -280,9 +280,9 @@ impl Session {
         let allocation = describe(extents, len, one, |extent| {
             u32::from(extent.hole) * proto::STATE_HOLE + u32::from(extent.zero) * proto::STATE_ZERO
         });
-        let out_of_sync =
-            describe(extents, len, one, |extent| u32::from(extent.out_of_sync) * proto::STATE_OUT_OF_SYNC);
-        if allocation.is_empty() || out_of_sync.is_empty() {
+        let dirty =
+            describe(extents, len, one, |extent| u32::from(extent.dirty) * proto::STATE_DIRTY);
+        if allocation.is_empty() || dirty.is_empty() {
             self.put_error_of(cookie, true, WireError::Io);
             return;
         }
@@ -290,8 +290,8 @@ impl Session {
         if self.contexts.allocation {
             chunks.push((ID_ALLOCATION, allocation));
         }
-        if self.contexts.out_of_sync {
-            chunks.push((ID_OUT_OF_SYNC, out_of_sync));
+        if self.contexts.bitmap {
+            chunks.push((ID_BITMAP, dirty));
         }
         let last = chunks.len().saturating_sub(1);
         for (index, (id, runs)) in chunks.iter().enumerate() {

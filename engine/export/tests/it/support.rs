@@ -89,8 +89,8 @@ impl MemDisk {
                 let range = &data[*offset as usize..(*offset + *len) as usize];
                 let extent = |(index, block): (usize, &[u8])| {
                     let zero = block.iter().all(|byte| *byte == 0);
-                    let out_of_sync = (*offset as usize / BLOCK + index).is_multiple_of(64);
-                    Extent { len: block.len() as u64, hole: zero, zero, out_of_sync }
+                    let dirty = (*offset as usize / BLOCK + index).is_multiple_of(64);
+                    Extent { len: block.len() as u64, hole: zero, zero, dirty }
                 };
                 Reply::Status(range.chunks(BLOCK).enumerate().map(extent).collect())
             }
@@ -114,6 +114,7 @@ pub fn export(name: &str, size: usize) -> Export {
         read_only: false,
         discard: true,
         rotational: false,
+        bitmap: Some(palisade_export::nbd::CONTEXT_OUT_OF_SYNC.into()),
     }
 }
 
