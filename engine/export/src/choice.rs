@@ -23,6 +23,13 @@ impl BackendKind {
         kind
     }
 
+    /// What is to carry the device of a view. That is never ublk, whose requests come through the engine's ring. Call it
+    /// on a thread.
+    #[must_use]
+    pub fn for_views(wanted: Option<&str>) -> Self {
+        without_ublk(|| wanted != Some("fuse") && kernel_nbd::is_available())
+    }
+
     /// Whether no other one is tried where this one has failed.
     #[must_use]
     pub const fn is_last(self) -> bool {

@@ -1,5 +1,6 @@
 //! The device node `/dev/drbdN`: one trait, whatever carries it.
 
+use crate::owner::Label;
 use crate::{BlockRequest, Orphan, Pages, Reply};
 use std::fmt;
 use std::fs::File;
@@ -80,6 +81,8 @@ pub struct DeviceParams {
     pub orphan: Option<Orphan>,
     /// Dead engines have left nothing for this minor: it need not be looked for among all devices of the system.
     pub cleaned: bool,
+    /// The device serves the view of this name instead of the volume. Only root may open its node.
+    pub view: Option<String>,
 }
 
 impl DeviceParams {
@@ -100,6 +103,7 @@ impl DeviceParams {
             outlives: false,
             orphan: None,
             cleaned: false,
+            view: None,
         }
     }
 
@@ -123,7 +127,19 @@ impl DeviceParams {
     /// The path of the node.
     #[must_use]
     pub fn node(&self) -> PathBuf {
-        self.dev_dir.join(format!("drbd{}", self.minor))
+        match &self.view {
+            Some(name) => self.view_dir().join(name),
+            None => self.dev_dir.join(format!("drbd{}", self.minor)),
+        }
+    }
+
+    /// The directory with the nodes of the volume's views.
+    pub(crate) fn view_dir(&self) -> PathBuf {
+        self.dev_dir.join(format!("drbd/views/{}", self.minor))
+    }
+
+    pub(crate) fn label(&self) -> Label {
+        Label { minor: self.minor, is_view: self.view.is_some() }
     }
 }
 

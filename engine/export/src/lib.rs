@@ -29,6 +29,7 @@ mod node;
 mod orphan;
 mod owner;
 mod reserved;
+mod stale_views;
 mod sys;
 mod ublk;
 mod users;
@@ -43,5 +44,6 @@ pub use device::{
 pub use node::link_node;
 pub use orphan::{Orphan, orphan_patience};
 pub use reserved::{is_node_free, reserve_node, unreserve_node};
+pub use stale_views::remove_stale_views;
 pub use sys::{keep_in_all_threads, set_io_flusher};
 pub use ublk::{GUARD_DEVICE, Pages, guard_device};

@@ -1,6 +1,6 @@
 //! The node `/dev/drbdN` and its links, and what all backends do around them.
 
-use crate::owner;
+use crate::owner::{self, Label};
 use crate::sys::{self, DevNumber};
 use crate::{DeviceError, DeviceParams, NodeOwner, User, ublk, users};
 use std::ffi::OsString;
@@ -35,6 +35,8 @@ pub(crate) struct Node {
     pub path: PathBuf,
     pub links: Vec<PathBuf>,
     pub dev: DevNumber,
+    /// It belongs to a view: only root may open it, and its directory comes and goes with it.
+    is_view: bool,
     shared: Arc<Shared>,
 }
 
@@ -51,19 +53,20 @@ struct Shared {
 
 impl Node {
     pub fn new(path: PathBuf, links: Vec<PathBuf>, dev: DevNumber) -> Self {
-        Self { path, links, dev, shared: Arc::default() }
+        Self { path, links, dev, is_view: false, shared: Arc::default() }
     }
 
     /// Makes the node and its links; an old node of a device that is not in use by anybody else is
     /// replaced.
     pub fn create(params: &DeviceParams, dev: DevNumber) -> Result<Self, DeviceError> {
-        let node = Self::new(params.node(), params.links.clone(), dev);
-        node.check(params.minor)?;
+        let is_view = params.view.is_some();
+        let node = Self { is_view, ..Self::new(params.node(), params.links.clone(), dev) };
+        node.check(params.label())?;
         node.make()?;
         Ok(node)
     }
 
-    fn check(&self, minor: u32) -> Result<(), DeviceError> {
+    fn check(&self, label: Label) -> Result<(), DeviceError> {
         let foreign = |owner| DeviceError::Foreign { node: self.path.clone(), owner };
         match fs::symlink_metadata(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -73,7 +76,7 @@ impl Node {
             // A dead engine's node; the kernel gave us the number it had.
             Ok(found) if found.file_type().is_block_device() && sys::dev_number(&found) == self.dev => Ok(()),
             Ok(found) if found.file_type().is_block_device() => {
-                may_replace(sys::dev_number(&found), minor).map_err(foreign)
+                may_replace(sys::dev_number(&found), label).map_err(foreign)
             }
             Ok(found) if found.file_type().is_symlink() => Err(foreign(NodeOwner::Symlink)),
             Ok(_) => Err(foreign(NodeOwner::File)),
@@ -90,10 +93,13 @@ impl Node {
         temporary.push(".new");
         let temporary = PathBuf::from(temporary);
         let _ = fs::remove_file(&temporary);
-        sys::make_block_node(&temporary, 0o660, self.dev)
-            .map(|()| open_to_group(&temporary))
-            .and_then(|()| fs::rename(&temporary, &self.path))
-            .map_err(|error| fail(&self.path, error))?;
+        let created = match self.path.parent().filter(|_| self.is_view) {
+            Some(dir) => {
+                fs::create_dir_all(dir).and_then(|()| sys::make_block_node(&temporary, 0o600, self.dev))
+            }
+            None => sys::make_block_node(&temporary, 0o660, self.dev).map(|()| open_to_group(&temporary)),
+        };
+        created.and_then(|()| fs::rename(&temporary, &self.path)).map_err(|error| fail(&self.path, error))?;
         for link in &self.links {
             if let Err(error) = link_node(&self.path, link) {
                 self.remove();
@@ -114,6 +120,10 @@ impl Node {
             .is_ok_and(|found| found.file_type().is_block_device() && sys::dev_number(&found) == self.dev);
         if ours {
             let _ = fs::remove_file(&self.path);
+        }
+        if self.is_view {
+            // Fails while another view has a node there.
+            let _ = self.path.parent().map(fs::remove_dir);
         }
     }
 
@@ -337,10 +347,11 @@ fn open_to_group(node: &Path) {
 pub(crate) fn remove_dead(params: &DeviceParams) {
     let path = params.node();
     let Ok(found) = fs::symlink_metadata(&path) else { return };
-    if !found.file_type().is_block_device() || may_replace(sys::dev_number(&found), params.minor).is_err() {
+    if !found.file_type().is_block_device() || may_replace(sys::dev_number(&found), params.label()).is_err() {
         return;
     }
-    let mut node = Node::new(path, params.links.clone(), sys::dev_number(&found));
+    let is_view = params.view.is_some();
+    let mut node = Node { is_view, ..Node::new(path, params.links.clone(), sys::dev_number(&found)) };
     find_links(&params.dev_dir.join("drbd"), &node.path, LINK_DEPTH_MAX, &mut node.links);
     node.remove();
     tracing::info!(node = %node.path.display(), "Removed a stale device node of a previous engine.");
@@ -370,8 +381,8 @@ pub(crate) fn warn_of_users(minor: u32, dev: DevNumber) {
     }
 }
 
-/// Whether an existing node with this number, found under the name of this minor, may go.
-fn may_replace(dev: DevNumber, minor: u32) -> Result<(), NodeOwner> {
+/// Whether an existing node with this number, found under a name that belongs to this label, may go.
+fn may_replace(dev: DevNumber, label: Label) -> Result<(), NodeOwner> {
     const MAJOR_LOOP: u32 = 7;
     const MAJOR_NBD: u32 = 43;
     const MAJOR_SHARED: u32 = 259;
@@ -381,19 +392,19 @@ fn may_replace(dev: DevNumber, minor: u32) -> Result<(), NodeOwner> {
         MAJOR_LOOP => read("loop/backing_file"),
         MAJOR_NBD => read("pid").map(|_| read("backend").unwrap_or_else(|| "a network".into())),
         // A name that an engine keeps (`reserved.rs`).
-        sys::MAJOR_DRBD if dev.minor == minor && !is_kernel_drbd(dev) => return Ok(()),
+        sys::MAJOR_DRBD if dev.minor == label.minor && !is_kernel_drbd(dev) => return Ok(()),
         sys::MAJOR_DRBD => return Err(NodeOwner::KernelDrbd),
         // Partitions have this number, too.
         MAJOR_SHARED => match ublk_number(&sys) {
-            Some(device) => return ublk::may_replace(device, minor),
+            Some(device) => return ublk::may_replace(device, label.minor),
             None if !sys.exists() => return Ok(()),
             None => return Err(NodeOwner::SharedMajor),
         },
         major => return Err(NodeOwner::OtherDriver(major)),
     };
     let Some(carries) = carries else { return Ok(()) };
-    match owner::parse(carries.trim_end().trim_start_matches('/')) {
-        Some((other, owner)) if other == minor && !owner.is_dead() => Err(NodeOwner::Engine(owner.pid())),
+    match owner::owner_of(carries.trim_end().trim_start_matches('/'), label) {
+        Some(owner) if !owner.is_dead() => Err(NodeOwner::Engine(owner.pid())),
         // The kernel has used the number of a dead engine's device again, perhaps for another program. That one knows its
         // device by another name.
         _ => Ok(()),

@@ -1,5 +1,6 @@
 //! Whose kernel objects are whose, and whether their owner still lives.
 
+use std::fmt;
 use std::fs;
 use std::io;
 use std::sync::LazyLock;
@@ -92,20 +93,28 @@ pub(crate) fn minor_of(mark: u64) -> Option<u32> {
     (u64::from(low >> MINOR_BITS) == MARK).then_some(low & ((1 << MINOR_BITS) - 1))
 }
 
-/// The name of the kernel object that carries a minor: a file name or an NBD backend identifier.
-pub(crate) fn tag(minor: u32, owner: Owner) -> String {
-    format!("palisade-drbd{minor}.{}", owner.tag())
+/// What a kernel device serves. udev tells the two kinds apart by the [`tag`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Label {
+    pub minor: u32,
+    /// A view of that volume, not the volume itself.
+    pub is_view: bool,
 }
 
-/// The minor and the owner in a [`tag`].
-pub(crate) fn parse(tag: &str) -> Option<(u32, Owner)> {
-    let (minor, owner) = tag.strip_prefix("palisade-drbd")?.split_once('.')?;
-    Some((minor.parse().ok()?, Owner::parse(owner)?))
+impl fmt::Display for Label {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", if self.is_view { "view" } else { "drbd" }, self.minor)
+    }
 }
 
-/// The owner in a [`tag`] of that minor.
-pub(crate) fn owner_of(tag: &str, minor: u32) -> Option<Owner> {
-    parse(tag).filter(|(of, _)| *of == minor).map(|(_, owner)| owner)
+/// The name of the kernel object that carries a device: a file name or an NBD backend identifier.
+pub(crate) fn tag(label: Label, owner: Owner) -> String {
+    format!("palisade-{label}.{}", owner.tag())
+}
+
+/// The owner in a [`tag`] with that label.
+pub(crate) fn owner_of(tag: &str, label: Label) -> Option<Owner> {
+    Owner::parse(tag.strip_prefix(&format!("palisade-{label}."))?)
 }
 
 #[cfg(test)]
@@ -137,10 +146,12 @@ mod tests {
         let mark = device_mark(0xf_fffe).unwrap();
         assert_eq!((minor_of(mark), mark >> 32), (Some(0xf_fffe), me.namespace));
         assert_eq!(minor_of(7), None);
-        assert_eq!(owner_of(&tag(7, me), 7), Some(me));
-        assert_eq!(owner_of(&tag(7, me), 70), None);
-        assert_eq!(owner_of(&tag(70, me), 7), None);
-        assert_eq!(owner_of("palisade-drbd7.1.2", 7), None);
-        assert_eq!(owner_of("palisade-drbd7.1.2.3.4.5", 7), None);
+        let [seven, seventy] = [7, 70].map(|minor| Label { minor, is_view: false });
+        assert_eq!(owner_of(&tag(seven, me), seven), Some(me));
+        assert_eq!(owner_of(&tag(seven, me), seventy), None);
+        assert_eq!(owner_of(&tag(seventy, me), seven), None);
+        assert_eq!(owner_of(&tag(Label { is_view: true, ..seven }, me), seven), None);
+        assert_eq!(owner_of("palisade-drbd7.1.2", seven), None);
+        assert_eq!(owner_of("palisade-drbd7.1.2.3.4.5", seven), None);
     }
 }

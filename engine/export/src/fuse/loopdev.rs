@@ -4,7 +4,7 @@
 
 use crate::DeviceError;
 use crate::node::{system, warn_of_users};
-use crate::owner::{self, Owner};
+use crate::owner::{self, Label, Owner};
 use crate::sys::{self, DevNumber};
 use std::fs::{self, File, OpenOptions};
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -228,24 +228,25 @@ fn backing_name(number: u32) -> Option<String> {
     Some(name.into())
 }
 
-/// Loop devices of Palisade for one minor, with their owners.
-fn of_minor(minor: u32) -> Vec<(u32, Owner)> {
+/// Loop devices of Palisade with one label, with their owners.
+fn with_label(label: Label) -> Vec<(u32, Owner)> {
     fs::read_dir("/sys/block")
         .into_iter()
         .flatten()
         .flatten()
         .filter_map(|entry| {
             let number: u32 = entry.file_name().to_str()?.strip_prefix("loop")?.parse().ok()?;
-            let owner = owner::owner_of(&backing_name(number)?, minor)?;
+            let owner = owner::owner_of(&backing_name(number)?, label)?;
             Some((number, owner))
         })
         .collect()
 }
 
-/// Lets go of loop devices that a dead engine left for this minor. One that is still mounted goes when
+/// Lets go of loop devices that a dead engine left with this label. One that is still mounted goes when
 /// its user lets it go; it has failed all I/O since its engine died.
-pub(super) fn clean_up(minor: u32, scratch: &Path) {
-    for (number, owner) in of_minor(minor).into_iter().filter(|(_, owner)| owner.is_dead()) {
+pub(super) fn clean_up(label: Label, scratch: &Path) {
+    let minor = label.minor;
+    for (number, owner) in with_label(label).into_iter().filter(|(_, owner)| owner.is_dead()) {
         let released = Loop::find(number, scratch)
             .and_then(|found| found.release(&found.open(false)?).map(|()| found.dev));
         match released {

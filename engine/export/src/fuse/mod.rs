@@ -50,7 +50,7 @@ impl Carrier for Fuse {
             .open("/dev/fuse")
             .map_err(system("opening /dev/fuse", hint))?;
         let owner = Owner::current().map_err(system("reading /proc/self", "mount /proc"))?;
-        let file_name = tag(params.minor, owner);
+        let file_name = tag(params.label(), owner);
         let file = CString::new(file_name.as_str())
             .map_err(|error| system("building the FUSE file name", "choose another minor")(error.into()))?;
         let file_params = FileParams {
@@ -69,7 +69,7 @@ impl Carrier for Fuse {
     }
 
     fn clean_up(params: &DeviceParams) {
-        loopdev::clean_up(params.minor, &params.dev_dir);
+        loopdev::clean_up(params.label(), &params.dev_dir);
     }
 
     fn attach(&self, params: &DeviceParams) -> Work<Attachment> {
@@ -134,7 +134,7 @@ impl Attachment {
     ) -> Result<Self, DeviceError> {
         let scratch = &params.dev_dir;
         if !params.cleaned {
-            loopdev::clean_up(params.minor, scratch);
+            loopdev::clean_up(params.label(), scratch);
         }
         let open =
             sys::open_at(mount, file).map_err(system("opening the FUSE file", "see the kernel log"))?;

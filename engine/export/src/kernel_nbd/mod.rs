@@ -12,7 +12,7 @@ use crate::carried::{self, Carrier, Work};
 use crate::channel::Sender;
 use crate::nbd::{self, Export, Limits, Session};
 use crate::node::{Node, system, warn_of_users};
-use crate::owner::{Owner, owner_of, tag};
+use crate::owner::{Label, Owner, owner_of, tag};
 use crate::sys::{self, DevNumber};
 use crate::{BackendKind, BufferPool, DeviceError, DeviceParams, Reply};
 use netlink::{Connect, NbdControl};
@@ -55,7 +55,7 @@ impl Carrier for Nbd {
         let owner = Owner::current().map_err(system("reading /proc/self", "mount /proc"))?;
         let hint = "raise the process's resource limits";
         let (ours, kernel_end) = sys::socket_pair().map_err(system("creating a socket pair", hint))?;
-        let tag = tag(params.minor, owner);
+        let tag = tag(params.label(), owner);
         let export = Export {
             name: tag.clone(),
             description: String::new(),
@@ -78,7 +78,7 @@ impl Carrier for Nbd {
             return;
         }
         match NbdControl::open() {
-            Ok(mut control) => clean_up(&mut control, params.minor),
+            Ok(mut control) => clean_up(&mut control, params.label()),
             Err(error) => tracing::warn!(%error, "Cannot query the kernel's NBD client for stale devices."),
         }
     }
@@ -147,7 +147,7 @@ impl Attachment {
         let hint = "load the kernel module nbd";
         let mut control = NbdControl::open().map_err(system("opening the NBD netlink socket", hint))?;
         if !params.cleaned {
-            clean_up(&mut control, params.minor);
+            clean_up(&mut control, params.label());
         }
         let connect = Connect {
             socket,
@@ -237,12 +237,13 @@ fn backend(number: u32) -> Option<String> {
     Some(text.trim_end().into())
 }
 
-/// Disconnects what a dead engine left for this minor.
-fn clean_up(control: &mut NbdControl, minor: u32) {
+/// Disconnects what a dead engine left with this label.
+fn clean_up(control: &mut NbdControl, label: Label) {
+    let minor = label.minor;
     for entry in fs::read_dir("/sys/block").into_iter().flatten().flatten() {
         let number = entry.file_name().to_str().and_then(|name| name.strip_prefix("nbd")?.parse().ok());
         let Some(number) = number else { continue };
-        let owner = backend(number).and_then(|backend| owner_of(&backend, minor));
+        let owner = backend(number).and_then(|backend| owner_of(&backend, label));
         if owner.is_some_and(Owner::is_dead) && is_connected(number) {
             match control.disconnect(number) {
                 Ok(()) => {

@@ -280,8 +280,7 @@ impl Session {
         let allocation = describe(extents, len, one, |extent| {
             u32::from(extent.hole) * proto::STATE_HOLE + u32::from(extent.zero) * proto::STATE_ZERO
         });
-        let dirty =
-            describe(extents, len, one, |extent| u32::from(extent.dirty) * proto::STATE_DIRTY);
+        let dirty = describe(extents, len, one, |extent| u32::from(extent.dirty) * proto::STATE_DIRTY);
         if allocation.is_empty() || dirty.is_empty() {
             self.put_error_of(cookie, true, WireError::Io);
             return;
