@@ -22,6 +22,12 @@ impl Core {
         self.ios.values().find(|io| io.vnr == v).map(|io| io.since)
     }
 
+    /// The `disk-timeout` of a volume; zero if it has none.
+    #[must_use]
+    pub fn disk_timeout(&self, v: VolumeNr) -> Duration {
+        self.devs.get(&v).map_or(Duration::ZERO, |d| d.cfg.timeout)
+    }
+
     /// Exempts a read from being aborted: the disk fills the application's own memory ([`Self::reads_for`]), and would
     /// overwrite it after the read had been answered from a peer.
     pub fn pin_read(&mut self, id: IoId) {

@@ -9,10 +9,12 @@
 mod blocks;
 mod content;
 mod device;
+mod stamp;
 
 use crate::core_api::{Backing as CoreBacking, IoError, IoId, Measured};
 use crate::ring::{Fd, Op};
-use blocks::{Blocks, Unmap};
+pub use blocks::Blocks;
+use blocks::Unmap;
 use bytes::Bytes;
 use device::{Claim, DATA, Device, META, refuse};
 use palisade_control::{MetaIndex, Refusal, code};
@@ -20,6 +22,7 @@ use palisade_core::is_as_others;
 use palisade_export::{BufferPool, Pages};
 use palisade_metadata::image::{BlockIo, Extent, ImageError, apply_al, read_metadata};
 use palisade_metadata::{DriverCheck, DriverError, INDEXED_SECTORS, Kind, SECTOR_SIZE, md_offset};
+pub use stamp::{Evidence, Idle};
 use std::cell::Cell;
 use std::fs::File;
 use std::io;
@@ -27,8 +30,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Memory alignment that direct I/O needs at most; payloads aligned worse are copied.
@@ -45,6 +48,7 @@ pub struct Backing {
     blocks: Arc<Blocks>,
     /// None: on the data device.
     meta: Option<(Device, Fd)>,
+    kind: Kind,
     /// Data was written since the last flush in front of a metadata write.
     dirty: Cell<bool>,
     /// Flushes in front of metadata writes that have not completed.
@@ -107,7 +111,9 @@ pub fn apply_log(meta_disk: &str, index: MetaIndex) -> io::Result<()> {
 pub struct Opened {
     data: Device,
     meta: Option<Device>,
+    kind: Kind,
     unmap: Unmap,
+    evidence: Option<Evidence>,
     core: Box<CoreBacking>,
 }
 
@@ -159,6 +165,8 @@ pub fn open(
         let resized = bitmap.resize(read.layout.usable_sectors, !is_as_others(&superblock));
         resized.map_err(|e| refuse(code::NO_MEMORY, format!("{disk}: {e}")))?;
     }
+    // First, because probing for holes counts as a change of a file.
+    let evidence = stamp::take(&data, &Direct { device, pool }, read.layout.md_offset);
     let unmap = data.unmap();
     let core = CoreBacking {
         superblock,
@@ -173,16 +181,26 @@ pub fn open(
     if !data.direct {
         tracing::warn!("{disk} does not support direct I/O; using the page cache and flushing it as needed");
     }
-    Ok(Opened { data, meta, unmap, core: Box::new(core) })
+    Ok(Opened { data, meta, kind, unmap, evidence, core: Box::new(core) })
 }
 
 impl Opened {
+    /// Bytes of the data device.
+    pub fn size(&self) -> u64 {
+        self.data.bytes.get()
+    }
+
+    /// To be compared with what [`Idle::stamp`] returned; `None` if the disk had no stamp.
+    pub fn evidence(&self) -> Option<&Evidence> {
+        self.evidence.as_ref()
+    }
+
     /// Makes the devices ready for I/O.
     ///
     /// # Errors
     /// No descriptor is left.
     pub fn serve(self, pool: BufferPool) -> io::Result<(Rc<Backing>, Box<CoreBacking>)> {
-        let Self { data, meta, unmap, core } = self;
+        let Self { data, meta, kind, unmap, core, .. } = self;
         let shared = |device: &Device| device.file.try_clone().map(|file| Rc::new(OwnedFd::from(file)));
         let data_fd = shared(&data)?;
         let meta = meta.map(|meta| shared(&meta).map(|fd| (meta, fd))).transpose()?;
@@ -191,6 +209,7 @@ impl Opened {
             data,
             data_fd,
             meta,
+            kind,
             dirty: Cell::new(true),
             flushing: Cell::new(0),
             md_flushes: Cell::new(true),
@@ -259,6 +278,22 @@ pub enum Outcome {
 impl Backing {
     fn meta(&self) -> (&Device, &Fd) {
         self.meta.as_ref().map_or((&self.data, &self.data_fd), |(device, fd)| (device, fd))
+    }
+
+    /// The data device for other threads, for as long as it is attached.
+    pub fn blocks(&self) -> Weak<Blocks> {
+        Arc::downgrade(&self.blocks)
+    }
+
+    /// Whether the metadata is on the data device.
+    pub fn has_internal_metadata(&self) -> bool {
+        self.kind.is_internal()
+    }
+
+    /// The devices, unless an operation on them is still in flight.
+    pub fn into_idle(self: Rc<Self>) -> Option<Idle> {
+        let Self { data, meta, kind, pool, .. } = Rc::into_inner(self)?;
+        Some(Idle { data, meta: meta.map(|(device, _)| device), kind, pool })
     }
 
     /// `discard-zeroes-if-aligned`.
@@ -378,6 +413,11 @@ impl Backing {
 }
 
 impl Job {
+    /// Whether it changes the data area.
+    pub fn writes_data(&self) -> bool {
+        matches!(self.kind, JobKind::Write { .. } | JobKind::Call(_))
+    }
+
     /// An operation of this job completed.
     pub fn completed(self, op: Op, result: io::Result<u32>) -> Outcome {
         let Self { id, backing, kind } = self;

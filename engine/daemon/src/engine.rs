@@ -4,6 +4,7 @@
 //! after each input, carry out what the core wants (operations are queued, not yet submitted); flush the
 //! queues of all streams; submit everything at once with the next wait.
 
+use crate::checkpoint::Checkpoints;
 use crate::config::Local;
 use crate::control::commands::Claim;
 use crate::control::{Control, ReplyTo};
@@ -21,10 +22,13 @@ use crate::history::HistoryState;
 use crate::net::peers::Net;
 use crate::net::{Agreed, LinkId};
 use crate::obstacles::Failures;
+use crate::offload::Callback;
 use crate::record::Record;
 use crate::resync_order::ResyncOrder;
 use crate::ring::{Done, Fd, Op, Ring};
 use crate::sys;
+use crate::view::Views;
+use crate::view::gate::{Content, Write};
 use bytes::Bytes;
 use palisade_control::Reply;
 use palisade_export::{BackendKind, BufferPool};
@@ -114,6 +118,10 @@ pub enum Token {
     VotesWritten,
     /// A program that is to take this engine's place has said whether it can.
     Successor(ReplyTo, String),
+    /// A view has saved old blocks: serial number of its copier.
+    Copied(u64),
+    /// A call of [`Engine::offload`] has returned.
+    Offloaded(Callback),
     /// A signal came.
     Signal,
     /// Nobody waits for it.
@@ -147,6 +155,8 @@ pub struct Engine {
     pub(crate) detaching: Vec<(VolumeNr, ReplyTo)>,
     pub(crate) net: Net,
     pub(crate) front: Front,
+    pub(crate) views: Views,
+    pub(crate) checkpoints: Checkpoints,
     pub(crate) control: Control,
     pub(crate) handlers: Handlers,
     pub(crate) digests: Digests,
@@ -203,6 +213,8 @@ impl Engine {
             detaching: Vec::new(),
             net: Net::default(),
             front: Front::default(),
+            views: Views::default(),
+            checkpoints: Checkpoints::default(),
             control,
             handlers: Handlers::default(),
             digests: Digests::default(),
@@ -227,6 +239,7 @@ impl Engine {
             watchdog,
             lock,
         };
+        engine.remove_stale_view_sockets();
         engine.ring.push(Token::Signal, Op::Poll { fd: Rc::clone(&engine.signal) });
         Ok(engine)
     }
@@ -251,6 +264,8 @@ impl Engine {
         while !((self.exit || self.successor.is_some())
             && self.control.is_flushed()
             && self.past.is_kept()
+            && self.views.is_idle()
+            && self.checkpoints.are_saved()
             && self.votes_are_stored())
         {
             let due = self.deadline();
@@ -273,6 +288,7 @@ impl Engine {
             return Ok(self.successor.take());
         }
         systemd::stopping();
+        self.close_views();
         self.drop_record();
         self.nodes_unreserve();
         Ok(None)
@@ -307,6 +323,7 @@ impl Engine {
             self.past.deadline(),
             self.resync_order_deadline(),
             self.stall_deadline(),
+            self.view_deadline(),
         ];
         let next = others.into_iter().chain(front).chain([core, self.end_again]).flatten().min();
         // Inputs that wait for the core are handled in the next turn, which begins at once.
@@ -321,6 +338,7 @@ impl Engine {
         self.watchdog.tick(now.0);
         self.control_timers(now);
         self.check_stalls(now);
+        self.view_timers(now);
         if self.end_again.is_some_and(|at| at <= now) {
             self.end_again = Some(now + END_INTERVAL);
             if self.flow.is_none() {
@@ -344,6 +362,7 @@ impl Engine {
         self.takeover_continues();
         self.front_resume();
         self.feed();
+        self.continue_view_creation();
         self.history_continues();
         self.resync_order_continues();
         self.flush_digests();
@@ -390,6 +409,8 @@ impl Engine {
             Token::Handler(id) => self.handler_ended(id),
             Token::LogApplied(attach) => self.log_applied(*attach, &done.result),
             Token::Successor(to, program) => self.successor_answered(to, program, done.result),
+            Token::Copied(serial) => self.copied(serial),
+            Token::Offloaded(Callback(callback)) => callback(self),
             Token::Signal => self.signalled(),
             Token::HistoryWritten => self.history_written(),
             Token::VotesWritten => self.votes_written(&done.result),
@@ -437,10 +458,9 @@ impl Engine {
                 self.link_send(peer.get(), stream, volume, &packet, &digest, data);
             }
             Output::SetCodec { peer, receive, ctx } => self.link_codec(peer.get(), receive, ctx),
-            Output::DiskWrite { id, vnr, sector, data, fua } => match self.backings.get(&vnr) {
-                Some(b) => self.start_disk(b.write(id, sector, data, fua)),
-                None => self.disk_done(Backing::missing(id)),
-            },
+            Output::DiskWrite { id, vnr, sector, data, fua } => {
+                self.write_data(Write::new(id, vnr, sector, Content::Data { data, fua }));
+            }
             Output::DiskRead { id, vnr, sector, len } => {
                 let pages = self.reader_pages(id);
                 match self.backings.get(&vnr) {
@@ -452,15 +472,11 @@ impl Engine {
                 Some(b) => self.start_disk(b.flush(id)),
                 None => self.disk_done(Backing::missing(id)),
             },
-            Output::MetaWrite { id, vnr, pos, data } => match self.backings.get(&vnr) {
-                Some(b) => self.start_disk(b.write_meta(id, pos, data)),
-                None => self.disk_done(Backing::missing(id)),
-            },
+            Output::MetaWrite { id, vnr, pos, data } => self.write_metadata(id, vnr, pos, data),
             // A discarded range has to read as zeroes, too, so that replicas stay equal.
-            Output::DiskZero { id, vnr, sector, len, unmap } => match self.backings.get(&vnr) {
-                Some(b) => self.start_disk(b.zero(id, sector, len, unmap)),
-                None => self.disk_done(Backing::missing(id)),
-            },
+            Output::DiskZero { id, vnr, sector, len, unmap } => {
+                self.write_data(Write::new(id, vnr, sector, Content::Zeroes { len, unmap }));
+            }
             Output::Digest { id, alg, data } => self.digest(id, alg, data),
             Output::Measure(vnr) => self.measure(vnr),
             Output::MetadataMoved { vnr, end } => self.note_metadata(vnr, end),
@@ -475,12 +491,16 @@ impl Engine {
             }
             Output::Connect(peer) => self.peer_connect(peer.get()),
             Output::CloseLink(peer) => self.peer_close(peer.get()),
-            Output::DeviceSize { vnr, size } => self.device_size(vnr, size),
+            Output::DeviceSize { vnr, size } => {
+                self.data_area_ends(vnr, size);
+                self.device_size(vnr, size);
+            }
             Output::FrontEnd { present } => self.front_end(present),
             Output::RunHandler { id, call } => self.run_handler(id, &call),
             Output::States(states) => {
                 self.orphans_see(&states);
                 self.history_sees(&states);
+                self.checkpoints_see_states(&states);
                 self.passes(&states);
             }
             Output::Event(event) => {
@@ -494,11 +514,31 @@ impl Engine {
         }
     }
 
-    fn start_disk(&mut self, (job, op): (Job, Op)) {
+    fn write_metadata(&mut self, id: IoId, vnr: VolumeNr, pos: u64, data: Bytes) {
+        let Some(backing) = self.backings.get(&vnr) else { return self.disk_done(Backing::missing(id)) };
+        // A larger activity log takes its space from the data before the core reports the new size.
+        let is_in_data =
+            backing.has_internal_metadata() && self.front.sizes.get(&vnr).is_some_and(|size| pos < *size);
+        let job = backing.write_meta(id, pos, data);
+        if is_in_data {
+            self.data_area_ends(vnr, pos);
+        }
+        self.start_disk(job);
+    }
+
+    /// Views and checkpoints rely on the size that a volume had. 0 is unknown, and no change.
+    fn data_area_ends(&mut self, vnr: VolumeNr, size: u64) {
+        if size > 0 {
+            self.fail_views_beyond(vnr, size);
+            self.checkpoints_see_size(vnr, size);
+        }
+    }
+
+    pub(crate) fn start_disk(&mut self, (job, op): (Job, Op)) {
         self.ring.push(Token::Disk(job), op);
     }
 
-    fn disk_done(&mut self, outcome: Outcome) {
+    pub(crate) fn disk_done(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::More(job, op) => self.start_disk((job, op)),
             Outcome::Done(id, result) => self.inbox.push_back(Input::IoDone { id, result }),
@@ -507,19 +547,28 @@ impl Engine {
 
     fn drop_backing(&mut self, vnr: VolumeNr) {
         // The device is closed with the last operation on it.
-        self.backings.remove(&vnr);
+        let backing = self.backings.remove(&vnr);
+        self.fail_views(vnr, "the disk was detached");
+        self.save_checkpoints(vnr, backing);
         if let Some(volume) = self.local.volumes.get_mut(&vnr.0) {
             volume.backing = None;
             let minor = volume.minor;
             self.ends_resync_after(minor);
         }
+        self.status_changed = true;
+        if !self.checkpoints.is_saving(vnr) {
+            self.disk_released(vnr);
+        }
+    }
+
+    /// Replies to the clients that wait for the end of a detach.
+    pub(crate) fn disk_released(&mut self, vnr: VolumeNr) {
         let (ended, others) = std::mem::take(&mut self.detaching).into_iter().partition(|(v, _)| *v == vnr);
         self.detaching = others;
         let ended: Vec<(VolumeNr, ReplyTo)> = ended;
         for (_, to) in ended {
             self.reply(to, Reply::done());
         }
-        self.status_changed = true;
     }
 
     /// Whether the core wants packets of that peer's data stream now.

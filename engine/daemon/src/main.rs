@@ -2,9 +2,12 @@
 //!
 //! One thread runs the loop ([`engine`]) around the state machine of `palisade-core`. Digests ([`digests`]) and calls
 //! that wait ([`ring`]) have threads of their own. [`net`] is the peers, [`disk`] the backing devices, [`front`] the
-//! block front ends, [`control`] the clients, [`handlers`] the administrator's scripts. [`ring`] and [`sys`] talk to
-//! the kernel. Nothing here decides what a packet or a state means: the core does.
+//! block front ends, [`control`] the clients, [`handlers`] the administrator's scripts, [`view`] and [`checkpoint`] what
+//! backups read. [`ring`] and [`sys`] talk to the kernel. Nothing here decides what a packet or a state means: the core
+//! does.
 
+mod checkpoint;
+mod chunk_set;
 mod config;
 mod control;
 mod core_api;
@@ -18,6 +21,7 @@ mod history;
 mod net;
 mod notes;
 mod obstacles;
+mod offload;
 mod process;
 mod processors;
 mod record;
@@ -28,6 +32,7 @@ mod resync_order;
 mod ring;
 mod stalls;
 mod sys;
+mod view;
 mod votes;
 
 use palisade_control::{ENGINE_TAKEN, EngineRecord, runtime_dir};

@@ -36,6 +36,10 @@ impl Engine {
             self.reply(to, Reply::done());
             return Ok(());
         }
+        if self.views.any() {
+            let why = "The resource has a view, whose socket is named after it; delete the view first.";
+            return Err(refuse(code::RES_IN_USE, why.to_owned()));
+        }
         let claimed = process::claim(&self.runtime, new)
             .map_err(|e| refuse(code::INVALID_REQUEST, format!("Cannot lock resource name {new}: {e}.")))?;
         let Some(lock) = claimed else {

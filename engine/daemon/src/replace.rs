@@ -75,6 +75,9 @@ impl Engine {
         if !self.handlers.is_idle() {
             return Some("A handler is still running; retry when it finishes.".into());
         }
+        if self.views.any() {
+            return Some("The resource has a view, which would be lost; see 'palisade view list'.".into());
+        }
         let volumes = || self.local.volumes.iter().map(|(nr, volume)| (VolumeNr(*nr), volume));
         for (vnr, volume) in volumes() {
             match self.nbd_openers(vnr) {

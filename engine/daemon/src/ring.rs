@@ -12,7 +12,7 @@
 mod buffer_slots;
 mod busy;
 mod plain;
-mod threads;
+pub mod threads;
 mod uring;
 
 use bytes::Bytes;
@@ -339,6 +339,11 @@ impl<T> Ring<T> {
             (op, Way::Plain(plain)) => plain.start(key.user_data(), op, &self.threads, &mut self.ended),
         }
         key
+    }
+
+    /// The tokens of the operations that [`Self::next`] has not returned yet.
+    pub fn tokens(&self) -> impl Iterator<Item = &T> {
+        self.slots.iter().filter_map(|slot| Some(&slot.job.as_ref()?.0))
     }
 
     /// Submits what is queued and waits until something completed or the time is over.

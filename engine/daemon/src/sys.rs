@@ -6,7 +6,7 @@
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
-use rustix::event::{EventfdFlags, eventfd};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::fs::{self, AtFlags, FallocateFlags, FlockOperation, Mode, OFlags, SeekFrom, StatxFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 use rustix::mm::{MlockAllFlags, mlockall};
@@ -34,6 +34,12 @@ pub fn is_in_other_network(socket: BorrowedFd<'_>) -> bool {
     let network = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/net")).ok();
     let theirs = caller(socket).ok().and_then(|peer| network(&peer.pid.to_string()));
     theirs.is_some_and(|theirs| network("self").is_some_and(|own| own != theirs))
+}
+
+/// Whether the other end of a socket has stopped sending.
+pub fn is_hung_up(socket: BorrowedFd<'_>) -> bool {
+    let mut sockets = [PollFd::new(&socket, PollFlags::RDHUP)];
+    poll(&mut sockets, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
 }
 
 /// Takes an exclusive lock on a file, without waiting. `false`: someone else has it.

@@ -1,65 +1,15 @@
 //! Disks with blocks of 4096 bytes, and disks that do not discard. They are loop devices, so this needs root and
 //! `/dev/loop-control`; without them there is nothing to test.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used, unsafe_code)]
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod support;
 
 use palisade_control::{Command, Options};
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
+use support::loop_device::{Loop, run};
 use support::{Cluster, Leftovers, Node, Setup, carriers, until};
-
-/// A loop device over the disk of a node, which takes the disk's place.
-struct Loop(PathBuf);
-
-impl Loop {
-    fn under(node: &mut Node, block: u32) -> Option<Self> {
-        let block = block.to_string();
-        let options = ["--find", "--show", "--direct-io=on", "--sector-size", &block];
-        let made = Process::new("losetup").args(options).arg(&node.disk).output().ok()?;
-        if !made.status.success() {
-            eprintln!(
-                "not tested, there are no loop devices here: {}",
-                String::from_utf8_lossy(&made.stderr)
-            );
-            return None;
-        }
-        node.disk = PathBuf::from(String::from_utf8(made.stdout).unwrap().trim());
-        Some(Self(node.disk.clone()))
-    }
-
-    fn queue(&self, name: &str) -> PathBuf {
-        Path::new("/sys/block").join(self.0.file_name().unwrap()).join("queue").join(name)
-    }
-
-    /// Bytes written to it so far.
-    fn written(&self) -> u64 {
-        let stat = std::fs::read_to_string(self.queue("../stat")).unwrap();
-        512 * stat.split_whitespace().nth(6).unwrap().parse::<u64>().unwrap()
-    }
-}
-
-impl Drop for Loop {
-    fn drop(&mut self) {
-        let _ = Process::new("losetup").arg("-d").arg(&self.0).status();
-        // A queue limit that a test set stays when the file is detached. It ends with the loop device.
-        const LOOP_CTL_REMOVE: libc::Ioctl = 0x4c81;
-        let number =
-            self.0.to_str().and_then(|path| path.strip_prefix("/dev/loop")?.parse::<libc::c_int>().ok());
-        if let (Ok(control), Some(number)) = (std::fs::File::open("/dev/loop-control"), number) {
-            // SAFETY: no pointers.
-            unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_REMOVE, number) };
-        }
-    }
-}
-
-fn run(program: &str, args: &[&str]) -> String {
-    let out = Process::new(program).args(args).output().unwrap();
-    assert!(out.status.success(), "{program} {args:?}: {out:?}");
-    String::from_utf8(out.stdout).unwrap().trim().to_owned()
-}
 
 fn disks(cluster: &mut Cluster) -> Vec<String> {
     cluster.nodes.iter_mut().map(|n| n.status().devices[0].disk_state.as_str().to_owned()).collect()

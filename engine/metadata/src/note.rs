@@ -67,7 +67,8 @@ impl LocationHint {
 }
 
 /// The folder of the notes: `directory`, `PALISADE_STATE_DIR`, or where the tools of DRBD have theirs.
-pub(crate) fn state_directory(directory: Option<&str>) -> PathBuf {
+#[must_use]
+pub fn state_directory(directory: Option<&str>) -> PathBuf {
     let named = || std::env::var_os("PALISADE_STATE_DIR").filter(|v| !v.is_empty()).map(PathBuf::from);
     directory.map(PathBuf::from).or_else(named).unwrap_or_else(|| PathBuf::from("/var/lib/drbd"))
 }
@@ -76,6 +77,12 @@ pub(crate) fn state_directory(directory: Option<&str>) -> PathBuf {
 #[must_use]
 pub fn history_of(resource: &str) -> PathBuf {
     state_directory(None).join(format!("{resource}.history"))
+}
+
+/// The file that holds the checkpoints of a minor while its disk is detached.
+#[must_use]
+pub fn checkpoints_of(minor: u32) -> PathBuf {
+    state_directory(None).join(format!("drbd-minor-{minor}.checkpoints"))
 }
 
 /// Notes where the metadata of a minor is that an engine attached. Its UUID is kept: that does not change

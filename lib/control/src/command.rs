@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Endpoint, Options};
+use crate::{Endpoint, NewView, Options};
 
 /// An entry of [`Command::Handlers`] that is no handler. It says that the only volume was configured without a number,
 /// so that `/dev/drbd/by-res/RESOURCE` is the link to it and no folder. Engines that do not know it ignore it.
@@ -306,6 +306,22 @@ pub enum Command {
         /// Path of its program.
         program: String,
     },
+    /// Creates a point-in-time view of all volumes: [`Payload::View`](crate::Payload::View).
+    CreateView(NewView),
+    /// Deletes a view.
+    DeleteView {
+        /// The view's name.
+        name: String,
+        /// Fail the I/O of its users instead of refusing.
+        force: bool,
+    },
+    /// Stops tracking the changes since a checkpoint. One that does not exist is only a warning.
+    DeleteCheckpoint {
+        /// The checkpoint's name.
+        name: String,
+    },
+    /// Asks for [`Payload::Views`](crate::Payload::Views).
+    ListViews,
     /// Takes everything down and ends the engine.
     Down,
     /// Ends an engine without volumes and connections.
@@ -357,6 +373,7 @@ impl Command {
                 | Self::GetGi { .. }
                 | Self::Differences { .. }
                 | Self::TimeoutType { .. }
+                | Self::ListViews
         )
     }
 
@@ -395,6 +412,10 @@ impl Command {
             Self::Verify { .. } => "verify",
             Self::Handlers { .. } => "handlers",
             Self::ReplaceEngine { .. } => "replace-engine",
+            Self::CreateView(_) => "view create",
+            Self::DeleteView { .. } => "view delete",
+            Self::DeleteCheckpoint { .. } => "view forget",
+            Self::ListViews => "view list",
             Self::Down => "down",
             Self::DelResource => "del-resource",
             Self::Status => "status",

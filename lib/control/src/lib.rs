@@ -33,6 +33,7 @@ mod settings;
 mod state;
 mod status;
 pub mod tiebreaker;
+mod view;
 
 /// Reads text files, however an editor saved them.
 pub use palisade_conf::text;
@@ -64,3 +65,4 @@ pub use status::{
     ConnectionStatus, DeviceStatistics, DeviceStatus, Guarantee, Obstacles, PathStatus, PeerDeviceStatus,
     ResourceStatus, ResyncSuspended, RosterRecord, RosterStatus, SyncDetails, VerifyDetails,
 };
+pub use view::{CheckpointStatus, NewView, ViewList, ViewStatus, ViewVolume};

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Command, Event, GenerationInfo, Refusal, ResourceStatus, RunningResource};
+use crate::{Command, Event, GenerationInfo, Refusal, ResourceStatus, RunningResource, ViewList, ViewStatus};
 
 /// Version of this conversation. Only equal versions talk to each other.
 pub const PROTOCOL_VERSION: u32 = 1;
@@ -143,6 +143,10 @@ pub enum Payload {
     Differences(Differences),
     /// To [`Command::TimeoutType`].
     Timeout(TimeoutType),
+    /// To [`Command::CreateView`].
+    View(ViewStatus),
+    /// To [`Command::ListViews`].
+    Views(ViewList),
 }
 
 /// A part of what two nodes do not have in common, in sectors.

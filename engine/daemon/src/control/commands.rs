@@ -3,6 +3,7 @@
 //! Local configuration changes only when the core agreed, so a refused command leaves nothing half applied.
 
 use super::ReplyTo;
+use crate::checkpoint::{self, Checkpoint};
 use crate::config::{LocalBacking, LocalPeer, LocalVolume};
 use crate::core_api::{
     AdminError, Command as CoreCommand, Core, CoreConfig, NodeId, NodeMask, PeerSpec, Refusal as CoreRefusal,
@@ -35,7 +36,7 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 const CLAIM_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What opening the devices of an attach led to, as soon as that is known.
-type Opening = Arc<Mutex<Option<Result<disk::Opened, Refusal>>>>;
+type Opening = Arc<Mutex<Option<Result<(disk::Opened, Vec<Checkpoint>), Refusal>>>>;
 
 /// An attach that waits for its devices.
 #[derive(Debug)]
@@ -177,6 +178,13 @@ impl Engine {
             }
             Command::ReplaceEngine { program } => self.begin_replace(to, program),
             Command::DelResource => self.del_resource(to),
+            Command::CreateView(request) => self.create_view(to, request),
+            Command::DeleteView { name, force } => self.delete_view(to, name, force),
+            Command::DeleteCheckpoint { name } => self.delete_checkpoint(to, &name),
+            Command::ListViews => {
+                self.list_views(to);
+                Ok(())
+            }
             other => self.dispatch_simple(to, other),
         }
     }
@@ -661,9 +669,12 @@ impl Engine {
     fn begin_open(&mut self, claim: Claim) {
         let (opening, pool) = (Arc::clone(&claim.opening), self.pool.clone());
         let LocalBacking { disk, meta_disk, meta_index, .. } = claim.local.clone();
-        let node_id = self.local.node_id.unwrap_or_default();
+        let (node_id, minor) = (self.local.node_id.unwrap_or_default(), claim.minor);
         let open = Op::call(move || {
-            let opened = disk::open(&disk, &meta_disk, meta_index, node_id, &pool);
+            let opened = disk::open(&disk, &meta_disk, meta_index, node_id, &pool).map(|opened| {
+                let checkpoints = checkpoint::file::take(minor, &opened);
+                (opened, checkpoints)
+            });
             *opening.lock().unwrap_or_else(PoisonError::into_inner) = Some(opened);
             Ok(0)
         });
@@ -692,12 +703,14 @@ impl Engine {
         }
         self.attaching.remove(&claim.minor);
         let to = claim.to;
-        if let Err(refused) = opened.and_then(|opened| self.take_disk(claim, opened)) {
+        if let Err(refused) =
+            opened.and_then(|(opened, checkpoints)| self.take_disk(claim, opened, checkpoints))
+        {
             self.reply(to, Reply::Refused(refused));
         }
     }
 
-    fn take_disk(&mut self, claim: Claim, opened: disk::Opened) -> Outcome {
+    fn take_disk(&mut self, claim: Claim, opened: disk::Opened, checkpoints: Vec<Checkpoint>) -> Outcome {
         let Claim { to, minor, local, .. } = claim;
         // The volume may have gone meanwhile, or be about to.
         let vnr = self.volume(minor)?;
@@ -713,6 +726,7 @@ impl Engine {
         backing.md_flushes.set(md_flushes);
         backing.set_discard_zeroes(config.discard_zeroes_if_aligned);
         self.backings.insert(vnr, backing);
+        self.checkpoints.restore(vnr, checkpoints);
         self.failures.split_at_attach.remove(&vnr);
         self.orphan_has_disk(vnr, &local.disk, &core.superblock);
         let (were_away, metadata_end) = (were_away(&core.superblock), core.layout.area_end());
@@ -744,7 +758,7 @@ impl Engine {
                 engine.set_client(vnr);
             }
             engine.status_changed = true;
-            if force || !engine.backings.contains_key(&vnr) {
+            if force || !(engine.backings.contains_key(&vnr) || engine.checkpoints.is_saving(vnr)) {
                 engine.reply(to, Reply::done());
             } else {
                 engine.detaching.push((vnr, to));

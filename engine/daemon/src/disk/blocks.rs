@@ -95,6 +95,11 @@ impl Blocks {
         Ok(buf)
     }
 
+    /// See [`sys::seek_allocated`].
+    pub fn seek_allocated(&self, pos: u64, allocated: bool) -> io::Result<Option<u64>> {
+        sys::seek_allocated(self.file.as_fd(), pos, allocated)
+    }
+
     /// Writes any range: what else is in its first and last block is read first.
     pub fn merge(&self, pos: u64, data: &[u8], dsync: bool) -> io::Result<()> {
         let range = pos..pos + data.len() as u64;

@@ -175,7 +175,8 @@ impl Device {
     }
 }
 
-fn sys_path(device: u64) -> PathBuf {
+/// The directory of a block device in sysfs.
+pub fn sys_path(device: u64) -> PathBuf {
     PathBuf::from(format!("/sys/dev/block/{}:{}", libc::major(device), libc::minor(device)))
 }
 

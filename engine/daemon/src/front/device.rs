@@ -8,7 +8,9 @@ use palisade_export::{
     BackendKind, BlockRequest, DeviceError, DeviceEvent, DeviceExport, DeviceParams, Orphan, RingCommand,
     Usage, User,
 };
-use palisade_export::{is_node_free, link_node, open_device, orphan_patience, reserve_node, unreserve_node};
+use palisade_export::{
+    is_node_free, link_node, open_device, orphan_patience, remove_stale_views, reserve_node, unreserve_node,
+};
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
@@ -162,7 +164,15 @@ impl Engine {
     /// resource has died, or something has the name of the node.
     pub(crate) fn node_clean_up(&mut self, vnr: VolumeNr) {
         let Some(minor) = self.local.volumes.get(&vnr.0).map(|volume| volume.minor) else { return };
-        if is_unwanted() || self.seeks_orphan(vnr, minor) {
+        if is_unwanted() {
+            return;
+        }
+        let remove_views = move || {
+            remove_stale_views(minor);
+            Ok(0)
+        };
+        self.ring.push(Token::Nobody, Op::call(remove_views));
+        if self.seeks_orphan(vnr, minor) {
             return;
         }
         if is_node_free(&DeviceParams::new(minor, 0)) {
@@ -670,11 +680,11 @@ pub(crate) fn node_unreserve(minor: u32) {
 }
 
 /// What the administrator wants to carry device nodes, if he says so.
-fn wanted() -> Option<String> {
+pub(crate) fn wanted() -> Option<String> {
     std::env::var("PALISADE_DEVICE").ok()
 }
 
 /// Whether this process makes no nodes at all.
-fn is_unwanted() -> bool {
+pub(crate) fn is_unwanted() -> bool {
     wanted().is_some_and(|kind| kind == "none")
 }

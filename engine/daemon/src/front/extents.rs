@@ -94,7 +94,7 @@ fn look(file: File, looking: &ExtentQuery) -> io::Result<Fd> {
 }
 
 /// The holes of a range; `seek` gives the next byte that is data, or is not. Partly used blocks are data.
-fn holes_of(
+pub(crate) fn holes_of(
     range: Range<u64>,
     runs_max: usize,
     seek: impl Fn(u64, bool) -> io::Result<Option<u64>>,

@@ -61,6 +61,8 @@ impl Shared {
 /// The threads, as the ring sees them.
 pub struct Threads {
     shared: Arc<Shared>,
+    name: &'static str,
+    max: usize,
 }
 
 impl Threads {
@@ -69,8 +71,16 @@ impl Threads {
     /// # Errors
     /// No descriptor is left.
     pub fn new() -> io::Result<Self> {
+        Self::named("disk", THREADS_MAX)
+    }
+
+    /// Up to `max` threads, for calls that must not occupy those of the ring.
+    ///
+    /// # Errors
+    /// No descriptor is left.
+    pub fn named(name: &'static str, max: usize) -> io::Result<Self> {
         let shared = Shared { state: Mutex::default(), work: Condvar::new(), bell: sys::bell()? };
-        Ok(Self { shared: Arc::new(shared) })
+        Ok(Self { shared: Arc::new(shared), name, max })
     }
 
     /// Readable when something ended.
@@ -82,9 +92,9 @@ impl Threads {
     pub fn start(&self, key: u64, work: Work) {
         let mut state = self.shared.state();
         state.queue.push_back((key, work));
-        if state.idle < state.queue.len() && state.threads < THREADS_MAX {
+        if state.idle < state.queue.len() && state.threads < self.max {
             let shared = Arc::clone(&self.shared);
-            match std::thread::Builder::new().name("disk".into()).spawn(move || shared.serve()) {
+            match std::thread::Builder::new().name(self.name.into()).spawn(move || shared.serve()) {
                 Ok(_) => state.threads += 1,
                 // Another one takes it when it is free.
                 Err(_) if state.threads > 0 => {}

@@ -3,7 +3,9 @@
 // Each test takes what it needs of it.
 #![allow(clippy::unwrap_used, clippy::panic, dead_code, unsafe_code)]
 
+pub mod loop_device;
 pub mod ports;
+pub mod views;
 
 use palisade_control::{
     Client, Command, ConnectionStatus, Endpoint, MetaIndex, Options, Payload, Reply, ResourceStatus,
@@ -647,7 +649,16 @@ pub fn carriers(minor: u32) -> Vec<PathBuf> {
 
 /// Offset, length and state of each run that `nbdinfo --map` shows.
 pub fn map(node: &Node, context: &str) -> Vec<[u64; 3]> {
-    let uri = format!("nbd+unix:///?socket={}", node.nbd_path().display());
+    map_of(&node.nbd_path(), context)
+}
+
+pub fn nbd_uri(socket: &Path) -> String {
+    format!("nbd+unix:///?socket={}", socket.display())
+}
+
+/// As [`map`], for any socket.
+pub fn map_of(socket: &Path, context: &str) -> Vec<[u64; 3]> {
+    let uri = nbd_uri(socket);
     let map = format!("--map={context}");
     let out = Process::new("nbdinfo").args([map.as_str(), uri.as_str()]).output().unwrap();
     assert!(out.status.success(), "{out:?}");
