@@ -7,9 +7,8 @@ mod support;
 
 use palisade_control::{Command, Options};
 use std::path::{Path, PathBuf};
-use std::process::Command as Process;
 use support::loop_device::{Loop, run};
-use support::{Cluster, Leftovers, Node, Setup, carriers, until};
+use support::{Cluster, Leftovers, Setup, carriers, until};
 
 fn disks(cluster: &mut Cluster) -> Vec<String> {
     cluster.nodes.iter_mut().map(|n| n.status().devices[0].disk_state.as_str().to_owned()).collect()

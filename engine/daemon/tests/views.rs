@@ -185,26 +185,24 @@ fn a_view_fails_before_its_file_system_is_full_and_frees_it() {
 
 #[test]
 fn a_view_whose_file_hangs_fails_before_any_timeout_of_the_replication() {
-    let strict_net = || Command::NetOptions {
-        peer_node_id: 0,
-        options: options(&[("timeout", "25"), ("ko-count", "1")]),
-        set_defaults: false,
-    };
-    let strict_disk = Command::DiskOptions {
-        minor: MINOR,
-        options: options(&[("disk-timeout", "25")]),
-        set_defaults: false,
-    };
-    for strict in [None, Some(strict_net()), Some(strict_disk)] {
-        let mut cluster = filled();
-        if let Some(Command::NetOptions { options, set_defaults, .. }) = strict.clone() {
-            cluster.nodes[0].ok(Command::NetOptions { peer_node_id: 1, options, set_defaults });
+    let short_ko = |cluster: &mut Cluster| {
+        for (n, peer_node_id) in [(0, 1), (1, 0)] {
+            let options = options(&[("timeout", "20"), ("ko-count", "1")]);
+            cluster.nodes[n].ok(Command::NetOptions { peer_node_id, options, set_defaults: false });
         }
-        strict.into_iter().for_each(|command| cluster.nodes[1].ok(command));
+    };
+    let short_disk_timeout = |cluster: &mut Cluster| {
+        let options = options(&[("disk-timeout", "25")]);
+        cluster.nodes[1].ok(Command::DiskOptions { minor: MINOR, options, set_defaults: false });
+    };
+    let configurations: [fn(&mut Cluster); 3] = [|_| {}, short_ko, short_disk_timeout];
+    for configure in configurations {
+        let mut cluster = filled();
+        configure(&mut cluster);
         let image = cluster.nodes[1].dir.join("image").display().to_string();
         let store = FileSystem::new(
             &cluster.nodes[1],
-            &format!("mkfs.ext4 -q {image} 64M >&2 && mount -o loop {image}"),
+            &format!("mkfs.ext4 -q {image} 64M >/dev/null && mount -o loop {image}"),
         );
         let view = cluster.nodes[1].create_view(store.view("v"));
         run("fsfreeze", &["--freeze", store.path.to_str().unwrap()]);

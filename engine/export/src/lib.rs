@@ -41,7 +41,7 @@ pub use carried::open_device;
 pub use device::{
     BackendKind, DeviceError, DeviceEvent, DeviceExport, DeviceParams, NodeOwner, RingCommand, Usage, User,
 };
-pub use node::link_node;
+pub use node::{check_unused, link_node};
 pub use orphan::{Orphan, orphan_patience};
 pub use reserved::{is_node_free, reserve_node, unreserve_node};
 pub use stale_views::remove_stale_views;

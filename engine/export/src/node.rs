@@ -314,6 +314,16 @@ impl Node {
     }
 }
 
+/// Checks that the device behind a node has no users. Call it on a thread.
+///
+/// # Errors
+/// [`DeviceError::InUse`], or `/proc` cannot be read.
+pub fn check_unused(node: &Path) -> Result<(), DeviceError> {
+    // A node that is gone is no obstacle.
+    let Ok(found) = fs::symlink_metadata(node) else { return Ok(()) };
+    Node::new(node.into(), Vec::new(), sys::dev_number(&found)).refuse_if_used()
+}
+
 /// Links to a node. A link that is there already is replaced.
 ///
 /// # Errors

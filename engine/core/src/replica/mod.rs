@@ -119,6 +119,13 @@ impl Core {
         })
     }
 
+    /// Whether the disks may have a write without one of an earlier epoch. That is so only while the last writes of a lost
+    /// peer are applied, which no longer wait for their epochs.
+    #[must_use]
+    pub fn writes_out_of_order(&self) -> bool {
+        self.peer_writes.iter().any(|(_, r)| r.orphan)
+    }
+
     /// Submits replicated writes that may go.
     ///
     /// Writes of later epochs are not looked at: with protocol A thousands may wait, and this runs for each of them.

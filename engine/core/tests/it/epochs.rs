@@ -139,3 +139,20 @@ pub fn a_write_is_not_done_if_nobody_is_left_who_has_it() {
     c.release();
     assert_eq!(c.result(0, write), Some(&BlockResult::IoError));
 }
+
+/// A view must not be taken meanwhile.
+#[test]
+fn a_replica_reports_that_it_writes_the_epochs_of_a_lost_peer_at_once() {
+    let mut c = pair_under(WireProtocol::A);
+    c.slow(1, Slow::Write);
+    c.write(0, 0, 4096, 1);
+    c.io(0, BlockOp::Flush);
+    c.write(0, 8, 4096, 2);
+    let state = |c: &Cluster| (c.writes_in_flight(1, 8), c.nodes[1].core.writes_out_of_order());
+    assert_eq!(state(&c), (0, false));
+    c.cut_link(0, 1);
+    c.settle();
+    assert_eq!(state(&c), (1, true));
+    c.release();
+    assert_eq!(state(&c), (0, false));
+}

@@ -1,6 +1,7 @@
 //! Lists and deletes views and checkpoints. A command that changes them runs alone.
 
 use super::View;
+use super::device::detach_all;
 use crate::control::ReplyTo;
 use crate::engine::Engine;
 use palisade_control::{Payload, Refusal, Reply, ViewList, code};
@@ -30,7 +31,7 @@ impl Engine {
         let devices = view.devices();
         self.views.busy = true;
         self.offload(
-            move || devices.iter().try_for_each(|device| device.detach(force)),
+            move || detach_all(&devices, force),
             move |engine, detached| {
                 if detached.is_ok() || force {
                     engine.remove_view(&name);

@@ -13,7 +13,7 @@ use super::store::Store;
 use super::{View, Volume};
 use crate::checkpoint;
 use crate::control::ReplyTo;
-use crate::core_api::{Time, VolumeNr};
+use crate::core_api::{Core, Time, VolumeNr};
 use crate::engine::{Engine, Token};
 use crate::front::device::is_unwanted;
 use palisade_control::{NewView, Payload, Refusal, Reply};
@@ -134,6 +134,9 @@ impl Engine {
 
     /// Adds a view of the disks as they are now, with its checkpoint; or neither.
     fn add_view(&mut self, request: NewView, stores: Vec<(VolumeNr, Store)>) -> Result<(), String> {
+        if self.core.as_ref().is_some_and(Core::writes_out_of_order) {
+            return Err("a peer has just disconnected, and its last writes are not on disk yet; retry".into());
+        }
         let created = palisade_os::clock::unix_seconds();
         let volumes = stores.into_iter().map(|(vnr, store)| self.view_volume(&request, vnr, store));
         let volumes = volumes.collect::<Result<Vec<Volume>, String>>()?;

@@ -6,7 +6,9 @@ use super::image::Image;
 use super::requests::Requests;
 use crate::front::device::wanted;
 use crate::sys;
-use palisade_export::{BackendKind, BufferPool, DeviceEvent, DeviceExport, DeviceParams, open_device};
+use palisade_export::{
+    BackendKind, BufferPool, DeviceEvent, DeviceExport, DeviceParams, check_unused, open_device,
+};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -103,6 +105,18 @@ impl Device {
             )),
         }
     }
+}
+
+/// Removes the devices of a view. Without `force`, all of them stay if one is in use.
+pub(super) fn detach_all(devices: &[Arc<Device>], force: bool) -> Result<(), String> {
+    if !force {
+        devices
+            .iter()
+            .filter_map(|device| device.path())
+            .try_for_each(check_unused)
+            .map_err(|e| e.to_string())?;
+    }
+    devices.iter().try_for_each(|device| device.detach(force))
 }
 
 impl Drop for Device {
