@@ -25,7 +25,7 @@ impl Fixture {
     /// `number` tells the tests of this file apart.
     fn new(number: u32) -> Self {
         let mounts = mount_namespace("true");
-        let minor = 500_000 + std::process::id() % 100_000 * 4 + number;
+        let minor = 500_000 + std::process::id() % 50_000 * 8 + number;
         let site =
             Self { dir: tempfile::tempdir().unwrap(), mounts, resource: format!("dev-{minor}"), minor };
         site.grow(64 * MIB);
@@ -58,6 +58,27 @@ impl Fixture {
              on alpha {{ node-id 0; address 127.0.0.1:7788; }} }}\n"
         );
         std::fs::write(self.path("drbd.conf"), text).unwrap();
+    }
+
+    /// Adds volume 1, and returns its minor.
+    fn add_volume(&self) -> u32 {
+        // Below the minors of all sites.
+        let second = self.minor - 400_000;
+        let volume = |number: u32, disk: &str, minor: u32| {
+            let disk = self.path(disk);
+            format!(
+                "volume {number} {{ device minor {minor}; disk {}; meta-disk internal; }}\n",
+                disk.display()
+            )
+        };
+        let volumes = volume(0, "disk", self.minor) + &volume(1, "second", second);
+        File::create(self.path("second")).unwrap().set_len(64 * MIB).unwrap();
+        self.configure_volumes(&self.resource, &volumes);
+        self.adm("create-md --force", &format!("{}/1", self.resource));
+        for verb in ["adjust", "primary --force"] {
+            self.adm(verb, &self.resource);
+        }
+        second
     }
 
     /// Runs a line where the file system is mounted; `DEV` and `MNT` stand for the device and its place.
@@ -141,19 +162,7 @@ fn a_resize_has_ended_when_its_command_ends() {
 #[test]
 fn a_volume_that_has_nothing_to_grow_does_not_keep_the_others_from_it() {
     let site = Fixture::new(3);
-    // Below the minors of all sites.
-    let second = site.minor - 400_000;
-    let volume = |number: u32, disk: &str, minor: u32| {
-        let disk = site.path(disk);
-        format!("volume {number} {{ device minor {minor}; disk {}; meta-disk internal; }}\n", disk.display())
-    };
-    let volumes = volume(0, "disk", site.minor) + &volume(1, "second", second);
-    File::create(site.path("second")).unwrap().set_len(64 * MIB).unwrap();
-    site.configure_volumes(&site.resource, &volumes);
-    site.adm("create-md --force", &format!("{}/1", site.resource));
-    for verb in ["adjust", "primary --force"] {
-        site.adm(verb, &site.resource);
-    }
+    let second = site.add_volume();
     let bytes = || site.ok(&format!("blockdev --getsize64 /dev/drbd{second}")).trim().parse::<u64>().unwrap();
     let small = bytes();
     File::options().write(true).open(site.path("second")).unwrap().set_len(96 * MIB).unwrap();
@@ -202,4 +211,49 @@ fn a_renamed_resource_goes_down_and_up_by_its_new_name() {
     site.adm("primary", &new);
     site.ok("mount DEV MNT");
     site.ok("test -s MNT/file");
+}
+
+#[test]
+fn a_view_is_mounted_with_the_old_files_and_its_checkpoint_survives_a_restart() {
+    let site = Fixture::new(4);
+    let second = site.add_volume();
+    let view = |line: &str| format!("{PALISADE} view {}", line.replace("RES", &site.resource));
+    let json = |line: &str| serde_json::from_str::<serde_json::Value>(&site.ok(&view(line))).unwrap();
+    let error = |line: &str| {
+        let output = site.run(&view(line));
+        assert_eq!(output.status.code(), Some(1), "{line}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    site.mount();
+    site.ok("mkdir MNT/old");
+    site.ok("sync -f MNT");
+    assert!(error("create RES v --dir MNT").contains("is on volume 0 itself"));
+    assert!(error("create RES v --max-size much").contains("invalid size 'much'"));
+    assert!(error("create other v").contains("no engine is running for resource 'other'"));
+
+    let created = json("create RES v --checkpoint c --json");
+    let device = created["volumes"][0]["device"].as_str().unwrap();
+    assert_eq!(created["volumes"][1]["device"], format!("/dev/drbd/views/{second}/v"));
+    site.ok("mv MNT/old MNT/new");
+    site.ok("umount MNT");
+    site.ok(&format!("mount -o ro,noload {device} MNT"));
+    assert_eq!(site.ok("ls MNT"), "lost+found\nold\n");
+    assert!(error("delete RES v").contains("mounted on"));
+    assert!(site.ok(&view("list")).contains(device));
+    site.ok("umount MNT");
+    let open = File::open(format!("/dev/drbd/views/{second}/v")).unwrap();
+    assert!(error("delete RES v").contains("held open by"));
+    site.ok(&format!("test -b {device}"));
+    drop(open);
+    site.ok(&view("delete RES v"));
+
+    for verb in ["down", "up"] {
+        site.adm(verb, &site.resource);
+    }
+    let created = json("create RES v --since c --no-device --json");
+    let volumes = &created["volumes"];
+    assert!((1..32 * MIB).contains(&volumes[0]["changed"].as_u64().unwrap()), "{created}");
+    assert!(volumes[1]["changed"] == 0 && volumes[1]["device"].is_null(), "{created}");
+    site.ok(&view("forget RES c"));
+    assert_eq!(json("list RES --json"), serde_json::json!({ "views": [created], "checkpoints": [] }));
 }

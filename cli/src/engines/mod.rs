@@ -115,6 +115,7 @@ pub fn call(resource: &str, command: Command) -> Result<Reply, ClientError> {
         | Command::Show
         | Command::GetGi { .. }
         | Command::Differences { .. }
+        | Command::ListViews
         | Command::TimeoutType { .. } => QUERY_TIMEOUT,
         _ => CHANGE_TIMEOUT,
     };

@@ -7,6 +7,7 @@
 //! | `palisade node` | [`node`] |
 //! | `fence_palisade` | [`fence_agent`] |
 //! | `palisade volume` | [`volume`], one file for each subcommand |
+//! | `palisade view` | [`view`] |
 //! | `palisade split-brain` | [`split_brain`] |
 //! | `palisade tls` | [`tls`] |
 //! | `palisade example` | [`example`] |
@@ -31,6 +32,7 @@ pub mod storage;
 pub mod tls;
 pub mod upgrade;
 pub mod upgrade_engine;
+pub mod view;
 pub mod volume;
 
 use std::io::IsTerminal;

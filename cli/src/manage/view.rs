@@ -1,0 +1,250 @@
+//! `palisade view`: point-in-time views and checkpoints on this node. The engine does the work (`engine/daemon/src/view`).
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use palisade_control::{
+    CheckpointStatus, ClientError, Command as Request, NewView, Payload, Reply, ViewList, ViewStatus,
+    running_resources,
+};
+use palisade_os::{clock, human};
+use serde::Serialize;
+
+use super::volume::size;
+use super::{exit_status, notice};
+use crate::engines;
+use crate::output::{print, table};
+
+/// Read a volume as it was at one moment, while it keeps replicating
+///
+/// A view is a read-only, crash-consistent image of a resource's volumes on this node, usually a Secondary. It is served
+/// over NBD and as a block device, and lasts until it is deleted or the resource goes down.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    Create(Create),
+    List(List),
+    Delete(Delete),
+    Forget(Forget),
+}
+
+/// Create a view of a resource as it is now
+///
+/// The local disks must be UpToDate. Before a block is overwritten, the engine saves its old contents. If that fails, the
+/// view fails and replication continues.
+#[derive(Debug, clap::Args)]
+struct Create {
+    /// Name of the resource or volume
+    resource: String,
+    /// Name for the view
+    name: String,
+    /// Directory for the old blocks (default: /var/lib/drbd)
+    #[arg(long, value_name = "DIRECTORY")]
+    dir: Option<PathBuf>,
+    /// Limit for the old blocks of each volume
+    #[arg(long, value_name = "SIZE", default_value = "10G")]
+    max_size: String,
+    /// Serve the view over NBD only
+    #[arg(long)]
+    no_device: bool,
+    /// Track the blocks that change from now on, under this name
+    #[arg(long, value_name = "CHECKPOINT")]
+    checkpoint: Option<String>,
+    /// Report the blocks changed since this checkpoint, in the NBD context qemu:dirty-bitmap:CHECKPOINT
+    #[arg(long, value_name = "CHECKPOINT")]
+    since: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// List the views and checkpoints on this node
+#[derive(Debug, clap::Args)]
+struct List {
+    /// List those of this resource only
+    resource: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Delete a view and free its old blocks; its checkpoint stays
+#[derive(Debug, clap::Args)]
+struct Delete {
+    /// Name of the resource or volume
+    resource: String,
+    /// Name of the view
+    name: String,
+    /// Delete it even if it is in use; its users get I/O errors
+    #[arg(long)]
+    force: bool,
+}
+
+/// Delete a checkpoint, and stop tracking the changes since it
+#[derive(Debug, clap::Args)]
+struct Forget {
+    /// Name of the resource or volume
+    resource: String,
+    /// Name of the checkpoint
+    checkpoint: String,
+}
+
+/// A view or a checkpoint, with its resource.
+#[derive(Debug, Serialize)]
+struct Entry<T> {
+    resource: String,
+    #[serde(flatten)]
+    status: T,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Listing {
+    views: Vec<Entry<ViewStatus>>,
+    checkpoints: Vec<Entry<CheckpointStatus>>,
+}
+
+/// Runs a command, and returns its exit status.
+pub fn run(args: &Args) -> i32 {
+    let result = match &args.command {
+        Command::Create(args) => create(args),
+        Command::List(args) => list(args),
+        Command::Delete(Delete { resource, name, force }) => {
+            call(resource, Request::DeleteView { name: name.clone(), force: *force }).map(drop)
+        }
+        Command::Forget(Forget { resource, checkpoint }) => {
+            call(resource, Request::DeleteCheckpoint { name: checkpoint.clone() }).map(drop)
+        }
+    };
+    exit_status("view", result)
+}
+
+fn create(args: &Create) -> Result<()> {
+    let request = NewView {
+        name: args.name.clone(),
+        directory: args.dir.as_ref().map(std::path::absolute).transpose().context("invalid --dir")?,
+        max_size: size::parse(&args.max_size)?,
+        device: !args.no_device,
+        checkpoint: args.checkpoint.clone(),
+        since: args.since.clone(),
+    };
+    let Payload::View(status) = call(&args.resource, Request::CreateView(request))? else {
+        bail!("{}: unexpected reply from the engine", args.resource);
+    };
+    let view = Entry { resource: args.resource.clone(), status };
+    print(&if args.json { json(&view)? } else { describe(&view) });
+    Ok(())
+}
+
+fn list(args: &List) -> Result<()> {
+    let resources = match &args.resource {
+        Some(resource) => vec![resource.clone()],
+        None => running_resources().context("cannot list the running engines")?,
+    };
+    let mut listing = Listing::default();
+    for resource in resources {
+        let reply = match engines::call(&resource, Request::ListViews) {
+            // An engine that is dead, or older than this command, has no views.
+            Err(ClientError::NotRunning { .. } | ClientError::Closed { .. }) if args.resource.is_none() => {
+                continue;
+            }
+            reply => reply,
+        };
+        if let Payload::Views(ViewList { views, checkpoints }) = payload(&resource, reply)? {
+            listing.views.extend(entries(&resource, views));
+            listing.checkpoints.extend(entries(&resource, checkpoints));
+        }
+    }
+    print(&if args.json { json(&listing)? } else { tables(&listing) });
+    Ok(())
+}
+
+fn entries<T>(resource: &str, all: Vec<T>) -> impl Iterator<Item = Entry<T>> {
+    all.into_iter().map(|status| Entry { resource: resource.to_owned(), status })
+}
+
+fn call(resource: &str, request: Request) -> Result<Payload> {
+    payload(resource, engines::call(resource, request))
+}
+
+/// Prints the warnings of a reply, and turns a refusal into an error.
+fn payload(resource: &str, reply: Result<Reply, ClientError>) -> Result<Payload> {
+    match reply {
+        Ok(Reply::Ok { payload, warnings }) => {
+            warnings.iter().for_each(|warning| notice(&format!("palisade view: {resource}: {warning}.")));
+            Ok(payload)
+        }
+        Ok(Reply::Refused(refusal)) => Err(anyhow!("{resource}: {}", refusal.info.join(" "))),
+        // An engine closes the connection on a command that it does not know.
+        Ok(Reply::Unsupported { .. }) | Err(ClientError::Closed { .. }) => Err(anyhow!(
+            "{resource}: the engine has exited, or is too old for views; see its log, or run 'palisade upgrade-engine {resource}'"
+        )),
+        Err(error @ ClientError::NotRunning { .. }) => {
+            Err(anyhow!("{error}; a view needs a resource that is up and not served by kernel DRBD"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn json(value: &impl Serialize) -> Result<String> {
+    Ok(serde_json::to_string_pretty(value)? + "\n")
+}
+
+/// Where a new view can be read.
+fn describe(Entry { resource, status }: &Entry<ViewStatus>) -> String {
+    let mut text = String::new();
+    for volume in &status.volumes {
+        text += &format!(
+            "Created view {} of {resource}/{} ({}).\n",
+            status.name,
+            volume.volume,
+            human::size(volume.size)
+        );
+        if let Some(device) = &volume.device {
+            text += &format!("  device:  {}\n", device.display());
+        }
+        text += &format!("  NBD:     nbd+unix:///?socket={}\n", volume.socket.display());
+        if let Some((since, changed)) = status.since.as_ref().zip(volume.changed) {
+            text += &format!("  changed: {} since {since}\n", human::size(changed));
+        }
+    }
+    text
+}
+
+fn tables(Listing { views, checkpoints }: &Listing) -> String {
+    let age =
+        |created: u64| human::duration(Duration::from_secs(clock::unix_seconds().saturating_sub(created)));
+    let view_rows = views.iter().flat_map(|Entry { resource, status }| {
+        status.volumes.iter().map(move |volume| {
+            [
+                format!("{resource}/{}", volume.volume),
+                status.name.clone(),
+                age(status.created),
+                format!("{} of {}", human::size(volume.used), human::size(status.max_size)),
+                volume.device.as_ref().map_or_else(|| "-".into(), |device| device.display().to_string()),
+                volume.failure.as_ref().map_or_else(|| "ok".into(), |why| format!("failed: {why}")),
+            ]
+        })
+    });
+    let checkpoint_rows = checkpoints.iter().map(|Entry { resource, status }| {
+        [
+            format!("{resource}/{}", status.volume),
+            status.name.clone(),
+            age(status.created),
+            human::size(status.changed),
+        ]
+    });
+    let mut text = match views.is_empty() {
+        true => "No views.\n".to_owned(),
+        false => table(["VOLUME", "VIEW", "AGE", "OLD BLOCKS", "DEVICE", "STATE"], view_rows),
+    };
+    if !checkpoints.is_empty() {
+        text += &format!("\n{}", table(["VOLUME", "CHECKPOINT", "AGE", "CHANGED"], checkpoint_rows));
+    }
+    text
+}
