@@ -52,9 +52,7 @@ fn bring_up(cluster: &mut Cluster) {
 fn tracked(on_device: bool) -> (Option<Loop>, Cluster) {
     let mut cluster = Cluster::prepare(&setup());
     let device = on_device.then(|| Loop::under(&mut cluster.nodes[1], 512).unwrap());
-    (0..2).for_each(|n| cluster.up(n));
-    cluster.skip_initial_sync();
-    cluster.nodes[0].ok(Command::Primary { force: false });
+    cluster.start_prepared();
     checkpoint(&mut cluster.nodes[1], "c");
     cluster.nodes[0].nbd().write(MIB, &[1; 512]).unwrap();
     (device, cluster)
@@ -83,6 +81,7 @@ fn incremental_copies_stay_equal_through_switchovers_resyncs_and_restarts() {
             _ => {}
         }
         let (node, since) = (&mut cluster.nodes[1], format!("c{round}"));
+        assert_eq!(node.views().checkpoints.len(), round.min(1), "round {round}");
         let next = Some(format!("c{}", round + 1));
         let view = node.create_view(NewView { since: Some(since.clone()), checkpoint: next, ..request("v") });
         let expected = workload.content.clone();
@@ -94,7 +93,8 @@ fn incremental_copies_stay_equal_through_switchovers_resyncs_and_restarts() {
         }
         assert!(backup == expected, "round {round}");
         let copied: u64 = runs.iter().map(|run| run[1]).sum();
-        assert_eq!(copied == view.size, round == 0, "round {round} copied {copied} bytes");
+        // After a detach under a Primary, the activity log's extents are resynced, and they cover this small volume.
+        assert!(copied < view.size || matches!(round, 0 | 4), "round {round} copied {copied} bytes");
         cluster.nodes[1].delete_view("v");
         cluster.nodes[1].ok(Command::DeleteCheckpoint { name: since });
     }

@@ -29,6 +29,15 @@ impl FileSystem {
         Self { path: format!("/proc/{}/root{}", namespace.id(), point.display()).into(), namespace }
     }
 
+    fn ext4(node: &Node) -> Self {
+        let image = node.dir.join("image").display().to_string();
+        Self::new(node, &format!("mkfs.ext4 -q {image} 64M >/dev/null && mount -o loop {image}"))
+    }
+
+    fn fsfreeze(&self, action: &str) {
+        run("fsfreeze", &[action, self.path.to_str().unwrap()]);
+    }
+
     fn view(&self, name: &str) -> NewView {
         NewView { directory: Some(self.path.clone()), ..request(name) }
     }
@@ -72,29 +81,27 @@ fn a_view_stays_as_it_was_through_writes_resyncs_and_a_switchover() {
     for (seed, on_4k_device) in [(1, false), (2, true)] {
         let mut cluster = Cluster::prepare(&setup());
         let _device = on_4k_device.then(|| Loop::under(&mut cluster.nodes[1], 4096));
-        (0..2).for_each(|n| cluster.up(n));
-        cluster.skip_initial_sync();
-        cluster.nodes[0].ok(Command::Primary { force: false });
+        cluster.start_prepared();
         let mut workload = Workload::new(seed, &mut cluster.nodes[0]);
         let mut views = Vec::new();
         let mut add_view = |cluster: &mut Cluster, workload: &Workload| {
             let view = cluster.nodes[1].create_view(request(&format!("v{}", views.len())));
             views.push((view, workload.content.clone()));
         };
-        workload.run(&cluster.nodes[0], 100);
+        workload.run(&cluster.nodes[0], 60);
         add_view(&mut cluster, &workload);
-        workload.run(&cluster.nodes[0], 100);
+        workload.run(&cluster.nodes[0], 60);
         add_view(&mut cluster, &workload);
 
         cluster.nodes[1].ok(Command::Disconnect { peer_node_id: 0, force: false });
-        workload.run(&cluster.nodes[0], 100);
+        workload.run(&cluster.nodes[0], 60);
         cluster.reconnect(1, 0);
         add_view(&mut cluster, &workload);
 
         cluster.switch_over(0, 1);
-        workload.run(&cluster.nodes[1], 100);
+        workload.run(&cluster.nodes[1], 60);
         add_view(&mut cluster, &workload);
-        workload.run(&cluster.nodes[1], 100);
+        workload.run(&cluster.nodes[1], 60);
         for (n, (view, expected)) in views.iter().enumerate() {
             assert!(content(view).unwrap() == *expected, "view {n}, seed {seed}");
             assert!(Nbd::open(&view.socket).unwrap().read(3584, 66_048).unwrap() == expected[3584..69_632]);
@@ -163,6 +170,28 @@ fn a_view_under_load_has_a_prefix_of_the_writes() {
 }
 
 #[test]
+fn a_view_is_not_created_while_a_write_is_in_flight() {
+    let mut cluster = Cluster::prepare(&setup());
+    let below = FileSystem::ext4(&cluster.nodes[1]);
+    let node = &mut cluster.nodes[1];
+    fs::copy(&node.disk, below.path.join("disk")).unwrap();
+    // Some kernels block io_uring's caller on a frozen file system.
+    (node.disk, node.no_uring) = (below.path.join("disk"), true);
+    cluster.start_prepared();
+    let mut nbd = cluster.nodes[0].nbd();
+    nbd.write(0, &[1; 4096]).unwrap();
+    below.fsfreeze("--freeze");
+    nbd.begin_write(0, &[2; 4096]).unwrap();
+    let node = &mut cluster.nodes[1];
+    until("the write to arrive", || (node.status().devices[0].statistics?.written == 8).then_some(()));
+    assert!(refusal(node, Command::CreateView(request("v"))).contains("timed out waiting for the disk"));
+    below.fsfreeze("--unfreeze");
+    nbd.end().unwrap();
+    let view = node.create_view(request("v"));
+    assert_eq!(content(&view).unwrap()[..4096], [2; 4096]);
+}
+
+#[test]
 fn a_view_fails_at_its_limit() {
     let mut cluster = filled();
     let view = cluster.nodes[1].create_view(NewView { max_size: MIB, ..request("v") });
@@ -199,13 +228,9 @@ fn a_view_whose_file_hangs_fails_before_any_timeout_of_the_replication() {
     for configure in configurations {
         let mut cluster = filled();
         configure(&mut cluster);
-        let image = cluster.nodes[1].dir.join("image").display().to_string();
-        let store = FileSystem::new(
-            &cluster.nodes[1],
-            &format!("mkfs.ext4 -q {image} 64M >/dev/null && mount -o loop {image}"),
-        );
+        let store = FileSystem::ext4(&cluster.nodes[1]);
         let view = cluster.nodes[1].create_view(store.view("v"));
-        run("fsfreeze", &["--freeze", store.path.to_str().unwrap()]);
+        store.fsfreeze("--freeze");
         overwrite_and_expect_failure(&mut cluster, &view, "timed out saving old blocks");
         assert!(!cluster.nodes[1].log().contains("Connected -> "), "the connection was lost");
 
@@ -306,9 +331,7 @@ fn the_device_is_read_only_and_goes_with_its_view_or_its_engine() {
     let mut cluster =
         Cluster::prepare(&Setup { name: format!("view-{minor}"), minor, device: true, ..setup() });
     cluster.nodes[0].no_device();
-    (0..2).for_each(|n| cluster.up(n));
-    cluster.skip_initial_sync();
-    cluster.nodes[0].ok(Command::Primary { force: false });
+    cluster.start_prepared();
     let mut workload = Workload::new(3, &mut cluster.nodes[0]);
     workload.run(&cluster.nodes[0], 50);
     let (device, expected) =

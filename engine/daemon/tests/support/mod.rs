@@ -216,10 +216,16 @@ impl Cluster {
 
     /// A cluster whose disks are all UpToDate without a resync; node 0 is Primary.
     pub fn ready(setup: &Setup) -> Self {
-        let mut cluster = Self::start(setup);
-        cluster.skip_initial_sync();
-        cluster.nodes[0].ok(Command::Primary { force: false });
+        let mut cluster = Self::prepare(setup);
+        cluster.start_prepared();
         cluster
+    }
+
+    /// Takes a cluster from [`Self::prepare`] to [`Self::ready`].
+    pub fn start_prepared(&mut self) {
+        (0..self.nodes.len()).for_each(|n| self.up(n));
+        self.skip_initial_sync();
+        self.nodes[0].ok(Command::Primary { force: false });
     }
 
     /// The disks, which are empty, become UpToDate without a resync.
