@@ -12,7 +12,7 @@ use std::process::{Child, Command as Process};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use support::loop_device::{Loop, run};
 use support::views::{MIB, Workload, content, request, setup};
-use support::{Cluster, MINOR, Nbd, Node, Setup, map_of, nbd_uri, options, until};
+use support::{Cluster, MINOR, Nbd, Node, Setup, map_of, nbd_uri, options, until, view_carriers};
 
 /// A file system that only this test and its engines can reach.
 struct FileSystem {
@@ -356,15 +356,11 @@ fn the_device_is_read_only_and_goes_with_its_view_or_its_engine() {
     assert!(!device.exists());
 
     node.create_view(request("v"));
-    let kernel_device =
-        fs::canonicalize(format!("/sys/dev/block/{}", run("stat", &["-c%Hr:%Lr", device.to_str().unwrap()])));
-    let backing_file = kernel_device.unwrap().join("loop/backing_file");
-    let is_bound =
-        || fs::read_to_string(&backing_file).is_ok_and(|name| name.contains(&format!("view{minor}.")));
+    assert_eq!(view_carriers(minor).len(), 1);
     node.kill();
     node.apply_al();
     cluster.up(1);
-    until("the stale device to go", || (!device.exists() && !is_bound()).then_some(()));
+    until("the stale device to go", || (!device.exists() && view_carriers(minor).is_empty()).then_some(()));
     assert_eq!(fs::read_to_string(&foreign).unwrap(), "foreign");
     fs::remove_file(foreign).unwrap();
 

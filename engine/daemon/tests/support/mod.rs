@@ -635,19 +635,29 @@ impl Drop for Leftovers {
 
 /// Removes the device node that a killed engine left, and the loop devices that carry it.
 fn release_device(minor: u32) {
-    for device in carriers(minor).iter().filter(|d| d.to_string_lossy().starts_with("/dev/loop")) {
+    let devices = [carriers(minor), view_carriers(minor)].concat();
+    for device in devices.iter().filter(|d| d.to_string_lossy().starts_with("/dev/loop")) {
         let _ = Process::new("losetup").arg("-d").arg(device).stderr(Stdio::null()).status();
     }
     let _ = std::fs::remove_file(format!("/dev/drbd{minor}"));
+    let _ = std::fs::remove_dir_all(format!("/dev/drbd/views/{minor}"));
 }
 
 /// Loop and NBD devices of a minor, as far as they still serve something.
 pub fn carriers(minor: u32) -> Vec<PathBuf> {
-    let name = format!("palisade-drbd{minor}.");
+    tagged(&format!("palisade-drbd{minor}."))
+}
+
+/// The same for its views.
+pub fn view_carriers(minor: u32) -> Vec<PathBuf> {
+    tagged(&format!("palisade-view{minor}."))
+}
+
+fn tagged(name: &str) -> Vec<PathBuf> {
     let serves = |dir: &Path| {
         let read = |file| std::fs::read_to_string(dir.join(file)).unwrap_or_default();
-        read("loop/backing_file").contains(&name)
-            || (dir.join("pid").exists() && read("backend").starts_with(&name))
+        read("loop/backing_file").contains(name)
+            || (dir.join("pid").exists() && read("backend").starts_with(name))
     };
     let devices = std::fs::read_dir("/sys/block").unwrap().map(|e| e.unwrap());
     devices.filter(|e| serves(&e.path())).map(|e| Path::new("/dev").join(e.file_name())).collect()
