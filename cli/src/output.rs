@@ -55,6 +55,15 @@ pub fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String
     lines.iter().map(line).collect()
 }
 
+/// Formats seconds since 1970 in the local time zone.
+pub fn local_time(seconds: u64) -> String {
+    let time = i64::try_from(seconds).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
+    time.map_or_else(
+        || seconds.to_string(),
+        |time| time.to_zoned_datetime(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
+    )
+}
+
 /// ` Did you mean 'X'?` for the closest of some words, if one is close.
 pub fn suggestion<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> String {
     options::closest(word, words).map(|known| format!(" Did you mean '{known}'?")).unwrap_or_default()

@@ -50,7 +50,7 @@ fn lock_holder(command: &str) -> String {
 /// Asks for a name once more, which nobody types by mistake.
 fn confirmed(question: &str, name: &str) -> bool {
     if !std::io::stdin().is_terminal() {
-        notice("Standard input is not a terminal; use --yes to confirm the deletion.");
+        notice("Standard input is not a terminal; use --yes to confirm.");
         return false;
     }
     eprint!("{question}: ");

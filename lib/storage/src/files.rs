@@ -6,12 +6,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use palisade_os::file::{self, PRIVATE, failed};
+use rustix::fs::XattrFlags;
+use rustix::io::Errno;
 
 use crate::tool::{self, COMMAND_TIMEOUT};
 use crate::{Result, Space, StorageError};
 
 /// For a copy of every byte.
 const FULL_COPY_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
+
+const ATTRIBUTE_BYTES_MAX: usize = 1024;
 
 /// The space of the file system that contains a directory. Creates the directory if it is missing.
 pub fn space(directory: &Path) -> Result<Space> {
@@ -63,6 +67,24 @@ pub fn copy(path: &Path, target: &Path) -> Result<()> {
 pub fn reflink(path: &Path, target: &Path) -> Result<()> {
     cp(path, target, "--reflink=always", COMMAND_TIMEOUT)
         .map_err(|source| StorageError::Reflink { path: path.to_owned(), source: source.into() })
+}
+
+/// Sets an extended attribute. Returns false if the file system has none.
+pub fn set_attribute(path: &Path, name: &str, value: &str) -> Result<bool> {
+    let file = File::open(path).map_err(failed("open", path))?;
+    match rustix::fs::fsetxattr(&file, name, value.as_bytes(), XattrFlags::empty()) {
+        Err(Errno::NOTSUP) => return Ok(false),
+        result => result.map_err(|e| failed("set an attribute of", path)(e.into()))?,
+    }
+    file.sync_all().map_err(failed("sync", path))?;
+    Ok(true)
+}
+
+/// The text of an extended attribute, if the file has it.
+pub fn attribute(path: &Path, name: &str) -> Option<String> {
+    let mut value = [0; ATTRIBUTE_BYTES_MAX];
+    let length = rustix::fs::lgetxattr(path, name, &mut value[..]).ok()?;
+    String::from_utf8(value.get(..length)?.to_vec()).ok()
 }
 
 fn cp(path: &Path, target: &Path, how: &str, timeout: Duration) -> Result<()> {

@@ -101,6 +101,11 @@ impl Zfs {
         self.create(&["snapshot"], property, names)
     }
 
+    /// Creates a read-only volume with the data of a snapshot. It has the property from the start.
+    pub fn create_clone(&self, snapshot: &str, name: &str, property: (&str, &str)) -> Result<()> {
+        self.create(&["clone", "-o", "readonly=on"], Some(property), &[snapshot, name])
+    }
+
     /// Destroys one snapshot, and nothing else.
     pub fn destroy_snapshot(&self, dataset: &str, name: &str) -> Result<()> {
         self.run(&["destroy", &format!("{dataset}@{name}")]).map(drop)
@@ -108,9 +113,18 @@ impl Zfs {
 
     /// Destroys a dataset with its snapshots. Fails if one of them has a clone or a hold.
     pub fn destroy_recursively(&self, name: &str) -> Result<()> {
+        self.destroy_volume(&["destroy", "-r", name])
+    }
+
+    /// Destroys a volume that has no snapshots.
+    pub fn destroy(&self, name: &str) -> Result<()> {
+        self.destroy_volume(&["destroy", name])
+    }
+
+    fn destroy_volume(&self, args: &[&str]) -> Result<()> {
         let udev = Deadline::after(UDEV_TIMEOUT);
         loop {
-            match self.run(&["destroy", "-r", name]) {
+            match self.run(args) {
                 // udev opens a volume to probe it right after the engine has closed it.
                 Err(StorageError::Tool { reason, .. }) if reason.contains("is busy") && !udev.is_over() => {
                     std::thread::sleep(RETRY_INTERVAL);

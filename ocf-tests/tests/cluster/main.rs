@@ -31,4 +31,5 @@ mod tiebreaker;
 mod tools;
 mod volume_changes;
 mod volume_guards;
+mod volume_snapshots;
 mod volumes;

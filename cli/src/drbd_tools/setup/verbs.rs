@@ -8,7 +8,11 @@ use super::{Call, EXIT_USAGE, events, freeze, hand_over, order, query, resource_
 use crate::drbd_tools::args::{Accepts, class, flags, optional, switch, value};
 use crate::drbd_tools::args::{FORCE, NONE, PRIMARY, RESET, RESIZE, WAIT};
 use crate::engines::{self, Server, minors};
+use crate::manage::volume::snapshot::restore::guard;
 use crate::output::Failure;
+
+/// Exit status for a state change that was refused.
+const EXIT_STATE: i32 = 11;
 
 /// A verb: its words (optional ones in brackets) and options.
 pub struct Verb {
@@ -101,7 +105,13 @@ const fn on_minor(name: &'static str, words: Words, accepts: Accepts, make: Mino
 }
 
 pub const VERBS: &[Verb] = &[
-    on_resource("primary", R, PRIMARY, |c| Ok(Command::Primary { force: c.is_set("force") })),
+    on_resource("primary", R, PRIMARY, |c| {
+        let force = c.is_set("force");
+        match guard::check_promotion(c.word(0)) {
+            Err(why) if !force => Err(Failure::new(EXIT_STATE, format!("{why:#}."))),
+            _ => Ok(Command::Primary { force }),
+        }
+    }),
     on_resource("secondary", R, FORCE, |c| Ok(Command::Secondary { force: c.is_set("force") })),
     on_minor("attach", ATTACH, class(&[Class::Attach]), |c, minor| {
         let meta_index =
@@ -144,7 +154,7 @@ pub const VERBS: &[Verb] = &[
     verb("resize", M, RESIZE, resize),
     verb("new-resource", &["resource", "node_id"], class(&[Class::Resource]), new_resource),
     on_resource("resource-options", R, changing(&[Class::Resource]), |c| {
-        Ok(Command::ResourceOptions { options: options(c), set_defaults: c.is_set("set-defaults") })
+        Ok(Command::ResourceOptions { options: resource_options(c), set_defaults: c.is_set("set-defaults") })
     }),
     verb("new-minor", &["resource", "minor", "volume"], class(&[Class::Device]), |c| {
         let minor = c.minor(1)?;
@@ -240,6 +250,15 @@ fn options(c: &Call<'_>) -> Options {
     c.scanned.options.clone()
 }
 
+/// A half-restored volume gets no device that a program could open, whatever the configuration says.
+fn resource_options(c: &Call<'_>) -> Options {
+    let mut options = options(c);
+    if guard::is_set(c.word(0)) {
+        options.0.insert("auto-promote".into(), "no".into());
+    }
+    options
+}
+
 /// A command about the resource named first.
 fn resource(c: &Call<'_>, make: ResourceFn) -> Result<i32, Failure> {
     let name = c.word(0);
@@ -280,7 +299,7 @@ fn new_resource(c: &Call<'_>) -> Result<i32, Failure> {
     }
     let node_id = node_id(c.word(1))?;
     engines::start(&name)?;
-    order(&name, &name, &Command::NewResource { name: name.clone(), node_id, options: options(c) })
+    order(&name, &name, &Command::NewResource { name: name.clone(), node_id, options: resource_options(c) })
 }
 
 /// An unknown resource is down already.

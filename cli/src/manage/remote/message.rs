@@ -9,9 +9,11 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use crate::manage::storage::Disk;
+use crate::manage::storage::snapshots::Tag;
 use crate::manage::volume::edit::Edit;
 use crate::manage::volume::layout::Layout;
 use crate::manage::volume::placement::Network;
+use crate::manage::volume::snapshot::{self, restore::guard::Restore};
 use crate::manage::{cluster, fence_agent, pacemaker, service, tls, upgrade};
 
 /// Turns an error into the text that is sent to the other node.
@@ -150,6 +152,9 @@ pub enum Task {
     Freeze {
         /// The volume.
         name: String,
+        /// The label of the snapshot, for the volume's hook.
+        #[serde(default)]
+        label: String,
     },
     /// Holds writes back, until [`Task::Resume`] or the end of the session. Answer: `()`.
     Suspend {
@@ -176,7 +181,12 @@ pub enum Task {
         name: String,
         /// What its name ends with.
         label: String,
+        /// The released version sends none.
+        #[serde(default)]
+        tag: Option<Tag>,
     },
+    /// A step of `palisade volume snapshots`.
+    Snapshots(snapshot::local::Task),
     /// Fails if [`Task::Format`] lacks its program, or if [`Task::Mount`] would hide something. Answer: `()`.
     CheckFilesystem {
         /// The volume.
@@ -321,6 +331,7 @@ impl Task {
                 | Self::GrowFilesystem { .. }
                 | Self::CopyDisks { .. }
                 | Self::Freeze { .. }
+                | Self::Snapshots(snapshot::local::Task::Transfer(_))
                 | Self::Upgrade(_)
                 | Self::Service(service::local::Task::Prepare(_))
                 | Self::Cluster(cluster::local::Task::Stop)
@@ -406,6 +417,9 @@ pub struct Facts {
     pub former_disk_bytes: Option<u64>,
     /// What was begun there with this volume and is not finished.
     pub unfinished: Option<IntentRecord>,
+    /// A restore that is not finished.
+    #[serde(default)]
+    pub restore: Option<Restore>,
 }
 
 /// The disk that would be created, and the state of its pool.

@@ -16,6 +16,7 @@ use super::nodes::{Nodes, Unreachable};
 use crate::manage::errors::Errors;
 use crate::manage::volume::create::random_hex;
 use crate::manage::volume::edit::Edit;
+use crate::manage::volume::snapshot;
 use crate::manage::{notice, tls};
 
 /// A change that some node does not have yet. It is stored as JSON, and contains secrets.
@@ -45,6 +46,11 @@ pub enum Action {
         volume: String,
         before: Vec<String>,
     },
+    /// Changes what a node stores about the snapshots of a volume.
+    Snapshots {
+        volume: String,
+        change: snapshot::local::Change,
+    },
     /// Stops the cluster on a node that was removed from it, if that node still has this key and these members.
     LeaveCluster {
         key: Option<Vec<u8>>,
@@ -73,7 +79,9 @@ pub struct Update {
 impl Action {
     pub fn volume(&self) -> Option<&str> {
         match self {
-            Self::Update(Update { volume, .. }) | Self::Delete { volume, .. } => Some(volume),
+            Self::Update(Update { volume, .. })
+            | Self::Delete { volume, .. }
+            | Self::Snapshots { volume, .. } => Some(volume),
             Self::LeaveCluster { .. } => None,
         }
     }

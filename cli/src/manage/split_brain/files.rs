@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow};
 use palisade_os::child;
 
 use super::side::Run;
-use crate::manage::remote::node::tool;
+use crate::manage::remote::node::filesystem;
 
 /// The tools go through all inodes of a file system.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,10 +41,7 @@ pub fn sample_sectors(runs: &[Run]) -> Vec<u64> {
 
 /// The file system on a disk; empty if none is known there.
 fn kind(disk: &Path) -> String {
-    // Without this choice it tells of the metadata at the end of the disk.
-    let only = ["-p", "-u", "filesystem", "-o", "value", "-s", "TYPE"];
-    let found = tool::run("blkid", &[&only[..], &[&disk.to_string_lossy()]].concat());
-    found.unwrap_or_default().trim().to_owned()
+    filesystem::type_on(disk).unwrap_or_default()
 }
 
 /// The options with which `mount` shows a copy of the disk. It takes the metadata at the end for the file system if nobody says

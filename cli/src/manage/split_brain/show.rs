@@ -7,6 +7,7 @@ use palisade_os::human;
 use super::divergence::{Divergence, SideChanges, Sides, VolumeChanges};
 use super::files;
 use crate::manage::remote::message::Task;
+use crate::output::local_time;
 
 /// Files that are named for people; programs get all.
 const FILES_SHOWN: usize = 10;
@@ -83,7 +84,8 @@ pub fn render(name: &str, divergence: &Divergence) -> String {
 
 /// One side, in sentences.
 pub fn side(side: &SideChanges, other: &str) -> String {
-    let since = side.since.map_or_else(String::new, |since| format!(" disconnected since {}", time(since)));
+    let since =
+        side.since.map_or_else(String::new, |since| format!(" disconnected since {}", local_time(since)));
     let mut text = format!("{}:{since}\n", side.node);
     for term in &side.primary {
         text += &format!("    {}\n", term_as_primary(term));
@@ -118,23 +120,14 @@ fn changes(changed: &VolumeChanges, other: &str) -> String {
 }
 
 fn term_as_primary(term: &Term) -> String {
-    let from = time(term.from);
+    let from = local_time(term.from);
     match term.until {
         None => format!("Primary since {from}"),
         Some(until) if term.lost => {
-            format!("Primary from {from} until its engine died, some time before {}", time(until))
+            format!("Primary from {from} until its engine died, some time before {}", local_time(until))
         }
-        Some(until) => format!("Primary from {from} to {}", time(until)),
+        Some(until) => format!("Primary from {from} to {}", local_time(until)),
     }
-}
-
-/// In the time zone of whoever reads it.
-fn time(seconds: u64) -> String {
-    let time = i64::try_from(seconds).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
-    time.map_or_else(
-        || seconds.to_string(),
-        |time| time.to_zoned_datetime(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
-    )
 }
 
 #[cfg(test)]

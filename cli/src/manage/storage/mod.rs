@@ -3,21 +3,19 @@
 //! `palisade_storage` runs the tools. The names, tags, snapshot sizes and guards of `palisade volume` are here.
 
 mod pools;
+pub mod snapshots;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use palisade_os::deadline::{DURATION_MAX, Deadline};
 use palisade_os::{file, human};
-use palisade_storage::lvm::{Lvm, NewSnapshot, SnapshotSize};
+use palisade_storage::lvm::{Lvm, SnapshotSize};
 use palisade_storage::zfs::{self, Zfs};
 use palisade_storage::{Space, files};
 use serde::{Deserialize, Serialize};
 
 pub use pools::{Usage, all, choose, no_pool, usage};
-
-/// Part of a volume that may change before its thick snapshot overflows, in percent.
-const SNAPSHOT_PERCENT: u32 = 20;
 
 /// For what LVM notes about a snapshot.
 const SNAPSHOT_BYTES_MIN: u64 = 16 << 20;
@@ -261,16 +259,17 @@ impl Disk {
     pub fn copy(&self, label: &str, changes: u64, options: &str) -> Result<String> {
         Ok(match &self.pool {
             Pool::Lvm { thin: None, .. } => {
-                let copy = self.snapshot_sized(label, SnapshotSize::Kib(self.snapshot_kib(changes)?))?;
+                let copy =
+                    self.snapshot_sized(label, None, SnapshotSize::Kib(self.snapshot_kib(changes)?))?;
                 format!("mount {options} /dev/{copy} /mnt")
             }
             // A snapshot in a thin pool is left out when its group is activated.
             Pool::Lvm { thin: Some(_), .. } => {
-                let copy = self.snapshot(label)?;
+                let copy = self.snapshot(label, None)?;
                 format!("lvchange -ay -K {copy} && mount {options} /dev/{copy} /mnt")
             }
             Pool::Zfs { dataset } => {
-                let (copy, clone) = (self.snapshot(label)?, format!("{dataset}/{label}"));
+                let (copy, clone) = (self.snapshot(label, None)?, format!("{dataset}/{label}"));
                 format!(
                     "zfs clone {copy} {clone} && udevadm settle && mount {options} /dev/zvol/{clone} /mnt"
                 )
@@ -293,33 +292,5 @@ impl Disk {
         }
         let whole = self.bytes()?.unwrap_or(0) + SNAPSHOT_BYTES_MIN;
         Ok(whole.clamp(needed, free) >> 20 << 10)
-    }
-
-    /// The snapshot with that label, whether or not it exists.
-    pub fn snapshot_of(&self, label: &str) -> Self {
-        let separator = if matches!(self.pool, Pool::Zfs { .. }) { '@' } else { '.' };
-        Self { pool: self.pool.clone(), name: format!("{}{separator}{label}", self.name) }
-    }
-
-    /// Keeps its data as they are now under another name, which is given back.
-    pub fn snapshot(&self, label: &str) -> Result<String> {
-        self.snapshot_sized(label, SnapshotSize::Percent(SNAPSHOT_PERCENT))
-    }
-
-    /// `size` applies only to a thick logical volume.
-    fn snapshot_sized(&self, label: &str, size: SnapshotSize) -> Result<String> {
-        let snapshot = self.snapshot_of(label);
-        match &self.pool {
-            Pool::Lvm { thin, .. } => lvm()?.create_snapshot(&NewSnapshot {
-                origin: self.full_name(),
-                name: snapshot.name.clone(),
-                size: thin.is_none().then_some(size),
-                ..NewSnapshot::default()
-            })?,
-            Pool::Zfs { .. } => zfs()?.create_snapshots(&[&snapshot.full_name()], None)?,
-            // A full copy would hold up the volume's writes until it is written.
-            Pool::Files { .. } => files::reflink(&self.path(), &snapshot.path())?,
-        }
-        Ok(snapshot.full_name())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::{ResourceStatus, Role};
@@ -55,6 +56,9 @@ pub struct Args {
     mount: Option<String>,
     #[arg(skip)]
     for_containers: bool,
+    /// Among several pools, a node chooses the one that gives the disk one of these paths.
+    #[arg(skip)]
+    pub like: Vec<PathBuf>,
 }
 
 impl Args {
@@ -77,6 +81,7 @@ impl Args {
             mkfs: None,
             mount: None,
             for_containers: false,
+            like: Vec::new(),
         }
     }
 
@@ -216,10 +221,11 @@ fn check_ports(nodes: &Nodes, layout: &Layout) -> Result<()> {
 fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Errors) -> Result<Vec<(String, Facts)>> {
     let asked = unix_millis();
     let answers = nodes.each(|node| {
-        let disk = args
-            .on
-            .contains(&node.name)
-            .then(|| DiskRequest { pool: args.pool.clone(), ..DiskRequest::default() });
+        let disk = args.on.contains(&node.name).then(|| DiskRequest {
+            pool: args.pool.clone(),
+            like: args.like.clone(),
+            former: None,
+        });
         Some(Task::Inspect { name: args.name.clone(), disk })
     })?;
     let position = |name: &String| args.on.iter().position(|other| other == name).unwrap_or(usize::MAX);

@@ -2,15 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::Instant;
 
 use anyhow::{Result, anyhow, bail};
-use palisade_control::ResourceStatus;
 
 use super::view::View;
-use super::{
-    DEMOTE_TIMEOUT, POLL_INTERVAL, check_no_service, is_in_use, load_layout, lock_holder, notice, placement,
-};
+use super::{check_no_service, check_unused, load_layout, lock_holder, notice, placement};
 use crate::manage::confirmed;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Change, Facts, Task};
@@ -110,20 +106,7 @@ pub fn run(args: &Args) -> Result<()> {
         placement::check_same_volume(&layout, &facts)?;
     }
     check(&nodes, name, |node| names.contains(node))?;
-    let began = Instant::now();
-    let mut states: Vec<(String, Option<ResourceStatus>)>;
-    loop {
-        states = nodes.chosen(|node| names.contains(node), &Task::Status { name: name.clone() })?;
-        let is_free = states.iter().all(|(_, state)| !state.as_ref().is_some_and(is_in_use));
-        if is_free || began.elapsed() >= DEMOTE_TIMEOUT {
-            break;
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    let used = states.iter().filter(|(_, state)| state.as_ref().is_some_and(is_in_use));
-    let hint =
-        format!("unmount it or stop its users there; if it stays Primary, run 'drbdadm secondary {name}'");
-    used.map(|(node, _)| anyhow!("{node}: '{name}' is in use; {hint}")).collect::<Errors>().check()?;
+    check_unused(&nodes.only(|node| names.contains(node)), name)?;
     view.iter().try_for_each(View::postpone_deletion)?;
     notice(&format!("removing {name}"));
     // This node goes last. Until then it knows the others, and the same command can be given again.

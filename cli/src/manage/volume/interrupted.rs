@@ -5,6 +5,7 @@ use palisade_conf::hostnames_equal;
 use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::remote::node;
 use crate::manage::volume::edit;
+use crate::manage::volume::snapshot::restore::guard;
 
 /// A command that left its note on this node.
 #[derive(Debug)]
@@ -20,7 +21,16 @@ pub struct Interrupted {
 /// All of them. Empty while a command runs, and for users other than root, who cannot read the notes.
 #[must_use]
 pub fn interrupted() -> Vec<Interrupted> {
-    node::abandoned_records().iter().map(|record| Interrupted::of(&palisade_os::hostname(), record)).collect()
+    let restores = node::abandoned(guard::all);
+    // A restore also finishes the volume that it creates.
+    let mut records = node::abandoned_records();
+    records.retain(|record| restores.iter().all(|restore| restore.volume != record.layout.name));
+    let restores = restores.into_iter().map(|restore| Interrupted {
+        name: restore.volume,
+        what: "'palisade volume snapshots restore'",
+        remedy: vec![restore.command],
+    });
+    records.iter().map(|record| Interrupted::of(&palisade_os::hostname(), record)).chain(restores).collect()
 }
 
 /// The error of a command that finds the note of another one on a node.

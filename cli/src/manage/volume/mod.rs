@@ -30,6 +30,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use palisade_conf::{Config, FileSource, hostnames_equal};
 use palisade_control::{ConnectionState, ConnectionStatus, DiskState, ResourceStatus, Role};
+use palisade_os::Deadline;
 
 use super::notice;
 use crate::manage::errors::Errors;
@@ -65,7 +66,8 @@ enum Command {
     AddReplica(add_replica::Args),
     RemoveReplica(remove_replica::Args),
     Move(move_replica::Args),
-    Snapshot(snapshot::Args),
+    Snapshot(snapshot::take::Args),
+    Snapshots(snapshot::Args),
     Delete(delete::Args),
     Plugin(plugin::Args),
     /// Execute requests from another node, read from standard input
@@ -85,7 +87,8 @@ pub fn run(args: &Args) -> i32 {
         Command::AddReplica(args) => add_replica::run(args),
         Command::RemoveReplica(args) => remove_replica::run(args),
         Command::Move(args) => move_replica::run(args),
-        Command::Snapshot(args) => snapshot::run(args),
+        Command::Snapshot(args) => snapshot::take::run(args),
+        Command::Snapshots(args) => snapshot::run(args),
         Command::Delete(args) => delete::run(args),
         Command::Plugin(args) => plugin::run(args),
         Command::Serve => super::remote::node::serve(std::io::stdin(), std::io::stdout()),
@@ -154,6 +157,28 @@ fn wait(
     }
 }
 
+/// Fails if a volume is still in use on one of the nodes after [`DEMOTE_TIMEOUT`].
+fn wait_unused(nodes: &Nodes, name: &str, is_used: fn(&ResourceStatus) -> bool, hint: &str) -> Result<()> {
+    let deadline = Deadline::after(DEMOTE_TIMEOUT);
+    loop {
+        let states =
+            nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.to_owned() }))?;
+        let used = states.iter().filter(|(_, state)| state.as_ref().is_some_and(is_used));
+        let users: Errors = used.map(|(node, _)| anyhow!("{node}: '{name}' is in use; {hint}")).collect();
+        if users.is_empty() || deadline.is_over() {
+            return users.check();
+        }
+        deadline.sleep(POLL_INTERVAL);
+    }
+}
+
+/// Fails if a volume is open or Primary on one of the nodes.
+fn check_unused(nodes: &Nodes, name: &str) -> Result<()> {
+    let hint =
+        format!("unmount it or stop its users there; if it stays Primary, run 'drbdadm secondary {name}'");
+    wait_unused(nodes, name, is_in_use, &hint)
+}
+
 /// Waits until a node is connected to the chosen peers.
 fn wait_connected(node: &Node, layout: &Layout, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
     let peers = layout.members.iter().filter(|member| member.host != node.name && is_chosen(&member.host));
@@ -176,6 +201,11 @@ fn wait_connected(node: &Node, layout: &Layout, is_chosen: impl Fn(&str) -> bool
         };
         std::iter::once(why).chain(missing.into_iter().map(hint)).collect::<Errors>().into()
     })
+}
+
+/// The size of a volume; 0 if its engine does not know it yet.
+fn volume_bytes(state: &ResourceStatus) -> u64 {
+    state.devices.iter().filter_map(|device| device.statistics).map(|statistics| statistics.size * 1024).sum()
 }
 
 /// Whether something uses a volume on a node.

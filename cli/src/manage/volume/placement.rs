@@ -192,6 +192,7 @@ mod tests {
             is_disk_missing: false,
             former_disk_bytes: None,
             unfinished: None,
+            restore: None,
         }
     }
 

@@ -9,6 +9,7 @@ use palisade_os::Deadline;
 
 use super::edit::{self, Edit};
 use super::layout::{Layout, Member};
+use super::snapshot::restore::guard::Restore;
 use super::{
     POLL_INTERVAL, delete, interrupted, is_connected, is_up_to_date, load_layout, lock_holder, notice,
     placement,
@@ -195,6 +196,20 @@ impl View {
 
     /// Fails if a command was interrupted on a member.
     pub fn check_finished(&self) -> Result<()> {
+        self.check_not_restoring().and_then(|()| self.check_no_intent())
+    }
+
+    /// The restore that was interrupted, if any.
+    pub fn restore(&self) -> Option<&Restore> {
+        self.facts.iter().find_map(|(_, facts)| facts.restore.as_ref())
+    }
+
+    pub fn check_not_restoring(&self) -> Result<()> {
+        self.restore().map_or(Ok(()), |restore| Err(restore.refusal()))
+    }
+
+    /// Fails if a command that creates or removes a replica was interrupted on a member.
+    pub fn check_no_intent(&self) -> Result<()> {
         let begun = self.facts.iter().find_map(|(node, facts)| Some((node, facts.unfinished.as_ref()?)));
         begun.map_or(Ok(()), |(node, begun)| Err(interrupted::refusal(node, begun)))
     }
@@ -310,9 +325,13 @@ impl View {
     }
 
     pub fn report_pending(&self) {
-        for member in self.absent() {
-            notice(&format!("{}: gets this change when it is reachable again", member.host));
-        }
+        report_pending(self.absent().map(|member| &member.host));
+    }
+}
+
+pub fn report_pending<'h>(hosts: impl IntoIterator<Item = &'h String>) {
+    for host in hosts {
+        notice(&format!("{host}: gets this change when it is reachable again"));
     }
 }
 

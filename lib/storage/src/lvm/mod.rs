@@ -161,6 +161,11 @@ impl Lvm {
         Ok(rows.iter().any(|[tags]| tags.split(',').any(|found| found == tag)))
     }
 
+    /// The name of each volume of a group, with its creation time as `report/time_format` prints it.
+    pub fn creation_times(&self, group: &str) -> Result<Vec<[String; 2]>> {
+        self.rows("lvs", ["lv_name", "lv_time"], &[group])
+    }
+
     /// The name of a thick snapshot of a volume that is open, if there is one.
     pub fn open_thick_snapshot(&self, group: &str, name: &str) -> Result<Option<String>> {
         let rows = self.rows("lvs", ["lv_name", "origin", "pool_lv", "lv_device_open"], &[group])?;

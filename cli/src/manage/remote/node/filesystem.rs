@@ -31,7 +31,7 @@ fn find_device(name: &str) -> Result<Option<PathBuf>> {
     Ok(minor.map(|minor| format!("/dev/drbd{minor}").into()))
 }
 
-fn device(name: &str) -> Result<PathBuf> {
+pub fn device(name: &str) -> Result<PathBuf> {
     find_device(name)?.with_context(|| format!("'{name}' is not up"))
 }
 
@@ -45,6 +45,11 @@ pub fn check(name: &str, kind: &str, at: Option<&str>) -> Result<()> {
     {
         return Ok(());
     }
+    check_mount_point(at)
+}
+
+/// Fails if a mount on an existing directory would hide something.
+pub fn check_mount_point(at: &Path) -> Result<()> {
     let is_empty = fs::read_dir(at).map_err(failed("read", at))?.next().is_none();
     if is_mount_point(at) {
         Err(anyhow!("another file system is mounted at {}; choose another mount point", at.display()))
@@ -99,6 +104,13 @@ pub fn mount(name: &str, at: &str) -> Result<()> {
     }
     fs::create_dir_all(at).map_err(failed("create", Path::new(at)))?;
     tool::run("mount", &["--", &device.to_string_lossy(), at]).map(drop)
+}
+
+/// The type of the file system on a backing disk, or on a snapshot of one.
+pub fn type_on(disk: &Path) -> Option<String> {
+    // Without this choice, blkid reports the metadata at the end of the disk.
+    let args = ["-p", "-u", "filesystem", "-o", "value", "-s", "TYPE", "--", &disk.to_string_lossy()];
+    Some(tool::run("blkid", &args).ok()?.trim().to_owned()).filter(|kind| !kind.is_empty())
 }
 
 fn is_mounted_at(device: &Path, at: &Path) -> Result<bool> {

@@ -22,6 +22,10 @@ impl Store {
         Path::new(self.0).join(format!("{name}.json"))
     }
 
+    pub fn has(self, name: &str) -> bool {
+        file::exists(&self.path(name))
+    }
+
     pub fn read<T: DeserializeOwned>(self, name: &str) -> Result<Option<T>> {
         let path = self.path(name);
         match fs::read(&path) {

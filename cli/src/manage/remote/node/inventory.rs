@@ -22,6 +22,7 @@ use crate::manage::remote::nodes::is_local;
 use crate::manage::storage::{self, Disk};
 use crate::manage::volume::layout::Layout;
 use crate::manage::volume::placement::Network;
+use crate::manage::volume::snapshot::restore::guard;
 use crate::manage::{fence_agent, pacemaker};
 
 pub const NOT_INCLUDED: &str =
@@ -36,6 +37,10 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         Err(why) => (None, Some(report(&*why))),
     };
     let unfinished = intent::read(name).unwrap_or_else(|why| {
+        config_error = Some(report(&*why));
+        None
+    });
+    let restore = guard::read(name).unwrap_or_else(|why| {
         config_error = Some(report(&*why));
         None
     });
@@ -68,6 +73,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
             .filter(|path| users(config.as_ref(), path).is_empty() && has_metadata(path))
             .and_then(|path| std::fs::File::open(path).ok()?.seek(SeekFrom::End(0)).ok()),
         unfinished,
+        restore,
     }
 }
 
@@ -137,6 +143,12 @@ pub fn users<'c>(config: Option<&'c Config>, path: &Path) -> Vec<&'c str> {
         .filter(uses)
         .map(|resource| resource.name.as_str())
         .collect()
+}
+
+/// Whether every replica of a resource keeps its metadata on its disk.
+pub fn is_metadata_internal(resource: &Resource) -> bool {
+    let mut volumes = resource.body.hosts.iter().flat_map(|host| host.volumes.iter());
+    volumes.all(|volume| matches!(volume.meta_disk, None | Some(MetaDisk::Internal)))
 }
 
 /// Whether a disk ends with internal metadata.

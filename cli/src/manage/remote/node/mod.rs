@@ -1,7 +1,7 @@
 //! The part of a command that runs on each node: `palisade volume serve` reads tasks from its standard input.
 //!
 //! A session ends when its input ends, or when the node that asks has been silent for [`HEARTBEAT_TIMEOUT`]: it may have
-//! lost power. What holds up others (the lock, a frozen file system, suspended writes) ends with the session.
+//! lost power. What holds up others (the lock, a frozen file system, suspended writes, a volume that is being restored) ends with the session.
 
 pub mod filesystem;
 pub mod holders;
@@ -28,7 +28,9 @@ use crate::manage::remote::message::{IntentRecord, Task, for_wire};
 use crate::manage::split_brain::side;
 use crate::manage::storage::Disk;
 use crate::manage::volume::layout::Layout;
-use crate::manage::volume::set;
+use crate::manage::volume::snapshot::hook::Hook;
+use crate::manage::volume::snapshot::restore::transfer::Transfer;
+use crate::manage::volume::{set, snapshot};
 use crate::manage::{cluster, fence_agent, service, tls, upgrade};
 
 /// A session is closed after this long without input. The requesting node sends empty lines as heartbeats.
@@ -71,7 +73,9 @@ struct Session {
     suspended: BTreeSet<String>,
     /// Mount points.
     frozen: Vec<String>,
+    hook: Option<Hook>,
     snapshots: Vec<Disk>,
+    transfer: Option<Transfer>,
     listener: Option<TcpListener>,
     link_sockets: Vec<UdpSocket>,
     has_stored_pending: bool,
@@ -127,9 +131,10 @@ impl Session {
             Task::CheckRemove { name } => serde_json::to_value(remove::check(&name)?),
             Task::PoolSpace { name } => serde_json::to_value(tasks::disk_space(&name)?),
             Task::ReadConfig { name } => serde_json::to_value(tasks::file(&name)?),
-            Task::Snapshot { name, label } => {
+            Task::Snapshots(task) => return snapshot::local::execute(task, &mut self.transfer),
+            Task::Snapshot { name, label, tag } => {
                 let disk = tasks::own_disk(&name)?;
-                let created = disk.snapshot(&label)?;
+                let created = disk.snapshot(&label, tag.as_ref())?;
                 self.snapshots.push(disk.snapshot_of(&label));
                 Ok(Value::from(created))
             }
@@ -143,7 +148,11 @@ impl Session {
                 self.snapshots.drain(..).try_for_each(|snapshot| snapshot.remove())?;
                 Ok(Value::Null)
             }
-            Task::Freeze { name } => {
+            Task::Freeze { name, label } => {
+                if let Some(hook) = Hook::find(&name, &label)? {
+                    // A hook that fails may have done half of its work, so it gets its 'thaw' too.
+                    self.hook.insert(hook).freeze()?;
+                }
                 self.frozen.extend(filesystem::freeze(&name)?);
                 Ok(Value::Null)
             }
@@ -189,7 +198,9 @@ impl Session {
     fn release(&mut self) -> Result<()> {
         let resumed = std::mem::take(&mut self.suspended).into_iter().map(|name| tasks::resume(&name));
         let thawed = self.frozen.drain(..).map(|at| filesystem::thaw(&at));
-        resumed.chain(thawed).collect::<Vec<_>>().into_iter().collect()
+        let hook = self.hook.take().into_iter().map(|hook| hook.thaw());
+        let transfer = self.transfer.take().into_iter().map(Transfer::close);
+        resumed.chain(thawed).chain(hook).chain(transfer).collect::<Vec<_>>().into_iter().collect()
     }
 
     fn take_lock(&mut self, holder: &str) -> Result<()> {

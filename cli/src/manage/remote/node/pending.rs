@@ -17,6 +17,7 @@ use crate::manage::remote::pending::{Action, Pending, Update};
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::is_in_use;
 use crate::manage::volume::layout::disk_bytes;
+use crate::manage::volume::snapshot;
 use crate::manage::{cluster, service};
 
 /// `palisade-pending.service` runs while this directory has files.
@@ -86,6 +87,7 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
             forget_service_command(volume)?;
             leave(volume, false)?
         }
+        Action::Snapshots { volume, change } => snapshot::local::apply(volume, change)?,
         Action::LeaveCluster { key, members } => cluster::local::leave(key.as_deref(), members)?,
     };
     record_applied(change.reverts.iter().chain([&change.id]).cloned())?;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail};
-use palisade_conf::{Config, HostIdentity, HostKind, MetaDisk, Resource};
+use palisade_conf::{Config, HostIdentity, HostKind, Resource};
 use palisade_os::file;
 
 use super::{holders, intent, inventory, tasks, tool};
@@ -12,6 +12,7 @@ use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::storage::Disk;
 use crate::manage::volume::edit;
 use crate::manage::volume::layout::Layout;
+use crate::manage::volume::snapshot;
 
 /// Fails if the volume cannot be removed with its data, or if another resource needs it. Returns the path of a disk that
 /// the configuration names and that would not be removed.
@@ -28,7 +29,12 @@ pub fn check(name: &str) -> Result<Option<PathBuf>> {
 /// Removes what there is of the volume. Without `data`, only a volume that was begun and holds none.
 pub fn run(name: &str, data: bool) -> Result<()> {
     let config = inventory::configuration()?;
-    plan(name, data, config.as_ref())?.map_or(Ok(()), |record| execute(&record, config))
+    match plan(name, data, config.as_ref())? {
+        Some(record) => execute(&record, config),
+        // A restore as a new volume is recorded before the volume is.
+        None if data => snapshot::local::forget(name),
+        None => Ok(()),
+    }
 }
 
 /// Removes the volume from this node, but leaves its disk. Returns the path of that disk.
@@ -71,6 +77,7 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
     let _ = file::remove(&palisade_metadata::note::history_of(name));
     let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));
     holders::release(name)?;
+    snapshot::local::forget(name)?;
     intent::remove(name)
 }
 
@@ -113,9 +120,7 @@ fn disk_at(path: &Path) -> Result<Option<Disk>> {
 
 /// Whether a file at the path of a detached disk is something else: it should end with metadata, and does not.
 fn lacks_metadata(resource: &Resource, path: &Path) -> bool {
-    let mut volumes = resource.body.hosts.iter().flat_map(|host| host.volumes.iter());
-    let is_internal = volumes.all(|volume| matches!(volume.meta_disk, None | Some(MetaDisk::Internal)));
-    is_internal && path.is_file() && !inventory::has_metadata(path)
+    inventory::is_metadata_internal(resource) && path.is_file() && !inventory::has_metadata(path)
 }
 
 fn check_others(record: &IntentRecord, config: Option<&Config>) -> Result<()> {

@@ -18,6 +18,7 @@ use anyhow::{Result, anyhow, bail};
 use palisade_control::Role;
 
 use super::edit::{self, Edit};
+use super::snapshot::schedule;
 use super::view::View;
 use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
 use crate::manage::errors::Errors;
@@ -108,6 +109,10 @@ fn finish(plan: &Plan) -> Result<()> {
     let new = plan.join.as_ref().map(|join| plan.view.nodes.get(&join.host)).transpose()?;
     new.iter().try_for_each(|new| new.request::<()>(&Task::Commit { name: name.clone() }))?;
     let view = plan.view.again()?;
+    // Before the old node leaves, which may be the only other one that has it.
+    if let Some(join) = plan.join.as_ref().filter(|join| join.has_disk) {
+        schedule::extend_to(&view, &join.host)?;
+    }
     let leaver = plan.leaver.as_deref().filter(|host| view.layout.member(host).is_some());
     let mut edits = Vec::from_iter(leaver.map(|host| Edit::RemoveMember(host.to_owned())));
     let is_up = leaver.is_some_and(|host| view.state(host).is_some());

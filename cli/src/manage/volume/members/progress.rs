@@ -4,12 +4,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use palisade_control::ResourceStatus;
 use palisade_os::{Deadline, human};
 
 use crate::manage::notice;
 use crate::manage::remote::nodes::Node;
-use crate::manage::volume::{POLL_INTERVAL, is_up_to_date, state};
+use crate::manage::volume::{POLL_INTERVAL, is_up_to_date, state, volume_bytes};
 use crate::progress::{Progress, Work, resyncs};
 
 /// How long the replicas may lack data while no resync runs.
@@ -27,7 +26,7 @@ pub fn wait_synced(mut replicas: Vec<(&Node, &str)>) -> Result<()> {
         let (mut all, mut left) = (0, 0);
         for (node, name) in replicas {
             let state = state(node, name)?;
-            let bytes = state.as_ref().map_or(0, size);
+            let bytes = state.as_ref().map_or(0, volume_bytes);
             if state.as_ref().is_some_and(is_up_to_date) {
                 finished_bytes += bytes;
                 continue;
@@ -58,8 +57,4 @@ pub fn wait_synced(mut replicas: Vec<(&Node, &str)>) -> Result<()> {
         *shown.lock().unwrap_or_else(PoisonError::into_inner) = running;
         std::thread::sleep(POLL_INTERVAL);
     }
-}
-
-fn size(state: &ResourceStatus) -> u64 {
-    state.devices.iter().filter_map(|device| device.statistics).map(|statistics| statistics.size * 1024).sum()
 }

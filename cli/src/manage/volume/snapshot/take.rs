@@ -1,20 +1,26 @@
 //! `palisade volume snapshot`.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
+use clap::Subcommand;
 use palisade_conf::hostnames_equal;
 use palisade_control::{DiskState, ResourceStatus, Role};
+use palisade_os::clock::unix_millis;
 
-use super::view::View;
-use super::{CONNECT_TIMEOUT, all_connected, notice, wait};
+use super::wait_replicated;
 use crate::manage::errors::Errors;
+use crate::manage::notice;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
+use crate::manage::storage::snapshots::Tag;
 use crate::manage::volume::layout::{Layout, check_name};
+use crate::manage::volume::view::View;
+use crate::manage::volume::{all_connected, load_layout, volume_bytes};
 
 /// Take a snapshot of a volume on every node that has a disk
 ///
 /// A mounted file system is frozen and writes are suspended while the snapshots are taken. They are ordinary LVM or
-/// ZFS snapshots, or reflink copies in a directory pool, which needs XFS or btrfs.
+/// ZFS snapshots, or reflink copies in a directory pool, which needs XFS or btrfs. 'palisade volume snapshots' lists,
+/// mounts, restores, deletes and schedules them.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
@@ -28,11 +34,24 @@ pub fn run(args: &Args) -> Result<()> {
     let now = || jiff::ZonedDateTime::now().strftime("%Y%m%d-%H%M%S").to_string();
     let label = args.label.clone().unwrap_or_else(now);
     check_name(&label)?;
-    let View { nodes, layout, .. } = View::lock(name, &[], &format!("snapshot {name}"))?;
+    // A volume may have the name of a subcommand, so this is only a hint.
+    if let Err(why) = load_layout(name)
+        && super::Command::has_subcommand(name)
+    {
+        bail!(Errors::from(why).and(anyhow!("did you mean 'palisade volume snapshots {name}'?")));
+    }
+    take(&View::lock(name, &[], &format!("snapshot {name}"))?, &label, None)
+}
+
+/// Takes a snapshot on every current replica, and prints their names. `schedule` is the ID of the one that asks for it.
+pub fn take(view: &View, label: &str, schedule: Option<&str>) -> Result<()> {
+    let View { nodes, layout, .. } = view;
+    let name = &layout.name;
+    view.check_not_restoring()?;
     let has_disk = |host: &str| layout.is_replica(host);
-    nodes.chosen::<()>(has_disk, &Task::CheckSnapshot { name: name.clone(), label: label.clone() })?;
+    nodes.chosen::<()>(has_disk, &Task::CheckSnapshot { name: name.clone(), label: label.to_owned() })?;
     // A session that ends lets the writes go on.
-    let created = create(&nodes, &layout, &label);
+    let created = create(nodes, layout, label, schedule);
     let resumed = nodes.each::<()>(|_| Some(Task::Resume { name: name.clone() }));
     let created = created.map_err(|why| {
         let mut reasons = Errors::from(why);
@@ -46,7 +65,12 @@ pub fn run(args: &Args) -> Result<()> {
 }
 
 /// Stops all writes and creates the snapshots; returns their names by node.
-fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Result<Vec<(String, String)>> {
+fn create(
+    nodes: &Nodes,
+    layout: &Layout,
+    label: &str,
+    schedule: Option<&str>,
+) -> Result<Vec<(String, String)>> {
     let name = &layout.name;
     // A freeze on a volume whose I/O is stuck would wait, and could not be undone.
     let active = states(nodes, name)?;
@@ -54,14 +78,10 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Result<Vec<(String, St
         bail!("{node}: I/O on '{name}' is suspended; see 'palisade explain {name}'");
     }
     let is_active = |host: &str| active.iter().any(|(node, _)| node == host);
-    nodes.chosen::<()>(is_active, &Task::Freeze { name: name.clone() })?;
+    nodes.chosen::<()>(is_active, &Task::Freeze { name: name.clone(), label: label.to_owned() })?;
     nodes.each::<()>(|_| Some(Task::Suspend { name: name.clone() }))?;
     for (node, _) in states(nodes, name)?.iter().filter(|(_, state)| state.role == Role::Primary) {
-        // With protocols A and B a write completes before the peers have it.
-        let has_arrived =
-            |state: &ResourceStatus| state.connections.iter().all(|peer| peer.ap_in_flight.unwrap_or(0) == 0);
-        let what = "in-flight writes to reach all replicas";
-        wait(nodes.get(node)?, name, what, Some(CONNECT_TIMEOUT), has_arrived)?;
+        wait_replicated(nodes.get(node)?, name)?;
     }
     let states = states(nodes, name)?;
     let (good, stale): (Vec<&str>, Vec<&str>) =
@@ -75,7 +95,15 @@ fn create(nodes: &Nodes, layout: &Layout, label: &str) -> Result<Vec<(String, St
     for host in stale {
         notice(&format!("{host}: no snapshot taken: the replica is down, disconnected or not UpToDate"));
     }
-    nodes.chosen(|host| good.contains(&host), &Task::Snapshot { name: name.clone(), label: label.to_owned() })
+    let tag = Tag {
+        volume: name.clone(),
+        label: label.to_owned(),
+        time_ms: unix_millis(),
+        bytes: chosen.iter().map(|(_, state)| volume_bytes(state)).max().unwrap_or(0),
+        schedule: schedule.map(str::to_owned),
+    };
+    let task = Task::Snapshot { name: name.clone(), label: label.to_owned(), tag: Some(tag) };
+    nodes.chosen(|host| good.contains(&host), &task)
 }
 
 /// The state on each node where the volume runs. A Primary that the others have replaced is left out: it cannot write.

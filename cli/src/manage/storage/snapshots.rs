@@ -1,0 +1,344 @@
+//! The snapshots of a disk: creates, finds, opens and deletes them. It never writes to one.
+//!
+//! | pool | snapshot | its [`Tag`] | read through |
+//! | --- | --- | --- | --- |
+//! | LVM | `DISK.LABEL` | an LVM tag | the volume itself; a thin one is activated for that |
+//! | ZFS | `DISK@LABEL` | a user property | a read-only clone, `DISK:LABEL` |
+//! | files | `DISK.LABEL` | an extended attribute | the file itself |
+//!
+//! There is no catalogue that could disagree with the pool. Snapshots without a tag, as earlier releases created them, are
+//! found by their names.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use anyhow::{Context, Result, bail, ensure};
+use palisade_os::file::failed;
+use palisade_os::{human, mounts};
+use palisade_storage::files;
+use palisade_storage::lvm::{LogicalVolume, NewSnapshot, SnapshotSize};
+use serde::{Deserialize, Serialize};
+
+use super::{Disk, Pool, lvm, zfs};
+
+/// Part of a volume that may change before its thick snapshot overflows, in percent.
+const SNAPSHOT_PERCENT: u32 = 20;
+
+const LVM_TAG: &str = "palisade.snapshot=";
+const ZFS_PROPERTY: &str = "palisade:snapshot";
+const FILE_ATTRIBUTE: &str = "user.palisade.snapshot";
+
+/// Marks the clones through which snapshots are read.
+const CLONE_PROPERTY: (&str, &str) = ("palisade:clone", "on");
+
+/// Marks the snapshots of the resync handlers, which `palisade snapshot` manages.
+const HANDLER_PROPERTY: &str = "palisade:tags";
+
+/// What is stored with a snapshot. It is the same on all replicas, and so identifies the point in time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tag {
+    pub volume: String,
+    pub label: String,
+    /// Milliseconds since 1970.
+    pub time_ms: u64,
+    /// The size of the volume at that time.
+    pub bytes: u64,
+    /// The ID of the schedule that created it.
+    pub schedule: Option<String>,
+}
+
+/// A snapshot on this node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Snapshot {
+    pub label: String,
+    /// Its name in LVM or ZFS, or its path.
+    pub name: String,
+    pub tag: Option<Tag>,
+    /// Milliseconds since 1970, according to its tag or else to the pool.
+    pub time_ms: Option<u64>,
+    /// It is a thick snapshot that has overflowed, and its data is lost.
+    pub is_invalid: bool,
+    /// How full a thick snapshot is.
+    pub percent_full: Option<f64>,
+    pub mounts: Vec<PathBuf>,
+}
+
+impl Tag {
+    /// `VOLUME:LABEL:TIME:BYTES:SCHEDULE`. LVM allows few characters in a tag.
+    fn text(&self) -> String {
+        let Self { volume, label, time_ms, bytes, schedule } = self;
+        format!("{volume}:{label}:{time_ms}:{bytes}:{}", schedule.as_deref().unwrap_or_default())
+    }
+
+    /// Ignores the fields that a later release may append.
+    fn parse(text: &str) -> Option<Self> {
+        let [volume, label, time_ms, bytes, schedule, ..] = text.split(':').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        Some(Self {
+            volume: volume.to_owned(),
+            label: label.to_owned(),
+            time_ms: time_ms.parse().ok()?,
+            bytes: bytes.parse().ok()?,
+            schedule: Some(schedule.to_owned()).filter(|id| !id.is_empty()),
+        })
+    }
+}
+
+impl Snapshot {
+    /// Whether that schedule created it. A snapshot that was renamed or copied since belongs to the administrator.
+    pub fn is_of_schedule(&self, id: &str) -> bool {
+        self.schedule() == Some(id)
+    }
+
+    pub fn schedule(&self) -> Option<&str> {
+        self.tag.as_ref().filter(|tag| tag.label == self.label)?.schedule.as_deref()
+    }
+}
+
+impl Disk {
+    /// The snapshot with that label, whether or not it exists.
+    pub fn snapshot_of(&self, label: &str) -> Self {
+        self.beside(if matches!(self.pool, Pool::Zfs { .. }) { '@' } else { '.' }, label)
+    }
+
+    /// The disk through which a snapshot is read. No volume can have a colon in its name.
+    fn reader_of(&self, label: &str) -> Self {
+        self.beside(if matches!(self.pool, Pool::Zfs { .. }) { ':' } else { '.' }, label)
+    }
+
+    fn beside(&self, separator: char, label: &str) -> Self {
+        Self { pool: self.pool.clone(), name: format!("{}{separator}{label}", self.name) }
+    }
+
+    /// Creates a snapshot, and returns its name.
+    pub fn snapshot(&self, label: &str, tag: Option<&Tag>) -> Result<String> {
+        self.snapshot_sized(label, tag, SnapshotSize::Percent(SNAPSHOT_PERCENT))
+    }
+
+    /// `size` applies only to a thick logical volume.
+    pub(super) fn snapshot_sized(
+        &self,
+        label: &str,
+        tag: Option<&Tag>,
+        size: SnapshotSize,
+    ) -> Result<String> {
+        let (snapshot, text) = (self.snapshot_of(label), tag.map(Tag::text));
+        match &self.pool {
+            Pool::Lvm { thin, .. } => lvm()?.create_snapshot(&NewSnapshot {
+                origin: self.full_name(),
+                name: snapshot.name.clone(),
+                size: thin.is_none().then_some(size),
+                tags: text.iter().map(|text| format!("{LVM_TAG}{text}")).collect(),
+                ..NewSnapshot::default()
+            })?,
+            Pool::Zfs { .. } => {
+                let property = text.as_deref().map(|text| (ZFS_PROPERTY, text));
+                zfs()?.create_snapshots(&[&snapshot.full_name()], property)?;
+            }
+            Pool::Files { .. } => {
+                // A full copy would hold up the volume's writes until it is written.
+                files::reflink(&self.path(), &snapshot.path())?;
+                if let Some(tag) = tag {
+                    tag_file(&snapshot.path(), tag).inspect_err(|_| drop(snapshot.remove()))?;
+                }
+            }
+        }
+        Ok(snapshot.full_name())
+    }
+
+    /// Its snapshots. In a directory, that is every regular file with a matching name: the caller knows more.
+    pub fn snapshots(&self) -> Result<Vec<Snapshot>> {
+        let mut snapshots = match &self.pool {
+            Pool::Lvm { group, .. } => self.lvm_snapshots(group)?,
+            Pool::Zfs { .. } => self.zfs_snapshots()?,
+            Pool::Files { directory } => self.file_snapshots(directory)?,
+        };
+        let loops = loop_mounts()?;
+        for snapshot in &mut snapshots {
+            let device = fs::canonicalize(self.reader_of(&snapshot.label).path()).ok();
+            let own = loops.iter().filter(|(backing, _)| Some(backing) == device.as_ref());
+            snapshot.mounts = own.map(|(_, at)| at.clone()).collect();
+        }
+        Ok(snapshots)
+    }
+
+    fn found(&self, label: &str, tag: Option<&str>, created_ms: Option<u64>) -> Snapshot {
+        let tag = tag.and_then(Tag::parse);
+        Snapshot {
+            label: label.to_owned(),
+            name: self.snapshot_of(label).full_name(),
+            time_ms: tag.as_ref().map(|tag| tag.time_ms).or(created_ms),
+            tag,
+            is_invalid: false,
+            percent_full: None,
+            mounts: Vec::new(),
+        }
+    }
+
+    fn lvm_snapshots(&self, group: &str) -> Result<Vec<Snapshot>> {
+        let (lvm, prefix) = (lvm()?, self.snapshot_of("").name);
+        let times = lvm.creation_times(group)?;
+        let created_ms = |name: &str| {
+            let [_, time] = times.iter().find(|[found, _]| found == name)?;
+            jiff::Timestamp::strptime("%Y-%m-%d %H:%M:%S %z", time).ok()?.as_millisecond().try_into().ok()
+        };
+        let snapshot = |volume: &LogicalVolume| {
+            let label = volume.name.strip_prefix(&prefix)?;
+            let tag = volume.tags.iter().find_map(|tag| tag.strip_prefix(LVM_TAG));
+            // A thin snapshot outlives its origin, and then has only its tag.
+            let is_own = volume.origin == self.name || volume.is_thin && tag.is_some();
+            (is_own && !volume.is_merging).then(|| Snapshot {
+                is_invalid: volume.is_invalid,
+                percent_full: volume.data_percent.filter(|_| !volume.is_thin),
+                ..self.found(label, tag, created_ms(&volume.name))
+            })
+        };
+        Ok(lvm.volumes()?.iter().filter(|volume| volume.group == group).filter_map(snapshot).collect())
+    }
+
+    fn zfs_snapshots(&self) -> Result<Vec<Snapshot>> {
+        let properties = ["name", "creation", ZFS_PROPERTY, HANDLER_PROPERTY];
+        let rows = zfs()?.snapshots(Some(&self.full_name()), properties)?;
+        let snapshot = |[name, seconds, tag, handler]: &[String; 4]| {
+            let created_ms = seconds.parse::<u64>().ok().map(|seconds| seconds.saturating_mul(1000));
+            let (_, label) = name.split_once('@')?;
+            (handler == "-").then(|| self.found(label, Some(tag), created_ms))
+        };
+        Ok(rows.iter().filter_map(snapshot).collect())
+    }
+
+    fn file_snapshots(&self, directory: &Path) -> Result<Vec<Snapshot>> {
+        let prefix = self.snapshot_of("").name;
+        let snapshot = |entry: fs::DirEntry| {
+            let name = entry.file_name();
+            let label = name.to_str()?.strip_prefix(&prefix)?;
+            let modified = entry.metadata().ok().filter(fs::Metadata::is_file)?.modified().ok();
+            let age = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+            let tag = files::attribute(&entry.path(), FILE_ATTRIBUTE);
+            Some(self.found(label, tag.as_deref(), age.and_then(|age| age.as_millis().try_into().ok())))
+        };
+        Ok(fs::read_dir(directory)
+            .map_err(failed("read", directory))?
+            .flatten()
+            .filter_map(snapshot)
+            .collect())
+    }
+
+    /// Makes a snapshot readable until [`Self::close_snapshot`], and returns its device or file.
+    pub fn open_snapshot(&self, label: &str) -> Result<PathBuf> {
+        let (snapshot, reader) = (self.snapshot_of(label), self.reader_of(label));
+        match &self.pool {
+            Pool::Lvm { .. } if !reader.path().exists() => lvm()?.activate(&reader.full_name(), true)?,
+            Pool::Zfs { .. } => {
+                // If something else has the name of the clone, this fails.
+                if !self.has_clone(label)? {
+                    zfs()?.create_clone(&snapshot.full_name(), &reader.full_name(), CLONE_PROPERTY)?;
+                }
+                zfs::wait_for_device(&reader.full_name())?;
+            }
+            Pool::Lvm { .. } | Pool::Files { .. } => {}
+        }
+        Ok(reader.path())
+    }
+
+    /// Undoes [`Self::open_snapshot`], unless the snapshot is mounted.
+    pub fn close_snapshot(&self, label: &str) -> Result<()> {
+        let reader = self.reader_of(label);
+        let device = fs::canonicalize(reader.path()).ok();
+        match &self.pool {
+            _ if loop_mounts()?.iter().any(|(backing, _)| Some(backing) == device.as_ref()) => {}
+            // This fails while another program has it open. An active snapshot is in nobody's way.
+            Pool::Lvm { thin: Some(_), .. } => drop(lvm()?.activate(&reader.full_name(), false)),
+            Pool::Zfs { .. } if self.has_clone(label)? => zfs()?.destroy(&reader.full_name())?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Whether the clone that [`Self::open_snapshot`] creates exists.
+    fn has_clone(&self, label: &str) -> Result<bool> {
+        let (zfs, clone) = (zfs()?, self.reader_of(label).full_name());
+        Ok(zfs.exists(&clone)?
+            && zfs.get(&clone, CLONE_PROPERTY.0)? == CLONE_PROPERTY.1
+            && zfs.get(&clone, "origin")? == self.snapshot_of(label).full_name())
+    }
+
+    /// Extends a thick snapshot, if needed, so that it stays valid while that many more bytes of the disk change.
+    pub fn reserve_in_snapshot(&self, label: &str, bytes: u64) -> Result<()> {
+        let Pool::Lvm { group, .. } = &self.pool else { return Ok(()) };
+        let (lvm, snapshot) = (lvm()?, self.snapshot_of(label));
+        let volumes = lvm.volumes()?;
+        let find = |name: &str| volumes.iter().find(|one| one.group == *group && one.name == name);
+        let Some((own, origin)) = find(&snapshot.name).zip(find(&self.name)) else { return Ok(()) };
+        let free_kib = own.kib as f64 * (100.0 - own.data_percent.unwrap_or(0.0)) / 100.0;
+        // LVM makes no snapshot larger than all changes need.
+        if own.is_thin || own.kib > origin.kib || free_kib as u64 >= bytes / 1024 {
+            return Ok(());
+        }
+        lvm.extend_by(&snapshot.full_name(), bytes.div_ceil(1024)).with_context(|| {
+            format!("{} is nearly full, and needs {} more", snapshot.full_name(), human::size(bytes))
+        })
+    }
+
+    /// Deletes a snapshot, and nothing that depends on it. LVM and ZFS refuse one that is open, held or cloned.
+    pub fn delete_snapshot(&self, found: &Snapshot) -> Result<()> {
+        if let Some(at) = found.mounts.first() {
+            bail!("{} is mounted at {}; unmount it first", found.name, at.display());
+        }
+        let snapshot = self.snapshot_of(&found.label);
+        match &self.pool {
+            Pool::Lvm { group, .. } => {
+                // lvremove would delete them without asking.
+                let is_thick_child =
+                    |one: &LogicalVolume| one.group == *group && one.origin == snapshot.name && !one.is_thin;
+                if let Some(child) = lvm()?.volumes()?.into_iter().find(is_thick_child) {
+                    bail!("{} has a snapshot of its own, {group}/{}", found.name, child.name);
+                }
+                snapshot.remove()
+            }
+            Pool::Zfs { .. } => {
+                self.close_snapshot(&found.label)?;
+                Ok(zfs()?.destroy_snapshot(&self.full_name(), &found.label)?)
+            }
+            Pool::Files { .. } => snapshot.remove(),
+        }
+    }
+}
+
+fn tag_file(path: &Path, tag: &Tag) -> Result<()> {
+    // Retention would never find a scheduled snapshot that has no tag.
+    ensure!(
+        files::set_attribute(path, FILE_ATTRIBUTE, &tag.text())? || tag.schedule.is_none(),
+        "cannot tag {}: a schedule needs a file system with extended attributes",
+        path.display()
+    );
+    Ok(())
+}
+
+/// The backing file and the mount point of each mounted loop device.
+fn loop_mounts() -> Result<Vec<(PathBuf, PathBuf)>> {
+    let of = |mount: mounts::Mount| {
+        let device = mount.source.to_str()?.strip_prefix("/dev/").filter(|name| name.starts_with("loop"))?;
+        let backing = fs::read_to_string(format!("/sys/block/{device}/loop/backing_file")).ok()?;
+        Some((backing.strip_suffix('\n')?.into(), mount.mount_point))
+    };
+    Ok(mounts::current()?.into_iter().filter_map(of).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_of_a_tag_is_fixed() {
+        let tag = Tag { volume: "web".into(), label: "v1.2".into(), time_ms: 7, bytes: 4096, schedule: None };
+        let scheduled = Tag { schedule: Some("ab".into()), ..tag.clone() };
+        for (tag, text) in [(&tag, "web:v1.2:7:4096:"), (&scheduled, "web:v1.2:7:4096:ab")] {
+            assert_eq!((tag.text().as_str(), Tag::parse(text).as_ref()), (text, Some(tag)));
+        }
+        assert_eq!(Tag::parse("web:v1.2:7:4096:ab:later"), Some(scheduled));
+        assert_eq!(["-", "", "web:a:7:4096", "web:a:x:4096:"].map(Tag::parse), [const { None }; 4]);
+    }
+}

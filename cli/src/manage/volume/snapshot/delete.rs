@@ -1,0 +1,54 @@
+//! `palisade volume snapshots delete`.
+
+use anyhow::{Result, anyhow, bail};
+
+use super::local::{Change, Task};
+use super::{Named, absent_replicas, copies, publish};
+use crate::manage::confirmed;
+use crate::manage::errors::Errors;
+use crate::manage::volume::load_layout;
+use crate::manage::volume::view::{View, report_pending};
+
+/// Delete a snapshot from all replicas
+///
+/// A node that is down deletes its copy when it returns.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    snapshot: Named,
+    /// Do not prompt for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let Named { name, label } = &args.snapshot;
+    load_layout(name)?;
+    let question =
+        format!("This destroys snapshot '{label}' of '{name}' on all nodes. Type the label to confirm");
+    if !args.yes && !confirmed(&question, label) {
+        bail!("aborted; nothing was removed");
+    }
+    let view = View::lock(name, &[], &format!("snapshots delete {name}"))?;
+    if let Some(restore) = view.restore().filter(|restore| restore.is_from(name, label)) {
+        return Err(restore.refusal());
+    }
+    let copies = copies(&view, label)?;
+    let mounted =
+        copies.iter().flat_map(|(node, copy)| copy.mounts.iter().map(move |at| (node, at.display())));
+    let hint = format!("run 'palisade volume snapshots unmount {name} {label}' there");
+    mounted.map(|(node, at)| anyhow!("{node}: it is mounted at {at}; {hint}")).collect::<Errors>().check()?;
+    view.nodes.each::<()>(|node| {
+        let (_, copy) = copies.iter().find(|(host, _)| *host == node.name)?;
+        Some(Task::Delete { name: name.clone(), label: label.clone(), tag: copy.tag.clone() }.into())
+    })?;
+    for (node, copy) in &copies {
+        println!("{node}: deleted {}", copy.name);
+    }
+    let tags = copies.into_iter().map(|(_, copy)| copy.tag).collect();
+    let change = Change::Delete { label: label.clone(), tags };
+    let absent = absent_replicas(&view);
+    publish(&view.nodes, name, &format!("delete snapshot {label} of {name}"), change, absent.clone())?;
+    report_pending(&absent);
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! The part of `palisade volume snapshots` that runs on each node.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use palisade_conf::Config;
+use palisade_os::error::report;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::restore::guard::{self, Restore};
+use super::restore::source;
+use super::restore::transfer::{self, Transfer};
+use super::schedule::{self, Schedule};
+use super::{mount, not_found};
+use crate::manage::remote::message;
+use crate::manage::remote::node::{inventory, tasks};
+use crate::manage::storage::snapshots::{Snapshot, Tag};
+use crate::manage::storage::{Disk, Pool};
+use crate::manage::volume::layout::{Layout, check_name};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Task {
+    /// Answer: the [`Snapshot`]s of a volume.
+    List {
+        name: String,
+    },
+    /// Deletes a snapshot, if it has this tag.
+    Delete {
+        name: String,
+        label: String,
+        tag: Option<Tag>,
+    },
+    Mount {
+        name: String,
+        label: String,
+        at: PathBuf,
+    },
+    /// Answer: where it was mounted.
+    Unmount {
+        name: String,
+        label: String,
+    },
+    /// Answer: the [`source::Contents`] of a snapshot.
+    Probe {
+        name: String,
+        label: String,
+    },
+    /// Answer: the [`Schedule`] of a volume, if any.
+    ReadSchedule {
+        name: String,
+    },
+    SetGuard(Restore),
+    Transfer(transfer::Step),
+}
+
+/// What a node that is down gets when it returns.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Change {
+    /// Deletes a snapshot, if it has one of these tags.
+    Delete {
+        label: String,
+        tags: Vec<Option<Tag>>,
+    },
+    Schedule(Option<Schedule>),
+    SetGuard(Restore),
+    /// These runs of a restore are finished.
+    LiftGuard {
+        runs: Vec<String>,
+    },
+}
+
+impl From<Task> for message::Task {
+    fn from(task: Task) -> Self {
+        Self::Snapshots(task)
+    }
+}
+
+/// `transfer` belongs to the session.
+pub fn execute(task: Task, transfer: &mut Option<Transfer>) -> Result<Value> {
+    Ok(match task {
+        Task::List { name } => serde_json::to_value(list(&name)?.1),
+        Task::Delete { name, label, tag } => serde_json::to_value(delete(&name, &label, &[tag])?),
+        Task::Mount { name, label, at } => serde_json::to_value(mount::mount_here(&name, &label, &at)?),
+        Task::Unmount { name, label } => serde_json::to_value(mount::unmount_here(&name, &label)?),
+        Task::Probe { name, label } => serde_json::to_value(source::probe(&name, &label)?),
+        Task::ReadSchedule { name } => serde_json::to_value(schedule::read(&name)?),
+        Task::SetGuard(restore) => serde_json::to_value(guard::set(&restore)?),
+        Task::Transfer(step) => serde_json::to_value(transfer::execute(step, transfer)?),
+    }?)
+}
+
+/// Returns what the administrator should know, if anything.
+pub fn apply(name: &str, change: &Change) -> Result<Option<String>> {
+    match change {
+        // An error would hold up all later changes of the volume, for the sake of some disk space.
+        Change::Delete { label, tags } => Ok(delete(name, label, tags)
+            .err()
+            .map(|why| format!("snapshot '{label}' of '{name}' was kept: {}", report(&*why)))),
+        Change::Schedule(schedule) => schedule::store(name, schedule.as_ref()),
+        Change::SetGuard(restore) => guard::set(restore).map(|()| None),
+        Change::LiftGuard { runs } => guard::lift(name, runs).map(|()| None),
+    }
+}
+
+/// Removes the records of a volume that has left this node.
+pub fn forget(name: &str) -> Result<()> {
+    schedule::store(name, None)?;
+    guard::forget(name)
+}
+
+/// This node's disk of a volume, and its snapshots.
+pub fn list(name: &str) -> Result<(Disk, Vec<Snapshot>)> {
+    let (disk, config) = (tasks::own_disk(name)?, inventory::configuration()?);
+    let others = other_disks(config.as_ref(), &disk);
+    let mut snapshots = disk.snapshots()?;
+    snapshots.retain(|snapshot| {
+        let path = disk.snapshot_of(&snapshot.label).path();
+        let is_own = match (&snapshot.tag, &disk.pool) {
+            (Some(tag), _) => tag.volume == name,
+            // LVM and ZFS know the origin. A file may be a snapshot of the volume 'web.old', or anything else.
+            (None, Pool::Files { .. }) => {
+                !others.iter().any(|other| path.to_string_lossy().starts_with(&format!("{other}.")))
+                    && (inventory::has_metadata(&path)
+                        || disk.snapshot_of(&snapshot.label).bytes().ok() == disk.bytes().ok())
+            }
+            (None, _) => true,
+        };
+        is_own && check_name(&snapshot.label).is_ok() && inventory::users(config.as_ref(), &path).is_empty()
+    });
+    Ok((disk, snapshots))
+}
+
+/// The paths of the other volumes' disks whose names look like snapshots of this one.
+fn other_disks(config: Option<&Config>, disk: &Disk) -> Vec<String> {
+    let prefix = disk.snapshot_of("").path().display().to_string();
+    let layouts = config.into_iter().flat_map(Config::resources).filter_map(|one| Layout::of(one).ok());
+    let paths = layouts.filter_map(|layout| Some(tasks::own_path(&layout)?.display().to_string()));
+    paths.filter(|path| path.starts_with(&prefix)).collect()
+}
+
+/// One snapshot of this node, with its disk.
+pub fn find(name: &str, label: &str) -> Result<(Disk, Snapshot)> {
+    let (disk, snapshots) = list(name)?;
+    let found = snapshots.into_iter().find(|snapshot| snapshot.label == label);
+    Ok((disk, found.ok_or_else(|| not_found(name, label, "on this node"))?))
+}
+
+/// As [`find`], but fails if its data is lost.
+pub fn find_valid(name: &str, label: &str) -> Result<(Disk, Snapshot)> {
+    Some(find(name, label)?)
+        .filter(|(_, snapshot)| !snapshot.is_invalid)
+        .with_context(|| format!("snapshot '{label}' has overflowed, and its data is lost"))
+}
+
+fn delete(name: &str, label: &str, tags: &[Option<Tag>]) -> Result<()> {
+    let (disk, snapshots) = list(name)?;
+    let Some(snapshot) = snapshots.iter().find(|snapshot| snapshot.label == label) else { return Ok(()) };
+    anyhow::ensure!(tags.contains(&snapshot.tag), "{} is of another point in time", snapshot.name);
+    disk.delete_snapshot(snapshot)
+}

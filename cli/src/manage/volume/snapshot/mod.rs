@@ -1,0 +1,140 @@
+//! The snapshots of a volume: `palisade volume snapshot` and `palisade volume snapshots`.
+//!
+//! They are two commands because any word after `snapshot` may be the name of a volume.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`take`] | takes one on all current replicas, at the same point in time |
+//! | [`hook`] | lets the volume's user prepare for that |
+//! | [`list`], [`mount`], [`delete`], [`restore`] | the subcommands of their names |
+//! | [`schedule`] | stores a schedule, and runs it |
+//! | [`retention`] | decides which scheduled snapshots have expired |
+//! | [`local`] | the tasks on each node |
+//!
+//! [`crate::manage::storage::snapshots`] has what differs between LVM, ZFS and files.
+
+mod delete;
+pub mod hook;
+mod list;
+pub mod local;
+mod mount;
+pub mod restore;
+mod retention;
+pub mod schedule;
+pub mod take;
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, anyhow};
+use palisade_control::ResourceStatus;
+
+use super::view::View;
+use super::{CONNECT_TIMEOUT, notice, wait};
+use crate::manage::errors::Errors;
+use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::remote::pending::{self, Action};
+use crate::manage::storage::snapshots::Snapshot;
+use local::{Change, Task};
+
+/// List, mount, restore, delete and schedule the snapshots of a volume
+///
+/// 'palisade volume snapshot' takes one.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    List(list::Args),
+    Mount(mount::Args),
+    /// Unmount a snapshot on this node
+    Unmount(Named),
+    Restore(restore::Args),
+    Delete(delete::Args),
+    Schedule(schedule::Args),
+    /// Take the scheduled snapshots that are due, and delete the expired ones
+    ///
+    /// palisade-snapshots.timer runs this every minute. Without systemd, run it from cron on every replica.
+    Run,
+}
+
+/// A snapshot on the command line.
+#[derive(Debug, clap::Args)]
+struct Named {
+    /// Name of the volume
+    name: String,
+    /// Label of the snapshot
+    label: String,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    match &args.command {
+        Command::List(args) => list::run(args),
+        Command::Mount(args) => mount::mount(args),
+        Command::Unmount(args) => mount::unmount(args),
+        Command::Restore(args) => restore::run(args),
+        Command::Delete(args) => delete::run(args),
+        Command::Schedule(args) => schedule::run(args),
+        Command::Run => schedule::run_due(),
+    }
+}
+
+/// The snapshots of a volume on these nodes, each with its node. A node that cannot list its own is added to `reasons`.
+fn survey(nodes: &Nodes, name: &str, reasons: &mut Errors) -> Vec<(String, Snapshot)> {
+    let lists = nodes.survey::<Vec<Snapshot>>(&Task::List { name: name.to_owned() }.into(), reasons);
+    lists.into_iter().flat_map(|(node, list)| list.into_iter().map(move |one| (node.clone(), one))).collect()
+}
+
+/// The sessions with the replicas that are up.
+fn replicas(view: &View) -> Nodes {
+    view.nodes.only(|host| view.layout.is_replica(host) && view.has_volume(host))
+}
+
+fn absent_replicas(view: &View) -> BTreeSet<String> {
+    view.absent().filter(|member| member.disk.is_some()).map(|member| member.host.clone()).collect()
+}
+
+/// The snapshot with that label on each replica that has it; at least one.
+fn copies(view: &View, label: &str) -> Result<Vec<(String, Snapshot)>> {
+    let mut reasons = Errors::default();
+    let mut copies = survey(&replicas(view), view.name(), &mut reasons);
+    copies.retain(|(_, snapshot)| snapshot.label == label);
+    if copies.is_empty() {
+        return Err(reasons.and(not_found(view.name(), label, "on any reachable replica")).into());
+    }
+    warn(&reasons);
+    Ok(copies)
+}
+
+fn not_found(name: &str, label: &str, nodes: &str) -> anyhow::Error {
+    let label = label.escape_debug();
+    anyhow!("'{name}' has no snapshot '{label}' {nodes}; see 'palisade volume snapshots list {name}'")
+}
+
+fn warn(reasons: &Errors) {
+    reasons.messages().iter().for_each(|why| notice(&format!("warning: {why}")));
+}
+
+/// Applies a change on the `targets` that are up, and keeps it for the others.
+fn publish(
+    nodes: &Nodes,
+    volume: &str,
+    summary: &str,
+    change: Change,
+    targets: BTreeSet<String>,
+) -> Result<()> {
+    if targets.is_empty() {
+        return Ok(());
+    }
+    let action = Action::Snapshots { volume: volume.to_owned(), change };
+    pending::apply(nodes, &mut pending::store(nodes, summary, action, targets)?)
+}
+
+/// Waits until the peers have all writes of a Primary. With protocols A and B, a write completes before they do.
+fn wait_replicated(primary: &Node, name: &str) -> Result<()> {
+    let has_arrived =
+        |state: &ResourceStatus| state.connections.iter().all(|peer| peer.ap_in_flight.unwrap_or(0) == 0);
+    wait(primary, name, "in-flight writes to reach all replicas", Some(CONNECT_TIMEOUT), has_arrived)
+}

@@ -1,0 +1,123 @@
+//! The record of an unfinished restore. A node that has it does not serve the volume: `drbdsetup` refuses to promote it,
+//! and turns `auto-promote` off. The volume still replicates and votes.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, anyhow};
+use serde::{Deserialize, Serialize};
+
+use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::tool;
+use crate::manage::remote::nodes::Nodes;
+use crate::manage::volume::snapshot::local::{Change, Task};
+use crate::manage::volume::snapshot::publish;
+use crate::manage::volume::view::View;
+
+const RESTORES: Store = Store("/var/lib/palisade/restores");
+
+/// The runs whose record was removed. A node that was down may deliver such a record long afterwards.
+const FINISHED: Store = Store("/var/lib/palisade/finished-restores");
+const RUNS_MAX: usize = 256;
+
+/// It is stored on every node of the volume, from before the first write until after the last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The volume that is written.
+    pub volume: String,
+    /// The volume whose snapshot is read.
+    pub origin: String,
+    pub label: String,
+    /// The command line that continues it.
+    pub command: String,
+    /// Pacemaker promotes the volume, and a constraint keeps its users stopped instead.
+    pub is_in_cluster: bool,
+    /// A random ID for each interrupted run of the command, and last the one for this run.
+    pub runs: Vec<String>,
+}
+
+impl Restore {
+    pub fn is_from(&self, origin: &str, label: &str) -> bool {
+        self.origin == origin && self.label == label
+    }
+
+    fn is_among(&self, runs: &[String]) -> bool {
+        self.runs.last().is_some_and(|own| runs.contains(own))
+    }
+
+    pub fn refusal(&self) -> anyhow::Error {
+        let Self { volume, label, command, .. } = self;
+        anyhow!(
+            "'{volume}' is unavailable until snapshot '{label}' is fully restored; continue with '{command}'"
+        )
+    }
+}
+
+/// Also true if the record is damaged.
+pub fn is_set(volume: &str) -> bool {
+    RESTORES.has(volume)
+}
+
+pub fn read(volume: &str) -> Result<Option<Restore>> {
+    if is_set(volume) { RESTORES.read(volume) } else { Ok(None) }
+}
+
+pub fn all() -> Vec<Restore> {
+    RESTORES.all()
+}
+
+/// Fails if this node must not become Primary.
+pub fn check_promotion(volume: &str) -> Result<()> {
+    read(volume)?.filter(|restore| !restore.is_in_cluster).map_or(Ok(()), |restore| Err(restore.refusal()))
+}
+
+/// Stores the record on all nodes of its volume. Those that are down get it when they return.
+pub fn set_everywhere(nodes: &Nodes, hosts: &BTreeSet<String>, restore: &Restore) -> Result<()> {
+    let name = &restore.volume;
+    // These first: the next run learns of this one from them, and can then cancel what is still pending.
+    nodes.chosen::<()>(|host| hosts.contains(host), &Task::SetGuard(restore.clone()).into())?;
+    let absent = hosts.iter().filter(|host| !nodes.has(host)).cloned().collect();
+    publish(nodes, name, &format!("begin the restore of {name}"), Change::SetGuard(restore.clone()), absent)
+}
+
+pub fn lift_everywhere(view: &View, restore: &Restore) -> Result<()> {
+    let (name, change) = (view.name(), Change::LiftGuard { runs: restore.runs.clone() });
+    publish(&view.nodes, name, &format!("finish the restore of {name}"), change, view.layout.hosts())
+}
+
+/// Stores the record on this node, unless its run is finished or superseded.
+pub fn set(restore: &Restore) -> Result<()> {
+    let name = &restore.volume;
+    let mut known: Vec<String> = FINISHED.read(name)?.unwrap_or_default();
+    known.extend(read(name).ok().flatten().into_iter().flat_map(|stored| stored.runs));
+    if !restore.is_among(&known) {
+        RESTORES.write(name, restore)?;
+    }
+    update_engine(name)
+}
+
+/// Removes the record from this node, unless it is that of a later run.
+pub fn lift(name: &str, runs: &[String]) -> Result<()> {
+    let mut finished: Vec<String> = FINISHED.read(name).ok().flatten().unwrap_or_default();
+    finished.extend_from_slice(runs);
+    FINISHED.write(name, &finished.get(finished.len().saturating_sub(RUNS_MAX)..))?;
+    if read(name).ok().flatten().is_none_or(|stored| stored.is_among(runs)) {
+        RESTORES.remove(name)?;
+    }
+    update_engine(name)
+}
+
+/// For a volume that has left this node.
+pub fn forget(name: &str) -> Result<()> {
+    RESTORES.remove(name).and_then(|()| FINISHED.remove(name))
+}
+
+fn update_engine(name: &str) -> Result<()> {
+    match tool::state(name)? {
+        None => Ok(()),
+        Some(_) if is_set(name) => {
+            tool::drbdsetup(&["resource-options", name, "--auto-promote=no"]).map(drop)
+        }
+        // A disk or a connection that was taken down on purpose stays down.
+        Some(_) => tool::drbdadm(&["adjust", "--skip-disk", "--skip-net", name]).map(drop),
+    }
+}

@@ -1,0 +1,199 @@
+//! Chooses the replica whose snapshot is restored. It never guesses between snapshots that may differ.
+//!
+//! A tag proves that a replica was current when its snapshot was taken. Earlier releases wrote none, and took snapshots of
+//! stale and Inconsistent replicas too. For those, the metadata inside the snapshot decides.
+
+use std::fs::File;
+use std::io::{Seek, SeekFrom};
+use std::path::Path;
+
+use anyhow::{Result, anyhow, bail, ensure};
+use palisade_metadata::{DeviceFlags, Kind, SECTOR_SIZE, image};
+use palisade_os::file::failed;
+use serde::{Deserialize, Serialize};
+
+use crate::manage::errors::Errors;
+use crate::manage::remote::node::inventory;
+use crate::manage::storage::snapshots::Snapshot;
+use crate::manage::volume::snapshot::local::{self, Task};
+use crate::manage::volume::view::View;
+
+/// The snapshot that is restored.
+pub struct Source {
+    pub node: String,
+    /// Of the volume's data in it.
+    pub bytes: u64,
+    /// If not, `bytes` is the size of the whole snapshot.
+    pub is_size_known: bool,
+}
+
+/// What one node's snapshot contains.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Contents {
+    bytes: u64,
+    data: Data,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Data {
+    /// The time in its tag.
+    Tagged(u64),
+    /// It has no tag, and was UpToDate in its own view.
+    Generation {
+        uuid: u64,
+        ancestors: Vec<u64>,
+    },
+    Outdated,
+    Inconsistent,
+    /// It has neither a tag nor metadata.
+    Unknown,
+}
+
+/// `from` is the administrator's choice. `check` fails for a node that cannot do the restore.
+pub fn choose(
+    view: &View,
+    copies: Vec<(String, Snapshot)>,
+    from: Option<&str>,
+    check: impl Fn(&str) -> Result<()>,
+) -> Result<Source> {
+    let mut reasons = Errors::default();
+    let mut probed = Vec::new();
+    for (node, copy) in copies.into_iter().filter(|(node, _)| from.is_none_or(|from| from == node)) {
+        let task = Task::Probe { name: view.name().to_owned(), label: copy.label };
+        probed.extend(reasons.ok(view.nodes.get(&node)?.request(&task.into())).map(|found| (node, found)));
+    }
+    if let Some(from) = from.filter(|_| probed.is_empty() && reasons.is_empty()) {
+        bail!(
+            "{from} is unreachable or lacks the snapshot; see 'palisade volume snapshots list {}'",
+            view.name()
+        );
+    }
+    for (node, contents) in trusted(&probed, from.is_some(), &mut reasons)? {
+        match check(node) {
+            Ok(()) => {
+                let is_size_known = contents.data != Data::Unknown;
+                return Ok(Source { node: node.clone(), bytes: contents.bytes, is_size_known });
+            }
+            Err(why) => reasons.push(why.context(format!("cannot restore from {node}"))),
+        }
+    }
+    Err(reasons.into())
+}
+
+/// The snapshots that have the point in time of their label. Why the others do not is added to `reasons`.
+fn trusted<'p>(
+    probed: &'p [(String, Contents)],
+    is_chosen: bool,
+    reasons: &mut Errors,
+) -> Result<Vec<&'p (String, Contents)>> {
+    let has_successor = |own: &u64| {
+        probed.iter().any(|(_, other)| {
+            matches!(&other.data, Data::Generation { uuid, ancestors } if uuid != own && ancestors.contains(own))
+        })
+    };
+    let mut trusted = Vec::new();
+    for copy @ (node, contents) in probed {
+        let doubt = match &contents.data {
+            Data::Inconsistent => Some("the replica was Inconsistent when the snapshot was taken".to_owned()),
+            _ if is_chosen => None,
+            Data::Tagged(_) => None,
+            Data::Generation { uuid, .. } if !has_successor(uuid) => None,
+            Data::Generation { .. } | Data::Outdated => Some(format!(
+                "the replica had old data when the snapshot was taken; --from {node} restores that"
+            )),
+            Data::Unknown => Some(format!(
+                "cannot tell whether the snapshot is complete; --from {node} restores it anyway"
+            )),
+        };
+        match doubt {
+            Some(doubt) => reasons.push(anyhow!("{node}: {doubt}")),
+            None => trusted.push(copy),
+        }
+    }
+    let is_same = |a: &Data, b: &Data| match (a, b) {
+        (Data::Generation { uuid: a, .. }, Data::Generation { uuid: b, .. }) => a == b,
+        _ => a == b,
+    };
+    let nodes: Vec<&str> = trusted.iter().map(|(node, _)| node.as_str()).collect();
+    ensure!(
+        trusted.iter().zip(trusted.iter().skip(1)).all(|((_, a), (_, b))| is_same(&a.data, &b.data)),
+        "the snapshots on {} are of different points in time; choose one with --from",
+        nodes.join(" and ")
+    );
+    Ok(trusted)
+}
+
+/// Examines a snapshot of this node.
+pub fn probe(name: &str, label: &str) -> Result<Contents> {
+    let (disk, snapshot) = local::find_valid(name, label)?;
+    if let Some(tag) = snapshot.tag {
+        return Ok(Contents { bytes: tag.bytes, data: Data::Tagged(tag.time_ms) });
+    }
+    let config = inventory::configuration()?;
+    let is_internal =
+        config.as_ref().and_then(|config| config.resource(name)).is_some_and(inventory::is_metadata_internal);
+    let contents = read_metadata(&disk.open_snapshot(label)?, is_internal);
+    disk.close_snapshot(label).and(contents)
+}
+
+/// With external metadata, a superblock at the end would be part of the data.
+fn read_metadata(path: &Path, is_internal: bool) -> Result<Contents> {
+    let mut file = File::open(path).map_err(failed("open", path))?;
+    let Some((superblock, ..)) =
+        image::read_superblock(&file, Kind::Internal, None).ok().filter(|_| is_internal)
+    else {
+        let bytes = file.seek(SeekFrom::End(0)).map_err(failed("read", path))?;
+        return Ok(Contents { bytes, data: Data::Unknown });
+    };
+    // The lowest bit of a UUID is the role.
+    let generation = |uuid: &u64| uuid & !1;
+    let bytes = superblock.effective_size_sectors.saturating_mul(SECTOR_SIZE);
+    let data = if bytes == 0 || !superblock.flags.contains(DeviceFlags::CONSISTENT) {
+        Data::Inconsistent
+    } else if superblock.flags.contains(DeviceFlags::WAS_UP_TO_DATE) {
+        let ancestors = superblock.peers.iter().map(|peer| &peer.bitmap_uuid).chain(&superblock.history);
+        Data::Generation {
+            uuid: generation(&superblock.current_uuid),
+            ancestors: ancestors.map(generation).collect(),
+        }
+    } else {
+        Data::Outdated
+    };
+    Ok(Contents { bytes, data })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The nodes that are trusted, of those named `a`, `b`, …
+    fn chosen(data: &[Data], is_chosen: bool) -> Result<String> {
+        let of = |(data, node): (&Data, char)| (node.to_string(), Contents { bytes: 1, data: data.clone() });
+        let probed: Vec<_> = data.iter().zip('a'..).map(of).collect();
+        Ok(trusted(&probed, is_chosen, &mut Errors::default())?
+            .iter()
+            .map(|(node, _)| node.as_str())
+            .collect())
+    }
+
+    #[test]
+    fn only_snapshots_of_current_replicas_are_trusted() {
+        let generation = |uuid, ancestor| Data::Generation { uuid, ancestors: vec![ancestor] };
+        assert_eq!(chosen(&[Data::Tagged(1), Data::Tagged(1)], false).unwrap(), "ab");
+        assert_eq!(chosen(&[generation(2, 0), generation(4, 2), generation(4, 0)], false).unwrap(), "bc");
+        assert_eq!(
+            chosen(&[Data::Inconsistent, Data::Outdated, Data::Unknown, generation(2, 2)], false).unwrap(),
+            "d"
+        );
+        for differing in [
+            [Data::Tagged(1), Data::Tagged(2)],
+            [generation(4, 2), generation(6, 2)],
+            [Data::Tagged(2), generation(2, 0)],
+        ] {
+            assert!(chosen(&differing, false).unwrap_err().to_string().contains("--from"));
+        }
+        let named =
+            [Data::Outdated, Data::Unknown, Data::Inconsistent].map(|data| chosen(&[data], true).unwrap());
+        assert_eq!(named, ["a", "a", ""]);
+    }
+}

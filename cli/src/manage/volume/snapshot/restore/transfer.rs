@@ -1,0 +1,121 @@
+//! Holds a snapshot and a volume open on the node that restores, as Primary, until the session ends.
+//!
+//! The work comes in short steps, so a command that was interrupted stops writing within a second.
+
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use palisade_control::Command;
+use palisade_os::Deadline;
+use palisade_os::file::failed;
+use serde::{Deserialize, Serialize};
+
+use super::blocks::{Blocks, MARKER_BYTES};
+use super::guard::Restore;
+use crate::drbd_tools::setup;
+use crate::manage::remote::node::{filesystem, tool};
+use crate::manage::storage::Disk;
+use crate::manage::volume::POLL_INTERVAL;
+use crate::manage::volume::snapshot::local;
+
+const STEP_DURATION: Duration = Duration::from_millis(500);
+
+/// Nodes that have just connected may still be agreeing on a roster, and udev may hold the device.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Step {
+    /// `bytes` of the snapshot are restored.
+    Open {
+        restore: Restore,
+        bytes: u64,
+    },
+    /// Continues to find what differs. It changes nothing.
+    Compare,
+    /// Continues to write that.
+    Write,
+    Close,
+}
+
+/// The answer to each step.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Position {
+    /// Bytes that this pass has dealt with.
+    pub done: u64,
+    /// Bytes in the chunks that were found to differ.
+    pub differing: u64,
+    pub is_finished: bool,
+}
+
+pub struct Transfer {
+    restore: Restore,
+    origin: Disk,
+    is_promoted: bool,
+    blocks: Option<Blocks>,
+}
+
+pub fn execute(step: Step, transfer: &mut Option<Transfer>) -> Result<Position> {
+    let pass = match step {
+        Step::Open { restore, bytes } => {
+            let (origin, _) = local::find_valid(&restore.origin, &restore.label)?;
+            // From here on the session undoes whatever was done.
+            let transfer = transfer.insert(Transfer { restore, origin, is_promoted: false, blocks: None });
+            return transfer.open(bytes).map(|()| Position::default());
+        }
+        Step::Close => return transfer.take().map_or(Ok(()), Transfer::close).map(|()| Position::default()),
+        Step::Compare => Blocks::compare_next,
+        Step::Write => Blocks::write_next,
+    };
+    let blocks = transfer.as_mut().and_then(|open| open.blocks.as_mut()).context("no restore is open")?;
+    let deadline = Deadline::after(STEP_DURATION);
+    loop {
+        let position = pass(blocks)?;
+        if position.is_finished || deadline.is_over() {
+            return Ok(position);
+        }
+    }
+}
+
+impl Transfer {
+    fn open(&mut self, bytes: u64) -> Result<()> {
+        let Restore { volume, origin, label, is_in_cluster, .. } = &self.restore;
+        if volume == origin {
+            // A thick snapshot already holds every block that differs. What it lacks are the markers and the metadata, of
+            // which the bitmap is less than 1/1024 of the volume. If it overflowed, both states would be lost.
+            self.origin.reserve_in_snapshot(label, 4 * MARKER_BYTES + bytes / 1024)?;
+        }
+        let path = self.origin.open_snapshot(label)?;
+        let snapshot = File::open(&path).map_err(failed("open", &path))?;
+        if !is_in_cluster {
+            // Not through drbdsetup's command line, which refuses while the guard is set.
+            let promote = || setup::order(volume, volume, &Command::Primary { force: false });
+            retry(|| promote().map_err(|failure| anyhow!("{}", failure.text.trim_end())))?;
+            self.is_promoted = true;
+        }
+        let device = filesystem::device(volume)?;
+        // A device that is open exclusively cannot be mounted.
+        let open = || File::options().read(true).write(true).custom_flags(nix::libc::O_EXCL).open(&device);
+        let target = retry(|| Ok(open().map_err(failed("open", &device))?))?;
+        self.blocks = Some(Blocks::new(snapshot, target, bytes)?);
+        Ok(())
+    }
+
+    pub fn close(mut self) -> Result<()> {
+        self.blocks = None;
+        let demote = || retry(|| tool::drbdsetup(&["secondary", &self.restore.volume])).map(drop);
+        let demoted = if self.is_promoted { demote() } else { Ok(()) };
+        demoted.and(self.origin.close_snapshot(&self.restore.label))
+    }
+}
+
+fn retry<T>(attempt: impl Fn() -> Result<T>) -> Result<T> {
+    let deadline = Deadline::after(OPEN_TIMEOUT);
+    loop {
+        match attempt() {
+            Err(_) if !deadline.is_over() => deadline.sleep(POLL_INTERVAL),
+            result => return result,
+        }
+    }
+}

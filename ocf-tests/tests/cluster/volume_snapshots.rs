@@ -1,0 +1,393 @@
+//! `palisade volume snapshots` on image files. `ocf-tests/vmlab/test-volumes` has LVM and ZFS.
+
+#![allow(clippy::unwrap_used)]
+
+use crate::servers::{
+    NODES, fails, healthy, interrupt, power_on, shell, shows, some_servers, succeeds, until,
+};
+use palisade_ocf_tests::{Lab, Turn};
+use serde_json::Value;
+
+/// A pool on XFS, which has reflinks, and is mounted at boot. The variables make `mkfs.xfs` accept a small disk. A lab node has
+/// no devtmpfs that would create the loop devices.
+const POOL: &str = r#"TEST_DIR=1 TEST_DEV=1 QA_CHECK_FS=1 mkfs.xfs -q /dev/vdb && mkdir -p /var/lib/volumes &&
+printf '[Unit]\nBefore=palisade-catch-up.service\n[Service]\nType=oneshot\nExecStart=mount /dev/vdb /var/lib/volumes
+[Install]\nWantedBy=multi-user.target\n' >/etc/systemd/system/pool.service && systemctl enable -q --now pool &&
+perl -e 'syscall(259, -100, $name = "/dev/loop$_", 060600, 7 << 8 | $_) for 0..255'"#;
+
+const SNAPSHOTS: &str = "palisade volume snapshots";
+
+/// The first 12 MiB of a disk or a snapshot are the volume's data.
+const CREATE: &str = "palisade volume create web --size 12M --on alice,bob --tiebreaker charlie";
+
+fn pools(count: usize) -> Lab {
+    let lab = some_servers(count);
+    for node in &NODES[..count] {
+        succeeds(&lab, node, POOL);
+    }
+    lab
+}
+
+#[track_caller]
+fn snapshots(lab: &Lab, node: &str, words: &str) -> String {
+    succeeds(lab, node, &format!("{SNAPSHOTS} {words} 2>&1"))
+}
+
+#[track_caller]
+fn refused(lab: &Lab, node: &str, words: &str, why: &str) {
+    fails(lab, node, &format!("{SNAPSHOTS} {words}"), &[why]);
+}
+
+#[track_caller]
+fn list(lab: &Lab, node: &str) -> Vec<Value> {
+    serde_json::from_str(&succeeds(lab, node, &format!("{SNAPSHOTS} list web --json"))).unwrap()
+}
+
+/// Each snapshot as `LABEL:NODE,NODE`.
+fn labels(lab: &Lab, node: &str) -> Vec<String> {
+    let of = |row: &Value| {
+        let nodes = row["replicas"].as_array().unwrap().iter().map(|one| one["node"].as_str().unwrap());
+        format!("{}:{}", row["label"].as_str().unwrap(), nodes.collect::<Vec<_>>().join(","))
+    };
+    list(lab, node).iter().map(of).collect()
+}
+
+/// The checksum of the data in a file of the pool.
+#[track_caller]
+fn digest(lab: &Lab, node: &str, file: &str) -> String {
+    succeeds(
+        lab,
+        node,
+        &format!("dd if=/var/lib/volumes/{file} bs=1M count=12 iflag=direct status=none | md5sum"),
+    )
+}
+
+#[track_caller]
+fn guaranteed(lab: &Lab, node: &str) {
+    shows(
+        lab,
+        node,
+        "palisade explain web",
+        "connected to all peers, and UpToDate. The resource has the guarantee",
+    );
+}
+
+#[test]
+fn a_snapshot_is_taken_mounted_restored_and_deleted() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(3);
+    succeeds(&lab, "alice", &format!("{CREATE} --mkfs ext4 --mount /srv/web"));
+    take_with_hook(&lab);
+    mount(&lab);
+    restore_as_new(&lab);
+    restore_in_place(&lab);
+    untagged(&lab);
+    delete(&lab);
+}
+
+fn take_with_hook(lab: &Lab) {
+    let hook = "#!/bin/sh\necho $1 $PALISADE_VOLUME $PALISADE_SNAPSHOT >>/srv/web/hook\n\
+                test $1$PALISADE_SNAPSHOT != freezebad || { echo database is busy >&2; exit 1; }\n";
+    for node in ["alice", "bob"] {
+        succeeds(lab, node, "mkdir /etc/palisade/snapshot-hooks");
+        lab.write(node, "/etc/palisade/snapshot-hooks/web", hook).unwrap();
+        succeeds(lab, node, "chmod +x /etc/palisade/snapshot-hooks/web");
+    }
+    fails(
+        lab,
+        "bob",
+        "palisade volume snapshot web bad",
+        &["alice: no snapshot was taken", "database is busy"],
+    );
+    succeeds(lab, "alice", "echo first >/srv/web/file");
+    succeeds(lab, "charlie", "palisade volume snapshot web one");
+    let calls = succeeds(lab, "alice", "echo second >/srv/web/file; cat /srv/web/hook");
+    assert_eq!(calls, "freeze web bad\nthaw web bad\nfreeze web one\nthaw web one\n");
+    succeeds(lab, "alice", "rm /etc/palisade/snapshot-hooks/web");
+    assert_eq!(digest(lab, "alice", "web.one"), digest(lab, "bob", "web.one"));
+    assert_eq!(labels(lab, "charlie"), ["one:alice,bob"]);
+    assert_eq!(list(lab, "bob")[0]["size"], 12 << 20);
+    fails(
+        lab,
+        "bob",
+        "palisade volume snapshot list web",
+        &["did you mean 'palisade volume snapshots list'?"],
+    );
+}
+
+fn mount(lab: &Lab) {
+    let before = digest(lab, "bob", "web.one");
+    refused(lab, "bob", "mount web one /etc", "is not empty");
+    refused(lab, "bob", "mount web ../web /mnt", "has no snapshot");
+    snapshots(lab, "bob", "mount web one '/mnt/a $b'");
+    assert_eq!(succeeds(lab, "bob", "cat /mnt/a*/file; tail -n 1 /mnt/a*/hook"), "first\nfreeze web one\n");
+    fails(lab, "bob", "mount -o remount,rw /mnt/a*", &["mount"]);
+    assert!(snapshots(lab, "alice", "list web").contains("mounted on bob at /mnt/a $b"));
+    refused(lab, "alice", "delete web one --yes", "bob: it is mounted");
+    snapshots(lab, "bob", "unmount web one");
+    assert_eq!(succeeds(lab, "bob", "ls /mnt/a*"), "");
+    assert_eq!([digest(lab, "alice", "web.one"), digest(lab, "bob", "web.one")], [before.clone(), before]);
+}
+
+/// The new volume has the name of a subcommand.
+fn restore_as_new(lab: &Lab) {
+    succeeds(lab, "bob", "echo precious >/var/lib/volumes/list");
+    refused(lab, "alice", "restore web one --as list", "already exists");
+    assert_eq!(succeeds(lab, "bob", "cat /var/lib/volumes/list && rm /var/lib/volumes/list"), "precious\n");
+    interrupt(lab, "alice", &format!("{SNAPSHOTS} restore web one --as list"), "connecting the nodes");
+    snapshots(lab, "alice", "restore web one --as list");
+    assert_eq!(digest(lab, "bob", "list"), digest(lab, "bob", "web.one"));
+    succeeds(
+        lab,
+        "bob",
+        "mount /dev/drbd101 /mnt && grep first /mnt/file && echo own >/mnt/file && umount /mnt",
+    );
+    refused(lab, "alice", "restore web one --as list", "'list' already exists");
+    assert!(succeeds(lab, "alice", "palisade volume snapshot list delete").contains("list.delete"));
+    succeeds(lab, "bob", "debugfs -R 'cat /file' /var/lib/volumes/list | grep own");
+    succeeds(lab, "alice", "palisade volume delete list --yes");
+}
+
+fn restore_in_place(lab: &Lab) {
+    refused(lab, "bob", "restore web one --yes", "alice: 'web' is in use");
+    succeeds(
+        lab,
+        "alice",
+        "umount /srv/web && palisade volume grow web 16M && palisade volume snapshot web two",
+    );
+    refused(lab, "bob", "restore web one", "nothing was changed");
+    let typed = |name: &str| {
+        shell(lab, "bob", &format!("echo {name} | script -qec '{SNAPSHOTS} restore web one' /dev/null"))
+    };
+    assert!(!typed("one").success);
+    assert_eq!(digest(lab, "bob", "web"), digest(lab, "bob", "web.two"));
+    succeeds(lab, "alice", "rm /var/lib/volumes/web.one");
+    let ran = typed("web");
+    assert!(ran.success && ran.out.contains("palisade volume grow web 16M"), "{}", ran.out);
+    for node in ["alice", "bob"] {
+        assert_eq!(digest(lab, node, "web"), digest(lab, "bob", "web.one"));
+    }
+    succeeds(lab, "alice", "mount /dev/drbd100 /mnt && grep first /mnt/file && umount /mnt");
+    // The later snapshot undoes the restore.
+    snapshots(lab, "alice", "restore web two --yes");
+    succeeds(lab, "bob", "mount /dev/drbd100 /mnt && grep second /mnt/file && umount /mnt");
+}
+
+/// As the first release took them: without a tag, and of a stale replica too.
+fn untagged(lab: &Lab) {
+    let write = |text: &str| format!("mount /dev/drbd100 /mnt && echo {text} >/mnt/file && umount /mnt");
+    guaranteed(lab, "alice");
+    succeeds(lab, "alice", "palisade drbdadm disconnect web");
+    until("a write without alice", || shell(lab, "bob", &write("third")).success);
+    for node in ["alice", "bob"] {
+        succeeds(lab, node, "cp --reflink /var/lib/volumes/web /var/lib/volumes/web.old");
+    }
+    succeeds(lab, "bob", &write("fourth"));
+    refused(lab, "bob", "restore web old --yes", "is not connected");
+    succeeds(lab, "alice", "palisade drbdadm connect web");
+    guaranteed(lab, "alice");
+    assert_eq!(labels(lab, "alice"), ["one:bob", "two:alice,bob", "old:alice,bob"]);
+    snapshots(lab, "alice", "restore web old --yes");
+    succeeds(lab, "alice", "mount /dev/drbd100 /mnt && grep third /mnt/file && umount /mnt");
+}
+
+/// Other files, another volume and its snapshots have names that look like snapshots.
+fn delete(lab: &Lab) {
+    succeeds(
+        lab,
+        "alice",
+        "palisade volume create web.x --size 1M --on alice,bob && palisade volume snapshot web.x a",
+    );
+    succeeds(
+        lab,
+        "alice",
+        "cd /var/lib/volumes && cp web.x web.x.b && echo precious >web.txt && ln -s web web.link",
+    );
+    for label in ["x", "x.a", "x.b", "txt", "link"] {
+        refused(lab, "alice", &format!("delete web {label} --yes"), "has no snapshot");
+    }
+    refused(lab, "alice", "delete web two", "nothing was removed");
+    snapshots(lab, "alice", "delete web two --yes");
+    snapshots(lab, "alice", "delete web old --yes");
+    assert_eq!(labels(lab, "alice"), ["one:bob"]);
+    let left = succeeds(lab, "alice", "cd /var/lib/volumes && echo web*");
+    assert_eq!(left, "web web.link web.txt web.x web.x.a web.x.b\n");
+}
+
+/// Fills the volume with new data.
+fn scramble(lab: &Lab, node: &str) {
+    until("a write", || {
+        shell(lab, node, "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=12 conv=fsync,nocreat").success
+    });
+}
+
+/// Cuts the power of the node that restores, when the other replica has a part of the data.
+fn cut_restore(lab: &Lab, victim: &str, other: &str, label: &str) {
+    lab.order("link", &[victim, "--rate", "16mbit"]).unwrap();
+    let mut running = lab
+        .begin(victim, &["sh", "-c", &format!("{SNAPSHOTS} restore web {label} --yes --from {victim}")])
+        .unwrap();
+    shows(lab, other, "dd if=/var/lib/volumes/web bs=4k count=1 iflag=direct", "half-restored");
+    lab.power_cut(victim).unwrap();
+    running.wait().unwrap();
+    lab.order("link", &[victim, "--reset"]).unwrap();
+}
+
+#[track_caller]
+fn is_not_served(lab: &Lab, node: &str) {
+    let command = "palisade volume snapshots restore web one";
+    fails(lab, node, "palisade drbdadm primary web", &["'web' is unavailable", command]);
+    fails(lab, node, "dd if=/dev/drbd100 of=/dev/null bs=4k count=1", &["dd: "]);
+    shows(lab, node, "palisade explain web", command);
+}
+
+#[test]
+fn a_half_restored_volume_is_never_served() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(3);
+    succeeds(&lab, "alice", CREATE);
+    succeeds(&lab, "alice", "palisade volume set web ping-int=1 connect-int=1");
+    scramble(&lab, "alice");
+    succeeds(&lab, "alice", "palisade volume snapshot web one && palisade volume snapshot web two");
+    let wanted = digest(&lab, "bob", "web.one");
+    scramble(&lab, "alice");
+    guaranteed(&lab, "bob");
+
+    cut_restore(&lab, "alice", "bob", "one");
+    is_not_served(&lab, "bob");
+    is_not_served(&lab, "charlie");
+    power_on(&lab, "alice");
+    shows(&lab, "alice", "palisade drbdadm status web", "peer-disk:UpToDate");
+    is_not_served(&lab, "alice");
+    for command in ["snapshot web", "grow web 16M", "snapshots delete web one --yes"] {
+        fails(&lab, "bob", &format!("palisade volume {command}"), &["'web' is unavailable"]);
+    }
+
+    // It is finished on another node, while the first one is down with half of the data.
+    lab.power_cut("alice").unwrap();
+    assert!(snapshots(&lab, "bob", "restore web one --yes").contains("alice: gets the restored data"));
+    assert_eq!(succeeds(&lab, "bob", "md5sum </dev/drbd100"), wanted);
+    snapshots(&lab, "bob", "delete web two --yes");
+    power_on(&lab, "alice");
+    guaranteed(&lab, "alice");
+    assert_eq!([digest(&lab, "alice", "web"), digest(&lab, "bob", "web")], [wanted.clone(), wanted.clone()]);
+    assert_eq!(succeeds(&lab, "alice", "md5sum </dev/drbd100"), wanted);
+    assert_eq!(labels(&lab, "alice"), ["one:alice,bob"]);
+    assert!(!succeeds(&lab, "bob", "journalctl -u palisaded@web").contains("the roster is not in force"));
+
+    scramble(&lab, "alice");
+    lab.order("link", &["alice", "--rate", "16mbit"]).unwrap();
+    interrupt(&lab, "alice", &format!("{SNAPSHOTS} restore web one --yes"), "restoring");
+    lab.order("link", &["alice", "--reset"]).unwrap();
+    is_not_served(&lab, "bob");
+    refused(&lab, "bob", "restore web two --abandon --yes", "no restore");
+    snapshots(&lab, "bob", "restore web one --abandon --yes");
+    scramble(&lab, "bob");
+}
+
+#[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn a_service_stays_stopped_until_it_is_restored() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(3);
+    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    for node in ["alice", "bob"] {
+        lab.write(node, "/etc/systemd/system/app.service", "[Service]\nExecStart=sleep infinity\n").unwrap();
+        succeeds(&lab, node, "systemctl daemon-reload");
+    }
+    succeeds(
+        &lab,
+        "alice",
+        "palisade service create web --unit app --mount /srv/web --size 12M --on alice,bob",
+    );
+    let fill = "dd if=/dev/urandom of=/srv/web/file bs=1M count=8 conv=notrunc && md5sum /srv/web/file";
+    succeeds(&lab, "alice", "palisade service move web alice");
+    let wanted = succeeds(&lab, "alice", fill);
+    succeeds(&lab, "alice", &format!("palisade volume snapshot web one && {fill}"));
+    refused(&lab, "bob", "restore web one --yes", "palisade service stop web");
+    succeeds(&lab, "bob", "palisade service stop web");
+
+    cut_restore(&lab, "alice", "bob", "one");
+    shows(&lab, "bob", "palisade drbdadm role web", "Primary");
+    succeeds(
+        &lab,
+        "bob",
+        "crm_resource --resource service_web --meta --delete-parameter target-role && crm_resource --wait",
+    );
+    assert!(!succeeds(&lab, "bob", "crm_mon -1").contains("Failed"));
+    assert!(!shell(&lab, "bob", "systemctl is-active app").success);
+    snapshots(&lab, "bob", "restore web one --yes");
+    succeeds(&lab, "bob", "palisade service start web");
+    assert_eq!(succeeds(&lab, "bob", "md5sum /srv/web/file"), wanted);
+    power_on(&lab, "alice");
+    healthy(&lab, "bob");
+    succeeds(&lab, "bob", "palisade service move web alice");
+    assert_eq!(succeeds(&lab, "alice", "md5sum /srv/web/file"), wanted);
+}
+
+/// Moves the scheduled snapshots of a node one day into the past.
+const AGE: &str = r#"rm -rf /run/palisade/schedules; python3 -c '
+import glob, os
+for path in glob.glob("/var/lib/volumes/web.*"):
+    tag = os.getxattr(path, "user.palisade.snapshot").split(b":")
+    tag[2] = b"%d" % (int(tag[2]) - 86400000)
+    os.setxattr(path, "user.palisade.snapshot", b":".join(tag))'"#;
+
+#[test]
+fn a_schedule_deletes_only_its_own_snapshots() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(4);
+    succeeds(&lab, "alice", &format!("{CREATE} --mkfs ext4 --mount /srv/web"));
+    succeeds(&lab, "alice", "palisade volume set web ping-int=1 && palisade volume snapshot web auto-mine");
+    snapshots(&lab, "charlie", "schedule web --every 1d --keep 2");
+    assert_eq!(snapshots(&lab, "bob", "schedule web"), "web: a snapshot every 1d; keeps the last 2\n");
+    for node in ["alice", "bob"] {
+        shows(&lab, node, "systemctl is-enabled palisade-snapshots.timer", "enabled");
+        // The test starts the runs itself.
+        succeeds(
+            &lab,
+            node,
+            "systemctl is-active palisade-snapshots.timer && systemctl stop palisade-snapshots.timer",
+        );
+        succeeds(&lab, node, "cd /var/lib/volumes && cp -a --reflink web.auto-2* web.kept");
+    }
+    let run = "systemctl reset-failed; systemctl start palisade-snapshots.service";
+    let next_day = |nodes: &[&str]| {
+        nodes.iter().for_each(|node| drop(succeeds(&lab, node, AGE)));
+        // A label has whole seconds, so a run within the same second fails.
+        std::thread::scope(|scope| {
+            for node in nodes {
+                scope.spawn(|| until("a run", || shell(&lab, node, run).success));
+            }
+        });
+        let mut all = labels(&lab, "charlie");
+        all.retain(|label| label.starts_with("auto-2"));
+        all
+    };
+    let second = next_day(&["alice", "bob"]);
+    assert!(second.len() == 2 && second.iter().all(|label| label.ends_with(":alice,bob")), "{second:?}");
+    let third = next_day(&["alice", "bob"]);
+    assert!(third.len() == 2 && third[0] == second[1], "{second:?} {third:?}");
+
+    lab.power_cut("alice").unwrap();
+    until("a new Primary", || shell(&lab, "bob", "mount /dev/drbd100 /mnt").success);
+    let fourth = next_day(&["bob"]);
+    assert!(
+        fourth.len() == 2 && third[1].starts_with(fourth[0].trim_end_matches("bob")),
+        "{third:?} {fourth:?}"
+    );
+    succeeds(&lab, "bob", "ls /var/lib/volumes/web.auto-mine /var/lib/volumes/web.kept");
+    succeeds(&lab, "bob", "journalctl -u palisade-snapshots | grep 'bob: deleted'");
+
+    succeeds(&lab, "bob", "palisade volume add-replica web dave");
+    succeeds(
+        &lab,
+        "dave",
+        "ls /var/lib/palisade/schedules/web.json && systemctl is-enabled palisade-snapshots.timer",
+    );
+    snapshots(&lab, "bob", "schedule web --off");
+    power_on(&lab, "alice");
+    for node in ["alice", "bob", "dave"] {
+        shows(&lab, node, "systemctl is-enabled palisade-snapshots.timer", "disabled");
+    }
+}
