@@ -20,6 +20,8 @@ const SNAPSHOTS: &str = "palisade volume snapshots";
 /// The first 12 MiB of a disk or a snapshot are the volume's data.
 const CREATE: &str = "palisade volume create web --size 12M --on alice,bob --tiebreaker charlie";
 
+const SHORT_TIMEOUTS: &str = "palisade volume set web ping-int=3 connect-int=3 timeout=25";
+
 fn pools(count: usize) -> Lab {
     let lab = some_servers(count);
     for node in &NODES[..count] {
@@ -246,7 +248,7 @@ fn a_half_restored_volume_is_never_served() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);
     succeeds(&lab, "alice", CREATE);
-    succeeds(&lab, "alice", "palisade volume set web ping-int=1 connect-int=1");
+    succeeds(&lab, "alice", SHORT_TIMEOUTS);
     scramble(&lab, "alice");
     succeeds(&lab, "alice", "palisade volume snapshot web one && palisade volume snapshot web two");
     let wanted = digest(&lab, "bob", "web.one");
@@ -325,12 +327,12 @@ fn a_service_stays_stopped_until_it_is_restored() {
     assert_eq!(succeeds(&lab, "alice", "md5sum /srv/web/file"), wanted);
 }
 
-/// Moves the scheduled snapshots of a node one day into the past.
+/// Moves the snapshots of a node one period into the past.
 const AGE: &str = r#"rm -rf /run/palisade/schedules; python3 -c '
 import glob, os
 for path in glob.glob("/var/lib/volumes/web.*"):
     tag = os.getxattr(path, "user.palisade.snapshot").split(b":")
-    tag[2] = b"%d" % (int(tag[2]) - 86400000)
+    tag[2] = b"%d" % (int(tag[2]) - 366 * 86400000)
     os.setxattr(path, "user.palisade.snapshot", b":".join(tag))'"#;
 
 #[test]
@@ -338,9 +340,9 @@ fn a_schedule_deletes_only_its_own_snapshots() {
     let _turn = Turn::take().unwrap();
     let lab = pools(4);
     succeeds(&lab, "alice", &format!("{CREATE} --mkfs ext4 --mount /srv/web"));
-    succeeds(&lab, "alice", "palisade volume set web ping-int=1 && palisade volume snapshot web auto-mine");
-    snapshots(&lab, "charlie", "schedule web --every 1d --keep 2");
-    assert_eq!(snapshots(&lab, "bob", "schedule web"), "web: a snapshot every 1d; keeps the last 2\n");
+    succeeds(&lab, "alice", &format!("{SHORT_TIMEOUTS} && palisade volume snapshot web auto-mine"));
+    snapshots(&lab, "charlie", "schedule web --every 366d --keep 2");
+    assert_eq!(snapshots(&lab, "bob", "schedule web"), "web: a snapshot every 366d; keeps the last 2\n");
     for node in ["alice", "bob"] {
         shows(&lab, node, "systemctl is-enabled palisade-snapshots.timer", "enabled");
         // The test starts the runs itself.
@@ -351,27 +353,28 @@ fn a_schedule_deletes_only_its_own_snapshots() {
         );
         succeeds(&lab, node, "cd /var/lib/volumes && cp -a --reflink web.auto-2* web.kept");
     }
-    let run = "systemctl reset-failed; systemctl start palisade-snapshots.service";
-    let next_day = |nodes: &[&str]| {
+    let run = "systemctl reset-failed; systemctl start palisade-snapshots.service && echo finished well || \
+               journalctl -n 9 -u palisade-snapshots";
+    let next_period = |nodes: &[&str]| {
         nodes.iter().for_each(|node| drop(succeeds(&lab, node, AGE)));
         // A label has whole seconds, so a run within the same second fails.
         std::thread::scope(|scope| {
             for node in nodes {
-                scope.spawn(|| until("a run", || shell(&lab, node, run).success));
+                scope.spawn(|| shows(&lab, node, run, "finished well"));
             }
         });
         let mut all = labels(&lab, "charlie");
         all.retain(|label| label.starts_with("auto-2"));
         all
     };
-    let second = next_day(&["alice", "bob"]);
+    let second = next_period(&["alice", "bob"]);
     assert!(second.len() == 2 && second.iter().all(|label| label.ends_with(":alice,bob")), "{second:?}");
-    let third = next_day(&["alice", "bob"]);
+    let third = next_period(&["alice", "bob"]);
     assert!(third.len() == 2 && third[0] == second[1], "{second:?} {third:?}");
 
     lab.power_cut("alice").unwrap();
     until("a new Primary", || shell(&lab, "bob", "mount /dev/drbd100 /mnt").success);
-    let fourth = next_day(&["bob"]);
+    let fourth = next_period(&["bob"]);
     assert!(
         fourth.len() == 2 && third[1].starts_with(fourth[0].trim_end_matches("bob")),
         "{third:?} {fourth:?}"

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use palisade_os::file::{self, failed};
+use palisade_os::mounts;
 
 use super::Named;
 use super::local::{self, Task};
@@ -88,7 +89,14 @@ fn options(kind: &str) -> String {
 /// Also removes the clone that a restart has left behind.
 pub fn unmount_here(name: &str, label: &str) -> Result<Vec<PathBuf>> {
     let (disk, snapshot) = local::find(name, label)?;
-    snapshot.mounts.iter().try_for_each(|at| filesystem::unmount(at))?;
+    let table = mounts::current()?;
+    for at in &snapshot.mounts {
+        // umount would remove the one on top.
+        if table.iter().filter(|mount| mount.mount_point == *at).count() > 1 {
+            bail!("another file system is mounted at {} too; unmount that first", at.display());
+        }
+        filesystem::unmount(at)?;
+    }
     disk.close_snapshot(label)?;
     Ok(snapshot.mounts)
 }

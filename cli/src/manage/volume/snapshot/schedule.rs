@@ -197,7 +197,7 @@ fn run_one(schedule: &Schedule) -> Result<()> {
             schedule.prune(&view);
         }
     }
-    Ok(file::replace_unsynced(&stamp, done, file::PRIVATE)?)
+    Ok(file::replace(&stamp, done, file::PRIVATE)?)
 }
 
 /// The file that names the last period in which this node has run a volume's schedule.
