@@ -138,6 +138,7 @@ fn xfs(disk: &str, sectors: &[u64]) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::manage::remote::node::tool;
 
     /// The file systems get a file while they are made, so that nothing is mounted.
     #[test]

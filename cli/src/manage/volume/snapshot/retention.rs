@@ -9,6 +9,9 @@ use crate::manage::storage::snapshots::Snapshot;
 
 pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
+/// Numbers the period that contains a time in milliseconds.
+type Period = fn(u64) -> u64;
+
 /// How many snapshots stay. One stays if any of the rules keeps it. Days, weeks and months are those of UTC, so that all
 /// nodes agree, and count only if they have a snapshot, so that an outage expires nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +30,7 @@ impl Retention {
         let is_subject = |one: &&Snapshot| one.is_of_schedule(schedule) && time(one) <= now_ms;
         let mut own: Vec<&Snapshot> = snapshots.iter().copied().filter(is_subject).collect();
         own.sort_by_key(|one| Reverse(time(one)));
-        let rules: [(u16, fn(u64) -> u64); 4] = [
+        let rules: [(u16, Period); 4] = [
             (self.last, |ms| ms),
             (self.daily, |ms| ms / DAY_MS),
             (self.weekly, week),
