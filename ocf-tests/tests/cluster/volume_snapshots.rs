@@ -336,6 +336,7 @@ for path in glob.glob("/var/lib/volumes/web.*"):
     os.setxattr(path, "user.palisade.snapshot", b":".join(tag))'"#;
 
 #[test]
+#[ignore = "a minute: part of ocf-tests/soak"]
 fn a_schedule_deletes_only_its_own_snapshots() {
     let _turn = Turn::take().unwrap();
     let lab = pools(4);
