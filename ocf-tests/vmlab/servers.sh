@@ -43,7 +43,7 @@ install_server() {
         grep -q ^sshd: /etc/passwd || echo sshd:x:110:65534::/run/sshd:/usr/sbin/nologin >>/etc/passwd
         cp key .ssh/id_ed25519; cp key.pub .ssh/authorized_keys; cp known .ssh/known_hosts; chmod 600 .ssh/* key
         /usr/sbin/sshd -f /dev/null -o StrictModes=no -o UsePAM=no -o KexAlgorithms=curve25519-sha256 -h /root/key
-        modprobe nbd; chmod 755 /usr/sbin/palisade*; rm -f /etc/drbd.conf'
+        modprobe -a nbd loop; chmod 755 /usr/sbin/palisade*; rm -f /etc/drbd.conf'
 }
 
 # create_zfs_pool VM DISK: creates the pool `tank`. By default, its cache would take half of the memory.
