@@ -14,6 +14,7 @@ use serde::Serialize;
 use super::volume::size;
 use super::{exit_status, notice};
 use crate::engines;
+use crate::manage::volume::snapshot::restore::guard;
 use crate::output::{print, table};
 
 /// Read a volume as it was at one moment, while it keeps replicating
@@ -125,6 +126,7 @@ pub fn run(args: &Args) -> i32 {
 }
 
 fn create(args: &Create) -> Result<()> {
+    guard::check_finished(&args.resource)?;
     let request = NewView {
         name: args.name.clone(),
         directory: args.dir.as_ref().map(std::path::absolute).transpose().context("invalid --dir")?,

@@ -238,7 +238,9 @@ fn cut_restore(lab: &Lab, victim: &str, other: &str, label: &str) {
 #[track_caller]
 fn is_not_served(lab: &Lab, node: &str) {
     let command = "palisade volume snapshots restore web one";
-    fails(lab, node, "palisade drbdadm primary web", &["'web' is unavailable", command]);
+    for refused in ["palisade drbdadm primary web", "palisade view create web backup"] {
+        fails(lab, node, refused, &["'web' is unavailable", command]);
+    }
     fails(lab, node, "dd if=/dev/drbd100 of=/dev/null bs=4k count=1", &["dd: "]);
     shows(lab, node, "palisade explain web", command);
 }
@@ -318,6 +320,7 @@ fn a_service_stays_stopped_until_it_is_restored() {
     );
     assert!(!succeeds(&lab, "bob", "crm_mon -1").contains("Failed"));
     assert!(!shell(&lab, "bob", "systemctl is-active app").success);
+    fails(&lab, "bob", "palisade service start web", &["'web' is unavailable"]);
     snapshots(&lab, "bob", "restore web one --yes");
     succeeds(&lab, "bob", "palisade service start web");
     assert_eq!(succeeds(&lab, "bob", "md5sum /srv/web/file"), wanted);

@@ -5,6 +5,7 @@ use anyhow::{Result, bail};
 use super::Service;
 use crate::manage::pacemaker::{Pacemaker, meta};
 use crate::manage::remote::nodes::Node;
+use crate::manage::volume::snapshot::restore::guard;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -18,6 +19,7 @@ pub fn start(args: &Args) -> Result<()> {
     let cib = pacemaker.cib()?;
     let (service, before) = (Service::find(&cib, &args.name)?, pacemaker.quorate_status()?);
     service.check_managed(&before)?;
+    guard::check_finished(&service.name)?;
     if !service.replicas.iter().any(|name| before.is_available(name)) {
         bail!(
             "'{}' cannot start: {} are offline or in maintenance",

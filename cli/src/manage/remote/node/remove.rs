@@ -75,6 +75,7 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
     }
     // Another volume of that name has a past of its own.
     let _ = file::remove(&palisade_metadata::note::history_of(name));
+    let _ = file::remove(&palisade_metadata::note::checkpoints_of(record.layout.minor));
     let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));
     holders::release(name)?;
     snapshot::local::forget(name)?;

@@ -70,6 +70,11 @@ pub fn check_promotion(volume: &str) -> Result<()> {
     read(volume)?.filter(|restore| !restore.is_in_cluster).map_or(Ok(()), |restore| Err(restore.refusal()))
 }
 
+/// Fails if the volume is half-restored.
+pub fn check_finished(volume: &str) -> Result<()> {
+    read(volume)?.map_or(Ok(()), |restore| Err(restore.refusal()))
+}
+
 /// Stores the record on all nodes of its volume. Those that are down get it when they return.
 pub fn set_everywhere(nodes: &Nodes, hosts: &BTreeSet<String>, restore: &Restore) -> Result<()> {
     let name = &restore.volume;
