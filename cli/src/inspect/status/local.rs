@@ -24,9 +24,6 @@ use crate::manage::service::Service;
 use crate::manage::service::list::{self, Row};
 use crate::manage::storage::Usage;
 
-/// For an engine, for LVM and for Pacemaker, each of which may hang.
-const TIMEOUT: Duration = Duration::from_secs(3);
-
 /// Up to so many engines are woken and asked. Of more, the state files count, in which a hang shows only after 30 s.
 const ASKED_MAX: usize = 64;
 
@@ -119,8 +116,9 @@ impl Resource {
     }
 }
 
-pub fn report() -> Report {
-    let (deadline, is_in_cluster) = (Deadline::after(TIMEOUT), !Conf::member_names().is_empty());
+/// `timeout` is for an engine, for LVM and for Pacemaker, each of which may hang.
+pub fn report(timeout: Duration) -> Report {
+    let (deadline, is_in_cluster) = (Deadline::after(timeout), !Conf::member_names().is_empty());
     let cluster = in_background(move || is_in_cluster.then(cluster).flatten());
     let (config, mut problems) = match inventory::configuration() {
         Ok(config) => (config, Vec::new()),
@@ -131,7 +129,7 @@ pub fn report() -> Report {
         config.iter().flat_map(Config::resources).filter_map(|one| one.view_as(&this).ok()).collect();
     let disks = pools::disks(&views);
     let usage = in_background(move || (pools::usage(&disks), pools::missing_disks(&disks)));
-    let mut resources = resources(&views);
+    let mut resources = resources(&views, timeout);
     let running: Vec<&ResourceStatus> =
         resources.iter().filter_map(|resource| resource.state.as_ref()).collect();
     let connected = running
@@ -189,12 +187,12 @@ fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     receiver
 }
 
-fn resources(views: &[HostView]) -> Vec<Resource> {
-    let engines = Engines::new(TIMEOUT);
-    let (mut states, mut answers) = match (views.len() > ASKED_MAX).then(|| all_status(TIMEOUT)) {
+fn resources(views: &[HostView], timeout: Duration) -> Vec<Resource> {
+    let engines = Engines::new(timeout);
+    let (mut states, mut answers) = match (views.len() > ASKED_MAX).then(|| all_status(timeout)) {
         Some(Ok(states)) => (states, BTreeMap::new()),
         _ => (
-            of_kernel(None, TIMEOUT).unwrap_or_default(),
+            of_kernel(None, timeout).unwrap_or_default(),
             engines.answers(views.iter().map(|view| view.resource.clone()).collect()),
         ),
     };

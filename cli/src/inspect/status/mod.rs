@@ -31,6 +31,9 @@ use volume::Volume;
 const UNSEEN_TIMEOUT: Duration = Duration::from_millis(800);
 const SEEN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a node waits for its own programs, at least. With `--timeout`, it is a third of that.
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Answers that are older than this are requested again.
 const STALE_AFTER: Duration = Duration::from_secs(3);
 
@@ -125,8 +128,9 @@ pub fn gather(timeout: Option<Duration>) -> Status {
         seen: timeout.unwrap_or(SEEN_TIMEOUT),
         sees: &|report: &Report, node| report.sees.contains(node),
     };
+    let task = Task::Report { timeout: PROGRAM_TIMEOUT.max(timeout.unwrap_or_default() / 3) };
     let ask = |timeouts: &Timeouts<'_, Report>| {
-        discover::ask_all(&Task::Report, |report: &Report| report.peers.clone(), timeouts)
+        discover::ask_all(&task, |report: &Report| report.peers.clone(), timeouts)
     };
     let began = Instant::now();
     let mut answers = ask(&timeouts);

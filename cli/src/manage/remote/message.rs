@@ -302,7 +302,7 @@ pub enum Task {
     /// Answer: [`Overview`](super::discover::Overview).
     Overview,
     /// Answer: [`Report`](crate::inspect::status::local::Report).
-    Report,
+    Report { timeout: std::time::Duration },
     /// Answer: the names and contents of the files of `palisade report`.
     Collect {
         /// How far back the logs reach.

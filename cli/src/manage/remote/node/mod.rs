@@ -177,7 +177,7 @@ impl Session {
             Task::Resume { .. } => return self.release().map(|()| Value::Null),
             Task::LintEdits { name, edits } => serde_json::to_value(set::lint(&name, &edits)?),
             Task::Overview => serde_json::to_value(discover::Overview::of_this_node()),
-            Task::Report => serde_json::to_value(status::local::report()),
+            Task::Report { timeout } => serde_json::to_value(status::local::report(timeout)),
             Task::Collect { hours } => serde_json::to_value(report::collect::files(hours)),
             Task::Tls(task) => return tls::provide::execute(task),
             Task::Upgrade(task) => return upgrade::local::execute(task),
