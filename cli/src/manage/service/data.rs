@@ -56,8 +56,8 @@ pub fn prepare(preparation: &Preparation) -> Result<()> {
         fill(&root, preparation)
     };
     let done = work();
-    let released = release(name).and_then(|()| tool::drbdadm(&["secondary", name]));
-    done.and(released.map(drop))
+    let released = release(name).and_then(|()| tool::demote(name));
+    done.and(released)
 }
 
 /// Unmounts and demotes a volume that [`prepare`] has left mounted.
@@ -65,7 +65,7 @@ pub fn release(name: &str) -> Result<()> {
     let root = work_directory(name);
     if filesystem::is_mount_point(&root) {
         filesystem::unmount(&root)?;
-        tool::drbdadm(&["secondary", name])?;
+        tool::demote(name)?;
     }
     let _ = fs::remove_dir(root);
     Ok(())

@@ -134,7 +134,7 @@ pub fn demote(name: &str) -> Result<()> {
     if let Some(used) = used(&state)?.first() {
         bail!("{used}");
     }
-    if state.role == Role::Primary { tool::drbdadm(&["secondary", name]).map(drop) } else { Ok(()) }
+    if state.role == Role::Primary { tool::demote(name) } else { Ok(()) }
 }
 
 /// Keeps a copy of each disk; gives the commands that show what is in them.

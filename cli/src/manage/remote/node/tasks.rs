@@ -167,7 +167,7 @@ fn initial_sync(name: &str, assume_clean: bool) -> Result<()> {
         return tool::drbdadm(&["new-current-uuid", "--clear-bitmap", &volume]).map(drop);
     }
     tool::drbdadm(&["primary", "--force", name])?;
-    tool::drbdadm(&["secondary", name]).map(drop)
+    tool::demote(name)
 }
 
 /// The file of a volume, and what it says.

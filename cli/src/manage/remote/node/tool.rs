@@ -6,13 +6,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use palisade_control::ResourceStatus;
-use palisade_os::child;
 use palisade_os::file::failed;
+use palisade_os::{Deadline, child};
 
 use crate::engines::systemd_escape;
+use crate::manage::volume::POLL_INTERVAL;
 
 /// Longest time for one command.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How long udev may keep a device open on a busy host.
+const UDEV_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a program; gives what it printed.
 pub fn run(program: &str, args: &[&str]) -> Result<String> {
@@ -27,6 +31,19 @@ pub fn run_to_end(program: &str, args: &[&str]) -> Result<String> {
 /// Runs drbdadm, which is this program under another name.
 pub fn drbdadm(args: &[&str]) -> Result<String> {
     own("drbdadm", args)
+}
+
+/// Makes this node Secondary. Retries while the device is open, because udev probes it after each promotion and write.
+pub fn demote(name: &str) -> Result<()> {
+    let deadline = Deadline::after(UDEV_TIMEOUT);
+    loop {
+        match drbdadm(&["secondary", name]) {
+            Err(why) if format!("{why:#}").contains("(-12)") && !deadline.is_over() => {
+                deadline.sleep(POLL_INTERVAL)
+            }
+            result => return result.map(drop),
+        }
+    }
 }
 
 /// Runs drbdsetup in the same way. It needs no configuration.

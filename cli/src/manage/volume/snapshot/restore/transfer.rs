@@ -104,8 +104,7 @@ impl Transfer {
 
     pub fn close(mut self) -> Result<()> {
         self.blocks = None;
-        let demote = || retry(|| tool::drbdsetup(&["secondary", &self.restore.volume])).map(drop);
-        let demoted = if self.is_promoted { demote() } else { Ok(()) };
+        let demoted = if self.is_promoted { tool::demote(&self.restore.volume) } else { Ok(()) };
         demoted.and(self.origin.close_snapshot(&self.restore.label))
     }
 }
