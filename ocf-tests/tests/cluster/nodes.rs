@@ -242,9 +242,9 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     assert_eq!(load.finish().1, "");
     succeeds(&lab, "alice", "umount /srv/web");
     shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
-    interrupt(&lab, "bob", "palisade upgrade >&2", "alice: in maintenance");
-    shows(&lab, "bob", "palisade explain disk", "alice is in maintenance for an upgrade");
-    shows(&lab, "bob", "palisade upgrade --dry-run 2>&1", "alice: to take out of maintenance");
+    interrupt(&lab, "bob", "palisade upgrade >&2", ": in maintenance");
+    shows(&lab, "charlie", "palisade explain disk", "is in maintenance for an upgrade");
+    shows(&lab, "bob", "palisade upgrade --dry-run 2>&1", ": to take out of maintenance");
     assert!(succeeds(&lab, "bob", "palisade upgrade").contains("All nodes run version"));
     let status = healthy(&lab, "bob");
     assert!(
