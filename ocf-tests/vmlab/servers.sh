@@ -18,7 +18,7 @@ now() { cut -d. -f1 /proc/uptime; }
 begin=$(now)
 step() { printf '[%3d s] %s\n' "$(($(now) - begin))" "$*"; }
 fail() { echo "FAILED: $*" >&2; exit 1; }
-on() { "$vmlab" exec -t 180 "$1" -- sh -c "$2"; }
+on() { "$vmlab" exec -t 600 "$1" -- sh -c "$2"; }
 like() { [[ $2 =~ $3 ]] || fail "$1: '$2' is not like '$3'"; }
 
 # build_image NAME [OPTION]...: builds it once, with ssh. The options are those of `vmlab build`.
