@@ -166,7 +166,12 @@ impl<'r> Evidence<'r> {
         let is_vouched_for = host.id == leader.id
             || self.peer(leader, host).is_some_and(|peer| {
                 let is_equal = |one: &palisade_control::PeerDeviceStatus| {
-                    one.peer_disk_state == DiskState::UpToDate && one.out_of_sync == 0
+                    // The dirty bits of a resync target are blocks that it lacks itself.
+                    let is_source = matches!(
+                        one.replication_state,
+                        ReplicationState::SyncTarget | ReplicationState::PausedSyncT
+                    );
+                    one.peer_disk_state == DiskState::UpToDate && (one.out_of_sync == 0 || is_source)
                 };
                 !peer.peer_devices.is_empty() && peer.peer_devices.iter().all(is_equal)
             });
@@ -539,6 +544,21 @@ mod tests {
             assert!(current == 1 && needed.contains(&NAMES[ahead].to_owned()), "{needed:?}");
             assert!(!needed.contains(&NAMES[1 - ahead].to_owned()), "{needed:?}");
         }
+    }
+
+    #[test]
+    fn a_primary_that_is_being_resynced_is_available() {
+        let (state, current, needed) = judged(&[0, 1, 2], |id, state| {
+            let peer = &mut state.connections[0].peer_devices[0];
+            if id == 0 {
+                (peer.replication_state, peer.out_of_sync) = (ReplicationState::SyncTarget, 4);
+                state.devices[0].disk_state = DiskState::Inconsistent;
+            } else {
+                peer.peer_disk_state = DiskState::Inconsistent;
+            }
+        });
+        assert_eq!((state, current), (State::Degraded, 1));
+        assert!(needed.contains(&"bob".to_owned()), "{needed:?}");
     }
 
     #[test]
