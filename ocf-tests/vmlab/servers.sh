@@ -7,7 +7,10 @@ VMLAB_STATE=$(mktemp -d "${TMPDIR:-/tmp}/palisade-servers.XXXXXX")
 export VMLAB_STATE
 
 cleanup() {
-    local status=$?
+    local status=$? vm
+    for vm in vm1 vm2; do
+        ((status == 0)) || "$vmlab" exec -t 30 "$vm" -- sh -c 'palisade drbdsetup status; dmesg | tail -n 20' || true
+    done
     "$vmlab" down || true
     rm -rf "$VMLAB_STATE"
     exit "$status"

@@ -19,6 +19,8 @@ use local::{Engine, Facts};
 
 /// How long the volumes may lack redundancy after a step, while no resync runs.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// A node that has just restarted its engines may be busy.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Switch all nodes to the installed version, one node at a time
@@ -140,7 +142,7 @@ fn step<T: serde::de::DeserializeOwned>(node: &Node, task: local::Task) -> Resul
 fn redundant() -> Result<Status> {
     let mut deadline = Deadline::after(RECOVERY_TIMEOUT);
     loop {
-        let status = status::gather(None);
+        let status = status::gather(Some(STATUS_TIMEOUT));
         let volumes = status.volumes.iter().filter(|volume| !volume.is_whole());
         let mut reasons: Errors = volumes
             .map(|volume| anyhow!("'{}' is {}; see 'palisade status'", volume.name, volume.state))
@@ -149,6 +151,10 @@ fn redundant() -> Result<Status> {
             status.services.iter().filter(|service| !matches!(&*service.state, "running" | "stopped"));
         reasons
             .extend(services.map(|service| anyhow!("the service '{}' is {}", service.name, service.state)));
+        // The volumes of a node that has not answered may be missing from the list.
+        reasons.extend(
+            status.nodes.iter().filter_map(|node| Some(anyhow!("{}: {}", node.name, node.error.as_ref()?))),
+        );
         if reasons.is_empty() {
             return Ok(status);
         }
