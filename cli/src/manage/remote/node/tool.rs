@@ -39,7 +39,7 @@ pub fn demote(name: &str) -> Result<()> {
     loop {
         match drbdadm(&["secondary", name]) {
             Err(why) if format!("{why:#}").contains("(-12)") && !deadline.is_over() => {
-                deadline.sleep(POLL_INTERVAL)
+                deadline.sleep(POLL_INTERVAL);
             }
             result => return result.map(drop),
         }
