@@ -249,7 +249,7 @@ impl Disk {
         let device = fs::canonicalize(reader.path()).ok();
         match &self.pool {
             _ if loop_mounts()?.iter().any(|(backing, _)| Some(backing) == device.as_ref()) => {}
-            // This fails while another program has it open. An active snapshot is in nobody's way.
+            // This fails while another program has it open. Leaving it active is harmless.
             Pool::Lvm { thin: Some(_), .. } => drop(lvm()?.activate(&reader.full_name(), false)),
             Pool::Zfs { .. } if self.has_clone(label)? => zfs()?.destroy(&reader.full_name())?,
             _ => {}

@@ -1,6 +1,6 @@
 //! Checkpoints: which blocks of a local disk have been written since a named point in time (`docs/views.md`).
 //!
-//! Every write is marked before it is submitted, whatever the role and whoever sent it. The bitmaps are in memory only, so
+//! Every write is marked before it is submitted, in either role and from any source. The bitmaps are in memory only, so
 //! the write path does no I/O for them. They are saved when a disk is detached cleanly ([`file`]), with evidence by
 //! which the next attach can tell that nothing has written to the disk since (`disk/stamp.rs`).
 //!

@@ -125,7 +125,7 @@ impl Engine {
         self.release_failed();
     }
 
-    /// Removes all views before the engine exits, whoever uses them: a backup must not keep a node from stopping.
+    /// Removes all views before the engine exits, even those in use: a backup must not keep a node from stopping.
     pub(crate) fn close_views(&mut self) {
         for device in std::mem::take(&mut self.views.list).iter().flat_map(View::devices) {
             if let Err(why) = device.detach(true) {

@@ -243,7 +243,7 @@ impl Join {
         let planned = needs_disk.then(|| placement::untaken_disk(host, &facts)).and_then(|planned| {
             reasons.ok(planned.map_err(|why| match outgrown {
                 Some(path) => anyhow!(
-                    "{host}: {} is too small, because '{name}' has grown since; remove that disk, and it is created again",
+                    "{host}: {} is too small for '{name}'; if it is its old disk from before a grow, remove it, and it is created again",
                     path.display()
                 ),
                 None => why,

@@ -83,7 +83,7 @@ impl Args {
     /// The record of this run. `facts` are those of the nodes about `volume`.
     fn record(&self, volume: &str, facts: &[(String, Facts)]) -> Result<Restore> {
         let words = std::env::args_os().skip(1).map(|word| word.display().to_string());
-        // Whoever is told to repeat the command later has to confirm it again.
+        // The stored command is printed as a hint, and must prompt for confirmation again.
         let words: Vec<String> = words.filter(|word| word != "--yes").collect();
         let earlier = facts.iter().filter_map(|(_, facts)| facts.restore.as_ref());
         let earlier: BTreeSet<String> = earlier.flat_map(|begun| begun.runs.clone()).collect();
