@@ -243,7 +243,7 @@ impl Core {
         for v in self.vnrs() {
             self.begin_bitmap(v)?;
         }
-        for (v, d) in &mut self.devs {
+        for (v, d) in self.devs.iter_mut() {
             if let Some(l) = &mut d.ldev
                 && !l.assign_slot(n)
             {

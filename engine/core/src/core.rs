@@ -491,7 +491,7 @@ impl Core {
         }
     }
 
-    pub(crate) fn vnrs(&self) -> Vec<VolumeNr> {
+    pub(crate) fn vnrs(&self) -> SmallVec<[VolumeNr; 8]> {
         self.devs.keys().copied().collect()
     }
 

@@ -8,6 +8,7 @@ use crate::intervals::Intervals;
 use crate::io::{AdminId, BlockId, BlockOp, Resize};
 use crate::ldev::Ldev;
 use crate::ldev::activity_log::Grant;
+use crate::state::Map;
 use crate::tables::uuid::UuidSet;
 use crate::tracking::Logging;
 use crate::types::{NodeId, NodeMask, VolumeNr};
@@ -162,7 +163,7 @@ impl Device {
 }
 
 /// Volume number to device.
-pub(crate) type Devices = BTreeMap<VolumeNr, Device>;
+pub(crate) type Devices = Map<VolumeNr, Device>;
 
 impl Core {
     /// Notes something about a volume, if there still is one.

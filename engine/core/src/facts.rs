@@ -60,6 +60,11 @@ impl Core {
         }
     }
 
+    /// The verdict of [`Self::quorum_of`], without counting where the roster decides.
+    fn has_quorum(&self, s: &State, v: VolumeNr) -> bool {
+        self.roster_quorum(s, v).unwrap_or_else(|| self.quorum_of(s, v).have)
+    }
+
     pub(crate) fn with_facts<R>(&self, f: impl FnOnce(&Facts<'_>) -> R) -> R {
         let mut pd = Map::new();
         for ((n, v), p) in &self.pds {
@@ -124,7 +129,7 @@ impl Core {
             clients: self.devs.iter().filter(|(_, d)| d.client).map(|(v, _)| *v).collect(),
             on_no_quorum: self.cfg.resource.on_no_quorum,
             on_no_data: self.cfg.resource.on_no_data,
-            quorum: &|s: &State, v: VolumeNr| self.quorum_of(s, v),
+            quorum: &|s: &State, v: VolumeNr| self.has_quorum(s, v),
             judge_by_roster: &|s: &mut State, v: VolumeNr| self.judge_by_roster(s, v),
             unknown_fencing_peers,
             new_volumes: self.devs.iter().filter(|(_, d)| d.is_new()).map(|(v, _)| *v).collect(),

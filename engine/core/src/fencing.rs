@@ -252,7 +252,7 @@ impl Core {
     /// Freezes, thaws and calls that follow from a change.
     pub(crate) fn fencing_effects(&mut self, old: &State) {
         if !old.susp_fen && self.st.susp_fen {
-            for d in self.devs.values_mut() {
+            for (_, d) in self.devs.iter_mut() {
                 d.new_uuid_before_freeze = d.new_uuid_needed;
             }
         }

@@ -150,7 +150,7 @@ impl Core {
     fn link_ended(&mut self, n: NodeId) {
         let Some(c) = self.conns.get_mut(&n) else { return };
         c.link = Link::default();
-        for d in self.devs.values_mut() {
+        for (_, d) in self.devs.iter_mut() {
             // That ping will not be answered.
             d.asked_for_new_uuid.remove(&n);
         }

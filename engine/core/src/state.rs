@@ -9,7 +9,6 @@ use crate::disk_event::DiskEvent;
 use crate::inference::own_disk::{raise_or_lower, worth_by_peers};
 use crate::rule::{Rule, Rules};
 use crate::tables::fencing;
-use crate::tables::quorum::Quorum;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 use std::collections::BTreeSet;
@@ -347,8 +346,8 @@ pub(crate) struct Facts<'a> {
     pub clients: BTreeSet<VolumeNr>,
     pub on_no_quorum: OnNoQuorum,
     pub on_no_data: OnNoData,
-    /// Evaluates quorum of a volume in the given state.
-    pub quorum: &'a dyn Fn(&State, VolumeNr) -> Quorum,
+    /// Whether a volume has quorum in the given state.
+    pub quorum: &'a dyn Fn(&State, VolumeNr) -> bool,
     /// Judges the disks of a volume by its roster; false if it has none.
     pub judge_by_roster: &'a dyn Fn(&mut State, VolumeNr) -> bool,
     /// Whether the metadata knows a node without connection object that has the flag FENCING and not OUTDATED: it may
@@ -441,7 +440,7 @@ pub(crate) fn sanitize(old: &State, new: &mut State, f: &Facts<'_>) {
     freeze_for_fencing(old, new, f);
 
     // 4.8
-    let quorum: Vec<bool> = new.devs.keys().map(|v| (f.quorum)(new, *v).have).collect();
+    let quorum: Vec<bool> = new.devs.keys().map(|v| (f.quorum)(new, *v)).collect();
     for ((_, d), have) in new.devs.iter_mut().zip(quorum) {
         d.quorum = have;
     }

@@ -230,6 +230,14 @@ impl Drive {
         }
     }
 
+    /// Forgets [`Self::hot`] if a write of these bytes can change it.
+    pub(crate) fn metadata_written(&mut self, pos: u64, len: u64) {
+        let misses_log = |l: Layout| pos + len <= l.al_pos() || l.al_pos() + l.al_blocks() * 4096 <= pos;
+        if self.internal || !self.layout.is_some_and(misses_log) {
+            self.hot = None;
+        }
+    }
+
     /// Extents the activity log on disk names now.
     pub fn hot_extents(&mut self) -> &BTreeSet<u32> {
         if self.hot.is_none() {

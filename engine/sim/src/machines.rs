@@ -142,6 +142,7 @@ impl World {
         for drive in &mut node.drives {
             (drive.attached, drive.hot) = (false, None);
         }
+        node.writing.clear();
         for (vnr, io) in std::mem::take(&mut node.ios).into_values() {
             let Drive { data, meta, vote, .. } = node.drive_mut(vnr);
             match io {

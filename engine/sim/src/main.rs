@@ -17,8 +17,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use strum::EnumMessage;
 
-/// Threads that run seeds.
-const THREADS: usize = 2;
 /// Failing seeds that are minimised and shown; more are only counted.
 const SHOWN_MAX: usize = 12;
 /// Of a hundred runs, so many may resync a whole disk needlessly.
@@ -148,6 +146,11 @@ fn main() -> ExitCode {
     }
 }
 
+/// Threads that run seeds.
+fn threads() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 fn usage() -> ExitCode {
     eprintln!("{USAGE}");
     ExitCode::from(2)
@@ -163,7 +166,7 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
     let asked = Mutex::new(RuleSet::empty());
     let needless: Mutex<Vec<(u64, String)>> = Mutex::new(Vec::new());
     std::thread::scope(|s| {
-        for _ in 0..THREADS {
+        for _ in 0..threads() {
             s.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -292,7 +295,7 @@ fn search(faults: u32, part: (u64, u64), late: bool, every: bool) -> ExitCode {
     let needless = AtomicU64::new(0);
     let failures: Mutex<BTreeMap<String, (u64, String)>> = Mutex::new(BTreeMap::new());
     std::thread::scope(|s| {
-        for _ in 0..THREADS {
+        for _ in 0..threads() {
             s.spawn(|| {
                 while let Some((world, n, steps)) = first.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let (mut left, mut last_ones) = (vec![(n.to_string(), steps.clone())], *n as u64);
@@ -410,7 +413,7 @@ fn orders(together: usize, words: &[&str], way: Option<&str>) -> ExitCode {
         return ExitCode::from(u8::from(failure.is_some()));
     }
     let started = Instant::now();
-    let found = orders.search(THREADS);
+    let found = orders.search(threads());
     for (count, text) in found.failures.values() {
         println!("{count} x {text}");
     }

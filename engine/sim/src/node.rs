@@ -168,6 +168,8 @@ pub struct Node {
     pub drives: Vec<Drive>,
     /// Operations in flight.
     pub ios: BTreeMap<u64, (VolumeNr, PendingIo)>,
+    /// The writes of data among them. A verify has thousands of reads in flight, which no check has to look at.
+    pub writing: BTreeSet<u64>,
     /// When the timer event is due, if one is queued, and its number.
     pub timer: Option<(u64, u64)>,
     /// Calls of the timer at one moment.
@@ -212,6 +214,7 @@ impl Node {
             life: 0,
 
             ios: BTreeMap::new(),
+            writing: BTreeSet::new(),
             timer: None,
             timer_calls: (0, 0),
             front_end: false,
@@ -239,6 +242,14 @@ impl Node {
     /// The devices of a volume, to change them.
     pub fn drive_mut(&mut self, v: VolumeNr) -> &mut Drive {
         &mut self.drives[usize::from(v.0)]
+    }
+
+    /// The first sector and the stamps of each write in flight to a volume.
+    pub(crate) fn writes_in_flight(&self, v: VolumeNr) -> impl Iterator<Item = (u64, &[u64])> {
+        self.writing.iter().filter_map(move |id| match self.ios.get(id)? {
+            (vnr, PendingIo::Write { sector, stamps, .. }) if *vnr == v => Some((*sector, stamps.as_slice())),
+            _ => None,
+        })
     }
 
     /// The state of a volume's disk; Diskless while the node is down.

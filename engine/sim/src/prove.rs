@@ -1,6 +1,6 @@
 //! `palisade-sim prove`: plans that show which rules of the core are needed.
 
-use crate::{MINIMISE, THREADS};
+use crate::{MINIMISE, threads};
 use palisade_core::RuleSet;
 use palisade_sim::plan::Family;
 use palisade_sim::proof::{self, Proofs};
@@ -29,7 +29,7 @@ pub fn prove(folder: &Path, budget: Duration) -> ExitCode {
     let first = palisade_os::clock::unix_seconds() * 1000;
     let next = AtomicU64::new(first);
     std::thread::scope(|s| {
-        for _ in 0..THREADS {
+        for _ in 0..threads() {
             s.spawn(|| {
                 while started.elapsed() < budget && !still_open().is_empty() {
                     let seed = next.fetch_add(1, Ordering::Relaxed);

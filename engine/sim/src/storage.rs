@@ -35,8 +35,8 @@ impl World {
             if b > drive.data.sectors() || a >= b {
                 wrong = Some(format!("{name}: I/O of sectors {a}..{b} is outside of the device"));
             }
-            let clash = in_flight().filter_map(range).find(|(x, y, z)| *x < b && a < *y && *z && w);
-            if let Some((x, y, _)) = clash {
+            let mut writes = node.writes_in_flight(vnr).map(|(x, stamps)| (x, x + stamps.len() as u64));
+            if w && let Some((x, y)) = writes.find(|(x, y)| *x < b && a < *y) {
                 wrong = Some(format!("{name}: I/O of sectors {a}..{b} overlaps one in flight ({x}..{y})"));
             }
         }
@@ -65,6 +65,9 @@ impl World {
             _ => self.delay(self.speed.disk),
         };
         let life = self.nodes[n].life;
+        if matches!(io, PendingIo::Write { .. }) {
+            self.nodes[n].writing.insert(id.0);
+        }
         self.nodes[n].ios.insert(id.0, (vnr, io));
         self.schedule(self.now + d, What::Io { node: n, life, id: id.0 });
     }
@@ -94,7 +97,8 @@ impl World {
         let misread = self.misread(n, id);
         let node = &mut self.nodes[n];
         let Some((vnr, io)) = node.ios.remove(&id) else { return };
-        let drive = &mut node.drives[usize::from(vnr.0)];
+        node.writing.remove(&id);
+        let drive = node.drive_mut(vnr);
         let superblock = drive.layout.map(|layout| layout.md_offset);
         let records = matches!(io, PendingIo::Meta { pos, .. } if Some(pos) == superblock)
             || matches!(io, PendingIo::Vote(_));
@@ -115,9 +119,8 @@ impl World {
             PendingIo::Read { sector, len } => {
                 let mut stamps = drive.data.read(sector, len);
                 // A front end may read what it is writing: each sector is old or new.
-                for (_, w) in node.ios.values().filter(|(v, _)| *v == vnr) {
-                    let PendingIo::Write { sector: first, stamps: new, .. } = w else { continue };
-                    for (s, v) in (*first..).zip(new) {
+                for (first, new) in node.writes_in_flight(vnr) {
+                    for (s, v) in (first..).zip(new) {
                         let at = s.checked_sub(sector).and_then(|i| stamps.get_mut(i as usize));
                         if let Some(old) = at.filter(|_| self.rng.chance(50)) {
                             *old = *v;
@@ -140,7 +143,7 @@ impl World {
             }
             PendingIo::Meta { pos, data, flush } => {
                 drive.data.flushed(flush);
-                drive.hot = None;
+                drive.metadata_written(pos, data.len() as u64);
                 if drive.meta.as_ref().is_some_and(|m| m.write(pos, &data)) {
                     Ok(Bytes::new())
                 } else {

@@ -307,7 +307,7 @@ impl Core {
             // leaves, or that ends the connection, begins another one first.
             let leaves = t.wanted.disconnects() && t.initiator == self.me;
             if t.target != Some(self.me) && !leaves {
-                for d in self.devs.values_mut() {
+                for (_, d) in self.devs.iter_mut() {
                     d.complete_in = 0;
                 }
             }

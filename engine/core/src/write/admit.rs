@@ -85,7 +85,7 @@ impl Core {
         self.fail_waiting(&BlockResult::IoError);
         // Prepared, but nothing of them left this node: they must not be carried out after all.
         let prepared: Vec<u64> =
-            self.devs.values_mut().flat_map(|d| d.al_wait_app.drain(..).map(|x| x.1)).collect();
+            self.devs.iter_mut().flat_map(|(_, d)| d.al_wait_app.drain(..).map(|x| x.1)).collect();
         for id in prepared {
             self.abandon(id);
         }

@@ -5,7 +5,8 @@ use crate::drive::Failing;
 use crate::exceptions::Known;
 use crate::known::cause_of_loss;
 use crate::node::VOLUME;
-use crate::world::{SECOND, World};
+use crate::plan::{Op, Step};
+use crate::world::{SECOND, World, pair};
 use palisade_core::Core;
 use palisade_core::io::Command;
 use palisade_core::status::WaitsFor;
@@ -105,16 +106,10 @@ impl Run<'_> {
             }
             if self.w.now >= intervene_at {
                 intervene_at = self.w.now + INTERVENTION_TIMEOUT_NS;
-                self.choose_a_side();
-                self.demote_kernels_without_data();
-                self.demote_whom_others_wait_for();
-                self.replace_data_beside_primary();
                 if self.w.is_guaranteed() {
                     self.force_after_lost_records();
-                } else if self.plan.managed.is_empty() {
-                    self.force_one();
                 } else {
-                    self.w.volumes().for_each(|v| self.force_after_disk_failure(v));
+                    self.intervene();
                 }
             }
             // 8.4 does not compare two disks that are attached at the same time (`docs/kernels.md`).
@@ -133,6 +128,7 @@ impl Run<'_> {
                 }
                 for m in (0..self.count()).filter(|m| *m != n) {
                     if s.cstate(id(m)) == ConnState::StandAlone {
+                        self.check_disconnected_by_plan(n, m);
                         // It was attached before it had room for what the others use.
                         if self.in_use(n) < self.in_use(m) && s.disk(VOLUME) >= DiskState::Inconsistent {
                             self.w.command(n, Command::Detach { vnr: VOLUME, force: false });
@@ -142,6 +138,28 @@ impl Run<'_> {
                 }
             }
             self.resume_resyncs();
+        }
+    }
+
+    /// What a cluster without the guarantee may need from an administrator.
+    fn intervene(&mut self) {
+        self.choose_a_side();
+        self.demote_kernels_without_data();
+        self.demote_whom_others_wait_for();
+        self.replace_data_beside_primary();
+        if self.plan.managed.is_empty() {
+            self.force_one();
+        } else {
+            self.w.volumes().for_each(|v| self.force_after_disk_failure(v));
+        }
+    }
+
+    /// Under the guarantee, only an administrator makes a connection StandAlone.
+    fn check_disconnected_by_plan(&mut self, n: usize, m: usize) {
+        let disconnects =
+            |step: &Step| matches!(step.op, Op::Disconnect(a, b, _) if pair(a, b) == pair(n, m));
+        if self.w.is_guaranteed() && !self.plan.steps.iter().any(disconnects) {
+            self.w.fail(format!("stuck: {} is StandAlone towards {}", self.w.name(n), self.w.name(m)));
         }
     }
 
