@@ -87,6 +87,10 @@ impl Core {
     /// both ends of this connection must keep trying. A rival that is a third node does not tell, but only one can have quorum.
     /// A kernel gives up in that case, and so does this node towards it.
     pub(crate) fn one_primary_will_yield(&self, n: NodeId) -> bool {
+        // A roster elects only one of them, even if both have quorum now.
+        if self.is_engine(n) && self.vnrs_without_roster().is_empty() {
+            return true;
+        }
         let votes = self.cfg.resource.quorum != QuorumOption::Off;
         let no_data = |disk: DiskState| self.conns.len() == 1 && disk <= DiskState::Inconsistent;
         let peer_cannot = |(_, p): (_, &PeerDevice)| {
