@@ -167,12 +167,12 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     };
     let usage =
         if running.iter().any(has_lost_disk) { pools::usage(&pools::disks(&views)) } else { Vec::new() };
-    let maintenance = host::in_maintenance();
+    let pacemaker = host::pacemaker::Configuration::load();
     for one in explained.iter_mut().filter(|one| is_troubled(one)) {
         let own: Vec<_> = usage.iter().filter(|pool| pool.volumes.contains(&one.name)).cloned().collect();
         one.problems.splice(..0, pools::problems(&own, &[]));
         one.problems.extend(causes.iter().filter(|cause| cause.is_about(&one.name)).cloned());
-        maintenance.explain(&one.name, &mut one.problems);
+        pacemaker.explain(&one.name, &mut one.problems);
     }
 }
 

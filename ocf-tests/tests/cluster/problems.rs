@@ -351,7 +351,7 @@ fn frozen(cluster: &Cluster) {
     cluster.configure(&fencing);
     cluster.adjust();
     cluster.lab.power_cut("bob").unwrap();
-    cluster.fix("alice", "is fenced or reconnects", "it is powered off");
+    cluster.fix("alice", "is fenced or reconnects", "it is off");
     cluster.boot("bob");
     cluster.fix("alice", "bob is unreachable", "");
     cluster.wait_healthy();

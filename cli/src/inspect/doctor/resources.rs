@@ -21,7 +21,7 @@ pub fn look(
     findings.extend(
         host::schedules::of_snapshots().into_iter().chain(host::schedules::of_backups()).map(finding),
     );
-    let maintenance = host::in_maintenance();
+    let pacemaker = host::pacemaker::Configuration::load();
     for view in views {
         let name = view.resource.as_str();
         if let Some(status) = voted.iter().find(|status| status.name == name) {
@@ -35,7 +35,7 @@ pub fn look(
             continue;
         };
         let mut problems = problem::of(status);
-        maintenance.explain(name, &mut problems);
+        pacemaker.explain(name, &mut problems);
         if problems.is_empty() {
             let text = format!("up, {}, and UpToDate.", status.role);
             findings.push(Finding::good(AREA, name, text));

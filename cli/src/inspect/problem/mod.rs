@@ -18,6 +18,9 @@ use serde::{Deserialize, Serialize};
 
 pub use display::progress;
 
+/// [`Problem::short`] of I/O that is suspended for fencing.
+pub const AWAITS_FENCING: &str = "waiting for fencing";
+
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -2,7 +2,7 @@
 
 use palisade_control::{ConnectionStatus, DiskState, Role};
 
-use super::{Diagnosis, Level, Problem, is_connected, is_given_up, names, problem};
+use super::{AWAITS_FENCING, Diagnosis, Level, Problem, is_connected, is_given_up, names, problem};
 
 impl Diagnosis<'_> {
     pub(super) fn by_hand(&self) -> Option<Problem> {
@@ -19,8 +19,10 @@ impl Diagnosis<'_> {
              has not fenced it; run 'palisade fence test {name}' to find out why."
         );
         let mut remedy = self.meet(&self.away());
-        remedy.push(format!("palisade drbdadm resume-io {name}   # only if it is powered off: {missing}"));
-        self.0.suspended_fencing.then(|| problem(Level::Bad, name, "waiting for fencing", text, remedy))
+        remedy.push(format!(
+            "palisade drbdadm resume-io {name}   # only if it is off, and has not written since: {missing}"
+        ));
+        self.0.suspended_fencing.then(|| problem(Level::Bad, name, AWAITS_FENCING, text, remedy))
     }
 
     pub(super) fn split_brain(&self) -> Option<Problem> {

@@ -60,7 +60,7 @@ fn each_problem_names_what_ends_it() {
             "is fenced or reconnects: bob",
             &[
                 "bob# palisade drbdadm adjust r0",
-                "palisade drbdadm resume-io r0   # only if it is powered off: bob",
+                "palisade drbdadm resume-io r0   # only if it is off, and has not written since: bob",
             ],
         ),
         (

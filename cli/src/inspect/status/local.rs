@@ -166,8 +166,8 @@ pub fn report(timeout: Duration) -> Report {
             None => problems.push(problem),
         }
     }
-    let standby = host::in_maintenance();
-    resources.iter_mut().for_each(|resource| standby.explain(&resource.name, &mut resource.problems));
+    let pacemaker = host::pacemaker::Configuration::load();
+    resources.iter_mut().for_each(|resource| pacemaker.explain(&resource.name, &mut resource.problems));
     let cluster = cluster.recv_timeout(deadline.left()).ok().flatten();
     sees.extend(
         cluster

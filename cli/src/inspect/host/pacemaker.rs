@@ -1,0 +1,132 @@
+//! What Pacemaker's configuration adds to the problems of a resource: a node in maintenance, or one that a peer has fenced.
+
+use palisade_conf::hostnames_equal;
+use palisade_pacemaker::cib::{Cib, Location};
+
+use crate::inspect::problem::{AWAITS_FENCING, Level, Problem};
+use crate::manage::node::maintenance::RESTARTING;
+
+const MANAGED: &str =
+    " Pacemaker manages it, and starts nothing without quorum or until a lost node is fenced.";
+
+/// Pacemaker's configuration, if there is one and this user may read it.
+pub struct Configuration(Option<Cib>);
+
+impl Configuration {
+    pub fn load() -> Self {
+        Self(super::cib())
+    }
+
+    /// Replaces the remedies that would work against Pacemaker, or give up data that is only out of service.
+    pub fn explain(&self, resource: &str, problems: &mut [Problem]) {
+        let Some(cib) = self
+            .0
+            .as_ref()
+            .filter(|cib| !problems.is_empty() && !cib.promotables_of_drbd(resource).is_empty())
+        else {
+            return;
+        };
+        for problem in problems.iter_mut().filter(|problem| problem.short == "down") {
+            problem.text += MANAGED;
+            problem.remedy = vec![
+                "crm_mon -1f   # shows what Pacemaker waits for, and what has failed".to_owned(),
+                format!("palisade service start {resource}   # only for a service: retries after a failure"),
+            ];
+        }
+        if is_banned(cib, resource, &palisade_os::hostname()) {
+            problems.iter_mut().filter(|problem| problem.short == AWAITS_FENCING).for_each(explain_ban);
+        }
+        let standby =
+            cib.nodes().filter(|node| matches!(node.attribute("standby"), Some("on" | "true" | "yes" | "1")));
+        for entry in standby {
+            let Some(node) = entry.attribute("#uname") else { continue };
+            let (why, remedy) = match entry.attribute(RESTARTING) {
+                Some(_) => {
+                    (" for an upgrade; if that was interrupted, repeat it", "palisade upgrade".to_owned())
+                }
+                None => ("", format!("palisade node maintenance {node} off")),
+            };
+            let is_here = hostnames_equal(node, &palisade_os::hostname());
+            for problem in problems.iter_mut() {
+                let is_stopped_here = is_here && problem.short == "down";
+                if is_stopped_here || problem.remedy.iter().any(|line| line.starts_with(&format!("{node}# ")))
+                {
+                    problem.text =
+                        problem.text.replace(MANAGED, "") + &format!(" {node} is in maintenance{why}.");
+                    problem.remedy = vec![remedy.clone()];
+                }
+                if is_stopped_here {
+                    (problem.level, problem.short) = (Level::Weak, "in maintenance".to_owned());
+                }
+            }
+        }
+    }
+}
+
+/// Whether a constraint of a fence handler keeps the resource from being promoted on a node.
+fn is_banned(cib: &Cib, resource: &str, node: &str) -> bool {
+    let promotables = cib.promotables_of_drbd(resource);
+    let constraints = cib.configuration("constraints").into_iter().flat_map(|section| &section.children);
+    let mut own = constraints
+        .filter_map(Location::read)
+        .filter(|location| promotables.iter().any(|promotable| promotable.id == location.resource));
+    cib.node(node).is_some_and(|node| own.any(|location| location.bans(&node)))
+}
+
+/// The peer's handler was faster, so the peer has continued to write. That stays true when it is powered off.
+fn explain_ban(problem: &mut Problem) {
+    "I/O is suspended because the peer has fenced this node and may have newer data. Do not resume I/O, even if the \
+     peer is down: that would cause a split brain. Pacemaker will demote or reboot this node."
+        .clone_into(&mut problem.text);
+    problem.remedy = vec!["crm_mon -1f   # shows what Pacemaker waits for".to_owned()];
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// r0 may be promoted on another node only.
+    fn banned_here() -> Configuration {
+        let cib = format!(
+            r##"<cib epoch="1" num_updates="0" admin_epoch="0"><configuration>
+              <nodes><node id="1" uname="{}"/><node id="2" uname="the-peer"/></nodes>
+              <resources>
+                <clone id="ms_r0"><meta_attributes id="m"><nvpair id="p" name="promotable" value="true"/></meta_attributes>
+                  <primitive id="p_r0" class="ocf" provider="palisade" type="drbd">
+                    <instance_attributes id="i"><nvpair id="r" name="drbd_resource" value="r0"/></instance_attributes>
+                  </primitive>
+                </clone>
+              </resources>
+              <constraints>
+                <rsc_location rsc="ms_r0" id="drbd-fence-by-handler-r0-ms_r0">
+                  <rule role="Promoted" score="-INFINITY" id="rule">
+                    <expression attribute="#uname" operation="ne" value="the-peer" id="expression"/>
+                  </rule>
+                </rsc_location>
+              </constraints>
+            </configuration><status/></cib>"##,
+            palisade_os::hostname()
+        );
+        Configuration(Some(Cib::parse(&cib).unwrap()))
+    }
+
+    #[test]
+    fn a_node_that_its_peer_has_fenced_is_not_told_to_resume_io() {
+        let configuration = banned_here();
+        let remedy = |resource| {
+            let mut problems = [Problem {
+                level: Level::Bad,
+                about: String::new(),
+                short: AWAITS_FENCING.to_owned(),
+                text: String::new(),
+                since: None,
+                remedy: vec!["resume-io".to_owned()],
+            }];
+            configuration.explain(resource, &mut problems);
+            problems[0].remedy.concat()
+        };
+        assert!(!remedy("r0").contains("resume-io"));
+        assert_eq!(remedy("r1"), "resume-io");
+        assert!(!is_banned(configuration.0.as_ref().unwrap(), "r0", "the-peer"));
+    }
+}
