@@ -4,10 +4,10 @@
 //! while somebody uses them, and only then asks the core.
 
 use crate::control::ReplyTo;
-use crate::core_api::{AdminError, Command, Time, VolumeNr};
+use crate::core_api::{AdminError, Command, NodeId, Time, VolumeNr};
 use crate::engine::Engine;
 use crate::front::device::{Node, NodeState};
-use palisade_control::{Refusal, Reply, code};
+use palisade_control::{ConnectionState, Refusal, Reply, code};
 use palisade_wire::enums::Role;
 use std::time::Duration;
 
@@ -323,6 +323,8 @@ impl Engine {
         if down && frozen && self.is_primary() {
             self.admin(Command::Demote { force: true }, |_, _| {});
         }
+        let peers = self.local.peers.keys().copied();
+        let connecting: Vec<u8> = peers.filter(|peer| down && !self.is_stand_alone(*peer)).collect();
         self.admin(command, move |engine, result| match result {
             Ok(()) if down => {
                 let until = engine.now() + HANDLERS_TIMEOUT;
@@ -333,10 +335,25 @@ impl Engine {
                 engine.stage(Stage::Return { until });
             }
             Err(e) => {
+                connecting.into_iter().for_each(|peer| engine.reconnect(peer));
                 engine.finish(Reply::Refused(refusal(e)));
                 engine.restore();
             }
         });
+    }
+
+    fn is_stand_alone(&self, peer: u8) -> bool {
+        self.connection_state(peer) == ConnectionState::StandAlone
+    }
+
+    /// A down closes one connection after another, and may be refused at the last one.
+    fn reconnect(&mut self, peer: u8) {
+        if self.is_stand_alone(peer)
+            && self.check_fence(peer).is_none()
+            && let Some(peer) = NodeId::new(peer)
+        {
+            self.admin(Command::Connect { peer, discard_my_data: false, tentative: false }, |_, _| {});
+        }
     }
 
     /// Offers the device nodes again after a refused demote or down.

@@ -237,8 +237,7 @@ fn a_diskless_primary_works_through_its_peers() {
     let names_it = refused.info.first().is_some_and(|i| i.starts_with("Declined by peer n2"));
     assert!(refused.code == code::CW_FAILED_BY_PEER && names_it, "{refused:?}");
 
-    // Node 0 comes back and is resynced. The refused command had ended the attempts to reach it.
-    cluster.nodes[1].connect(0);
+    // Node 0 comes back and is resynced: the refused command has not ended the attempts to reach it.
     cluster.nodes[0].apply_al();
     cluster.up(0);
     cluster.connected();
