@@ -299,7 +299,7 @@ impl fmt::Display for User {
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
     /// Somebody uses it.
-    #[error("{node} is in use: {}; release it first, or force the detach", list(.users))]
+    #[error("{node} is in use: {}; release it first", list(.users))]
     InUse {
         /// The node.
         node: PathBuf,

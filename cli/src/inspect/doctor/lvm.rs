@@ -58,10 +58,9 @@ fn check(root: &Path, about: &str, number: &str, migrates: bool, is_scanned: boo
     let mut entries = fs::read_dir(root.join("sys/dev/block").join(number)).into_iter().flatten().flatten();
     let has_partitions = entries.any(|entry| entry.path().join("partition").exists());
     (is_scanned && (migrates || has_partitions)).then(|| {
-        let text = "this looks like a guest's disk, but LVM on this node scans it and will find the guest's \
-             volume groups.";
+        let text = "LVM on this node scans the device. If it is a guest's disk, LVM will find the guest's volume groups.";
         Finding::advice(AREA, about, text)
-            .remedy(r#"add "r|/dev/drbd.*|" to global_filter in /etc/lvm/lvm.conf"#)
+            .remedy(r#"add "r|/dev/drbd.*|" to global_filter in /etc/lvm/lvm.conf   # only if no volume has a group of this host"#)
     })
 }
 

@@ -114,7 +114,9 @@ fn grow_filesystem(nodes: &Nodes, name: &str) -> Result<()> {
     if let Some((node, at)) = stretched.into_iter().find_map(|(node, at)| Some((node, at?))) {
         println!("{name}: the file system at {at} on {node} now fills the volume");
     } else {
-        notice("The volume is not mounted. If it has a file system, grow that with resize2fs or xfs_growfs.");
+        notice(
+            "The volume is not mounted directly. Grow what is on it, such as LUKS, LVM or a file system, with its own tools.",
+        );
     }
     Ok(())
 }
