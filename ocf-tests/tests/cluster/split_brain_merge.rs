@@ -176,6 +176,35 @@ fn an_interrupted_merge_is_continued_or_undone() {
 
 #[test]
 #[ignore = "takes a minute; in ocf-tests/soak"]
+fn a_foreign_file_under_the_name_of_a_copy_is_left_alone() {
+    let _turn = Turn::take().unwrap();
+    let lab = divided(2);
+    write(&lab, "alice", A, "1M", "alice");
+    lvm(&lab, "bob", "lvcreate -an -Zn -L 72M -n new vg");
+    write(&lab, "bob", FREE, "72M", "new");
+    succeeds(&lab, "bob", "palisade drbdadm secondary pve");
+    meet(&lab);
+    // A copy is named after the second in which it is made.
+    let copies = format!("{}.before-merge-", disk(&lab, "alice"));
+    let times = "seq -f 'now + %g seconds' 0 599 | date -f - +%Y%m%d-%H%M%S";
+    succeeds(&lab, "alice", &format!("for time in $({times}); do echo foreign >{copies}$time; done"));
+    let foreign = || succeeds(&lab, "alice", &format!("cat {copies}* | uniq -c"));
+    let before = (foreign(), checksum(&lab, "alice"));
+
+    fails(&lab, "alice", &format!("{MERGE} --yes"), &["exists", "nothing was discarded"]);
+    assert_eq!((foreign(), checksum(&lab, "alice")), before);
+    let sources_copies = format!("ls {}.before-merge-*", disk(&lab, "bob"));
+    assert!(!shell(&lab, "bob", &sources_copies).success, "bob keeps a copy that nobody needs");
+
+    interrupt(&lab, "--no-copy");
+    fails(&lab, "alice", &format!("{MERGE} --abort"), &["no copy was saved"]);
+    let warning = succeeds(&lab, "alice", &format!("{MERGE} --abort --no-copy 2>&1"));
+    assert!(warning.contains("damaged on alice, and intact on bob: metadata"), "{warning}");
+    assert_eq!(foreign(), before.0);
+}
+
+#[test]
+#[ignore = "takes a minute; in ocf-tests/soak"]
 fn only_the_result_is_kept_after_an_interrupted_resync() {
     let _turn = Turn::take().unwrap();
     let lab = divided(2);

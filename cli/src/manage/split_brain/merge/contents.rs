@@ -290,6 +290,27 @@ mod tests {
         assert_eq!(found(path, 512).unwrap(), [part("volume0", &[(0, SECTORS)])]);
     }
 
+    /// The superblocks are made by hand, and have only what blkid looks at.
+    #[test]
+    fn the_members_of_a_btrfs_file_system_are_one_part() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = disk(&dir, &[(2048, 16384), (20480, 16384), (40960, 16384)]);
+        let file = File::options().write(true).open(&path).unwrap();
+        for (member, (start, file_system)) in (1..).zip([(2048, 7), (20480, 8), (40960, 7)]) {
+            let mut superblock = [0; 4096];
+            superblock[0x20..0x30].fill(file_system);
+            superblock[0x40..0x48].copy_from_slice(b"_BHRfS_M");
+            superblock[0x90..0x94].copy_from_slice(&4096_u32.to_le_bytes());
+            superblock[0x10b..0x11b].fill(member);
+            let checksum = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI).checksum(&superblock[0x20..]);
+            superblock[..4].copy_from_slice(&checksum.to_le_bytes());
+            file.write_all_at(&superblock, start * 512 + 0x10000).unwrap();
+        }
+        let expected =
+            [part("part2", &[(20480, 36864)]), part("part1 part3", &[(2048, 18432), (40960, 57344)])];
+        assert_eq!(found(path, 512).unwrap(), expected);
+    }
+
     #[test]
     fn a_file_system_and_its_external_journal_are_one_part() {
         const JOURNAL: &str = "0b6e2a52-5d3c-4e0f-9a57-3f1c8e7d2b41";
