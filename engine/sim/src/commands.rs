@@ -3,7 +3,7 @@
 use crate::exceptions::Excuse;
 use crate::node::{NodeConfig, Scripted, VOLUME};
 use crate::options;
-use crate::world::{FrontOp, MS, SECOND, World};
+use crate::world::{FrontOp, MS, SECOND, US, World};
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_core::io::{Command, Resize};
 use palisade_core::types::{NodeId, VolumeNr};
@@ -54,8 +54,8 @@ fn volume(args: &[&str]) -> Result<VolumeNr> {
 
 /// `200ms`, `5s`: nanoseconds.
 fn duration(s: &str) -> Option<u64> {
-    let (digits, unit) =
-        s.strip_suffix("ms").map(|d| (d, MS)).or_else(|| s.strip_suffix('s').map(|d| (d, SECOND)))?;
+    let units = [("us", US), ("ms", MS), ("s", SECOND)];
+    let (digits, unit) = units.into_iter().find_map(|(name, unit)| Some((s.strip_suffix(name)?, unit)))?;
     digits.parse::<u64>().ok().map(|n| n * unit)
 }
 

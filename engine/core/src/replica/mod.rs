@@ -1,9 +1,9 @@
 //! The replica's side of the data path: writes from a peer, their epochs and acknowledgements, peer-acks
 //! (`spec/wire-protocol.md` §9).
 //!
-//! Epochs of one writer are applied in order: a write is submitted only when its epoch is the oldest unfinished
-//! one, and a barrier is acknowledged when every write of its epoch is finished and flushed. A write holds its
-//! activity-log extents until the writer's peer-ack says which nodes have it.
+//! A barrier is acknowledged when every write of its epoch is finished and flushed. Later epochs wait for that, except
+//! where a roster is in force. A write holds its activity-log extents until the writer's peer-ack says which nodes
+//! have it.
 
 mod epochs;
 mod peer_acks;
@@ -24,6 +24,7 @@ use bytes::Bytes;
 use palisade_wire::enums::{ConnState, DiskState};
 use palisade_wire::{BlockAck, Data, DpFlags, Packet, Trim};
 use peer_writes::{Incoming, PeerPayload, PeerRequest};
+use received_epochs::Order;
 
 /// Epochs, notes and requests of one peer that may wait at once; a sane peer stays far below.
 const QUEUED_MAX: usize = 4096;
@@ -85,8 +86,12 @@ impl Core {
             && self.attached(v).is_some()
             && self.accepts_writes_of(n, v);
         let id = self.id();
+        let has_roster = self.roster_decides(v);
         let Some(c) = self.conns.get_mut(&n) else { return };
-        let oldest = c.received.write(v, sector, len, block_id, usable.then_some(id));
+        // A roster's Primary completes a write or a flush only when every holder has acknowledged it.
+        let waits = has_roster && c.link.roster && flags.contains(DpFlags::SEND_WRITE_ACK);
+        let order = if waits { Order::ByWriter } else { Order::ByReplica };
+        let may_begin = c.received.write(v, sector, len, block_id, usable.then_some(id), order);
         if !usable {
             // Counted in the epoch, but refused.
             return self.send_ack(n, v, sector, len, block_id, Packet::NegAck);
@@ -100,7 +105,7 @@ impl Core {
             p.link.unacked += 1;
         }
         let asks = self.last_has_asked(v);
-        self.peer_writes.arrived(id, PeerRequest::new(n, v, &w, payload, oldest, after));
+        self.peer_writes.arrived(id, PeerRequest::new(n, v, &w, payload, may_begin, after));
         if asks {
             self.ask_extents(id);
         }
@@ -120,8 +125,8 @@ impl Core {
         })
     }
 
-    /// Whether the disks may have a write without one of an earlier epoch. That is so only while the last writes of a lost
-    /// peer are applied, which no longer wait for their epochs.
+    /// Whether the disks may have a write without one that had completed before it was issued. That is so only while the last
+    /// writes of a lost peer are applied, which no longer wait for their epochs.
     #[must_use]
     pub fn writes_out_of_order(&self) -> bool {
         self.peer_writes.iter().any(|(_, r)| r.orphan)

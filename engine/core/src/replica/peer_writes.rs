@@ -36,7 +36,7 @@ pub(crate) struct PeerRequest {
     pub payload: PeerPayload,
     pub block_id: u64,
     pub flags: DpFlags,
-    /// The oldest epoch: may be submitted.
+    /// No earlier epoch holds it back.
     pub turn: bool,
     /// Its extents are hot (or need not be).
     pub hot: bool,

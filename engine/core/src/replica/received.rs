@@ -3,7 +3,7 @@
 //!
 //! This part knows no disks, links and states. [`crate::core::Core`] tells it what arrives and what is written.
 
-use super::received_epochs::ReceivedEpochs;
+use super::received_epochs::{Order, ReceivedEpochs};
 use crate::types::{SECTOR, VolumeNr};
 use std::collections::VecDeque;
 
@@ -48,13 +48,21 @@ impl Received {
     }
 
     /// A write arrived. `id`: it is taken, and not refused. Tells whether it may begin.
-    pub fn write(&mut self, vnr: VolumeNr, sector: u64, len: u32, block_id: u64, id: Option<u64>) -> bool {
+    pub fn write(
+        &mut self,
+        vnr: VolumeNr,
+        sector: u64,
+        len: u32,
+        block_id: u64,
+        id: Option<u64>,
+        order: Order,
+    ) -> bool {
         self.dagtag += u64::from(len) / SECTOR;
         if let Some(id) = id {
             let dagtag = self.dagtag;
             self.unacked.push_back(Unacked { dagtag, vnr, sector, len, done: false, al: false, id });
         }
-        self.epochs.write(block_id, id.map(|id| (id, vnr)))
+        self.epochs.write(block_id, id.map(|id| (id, vnr)), order)
     }
 
     /// Writes that other nodes may lack, in order.
@@ -129,9 +137,9 @@ mod tests {
     /// Three writes of 4 KiB; the second one was refused.
     fn received() -> Received {
         let mut received = Received::default();
-        assert!(received.write(V, 0, 4096, 70, Some(1)));
-        received.write(V, 8, 4096, 71, None);
-        received.write(VolumeNr(1), 16, 4096, 72, Some(3));
+        assert!(received.write(V, 0, 4096, 70, Some(1), Order::ByReplica));
+        received.write(V, 8, 4096, 71, None, Order::ByReplica);
+        received.write(VolumeNr(1), 16, 4096, 72, Some(3), Order::ByReplica);
         received
     }
 

@@ -1,13 +1,25 @@
 //! Writes of one writer at the replica, by epoch (`spec/wire-protocol.md` §9.5).
 //!
-//! An epoch is written when the one before it is on stable storage. What is not known to be there is never acknowledged.
+//! An epoch is written when those before it are on stable storage, unless the writer keeps the [`Order`] itself. What is not
+//! known to be on stable storage is never acknowledged.
 
 use crate::types::VolumeNr;
 use palisade_wire::{BarrierAck, ConfirmStable};
 use std::collections::{BTreeSet, VecDeque};
 
+/// Who keeps a write, and a flush of it, ahead of the writes that the application issues when they have completed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// They may complete before this disk has done them, so later epochs wait here.
+    ByReplica,
+    /// They complete only after this node's acknowledgement, so nothing that arrives earlier depends on them.
+    ByWriter,
+}
+
 #[derive(Clone, Debug, Default)]
 struct Epoch {
+    /// It has a write with [`Order::ByReplica`].
+    holds_back: bool,
     /// Set when the P_BARRIER came.
     barrier: Option<u32>,
     /// In order, also of writes that were refused.
@@ -63,21 +75,23 @@ impl ReceivedEpochs {
     }
 
     /// A write arrived. One that is not refused names its request and volume. Tells whether it may begin.
-    pub fn write(&mut self, block_id: u64, accepted: Option<(u64, VolumeNr)>) -> bool {
-        let oldest = self.0.len() <= 1;
+    pub fn write(&mut self, block_id: u64, accepted: Option<(u64, VolumeNr)>, order: Order) -> bool {
+        let is_open = |e: &Epoch| e.barrier.is_none();
+        let may_begin = self.0.iter().all(|e| is_open(e) || !e.holds_back && order == Order::ByWriter);
         if self.0.is_empty() {
             self.0.push_back(Epoch::default());
         }
         let Some(e) = self.0.back_mut() else { return false };
         e.block_ids.push(block_id);
+        e.holds_back |= order == Order::ByReplica;
         if let Some((id, v)) = accepted {
             e.unfinished.insert(id);
             e.volumes.insert(v);
-            if !oldest {
+            if !may_begin {
                 e.queued.push(id);
             }
         }
-        oldest
+        may_begin
     }
 
     pub fn barrier(&mut self, barrier: u32) {
@@ -181,15 +195,16 @@ impl ReceivedEpochs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use Order::{ByReplica, ByWriter};
 
     const V: VolumeNr = VolumeNr(0);
 
     #[test]
     fn an_epoch_is_flushed_before_it_is_acknowledged_and_the_next_one_begins() {
         let mut epochs = ReceivedEpochs::default();
-        assert!(epochs.write(70, Some((1, V))) && epochs.write(71, None));
+        assert!(epochs.write(70, Some((1, V)), ByReplica) && epochs.write(71, None, ByReplica));
         epochs.barrier(5);
-        assert!(!epochs.write(72, Some((2, V))), "its epoch is not the oldest");
+        assert!(!epochs.write(72, Some((2, V)), ByReplica), "its epoch is not the oldest");
         assert_eq!(epochs.next(), None);
         epochs.write_ended(1);
         assert_eq!(epochs.next(), Some(Next::Flush([V].into())));
@@ -203,11 +218,23 @@ mod tests {
     }
 
     #[test]
+    fn only_epochs_that_the_writer_orders_are_overtaken() {
+        for (first, second) in [(ByWriter, ByWriter), (ByWriter, ByReplica), (ByReplica, ByWriter)] {
+            let mut epochs = ReceivedEpochs::default();
+            epochs.write(70, Some((1, V)), first);
+            epochs.barrier(5);
+            assert_eq!(epochs.write(71, Some((2, V)), second), first == second);
+            epochs.barrier(6);
+            assert_eq!(epochs.write(72, Some((3, V)), ByWriter), first == second);
+        }
+    }
+
+    #[test]
     fn a_queued_write_that_fails_does_not_finish_the_oldest_epoch() {
         let mut epochs = ReceivedEpochs::default();
-        epochs.write(70, Some((1, V)));
+        epochs.write(70, Some((1, V)), ByReplica);
         epochs.barrier(5);
-        epochs.write(71, Some((2, VolumeNr(1))));
+        epochs.write(71, Some((2, VolumeNr(1))), ByReplica);
         epochs.write_ended(2);
         assert_eq!(epochs.next(), None);
         epochs.write_ended(1);
@@ -218,7 +245,7 @@ mod tests {
     fn the_finished_beginning_of_an_open_epoch_is_reported_once() {
         let mut epochs = ReceivedEpochs::default();
         for (id, block_id) in (1..).zip([70, 71, 72]) {
-            epochs.write(block_id, Some((id, V)));
+            epochs.write(block_id, Some((id, V)), ByReplica);
         }
         assert_eq!(epochs.flush_part(|| [70].into()), None);
         assert_eq!(epochs.flush_part(|| [72].into()), Some([V].into()));
@@ -238,8 +265,8 @@ mod tests {
     #[test]
     fn a_failed_flush_confirms_nothing() {
         let mut epochs = ReceivedEpochs::default();
-        epochs.write(70, Some((1, V)));
-        epochs.write(71, Some((2, VolumeNr(1))));
+        epochs.write(70, Some((1, V)), ByReplica);
+        epochs.write(71, Some((2, VolumeNr(1))), ByReplica);
         epochs.flush_part(BTreeSet::new);
         epochs.flushes(9, 2);
         assert_eq!(epochs.flushed(9, false), None);

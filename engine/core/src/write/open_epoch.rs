@@ -1,6 +1,6 @@
 //! The epoch that the next write belongs to (`spec/wire-protocol.md` §9.3).
 //!
-//! A barrier costs the replica a drain and a flush, and what follows waits for both. It is needed for three things:
+//! A barrier costs the replica a flush, for which later writes may have to wait. It is needed for three things:
 //! to keep the order of writes the replica may not have yet, to make a flush of the application good everywhere,
 //! and to let go of writes (their extents, their peer-acks). So an epoch ends before the next write when a write of
 //! it was completed that some replica may not have (protocols A and B); at a flush; when it is full, idle or old;
