@@ -13,8 +13,6 @@ TOP = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
 TOOL = f"{TOP}/ocf-tests/lab/lab"
 STATE = os.environ.get("PALISADE_BENCH_DIR", "/var/tmp/palisade-bench")
 LAB = "palisade-bench"
-# The controller's default limit of 100 MiB/s would be measured otherwise.
-RESYNC_OPTIONS = "c-max-rate 4G; c-fill-target 16M; c-min-rate 0;"
 
 
 class BenchError(Exception):
@@ -149,7 +147,7 @@ def engine_uri(node: str, name: str) -> str:
 
 
 def fio(target: str, job: Job, seconds: int, area: int, *more: str) -> dict[str, float]:
-    """IOPS, MiB/s and mean latency in µs of one job in node alice, on the first bytes."""
+    """IOPS, MiB/s, and the mean and 99th percentile of the latency in µs, of one job in node alice, on the first bytes."""
     how = ["--ioengine=io_uring", f"--filename={target}", "--direct=1"]
     if target.startswith("nbd"):
         how = ["--ioengine=nbd", f"--uri={target}"]
@@ -162,6 +160,7 @@ def fio(target: str, job: Job, seconds: int, area: int, *more: str) -> dict[str,
         "iops": figures["iops"],
         "rate": figures["bw_bytes"] / (1 << 20),
         "latency": figures["clat_ns"]["mean"] / 1000,
+        "tail": figures["clat_ns"]["percentile"]["99.000000"] / 1000,
     }
 
 

@@ -355,6 +355,20 @@ fn adjust_does_the_least_and_nothing_twice() {
     assert_eq!(verbs.get(..2), Some(["repair-md", "apply-al"].as_slice()), "{attach}");
 }
 
+#[test]
+fn adjust_sets_and_unsets_a_default_that_means_more_than_no_option() {
+    let site = Fixture::new();
+    site.ok("drbdadm create-md r0");
+    site.ok("drbdadm adjust r0");
+    for option in ["c-max-rate 100M;", "", "resync-without-replication yes;", ""] {
+        // It ends the net section.
+        site.configure(&format!("}} disk {{ {option}"));
+        let commands = site.ok("drbdadm -v adjust r0");
+        assert!(commands.starts_with("drbdsetup peer-device-options r0 1 0"), "'{option}': {commands}");
+        assert_eq!(site.ok("drbdadm -v adjust r0"), "");
+    }
+}
+
 /// Guides start the service first, and make the metadata after that.
 #[test]
 fn up_gives_a_resource_that_runs_what_it_lacks() {

@@ -11,7 +11,7 @@ use crate::ldev::activity_log::Grant;
 use crate::state::Map;
 use crate::tables::uuid::UuidSet;
 use crate::tracking::Logging;
-use crate::types::{NodeId, NodeMask, VolumeNr};
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_metadata::newer::Newer;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -108,6 +108,8 @@ pub(crate) struct Device {
     pub written_sectors: u64,
     /// What the disk moved for the application, here or on a peer: not for a resync or verify.
     pub application_sectors: u64,
+    /// When the application here last started a read.
+    pub last_read: Option<Time>,
     pub al_writes: u64,
     pub bm_writes: u64,
     /// Requests of the front end not yet completed.

@@ -79,6 +79,7 @@ impl Core {
         if let Some(d) = self.devs.get_mut(&v) {
             d.read_sectors += u64::from(len) / SECTOR;
             d.application_sectors += u64::from(len) / SECTOR;
+            d.last_read = Some(self.now);
         }
         self.route_read(id);
     }

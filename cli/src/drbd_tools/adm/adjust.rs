@@ -2,7 +2,7 @@
 //! connection only after all others that can connect have done so.
 
 use palisade_conf::ProxyView;
-use palisade_conf::options::engine::{NET_FIXED, balances};
+use palisade_conf::options::engine::{NET_FIXED, balances, default_is_a_choice};
 use palisade_conf::options::{self, Class, OptionList, OptionSpec};
 use palisade_conf::view::{PeerView, VolumeView};
 use palisade_control::{
@@ -400,7 +400,12 @@ impl Adjuster<'_> {
             }
             let runs = kept.and_then(|v| runs.peer_devices.iter().find(|p| p.volume == v.volume));
             let known = runs.map_or(&none, |p| &p.options);
-            if differ(Class::PeerDevice, &volume.options, known, &[]) {
+            let set_or_unset = |name| volume.options.get(name).is_some() != known.get(name).is_some();
+            let mut chosen =
+                options::of(Class::PeerDevice).map(|spec| spec.name).filter(|name| default_is_a_choice(name));
+            if differ(Class::PeerDevice, &volume.options, known, &[])
+                || self.bundled && chosen.any(set_or_unset)
+            {
                 let line = lines::peer_device("peer-device-options", &self.scope.view, peer, volume.vnr)
                     .with(["--set-defaults"])
                     .with(lines::options(&volume.options));

@@ -19,6 +19,7 @@ mod start;
 mod target;
 mod thin;
 mod unchanged;
+mod window;
 
 pub(crate) use checksum::ChecksumStep;
 pub(crate) use pace::{Load, Pace};
@@ -93,6 +94,8 @@ pub(crate) struct TargetState {
     /// Requests that wait until the bitmap on disk says that their blocks are missing: its generation, the request.
     pub unrecorded: Vec<(u64, u64)>,
     pub pace: Pace,
+    /// Replaces the controller of `pace` if no rate is configured.
+    window: window::Window,
     /// Blocks are asked for by their digest.
     pub csums: Option<DigestAlg>,
     /// Both disks are of one generation: answers are compared with the own blocks.

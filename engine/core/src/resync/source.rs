@@ -5,7 +5,7 @@
 //! target was when it asked.
 
 use super::thin::all_zero;
-use super::{LateAck, SourcePhase, SourceRequest};
+use super::{LateAck, SourcePhase, SourceRequest, TURN};
 use crate::core::{Core, IoTag, Todo};
 use crate::intervals::{Holder, overlap};
 use crate::io::{IoError, Stream};
@@ -103,7 +103,27 @@ impl Core {
     pub(super) fn source_request_ends(&mut self, n: NodeId, v: VolumeNr, id: u64) -> Option<SourceRequest> {
         let r = self.pds.get_mut(&(n, v))?.link.source.remove(&id)?;
         self.unlock(v, id, r.asked.sector);
+        if r.phase == SourcePhase::Reading {
+            self.source_read_ends(n, v);
+        }
         Some(r)
+    }
+
+    /// The target does not see the application's reads here. So the source yields to them, and reads one block at a time.
+    fn yields_to_reads(&self, n: NodeId, v: VolumeNr) -> bool {
+        let is_read = self.devs.get(&v).and_then(|d| d.last_read).is_some_and(|at| self.now < at + TURN);
+        is_read && self.pace_is_automatic(n, v)
+    }
+
+    /// A request may have waited for that read.
+    fn source_read_ends(&mut self, n: NodeId, v: VolumeNr) {
+        if self
+            .pds
+            .get(&(n, v))
+            .is_some_and(|p| p.link.source.values().any(|r| r.phase == SourcePhase::Waiting))
+        {
+            self.todo(Todo::KickPeers(v));
+        }
     }
 
     /// Cancels requests that will not be answered. The target holds their ranges until it hears of that, also against a
@@ -128,7 +148,10 @@ impl Core {
         let mut ready = Vec::new();
         for ((n, pv), p) in &self.pds {
             if *pv == v && self.st.repl(*n, v) == ReplState::SyncSource {
-                ready.extend(p.link.source.iter().filter(|(_, r)| is_ready(r)).map(|(id, _)| (*n, *id)));
+                let is_reading = || p.link.source.values().any(|r| r.phase == SourcePhase::Reading);
+                let most = if self.yields_to_reads(*n, v) { usize::from(!is_reading()) } else { usize::MAX };
+                let requests = p.link.source.iter().filter(|(_, r)| is_ready(r));
+                ready.extend(requests.take(most).map(|(id, _)| (*n, *id)));
             }
         }
         for (n, id) in ready {
@@ -165,6 +188,7 @@ impl Core {
     }
 
     pub(super) fn answer_block(&mut self, n: NodeId, v: VolumeNr, id: u64, data: Bytes) {
+        self.source_read_ends(n, v);
         let Some(p) = self.pds.get_mut(&(n, v)) else { return };
         let Some(r) = p.link.source.get_mut(&id) else { return };
         r.phase = SourcePhase::Answered;

@@ -2,7 +2,7 @@
 //!
 //! A block counts as in sync only when its data is written here; it must never be asked for without its range held.
 
-use super::{Answer, ChecksumStep, Ending, Load, TURN, TargetPhase, TargetRequest, checksum};
+use super::{Answer, ChecksumStep, Ending, Load, TURN, TargetPhase, TargetRequest, checksum, window};
 use crate::core::{Core, IoTag, Todo};
 use crate::intervals::Holder;
 use crate::io::{Event, IoError, Output};
@@ -32,12 +32,22 @@ impl Core {
 
     fn resync_turn(&mut self, n: NodeId, v: VolumeNr) {
         let (now, load) = (self.now, self.load(n, v, self.bits_towards(n, v)));
+        let automatic = self.pace_is_automatic(n, v);
         let Some(p) = self.pds.get_mut(&(n, v)) else { return };
         let Some(t) = &mut p.link.target else { return };
-        let quota = t.pace.turn(&p.cfg.rate, now, load);
+        t.window.turn(load);
+        let quota = match automatic {
+            true => t.window.quota(t.pace.in_flight(), load),
+            false => t.pace.turn(&p.cfg.rate, now, load),
+        };
         self.ask(n, v, quota);
         self.event(Event::PeerDevice(n, v));
         self.todo(Todo::CheckResyncEnd(n, v));
+    }
+
+    /// Whether [`window`] sets the pace, not DRBD's controller. A kernel delays its answers by rules of its own.
+    pub(super) fn pace_is_automatic(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.is_engine(n) && self.pds.get(&(n, v)).is_some_and(|p| p.cfg.has_default_rate())
     }
 
     /// What the pace of asking a peer depends on.
@@ -58,6 +68,11 @@ impl Core {
             return;
         }
         let load = self.load(n, v, 0);
+        if self.pace_is_automatic(n, v) {
+            let quota = self.target(n, v).map_or(0, |t| t.window.quota(t.pace.in_flight(), load));
+            self.ask(n, v, quota);
+            return;
+        }
         let Some(p) = self.pds.get(&(n, v)) else { return };
         let Some(t) = &p.link.target else { return };
         let quota = t.pace.refill(&p.cfg.rate, load);
@@ -74,9 +89,16 @@ impl Core {
         let csums = self.target(n, v).is_some_and(|t| t.csums.is_some());
         let (full, thin) = (u64::from(BIO_SIZE_MAX) / SECTOR, self.thin_sectors(n, v));
         let border = thin.unwrap_or(full);
-        // Small requests are to add up to as much as large ones would.
-        let quota = if thin.is_some() && !fixed { quota.div_ceil(full).saturating_mul(full) } else { quota };
         let largest = if csums { checksum::REQUEST_MAX } else { border };
+        let automatic = self.pace_is_automatic(n, v);
+        let (quota, largest) = match self.target(n, v) {
+            Some(t) if automatic && thin.is_none() => (quota, largest.min(t.window.request_max())),
+            // Small requests are to add up to as much as large ones would.
+            _ if thin.is_some() && !fixed && !automatic => {
+                (quota.div_ceil(full).saturating_mul(full), largest)
+            }
+            _ => (quota, largest),
+        };
         // Only a disk that comes back Inconsistent knows after a crash that it was being overwritten.
         let unrecorded =
             self.roster_in_force(v) && self.attached(v).is_some_and(|l| !l.superblock_is_stored());
@@ -85,7 +107,11 @@ impl Core {
         }
         let mut asked = 0;
         let mut skipped = 0;
+        let mut last = None;
         while asked < quota {
+            if automatic && self.target(n, v).is_some_and(|t| t.pending.len() >= window::REQUESTS_MAX) {
+                break;
+            }
             let largest = if fixed { largest.min(quota - asked) } else { largest };
             let Some((start, end)) = self.next_dirty(n, v, largest, border) else { break };
             let len = ((end - start) * SECTOR) as u32;
@@ -105,7 +131,12 @@ impl Core {
                 t.pace.asked(end - start);
             }
             asked += end - start;
+            last = Some(id);
             self.ask_when_recorded(n, v, id);
+        }
+        let now = self.now;
+        if let Some((t, id)) = self.target(n, v).zip(last) {
+            t.window.asked(id, now);
         }
         asked
     }
@@ -258,8 +289,10 @@ impl Core {
 
     /// A request is done with: its range is free.
     fn target_request_ends(&mut self, n: NodeId, v: VolumeNr, id: u64) -> Option<TargetRequest> {
+        let now = self.now;
         let t = self.target(n, v)?;
         let r = t.pending.remove(&id)?;
+        t.window.settled(id, now);
         t.pace.settled(u64::from(r.len) / SECTOR);
         self.unlock(v, id, r.sector);
         Some(r)

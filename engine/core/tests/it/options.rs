@@ -240,13 +240,16 @@ fn a_peer_that_is_not_to_be_read_from_is_not_asked() {
 
 /// Node 1 is to get 12 MiB from node 0, whose disk reads nothing if it is stuck.
 fn resyncing(rate: RateConfig, net: &NetConfig, is_stuck: bool) -> Cluster {
+    resyncing_with(&PeerDeviceConfig { rate, ..PeerDeviceConfig::default() }, net, is_stuck)
+}
+
+fn resyncing_with(opts: &PeerDeviceConfig, net: &NetConfig, is_stuck: bool) -> Cluster {
     let mut c = Cluster::new(2, QuorumOption::Off);
     c.wait_connected();
     for i in 0..2 {
         let peer = id(1 - i as u8);
         c.ok(i, Command::SetNet { peer, net: Box::new(net.clone()) });
-        let opts = PeerDeviceConfig { rate, ..PeerDeviceConfig::default() };
-        c.ok(i, Command::SetPeerDevice { vnr: V, peer, opts });
+        c.ok(i, Command::SetPeerDevice { vnr: V, peer, opts: opts.clone() });
     }
     if is_stuck {
         c.slow(0, Slow::Read);
@@ -282,6 +285,39 @@ fn a_resync_is_never_faster_than_its_maximum() {
     let left = |max_rate: u32| left(RateConfig { max_rate, ..RateConfig::default() }, SECOND * 5);
     assert_eq!(left(0), 0, "no maximum");
     assert!(left(500) > 6000, "{} KiB are left after five seconds", left(500));
+}
+
+#[test]
+fn a_default_maximum_counts_only_if_it_is_set() {
+    let left = |rate_is_set| {
+        let mut c =
+            resyncing_with(&PeerDeviceConfig { rate_is_set, ..PeerDeviceConfig::default() }, &net(), false);
+        c.advance(Duration::from_millis(10));
+        c.oos(1, 0)
+    };
+    assert_eq!(left(false), 0);
+    assert!(left(true) >= 1024, "100 MiB/s allow 10 MiB in a turn");
+}
+
+#[test]
+fn a_source_reads_one_block_at_a_time_while_its_application_reads() {
+    let reads_in_flight = |application_reads| {
+        let mut c = resyncing(RateConfig::default(), &net(), true);
+        c.advance(Duration::from_millis(10));
+        // Each answer doubles the window.
+        for _ in 0..3 {
+            if application_reads {
+                c.submit(0, BlockOp::Read { sector: 20_000, len: 512 });
+            }
+            c.release_up_to(c.held());
+        }
+        let held = c.held();
+        c.release();
+        c.wait("the resync", Cluster::all_up_to_date);
+        held
+    };
+    assert!(reads_in_flight(false) > 1);
+    assert_eq!(reads_in_flight(true), 1);
 }
 
 #[test]

@@ -340,7 +340,7 @@ fn beside_a_writer(min_rate: u32) -> (u64, u64) {
     let mut c = Cluster::formed(2);
     for i in 0..2 {
         let rate = RateConfig { min_rate, ..RateConfig::default() };
-        let opts = PeerDeviceConfig { rate, ..PeerDeviceConfig::default() };
+        let opts = PeerDeviceConfig { rate, rate_is_set: true, ..PeerDeviceConfig::default() };
         c.ok(i, Command::SetPeerDevice { vnr: V, peer: id(1 - i as u8), opts });
     }
     let write = |c: &mut Cluster, k| {

@@ -5,7 +5,7 @@ use super::{Damage, DiskOp, NAMES, Op, Plan, Step};
 use crate::node::NodeConfig;
 use crate::rng::Rng;
 use crate::world::{MS, SECOND, US};
-use palisade_core::config::{Fencing, OnSuspendedPrimaryOutdated, QuorumOption};
+use palisade_core::config::{Fencing, OnSuspendedPrimaryOutdated, QuorumOption, RateConfig};
 use palisade_wire::enums::WireProtocol;
 
 /// Keeps this family's random numbers apart from those of the plan that it is derived from.
@@ -109,6 +109,10 @@ impl Plan {
         plan.careful = false;
         plan.fencing = layout.fences();
         plan.steps = steps(&mut rng, &plan.nodes);
+        // Not more, because faults rarely overlap with a resync at the automatic pace.
+        if seed.is_multiple_of(5) {
+            plan.nodes.iter_mut().for_each(|node| node.peer_device.rate = RateConfig::default());
+        }
         plan
     }
 }
