@@ -2,6 +2,7 @@
 //!
 //! `palisade_storage` runs the tools. The names, tags, snapshot sizes and guards of `palisade volume` are here.
 
+pub mod fstab;
 mod pools;
 pub mod snapshots;
 
@@ -72,7 +73,10 @@ impl Pool {
         Ok(match self {
             Self::Lvm { group, thin } => lvm()?.space(group, thin.as_deref())?,
             Self::Zfs { dataset } => zfs()?.space(dataset)?,
-            Self::Files { directory } => files::space(directory)?,
+            Self::Files { directory } => {
+                fstab::check_mounted(directory)?;
+                files::space(directory)?
+            }
         })
     }
 
@@ -197,7 +201,10 @@ impl Disk {
             }
             // A power cut may have left it empty.
             Pool::Files { .. } if self.bytes()? >= Some(bytes) => {}
-            Pool::Files { .. } => files::create(&self.path(), bytes)?,
+            Pool::Files { directory } => {
+                fstab::check_mounted(directory)?;
+                files::create(&self.path(), bytes)?;
+            }
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ use super::{inventory, remove, tasks, tool};
 use crate::manage::remote::message::Change;
 use crate::manage::remote::nodes::is_local;
 use crate::manage::remote::pending::{Action, Pending, Update};
+use crate::manage::storage::fstab;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::is_in_use;
 use crate::manage::volume::layout::disk_bytes;
@@ -88,6 +89,10 @@ fn record_applied(ids: impl IntoIterator<Item = String>) -> Result<()> {
 fn apply_once(change: &Pending) -> Result<Option<String>> {
     if applied().contains(&change.id) {
         return Ok(None);
+    }
+    // At boot, a pool may be mounted later than this runs.
+    if let Some(disk) = change.action.volume().and_then(|volume| tasks::own_disk_path(volume).ok()?) {
+        fstab::check_mounted(&disk)?;
     }
     let remark = match &change.action {
         Action::Update(update) => apply(update)?,
