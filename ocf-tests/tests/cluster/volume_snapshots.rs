@@ -72,6 +72,43 @@ fn guaranteed(lab: &Lab, node: &str) {
 }
 
 #[test]
+#[ignore = "takes a minute; in ocf-tests/soak"]
+fn a_volume_inherits_neither_the_snapshots_nor_the_hidden_disk_of_a_deleted_one() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(3);
+    let write = |byte| {
+        format!("yes {byte} | dd of=/dev/drbd/by-res/web/0 bs=4K count=1 iflag=fullblock conv=fsync,nocreat")
+    };
+    succeeds(&lab, "alice", &format!("{CREATE} && {} && palisade volume snapshot web old", write('a')));
+    let old = digest(&lab, "alice", "web.old");
+
+    // bob returns without its pool, which is in fstab.
+    succeeds(
+        &lab,
+        "bob",
+        "echo '/dev/vdb /var/lib/volumes xfs noauto' >>/etc/fstab && systemctl disable pool && sync",
+    );
+    lab.order("kill", &["bob"]).unwrap();
+    shows(&lab, "alice", "palisade volume delete web --yes && echo deleted", "deleted");
+    power_on(&lab, "bob");
+    shows(&lab, "alice", "palisade node catch-up 2>&1", "/var/lib/volumes is not mounted");
+    fails(&lab, "bob", &CREATE.replace("web", "other"), &["/var/lib/volumes is not mounted"]);
+    assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "");
+    succeeds(&lab, "bob", "mount /var/lib/volumes && palisade node catch-up");
+    assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "web.old\n");
+
+    succeeds(&lab, "alice", &format!("{CREATE} && {}", write('b')));
+    let new = digest(&lab, "alice", "web");
+    assert!(snapshots(&lab, "alice", "list web").contains("of an earlier disk on bob"));
+    shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
+    refused(&lab, "alice", "restore web old --yes", "of an earlier disk");
+    refused(&lab, "alice", "attach web old", "of an earlier disk");
+    assert_eq!(digest(&lab, "alice", "web"), new);
+    snapshots(&lab, "alice", "restore web old --yes --from alice");
+    assert_eq!(digest(&lab, "bob", "web"), old);
+}
+
+#[test]
 fn a_snapshot_is_taken_mounted_restored_and_deleted() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);

@@ -106,6 +106,7 @@ mod tests {
             tag: Some(tag),
             time_ms: Some(time_ms),
             is_invalid: false,
+            is_of_earlier_disk: false,
             percent_full: None,
             mounts: Vec::new(),
         }

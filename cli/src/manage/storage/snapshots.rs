@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, bail, ensure};
+use palisade_metadata::{Kind, image};
 use palisade_os::file::failed;
 use palisade_os::{human, mounts};
 use palisade_storage::files;
@@ -59,16 +60,25 @@ pub struct Snapshot {
     pub time_ms: Option<u64>,
     /// It is a thick snapshot that has overflowed, and its data is lost.
     pub is_invalid: bool,
+    /// The disk's metadata was created after it, so it may be of a deleted volume of the same name.
+    #[serde(default)]
+    pub is_of_earlier_disk: bool,
     /// How full a thick snapshot is.
     pub percent_full: Option<f64>,
     pub mounts: Vec<PathBuf>,
 }
 
 impl Tag {
-    /// `VOLUME:LABEL:TIME:BYTES:SCHEDULE`. LVM allows few characters in a tag.
-    fn text(&self) -> String {
+    /// `VOLUME:LABEL:TIME:BYTES:SCHEDULE[:DEVICE_UUID]`. LVM allows few characters in a tag.
+    fn text(&self, device_uuid: Option<u64>) -> String {
         let Self { volume, label, time_ms, bytes, schedule } = self;
-        format!("{volume}:{label}:{time_ms}:{bytes}:{}", schedule.as_deref().unwrap_or_default())
+        let device = device_uuid.map(|uuid| format!(":{uuid:x}")).unwrap_or_default();
+        format!("{volume}:{label}:{time_ms}:{bytes}:{}{device}", schedule.as_deref().unwrap_or_default())
+    }
+
+    /// The last field of [`Self::text`], which differs between the replicas.
+    fn device_uuid_in(text: &str) -> Option<u64> {
+        u64::from_str_radix(text.split(':').nth(5)?, 16).ok()
     }
 
     /// Ignores the fields that a later release may append.
@@ -124,7 +134,7 @@ impl Disk {
         tag: Option<&Tag>,
         size: SnapshotSize,
     ) -> Result<String> {
-        let (snapshot, text) = (self.snapshot_of(label), tag.map(Tag::text));
+        let (snapshot, text) = (self.snapshot_of(label), tag.map(|tag| tag.text(self.device_uuid())));
         match &self.pool {
             Pool::Lvm { thin, .. } => lvm()?.create_snapshot(&NewSnapshot {
                 origin: self.full_name(),
@@ -140,8 +150,8 @@ impl Disk {
             Pool::Files { .. } => {
                 // A full copy would hold up the volume's writes until it is written.
                 files::reflink(&self.path(), &snapshot.path())?;
-                if let Some(tag) = tag {
-                    tag_file(&snapshot.path(), tag).inspect_err(|_| drop(snapshot.remove()))?;
+                if let Some((tag, text)) = tag.zip(text) {
+                    tag_file(&snapshot.path(), tag, &text).inspect_err(|_| drop(snapshot.remove()))?;
                 }
             }
         }
@@ -164,7 +174,15 @@ impl Disk {
         Ok(snapshots)
     }
 
+    /// The random number that `create-md` gave the disk's internal metadata.
+    fn device_uuid(&self) -> Option<u64> {
+        let disk = fs::File::open(self.path()).ok()?;
+        Some(image::read_superblock(&disk, Kind::Internal, None).ok()?.0.device_uuid)
+    }
+
     fn found(&self, label: &str, tag: Option<&str>, created_ms: Option<u64>) -> Snapshot {
+        let is_other = |then| self.device_uuid().is_some_and(|now| now != then);
+        let is_of_earlier_disk = tag.and_then(Tag::device_uuid_in).is_some_and(is_other);
         let tag = tag.and_then(Tag::parse);
         Snapshot {
             label: label.to_owned(),
@@ -172,6 +190,7 @@ impl Disk {
             time_ms: tag.as_ref().map(|tag| tag.time_ms).or(created_ms),
             tag,
             is_invalid: false,
+            is_of_earlier_disk,
             percent_full: None,
             mounts: Vec::new(),
         }
@@ -315,10 +334,10 @@ impl Disk {
     }
 }
 
-fn tag_file(path: &Path, tag: &Tag) -> Result<()> {
+fn tag_file(path: &Path, tag: &Tag, text: &str) -> Result<()> {
     // Retention would never find a scheduled snapshot that has no tag.
     ensure!(
-        files::set_attribute(path, FILE_ATTRIBUTE, &tag.text())? || tag.schedule.is_none(),
+        files::set_attribute(path, FILE_ATTRIBUTE, text)? || tag.schedule.is_none(),
         "cannot tag {}: a schedule needs a file system with extended attributes",
         path.display()
     );
@@ -350,9 +369,11 @@ mod tests {
         let tag = Tag { volume: "web".into(), label: "v1.2".into(), time_ms: 7, bytes: 4096, schedule: None };
         let scheduled = Tag { schedule: Some("ab".into()), ..tag.clone() };
         for (tag, text) in [(&tag, "web:v1.2:7:4096:"), (&scheduled, "web:v1.2:7:4096:ab")] {
-            assert_eq!((tag.text().as_str(), Tag::parse(text).as_ref()), (text, Some(tag)));
+            assert_eq!((tag.text(None).as_str(), Tag::parse(text).as_ref()), (text, Some(tag)));
         }
-        assert_eq!(Tag::parse("web:v1.2:7:4096:ab:later"), Some(scheduled));
+        assert_eq!(scheduled.text(Some(0xf1)), "web:v1.2:7:4096:ab:f1");
+        assert_eq!(Tag::device_uuid_in("web:v1.2:7:4096:ab:f1:later"), Some(0xf1));
+        assert_eq!(Tag::parse("web:v1.2:7:4096:ab:f1:later"), Some(scheduled));
         assert_eq!(["-", "", "web:a:7:4096", "web:a:x:4096:"].map(Tag::parse), [const { None }; 4]);
     }
 }

@@ -32,7 +32,12 @@ pub fn detach(Named { name, label }: &Named) -> Result<()> {
 }
 
 pub fn attach_here(name: &str, label: &str) -> Result<()> {
-    let (disk, _) = local::find_valid(name, label)?;
+    let (disk, snapshot) = local::find_valid(name, label)?;
+    // Programs use this, and would take the data for the volume's.
+    anyhow::ensure!(
+        !snapshot.is_of_earlier_disk,
+        "snapshot '{label}' is of an earlier disk, perhaps of a deleted volume; mount it to see what it contains"
+    );
     if device(&disk, name, label).is_some() {
         return Ok(());
     }

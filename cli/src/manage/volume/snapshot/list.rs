@@ -44,6 +44,7 @@ struct Replica {
     node: String,
     name: String,
     valid: bool,
+    earlier_disk: bool,
     percent_full: Option<f64>,
     mounts: Vec<String>,
 }
@@ -69,7 +70,8 @@ fn rows(snapshots: Vec<(String, Snapshot)>) -> Vec<Row> {
     let mut rows = BTreeMap::new();
     for (node, snapshot) in snapshots {
         let scheduled = snapshot.schedule().is_some();
-        let Snapshot { label, name, tag, time_ms, is_invalid, percent_full, mounts } = snapshot;
+        let Snapshot { label, name, tag, time_ms, is_invalid, is_of_earlier_disk, percent_full, mounts } =
+            snapshot;
         let row = rows.entry((label.clone(), tag.as_ref().map(|tag| tag.time_ms))).or_insert(Row {
             label,
             created: time_ms.map(|ms| ms / 1000),
@@ -79,7 +81,14 @@ fn rows(snapshots: Vec<(String, Snapshot)>) -> Vec<Row> {
             time_ms,
         });
         let mounts = mounts.iter().map(|at: &PathBuf| at.display().to_string()).collect();
-        row.replicas.push(Replica { node, name, valid: !is_invalid, percent_full, mounts });
+        row.replicas.push(Replica {
+            node,
+            name,
+            valid: !is_invalid,
+            earlier_disk: is_of_earlier_disk,
+            percent_full,
+            mounts,
+        });
     }
     let mut rows: Vec<Row> = rows.into_values().collect();
     rows.sort_by_key(|row| row.time_ms);
@@ -102,11 +111,14 @@ fn table(rows: &[Row]) -> String {
     crate::output::table(["LABEL", "CREATED", "SIZE", "TAKEN BY", "REPLICAS", "NOTES"], cells)
 }
 
-fn notes(Replica { node, valid, percent_full, mounts, .. }: &Replica) -> impl Iterator<Item = String> {
+fn notes(
+    Replica { node, valid, earlier_disk, percent_full, mounts, .. }: &Replica,
+) -> impl Iterator<Item = String> {
     let fill = if *valid {
         percent_full.map(|percent| format!("{percent:.0} % full on {node}"))
     } else {
         Some(format!("invalid on {node}"))
     };
-    fill.into_iter().chain(mounts.iter().map(move |at| format!("mounted on {node} at {at}")))
+    let earlier = earlier_disk.then(|| format!("of an earlier disk on {node}"));
+    fill.into_iter().chain(earlier).chain(mounts.iter().map(move |at| format!("mounted on {node} at {at}")))
 }

@@ -30,6 +30,8 @@ pub struct Contents {
 enum Data {
     /// The time in its tag.
     Tagged(u64),
+    /// See [`Snapshot::is_of_earlier_disk`].
+    OfEarlierDisk,
     /// It has no tag, and was UpToDate in its own view.
     Generation {
         uuid: u64,
@@ -93,6 +95,9 @@ fn trusted<'p>(
             Data::Generation { .. } | Data::Outdated => Some(format!(
                 "the replica had old data when the snapshot was taken; --from {node} restores that"
             )),
+            Data::OfEarlierDisk => Some(format!(
+                "the snapshot is of an earlier disk, perhaps of a deleted volume; --from {node} restores it anyway"
+            )),
             Data::Unknown => Some(format!(
                 "cannot tell whether the snapshot is complete; --from {node} restores it anyway"
             )),
@@ -119,7 +124,8 @@ fn trusted<'p>(
 pub fn probe(name: &str, label: &str) -> Result<Contents> {
     let (disk, snapshot) = local::find_valid(name, label)?;
     if let Some(tag) = snapshot.tag {
-        return Ok(Contents { bytes: tag.bytes, data: Data::Tagged(tag.time_ms) });
+        let data = if snapshot.is_of_earlier_disk { Data::OfEarlierDisk } else { Data::Tagged(tag.time_ms) };
+        return Ok(Contents { bytes: tag.bytes, data });
     }
     let config = inventory::configuration()?;
     let is_internal =
