@@ -316,7 +316,8 @@ sub activate_volume {
 
     # Who opens the device to write makes the node Primary.
     my $name = $class->_name($storeid, $volname);
-    _usable($name, UP_TIMEOUT);
+    my $row  = _usable($name, UP_TIMEOUT);
+    die "a rollback of '$volname' is unfinished; repeat it\n" if $row->{'half-written'} && !length $snapname;
     _open_snapshot($storeid, $name, _label($snapname)) if length $snapname;
     return 1;
 }

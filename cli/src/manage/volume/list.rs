@@ -37,6 +37,8 @@ struct Row {
     primary: Option<String>,
     /// Of the disk here, or `Down`.
     state: String,
+    /// A restore or a merge is unfinished, so it cannot be used.
+    half_written: bool,
     /// The rest is as in `palisade status`, but as this node sees it.
     health: Health,
     volume_state: State,
@@ -101,6 +103,7 @@ fn row(layout: Layout, state: Option<&ResourceStatus>, judged: Option<&Volume>) 
         diskless: hosts(false),
         primary,
         state: device.map_or_else(|| "Down".to_owned(), |device| device.disk_state.to_string()),
+        half_written: crate::manage::guard::is_set(&layout.name),
         health: judged.map_or(Health::Critical, |volume| volume.health),
         volume_state: judged.map_or(State::Down, |volume| volume.state),
         copies: layout.replicas().count(),
@@ -144,6 +147,7 @@ mod tests {
             diskless: Vec::new(),
             primary: None,
             state: "UpToDate".to_owned(),
+            half_written: false,
             health: Health::Ok,
             volume_state: State::Ok,
             copies: 2,
