@@ -342,6 +342,12 @@ impl Core {
         self.conns.get(&peer).map(|c| &c.net)
     }
 
+    /// The generation of the data that the application sees. A disk that is being resynced may name an older one.
+    #[must_use]
+    pub fn exposed_generation(&self, vnr: VolumeNr) -> Option<u64> {
+        self.devs.get(&vnr).map(crate::device::Device::exposed)
+    }
+
     /// Log lines name the resource so from now on.
     pub fn rename(&mut self, name: &str) {
         name.clone_into(&mut self.cfg.name);

@@ -6,7 +6,7 @@ use crate::disk;
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
 use palisade_control::{Command, ConnectionState, EngineRecord, Options, Reply};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 /// The record as it is in the file, and what is still to be done of another engine's.
@@ -15,6 +15,8 @@ pub(crate) struct Record {
     written: Option<EngineRecord>,
     /// Something may have changed.
     pub(crate) due: bool,
+    /// [`EngineRecord::generations`] in the last turn.
+    generations: BTreeMap<u16, u64>,
     left: VecDeque<Command>,
     /// A command of the record is being carried out.
     busy: bool,
@@ -92,6 +94,9 @@ impl Engine {
 
     /// Writes the record if the configuration has changed; called once per turn.
     pub(crate) fn record_continues(&mut self) {
+        let generations = self.served_generations();
+        self.record.due |= generations != self.record.generations;
+        self.record.generations = generations;
         if !std::mem::take(&mut self.record.due) || self.record.resumes || self.core.is_none() {
             return;
         }
@@ -107,6 +112,7 @@ impl Engine {
     pub(crate) fn write_record(&mut self, primary: bool) -> io::Result<()> {
         let mut record = EngineRecord::new(self.front.openings.automatic, self.commands_to_here());
         record.primary = primary;
+        record.generations = self.served_generations();
         if self.record.written.as_ref() != Some(&record) {
             record.write(&EngineRecord::path(self.control.path()))?;
             self.record.written = Some(record);

@@ -53,11 +53,15 @@ fn outlives(node: &Node) -> bool {
 fn grow(cluster: &mut Cluster, device: &Path) {
     // A resync beside writers takes an emulated processor minutes.
     let begun = Instant::now();
-    while cluster.nodes.iter_mut().any(|node| node.status().devices[0].disk_state.as_str() != "UpToDate") {
+    while cluster
+        .nodes
+        .iter_mut()
+        .any(|node| !node.client && node.status().devices[0].disk_state.as_str() != "UpToDate")
+    {
         assert!(begun.elapsed() < Duration::from_secs(600), "the resync does not end");
         std::thread::sleep(Duration::from_millis(100));
     }
-    cluster.nodes.iter().for_each(|node| node.grow(LARGE));
+    cluster.nodes.iter().filter(|node| !node.client).for_each(|node| node.grow(LARGE));
     let resize = cluster.nodes[0].resize_command();
     let Reply::Ok { warnings, .. } = cluster.nodes[0].call(resize) else { panic!("not resized") };
     if warnings.iter().any(|warning| warning.contains("before Linux 6.16")) {

@@ -4,6 +4,7 @@
 //! it ends as it should, so that what is there was left by one that was killed or replaced. It counts until the next
 //! boot.
 
+use std::collections::BTreeMap;
 use std::fs::{read_to_string, remove_file};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -25,6 +26,9 @@ pub struct EngineRecord {
     pub automatic: bool,
     /// The node is to be Primary again even if nobody uses its devices: the engine is being replaced.
     pub primary: bool,
+    /// By volume: the generation of the data that a Primary serves while its own disk is not UpToDate.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub generations: BTreeMap<u16, u64>,
     /// What a new engine is to be told, in this order.
     pub commands: Vec<Command>,
 }
@@ -33,7 +37,14 @@ impl EngineRecord {
     /// A record of this boot.
     #[must_use]
     pub fn new(automatic: bool, commands: Vec<Command>) -> Self {
-        Self { protocol: PROTOCOL_VERSION, boot: palisade_os::boot_id(), automatic, primary: false, commands }
+        Self {
+            protocol: PROTOCOL_VERSION,
+            boot: palisade_os::boot_id(),
+            automatic,
+            primary: false,
+            generations: BTreeMap::new(),
+            commands,
+        }
     }
 
     /// The file beside a control socket.

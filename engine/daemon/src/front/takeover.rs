@@ -32,8 +32,17 @@ struct AttachState {
     /// It is the disk that was there then.
     same_disk: bool,
     generation: u64,
+    /// See [`EngineRecord::generations`].
+    served: Option<u64>,
     /// Peers that could have gone on: they were connected, and not known to be outdated.
     rivals: NodeMask,
+}
+
+impl AttachState {
+    /// Whether no other Primary has written to data of this generation: it would have begun a new one.
+    fn is_own(&self, generation: u64) -> bool {
+        self.served.into_iter().chain([self.generation]).any(|own| same_generation(own, generation))
+    }
 }
 
 /// Receives the result of a search for an orphaned device.
@@ -58,6 +67,8 @@ pub(crate) struct Takeover {
     automatic: Option<bool>,
     /// How the dead engine was configured: a minor may belong to other data now.
     served: Vec<RecordedCommand>,
+    /// See [`EngineRecord::generations`].
+    generations: BTreeMap<u16, u64>,
     /// The devices go on also if nobody uses them.
     unused_too: bool,
     /// A peer that was seen as Primary since this engine runs.
@@ -80,6 +91,7 @@ impl Takeover {
         self.automatic = Some(record.automatic);
         self.unused_too = record.primary;
         self.served.clone_from(&record.commands);
+        self.generations.clone_from(&record.generations);
     }
 }
 
@@ -115,7 +127,7 @@ fn judge(left: Option<AttachState>, generation: u64, peers: &[Peer], vouched: bo
     if !left.primary {
         return Verdict::Fails("this node was not Primary".into());
     }
-    if !same_generation(left.generation, generation) {
+    if !left.is_own(generation) {
         return Verdict::Fails("the data has changed in the meantime".into());
     }
     if let Some(peer) = peers.iter().find(|peer| peer.went_on) {
@@ -205,6 +217,7 @@ impl Engine {
             matches!(command, RecordedCommand::Attach { minor: m, backing_device, .. }
                 if *m == minor && backing_device == disk)
         });
+        let served = self.front.takeover.generations.get(&vnr.0).copied();
         let Some(waiting) = self.front.takeover.waiting.get_mut(&vnr) else { return };
         let rival = |n: &NodeId| {
             let flags = superblock.peers[n.idx()].flags;
@@ -214,8 +227,22 @@ impl Engine {
             same_disk,
             primary: superblock.flags.contains(DeviceFlags::CRASHED_PRIMARY),
             generation: superblock.current_uuid,
+            served,
             rivals: NodeId::all().filter(rival).fold(NodeMask::EMPTY, NodeMask::with),
         });
+    }
+
+    /// See [`EngineRecord::generations`]. A device that still waits keeps what the dead engine has recorded.
+    pub(crate) fn served_generations(&self) -> BTreeMap<u16, u64> {
+        let (Some(core), takeover) = (&self.core, &self.front.takeover) else { return BTreeMap::new() };
+        let of = |vnr: &VolumeNr| match takeover.waiting.contains_key(vnr) {
+            true => takeover.generations.get(&vnr.0).copied(),
+            false if self.is_primary() && core.state().disk(*vnr) < DiskState::UpToDate => {
+                core.exposed_generation(*vnr)
+            }
+            false => None,
+        };
+        core.state().devs.keys().filter_map(|vnr| Some((vnr.0, of(vnr)?))).collect()
     }
 
     /// The states of the resource change, perhaps for a moment only.
@@ -331,15 +358,14 @@ impl Engine {
         if !has_joined(device) {
             return Verdict::Unknown(None);
         }
-        let generation = waiting.left.map_or(0, |left| left.generation);
+        let is_own = |generation| waiting.left.is_some_and(|left| left.is_own(generation));
         let peers: Vec<Peer> = status
             .connections
             .iter()
             .map(|connection| {
                 let of_volume = connection.peer_devices.iter().find(|p| p.vnr == vnr);
                 let established = of_volume.is_some_and(|p| p.repl >= ReplState::Established);
-                let went_on =
-                    of_volume.is_some_and(|p| is_target(p.repl) && !same_generation(p.peer_uuid, generation));
+                let went_on = of_volume.is_some_and(|p| is_target(p.repl) && !is_own(p.peer_uuid));
                 let synchronous =
                     core.net_config(connection.peer).is_some_and(|net| net.protocol == WireProtocol::C);
                 let takes_back = !synchronous && of_volume.is_some_and(|p| is_target(p.repl));
@@ -413,6 +439,7 @@ mod tests {
             primary: true,
             same_disk: true,
             generation: 0x10,
+            served: None,
             rivals: NodeMask::EMPTY.with(id(1)),
         };
         let peer = Peer { id: id(1), established: true, went_on: false, takes_back: false };
@@ -421,6 +448,9 @@ mod tests {
         assert_eq!(judge(Some(left), 0x11, &[peer], false), Verdict::GoesOn);
         assert_eq!(judge(None, 0x10, &[peer], true), Verdict::Unknown(None));
         assert!(fails(judge(Some(left), 0x20, &[peer], true)));
+        let resyncing = AttachState { served: Some(0x20), ..left };
+        assert_eq!(judge(Some(resyncing), 0x20, &[peer], true), Verdict::GoesOn);
+        assert!(fails(judge(Some(resyncing), 0x30, &[peer], true)));
         assert!(fails(judge(Some(AttachState { primary: false, ..left }), 0x10, &[peer], true)));
         assert!(fails(judge(Some(AttachState { same_disk: false, ..left }), 0x10, &[peer], true)));
         assert!(fails(judge(Some(left), 0x10, &[Peer { went_on: true, ..peer }], true)));
