@@ -288,7 +288,10 @@ impl Core {
     pub fn handle(&mut self, now: Time, input: Input) {
         self.now = self.now.max(now);
         match input {
-            Input::Admin(id, command) => self.admin(id, command),
+            Input::Admin(id, command) => {
+                self.revoke_reads();
+                self.admin(id, command);
+            }
             Input::Block { id, vnr, op } => self.block_request(id, vnr, op),
             Input::Openers { vnr, rw, ro } => self.openers(vnr, rw, ro),
             Input::LinkUp { peer, resolve_conflicts } => self.link_up(peer, resolve_conflicts),
@@ -305,6 +308,7 @@ impl Core {
         self.timers();
         self.settle();
         self.look();
+        self.review_read_grants();
     }
 
     /// The next thing to do, until `None`.
@@ -569,6 +573,7 @@ impl Core {
         if new == self.st {
             return Ok(false);
         }
+        self.revoke_reads();
         let old = std::mem::replace(&mut self.st, new);
         self.interrupt_scrubs();
         self.effects(&old, tag);

@@ -110,6 +110,8 @@ pub(crate) struct Device {
     pub application_sectors: u64,
     /// When the application here last started a read.
     pub last_read: Option<Time>,
+    /// Reads may be bypassing the core.
+    pub read_grant: Option<crate::read_grant::Basis>,
     pub al_writes: u64,
     pub bm_writes: u64,
     /// Requests of the front end not yet completed.

@@ -15,6 +15,7 @@
 //! - `DiskFlush` completes when every write of that volume **completed before it was issued** is stable;
 //! - `MetaWrite` completes when the bytes are on stable storage, and so is every *data* write of the volume that
 //!   completed before the `MetaWrite` was issued (an extent leaves the journal that way);
+//! - `RevokeReads` takes effect before the outputs that follow it are carried out;
 //! - every I/O output is answered by exactly one `IoDone`, also after `DropBacking` or the loss of a link;
 //! - data of overlapping writes in flight at once is undefined: the core never has two.
 //!
@@ -293,6 +294,9 @@ pub enum Output {
     AdminDone(AdminId, Result<(), crate::AdminError>),
     /// Answer to a front-end request.
     BlockDone(BlockId, BlockResult),
+    /// Ends what [`crate::Core::grant_reads`] has granted. It comes before the other outputs of its input, and has to take
+    /// effect before any of them does.
+    RevokeReads(VolumeNr),
     /// Start trying to get a link (listen and connect, `spec/wire-protocol.md` §2.3) until it is up or
     /// `CloseLink` comes.
     Connect(NodeId),

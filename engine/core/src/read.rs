@@ -76,11 +76,7 @@ impl Core {
             parked: false,
         };
         self.reads.insert(id, r);
-        if let Some(d) = self.devs.get_mut(&v) {
-            d.read_sectors += u64::from(len) / SECTOR;
-            d.application_sectors += u64::from(len) / SECTOR;
-            d.last_read = Some(self.now);
-        }
+        self.count_reads(v, u64::from(len) / SECTOR);
         self.route_read(id);
     }
 

@@ -12,15 +12,15 @@ mod device;
 pub mod sealed;
 mod stamp;
 
-use crate::core_api::{Backing as CoreBacking, IoError, IoId, Measured};
+use crate::core_api::{Backing as CoreBacking, IoError, IoId, Measured, Time};
 use crate::ring::{Fd, Op};
 pub use blocks::Blocks;
 use blocks::Unmap;
 use bytes::Bytes;
 use device::{Claim, DATA, Device, META, refuse};
 use palisade_control::{MetaIndex, Refusal, code};
-use palisade_core::is_as_others;
-use palisade_export::{BufferPool, Pages};
+use palisade_core::{ReadGrant, is_as_others};
+use palisade_export::{BufferPool, Grant, Pages};
 use palisade_metadata::image::{BlockIo, Extent, ImageError, apply_al, read_metadata};
 use palisade_metadata::{DriverCheck, DriverError, INDEXED_SECTORS, Kind, SECTOR_SIZE, md_offset};
 pub use stamp::{Evidence, Idle};
@@ -33,7 +33,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Memory alignment that direct I/O needs at most; payloads aligned worse are copied.
 const MEMORY_ALIGN: usize = 512;
@@ -343,6 +343,14 @@ impl Backing {
         let buf = self.pool.alloc((whole.end - whole.start) as usize);
         let op = Op::Read { fd: Rc::clone(&self.data_fd), pos: whole.start, buf, start: 0 };
         (self.job(id, JobKind::Read { skip: (pos - whole.start) as usize, len: len as usize }), op)
+    }
+
+    /// What lets a front end read the data device, `len_max` bytes at a time.
+    pub fn grant(&self, ReadGrant { size, until }: ReadGrant, len_max: u64) -> Grant {
+        let (disk, block) = (Arc::clone(&self.data.file), self.data.logical.into());
+        // In this order, a pause between the two readings of the clock only shortens the grant.
+        let (before, now) = (Instant::now(), Time(crate::sys::now_ns()));
+        Grant { disk, size, block, len_max, until: before + until.since(now) }
     }
 
     /// A write.

@@ -54,6 +54,8 @@ const POOL_IDLE_BYTES: usize = 64 << 20;
 pub enum Token {
     /// A disk operation.
     Disk(Job),
+    /// A read that bypasses the core.
+    Bypass(Job),
     /// A replication listener got a connection.
     Accept(SocketAddr),
     /// The first packet of an incoming replication socket.
@@ -282,6 +284,7 @@ impl Engine {
             let due = self.deadline();
             let until = due.into_iter().chain(self.control.rest.deadline()).min();
             self.ring.wait(until.map(|t| t.since(self.now())))?;
+            self.count_bypassed();
             let mut next = self.ring.next();
             if next.is_none() && due.is_none_or(|t| t > self.now()) {
                 self.rests();
@@ -292,7 +295,11 @@ impl Engine {
                 self.completed(done);
                 next = self.ring.next();
             }
-            self.timers();
+            let now = self.now();
+            // A timer that was set in this turn is in the next deadline. A stall has none for its end.
+            if due.is_some_and(|t| t <= now) || !self.stalled.is_empty() {
+                self.timers(now);
+            }
             self.turn_ends();
         }
         if !self.exit {
@@ -324,6 +331,7 @@ impl Engine {
             self.openings_deadline(),
             self.settling_deadline(),
             self.takeover_deadline(),
+            self.front.bypasses.deadline(),
         ];
         let front = waits.into_iter().chain([self.control_deadline()]);
         let others = [
@@ -342,8 +350,7 @@ impl Engine {
         if self.inbox.is_empty() && !self.again { next } else { Some(Time(0)) }
     }
 
-    fn timers(&mut self) {
-        let now = self.now();
+    fn timers(&mut self, now: Time) {
         self.net_timers(now);
         self.handler_timers(now);
         self.claim_timers(now);
@@ -351,6 +358,7 @@ impl Engine {
         self.control_timers(now);
         self.check_stalls(now);
         self.view_timers(now);
+        self.bypass_timers(now);
         if self.end_again.is_some_and(|at| at <= now) {
             self.end_again = Some(now + END_INTERVAL);
             if self.flow.is_none() {
@@ -394,6 +402,7 @@ impl Engine {
     fn completed(&mut self, done: Done<Token>) {
         match done.token {
             Token::Disk(job) => self.disk_done(job.completed(done.op, done.result)),
+            Token::Bypass(job) => self.bypass_done(job.completed(done.op, done.result)),
             Token::Opened(claim) => self.opened(*claim),
             Token::Receive(link, stream) => self.link_received(link, stream, done.op, done.result),
             Token::Send(link, stream) => self.link_sent(link, stream, done.op, done.result),
@@ -498,6 +507,7 @@ impl Engine {
             Output::StoreVote { id, vnr, ledger } => self.store_vote(id, vnr, ledger),
             Output::DropBacking(vnr) => self.drop_backing(vnr),
             Output::BlockDone(id, result) => self.block_done(id, result),
+            Output::RevokeReads(vnr) => self.revoke_reads(vnr),
             Output::AdminDone(id, result) => {
                 if let Some(then) = self.pending.remove(&id.0) {
                     then(self, result);

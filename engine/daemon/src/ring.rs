@@ -19,6 +19,7 @@ use bytes::Bytes;
 use palisade_export::nbd::InputBuf;
 use palisade_export::{AlignedBuf, Pages};
 use plain::Plain;
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
@@ -68,17 +69,28 @@ impl Buf {
 pub struct Message {
     /// What is sent, in order.
     pub chunks: Vec<Bytes>,
-    iov: Vec<libc::iovec>,
-    header: Box<libc::msghdr>,
+    /// Created when the ring gets the send.
+    for_kernel: Option<(Vec<libc::iovec>, Box<libc::msghdr>)>,
 }
 
 impl Message {
-    /// The structure for the kernel, with the vectors at their present place.
-    fn header(&mut self) -> *const libc::msghdr {
-        self.header.msg_iov = self.iov.as_mut_ptr();
-        self.header.msg_iovlen = self.iov.len();
-        std::ptr::from_ref(&*self.header)
+    fn vectors(&self) -> impl Iterator<Item = libc::iovec> {
+        self.chunks.iter().map(|c| libc::iovec { iov_base: c.as_ptr().cast_mut().cast(), iov_len: c.len() })
     }
+
+    /// The structure for the kernel, which lives as long as the message.
+    fn header(&mut self) -> *const libc::msghdr {
+        let mut vectors: Vec<_> = self.vectors().collect();
+        let header = Box::new(header_of(&mut vectors));
+        std::ptr::from_ref(&*self.for_kernel.insert((vectors, header)).1)
+    }
+}
+
+fn header_of(vectors: &mut [libc::iovec]) -> libc::msghdr {
+    // SAFETY: all-zero is a valid msghdr: no name, no vectors, no control data.
+    let mut header = unsafe { std::mem::zeroed::<libc::msghdr>() };
+    (header.msg_iov, header.msg_iovlen) = (vectors.as_mut_ptr(), vectors.len());
+    header
 }
 
 /// An address as the kernel wants it.
@@ -189,13 +201,7 @@ impl Op {
     /// A send of the given chunks, at most [`SEND_CHUNKS_MAX`] of them.
     #[must_use]
     pub fn send(fd: Fd, chunks: Vec<Bytes>) -> Self {
-        let iov = chunks
-            .iter()
-            .map(|c| libc::iovec { iov_base: c.as_ptr().cast_mut().cast(), iov_len: c.len() })
-            .collect();
-        // SAFETY: all-zero is a valid msghdr: no name, no vectors, no control data.
-        let header = Box::new(unsafe { std::mem::zeroed::<libc::msghdr>() });
-        Self::Send { fd, message: Message { chunks, iov, header } }
+        Self::Send { fd, message: Message { chunks, for_kernel: None } }
     }
 
     /// Carries out a send at once, as far as the socket takes it without waiting; the result is that of a completion.
@@ -205,8 +211,9 @@ impl Op {
     pub fn send_now(&mut self) -> Option<io::Result<u32>> {
         let Self::Send { fd, message } = self else { return None };
         let flags = libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT;
+        let mut vectors: SmallVec<[_; 16]> = message.vectors().collect();
         // SAFETY: the header is valid, and its vectors point to memory that the message owns.
-        let sent = unsafe { libc::sendmsg(fd.as_raw_fd(), message.header(), flags) };
+        let sent = unsafe { libc::sendmsg(fd.as_raw_fd(), &header_of(&mut vectors), flags) };
         match u32::try_from(sent) {
             Ok(count) => Some(Ok(count)),
             Err(_) => Some(Err(io::Error::last_os_error()))

@@ -1,6 +1,7 @@
 //! What all device backends have in common: the engine's side of attach, resize and detach, each run on
 //! a thread of its own, one at a time.
 
+use crate::bypass::Reader;
 use crate::channel::{Receiver, Sender, channel};
 use crate::fuse::Fuse;
 use crate::kernel_nbd::Nbd;
@@ -8,8 +9,8 @@ use crate::node::{Node, remove_dead, system};
 use crate::ublk::Ublk;
 use crate::watch::Watch;
 use crate::{
-    BackendKind, BlockRequest, BufferPool, DeviceError, DeviceEvent, DeviceExport, DeviceParams, Orphan,
-    Pages, Reply, RingCommand, Usage, User, sys,
+    BackendKind, BlockRequest, BufferPool, Bypass, DeviceError, DeviceEvent, DeviceExport, DeviceParams,
+    Orphan, Pages, Reply, RingCommand, Usage, User, sys,
 };
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
@@ -60,11 +61,11 @@ pub(crate) trait Carrier: Send + Sized + 'static {
     const KIND: BackendKind;
     type Attachment: Attachment;
 
-    /// Starts the data path; its thread sends requests as notes. May wait, but not for the engine.
+    /// Starts the data path; its thread gives requests to `reader`. May wait, but not for the engine.
     fn start(
         params: &DeviceParams,
         pool: &BufferPool,
-        notes: &Sender<Notification<Self::Attachment>>,
+        reader: Reader<Self::Attachment>,
     ) -> Result<Self, DeviceError>;
 
     /// Makes the kernel give the device of a dead engine to the next data path; may wait.
@@ -138,6 +139,7 @@ enum Job {
 /// The engine's side of one device.
 struct Carried<C: Carrier> {
     pool: BufferPool,
+    bypass: Arc<Bypass>,
     sender: Sender<Notification<C::Attachment>>,
     notes: Receiver<Notification<C::Attachment>>,
     params: Option<DeviceParams>,
@@ -159,6 +161,7 @@ impl<C: Carrier> Carried<C> {
         let (sender, notes) = channel()?;
         Ok(Self {
             pool,
+            bypass: Arc::default(),
             sender,
             notes,
             params: None,
@@ -233,8 +236,9 @@ impl<C: Carrier> Carried<C> {
         }
         let (started, starting) = mpsc::channel();
         let (pool, sender) = (self.pool.clone(), self.sender.clone());
+        let reader = Reader::new(sender.clone(), Arc::clone(&self.bypass), pool.clone());
         let spawned = std::thread::Builder::new().name("device-start".into()).spawn(move || {
-            let result = C::start(&params, &pool, &sender).map(|carrier| {
+            let result = C::start(&params, &pool, reader).map(|carrier| {
                 // Nobody waits for it any more.
                 if let Err(mpsc::SendError(carrier)) = started.send(carrier) {
                     drop(carrier.stop());
@@ -263,6 +267,7 @@ impl<C: Carrier> Carried<C> {
 
     fn stop(&mut self) {
         self.watch = None;
+        self.bypass.revoke();
         if let Some(carrier) = self.carrier.take() {
             self.ending = carrier.stop();
         }
@@ -396,6 +401,10 @@ impl<C: Carrier> DeviceExport for Carried<C> {
         self.carrier.as_mut()?.pages(id)
     }
 
+    fn bypass(&self) -> &Bypass {
+        &self.bypass
+    }
+
     fn next_command(&mut self) -> Option<RingCommand> {
         self.carrier.as_mut().or(self.ending.as_mut())?.next_command()
     }
@@ -455,6 +464,7 @@ impl<C: Carrier> DeviceExport for Carried<C> {
     }
 
     fn look(&mut self) -> u64 {
+        self.bypass.revoke();
         self.watch.as_ref().map_or(0, Watch::look)
     }
 
@@ -502,11 +512,7 @@ mod tests {
         const KIND: BackendKind = BackendKind::Ublk;
         type Attachment = NoAttachment;
 
-        fn start(
-            _: &DeviceParams,
-            _: &BufferPool,
-            _: &Sender<Notification<NoAttachment>>,
-        ) -> Result<Self, DeviceError> {
+        fn start(_: &DeviceParams, _: &BufferPool, _: Reader<NoAttachment>) -> Result<Self, DeviceError> {
             std::thread::sleep(TIME_TAKEN);
             Err(DeviceError::Busy("it takes its time"))
         }

@@ -1,7 +1,7 @@
 //! The device node `/dev/drbdN`: one trait, whatever carries it.
 
 use crate::owner::Label;
-use crate::{BlockRequest, Orphan, Pages, Reply};
+use crate::{BlockRequest, Bypass, Orphan, Pages, Reply};
 use std::fmt;
 use std::fs::File;
 use std::io;
@@ -184,6 +184,9 @@ pub trait DeviceExport: Send {
     /// The memory of whoever waits for a read, if a disk can fill it. The request is answered as any other; after a read
     /// that did not fill them, with the data.
     fn pages(&mut self, id: u64) -> Option<Arc<Pages>>;
+
+    /// What lets the backend's thread read the disk itself. Such reads cause no event, so [`Self::look`] revokes it.
+    fn bypass(&self) -> &Bypass;
 
     /// What the engine's ring is to do next for the device; call until none after any other call. Only
     /// [`BackendKind::Ublk`] has such commands.

@@ -9,7 +9,7 @@
 //!
 //! The engine is one thread. Nothing here blocks it: device backends do their blocking work on their
 //! own threads and report through one event file descriptor ([`DeviceExport::event_fd`]). The requests of ublk come
-//! through the engine's own ring ([`RingCommand`]).
+//! through the engine's own ring ([`RingCommand`]). While it has a grant, a backend's thread reads the disk itself ([`Bypass`]).
 //!
 //! Ordering contract towards the engine: a front end never reorders or merges; a `Flush` covers the
 //! writes whose replies were given before the flush was received, whichever front end or connection
@@ -17,6 +17,7 @@
 
 mod block;
 mod buffer;
+mod bypass;
 mod carried;
 mod channel;
 mod choice;
@@ -31,12 +32,14 @@ mod owner;
 mod reserved;
 mod stale_views;
 mod sys;
+mod thread;
 mod ublk;
 mod users;
 mod watch;
 
 pub use block::{BlockRequest, Errno, Extent, Op, Reply};
 pub use buffer::{ALIGN, AlignedBuf, BufferPool};
+pub use bypass::{Bypass, Grant, Ticket};
 pub use carried::open_device;
 pub use device::{
     BackendKind, DeviceError, DeviceEvent, DeviceExport, DeviceParams, NodeOwner, RingCommand, Usage, User,

@@ -337,7 +337,14 @@ pub(crate) fn refresh_attributes(directory: RawFd, name: &CStr) -> io::Result<u6
 
 /// A connected pair of stream sockets.
 pub(crate) fn socket_pair() -> io::Result<(OwnedFd, OwnedFd)> {
-    UnixStream::pair().map(|(one, other)| (one.into(), other.into()))
+    // With the default of about 200 KiB, the two sides take several turns for each large request.
+    const BUFFER_BYTES: usize = 2 << 20;
+    let (one, other) = UnixStream::pair()?;
+    for end in [&one, &other] {
+        // The kernel limits it to net.core.wmem_max.
+        net::sockopt::set_socket_send_buffer_size(end, BUFFER_BYTES)?;
+    }
+    Ok((one.into(), other.into()))
 }
 
 /// Another descriptor of the same file, in the table of the calling thread.

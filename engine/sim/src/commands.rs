@@ -1,5 +1,6 @@
 //! The words of scenarios.
 
+use crate::bypass::Bypass;
 use crate::exceptions::Excuse;
 use crate::node::{NodeConfig, Scripted, VOLUME};
 use crate::options;
@@ -137,6 +138,9 @@ impl Runner {
             }
             "internal" => self.configure(args, |c| c.internal = true),
             "roster" => self.configure(args, |c| c.roster = true),
+            "bypass" => self.configure(args, |c| c.bypass = Bypass::WhileGranted),
+            "bypass-ignores-expiry" => self.configure(args, |c| c.bypass = Bypass::IgnoresExpiry),
+            "bypass-ignores-revocation" => self.configure(args, |c| c.bypass = Bypass::IgnoresLateRevocation),
             "kernel" => self.configure(args, |c| c.kernel = true),
             "grow" => {
                 let (size, names) = args.split_last().context("to which size?")?;
@@ -161,6 +165,10 @@ impl Runner {
             }
             "option" => self.option(args),
             "handler" => self.handler(args),
+            "guarantee" => {
+                self.world().begin_guarantee();
+                quiet()
+            }
             "unchecked" => {
                 self.world().excuse_split_brain(Excuse::Unprotected);
                 quiet()

@@ -11,6 +11,7 @@
 //! `palisade-sim replay SEED --minimised --trace` shows what happened in a failing seed.
 #![forbid(unsafe_code)]
 
+pub mod bypass;
 mod check;
 pub mod commands;
 pub mod disk;

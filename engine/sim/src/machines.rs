@@ -1,5 +1,6 @@
 //! What happens to machines: start, power loss, kill, restart; and the requests of their front ends.
 
+use crate::bypass::Grants;
 use crate::disk::to_bytes;
 use crate::drive::Drive;
 use crate::history::stamp;
@@ -143,6 +144,7 @@ impl World {
             (drive.attached, drive.hot) = (false, None);
         }
         node.writing.clear();
+        node.grants.iter_mut().for_each(Grants::revoke);
         for (vnr, io) in std::mem::take(&mut node.ios).into_values() {
             let Drive { data, meta, vote, .. } = node.drive_mut(vnr);
             match io {
@@ -269,7 +271,9 @@ impl World {
             FrontOp::Flush => (RequestKind::Flush, 0, 0, BlockOp::Flush),
         };
         self.nodes[n].requests.insert(id, Request { kind, vnr, sector, count, issued: self.now, era });
-        self.input(n, Input::Block { id: BlockId(id), vnr, op });
+        if !self.bypasses(n, id, vnr, &op) {
+            self.input(n, Input::Block { id: BlockId(id), vnr, op });
+        }
         id
     }
 

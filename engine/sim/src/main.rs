@@ -162,7 +162,7 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
     let next = AtomicU64::new(from);
     let failures: Mutex<Vec<(u64, String)>> = Mutex::new(Vec::new());
     let tally = Mutex::new(Tally::default());
-    let totals = Mutex::new((0u64, 0u64, 0u64, 0u64));
+    let totals = Mutex::new((0u64, 0u64, 0u64, 0u64, 0u64));
     let asked = Mutex::new(RuleSet::empty());
     let needless: Mutex<Vec<(u64, String)>> = Mutex::new(Vec::new());
     std::thread::scope(|s| {
@@ -180,6 +180,7 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
                             t.1 + o.counts.1,
                             t.2 + o.counts.2,
                             t.3 + u64::from(o.administrator),
+                            t.4 + o.bypassed_reads,
                         );
                     }
                     if let Ok(mut asked) = asked.lock() {
@@ -204,9 +205,9 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
     let seconds = started.elapsed().as_secs_f64();
     let mut failures = failures.into_inner().unwrap_or_default();
     failures.sort();
-    let (steps, writes, reads, split) = totals.into_inner().unwrap_or_default();
+    let (steps, writes, reads, split, bypassed) = totals.into_inner().unwrap_or_default();
     println!(
-        "{count} seeds in {seconds:.1} s ({:.1}/s): {steps} events, {writes} acknowledged writes, {reads} reads checked, {split} split brains left to an administrator, {} failed",
+        "{count} seeds in {seconds:.1} s ({:.1}/s): {steps} events, {writes} acknowledged writes, {reads} reads checked ({bypassed} bypassed the core), {split} split brains left to an administrator, {} failed",
         count as f64 / seconds,
         failures.len()
     );

@@ -1,5 +1,6 @@
 //! One simulated machine: its configuration, its devices, and the core while it runs.
 
+use crate::bypass::{Bypass, Grants};
 use crate::drive::Drive;
 use palisade_core::config::{CoreConfig, DiskConfig, NetConfig, PeerDeviceConfig, ResourceConfig};
 use palisade_core::io::PeerSpec;
@@ -53,6 +54,8 @@ pub struct NodeConfig {
     pub roster: bool,
     /// It offers scrubs, and the run has some.
     pub scrub: bool,
+    /// Whether its reads bypass the core.
+    pub bypass: Bypass,
     /// Rules that it leaves out.
     pub without: RuleSet,
 }
@@ -77,6 +80,7 @@ impl NodeConfig {
             kernel_18: false,
             roster: false,
             scrub: false,
+            bypass: Bypass::Never,
             without: RuleSet::empty(),
         }
     }
@@ -166,6 +170,8 @@ pub struct Node {
     pub life: u64,
     /// The devices of each volume.
     pub drives: Vec<Drive>,
+    /// The grants of each volume.
+    pub grants: Vec<Grants>,
     /// Operations in flight.
     pub ios: BTreeMap<u64, (VolumeNr, PendingIo)>,
     /// The writes of data among them. A verify has thousands of reads in flight, which no check has to look at.
@@ -206,6 +212,7 @@ impl Node {
     pub fn new(config: NodeConfig) -> Self {
         Self {
             drives: (0..config.volumes).map(|_| Drive::new(&config)).collect(),
+            grants: vec![Grants::default(); config.volumes.into()],
             config,
             core: None,
             likeness: None,

@@ -39,6 +39,8 @@ pub struct Outcome {
     pub tally: Tally,
     /// Events, acknowledged writes, reads checked.
     pub counts: (u64, u64, u64),
+    /// The reads that bypassed the core.
+    pub bypassed_reads: u64,
     /// A split brain was reported and an administrator had to choose a side.
     pub administrator: bool,
     /// States at the end.
@@ -110,6 +112,7 @@ pub fn run(plan: &Plan, trace: bool) -> Outcome {
         known: r.w.known,
         tally: r.w.tally.clone(),
         counts: (r.w.steps, r.w.counts.0, r.w.counts.1),
+        bypassed_reads: r.w.bypassed_reads,
         administrator: r.administrator,
         needless_resync: r.needless_resync(),
         status: r.w.status(),
@@ -740,6 +743,7 @@ pub fn run_caught(plan: &Plan) -> Outcome {
             known: None,
             tally: Tally::default(),
             counts: (0, 0, 0),
+            bypassed_reads: 0,
             needless_resync: None,
             status: String::new(),
             scrubs: crate::scrub::Scrubs::default(),

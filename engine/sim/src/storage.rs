@@ -90,6 +90,21 @@ impl World {
         }
     }
 
+    /// A front end may read what it is writing: each sector is old or new.
+    pub(crate) fn read_disk(&mut self, n: usize, vnr: VolumeNr, sector: u64, len: u32) -> Vec<u64> {
+        let node = &self.nodes[n];
+        let mut stamps = node.drive(vnr).data.read(sector, len);
+        for (first, new) in node.writes_in_flight(vnr) {
+            for (s, v) in (first..).zip(new) {
+                let at = s.checked_sub(sector).and_then(|i| stamps.get_mut(i as usize));
+                if let Some(old) = at.filter(|_| self.rng.chance(50)) {
+                    *old = *v;
+                }
+            }
+        }
+        stamps
+    }
+
     pub(crate) fn io_completed(&mut self, n: usize, life: u64, id: u64) {
         if self.nodes[n].life != life {
             return;
@@ -117,16 +132,7 @@ impl World {
                 Ok(Bytes::new())
             }
             PendingIo::Read { sector, len } => {
-                let mut stamps = drive.data.read(sector, len);
-                // A front end may read what it is writing: each sector is old or new.
-                for (first, new) in node.writes_in_flight(vnr) {
-                    for (s, v) in (first..).zip(new) {
-                        let at = s.checked_sub(sector).and_then(|i| stamps.get_mut(i as usize));
-                        if let Some(old) = at.filter(|_| self.rng.chance(50)) {
-                            *old = *v;
-                        }
-                    }
-                }
+                let mut stamps = self.read_disk(n, vnr, sector, len);
                 if let (Some(Misread::WrongData), Some(first)) = (misread, stamps.first_mut()) {
                     *first = !*first;
                 }

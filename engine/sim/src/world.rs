@@ -9,7 +9,7 @@ use crate::node::{Node, NodeConfig, PendingIo, VOLUME};
 use crate::rng::Rng;
 
 use palisade_core::RuleSet;
-use palisade_core::io::{Command, HandlerId, Input, LinkError, Output};
+use palisade_core::io::{BlockResult, Command, HandlerId, Input, LinkError, Output};
 use palisade_core::types::{NodeId, Time, VolumeNr};
 use palisade_core::{Core, WHOLE_DISK};
 use palisade_wire::enums::Role;
@@ -55,6 +55,7 @@ impl Default for Speed {
 pub(crate) enum What {
     Timer { node: usize, number: u64 },
     Io { node: usize, life: u64, id: u64 },
+    Bypassed { node: usize, life: u64, id: u64, revoked: u64 },
     Arrival { link: (usize, usize), session: u64, direction: usize, parcel: Parcel },
     Connect { link: (usize, usize), attempt: u64 },
     LinkUp { link: (usize, usize), session: u64, end: usize },
@@ -120,6 +121,8 @@ pub struct World {
     pub steps: u64,
     /// Acknowledged writes; reads checked.
     pub counts: (u64, u64),
+    /// The reads among them that bypassed the core.
+    pub bypassed_reads: u64,
     /// When packets left, and from which node to which; taken by the runner.
     pub sent: BTreeSet<(u64, usize, usize)>,
     /// Terms of office that completed writes and were followed by another one.
@@ -206,6 +209,7 @@ impl World {
             trace: false,
             steps: 0,
             counts: (0, 0),
+            bypassed_reads: 0,
             sent: BTreeSet::new(),
             past_writers: BTreeSet::new(),
             writer: (0, 0),
@@ -328,6 +332,7 @@ impl World {
                 self.input(node, Input::Timer);
             }
             What::Io { node, life, id } => self.io_completed(node, life, id),
+            What::Bypassed { node, life, id, revoked } => self.bypassed(node, life, id, revoked),
             What::Arrival { link, session, direction, parcel } => {
                 self.arrival(link, session, direction, parcel);
             }
@@ -448,7 +453,14 @@ impl World {
                 }
                 node.answers.insert(id.0, r);
             }
-            Output::BlockDone(id, r) => self.block_done(n, id.0, &r),
+            Output::BlockDone(id, r) => {
+                let read = self.nodes[n].requests.get(&id.0).filter(|_| matches!(r, BlockResult::Data(_)));
+                if let Some(vnr) = read.map(|request| request.vnr) {
+                    self.ask_for_grant(n, vnr);
+                }
+                self.block_done(n, id.0, &r);
+            }
+            Output::RevokeReads(vnr) => self.nodes[n].grants[usize::from(vnr.0)].revoke(),
             Output::Connect(peer) => {
                 let peer = usize::from(peer.get());
                 let key = pair(n, peer);

@@ -1,5 +1,6 @@
 //! Plans as text: they outlive a change of how a seed becomes a plan.
 
+use crate::bypass::Bypass;
 use crate::node::NodeConfig;
 use crate::options::{self, FENCING, NO_QUORUM, ON_CONGESTION, PROTOCOL, READ_BALANCING, name_of};
 use crate::plan::{Op, Plan, Step};
@@ -43,6 +44,8 @@ struct Machine {
     roster: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     scrub: bool,
+    #[serde(default, skip_serializing_if = "Bypass::is_never")]
+    bypass: Bypass,
     /// Options that not all nodes have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     options: Vec<String>,
@@ -115,16 +118,16 @@ impl Machine {
             kernel_18,
             roster,
             scrub: node.scrub,
+            bypass: node.bypass,
             options,
         }
     }
 
     fn config(self, nodes: usize, common: &[String]) -> Result<NodeConfig> {
-        let Self { name, volumes, sectors, max_peers, internal, kernel, kernel_18, roster, scrub, options } =
-            self;
-        let new = NodeConfig::new(&name, nodes, sectors);
+        let Self { volumes, sectors, max_peers, internal, kernel, kernel_18, roster, scrub, .. } = self;
+        let new = NodeConfig { bypass: self.bypass, ..NodeConfig::new(&self.name, nodes, sectors) };
         let mut node = NodeConfig { volumes, max_peers, internal, kernel, kernel_18, roster, scrub, ..new };
-        for option in common.iter().chain(&options) {
+        for option in common.iter().chain(&self.options) {
             let (key, value) = option.split_once(' ').with_context(|| format!("'{option}' has no value"))?;
             options::set(&mut node, key, value)?;
         }

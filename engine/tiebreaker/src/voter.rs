@@ -320,6 +320,7 @@ impl Voter {
             },
             // There is no front end, and who wants to know the state asks.
             Output::BlockDone(..)
+            | Output::RevokeReads(_)
             | Output::MetadataMoved { .. }
             | Output::Newer { .. }
             | Output::DropBacking(_)

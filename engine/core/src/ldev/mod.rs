@@ -331,9 +331,8 @@ impl Ldev {
     /// Sets the range out of sync in every slot but those of the nodes in `except`: unassigned slots track
     /// writes since day 0 (`spec/metadata.md` §6).
     pub fn mark_others(&mut self, sectors: Range<u64>, except: NodeMask) {
-        let keep: Vec<usize> = except.iter().filter_map(|n| self.slot(n)).collect();
         for slot in 0..self.bitmap.slots() {
-            if !keep.contains(&slot) {
+            if !except.iter().any(|n| self.slot(n) == Some(slot)) {
                 self.bitmap.set_out_of_sync(slot, sectors.clone());
             }
         }

@@ -6,12 +6,15 @@
 use super::Mode;
 use super::vote::LEASE;
 use crate::core::Core;
-use crate::types::{NodeId, NodeMask, VolumeNr};
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use palisade_roster::Owner;
 use palisade_wire::OrderFlags;
 use std::time::Duration;
 
 /// How much of a lease the Primary uses. The rest allows for clocks that run at different rates.
 const LEASE_USED: Duration = Duration::from_millis(LEASE.as_millis() as u64 * 9 / 10);
+/// A read renews a lease that is older than this.
+const LEASE_FRESH: Duration = Duration::from_micros(LEASE_USED.as_micros() as u64 / 2);
 /// How long after a read the Primary still asks for leases.
 const READS_CONTINUE: Duration = Duration::from_secs(1);
 
@@ -97,13 +100,30 @@ impl Core {
                 || sent.order.flags.contains(OrderFlags::LEASE) && age < LEASE_USED
             {
                 loyal = loyal.with(n);
-                renew |= age > LEASE_USED / 2 && seat.owes_since.is_none();
+                renew |= age > LEASE_FRESH && seat.owes_since.is_none();
             }
         }
         if renew {
             self.request_confirmation(v, next_id);
         }
         owner.may_read(loyal)
+    }
+
+    /// The holders, if this Primary serves requests and has done so in this term.
+    pub(crate) fn serving_holders(&self, v: VolumeNr) -> Option<NodeMask> {
+        let owner = self.owner(v).filter(Owner::is_serving)?;
+        self.agreement(v)?.used.then(|| owner.current())
+    }
+
+    /// Until when, up to `longest`, reads may start without the core. After that a read has to renew a lease.
+    pub(crate) fn leases_fresh_until(&self, v: VolumeNr, longest: Time) -> Option<Time> {
+        let owner = self.owner(v)?;
+        let (mut loyal, mut until) = (self.me.mask(), longest);
+        for n in owner.current().without(self.me).iter() {
+            let sent = self.seat(n, v)?.confirmed.filter(|s| s.order.flags.contains(OrderFlags::LEASE))?;
+            (loyal, until) = (loyal.with(n), until.min(sent.at + LEASE_FRESH));
+        }
+        (owner.may_read(loyal) && self.now < until).then_some(until)
     }
 
     /// A Secondary has no lease. It knows the newest roster once a quorum has answered, and its disk states follow that.

@@ -3,7 +3,7 @@
 //!
 //! A write is never submitted before its extents are in a committed journal transaction.
 
-use super::writes::{Payload, PeerLeg, Request, Sent};
+use super::writes::{Payload, PeerLeg, PeerLegs, Request, Sent};
 use crate::connection::PeerDevice;
 use crate::core::{Core, IoTag};
 use crate::intervals::Holder;
@@ -164,7 +164,7 @@ impl Core {
         let dagtag = self.transfer_log.append(range.end - sector);
         let epoch = self.epoch.write(self.now);
         let write = Outgoing { id, vnr: v, sector, len, payload: &payload, epoch, before };
-        let mut legs = Vec::new();
+        let mut legs = PeerLegs::new();
         let mut have = NodeMask::EMPTY;
         for n in self.peers() {
             match self.share(n, v) {

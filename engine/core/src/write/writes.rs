@@ -7,6 +7,7 @@ use crate::io::{BlockId, BlockOp};
 use crate::types::{NodeId, NodeMask, VolumeNr, sectors};
 use bytes::Bytes;
 use palisade_wire::BlockAck;
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -68,7 +69,7 @@ pub(crate) struct Request {
     pub local_up_to_date: bool,
     /// The own disk was released since.
     local_released: bool,
-    pub peers: Vec<PeerLeg>,
+    pub peers: PeerLegs,
     pub dagtag: u64,
     pub epoch: u32,
     pub submitted: bool,
@@ -77,6 +78,9 @@ pub(crate) struct Request {
     /// A peer was lost before it confirmed this write, and I/O was frozen until then: the peer may be back without it.
     pub again: bool,
 }
+
+/// Up to three nodes need no allocation.
+pub(crate) type PeerLegs = SmallVec<[PeerLeg; 2]>;
 
 /// What becomes of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -101,7 +105,7 @@ pub(crate) enum Verdict {
 pub(crate) struct Sent {
     pub dagtag: u64,
     pub epoch: u32,
-    pub peers: Vec<PeerLeg>,
+    pub peers: PeerLegs,
     /// To the own disk; whether that was UpToDate.
     pub local: Option<bool>,
 }
@@ -134,7 +138,7 @@ impl Request {
             local: None,
             local_up_to_date: false,
             local_released: false,
-            peers: Vec::new(),
+            peers: PeerLegs::new(),
             dagtag: 0,
             epoch: 0,
             submitted: false,

@@ -805,6 +805,7 @@ impl Cluster {
             | Output::FrontEnd { .. } => {}
             Output::States(state) => self.nodes[i].states.push(*state),
             Output::Event(event) => self.nodes[i].events.push(event),
+            Output::RevokeReads(_) => panic!("nothing was granted"),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Block front ends of this process: NBD clients, served only while Primary, and `/dev/drbdN`.
 //!
 //! - [`nbd`]: listeners and connections;
+//! - [`bypass`]: reads that do not pass the core;
 //! - [`device`]: device nodes;
 //! - [`extents`]: block status;
 //! - [`limits`]: how many requests at a time, and how large;
@@ -11,6 +12,7 @@
 //! - [`takeover`]: devices that outlived their engine;
 //! - here: requests of both, cut to the sizes the core takes and put together again.
 
+mod bypass;
 pub mod device;
 pub mod extents;
 mod limits;
@@ -24,15 +26,18 @@ pub mod takeover;
 use crate::control::ReplyTo;
 use crate::core_api::{BlockId, BlockOp, BlockResult, Input, VolumeNr};
 use crate::engine::{Engine, NOTHING};
+use bypass::Bypasses;
 use bytes::Bytes;
 use device::{Carrier, Node};
 use extents::ExtentQuery;
+use foldhash::HashMap;
 use limits::{Depth, Kind, largest_piece, whole_granules};
 use nbd::{Client, Listeners};
 use opening::Openings;
 use palisade_export::{AlignedBuf, BlockRequest, Errno, Op, Reply};
 use settling::Settling;
-use std::collections::{BTreeMap, HashMap};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
 use takeover::Takeover;
 
 /// Largest read or write the core takes, bytes.
@@ -113,11 +118,18 @@ pub(crate) struct Front {
     /// `max-io-depth`, once the resource is configured.
     pub(crate) depth_max: Option<u32>,
     depths: BTreeMap<VolumeNr, Depth>,
+    pub(crate) bypasses: Bypasses,
     pub(crate) openings: Openings,
     pub(crate) settling: Vec<Settling>,
     pub(crate) takeover: Takeover,
     /// Volumes that are being deleted: they get no new nodes. Who wants it waits until the old node is gone.
     pub(crate) removing: BTreeMap<VolumeNr, Option<ReplyTo>>,
+}
+
+impl Front {
+    fn client_ids(&self) -> SmallVec<[u64; 8]> {
+        self.clients.keys().copied().collect()
+    }
 }
 
 impl Engine {
@@ -170,6 +182,12 @@ impl Engine {
     /// Takes one request of a front end.
     pub(crate) fn front_request(&mut self, origin: Origin, vnr: VolumeNr, request: BlockRequest) {
         let Some(request) = self.front.admit(vnr, origin, request) else { return };
+        if self.bypass(origin, vnr, &request).is_none() {
+            self.pass_to_core(origin, vnr, request);
+        }
+    }
+
+    fn pass_to_core(&mut self, origin: Origin, vnr: VolumeNr, request: BlockRequest) {
         let (id, kind) = (request.id, Kind::of(&request.op));
         let device = self.local.volumes.get(&vnr.0).map(|v| v.device).unwrap_or_default();
         let (action, start, len, flush) = match request.op {
@@ -231,6 +249,9 @@ impl Engine {
                     return;
                 }
                 let (origin, id) = (r.origin, r.id);
+                if r.kind == Some(Kind::Read) && r.error.is_none() {
+                    self.ask_for_grant(origin, r.vnr);
+                }
                 let reply = r.reply();
                 self.front_reply(origin, id, reply);
                 return;
@@ -275,8 +296,7 @@ impl Engine {
             return;
         }
         self.front_goes_on();
-        let clients: Vec<u64> = self.front.clients.keys().copied().collect();
-        for id in clients {
+        for id in self.front.client_ids() {
             self.nbd_pull(id);
         }
         let nodes: Vec<VolumeNr> =
@@ -288,8 +308,7 @@ impl Engine {
 
     /// Sends what front ends are to get.
     pub(crate) fn flush_front(&mut self) {
-        let clients: Vec<u64> = self.front.clients.keys().copied().collect();
-        for id in clients {
+        for id in self.front.client_ids() {
             self.nbd_flush(id);
         }
         self.nodes_flush();

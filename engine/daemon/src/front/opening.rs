@@ -12,8 +12,8 @@ use super::device::{Node, NodeState};
 use super::{Action, Origin, Request};
 use crate::core_api::{AdminError, Command, Refusal, Time, VolumeNr};
 use crate::engine::Engine;
+use foldhash::HashMap;
 use palisade_export::{BlockRequest, DeviceParams, Errno, Op, Reply, Usage, User};
-use std::collections::HashMap;
 use std::time::Duration;
 
 /// Time between two attempts to change the role.

@@ -25,6 +25,8 @@ pub type LinkId = u64;
 const STAGING_LEN: usize = 128 << 10;
 /// Payloads with at least this many bytes still to come are received straight into their buffer.
 const DIRECT_MIN: usize = 16 << 10;
+/// Bytes asked for after such a payload: enough for the head of the next packet, whose payload is probably as large.
+const HEAD_LEN: usize = 256;
 /// Queued bytes beyond which front ends wait.
 pub const SEND_QUEUE_SOFT: usize = 32 << 20;
 /// Bytes of one send; its last chunk may exceed that.
@@ -84,11 +86,13 @@ pub(super) struct Inbound {
     start: usize,
     end: usize,
     partial: Option<Partial>,
+    /// The last packet had a large payload.
+    expects_large: bool,
 }
 
 impl Inbound {
     fn new(pool: &BufferPool) -> Self {
-        Self { staging: Some(pool.alloc(STAGING_LEN)), start: 0, end: 0, partial: None }
+        Self { staging: Some(pool.alloc(STAGING_LEN)), start: 0, end: 0, partial: None, expects_large: false }
     }
 
     /// The next complete packet. One at a time: what a packet changes holds for the next one.
@@ -109,6 +113,7 @@ impl Inbound {
         let Some(head) = head(waiting, stream, ctx)? else { return Ok(None) };
         let (start, len) = (head.len, head.data_len);
         self.start += start;
+        self.expects_large = len >= 4 * DIRECT_MIN;
         if len == 0 {
             return Ok(Some(Received::new(head, Bytes::new())));
         }
@@ -144,6 +149,9 @@ impl Inbound {
         let mut buf = self.staging.take()?;
         buf.copy_within(self.start..self.end, 0);
         (self.start, self.end) = (0, self.end - self.start);
+        if self.expects_large && self.end == 0 && self.partial.is_none() {
+            (self.start, self.end) = (STAGING_LEN - HEAD_LEN, STAGING_LEN - HEAD_LEN);
+        }
         Some((Buf::Aligned { buf, start: self.end }, false))
     }
 

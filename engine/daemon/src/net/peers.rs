@@ -10,7 +10,7 @@ use crate::ring::{Buf, Fd, Key, Op};
 use bytes::Bytes;
 use palisade_host::secure::{Sessions, unexpected};
 use palisade_wire::{DecodeCtx, Packet};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
@@ -97,12 +97,12 @@ struct Incoming {
 #[derive(Debug, Default)]
 pub(crate) struct Net {
     pub peers: BTreeMap<u8, NetPeer>,
-    pub(super) links: HashMap<LinkId, Link>,
+    pub(super) links: BTreeMap<LinkId, Link>,
     listeners: BTreeMap<SocketAddr, Listener>,
     listen_retry: Option<Time>,
     /// Addresses on which nobody could listen so far, as the log says.
     unavailable: BTreeSet<SocketAddr>,
-    incoming: HashMap<u64, Incoming>,
+    incoming: BTreeMap<u64, Incoming>,
 }
 
 impl Net {

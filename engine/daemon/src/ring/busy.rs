@@ -32,6 +32,10 @@ impl Busy {
         Self { limit, last: Duration::MAX }
     }
 
+    pub fn is_enabled(&self) -> bool {
+        !self.limit.is_zero()
+    }
+
     /// Until when to look, if at all, when a wait of at most `wait` begins.
     pub fn until(&self, begun: Instant, wait: Option<Duration>) -> Option<Instant> {
         let limit = wait.map_or(self.limit, |wait| wait.min(self.limit));

@@ -97,8 +97,8 @@ impl Uring {
     /// # Errors
     /// The ring is broken.
     pub fn wait(&mut self, limit: Option<Duration>) -> io::Result<()> {
-        let begun = Instant::now();
-        if let Some(until) = self.busy.until(begun, limit) {
+        let begun = self.busy.is_enabled().then(Instant::now);
+        if let Some(until) = begun.and_then(|begun| self.busy.until(begun, limit)) {
             self.look(until)?;
         }
         let result = match limit {
@@ -109,7 +109,9 @@ impl Uring {
                 self.ring.submitter().submit_with_args(1, &args)
             }
         };
-        self.busy.waited(begun);
+        if let Some(begun) = begun {
+            self.busy.waited(begun);
+        }
         go_on(result)
     }
 

@@ -8,10 +8,11 @@ mod loopdev;
 mod proto;
 mod server;
 
+use crate::bypass::Reader;
 use crate::carried::{self, Carrier, Work};
-use crate::channel::Sender;
 use crate::node::{Node, system};
 use crate::owner::{Owner, tag};
+use crate::thread::DeviceThread;
 use crate::{BackendKind, BufferPool, DeviceError, DeviceParams, Reply, sys};
 use loopdev::Loop;
 use server::{Connection, FileParams};
@@ -19,7 +20,6 @@ use std::ffi::CString;
 use std::fs::OpenOptions;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
 type Notification = carried::Notification<Attachment>;
 
@@ -27,7 +27,7 @@ type Notification = carried::Notification<Attachment>;
 #[derive(Debug)]
 pub(crate) struct Fuse {
     connection: Arc<Connection>,
-    thread: JoinHandle<()>,
+    thread: DeviceThread,
     /// Root of the file system; also keeps it while the loop device does not.
     mount: OwnedFd,
     file_name: String,
@@ -41,7 +41,7 @@ impl Carrier for Fuse {
     fn start(
         params: &DeviceParams,
         pool: &BufferPool,
-        notes: &Sender<Notification>,
+        reader: Reader<Attachment>,
     ) -> Result<Self, DeviceError> {
         let hint = "grant the engine access to /dev/fuse (module fuse) and permission to mount";
         let fuse = OpenOptions::new()
@@ -63,7 +63,7 @@ impl Carrier for Fuse {
             .map_err(system("preparing /dev/fuse", hint))?;
         let mount = connection.mount().map_err(system("mounting the FUSE file system", hint))?;
         let connection = Arc::new(connection);
-        let thread = server::spawn(&connection, pool.clone(), notes.clone())
+        let thread = server::spawn(&connection, pool.clone(), reader)
             .map_err(system("starting the FUSE thread", "raise the process's resource limits"))?;
         Ok(Self { connection, thread, mount, file_name, file })
     }
@@ -106,9 +106,7 @@ impl Carrier for Fuse {
     fn stop(self) -> Option<Self> {
         let Self { connection, thread, mount, .. } = self;
         connection.kill();
-        if thread.join().is_err() {
-            tracing::error!("The FUSE thread panicked.");
-        }
+        thread.wait();
         // First the connection, so that nothing about the mount can wait for an answer.
         drop(connection);
         drop(mount);

@@ -3,10 +3,10 @@
 //! One thread reads; it copies payloads out of the kernel, which would hold up the engine's loop.
 //! Answers are written by whoever has them: writing to `/dev/fuse` never waits.
 
-use super::Notification;
 use super::proto::{self, Header, Reader};
-use crate::channel::Sender;
+use super::{Attachment, Notification};
 use crate::sys::{self, EventFd};
+use crate::thread::DeviceThread;
 use crate::{BlockRequest, BufferPool, Op, Reply};
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -14,6 +14,8 @@ use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+type Requests = crate::bypass::Reader<Attachment>;
 
 /// Unanswered requests and their payload bytes, beyond which none are read from the kernel.
 const REQUESTS_MAX: usize = 512;
@@ -156,9 +158,12 @@ impl Connection {
     }
 
     /// Serves until [`Self::kill`] or the end of the file system; gives the reason of the latter.
-    pub fn serve(&self, pool: &BufferPool, requests: &Sender<Notification>) -> Option<String> {
+    pub fn serve(&self, pool: &BufferPool, requests: &mut Requests) -> Option<String> {
         let mut head = [0u8; proto::HEAD_LEN];
         loop {
+            while let Some((id, data)) = requests.next() {
+                self.complete(id, Reply::Data(data));
+            }
             let stalled = {
                 let mut pending = self.pending();
                 if pending.dead {
@@ -168,13 +173,15 @@ impl Connection {
                 pending.stalled
             };
             let wanted = if stalled { 0 } else { libc::POLLIN };
-            let ready =
-                match sys::poll([(self.fuse.as_fd(), wanted), (self.wake.as_fd(), libc::POLLIN)], None) {
-                    Ok(ready) => ready,
-                    Err(error) => return Some(format!("waiting for the kernel failed: {error}")),
-                };
+            let ready = match requests.poll([(self.fuse.as_fd(), wanted), (self.wake.as_fd(), libc::POLLIN)])
+            {
+                Ok(ready) => ready,
+                Err(error) => return Some(format!("waiting for the kernel failed: {error}")),
+            };
             if ready[1] != 0 {
                 self.wake.clear();
+            }
+            if ready[0] == 0 {
                 continue;
             }
             // It goes back to the pool before the next wait, which may be long.
@@ -219,13 +226,7 @@ impl Connection {
         }
     }
 
-    fn write(
-        &self,
-        header: Header,
-        head: &[u8; proto::HEAD_LEN],
-        data: Bytes,
-        requests: &Sender<Notification>,
-    ) {
+    fn write(&self, header: Header, head: &[u8; proto::HEAD_LEN], data: Bytes, requests: &mut Requests) {
         let mut r = Reader(head.get(proto::HEADER_LEN..).unwrap_or_default());
         let (Some(_handle), Some(offset), Some(len)) = (r.u64(), r.u64(), r.u32()) else { return };
         let result = if data.len() != len as usize || !self.is_inside(offset, u64::from(len)) {
@@ -238,7 +239,7 @@ impl Connection {
         self.queue(header.unique, Kind::Write(len), result, requests);
     }
 
-    fn dispatch(&self, header: Header, arguments: &[u8], requests: &Sender<Notification>) {
+    fn dispatch(&self, header: Header, arguments: &[u8], requests: &mut Requests) {
         let unique = header.unique;
         match header.opcode {
             proto::INIT => self.answer_kind(unique, init(arguments)),
@@ -254,7 +255,7 @@ impl Connection {
             proto::FLUSH | proto::ACCESS => self.answer(unique, 0, &[]),
             proto::RELEASE => {
                 self.answer(unique, 0, &[]);
-                requests.send(Notification::Released);
+                requests.notify(Notification::Released);
             }
             proto::FSYNC => self.queue(unique, Kind::Plain, Ok(Op::Flush), requests),
             proto::READ => {
@@ -311,7 +312,7 @@ impl Connection {
             && offset.checked_add(len).is_some_and(|end| end <= self.size())
     }
 
-    fn queue(&self, unique: u64, kind: Kind, op: Result<Op, i32>, requests: &Sender<Notification>) {
+    fn queue(&self, unique: u64, kind: Kind, op: Result<Op, i32>, requests: &mut Requests) {
         let op = match op {
             Ok(op) => op,
             Err(error) => return self.answer(unique, error, &[]),
@@ -325,7 +326,7 @@ impl Connection {
             pending.bytes += kind.bytes();
             pending.kinds.insert(unique, kind);
         }
-        requests.send(Notification::Request(BlockRequest { id: unique, op }));
+        requests.take(BlockRequest { id: unique, op });
     }
 }
 
@@ -345,17 +346,12 @@ fn init(arguments: &[u8]) -> Result<Vec<u8>, i32> {
 pub(super) fn spawn(
     connection: &Arc<Connection>,
     pool: BufferPool,
-    requests: Sender<Notification>,
-) -> io::Result<std::thread::JoinHandle<()>> {
+    mut requests: Requests,
+) -> io::Result<DeviceThread> {
     let connection = Arc::clone(connection);
-    std::thread::Builder::new().name("fuse".into()).spawn(move || {
-        if let Err(error) = sys::set_io_flusher() {
-            tracing::warn!(%error,
-                "The FUSE thread may deadlock on its device under memory pressure; run the engine with \
-                 CAP_SYS_RESOURCE.");
-        }
-        if let Some(reason) = connection.serve(&pool, &requests) {
-            requests.send(Notification::Gone(reason));
+    DeviceThread::spawn("fuse", move || {
+        if let Some(reason) = connection.serve(&pool, &mut requests) {
+            requests.notify(Notification::Gone(reason));
         }
     })
 }

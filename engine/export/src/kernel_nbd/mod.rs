@@ -8,8 +8,8 @@
 mod netlink;
 mod pump;
 
+use crate::bypass::Reader;
 use crate::carried::{self, Carrier, Work};
-use crate::channel::Sender;
 use crate::nbd::{self, Export, Limits, Session};
 use crate::node::{Node, system, warn_of_users};
 use crate::owner::{Label, Owner, owner_of, tag};
@@ -21,8 +21,6 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
-
-type Notification = carried::Notification<Attachment>;
 
 /// Whether this kernel has an NBD client that we may command.
 pub(crate) fn is_available() -> bool {
@@ -50,7 +48,7 @@ impl Carrier for Nbd {
     fn start(
         params: &DeviceParams,
         pool: &BufferPool,
-        notes: &Sender<Notification>,
+        reader: Reader<Attachment>,
     ) -> Result<Self, DeviceError> {
         let owner = Owner::current().map_err(system("reading /proc/self", "mount /proc"))?;
         let hint = "raise the process's resource limits";
@@ -68,8 +66,7 @@ impl Carrier for Nbd {
             bitmap: None,
         };
         let session = Session::transmission(export.clone(), Limits::default(), pool.clone());
-        let pump =
-            Pump::start(ours, session, notes.clone()).map_err(system("starting the NBD thread", hint))?;
+        let pump = Pump::start(ours, session, reader).map_err(system("starting the NBD thread", hint))?;
         Ok(Self { pump, kernel_end: Some(kernel_end), export, tag })
     }
 

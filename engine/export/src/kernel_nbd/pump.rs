@@ -1,15 +1,16 @@
 //! A thread between the socket of the kernel's NBD client and the engine's loop.
 
+use crate::bypass::Reader;
 use crate::carried::Notification;
 use crate::channel::{Receiver, Sender, channel};
 use crate::nbd::{InputBuf, Session};
+use crate::thread::DeviceThread;
 use crate::{Errno, Reply, sys};
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::thread::JoinHandle;
 
 /// From the engine's loop to the thread.
 enum Order {
@@ -22,7 +23,7 @@ enum Order {
 #[derive(Debug)]
 pub(super) struct Pump {
     orders: Sender<Order>,
-    thread: JoinHandle<()>,
+    thread: DeviceThread,
 }
 
 impl std::fmt::Debug for Order {
@@ -39,19 +40,14 @@ impl Pump {
     pub fn start<A: Send + 'static>(
         socket: OwnedFd,
         session: Session,
-        notes: Sender<Notification<A>>,
+        mut reader: Reader<A>,
     ) -> io::Result<Self> {
         sys::set_nonblocking(socket.as_fd())?;
         let (orders, inbox) = channel()?;
         let flow = Flow { socket: socket.into(), session, inbox, output: VecDeque::new(), input: None };
-        let thread = std::thread::Builder::new().name("nbd".into()).spawn(move || {
-            if let Err(error) = sys::set_io_flusher() {
-                tracing::warn!(%error,
-                    "The NBD thread may deadlock on its device under memory pressure; run the engine with \
-                     CAP_SYS_RESOURCE.");
-            }
-            if let Some(reason) = flow.run(&notes) {
-                notes.send(Notification::Gone(reason));
+        let thread = DeviceThread::spawn("nbd", move || {
+            if let Some(reason) = flow.run(&mut reader) {
+                reader.notify(Notification::Gone(reason));
             }
         })?;
         Ok(Self { orders, thread })
@@ -68,9 +64,7 @@ impl Pump {
     /// Ends the thread; what is unanswered gets an I/O error, and the socket is closed.
     pub fn stop(self) {
         self.orders.send(Order::Stop);
-        if self.thread.join().is_err() {
-            tracing::error!("The NBD thread panicked.");
-        }
+        self.thread.wait();
     }
 }
 
@@ -84,7 +78,7 @@ struct Flow {
 
 impl Flow {
     /// Runs until told to stop, or until the other end goes; gives the reason of the latter.
-    fn run<A>(mut self, notes: &Sender<Notification<A>>) -> Option<String> {
+    fn run<A>(mut self, reader: &mut Reader<A>) -> Option<String> {
         loop {
             while let Some(order) = self.inbox.next() {
                 match order {
@@ -98,11 +92,14 @@ impl Flow {
                     }
                 }
             }
+            while let Some((id, data)) = reader.next() {
+                self.session.complete(id, Reply::Data(data));
+            }
             if let Err(error) = self.receive().and_then(|()| self.send()) {
                 return Some(format!("I/O on the NBD client socket failed: {error}"));
             }
             while let Some(request) = self.session.next_request() {
-                notes.send(Notification::Request(request));
+                reader.take(request);
             }
             if let Some(why) = self.session.closed() {
                 return Some(why.to_string());
@@ -110,7 +107,7 @@ impl Flow {
             let reading = if self.input.is_some() { libc::POLLIN } else { 0 };
             let writing = if self.output.is_empty() { 0 } else { libc::POLLOUT };
             let wanted = [(self.socket.as_fd(), reading | writing), (self.inbox.event_fd(), libc::POLLIN)];
-            if let Err(error) = sys::poll(wanted, None) {
+            if let Err(error) = reader.poll(wanted) {
                 return Some(format!("waiting for the NBD client failed: {error}"));
             }
         }
@@ -173,6 +170,7 @@ mod tests {
     use crate::nbd::{Export, Limits};
     use crate::{BufferPool, Op};
     use std::io::Write;
+    use std::sync::Arc;
 
     fn next(notes: &Receiver<Notification<()>>) -> Notification<()> {
         loop {
@@ -200,7 +198,8 @@ mod tests {
         let pool = BufferPool::new(0);
         let (sender, notes) = channel::<Notification<()>>().unwrap();
         let session = Session::transmission(export, Limits::default(), pool.clone());
-        let pump = Pump::start(ours, session, sender).unwrap();
+        let pump =
+            Pump::start(ours, session, Reader::new(sender, Arc::default(), BufferPool::new(0))).unwrap();
         let mut client = UnixStream::from(theirs);
 
         // More than the socket holds, each way.
@@ -255,7 +254,8 @@ mod tests {
         };
         let (sender, notes) = channel::<Notification<()>>().unwrap();
         let session = Session::transmission(export, Limits::default(), BufferPool::new(0));
-        let pump = Pump::start(ours, session, sender).unwrap();
+        let pump =
+            Pump::start(ours, session, Reader::new(sender, Arc::default(), BufferPool::new(0))).unwrap();
         drop(theirs);
         assert!(matches!(next(&notes), Notification::Gone(reason) if reason.contains("closed unexpectedly")));
         pump.stop();

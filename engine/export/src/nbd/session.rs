@@ -5,7 +5,8 @@ use super::transmit::Pending;
 use super::{proto, transmit};
 use crate::{AlignedBuf, BlockRequest, BufferPool, Errno, Reply};
 use bytes::{BufMut, Bytes};
-use std::collections::{HashMap, VecDeque};
+use foldhash::HashMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Bytes asked from the connection at once while no large payload is expected. A payload's first
@@ -193,7 +194,7 @@ impl Session {
             end: 0,
             output: Output::default(),
             requests: VecDeque::new(),
-            pending: HashMap::new(),
+            pending: HashMap::default(),
             pending_bytes: 0,
             next_id: 0,
         }

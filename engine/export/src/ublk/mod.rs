@@ -11,8 +11,8 @@ mod pages;
 mod proto;
 mod queue;
 
+use crate::bypass::Reader;
 use crate::carried::{self, Carrier, Work};
-use crate::channel::Sender;
 use crate::node::{Node, system, warn_of_users};
 use crate::owner;
 use crate::sys::{self, DevNumber};
@@ -37,8 +37,6 @@ use std::time::Duration;
 
 pub use guard::{GUARD_DEVICE, guard_device};
 pub use pages::Pages;
-
-type Notification = carried::Notification<Attachment>;
 
 /// Requests at a time.
 const DEPTH: u16 = 128;
@@ -133,11 +131,7 @@ impl Carrier for Ublk {
     const KIND: BackendKind = BackendKind::Ublk;
     type Attachment = Attachment;
 
-    fn start(
-        params: &DeviceParams,
-        pool: &BufferPool,
-        _: &Sender<Notification>,
-    ) -> Result<Self, DeviceError> {
+    fn start(params: &DeviceParams, pool: &BufferPool, _: Reader<Attachment>) -> Result<Self, DeviceError> {
         let fail = |error| system("creating a ublk device", HINT)(error);
         let mut line = ControlHandle::open().map_err(fail)?;
         if let Some(orphan) = &params.orphan {

@@ -2,10 +2,11 @@
 //! whenever it can. Faults overlap, and each is repaired some time later.
 
 use super::{Damage, DiskOp, NAMES, Op, Plan, Step};
+use crate::bypass::Bypass;
 use crate::node::NodeConfig;
 use crate::rng::Rng;
 use crate::world::{MS, SECOND, US};
-use palisade_core::config::{Fencing, OnSuspendedPrimaryOutdated, QuorumOption, RateConfig};
+use palisade_core::config::{Fencing, OnSuspendedPrimaryOutdated, QuorumOption, RateConfig, ReadBalancing};
 use palisade_wire::enums::WireProtocol;
 
 /// Keeps this family's random numbers apart from those of the plan that it is derived from.
@@ -109,6 +110,11 @@ impl Plan {
         plan.careful = false;
         plan.fencing = layout.fences();
         plan.steps = steps(&mut rng, &plan.nodes);
+        if seed / 12 % 2 == 1 {
+            for node in &mut plan.nodes {
+                (node.bypass, node.disk.read_balancing) = (Bypass::WhileGranted, ReadBalancing::PreferLocal);
+            }
+        }
         // Not more, because faults rarely overlap with a resync at the automatic pace.
         if seed.is_multiple_of(5) {
             plan.nodes.iter_mut().for_each(|node| node.peer_device.rate = RateConfig::default());

@@ -78,6 +78,11 @@ impl Run<'_> {
             self.w.openers(n, 1);
         }
         self.w.request(n, vnr, op);
+        // A grant lasts only while reads keep coming.
+        if !self.w.nodes[n].config.bypass.is_never() {
+            let sector = self.w.rng.below(HOT_SECTORS);
+            self.w.request(n, vnr, FrontOp::Read { sector, count: 8 });
+        }
     }
 
     /// Each node acts on what its own engine shows, like a promoter: it tries a promotion if it sees no Primary, and its
