@@ -1,8 +1,8 @@
 //! The replica's side of the data path: writes from a peer, their epochs and acknowledgements, peer-acks
 //! (`spec/wire-protocol.md` §9).
 //!
-//! A barrier is acknowledged when every write of its epoch is finished and flushed. Later epochs wait for that, except
-//! where a roster is in force. A write holds its activity-log extents until the writer's peer-ack says which nodes
+//! A barrier is acknowledged when every write of its epoch is finished and flushed. Later epochs wait for that, unless
+//! the writer keeps the order itself. A write holds its activity-log extents until the writer's peer-ack says which nodes
 //! have it.
 
 mod epochs;
@@ -21,7 +21,7 @@ use crate::resync::is_syncing;
 use crate::rule::Rule;
 use crate::types::{NodeId, NodeMask, SECTOR, VolumeNr, sectors};
 use bytes::Bytes;
-use palisade_wire::enums::{ConnState, DiskState};
+use palisade_wire::enums::{ConnState, DiskState, WireProtocol};
 use palisade_wire::{BlockAck, Data, DpFlags, Packet, Trim};
 use peer_writes::{Incoming, PeerPayload, PeerRequest};
 use received_epochs::Order;
@@ -86,10 +86,10 @@ impl Core {
             && self.attached(v).is_some()
             && self.accepts_writes_of(n, v);
         let id = self.id();
-        let has_roster = self.roster_decides(v);
         let Some(c) = self.conns.get_mut(&n) else { return };
-        // A roster's Primary completes a write or a flush only when every holder has acknowledged it.
-        let waits = has_roster && c.link.roster && flags.contains(DpFlags::SEND_WRITE_ACK);
+        // With protocol C, an engine completes a write or a flush only when this node has acknowledged it. The offer of a
+        // roster shows that the peer is such an engine.
+        let waits = c.link.roster && c.net.protocol == WireProtocol::C && !c.net.two_primaries;
         let order = if waits { Order::ByWriter } else { Order::ByReplica };
         let may_begin = c.received.write(v, sector, len, block_id, usable.then_some(id), order);
         if !usable {
