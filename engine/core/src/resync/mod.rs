@@ -24,6 +24,7 @@ mod window;
 pub(crate) use checksum::ChecksumStep;
 pub(crate) use pace::{Load, Pace};
 pub(crate) use thin::Answer;
+pub(crate) use window::Window;
 
 use crate::auth::DigestAlg;
 use crate::core::{Core, Todo};
@@ -95,7 +96,7 @@ pub(crate) struct TargetState {
     pub unrecorded: Vec<(u64, u64)>,
     pub pace: Pace,
     /// Replaces the controller of `pace` if no rate is configured.
-    window: window::Window,
+    window: Window,
     /// Blocks are asked for by their digest.
     pub csums: Option<DigestAlg>,
     /// Both disks are of one generation: answers are compared with the own blocks.

@@ -110,7 +110,7 @@ impl Core {
     }
 
     /// The target does not see the application's reads here. So the source yields to them, and reads one block at a time.
-    fn yields_to_reads(&self, n: NodeId, v: VolumeNr) -> bool {
+    pub(crate) fn yields_to_reads(&self, n: NodeId, v: VolumeNr) -> bool {
         let is_read = self.devs.get(&v).and_then(|d| d.last_read).is_some_and(|at| self.now < at + TURN);
         is_read && self.pace_is_automatic(n, v)
     }

@@ -72,7 +72,7 @@ impl Core {
             pending: BTreeMap::new(),
             unrecorded: Vec::new(),
             pace: Pace::new(self.now),
-            window: super::window::Window::default(),
+            window: super::Window::default(),
             csums: self.resync_digest(n, v),
             compares,
             failed: false,

@@ -46,7 +46,7 @@ impl Core {
     }
 
     /// Whether [`window`] sets the pace, not DRBD's controller. A kernel delays its answers by rules of its own.
-    pub(super) fn pace_is_automatic(&self, n: NodeId, v: VolumeNr) -> bool {
+    pub(crate) fn pace_is_automatic(&self, n: NodeId, v: VolumeNr) -> bool {
         self.is_engine(n) && self.pds.get(&(n, v)).is_some_and(|p| p.cfg.has_default_rate())
     }
 

@@ -1,6 +1,6 @@
-//! The pace of a resync whose rate nobody has configured: it fills an idle link, and yields to the application.
+//! The pace of a resync or verify whose rate nobody has configured: it fills an idle link, and yields to the application.
 //!
-//! The target times one request after another. While the volume is idle, it keeps as much in flight as it can without
+//! The side that asks times one request after another. While the volume is idle, it keeps as much in flight as it can without
 //! making a request take much longer than the fastest one did. While the application uses the volume, it asks for one
 //! small batch at a time, and only for a share of the time.
 
@@ -22,7 +22,7 @@ const COST_MAX: Duration = TURN;
 
 /// See the head of this file.
 #[derive(Clone, Debug)]
-pub(super) struct Window {
+pub(crate) struct Window {
     sectors: u64,
     /// The request that is being timed, and when it was made.
     timed: Option<(u64, Time)>,

@@ -84,6 +84,12 @@ impl Core {
         }
     }
 
+    /// Whether the roster has yet to make this disk and a peer's equal: each may have other last writes of a lost Primary.
+    pub(crate) fn awaits_repair(&self, n: NodeId, v: VolumeNr) -> bool {
+        let differs = |one, other| self.report_of(one, v).differs.has(other);
+        self.roster_decides(v) && (differs(self.me, n) || differs(n, self.me))
+    }
+
     pub(super) fn reports(&self, n: NodeId, v: VolumeNr, flags: ReportFlags) -> bool {
         self.report_of(n, v).flags.contains(flags)
     }

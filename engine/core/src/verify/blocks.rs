@@ -2,6 +2,9 @@
 //!
 //! Both sides wait for a position in the Primary's stream, read, and digest. VerifyT answers with its digest, VerifyS
 //! compares and tells the result. A write to the block in between makes either side skip it.
+//!
+//! At the automatic pace, VerifyS asks for a range of many blocks as if it were one. Unless the range is equal, it asks again
+//! for each block, so that the results are as exact as DRBD's.
 
 use crate::core::{Core, IoTag};
 use crate::io::{IoError, Output, Stream};
@@ -16,6 +19,8 @@ use std::ops::Range;
 
 /// Questions of a peer that may be unanswered at a time.
 const QUESTIONS_MAX: usize = 16384;
+/// Sectors of the ranges under way at most, so that the peer takes a question about each of their blocks.
+pub(super) const IN_FLIGHT_MAX: u64 = QUESTIONS_MAX as u64 / 2 * 8;
 
 /// How far a block got.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,26 +83,36 @@ impl Core {
         self.run(n, v)?.blocks.get_mut(&sector)
     }
 
-    /// VerifyS: asks for up to so many sectors, block by block. Returns the sectors asked for.
-    pub(super) fn ask_to_verify(&mut self, n: NodeId, v: VolumeNr, quota: u64) -> u64 {
-        let size = self.verify_extent(v).1;
+    /// VerifyS: asks for up to `quota` sectors, in ranges of `range` sectors but at least a block. Returns the sectors asked for.
+    pub(super) fn ask_to_verify(&mut self, n: NodeId, v: VolumeNr, quota: u64, range: u64) -> u64 {
+        let size = self.verify_extent(v).1.max(range);
         let mut asked = 0;
         while asked < quota {
-            let block_id = self.id();
+            let id = self.id();
             let Some(run) = self.run(n, v).filter(|r| r.position < r.end) else { break };
-            let sector = run.position;
-            let sectors = size.min(run.end - sector);
-            let block = Block { id: block_id, sectors, phase: Phase::Asked, theirs: None, written: false };
-            let blksize = block.bytes();
-            run.blocks.insert(sector, block);
+            let (sector, sectors) = (run.position, size.min(run.end - run.position));
             run.position += sectors;
-            run.pace.asked(sectors);
             asked += sectors;
-            let r = BlockReq { sector, block_id, blksize };
-            let packet = self.with_dagtag(n, r).map_or(Packet::OvRequest(r), Packet::OvDagtagReq);
-            self.send_data(n, Some(v), packet);
+            self.ask_about(n, v, id, sector, sectors);
         }
         asked
+    }
+
+    fn ask_about(&mut self, n: NodeId, v: VolumeNr, id: u64, sector: u64, sectors: u64) {
+        let now = self.now;
+        let Some(run) = self.run(n, v) else { return };
+        let block = Block { id, sectors, phase: Phase::Asked, theirs: None, written: false };
+        let r = BlockReq { sector, block_id: id, blksize: block.bytes() };
+        run.blocks.insert(sector, block);
+        run.pace.asked(sectors);
+        run.window.asked(id, now);
+        let packet = self.with_dagtag(n, r).map_or(Packet::OvRequest(r), Packet::OvDagtagReq);
+        self.send_data(n, Some(v), packet);
+    }
+
+    /// Whether a verdict on so many sectors leaves open which of their blocks it is about.
+    fn is_inexact(&self, n: NodeId, v: VolumeNr, sectors: u64, verdict: Verdict) -> bool {
+        verdict != Verdict::Equal && self.is_engine(n) && sectors > self.verify_extent(v).1
     }
 
     /// VerifyS: the name of the question about a block, for answers that do not repeat it.
@@ -182,7 +197,7 @@ impl Core {
         let (id, sectors, len, written) = (b.id, b.sectors, b.bytes(), b.written);
         let must_answer = b.theirs.is_none() && self.speaks_84(n);
         let being_written = self.being_written(v, &(sector..sector + sectors));
-        if self.behind(node, dagtag) || must_answer && being_written {
+        if self.behind(node, dagtag) || must_answer && being_written || self.answer_yields(n, v) {
             return;
         }
         // The peer got more from a Primary that this node has lost.
@@ -198,6 +213,13 @@ impl Core {
         }
         self.update_device(v, |d| d.read_sectors += sectors);
         self.read_disk(v, IoTag::Verify { peer: n, sector, id }, sector, len);
+    }
+
+    /// VerifyS does not see the application's reads here. So VerifyT yields to them, and reads one range at a time.
+    fn answer_yields(&mut self, n: NodeId, v: VolumeNr) -> bool {
+        self.st.repl(n, v) == ReplState::VerifyT
+            && self.yields_to_reads(n, v)
+            && self.run(n, v).is_some_and(|r| r.blocks.values().any(|b| b.phase == Phase::Reading))
     }
 
     /// The own copy was read, or its digest is there.
@@ -228,6 +250,9 @@ impl Core {
             }
             _ => self.conclude_block(n, v, sector, None),
         }
+        if self.yields_to_reads(n, v) {
+            self.verify_waiting(v);
+        }
     }
 
     /// The own digest is there, or the block is skipped.
@@ -238,10 +263,12 @@ impl Core {
             let verdict = match own {
                 None => Verdict::Skipped,
                 Some(own) if own == theirs => Verdict::Equal,
-                Some(_) if self.may_be_a_write(n) => Verdict::Skipped,
+                Some(_) if self.may_be_a_write(n) || self.awaits_repair(n, v) => Verdict::Skipped,
                 Some(_) => Verdict::Different,
             };
-            self.send_verdict_on_block(n, v, r, verdict);
+            if !self.is_inexact(n, v, u64::from(r.blksize) / SECTOR, verdict) {
+                self.send_verdict_on_block(n, v, r, verdict);
+            }
             return self.block_is_done(n, v, sector, verdict);
         }
         // 8.4 waits for a digest of every block without end. It gets one when the write is over.
@@ -296,10 +323,20 @@ impl Core {
     }
 
     fn block_is_done(&mut self, n: NodeId, v: VolumeNr, sector: u64, verdict: Verdict) {
+        let (now, block) = (self.now, self.verify_extent(v).1);
         let Some(run) = self.run(n, v) else { return };
         let Some(b) = run.blocks.remove(&sector) else { return };
         run.pace.settled(b.sectors);
-        self.note_verdict(n, v, sector..sector + b.sectors, verdict);
+        run.window.settled(b.id, now);
+        let end = sector + b.sectors;
+        if !self.is_inexact(n, v, b.sectors, verdict) {
+            self.note_verdict(n, v, sector..end, verdict);
+        } else if !b.is_answered_here() {
+            for sector in (sector..end).step_by(block as usize) {
+                let id = self.id();
+                self.ask_about(n, v, id, sector, block.min(end - sector));
+            }
+        }
         self.refill_verify(n, v);
         self.check_verify_end(n, v);
     }

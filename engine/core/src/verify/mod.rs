@@ -17,12 +17,12 @@ pub(crate) use algorithms::set_digest_lens;
 
 use crate::core::{AdminError, AfterHandler, Core};
 use crate::io::{AdminId, Event};
-use crate::resync::{Pace, TURN};
+use crate::resync::{Pace, TURN, Window};
 use crate::status::{VerifyEnd, VerifyStatus};
 use crate::tables::refusal::{ConfigError, Refusal};
 use crate::twopc::Change;
 use crate::types::{NodeId, Time, VolumeNr};
-use blocks::Block;
+use blocks::{Block, IN_FLIGHT_MAX};
 use palisade_wire::Packet;
 use palisade_wire::enums::{DiskState, ReplState};
 use std::collections::BTreeMap;
@@ -64,6 +64,7 @@ struct Run {
     differing: Range<u64>,
     ranges: u32,
     pace: Pace,
+    window: Window,
     next_turn: Time,
     /// The last ping is out: its answer comes behind the results.
     ending: bool,
@@ -83,6 +84,7 @@ impl Run {
             differing: 0..0,
             ranges: 0,
             pace: Pace::new(now),
+            window: Window::default(),
             next_turn: now,
             ending: false,
         }
@@ -286,6 +288,9 @@ impl Core {
 
     pub(crate) fn verify_timers(&mut self) {
         let now = self.now;
+        if self.verify_deadline().is_none_or(|at| at > now) {
+            return;
+        }
         for (n, v) in self.pds.keys().copied().collect::<Vec<_>>() {
             let Some(run) = self.run(n, v).filter(|r| r.next_turn <= now) else { continue };
             run.next_turn = now + TURN;
@@ -308,10 +313,14 @@ impl Core {
         let (now, block) = (self.now, self.verify_extent(v).1);
         let left = self.run(n, v).map_or(0, |r| r.left() / block);
         let load = self.load(n, v, left);
+        if self.pace_is_automatic(n, v) {
+            self.run(n, v).into_iter().for_each(|run| run.window.turn(load));
+            return self.refill_verify(n, v);
+        }
         let Some(p) = self.pds.get_mut(&(n, v)) else { return };
         let Some(run) = &mut p.verify.running else { return };
         let quota = run.pace.turn(&p.cfg.rate, now, load);
-        self.ask_to_verify(n, v, quota);
+        self.ask_to_verify(n, v, quota, 0);
     }
 
     /// Keeps questions on their way between the turns.
@@ -319,11 +328,18 @@ impl Core {
         if !self.may_ask(n, v) {
             return;
         }
-        let load = self.load(n, v, 0);
+        let (load, automatic) = (self.load(n, v, 0), self.pace_is_automatic(n, v));
+        if let Some(run) = self.run(n, v).filter(|_| automatic) {
+            let in_flight = run.pace.in_flight();
+            let quota = run.window.quota(in_flight, load).min(IN_FLIGHT_MAX.saturating_sub(in_flight));
+            let range = run.window.request_max();
+            self.ask_to_verify(n, v, quota, range);
+            return;
+        }
         let Some(p) = self.pds.get(&(n, v)) else { return };
         let Some(run) = &p.verify.running else { return };
         let quota = run.pace.refill(&p.cfg.rate, load);
-        let asked = self.ask_to_verify(n, v, quota);
+        let asked = self.ask_to_verify(n, v, quota, 0);
         if let Some(run) = self.run(n, v) {
             run.pace.refilled(asked);
         }

@@ -55,15 +55,31 @@ fn heard(c: &Cluster, i: usize) -> usize {
 }
 
 #[test]
+fn engines_compare_large_ranges_and_only_the_blocks_of_a_range_that_differs() {
+    let mut c = filled(2);
+    let questions = |c: &mut Cluster| {
+        c.sent.clear();
+        c.ok(0, verify(1, Some(0), None));
+        ends(c);
+        c.sent.iter().filter(|s| matches!(s.packet, Packet::OvRequest(_) | Packet::OvDagtagReq(_))).count()
+    };
+    let blocks = c.nodes[0].data.len() / 4096;
+    let when_equal = questions(&mut c);
+    assert!(when_equal <= blocks / 32, "{when_equal} questions about {blocks} blocks");
+    damage(&mut c, 1, 40);
+    assert!((when_equal + 1..blocks / 8).contains(&questions(&mut c)));
+    assert_eq!((c.oos(0, 1), c.oos(1, 0)), (4, 4));
+}
+
+#[test]
 fn a_verify_finds_what_was_damaged_and_a_reconnect_repairs_exactly_that() {
     for asks in [0, 1] {
         let mut c = filled(2);
         c.ok(asks, verify(1 - asks as u8, None, None));
-        assert_eq!(
-            (c.repl(asks, 1 - asks as u8), c.repl(1 - asks, asks as u8)),
-            (ReplState::VerifyS, ReplState::VerifyT)
-        );
         ends(&mut c);
+        for (i, repl) in [(asks, ReplState::VerifyS), (1 - asks, ReplState::VerifyT)] {
+            assert!(c.nodes[i].states.iter().any(|s| s.repl(id(1 - i as u8), V) == repl));
+        }
         assert_eq!((c.oos(0, 1), c.oos(1, 0), heard(&c, 0), heard(&c, 1)), (0, 0, 0, 0), "equal replicas");
 
         for sector in [40, 800, 808, 3200] {
