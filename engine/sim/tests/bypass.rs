@@ -19,7 +19,7 @@ fn each_defect_of_a_front_end_returns_wrong_data() {
 
 #[test]
 fn a_seed_with_grants_uses_them() {
-    let outcome = seeds::run_caught(&Plan::roster(12));
+    let outcome = seeds::run_caught(&Plan::roster(15));
     assert_eq!(outcome.new_failure(), None);
     assert!(outcome.bypassed_reads > 0);
 }

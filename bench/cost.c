@@ -1,0 +1,132 @@
+/*
+ * Preloaded into the engines by bench/cost. Counts wake-ups, allocations and copies, and on SIGUSR2 has callgrind write its counts
+ * together with these. Needs glibc.
+ */
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <limits.h>
+#include <linux/io_uring.h>
+#include <sched.h>
+#include <signal.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <valgrind/callgrind.h>
+
+/* Smaller copies move structures, not payload. */
+#define PAYLOAD_MIN 2048
+#define SECOND_NS 1000000000L
+#define SLICE_NS 10000000
+#define READING_NS 2000
+
+void *__libc_malloc(size_t size);
+void *__libc_calloc(size_t count, size_t size);
+void *__libc_realloc(void *old, size_t size);
+void *__memmove_chk(void *to, const void *from, size_t len, size_t room);
+
+/* Valgrind runs one thread at a time. */
+static unsigned long allocations, copied, wakeups, added_calls;
+static long now_ns;
+static long (*real_syscall)(long, ...);
+
+void *malloc(size_t size)
+{
+	allocations++;
+	return __libc_malloc(size);
+}
+
+void *calloc(size_t count, size_t size)
+{
+	allocations++;
+	return __libc_calloc(count, size);
+}
+
+void *realloc(void *old, size_t size)
+{
+	allocations++;
+	return __libc_realloc(old, size);
+}
+
+void *memmove(void *to, const void *from, size_t len)
+{
+	if (len >= PAYLOAD_MIN)
+		copied += len;
+	return __memmove_chk(to, from, len, len);
+}
+
+void *memcpy(void *to, const void *from, size_t len) __attribute__((alias("memmove")));
+
+/*
+ * Debian 12's valgrind lets no other thread run, and delivers no signal, while one waits in io_uring_enter(2). So wait in
+ * slices, and yield between them. The counts leave out what that adds.
+ */
+static long wait_in_slices(long ring, const struct __kernel_timespec *limit)
+{
+	long left = limit ? limit->tv_sec * SECOND_NS + limit->tv_nsec : LONG_MAX;
+
+	do {
+		struct __kernel_timespec slice = { .tv_nsec = left < SLICE_NS ? left : SLICE_NS };
+		struct io_uring_getevents_arg argument = { .ts = (unsigned long)&slice };
+
+		sched_yield();
+		added_calls += 2;
+		if (real_syscall(SYS_io_uring_enter, ring, 0, 1, IORING_ENTER_GETEVENTS | IORING_ENTER_EXT_ARG, &argument,
+				 sizeof(argument)) == 0)
+			return 0;
+		now_ns += slice.tv_nsec;
+		left -= SLICE_NS;
+	} while (errno == ETIME && left > 0);
+	return -1;
+}
+
+long wrap(long number, long ring, long submit, long wanted, long flags, long argument, long size) __asm__("syscall");
+long wrap(long number, long ring, long submit, long wanted, long flags, long argument, long size)
+{
+	const struct io_uring_getevents_arg *limit = (void *)argument;
+
+	if (number != SYS_io_uring_enter || (unsigned int)wanted == 0)
+		return real_syscall(number, ring, submit, wanted, flags, argument, size);
+	wakeups++;
+	if (real_syscall(number, ring, submit, 0, 0, 0, 0) < 0)
+		return -1;
+	return wait_in_slices(ring, flags & IORING_ENTER_EXT_ARG ? (void *)limit->ts : NULL);
+}
+
+/*
+ * How often timers fire must not depend on how slowly valgrind runs. So the monotonic clock advances only by a fixed step
+ * for each reading, and by the waits that time out.
+ */
+int clock_gettime(clockid_t clock, struct timespec *time)
+{
+	if (clock == CLOCK_MONOTONIC) {
+		now_ns += READING_NS;
+		*time = (struct timespec){ .tv_sec = now_ns / SECOND_NS, .tv_nsec = now_ns % SECOND_NS };
+		return 0;
+	}
+	/* This is a system call only because valgrind has no vDSO. */
+	added_calls++;
+	return real_syscall(SYS_clock_gettime, clock, time);
+}
+
+static void dump(int signal)
+{
+	char text[128];
+
+	(void)signal;
+	snprintf(text, sizeof(text), "counts %lu %lu %lu %lu", added_calls, wakeups, allocations, copied);
+	added_calls = wakeups = allocations = copied = 0;
+	CALLGRIND_DUMP_STATS_AT(text);
+}
+
+__attribute__((constructor)) static void install(void)
+{
+	struct timespec real;
+
+	real_syscall = dlsym(RTLD_NEXT, "syscall");
+	real_syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &real);
+	/* An hour ahead, so that no deadline that a thread gives the kernel has passed already. */
+	now_ns = (real.tv_sec + 3600) * SECOND_NS;
+	signal(SIGUSR2, dump);
+}
