@@ -305,6 +305,8 @@ impl Core {
             return;
         }
         self.warn(v, format!("{DISSOLVED}: {why}"));
+        // Orders that are still on their way must not apply to the next roster.
+        self.reincarnate(v);
         self.store_ledger(v, None);
         self.gate_writes_on_superblock(v);
         self.restart_handshakes(v);
