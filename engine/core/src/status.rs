@@ -298,7 +298,15 @@ impl Core {
         let told = || self.peer_devices(c.peer).filter_map(|(v, p)| Some((v, &p.told.of_disk()?.set)));
         let diskless = |v, theirs| self.attached(v).is_none() && self.went_on(v, theirs);
         let by_peer = || told().any(|(v, theirs)| diskless(v, theirs));
-        if states.role == Role::Primary && (by_peer() || self.devs.keys().any(given_up)) {
+        // The only replica has been promoted, and does not connect to a second Primary.
+        let replaced = || {
+            let has_no_data = |v: &VolumeNr| states.disk(*v) <= DiskState::Inconsistent;
+            c.peer_role_hint == Role::Primary
+                && !c.net.two_primaries
+                && self.conns.len() == 1
+                && self.vnrs_without_roster().iter().any(has_no_data)
+        };
+        if states.role == Role::Primary && (by_peer() || replaced() || self.devs.keys().any(given_up)) {
             return Some(WaitsFor::OwnDemotion);
         }
         let is_behind = |v: VolumeNr, theirs: &UuidSet| {
