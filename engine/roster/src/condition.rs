@@ -41,6 +41,8 @@ pub(crate) enum Condition {
     HoldersConfirmWrites,
     TargetsConfirmWrites,
     HoldersConfirmReads,
+    MajorityConfirmsReads,
+    ReadMajorityHasHolder,
     // Caches and resyncs.
     RestartEndsCurrent,
     RestartAbortsResync,

@@ -219,7 +219,11 @@ impl Owner {
     /// was issued: they have answered since, or have granted a lease in which they promise no other term.
     #[must_use]
     pub fn may_read(&self, loyal: NodeMask) -> bool {
-        self.is_serving() && Condition::HoldersConfirmReads.met(loyal.contains(self.roster.holders))
+        // An election needs a majority or all holders, and cannot succeed without any holder.
+        let by_holders = Condition::HoldersConfirmReads.met(loyal.contains(self.roster.holders));
+        let by_majority = Condition::MajorityConfirmsReads.met(self.roster.is_majority(loyal, None))
+            && Condition::ReadMajorityHasHolder.met(!loyal.and(self.roster.holders).is_empty());
+        self.is_serving() && (by_holders || by_majority)
     }
 
     /// The node may have lost its cache or its record.

@@ -4,6 +4,7 @@
 //! So a request never depends on what a node confirmed before it was lost.
 
 use super::Mode;
+use super::seat::{Seat, Sent};
 use super::vote::LEASE;
 use crate::core::Core;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
@@ -76,7 +77,7 @@ impl Core {
             return self.roster_admits(v);
         }
         let safe = if self.is_primary() {
-            self.holders_are_loyal(v, arrival)
+            self.voters_are_loyal(v, arrival)
         } else {
             self.quorum_has_answered(v, arrival)
         };
@@ -86,15 +87,12 @@ impl Core {
         safe
     }
 
-    fn holders_are_loyal(&mut self, v: VolumeNr, arrival: u64) -> bool {
+    fn voters_are_loyal(&mut self, v: VolumeNr, arrival: u64) -> bool {
         let (now, next_id) = (self.now, self.next_id);
         self.update_agreement(v, |a| a.reads_until = now + READS_CONTINUE);
         let Some(owner) = self.owner(v) else { return false };
-        let (mut loyal, mut renew) = (self.me.mask(), false);
-        for n in owner.current().without(self.me).iter() {
-            let Some((seat, sent)) = self.seat(n, v).and_then(|seat| Some((seat, seat.confirmed?))) else {
-                continue;
-            };
+        let (mut loyal, mut renew) = (self.promised_voters(v).and(self.me.mask()), false);
+        for (n, seat, sent) in self.answers_of_voters(v) {
             let age = now.since(sent.at);
             if sent.order.serial >= arrival
                 || sent.order.flags.contains(OrderFlags::LEASE) && age < LEASE_USED
@@ -109,6 +107,20 @@ impl Core {
         owner.may_read(loyal)
     }
 
+    /// The nodes that have promised this leader's term, and have not been lost since.
+    fn promised_voters(&self, v: VolumeNr) -> NodeMask {
+        let Some(lead) = self.leadership(v) else { return NodeMask::EMPTY };
+        lead.incarnations.keys().copied().collect::<NodeMask>().and(lead.admitting.not())
+    }
+
+    /// The last order that each such peer has answered.
+    fn answers_of_voters(&self, v: VolumeNr) -> impl Iterator<Item = (NodeId, &Seat, Sent)> {
+        self.promised_voters(v).without(self.me).iter().filter_map(move |n| {
+            let seat = self.seat(n, v)?;
+            Some((n, seat, seat.confirmed?))
+        })
+    }
+
     /// The holders, if this Primary serves requests and has done so in this term.
     pub(crate) fn serving_holders(&self, v: VolumeNr) -> Option<NodeMask> {
         let owner = self.owner(v).filter(Owner::is_serving)?;
@@ -118,12 +130,16 @@ impl Core {
     /// Until when, up to `longest`, reads may start without the core. After that a read has to renew a lease.
     pub(crate) fn leases_fresh_until(&self, v: VolumeNr, longest: Time) -> Option<Time> {
         let owner = self.owner(v)?;
-        let (mut loyal, mut until) = (self.me.mask(), longest);
-        for n in owner.current().without(self.me).iter() {
-            let sent = self.seat(n, v)?.confirmed.filter(|s| s.order.flags.contains(OrderFlags::LEASE))?;
-            (loyal, until) = (loyal.with(n), until.min(sent.at + LEASE_FRESH));
-        }
-        (owner.may_read(loyal) && self.now < until).then_some(until)
+        let leases = || {
+            let leased =
+                self.answers_of_voters(v).filter(|(_, _, s)| s.order.flags.contains(OrderFlags::LEASE));
+            leased.map(|(n, _, sent)| (n, longest.min(sent.at + LEASE_FRESH)))
+        };
+        let own = self.promised_voters(v).and(self.me.mask());
+        let loyal_until =
+            |time| leases().filter(|(_, end)| *end >= time).fold(own, |loyal, (n, _)| loyal.with(n));
+        let ends = leases().map(|(_, end)| end).chain([longest]);
+        ends.filter(|end| self.now < *end && owner.may_read(loyal_until(*end))).max()
     }
 
     /// A Secondary has no lease. It knows the newest roster once a quorum has answered, and its disk states follow that.

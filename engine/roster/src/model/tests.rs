@@ -119,7 +119,9 @@ fn counterexample(condition: Condition) -> Option<String> {
         | C::DecideByQuorum
         | C::ServeOnlyIfDecided
         | C::HoldersConfirmWrites
-        | C::HoldersConfirmReads => search(cluster(1)),
+        | C::HoldersConfirmReads
+        | C::MajorityConfirmsReads
+        | C::ReadMajorityHasHolder => search(cluster(1)),
         C::HolderRecordsFirst => search(cluster(2)),
         C::ElectAloneOnlyIfDecided | C::DecideAloneOnlyIfDecided => {
             explore::<3, 3>(without(cluster(0))).counterexample
