@@ -2,6 +2,7 @@
 
 use palisade_control::{
     ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState, Role,
+    Verified,
 };
 use palisade_os::human;
 
@@ -152,8 +153,19 @@ impl Diagnosis<'_> {
             .replicas(volume)
             .filter(|(other, replica)| other.name != *who && is_comparable(replica))
             .collect();
-        let is_outvoted =
-            !others.is_empty() && others.iter().all(|(_, other)| other.out_of_sync == device.out_of_sync);
+        // Two Secondaries that differ also mark the blocks for their Primary, which says nothing about its disk.
+        let is_inferred = |peer: &ConnectionStatus| {
+            peer.peer_role == Role::Primary
+                && self.0.history.is_some()
+                && self.last_verify(peer, volume).is_none_or(|last| last.differed == 0)
+        };
+        let agrees = |(other, replica): &(&ConnectionStatus, &PeerDeviceStatus)| {
+            replica.out_of_sync == device.out_of_sync && !is_inferred(other)
+        };
+        if is_inferred(peer) && others.iter().any(|(_, other)| other.out_of_sync > 0) {
+            return None;
+        }
+        let is_outvoted = !others.is_empty() && others.iter().all(agrees);
         let is_confirmed = others.iter().any(|(other, replica)| {
             replica.out_of_sync == 0 && self.was_verified_beside(other, peer, volume)
         });
@@ -196,14 +208,17 @@ impl Diagnosis<'_> {
     /// Whether `witness` was verified completely, and at about the same time as `peer` or later.
     fn was_verified_beside(&self, witness: &ConnectionStatus, peer: &ConnectionStatus, volume: u16) -> bool {
         const SAME_RUN_SECONDS: u64 = 3600;
-        let last = |peer: &ConnectionStatus| {
-            self.0.history.as_ref()?.peers.get(&peer.peer_node_id)?.verified.get(&volume)
-        };
-        last(witness).zip(last(peer)).is_some_and(|(witness, peer)| {
-            witness.complete
-                && witness.differed == 0
-                && witness.at.saturating_add(SAME_RUN_SECONDS) >= peer.at
-        })
+        self.last_verify(witness, volume).zip(self.last_verify(peer, volume)).is_some_and(
+            |(witness, peer)| {
+                witness.complete
+                    && witness.differed == 0
+                    && witness.at.saturating_add(SAME_RUN_SECONDS) >= peer.at
+            },
+        )
+    }
+
+    fn last_verify(&self, peer: &ConnectionStatus, volume: u16) -> Option<&Verified> {
+        self.0.history.as_ref()?.peers.get(&peer.peer_node_id)?.verified.get(&volume)
     }
 
     /// A resync that does not go on.

@@ -354,6 +354,33 @@ fn a_reconnect_is_advised_only_if_a_third_replica_confirms_the_primary() {
 }
 
 #[test]
+fn a_secondary_is_outvoted_only_by_a_verify_with_its_primary() {
+    let texts = |primary_differed: u64| {
+        let found = told(|r| {
+            r.role = Role::Secondary;
+            r.connections[0].peer_devices[0].out_of_sync = 4;
+            let (name, peer_role) = ("charlie".into(), Role::Primary);
+            r.connections.push(ConnectionStatus {
+                name,
+                peer_node_id: 2,
+                peer_role,
+                ..r.connections[0].clone()
+            });
+            let verified = |differed| serde_json::json!({"verified": {"0": {"at": 7, "complete": true, "differed": differed}}});
+            let peers = serde_json::json!({"1": verified(4), "2": verified(primary_differed)});
+            r.history = serde_json::from_value(serde_json::json!({ "peers": peers })).unwrap();
+        });
+        found.into_iter().map(|problem| problem.text).collect::<Vec<_>>().join("\n")
+    };
+    assert!(texts(4).contains("the local disk is probably the bad one"));
+    let text = texts(0);
+    assert!(
+        text.contains("out of sync with bob") && !text.contains("charlie") && !text.contains("probably"),
+        "{text}"
+    );
+}
+
+#[test]
 fn an_inconsistent_disk_is_not_forced_beside_a_peer_that_is_not_lost() {
     for (role, state, waits_for) in [
         (Role::Secondary, ConnectionState::StandAlone, None),

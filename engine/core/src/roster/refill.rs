@@ -211,6 +211,8 @@ impl Core {
     /// The resync has ended with this mark.
     pub(crate) fn is_filled(&mut self, v: VolumeNr, mark: u64) {
         self.update_agreement(v, |a| a.filled = mark);
+        // The resync has replaced every marked block. A peer that still differs has marks of its own.
+        self.towards_peers(v).for_each(|(_, p)| p.verify.forget_found());
         self.store_superblock(v);
     }
 }

@@ -101,6 +101,10 @@ impl Run {
 }
 
 impl Verify {
+    pub(crate) fn forget_found(&mut self) {
+        self.found = 0;
+    }
+
     pub fn status(&self, now: Time) -> Option<VerifyStatus> {
         self.running.as_ref().map(|r| VerifyStatus {
             start: r.start,
