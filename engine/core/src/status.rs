@@ -300,10 +300,9 @@ impl Core {
         let by_peer = || told().any(|(v, theirs)| diskless(v, theirs));
         // The only replica has been promoted, and does not connect to a second Primary.
         let replaced = || {
-            let has_no_data = |v: &VolumeNr| states.disk(*v) <= DiskState::Inconsistent;
+            let has_no_data = |v: &VolumeNr| self.depends_on_only_peer(states.disk(*v));
             c.peer_role_hint == Role::Primary
                 && !c.net.two_primaries
-                && self.conns.len() == 1
                 && self.vnrs_without_roster().iter().any(has_no_data)
         };
         if states.role == Role::Primary && (by_peer() || replaced() || self.devs.keys().any(given_up)) {

@@ -83,6 +83,11 @@ impl Core {
         self.compare_and_go(n, v, pdsk, occasion, None)
     }
 
+    /// Whether a node with this disk has no data apart from its only peer's.
+    pub(crate) fn depends_on_only_peer(&self, disk: DiskState) -> bool {
+        self.conns.len() == 1 && disk <= DiskState::Inconsistent
+    }
+
     /// One of two rival Primaries cannot serve: it has no quorum, or no data apart from its only peer's. It will be demoted, so
     /// both ends of this connection must keep trying. A rival that is a third node does not tell, but only one can have quorum.
     /// A kernel gives up in that case, and so does this node towards it.
@@ -92,7 +97,7 @@ impl Core {
             return true;
         }
         let votes = self.cfg.resource.quorum != QuorumOption::Off;
-        let no_data = |disk: DiskState| self.conns.len() == 1 && disk <= DiskState::Inconsistent;
+        let no_data = |disk| self.depends_on_only_peer(disk);
         let peer_cannot = |(_, p): (_, &PeerDevice)| {
             p.link.handshake.heard.is_some_and(|w| votes && !w.quorum() || w.disk().is_some_and(no_data))
         };
