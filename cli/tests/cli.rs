@@ -156,6 +156,21 @@ fn a_broken_configuration_does_not_hide_what_runs() {
     assert!(site.ok("drbdadm status").starts_with("r0 role:Secondary\n"));
 }
 
+/// The fake engine refuses every verify.
+#[test]
+fn a_verify_continues_with_the_next_peer_after_a_failure() {
+    let site = Fixture::new();
+    let third = "on gamma { node-id 2; device minor 1077; disk /dev/null/x; meta-disk internal; address 127.0.0.3:7788; }
+        connection-mesh { hosts alpha beta gamma; }
+        on beta";
+    let conf = std::fs::read_to_string(site.path("drbd.conf")).unwrap();
+    std::fs::write(site.path("drbd.conf"), conf.replace("on beta", third)).unwrap();
+    site.up();
+    let (code, _, err) = site.run("drbdadm verify r0");
+    assert_ne!(code, 0);
+    assert!(err.contains("verify r0 1 0") && err.contains("verify r0 2 0"), "{err}");
+}
+
 /// Somebody is writing the file of another resource.
 #[test]
 fn a_half_written_file_of_another_resource_stops_nothing() {

@@ -155,7 +155,8 @@ fn each(targets: &[Target], exec: &Exec<'_>, request: &Request, run: EachFn) -> 
             }
             let code = run(target, exec, request).unwrap_or_else(|f| f.report());
             worst = worst.max(code);
-            if code != 0 {
+            // A peer that is down must not keep a scheduled verify from the others.
+            if code != 0 && request.verb != "verify" {
                 failed = Some(place);
             }
         }

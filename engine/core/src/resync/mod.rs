@@ -24,7 +24,6 @@ mod window;
 pub(crate) use checksum::ChecksumStep;
 pub(crate) use pace::{Load, Pace};
 pub(crate) use thin::Answer;
-pub(crate) use window::Window;
 
 use crate::auth::DigestAlg;
 use crate::core::{Core, Todo};
@@ -95,8 +94,6 @@ pub(crate) struct TargetState {
     /// Requests that wait until the bitmap on disk says that their blocks are missing: its generation, the request.
     pub unrecorded: Vec<(u64, u64)>,
     pub pace: Pace,
-    /// Replaces the controller of `pace` if no rate is configured.
-    window: Window,
     /// Blocks are asked for by their digest.
     pub csums: Option<DigestAlg>,
     /// Both disks are of one generation: answers are compared with the own blocks.

@@ -3,6 +3,7 @@
 //! A block counts as in sync only when its data is written here; it must never be asked for without its range held.
 
 use super::{Answer, ChecksumStep, Ending, Load, TURN, TargetPhase, TargetRequest, checksum, window};
+use crate::config::RateConfig;
 use crate::core::{Core, IoTag, Todo};
 use crate::intervals::Holder;
 use crate::io::{Event, IoError, Output};
@@ -32,22 +33,19 @@ impl Core {
 
     fn resync_turn(&mut self, n: NodeId, v: VolumeNr) {
         let (now, load) = (self.now, self.load(n, v, self.bits_towards(n, v)));
-        let automatic = self.pace_is_automatic(n, v);
-        let Some(p) = self.pds.get_mut(&(n, v)) else { return };
-        let Some(t) = &mut p.link.target else { return };
-        t.window.turn(load);
-        let quota = match automatic {
-            true => t.window.quota(t.pace.in_flight(), load),
-            false => t.pace.turn(&p.cfg.rate, now, load),
-        };
+        let rate = self.configured_rate(n, v);
+        let Some(t) = self.target(n, v) else { return };
+        let quota = t.pace.turn(rate, now, load);
         self.ask(n, v, quota);
         self.event(Event::PeerDevice(n, v));
         self.todo(Todo::CheckResyncEnd(n, v));
     }
 
-    /// Whether [`window`] sets the pace, not DRBD's controller. A kernel delays its answers by rules of its own.
-    pub(crate) fn pace_is_automatic(&self, n: NodeId, v: VolumeNr) -> bool {
-        self.is_engine(n) && self.pds.get(&(n, v)).is_some_and(|p| p.cfg.has_default_rate())
+    /// The options for DRBD's controller, or `None` if the pace is automatic. With a kernel it never is, because a kernel
+    /// delays its answers by rules of its own.
+    pub(crate) fn configured_rate(&self, n: NodeId, v: VolumeNr) -> Option<RateConfig> {
+        let config = &self.pds.get(&(n, v))?.cfg;
+        (!self.is_engine(n) || !config.has_default_rate()).then_some(config.rate)
     }
 
     /// What the pace of asking a peer depends on.
@@ -68,14 +66,8 @@ impl Core {
             return;
         }
         let load = self.load(n, v, 0);
-        if self.pace_is_automatic(n, v) {
-            let quota = self.target(n, v).map_or(0, |t| t.window.quota(t.pace.in_flight(), load));
-            self.ask(n, v, quota);
-            return;
-        }
-        let Some(p) = self.pds.get(&(n, v)) else { return };
-        let Some(t) = &p.link.target else { return };
-        let quota = t.pace.refill(&p.cfg.rate, load);
+        let Some(t) = self.target(n, v) else { return };
+        let quota = t.pace.refill(load);
         let asked = self.ask(n, v, quota);
         if let Some(t) = self.target(n, v) {
             t.pace.refilled(asked);
@@ -85,19 +77,17 @@ impl Core {
     /// Sends requests until `quota` sectors are asked for. Unless the rate is fixed, the last request may go beyond
     /// that. Returns the sectors asked for.
     fn ask(&mut self, n: NodeId, v: VolumeNr, quota: u64) -> u64 {
-        let fixed = self.pds.get(&(n, v)).is_some_and(|p| p.cfg.rate.plan_ahead == 0);
-        let csums = self.target(n, v).is_some_and(|t| t.csums.is_some());
-        let (full, thin) = (u64::from(BIO_SIZE_MAX) / SECTOR, self.thin_sectors(n, v));
-        let border = thin.unwrap_or(full);
+        let Some(t) = self.target(n, v) else { return 0 };
+        let (rate, request_max, csums) = (t.pace.config(), t.pace.request_max(), t.csums.is_some());
+        let (automatic, fixed) = (rate.is_none(), rate.is_some_and(|rate| rate.plan_ahead == 0));
+        let thin = self.thin_sectors(n, v);
+        let border = thin.unwrap_or(u64::from(BIO_SIZE_MAX) / SECTOR);
         let largest = if csums { checksum::REQUEST_MAX } else { border };
-        let automatic = self.pace_is_automatic(n, v);
-        let (quota, largest) = match self.target(n, v) {
-            Some(t) if automatic && thin.is_none() => (quota, largest.min(t.window.request_max())),
+        let (quota, largest) = match thin {
+            None => (quota, largest.min(request_max)),
+            Some(_) if automatic || fixed => (quota, largest),
             // Small requests are to add up to as much as large ones would.
-            _ if thin.is_some() && !fixed && !automatic => {
-                (quota.div_ceil(full).saturating_mul(full), largest)
-            }
-            _ => (quota, largest),
+            Some(_) => (quota.div_ceil(request_max).saturating_mul(request_max), largest),
         };
         // Only a disk that comes back Inconsistent knows after a crash that it was being overwritten.
         let unrecorded =
@@ -115,7 +105,7 @@ impl Core {
             let largest = if fixed { largest.min(quota - asked) } else { largest };
             let Some((start, end)) = self.next_dirty(n, v, largest, border) else { break };
             let len = ((end - start) * SECTOR) as u32;
-            let Some(d) = self.devs.get(&v) else { return asked };
+            let Some(d) = self.devs.get(&v) else { break };
             if d.locks.overlapping(start, end).next().is_some() {
                 // Its bits stay; the next round over the bitmap finds it again.
                 skipped += 1;
@@ -128,7 +118,6 @@ impl Core {
             self.update_device(v, |d| d.locks.insert(id, start, end, Holder::ResyncAsked(n)));
             if let Some(t) = self.target(n, v) {
                 t.pending.insert(id, TargetRequest { sector: start, len, phase: TargetPhase::Reading });
-                t.pace.asked(end - start);
             }
             asked += end - start;
             last = Some(id);
@@ -136,7 +125,7 @@ impl Core {
         }
         let now = self.now;
         if let Some((t, id)) = self.target(n, v).zip(last) {
-            t.window.asked(id, now);
+            t.pace.asked(asked, id, now);
         }
         asked
     }
@@ -292,8 +281,7 @@ impl Core {
         let now = self.now;
         let t = self.target(n, v)?;
         let r = t.pending.remove(&id)?;
-        t.window.settled(id, now);
-        t.pace.settled(u64::from(r.len) / SECTOR);
+        t.pace.settled(u64::from(r.len) / SECTOR, id, now);
         self.unlock(v, id, r.sector);
         Some(r)
     }

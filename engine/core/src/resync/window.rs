@@ -5,7 +5,6 @@
 //! small batch at a time, and only for a share of the time.
 
 use super::{Load, TURN};
-use crate::tables::rate::application_is_active;
 use crate::types::{BIO_SIZE_MAX, SECTOR, Time};
 use std::time::Duration;
 
@@ -22,12 +21,16 @@ const COST_MAX: Duration = TURN;
 
 /// See the head of this file.
 #[derive(Clone, Debug)]
-pub(crate) struct Window {
+pub(super) struct Window {
     sectors: u64,
     /// The request that is being timed, and when it was made.
     timed: Option<(u64, Time)>,
     fastest: Duration,
-    /// The application was active in the last turn.
+    /// How long the last timed request took.
+    latest: Duration,
+    /// Time since the last turn in which the application was active.
+    unused: Duration,
+    /// The application is active.
     yields: bool,
     /// [`Load::moved`] at the last turn.
     moved: Option<u64>,
@@ -41,6 +44,8 @@ impl Default for Window {
             sectors: BATCH,
             timed: None,
             fastest: Duration::MAX,
+            latest: Duration::ZERO,
+            unused: Duration::ZERO,
             yields: false,
             moved: None,
             spent: Duration::ZERO,
@@ -50,13 +55,17 @@ impl Default for Window {
 
 impl Window {
     pub fn turn(&mut self, load: Load) {
-        self.yields = self.was_used(load);
+        self.unused = if self.was_used(load) { Duration::ZERO } else { self.unused.saturating_add(TURN) };
+        // The application's next write may be behind the batch, or take as long to arrive as a request does.
+        self.yields =
+            self.was_used(load) || self.yields && (self.timed.is_some() || self.unused < self.latest);
         self.moved = Some(load.moved);
         self.spent = self.spent.saturating_sub(SHARE);
     }
 
+    /// Any I/O counts: an application that waits behind the resync gets very little of it done.
     fn was_used(&self, load: Load) -> bool {
-        application_is_active(load.writing, load.moved, self.moved.unwrap_or(load.moved))
+        load.writing || self.moved.is_some_and(|moved| load.moved > moved)
     }
 
     /// The sectors to ask for now.
@@ -86,16 +95,22 @@ impl Window {
     pub fn settled(&mut self, id: u64, now: Time) {
         let Some((_, since)) = self.timed.take_if(|(timed, _)| *timed == id) else { return };
         let took = now.since(since);
-        self.fastest = self.fastest.min(took);
+        self.latest = took;
+        // The smallest window causes no queue, so a slow request means that the path itself has become slower.
+        let measures_path = !self.yields && self.sectors <= BATCH && took > self.tolerated();
+        self.fastest = if measures_path { took } else { self.fastest.min(took) };
         if self.yields {
             self.spent += took.min(COST_MAX);
         } else {
-            // Half as much again as the fastest one keeps a long link full while the window varies.
-            let wanted = self.fastest * 3 / 2 + QUEUE_DELAY;
-            let scaled = u128::from(self.sectors) * wanted.as_nanos() / took.as_nanos().max(1);
+            let scaled = u128::from(self.sectors) * self.tolerated().as_nanos() / took.as_nanos().max(1);
             let scaled = u64::try_from(scaled).unwrap_or(u64::MAX);
             self.sectors = scaled.clamp(self.sectors / 2, self.sectors.saturating_mul(2)).max(BATCH);
         }
+    }
+
+    /// How long a request may take. Half as much again as the fastest one keeps a long link full while the window varies.
+    fn tolerated(&self) -> Duration {
+        self.fastest.saturating_add(self.fastest / 2).saturating_add(QUEUE_DELAY)
     }
 }
 
@@ -105,63 +120,145 @@ mod tests {
     use std::collections::VecDeque;
 
     const RUN: Duration = Duration::from_secs(30);
-    /// MiB/s and round trip: from a WAN link to a fast LAN.
-    const LINKS: [(u64, Duration); 5] = [
-        (1, Duration::from_millis(120)),
-        (12, Duration::from_millis(100)),
-        (110, Duration::from_millis(20)),
-        (110, Duration::from_micros(300)),
-        (1000, Duration::from_micros(100)),
+    /// KiB/s and round trip: from a WAN link to a fast LAN.
+    const LINKS: [(u64, Duration); 6] = [
+        (1 << 10, Duration::from_millis(120)),
+        (5 << 10, Duration::from_micros(300)),
+        (12 << 10, Duration::from_millis(100)),
+        (110 << 10, Duration::from_millis(20)),
+        (110 << 10, Duration::from_micros(300)),
+        (1000 << 10, Duration::from_micros(100)),
     ];
 
-    /// A resync over a link that carries one request after another. Returns the percentage of the link that it used, and the
-    /// longest time that a request waited for the link in the second half.
-    fn resync((mib_per_s, round_trip): (u64, Duration), is_busy: bool) -> (u64, Duration) {
-        let load = Load { journal_in_use: false, writing: is_busy, moved: 0, left: 0, max_buffers: 2048 };
-        let (mut window, mut requests) = (Window::default(), VecDeque::<(u64, u64, Time)>::new());
-        let (mut now, mut next_turn, mut link_free) = (Time(0), Time(0), Time(0));
-        let (mut id, mut done, mut longest) = (0, 0, Duration::ZERO);
-        while now < Time(0) + RUN {
-            if let Some((id, sectors, end)) = requests.pop_front_if(|(_, _, end)| *end < next_turn) {
-                (now, done) = (end, done + sectors);
-                window.settled(id, now);
-            } else {
-                (now, next_turn) = (next_turn, next_turn + TURN);
-                window.turn(load);
-            }
-            let mut quota = window.quota(requests.iter().map(|(_, sectors, _)| sectors).sum(), load);
-            while quota > 0 {
-                let sectors = window.request_max();
-                if now > Time(0) + RUN / 2 {
-                    longest = longest.max(link_free.since(now));
-                }
-                link_free =
-                    link_free.max(now) + Duration::from_nanos(sectors * 1_000_000_000 / (mib_per_s << 11));
-                (id, quota) = (id + 1, quota.saturating_sub(sectors));
-                requests.push_back((id, sectors, link_free + round_trip));
-                if quota == 0 {
-                    window.asked(id, now);
-                }
-            }
+    /// A resync over a link that carries one transfer after another.
+    #[derive(Default)]
+    struct Resync {
+        kib_per_s: u64,
+        round_trip: Duration,
+        window: Window,
+        now: Time,
+        next_turn: Time,
+        link_free: Time,
+        /// ID, sectors and end of each request.
+        requests: VecDeque<(u64, u64, Time)>,
+        last_id: u64,
+        /// When the application's write arrives. It has one in flight, or none if it is idle.
+        write: Option<Time>,
+        moved: u64,
+    }
+
+    /// What happened during [`RUN`].
+    #[derive(Debug, Default)]
+    struct Outcome {
+        percent_of_link: u64,
+        /// The longest time that a request waited for the link in the second half.
+        waited: Duration,
+        writes: u64,
+    }
+
+    impl Resync {
+        fn new((kib_per_s, round_trip): (u64, Duration)) -> Self {
+            Self { kib_per_s, round_trip, ..Self::default() }
         }
-        (done * 100 / (mib_per_s << 11) / RUN.as_secs(), longest)
+
+        /// Returns the end of the transfer.
+        fn send(&mut self, sectors: u64) -> Time {
+            let takes = Duration::from_nanos(sectors * 500_000_000 / self.kib_per_s);
+            self.link_free = self.link_free.max(self.now) + takes;
+            self.link_free + self.round_trip
+        }
+
+        fn load(&self) -> Load {
+            Load { journal_in_use: false, writing: false, moved: self.moved, left: 0, max_buffers: 2048 }
+        }
+
+        fn run(&mut self) -> Outcome {
+            let (start, mut done, mut outcome) = (self.now, 0, Outcome::default());
+            while self.now < start + RUN {
+                let ends = [self.requests.front().map(|(_, _, end)| *end), self.write];
+                self.now = ends.into_iter().flatten().fold(self.next_turn, Time::min);
+                if let Some((id, sectors, _)) = self.requests.pop_front_if(|(_, _, end)| *end == self.now) {
+                    done += sectors;
+                    self.window.settled(id, self.now);
+                } else if self.write == Some(self.now) {
+                    (self.moved, outcome.writes) = (self.moved + 8, outcome.writes + 1);
+                    self.write = Some(self.send(8));
+                    continue;
+                } else {
+                    self.next_turn = self.now + TURN;
+                    self.window.turn(self.load());
+                }
+                let in_flight = self.requests.iter().map(|(_, sectors, _)| sectors).sum();
+                let mut quota = self.window.quota(in_flight, self.load());
+                while quota > 0 {
+                    if self.now > start + RUN / 2 {
+                        outcome.waited = outcome.waited.max(self.link_free.since(self.now));
+                    }
+                    let sectors = self.window.request_max();
+                    let end = self.send(sectors);
+                    (self.last_id, quota) = (self.last_id + 1, quota.saturating_sub(sectors));
+                    self.requests.push_back((self.last_id, sectors, end));
+                    if quota == 0 {
+                        self.window.asked(self.last_id, self.now);
+                    }
+                }
+            }
+            Outcome { percent_of_link: done * 50 / self.kib_per_s / RUN.as_secs(), ..outcome }
+        }
     }
 
     #[test]
     fn an_idle_link_is_filled_and_its_queue_stays_short() {
         for link in LINKS {
-            let (percent, waited) = resync(link, false);
-            assert!(percent >= 90, "{link:?}: {percent} %");
-            assert!(waited <= 2 * (link.1 + QUEUE_DELAY), "{link:?}: waited {waited:?}");
+            let outcome = Resync::new(link).run();
+            assert!(outcome.percent_of_link >= 90, "{link:?}: {outcome:?}");
+            let batch = Duration::from_millis(BATCH * 500 / link.0);
+            assert!(outcome.waited <= 2 * (link.1 + QUEUE_DELAY).max(batch), "{link:?}: {outcome:?}");
         }
     }
 
     #[test]
-    fn an_active_application_keeps_most_of_the_link_and_the_resync_continues() {
+    fn the_link_stays_full_when_its_latency_changes() {
         for link in LINKS {
-            let (percent, waited) = resync(link, true);
-            assert!((1..=33).contains(&percent), "{link:?}: {percent} %");
-            assert_eq!(waited, Duration::ZERO, "{link:?}");
+            let mut resync = Resync::new(link);
+            for more in [0, 15, 50, 0].map(Duration::from_millis) {
+                resync.round_trip = link.1 + more;
+                let outcome = resync.run();
+                // `max-buffers` is the limit on a fast and long link.
+                let possible = 100 * 8192 * 1000 / link.0 / resync.round_trip.as_millis().max(1) as u64;
+                let expected = possible.min(100) * 8 / 10;
+                assert!(outcome.percent_of_link >= expected, "{link:?} + {more:?}: {outcome:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_link_is_filled_again_when_the_writer_stops() {
+        for link in LINKS {
+            let mut resync = Resync::new(link);
+            resync.write = Some(resync.send(8));
+            resync.run();
+            resync.write = None;
+            let outcome = resync.run();
+            assert!(outcome.percent_of_link >= 90, "{link:?}: {outcome:?}");
+        }
+    }
+
+    /// The writer waits for each write, so the target sees only a few while the resync fills the link.
+    #[test]
+    fn a_writer_keeps_most_of_its_rate_and_the_resync_continues() {
+        for link in LINKS {
+            let mut resync = Resync::new(link);
+            resync.run();
+            resync.write = Some(resync.send(8));
+            let outcome = resync.run();
+            let alone = RUN.as_secs_f64() / (link.1.as_secs_f64() + 4.0 / link.0 as f64);
+            assert!(outcome.writes as f64 >= 0.65 * alone, "{link:?}: {outcome:?} of {alone}");
+            assert!(outcome.percent_of_link <= 33, "{link:?}: {outcome:?}");
+            assert!(resync.requests.len() <= 1, "{link:?}");
+            let before = resync.last_id;
+            resync.run();
+            assert!(resync.last_id - before >= RUN.as_secs(), "{link:?}: less than a batch per second");
         }
     }
 }

@@ -348,6 +348,13 @@ impl Core {
                 let why = self.vnrs().into_iter().filter_map(|v| self.quorum_of(&self.st, v).explanation);
                 e.info.extend(why.map(|x| x.to_string()));
             }
+            let invalidates = matches!(
+                op.change,
+                Change::Resync { to: ReplState::StartingSyncT | ReplState::WFBitMapT, .. }
+            );
+            if invalidates && self.is_primary() && r == Err(Refusal::ConnectedOutdates) {
+                e.info.push("A Primary cannot be invalidated. Demote it first.".to_owned());
+            }
             if let Some(n) = op.declined_by.filter(|_| r == Err(Refusal::RefusedByPeer)) {
                 let name = self.conns.get(&n).map_or("", |c| &c.name);
                 e.info.push(format!("Declined by peer {name} (id: {n}), see the log there"));

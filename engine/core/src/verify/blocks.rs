@@ -6,6 +6,7 @@
 //! At the automatic pace, VerifyS asks for a range of many blocks as if it were one. Unless the range is equal, it asks again
 //! for each block, so that the results are as exact as DRBD's.
 
+use super::Run;
 use crate::core::{Core, IoTag};
 use crate::io::{IoError, Output, Stream};
 use crate::rule::Rule;
@@ -20,7 +21,7 @@ use std::ops::Range;
 /// Questions of a peer that may be unanswered at a time.
 const QUESTIONS_MAX: usize = 16384;
 /// Sectors of the ranges under way at most, so that the peer takes a question about each of their blocks.
-pub(super) const IN_FLIGHT_MAX: u64 = QUESTIONS_MAX as u64 / 2 * 8;
+const IN_FLIGHT_MAX: u64 = QUESTIONS_MAX as u64 / 2 * 8;
 
 /// How far a block got.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -83,9 +84,17 @@ impl Core {
         self.run(n, v)?.blocks.get_mut(&sector)
     }
 
-    /// VerifyS: asks for up to `quota` sectors, in ranges of `range` sectors but at least a block. Returns the sectors asked for.
-    pub(super) fn ask_to_verify(&mut self, n: NodeId, v: VolumeNr, quota: u64, range: u64) -> u64 {
-        let size = self.verify_extent(v).1.max(range);
+    /// VerifyS: asks for up to `quota` sectors: in ranges at the automatic pace, otherwise block by block. Returns the sectors
+    /// asked for.
+    pub(super) fn ask_to_verify(&mut self, n: NodeId, v: VolumeNr, quota: u64) -> u64 {
+        let block = self.verify_extent(v).1;
+        let Some(Run { pace, .. }) = self.run(n, v) else { return 0 };
+        let (quota, size) = match pace.config() {
+            None => {
+                (quota.min(IN_FLIGHT_MAX.saturating_sub(pace.in_flight())), block.max(pace.request_max()))
+            }
+            Some(_) => (quota, block),
+        };
         let mut asked = 0;
         while asked < quota {
             let id = self.id();
@@ -104,8 +113,7 @@ impl Core {
         let block = Block { id, sectors, phase: Phase::Asked, theirs: None, written: false };
         let r = BlockReq { sector, block_id: id, blksize: block.bytes() };
         run.blocks.insert(sector, block);
-        run.pace.asked(sectors);
-        run.window.asked(id, now);
+        run.pace.asked(sectors, id, now);
         let packet = self.with_dagtag(n, r).map_or(Packet::OvRequest(r), Packet::OvDagtagReq);
         self.send_data(n, Some(v), packet);
     }
@@ -326,8 +334,7 @@ impl Core {
         let (now, block) = (self.now, self.verify_extent(v).1);
         let Some(run) = self.run(n, v) else { return };
         let Some(b) = run.blocks.remove(&sector) else { return };
-        run.pace.settled(b.sectors);
-        run.window.settled(b.id, now);
+        run.pace.settled(b.sectors, b.id, now);
         let end = sector + b.sectors;
         if !self.is_inexact(n, v, b.sectors, verdict) {
             self.note_verdict(n, v, sector..end, verdict);

@@ -17,12 +17,12 @@ pub(crate) use algorithms::set_digest_lens;
 
 use crate::core::{AdminError, AfterHandler, Core};
 use crate::io::{AdminId, Event};
-use crate::resync::{Pace, TURN, Window};
+use crate::resync::{Pace, TURN};
 use crate::status::{VerifyEnd, VerifyStatus};
 use crate::tables::refusal::{ConfigError, Refusal};
 use crate::twopc::Change;
 use crate::types::{NodeId, Time, VolumeNr};
-use blocks::{Block, IN_FLIGHT_MAX};
+use blocks::Block;
 use palisade_wire::Packet;
 use palisade_wire::enums::{DiskState, ReplState};
 use std::collections::BTreeMap;
@@ -64,14 +64,13 @@ struct Run {
     differing: Range<u64>,
     ranges: u32,
     pace: Pace,
-    window: Window,
     next_turn: Time,
     /// The last ping is out: its answer comes behind the results.
     ending: bool,
 }
 
 impl Run {
-    fn new(now: Time, range: Range<u64>) -> Self {
+    fn new(now: Time, range: Range<u64>, pace: Pace) -> Self {
         Self {
             since: now,
             start: range.start,
@@ -83,8 +82,7 @@ impl Run {
             found: 0,
             differing: 0..0,
             ranges: 0,
-            pace: Pace::new(now),
-            window: Window::default(),
+            pace,
             next_turn: now,
             ending: false,
         }
@@ -151,11 +149,18 @@ impl Core {
             return Some(Ok(()));
         }
         if let Some(start) = start {
-            if start >= size {
+            let invalid = match stop {
+                _ if start >= size => {
+                    Some(format!("The start sector is beyond the end of the device ({size} sectors)."))
+                }
+                Some(stop) if stop < start => {
+                    Some(format!("The stop sector ({stop}) is before the start sector ({start})."))
+                }
+                _ => None,
+            };
+            if let Some(why) = invalid {
                 let mut refused = AdminError::from(ConfigError::InvalidRequest);
-                refused
-                    .info
-                    .push(format!("The start sector is beyond the end of the device ({size} sectors)."));
+                refused.info.push(why);
                 return Some(Err(refused));
             }
             verify.next = start / block * block;
@@ -169,6 +174,7 @@ impl Core {
     /// VerifyS or VerifyT was entered.
     pub(crate) fn verify_begins(&mut self, n: NodeId, v: VolumeNr, asks: bool) {
         let (now, (size, block)) = (self.now, self.verify_extent(v));
+        let pace = Pace::new(self.configured_rate(n, v), now);
         let Some(p) = self.pds.get_mut(&(n, v)) else { return };
         let verify = &mut p.verify;
         // The other side learns of the start by the first request, of the stop when it comes.
@@ -181,7 +187,7 @@ impl Core {
             0..size
         };
         let start = range.start;
-        verify.running = Some(Run::new(now, range));
+        verify.running = Some(Run::new(now, range, pace));
         if asks {
             self.info((n, v), format!("Starting Online Verify from sector {start}"));
         }
@@ -316,15 +322,10 @@ impl Core {
         }
         let (now, block) = (self.now, self.verify_extent(v).1);
         let left = self.run(n, v).map_or(0, |r| r.left() / block);
-        let load = self.load(n, v, left);
-        if self.pace_is_automatic(n, v) {
-            self.run(n, v).into_iter().for_each(|run| run.window.turn(load));
-            return self.refill_verify(n, v);
-        }
-        let Some(p) = self.pds.get_mut(&(n, v)) else { return };
-        let Some(run) = &mut p.verify.running else { return };
-        let quota = run.pace.turn(&p.cfg.rate, now, load);
-        self.ask_to_verify(n, v, quota, 0);
+        let (load, rate) = (self.load(n, v, left), self.configured_rate(n, v));
+        let Some(run) = self.run(n, v) else { return };
+        let quota = run.pace.turn(rate, now, load);
+        self.ask_to_verify(n, v, quota);
     }
 
     /// Keeps questions on their way between the turns.
@@ -332,18 +333,10 @@ impl Core {
         if !self.may_ask(n, v) {
             return;
         }
-        let (load, automatic) = (self.load(n, v, 0), self.pace_is_automatic(n, v));
-        if let Some(run) = self.run(n, v).filter(|_| automatic) {
-            let in_flight = run.pace.in_flight();
-            let quota = run.window.quota(in_flight, load).min(IN_FLIGHT_MAX.saturating_sub(in_flight));
-            let range = run.window.request_max();
-            self.ask_to_verify(n, v, quota, range);
-            return;
-        }
-        let Some(p) = self.pds.get(&(n, v)) else { return };
-        let Some(run) = &p.verify.running else { return };
-        let quota = run.pace.refill(&p.cfg.rate, load);
-        let asked = self.ask_to_verify(n, v, quota, 0);
+        let load = self.load(n, v, 0);
+        let Some(run) = self.run(n, v) else { return };
+        let quota = run.pace.refill(load);
+        let asked = self.ask_to_verify(n, v, quota);
         if let Some(run) = self.run(n, v) {
             run.pace.refilled(asked);
         }

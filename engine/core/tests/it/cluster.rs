@@ -153,6 +153,14 @@ fn invalidate_resyncs_everything() {
 }
 
 #[test]
+fn invalidate_on_a_primary_says_to_demote_it() {
+    let mut c = Cluster::formed(2);
+    let refused = c.admin(0, Command::Invalidate { vnr: V, from: None, reset_bitmap: true }).unwrap_err();
+    assert_eq!(refused.code, -6);
+    assert!(refused.info.iter().any(|line| line.contains("Demote it first")), "{refused:?}");
+}
+
+#[test]
 fn split_brain_is_refused_and_resolved_by_discarding() {
     let mut c = Cluster::formed(2);
     c.ok(0, Command::Demote { force: false });

@@ -144,6 +144,7 @@ fn refusals() {
     assert_eq!(code(&mut c, verify(7, None, None)), 171);
     options(&mut c, &verifying());
     assert_eq!(code(&mut c, verify(1, Some(u64::MAX), None)), 162, "beyond the end");
+    assert_eq!(code(&mut c, verify(1, Some(900), Some(100))), 162, "the stop is before the start");
     c.slow(1, Slow::Read);
     c.ok(0, verify(1, None, Some(u64::MAX)));
     assert_eq!(code(&mut c, verify(1, None, None)), -8);
@@ -336,11 +337,7 @@ fn a_fixed_rate_is_kept() {
     for kib_per_s in [250, 1000, 3000] {
         let mut c = Cluster::new(2, QuorumOption::Off);
         c.wait_connected();
-        let rate = RateConfig { plan_ahead: 0, resync_rate: kib_per_s, ..RateConfig::default() };
-        for i in 0..2 {
-            let opts = PeerDeviceConfig { rate, ..PeerDeviceConfig::default() };
-            c.ok(i, Command::SetPeerDevice { vnr: V, peer: id(1 - i as u8), opts });
-        }
+        set_rate(&mut c, Some(RateConfig { plan_ahead: 0, resync_rate: kib_per_s, ..RateConfig::default() }));
         c.ok(0, Command::Promote { force: true });
         c.wait("a resync", |c| c.repl(1, 0) == ReplState::SyncTarget);
         let (before, seconds) = (c.oos(1, 0), 3);
@@ -351,14 +348,63 @@ fn a_fixed_rate_is_kept() {
     }
 }
 
+/// Sets the rate options on both nodes; `None` removes them.
+fn set_rate(c: &mut Cluster, rate: Option<RateConfig>) {
+    for i in 0..2 {
+        let opts = PeerDeviceConfig {
+            rate: rate.unwrap_or_default(),
+            rate_is_set: rate.is_some(),
+            ..PeerDeviceConfig::default()
+        };
+        c.ok(i, Command::SetPeerDevice { vnr: V, peer: id(1 - i as u8), opts });
+    }
+}
+
+fn limited_to(max_rate: u32) -> Option<RateConfig> {
+    Some(RateConfig { max_rate, ..RateConfig::default() })
+}
+
+#[test]
+fn a_new_limit_is_not_charged_for_what_was_copied_before() {
+    for before in [None, limited_to(0)] {
+        let mut c = Cluster::formed(2);
+        set_rate(&mut c, before);
+        c.slow(0, Slow::Read);
+        c.begin(0, Command::InvalidateRemote { vnr: V, peer: id(1), reset_bitmap: true });
+        c.wait("a request", |c| c.held() > 0);
+        let total = c.oos(1, 0);
+        while total - c.oos(1, 0) < 4096 {
+            c.release_one();
+        }
+        set_rate(&mut c, limited_to(200));
+        c.advance(SECOND);
+        c.release();
+        let left = c.oos(1, 0);
+        c.advance(SECOND * 5);
+        let done = left - c.oos(1, 0);
+        assert!((800..=1200).contains(&done), "{done} of {left} KiB in 5 s after {before:?}");
+    }
+}
+
+/// A request of the usual size would use up so much of the limit that the pause after it looks like a stall.
+#[test]
+fn a_low_limit_does_not_cause_a_reconnect() {
+    let mut c = Cluster::formed(2);
+    set_rate(&mut c, limited_to(20));
+    c.begin(0, Command::InvalidateRemote { vnr: V, peer: id(1), reset_bitmap: true });
+    c.wait("a resync", |c| c.repl(1, 0) == ReplState::SyncTarget);
+    for _ in 0..6 {
+        let left = c.oos(1, 0);
+        c.advance(SECOND * 10);
+        let done = left - c.oos(1, 0);
+        assert!((160..=240).contains(&done), "{done} KiB in 10 s");
+    }
+}
+
 /// KiB/s of a resync while the application writes, and the KiB that are left after six seconds.
 fn beside_a_writer(min_rate: u32) -> (u64, u64) {
     let mut c = Cluster::formed(2);
-    for i in 0..2 {
-        let rate = RateConfig { min_rate, ..RateConfig::default() };
-        let opts = PeerDeviceConfig { rate, rate_is_set: true, ..PeerDeviceConfig::default() };
-        c.ok(i, Command::SetPeerDevice { vnr: V, peer: id(1 - i as u8), opts });
-    }
+    set_rate(&mut c, Some(RateConfig { min_rate, ..RateConfig::default() }));
     let write = |c: &mut Cluster, k| {
         c.slow(1, Slow::Write);
         c.submit(0, BlockOp::Write { sector: 2 * EXTENT, data: vec![k; 65536].into(), fua: false });
