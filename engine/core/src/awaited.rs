@@ -287,6 +287,7 @@ impl Core {
                     true => {
                         // Nobody has sent anything to a peer that restarted: it lacks nothing.
                         self.update_peer_device(n, v, |p| p.left = None);
+                        self.recheck_stalled(n, v);
                         // Only one side may have them, and not be the one that starts the resync. A kernel that lacks
                         // nothing stays Outdated until a peer tells of a change.
                         let news =

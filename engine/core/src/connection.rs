@@ -159,6 +159,7 @@ pub(crate) struct VolumeLink {
     /// The peer is a kernel Primary that had bits for this disk when they connected, and no resync has ended since.
     pub joined_behind: bool,
     pub attach: AttachTalk,
+    pub recheck: crate::inference::recheck::Recheck,
     pub bitmap: BitmapExchange,
     /// What is not in order with this peer.
     pub awaited: Option<crate::awaited::Awaited>,

@@ -59,6 +59,8 @@ pub(crate) enum IoTag {
     Checksum { peer: NodeId, id: u64, step: ChecksumStep },
     /// The read or the digest of a block that is verified.
     Verify { peer: NodeId, sector: u64, id: u64 },
+    /// The own copy of marked blocks that may be equal to a peer's.
+    Recheck { peer: NodeId, id: u64 },
     /// A step of a scrub or of a repair.
     Scrub { id: u64, io: crate::scrub::ScrubIo },
     /// Before the epoch of a replicated write is called stable.
@@ -576,6 +578,7 @@ impl Core {
         self.revoke_reads();
         let old = std::mem::replace(&mut self.st, new);
         self.interrupt_scrubs();
+        self.interrupt_rechecks();
         self.effects(&old, tag);
         Ok(true)
     }

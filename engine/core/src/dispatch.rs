@@ -216,6 +216,7 @@ impl Core {
             IoTag::ResyncTargetCompare { peer, id } => self.own_block_compared(v, peer, id, result),
             IoTag::Checksum { peer, id, step } => self.checksum_step(v, peer, id, step, result),
             IoTag::Verify { peer, sector, id } => self.verify_io_done(v, peer, sector, id, result),
+            IoTag::Recheck { peer, id } => self.recheck_read_done(v, peer, id, result),
             IoTag::Scrub { id, io } => self.scrub_io_done(v, id, io, result),
             IoTag::EpochFlush { peer, serial } => self.epoch_flushed(v, peer, serial, result.is_ok()),
             IoTag::AppFlush { id } => self.app_flush_done(v, id, result.is_ok()),

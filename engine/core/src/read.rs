@@ -242,16 +242,16 @@ impl Core {
             (false, None) => {
                 self.drop_link(n, ConnState::ProtocolError, "unsolicited read reply");
             }
+            (true, None) => self.recheck_answered(n, d.block_id, Some(data)),
             // Failed over to another source meanwhile.
-            (false, Some(_)) | (true, None) => {}
+            (false, Some(_)) => {}
         }
     }
 
     pub(crate) fn got_read_refusal(&mut self, n: NodeId, id: u64) {
         if self.conns.get_mut(&n).is_some_and(|c| c.reads.remove(&id)) {
-            if let Some(r) = self.reads.get_mut(&id) {
-                r.tried = r.tried.with(n);
-            }
+            let Some(r) = self.reads.get_mut(&id) else { return self.recheck_answered(n, id, None) };
+            r.tried = r.tried.with(n);
             self.route_read(id);
         }
     }

@@ -106,6 +106,9 @@ pub enum Rule {
     /// says that one lacks a write. Each was resynced beside the other, and did not know that the other got the same
     /// blocks.
     FollowersForgetBits,
+    /// Blocks that are marked between two idle UpToDate replicas are compared first. A resync would make a replica that
+    /// lacks nothing Inconsistent.
+    RecheckBeforeResync,
     /// A disk that a Primary attaches is not resynced from a peer whose data is older than what that Primary works on.
     AttachedDiskTakesNoOlderData,
     /// A kernel that is Primary and attaches a disk gets no data from a replica that is behind it. It would take that as
@@ -202,6 +205,8 @@ pub enum Rule {
     NewPrimaryWorksOnNewest,
     /// A node without a disk takes a replica as Outdated while it knows of newer data. It would read old blocks.
     DisklessKnowsWhoIsBehind,
+    /// It also tells that replica, which becomes Outdated. The replica could be promoted otherwise.
+    DisklessTellsWhoIsBehind,
     /// A write that a lost Primary sent is marked for the others when it ends, not only when the Primary is lost. The
     /// resync of its block may have cleared the mark, with the data of before.
     LateWriteMarksOthers,
@@ -483,6 +488,8 @@ pub(crate) fn of_kernels() -> RuleSet {
         Rule::PingBeforeAnotherPrimary,
         Rule::NewPrimaryWorksOnNewest,
         Rule::DisklessKnowsWhoIsBehind,
+        Rule::DisklessTellsWhoIsBehind,
+        Rule::RecheckBeforeResync,
         Rule::TwoQuorateSidesAreSplit,
         Rule::NoQuorumFromAbandonedTarget,
         Rule::RememberWhoHasNewer,

@@ -18,7 +18,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 
 impl Core {
     /// A volume is connected without a resync: equal generations mean equal data (`spec/metadata.md` §9.4), unless
-    /// bits say otherwise. Those are never dropped: they are resynced, from whom [`Self::bits_between_equals`] says.
+    /// bits say otherwise. Those are never dropped: they are compared or resynced, by whom [`Self::bits_between_equals`] says.
     pub(crate) fn settle_bits(&mut self, n: NodeId, v: VolumeNr) {
         self.kick_writes(v);
         if self.roster_in_force(v) {
@@ -32,6 +32,7 @@ impl Core {
             EqualBits::Unknown => {}
             bits if self.speaks_84(n) => self.level_with_84(n, v, bits),
             EqualBits::TheirsToSend => {}
+            EqualBits::MineToSend if self.recheck(n, v) => {}
             // Both know of the bits by the identifiers' packets; the source asks.
             EqualBits::MineToSend => {
                 let change = crate::twopc::Change::Resync { peer: n, vnr: v, to: ReplState::WFBitMapS };

@@ -6,9 +6,12 @@ use crate::device::Device;
 use crate::handshake::{HandshakeResult, Outcome};
 use crate::io::LogLevel;
 use crate::rule::Rule;
+use crate::tables::quorum::QuorumOption;
 use crate::tables::uuid::{UuidSet, is_generation, is_just_created, same};
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
+
+pub(crate) const SEEN_NEWER: &str = "The peer is diskless, but has seen newer data than the local disk holds";
 
 impl Core {
     /// The peer has no disk.
@@ -28,10 +31,24 @@ impl Core {
         }
         let mut result = HandshakeResult::established();
         if !primary && self.superseded_by(n, v) {
-            self.warn((n, v), "The peer is diskless, but has seen newer data than the local disk holds");
+            self.warn((n, v), SEEN_NEWER);
             result.own_disk = Some(self.st.disk(v).min(DiskState::Outdated));
         }
         Ok(result)
+    }
+
+    /// A connected Secondary without a disk has named a generation that this disk lacks. Beside a Primary or with quorum, this
+    /// node is about to follow that generation instead.
+    pub(crate) fn is_told_to_be_behind(&self, n: NodeId, v: VolumeNr) -> bool {
+        let no_primary = !self.is_primary() && self.st.primary_peers().is_empty();
+        let quorate = self.cfg.resource.quorum != QuorumOption::Off && self.st.quorum(v);
+        no_primary
+            && !quorate
+            && self.st.disk(v) == DiskState::UpToDate
+            && self.st.rests_beside(n, v, DiskState::Diskless)
+            && self.is_engine(n)
+            && self.superseded_by(n, v)
+            && self.follows(Rule::DisklessTellsWhoIsBehind)
     }
 
     /// A peer went on from the data that this node without a disk has seen.

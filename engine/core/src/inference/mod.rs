@@ -23,6 +23,7 @@
 //! | a new generation: who has to hear of it before it is stored | [`announced`] |
 //! | data that this node knows of and its disk lacks | `newer` |
 //! | bits that a third node says are needless | `in_sync` |
+//! | bits that a comparison of the blocks shows to be needless | [`recheck`] |
 //!
 //! Each node says in its identifiers what a crash may have taken from its copy ([`Crash`]). [`told`] has what the peers say.
 
@@ -30,7 +31,7 @@ pub(crate) mod announced;
 mod between;
 mod compare;
 mod complete;
-mod diskless;
+pub(crate) mod diskless;
 pub(crate) mod equal;
 mod in_sync;
 mod lost_primary;
@@ -38,6 +39,7 @@ mod newer;
 pub(crate) mod objections;
 pub(crate) mod own_disk;
 mod peer_disk;
+pub(crate) mod recheck;
 pub(crate) mod reconcile;
 #[cfg(test)]
 mod tests;

@@ -184,7 +184,12 @@ impl Core {
         };
         // A Secondary may find out beside the source. Without it, it would be promoted.
         let would_win = |m: NodeId, p: &PdStates| !self.st.connected(m) || primary && is_target(p.repl);
-        let mut peers = self.st.peers_of(v).filter(|_| self.st.disk(v) < DiskState::UpToDate);
+        // The comparison with this disk shows a Secondary that it is behind.
+        let tells = !primary
+            && self.st.disk(v) == DiskState::Outdated
+            && self.older_generation(n, v)
+            && self.is_engine(n);
+        let mut peers = self.st.peers_of(v).filter(|_| self.st.disk(v) < DiskState::UpToDate && !tells);
         peers.find(|(m, p)| *m != n && would_win(*m, p) && went_on(*m)).map(|(m, _)| m)
     }
 

@@ -72,6 +72,9 @@ impl Core {
         self.update_peer_device(n, v, |p| p.link.distrusted = behind);
         if behind {
             self.warn((n, v), "The cluster has newer data than the peer; treating the peer as Outdated");
+            if self.is_engine(n) && self.follows(Rule::DisklessTellsWhoIsBehind) {
+                self.send_uuids(n, v, UuidFlags::empty(), 0);
+            }
         }
         let event = if behind { DiskEvent::LeftBehind } else { DiskEvent::IsCurrent };
         self.force("judged", |s| s.peer_disk_event(n, v, event));

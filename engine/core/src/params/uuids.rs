@@ -8,6 +8,7 @@ use crate::core::{Core, Todo};
 use crate::device::Device;
 use crate::disk_event::DiskEvent;
 use crate::inference::Crash;
+use crate::inference::diskless::SEEN_NEWER;
 use crate::inference::told::PeerUuids;
 use crate::io::Event;
 use crate::resync::exchange::add_bits;
@@ -226,6 +227,10 @@ impl Core {
             // The peer has followed into this Primary's generation. From here on, bits between the two count.
             self.settle_bits(n, v);
         }
+        if u.dirty_bits == 0 && self.unexplained_bits(n, v) && self.may_recheck(n, v) {
+            // The peer has compared the blocks that it had marked. Those marked here are next.
+            self.settle_bits(n, v);
+        }
         // The peer was forced to be UpToDate while both were Inconsistent.
         let forced = self.st.disk(v) == DiskState::Inconsistent
             && self.st.pdsk(n, v) == DiskState::UpToDate
@@ -281,6 +286,10 @@ impl Core {
             let other = self.st.pdsk(n, v) == DiskState::Diskless && !same(u.uuid, self.my_generation(v));
             if other && !primary && self.plays_kernel && self.st.disk(v) == DiskState::UpToDate {
                 self.force("left-behind", |s| s.disk_event(v, DiskEvent::LeftBehind));
+            }
+            if self.is_told_to_be_behind(n, v) {
+                self.warn((n, v), SEEN_NEWER);
+                self.force("superseded", |s| s.disk_event(v, DiskEvent::LeftBehind));
             }
             self.recalc("current-uuid");
         }

@@ -262,7 +262,7 @@ impl Core {
             self.clear_slot(n, v);
             self.todo(Todo::SendUuids { vnr: v, except: Some(n), got_stable: false });
         }
-        self.update_peer_device(n, v, |p| p.link.filled_here = true);
+        self.update_peer_device(n, v, |p| (p.link.filled_here, p.link.recheck.gave_up) = (true, false));
         self.write_bitmap(v);
     }
 }
