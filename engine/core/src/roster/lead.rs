@@ -83,6 +83,7 @@ impl Core {
         self.note_losses(v);
         let Some(newest) = self.newest_roster(v) else { return };
         self.check_takeover(v, newest);
+        self.check_rival(v, newest);
         let (primary, used) = (self.is_primary(), self.agreement(v).is_some_and(|a| a.used));
         if !primary {
             // Only a Primary owes its users the writes that no flush has covered.
@@ -129,6 +130,21 @@ impl Core {
             a.used && a.continues.is_some()
         });
         if replaced == Some(true) {
+            self.step_down(v, REPLACED);
+        }
+    }
+
+    /// A Primary without users may be elected again after another node has led. It cannot while the holders serve that node,
+    /// and it would keep its own voters from connecting to them.
+    fn check_rival(&mut self, v: VolumeNr, newest: Roster) {
+        let serves_rival = |n| !self.st.connected(n) && self.reports(n, v, ReportFlags::SEES_PRIMARY);
+        let is_replaced = self.is_primary()
+            && !self.is_deposed(v)
+            && self.leadership(v).is_none_or(|lead| lead.term.promotion != newest.version.term.promotion)
+            && newest.holders.without(self.me).iter().any(serves_rival)
+            && self.usable_holders(v, newest).is_empty();
+        if is_replaced {
+            self.update_agreement(v, |a| a.used = true);
             self.step_down(v, REPLACED);
         }
     }

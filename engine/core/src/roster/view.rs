@@ -111,8 +111,17 @@ impl Core {
             _ if holders.is_empty() => newest.is_quorum(votes, None),
             _ if holders.iter().all(|n| self.has_lost_writes(n, v)) => false,
             Some(owner) if self.is_primary() => owner.can_decide(votes, None),
-            _ => newest.is_quorum(votes, None) || s.primary_peers().iter().any(follows),
+            _ => {
+                newest.is_quorum(votes, None) && self.could_elect(v, votes)
+                    || s.primary_peers().iter().any(follows)
+            }
         })
+    }
+
+    /// An election counts only what the voters have recorded, not a roster that this node has merely heard of.
+    fn could_elect(&self, v: VolumeNr, votes: NodeMask) -> bool {
+        let recorded = votes.iter().filter_map(|n| self.voter_of(n, v).roster()).reduce(Roster::newer);
+        recorded.is_some_and(|roster| roster.is_quorum(votes, None))
     }
 
     /// Sets each whole disk to UpToDate if it is a holder, else to Outdated. Returns false if no roster says so.
