@@ -106,7 +106,7 @@ pub(crate) enum Todo {
     Room(VolumeNr),
     /// Re-examine requests that were held while frozen.
     Thaw,
-    /// A peer that lacks nothing is current from now on.
+    /// Replication with a peer has begun. One that lacks nothing is current from now on.
     Joins(NodeId, VolumeNr),
     /// The own disk has become UpToDate: peers may lack bits of its data.
     Level(VolumeNr),
@@ -418,7 +418,10 @@ impl Core {
             Todo::CheckResyncEnd(n, v) => self.check_resync_end(n, v),
             Todo::Reconcile => self.reconcile_when_written(),
             Todo::Room(v) => self.offer_room(v),
-            Todo::Joins(n, v) => self.joins(n, v),
+            Todo::Joins(n, v) => {
+                self.refuse_if_resync_began(n, v);
+                self.joins(n, v);
+            }
             Todo::Level(v) => self.peers().into_iter().for_each(|n| self.level_peer(n, v)),
             Todo::Congested(n) => self.congested(n),
             Todo::Down => self.down_step(),

@@ -9,7 +9,7 @@ use crate::rule::Rule;
 use crate::tables::quorum::QuorumOption;
 use crate::tables::uuid::{UuidSet, is_generation, is_just_created, same};
 use crate::types::{NodeId, VolumeNr};
-use palisade_wire::enums::{DiskState, ReplState};
+use palisade_wire::enums::{DiskState, ReplState, Role};
 
 pub(crate) const SEEN_NEWER: &str = "The peer is diskless, but has seen newer data than the local disk holds";
 
@@ -22,11 +22,8 @@ impl Core {
         if connecting && self.is_primary() && self.superseded_by(n, v) {
             return Err(self.give_way(v));
         }
-        // A diskless Primary takes whoever has its generation for current. A disk that is about to be resynced is not, and
-        // can say so only once the resync runs.
-        let awaits_resync = self.st.peers_of(v).any(|(_, p)| p.repl == ReplState::WFBitMapT);
         let primary = self.connects_as_primary(n);
-        if connecting && primary && awaits_resync {
+        if connecting && primary && self.awaits_resync(v) {
             return Err(Veto::Retry);
         }
         let mut result = HandshakeResult::established();
@@ -35,6 +32,20 @@ impl Core {
             result.own_disk = Some(self.st.disk(v).min(DiskState::Outdated));
         }
         Ok(result)
+    }
+
+    /// A diskless Primary takes whoever has its generation for current. A disk that is about to be resynced is not, and can
+    /// say so only once the resync runs.
+    fn awaits_resync(&self, v: VolumeNr) -> bool {
+        self.st.peers_of(v).any(|(_, p)| p.repl == ReplState::WFBitMapT)
+    }
+
+    /// A connection was committed. A resync may have been agreed since its handshake, and would overwrite the peer's writes.
+    pub(crate) fn refuse_if_resync_began(&mut self, n: NodeId, v: VolumeNr) {
+        let serves = self.st.peer_role(n) == Role::Primary && self.st.pdsk(n, v) == DiskState::Diskless;
+        if serves && self.awaits_resync(v) && !self.roster_in_force(v) {
+            self.connect_anew(n, "a resync began during the handshake");
+        }
     }
 
     /// A connected Secondary without a disk has named a generation that this disk lacks. Beside a Primary or with quorum, this
