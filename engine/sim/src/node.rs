@@ -184,6 +184,8 @@ pub struct Node {
     pub front_end: bool,
     /// Term of office, unique in the cluster; changes with every promotion.
     pub era: u64,
+    /// The volumes whose disk was Failed or Outdated in the last states.
+    pub leaving: Vec<VolumeNr>,
     /// Requests in progress by number.
     pub requests: BTreeMap<u64, Request>,
     /// Commands in progress: number to text.
@@ -226,6 +228,7 @@ impl Node {
             timer_calls: (0, 0),
             front_end: false,
             era: 0,
+            leaving: Vec::new(),
             requests: BTreeMap::new(),
             commands: BTreeMap::new(),
             answers: BTreeMap::new(),

@@ -58,6 +58,8 @@ impl World {
         let ok = matches!(r, BlockResult::Done | BlockResult::Data(_));
         if !ok {
             self.results.insert(id, false);
+        } else if self.nodes[n].front_end {
+            self.first_answers.entry(req.era).or_insert(self.now);
         }
         match (req.kind, r) {
             (RequestKind::Write { fua }, _) if ok => self.write_completed(n, id, &req, fua),
@@ -153,7 +155,10 @@ impl World {
         if self.writer.0 == req.era {
             return;
         }
-        if self.past_writers.contains(&req.era) || req.era < self.writer.0 {
+        // Under the guarantee a term begins with its election, which may be long after the promotion.
+        let had_begun =
+            !self.is_guaranteed() || self.first_answers.get(&req.era).is_some_and(|at| *at <= self.writer.1);
+        if self.past_writers.contains(&req.era) || req.era < self.writer.0 && had_begun {
             // A predecessor may get the answers to its only writes when a link works again.
             if req.issued < self.writer.1 {
                 return;
@@ -202,6 +207,17 @@ impl World {
     pub(crate) fn give_up_writes(&mut self) {
         if let Some(excuse) = self.lossy() {
             self.histories.iter_mut().for_each(|history| history.excuse(excuse, |_, _| true));
+        }
+    }
+
+    /// A disk that has failed or is about to leave no longer serves, although the core has yet to release it.
+    pub(crate) fn note_disks_leaving(&mut self, n: usize, s: &State) {
+        let is_leaving = |disk| matches!(disk, DiskState::Failed | DiskState::Outdated);
+        let leaving: Vec<VolumeNr> =
+            s.devs.iter().filter(|(_, d)| is_leaving(d.disk)).map(|(v, _)| *v).collect();
+        let before = std::mem::replace(&mut self.nodes[n].leaving, leaving);
+        if self.is_guaranteed() && self.nodes[n].leaving.iter().any(|v| !before.contains(v)) {
+            self.lost_a_copy(NodeMask::EMPTY);
         }
     }
 

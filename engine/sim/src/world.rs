@@ -127,6 +127,8 @@ pub struct World {
     pub sent: BTreeSet<(u64, usize, usize)>,
     /// Terms of office that completed writes and were followed by another one.
     pub past_writers: BTreeSet<u64>,
+    /// When each term first completed a request.
+    pub(crate) first_answers: BTreeMap<u64, u64>,
     /// The term of office that completed the last write, and when it completed its first.
     pub writer: (u64, u64),
     /// Why any read may be stale from here on.
@@ -212,6 +214,7 @@ impl World {
             bypassed_reads: 0,
             sent: BTreeSet::new(),
             past_writers: BTreeSet::new(),
+            first_answers: BTreeMap::new(),
             writer: (0, 0),
             reads_excused: None,
             writers_excused: None,
@@ -542,6 +545,7 @@ impl World {
             Output::States(states) => {
                 self.provoke_scrub(VOLUME, None);
                 self.note_states(n, &states);
+                self.note_disks_leaving(n, &states);
                 self.check_targets(n, &states);
             }
             Output::Log { scope, text, .. } => {
