@@ -102,6 +102,7 @@ impl Core {
                     | Packet::EnableReplicationNext(_)
                     | Packet::RosterOrder(_)
                     | Packet::RosterReport(_)
+                    | Packet::RosterWitness(_)
             );
             if !config {
                 self.drop_link(n, ConnState::ProtocolError, "packet for an unknown volume");
@@ -118,6 +119,7 @@ impl Core {
             Packet::State(w) => self.got_state(n, v, w),
             Packet::RosterOrder(order) => self.got_order(n, v, &order),
             Packet::RosterReport(report) => self.got_report(n, v, &report),
+            Packet::RosterWitness(witness) => self.got_witness(n, v, witness),
             Packet::Bitmap => self.got_plain_bitmap(n, v, &tail.data),
             Packet::CompressedBitmap(c) => self.got_compressed_bitmap(n, v, c.encoding, &tail.data),
             other => self.data_packet(n, v, other, tail),

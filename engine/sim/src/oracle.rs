@@ -58,8 +58,9 @@ impl World {
         let ok = matches!(r, BlockResult::Done | BlockResult::Data(_));
         if !ok {
             self.results.insert(id, false);
-        } else if self.nodes[n].front_end {
-            self.first_answers.entry(req.era).or_insert(self.now);
+        } else if self.nodes[n].front_end && !self.first_answers.contains_key(&req.era) {
+            self.first_answers.insert(req.era, self.now);
+            self.volumes().for_each(|v| self.note_failover(v));
         }
         match (req.kind, r) {
             (RequestKind::Write { fua }, _) if ok => self.write_completed(n, id, &req, fua),

@@ -107,7 +107,7 @@ bitflags! {
         const DISCARD_MY_DATA = 1;
         /// Only find out what a connection would do.
         const DRY_RUN = 2;
-        /// Palisade's own, and sent to its engines only: the sender understands P_ROSTER_ORDER, P_ROSTER_REPORT and
+        /// Palisade's own, and sent to its engines only: the sender understands the P_ROSTER_* packets and
         /// P_BARRIER_NEG_ACK. It is no feature bit, because released engines take a peer with other features than theirs for
         /// a kernel.
         const ROSTER = 1 << 31;

@@ -12,8 +12,8 @@ use crate::packets::{
     Uuids, Uuids110, VerifyResult,
 };
 use crate::{
-    DecodeCtx, Features, RosterOrder, RosterReport, Scrub, StateReply, StateWord, TwopcReply, TwopcRequest,
-    WireError,
+    DecodeCtx, Features, RosterOrder, RosterReport, RosterWitness, Scrub, StateReply, StateWord, TwopcReply,
+    TwopcRequest, WireError,
 };
 
 /// One of the two TCP streams of a connection (§2).
@@ -353,6 +353,8 @@ packets! {
     0x7003 ScrubData(Scrub), "P_SCRUB_DATA", Data, since(124), NONE, Block;
     /// Palisade's own: ends an epoch like P_BARRIER_ACK, but the disk has failed before it was flushed.
     0x7004 BarrierNegAck(BarrierAck), "P_BARRIER_NEG_ACK", Control, since(124), NONE, Nothing;
+    /// Palisade's own: what a voter remembers of an absent node.
+    0x7005 RosterWitness(RosterWitness), "P_ROSTER_WITNESS", Data, since(124), NONE, Nothing;
     /// First packet of a control stream.
     0xfff1 InitialMeta, "P_INITIAL_META", Control, ANY, NONE, Nothing;
     /// First packet of a data stream.

@@ -42,7 +42,7 @@ pub use error::WireError;
 pub use header::{Header, HeaderKind, decode_header};
 pub use negotiate::NegotiationError;
 pub use packets::*;
-pub use roster::{OrderFlags, ReportFlags, RosterOrder, RosterReport};
+pub use roster::{OrderFlags, ReportFlags, RosterOrder, RosterReport, RosterWitness};
 pub use scrub::{Scrub, ScrubStep};
 pub use state_word::StateWord;
 pub use twopc::{TwopcBody, TwopcReply, TwopcRequest};

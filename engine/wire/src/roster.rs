@@ -1,6 +1,6 @@
-//! The two packets of the roster. They are not DRBD's: a node sends them only after [`ConnFlags::ROSTER`] was agreed.
+//! The packets of the roster. They are not DRBD's: a node sends them only after [`ConnFlags::ROSTER`] was agreed.
 //!
-//! Both state a whole situation, so a later one replaces an earlier one.
+//! Each states a whole situation, so a later one replaces an earlier one.
 
 #[cfg(doc)]
 use crate::ConnFlags;
@@ -131,5 +131,17 @@ layout! {
         mark: u64,
         /// From a target: the mark up to which its disk has everything on stable storage; else 0.
         filled: u64,
+    }
+}
+
+layout! {
+    /// P_ROSTER_WITNESS.
+    #[derive(Default)]
+    RosterWitness: 8 bytes, pad 0, check any;
+    {
+        /// A node that the sender is not connected to.
+        node: u32,
+        /// The highest serial that the sender has seen from it.
+        serial: u32,
     }
 }

@@ -148,6 +148,7 @@ const NEVER_RECORDED: &[&str] = &[
     "P_ENABLE_REPLICATION",
     "P_ROSTER_ORDER",
     "P_ROSTER_REPORT",
+    "P_ROSTER_WITNESS",
     "P_SCRUB",
     "P_SCRUB_DATA",
     "P_BARRIER_NEG_ACK",

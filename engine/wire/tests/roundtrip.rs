@@ -299,6 +299,7 @@ fn sample(cmd: Cmd, ctx: &DecodeCtx, n: &mut Numbers) -> Packet {
             closing: nodes(n),
             round: n.u64(),
         }),
+        Cmd::RosterWitness => Packet::RosterWitness(RosterWitness { node: n.u32(), serial: n.u32() }),
         Cmd::RosterReport => Packet::RosterReport(RosterReport {
             flags: ReportFlags::from_bits_truncate(n.u32()),
             voter: Voter::new(roster(n)),

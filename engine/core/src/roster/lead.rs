@@ -246,9 +246,12 @@ impl Core {
         let finished = self.owner(v).is_some_and(|owner| owner.roster().decided)
             && !self.needs_repair(v, newest)
             && present.iter().all(idle);
+        // A proposal that cannot be decided would show a disk as UpToDate that nobody can be elected with.
+        let is_stuck =
+            self.owner(v).is_some_and(|owner| !owner.can_decide(self.votes(&self.st, v), self.fenced(v)));
         // Its writes as a Primary need the term until they are settled.
         !self.writes.of(v).any(|r| r.submitted)
-            && (finished || present.iter().any(outranks) || !self.could_be_elected(v, newest))
+            && (finished || is_stuck || present.iter().any(outranks) || !self.could_be_elected(v, newest))
     }
 
     fn is_up_to_order(&self, n: NodeId, v: VolumeNr) -> bool {

@@ -22,6 +22,8 @@ pub(crate) struct Seat {
     /// The peer's last report, and the last one that it was sent.
     report: Option<RosterReport>,
     told: Option<RosterReport>,
+    /// The absent nodes whose serial it was sent.
+    pub(super) told_absent: NodeMask,
 
     /// The last order to the node, and the last one that it has answered.
     pub(super) sent: Option<Sent>,
@@ -207,6 +209,7 @@ impl Core {
             if self.seat(n, v).is_some_and(|seat| seat.told != Some(report)) {
                 self.send_report(n, v, report);
             }
+            self.send_serials_of_absent(n, v);
         }
     }
 
@@ -217,10 +220,11 @@ impl Core {
                 self.update_connection(n, |c| c.fence = super::Fence::NotAsked);
             }
             self.send_report(n, v, self.own_report(n, v));
+            self.send_serials_of_absent(n, v);
         }
     }
 
-    fn has_agreed_to_roster(&mut self, n: NodeId) -> bool {
+    pub(super) fn has_agreed_to_roster(&mut self, n: NodeId) -> bool {
         let agreed = self.conns.get(&n).is_some_and(|c| c.link.roster);
         if !agreed {
             self.drop_link(

@@ -5,7 +5,7 @@ use crate::device::Device;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_roster::Ledger;
 use palisade_wire::enums::DiskState;
-use palisade_wire::{ReportFlags, RosterReport};
+use palisade_wire::{Packet, ReportFlags, RosterReport, RosterWitness};
 use std::time::Duration;
 
 /// How often a disk that is being written advances its serial. A copy that lacks less than that is not detected.
@@ -55,6 +55,31 @@ impl Core {
                 a.witness.own = a.witness.own.max(report.seen);
             });
             self.check_own_serial(v);
+        }
+    }
+
+    /// A restored node may meet only a peer that remembers nothing of it, and be elected with this node's vote. The serials of
+    /// connected nodes are not passed on: they could overtake those nodes' own reports.
+    pub(super) fn send_serials_of_absent(&mut self, n: NodeId, v: VolumeNr) {
+        let Some(witness) = self.agreement(v).filter(|a| a.is_in_force()).map(|a| &a.witness) else { return };
+        let absent =
+            self.conns.keys().filter(|m| **m != n && !self.st.connected(**m) && witness.seen(**m) > 0);
+        let absent: NodeMask = absent.copied().collect();
+        let told = self.update_seat(n, v, |seat| std::mem::replace(&mut seat.told_absent, absent));
+        for m in absent.and(told.unwrap_or(absent).not()).iter() {
+            let serial = self.agreement(v).map_or(0, |a| a.witness.seen(m));
+            self.send_data(n, Some(v), Packet::RosterWitness(RosterWitness { node: m.get().into(), serial }));
+        }
+    }
+
+    pub(crate) fn got_witness(&mut self, n: NodeId, v: VolumeNr, witness: RosterWitness) {
+        let counts = self.has_agreed_to_roster(n)
+            && self.roster_in_force(v)
+            && self.reports(n, v, ReportFlags::IN_FORCE);
+        if let Some(m) = NodeId::from_u32(witness.node).filter(|m| counts && self.conns.contains_key(m)) {
+            self.update_agreement(v, |a| a.witness.memory.witness(m, witness.serial));
+            self.note_losses(v);
+            self.roster_due(v);
         }
     }
 
