@@ -158,7 +158,9 @@ impl World {
     pub(crate) fn check_targets(&mut self, n: usize, s: &State) {
         let overwritten = s.pds.iter().filter(|(_, p)| p.repl == ReplState::SyncTarget);
         for v in overwritten.map(|((_, v), _)| *v) {
-            if self.newest_roster(v).is_some_and(|roster| roster.holders.has(node_id(n))) {
+            // Once every disk has been replaced, the volume is a new one.
+            let is_recorded = !self.nodes_whose_drive(v, Drive::has_record).is_empty();
+            if is_recorded && self.newest_roster(v).is_some_and(|roster| roster.holders.has(node_id(n))) {
                 self.fail(format!("{} is a holder and a sync target", self.name(n)));
             }
         }

@@ -87,6 +87,10 @@ impl World {
         let how = Completion { fua, reached, excuse };
         self.histories[usize::from(v.0)].complete(id, (req.sector, req.count), self.now, how, held);
         self.counts.0 += 1;
+        // A replica may have acknowledged it from a cache that is gone by now.
+        if self.is_guaranteed() && reached.iter().any(|m| self.core(m.idx()).is_none()) {
+            self.lost_a_copy(NodeMask::EMPTY);
+        }
         if fua {
             self.check_holders(v);
         }

@@ -51,15 +51,20 @@ impl Core {
         self.fence_is_a_vote() && !self.newest_roster(v).is_some_and(suffices)
     }
 
-    /// A promotion has to fence a peer that is connected and cannot vote, so it is disconnected first.
-    pub(crate) fn expel_peer_without_vote(&mut self) {
-        let Some(n) = self.st.connected_mask().iter().next() else { return };
-        let expels = |v: &VolumeNr| {
+    /// The connected peer, and a volume for which its vote is needed and it cannot give one.
+    pub(crate) fn peer_without_vote(&self) -> Option<(NodeId, VolumeNr)> {
+        let n = self.st.connected_mask().iter().next()?;
+        let lacks_vote = |v: &VolumeNr| {
             self.roster_decides(*v)
                 && self.roster_view(*v).needs_fence
                 && !self.prospective_votes(&self.st, *v).has(n)
         };
-        if let Some(v) = self.vnrs().into_iter().find(expels) {
+        self.vnrs().into_iter().find(lacks_vote).map(|v| (n, v))
+    }
+
+    /// A promotion has to fence such a peer, so it is disconnected first.
+    pub(crate) fn expel_peer_without_vote(&mut self) {
+        if let Some((n, v)) = self.peer_without_vote() {
             self.expel(n, v);
         }
     }

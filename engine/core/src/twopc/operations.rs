@@ -129,7 +129,7 @@ impl Core {
     /// A promotion that is forced past its fence would never get that fence's vote.
     fn override_fence(&mut self, op: &Operation) {
         if let Change::Promote { up_to_date, outdate_peers } = op.change
-            && (up_to_date == Some(FORCED) || outdate_peers)
+            && (up_to_date == Some(FORCED) || outdate_peers || op.force && self.peer_without_vote().is_some())
             && self.fence_is_a_vote()
         {
             self.dissolve_rosters(crate::admin::OVERRIDDEN);
