@@ -131,7 +131,7 @@ impl RateController {
         self.resize(steps);
         let (sectors_in, elapsed_ms) = normalized(turn);
         let want = if turn.in_flight == 0 && sectors_in == 0 {
-            rate_per_turn(config.resync_rate).saturating_mul(steps.into())
+            rate_per_turn(config.resync_rate).max(1).saturating_mul(steps.into())
         } else if config.fill_target != 0 {
             config.fill_target.into()
         } else {
@@ -151,9 +151,9 @@ impl RateController {
             self.allowed = 0;
             return request;
         }
-        // What an earlier turn left of the maximum is not made up for.
+        // What an earlier turn left of the maximum is not made up for, unless it takes several turns to earn one sector.
         let earned = earned(config.max_rate, turn);
-        self.allowed = self.allowed.saturating_add(earned).min(earned);
+        self.allowed = self.allowed.saturating_add(earned).min(earned.max(1000));
         // The caller subtracts what was refilled, and `allowed` is without it already.
         request.min(self.allowed().saturating_add(self.refilled))
     }

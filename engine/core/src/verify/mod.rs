@@ -148,23 +148,22 @@ impl Core {
             run.end = end_of(stop, block, size).max(run.position);
             return Some(Ok(()));
         }
-        if let Some(start) = start {
-            let invalid = match stop {
-                _ if start >= size => {
-                    Some(format!("The start sector is beyond the end of the device ({size} sectors)."))
-                }
-                Some(stop) if stop < start => {
-                    Some(format!("The stop sector ({stop}) is before the start sector ({start})."))
-                }
-                _ => None,
-            };
-            if let Some(why) = invalid {
-                let mut refused = AdminError::from(ConfigError::InvalidRequest);
-                refused.info.push(why);
-                return Some(Err(refused));
+        let first = start.unwrap_or(if verify.next < size { verify.next } else { 0 });
+        let invalid = match stop {
+            _ if start.is_some_and(|start| start >= size) => {
+                Some(format!("The start sector is beyond the end of the device ({size} sectors)."))
             }
-            verify.next = start / block * block;
+            Some(stop) if stop < first => {
+                Some(format!("The verify would start at sector {first}, after the stop sector. Use --start."))
+            }
+            _ => None,
+        };
+        if let Some(why) = invalid {
+            let mut refused = AdminError::from(ConfigError::InvalidRequest);
+            refused.info.push(why);
+            return Some(Err(refused));
         }
+        verify.next = first / block * block;
         verify.stop = stop;
         let change = Change::Resync { peer: n, vnr: v, to: ReplState::VerifyS };
         self.queue_operation(change, Some(id), false);

@@ -174,6 +174,7 @@ fn a_part_of_the_device_and_where_the_last_one_stopped() {
     c.ok(1, verify(0, Some(2050), Some(4096)));
     ends(&mut c);
     assert_eq!((c.oos(0, 1), c.oos(1, 0)), (4, 4), "only what is in between");
+    assert_eq!(c.admin(1, verify(0, None, Some(100))).unwrap_err().code, 162, "before where it would resume");
     // Goes on there, and is interrupted.
     c.slow(0, Slow::Digest);
     c.begin(1, verify(0, None, None));
@@ -398,6 +399,21 @@ fn a_low_limit_does_not_cause_a_reconnect() {
         c.advance(SECOND * 10);
         let done = left - c.oos(1, 0);
         assert!((160..=240).contains(&done), "{done} KiB in 10 s");
+    }
+}
+
+/// Each of these rates brings less than one sector in a turn.
+#[test]
+fn the_lowest_rates_make_progress() {
+    let initial = Some(RateConfig { resync_rate: 1, ..RateConfig::default() });
+    for rate in [limited_to(1), limited_to(4), initial] {
+        let mut c = Cluster::formed(2);
+        set_rate(&mut c, rate);
+        c.begin(0, Command::InvalidateRemote { vnr: V, peer: id(1), reset_bitmap: true });
+        c.wait("a resync", |c| c.repl(1, 0) == ReplState::SyncTarget);
+        let left = c.oos(1, 0);
+        c.advance(SECOND * 15);
+        assert!(left - c.oos(1, 0) >= 12, "{rate:?}");
     }
 }
 
