@@ -163,11 +163,12 @@ impl World {
         // Under the guarantee a term begins with its election, which may be long after the promotion.
         let had_begun =
             !self.is_guaranteed() || self.first_answers.get(&req.era).is_some_and(|at| *at <= self.writer.1);
-        if self.past_writers.contains(&req.era) || req.era < self.writer.0 && had_begun {
-            // A predecessor may get the answers to its only writes when a link works again.
-            if req.issued < self.writer.1 {
-                return;
-            }
+        let (has_written, is_older) = (self.past_writers.contains(&req.era), req.era < self.writer.0);
+        // A predecessor may get the answers to its only writes when a link works again.
+        if (has_written || is_older) && req.issued < self.writer.1 {
+            return;
+        }
+        if has_written || is_older && had_begun {
             match self.writers_excused {
                 Some(excuse) => self.tally.excuse(excuse),
                 None => {

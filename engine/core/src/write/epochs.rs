@@ -4,7 +4,7 @@
 //! known to lack it.
 
 use crate::core::{Core, Todo};
-use crate::types::{NodeId, Time, VolumeNr};
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_wire::enums::ConnState;
 use palisade_wire::{ConfirmStable, Packet, PeerAck};
 
@@ -73,7 +73,10 @@ impl Core {
             self.update_device(w.vnr, |d| d.put_extents(w.sector, w.len));
         }
         self.todo(Todo::Kick(w.vnr));
-        self.transfer_log.settled(w.dagtag, settled.have, settled.wait);
+        // A sync target that was lost meanwhile may have fetched these blocks again, from a source that lacked the write.
+        let lost = w.peers.iter().filter(|l| l.gone && self.roster_in_force(w.vnr)).map(|l| l.node);
+        let have = lost.fold(settled.have, NodeMask::without);
+        self.transfer_log.settled(w.dagtag, have, settled.wait);
         self.advance_transfer_log();
     }
 
