@@ -131,15 +131,15 @@ impl Core {
         if own.is_err() {
             self.disk_error(v, false);
         }
-        self.range_rechecked(n, v, id, own.ok());
+        self.range_rechecked(n, v, id, own.ok().as_ref());
     }
 
-    fn range_rechecked(&mut self, n: NodeId, v: VolumeNr, id: u64, own: Option<Bytes>) {
+    fn range_rechecked(&mut self, n: NodeId, v: VolumeNr, id: u64, own: Option<&Bytes>) {
         let (now, written) = (self.now, self.devs.get(&v).map_or(0, |d| d.written_sectors));
         let Some(recheck) = self.recheck_with(n, v) else { return };
         let Some(range) = recheck.range.take_if(|r| r.request.block_id == id) else { return };
         let counts = !range.interrupted && range.written == written;
-        let is_equal = own == Some(range.theirs);
+        let is_equal = own == Some(&range.theirs);
         recheck.gave_up |= counts && !is_equal;
         let progress_is_due = now.since(recheck.progress_told) >= PROGRESS;
         if counts && is_equal {
