@@ -148,10 +148,10 @@ const NEVER_RECORDED: &[&str] = &[
     "P_ENABLE_REPLICATION",
     "P_ROSTER_ORDER",
     "P_ROSTER_REPORT",
-    "P_ROSTER_WITNESS",
     "P_SCRUB",
     "P_SCRUB_DATA",
     "P_BARRIER_NEG_ACK",
+    "P_ROSTER_WITNESS",
 ];
 
 /// Packets in all recordings; an independent dissector counts the same.
