@@ -34,8 +34,8 @@ impl Core {
         Ok(result)
     }
 
-    /// A diskless Primary takes whoever has its generation for current. A disk that is about to be resynced is not, and can
-    /// say so only once the resync runs.
+    /// A diskless Primary treats any replica of its generation as UpToDate. A disk that is about to be resynced is not, but
+    /// can report that only after the resync has started.
     fn awaits_resync(&self, v: VolumeNr) -> bool {
         self.st.peers_of(v).any(|(_, p)| p.repl == ReplState::WFBitMapT)
     }

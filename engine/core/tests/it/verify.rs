@@ -365,6 +365,15 @@ fn limited_to(max_rate: u32) -> Option<RateConfig> {
     Some(RateConfig { max_rate, ..RateConfig::default() })
 }
 
+/// Two nodes in a full resync that has just started.
+fn resyncing_at(rate: Option<RateConfig>) -> Cluster {
+    let mut c = Cluster::formed(2);
+    set_rate(&mut c, rate);
+    c.begin(0, Command::InvalidateRemote { vnr: V, peer: id(1), reset_bitmap: true });
+    c.wait("a resync", |c| c.repl(1, 0) == ReplState::SyncTarget);
+    c
+}
+
 #[test]
 fn a_new_limit_is_not_charged_for_what_was_copied_before() {
     for before in [None, limited_to(0)] {
@@ -390,10 +399,7 @@ fn a_new_limit_is_not_charged_for_what_was_copied_before() {
 /// A request of the usual size would use up so much of the limit that the pause after it looks like a stall.
 #[test]
 fn a_low_limit_does_not_cause_a_reconnect() {
-    let mut c = Cluster::formed(2);
-    set_rate(&mut c, limited_to(20));
-    c.begin(0, Command::InvalidateRemote { vnr: V, peer: id(1), reset_bitmap: true });
-    c.wait("a resync", |c| c.repl(1, 0) == ReplState::SyncTarget);
+    let mut c = resyncing_at(limited_to(20));
     for _ in 0..6 {
         let left = c.oos(1, 0);
         c.advance(SECOND * 10);
@@ -407,10 +413,7 @@ fn a_low_limit_does_not_cause_a_reconnect() {
 fn the_lowest_rates_make_progress() {
     let initial = Some(RateConfig { resync_rate: 1, ..RateConfig::default() });
     for rate in [limited_to(1), limited_to(4), initial] {
-        let mut c = Cluster::formed(2);
-        set_rate(&mut c, rate);
-        c.begin(0, Command::InvalidateRemote { vnr: V, peer: id(1), reset_bitmap: true });
-        c.wait("a resync", |c| c.repl(1, 0) == ReplState::SyncTarget);
+        let mut c = resyncing_at(rate);
         let left = c.oos(1, 0);
         c.advance(SECOND * 15);
         assert!(left - c.oos(1, 0) >= 12, "{rate:?}");
