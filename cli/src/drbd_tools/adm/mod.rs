@@ -143,7 +143,7 @@ fn must_find_address(verb: &Verb, loaded: &LoadedConfig, request: &Request) -> b
     uses_net && for_here && !loaded.config.ip_verification_disabled()
 }
 
-/// Runs a command on each target; inside one resource the first failure ends it, and other resources go on.
+/// Runs a command on each target. Except for `verify`, the first failure ends it for that resource.
 fn each(targets: &[Target], exec: &Exec<'_>, request: &Request, run: EachFn) -> Result<i32, Failure> {
     let one_by_one = |targets: Vec<&Target>| {
         let mut worst = 0;
