@@ -8,6 +8,7 @@
 
 use crate::rng::Rng;
 use bytes::Bytes;
+use palisade_core::auth::{self, DigestAlg};
 use palisade_metadata::image::BlockIo;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,6 +23,11 @@ const DAMAGED: u64 = 1 << 62;
 /// The bytes of sectors with these stamps: the stamp in front, its complement at the end.
 #[must_use]
 pub fn to_bytes(stamps: &[u64]) -> Bytes {
+    // Most of a large disk is never written, and is read all the same.
+    static ZEROES: [u8; 256 * SECTOR] = [0; _];
+    if let Some(zeroes) = ZEROES.get(..stamps.len() * SECTOR).filter(|_| stamps.iter().all(|s| *s == 0)) {
+        return Bytes::from_static(zeroes);
+    }
     let mut out = vec![0; stamps.len() * SECTOR];
     for (stamp, sector) in stamps.iter().zip(out.chunks_exact_mut(SECTOR)) {
         if *stamp != 0 {
@@ -52,6 +58,13 @@ pub fn to_stamps(data: &[u8]) -> Option<Vec<u64>> {
         out.push(head);
     }
     Some(out)
+}
+
+/// The digest of a payload. The stamps determine the rest of it, and are much faster to hash.
+#[must_use]
+pub fn digest(alg: DigestAlg, data: &[u8]) -> Bytes {
+    let stamps = to_stamps(data).map(|all| all.iter().flat_map(|s| s.to_le_bytes()).collect::<Vec<u8>>());
+    auth::digest(alg, stamps.as_deref().unwrap_or(data)).into()
 }
 
 /// The data device.

@@ -221,11 +221,17 @@ impl History {
     /// Judges a read of `stamp` that was issued and answered at these times.
     #[must_use]
     pub fn check(&self, sector: u64, stamp: u64, issued: u64, done: u64) -> Verdict {
-        let list = match self.0.get(&sector) {
-            Some(list) => list.as_slice(),
-            None if stamp == 0 => return Verdict::Right,
-            None => &[INITIAL],
-        };
+        match self.0.get(&sector) {
+            Some(list) => Self::judge(list, sector, stamp, issued, done),
+            None if stamp == 0 => Verdict::Right,
+            None => Self::judge(&[INITIAL], sector, stamp, issued, done),
+        }
+    }
+
+    fn judge(list: &[Version], sector: u64, stamp: u64, issued: u64, done: u64) -> Verdict {
+        if list.last().is_some_and(|latest| latest.stamp == stamp && latest.issued <= done) {
+            return Verdict::Right;
+        }
         let written = list.iter().filter(|v| v.stamp == stamp && v.issued <= done).map(|v| v.done).max();
         let replaces = |v: &&Version| {
             v.fate == Fate::Completed && v.done < issued && written.is_some_and(|t| t < v.issued)
@@ -258,8 +264,8 @@ impl History {
     /// The first sector of a disk that lacks a flushed write without an excuse.
     #[must_use]
     pub fn first_unstable(&self, disk: &[u64], now: u64) -> Option<Stale> {
-        self.0.keys().find_map(|sector| {
-            match self.check(*sector, *disk.get(*sector as usize)?, now + 1, now + 1) {
+        self.0.iter().find_map(|(sector, list)| {
+            match Self::judge(list, *sector, *disk.get(*sector as usize)?, now + 1, now + 1) {
                 Verdict::Wrong(stale) if stale.missing.iter().any(|v| v.stable) => Some(stale),
                 _ => None,
             }

@@ -1,6 +1,6 @@
 //! The whole cluster: virtual time, the queue of what happens next, and what each core wants done.
 
-use crate::disk::to_stamps;
+use crate::disk::{digest, to_stamps};
 use crate::exceptions::{Excuse, Known, Tally};
 use crate::handlers::{Call, Cluster};
 use crate::history::History;
@@ -511,7 +511,7 @@ impl World {
                 self.submit(n, id, vnr, PendingIo::Flush(upto));
             }
             Output::Digest { id, alg, data } => {
-                self.submit(n, id, VOLUME, PendingIo::Digest(palisade_core::auth::digest(alg, &data).into()));
+                self.submit(n, id, VOLUME, PendingIo::Digest(digest(alg, &data)));
             }
             Output::MetaWrite { id, vnr, pos, data } => {
                 let flush = self.nodes[n].drive(vnr).data.sequence();

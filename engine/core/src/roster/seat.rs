@@ -82,8 +82,12 @@ impl Core {
     pub(super) fn report_of(&self, n: NodeId, v: VolumeNr) -> RosterReport {
         match n == self.me {
             true => self.own_report(n, v),
-            false => self.seat(n, v).and_then(|seat| seat.report).unwrap_or_default(),
+            false => self.last_report(n, v).copied().unwrap_or_default(),
         }
+    }
+
+    fn last_report(&self, n: NodeId, v: VolumeNr) -> Option<&RosterReport> {
+        self.seat(n, v)?.report.as_ref()
     }
 
     /// Whether the roster has yet to make this disk and a peer's equal: each may have other last writes of a lost Primary.
@@ -93,15 +97,16 @@ impl Core {
     }
 
     pub(super) fn reports(&self, n: NodeId, v: VolumeNr, flags: ReportFlags) -> bool {
-        self.report_of(n, v).flags.contains(flags)
+        match n == self.me {
+            true => self.own_flags(v).contains(flags),
+            false => self.last_report(n, v).is_some_and(|report| report.flags.contains(flags)),
+        }
     }
 
     pub(super) fn voter_of(&self, n: NodeId, v: VolumeNr) -> Voter {
         match n == self.me {
             true => self.stored_voter(v),
-            false => {
-                self.seat(n, v).and_then(|seat| seat.report.as_ref()).map(|r| r.voter).unwrap_or_default()
-            }
+            false => self.last_report(n, v).map(|report| report.voter).unwrap_or_default(),
         }
     }
 
@@ -126,8 +131,7 @@ impl Core {
         if n == self.me {
             return (self.own_incarnation(v), self.vote(v).is_some_and(|vote| vote.in_file));
         }
-        let report = self.seat(n, v).and_then(|seat| seat.report.as_ref());
-        let report = report.filter(|report| !self.is_older_than_seen(n, v, report));
+        let report = self.last_report(n, v).filter(|report| !self.is_older_than_seen(n, v, report));
         report.map_or((0, false), |report| (report.incarnation, report.flags.contains(ReportFlags::IN_FILE)))
     }
 
@@ -156,11 +160,10 @@ impl Core {
         listening.map(|c| c.peer).collect()
     }
 
-    fn own_report(&self, to: NodeId, v: VolumeNr) -> RosterReport {
+    fn own_flags(&self, v: VolumeNr) -> ReportFlags {
         let mut flags = self.mode_flags(v);
         let Some(a) = self.agreement(v).filter(|_| flags.contains(ReportFlags::IN_FORCE)) else {
-            let generation = if flags.contains(ReportFlags::READY) { self.my_generation(v) } else { 0 };
-            return RosterReport { flags, generation, ..RosterReport::default() };
+            return flags;
         };
         flags.set(ReportFlags::LEADS, a.lead.is_some());
         let primary = self.is_primary() || self.expects_takeover;
@@ -178,13 +181,22 @@ impl Core {
         );
         flags.set(ReportFlags::UNVERIFIED, self.attached(v).is_some_and(|l| l.unverified));
         flags.set(ReportFlags::DRAINED, self.is_drained(v));
+        flags
+    }
+
+    fn own_report(&self, to: NodeId, v: VolumeNr) -> RosterReport {
+        let flags = self.own_flags(v);
+        let Some(a) = self.agreement(v).filter(|_| flags.contains(ReportFlags::IN_FORCE)) else {
+            let generation = if flags.contains(ReportFlags::READY) { self.my_generation(v) } else { 0 };
+            return RosterReport { flags, generation, ..RosterReport::default() };
+        };
         let configured = NodeMask(self.configured_mask());
         // What a verify has found is left to the administrator, who knows which side is right.
         let differs = |n| self.bits_towards(n, v) > self.verify_found(n, v);
         RosterReport {
             flags,
             voter: self.stored_voter(v),
-            serial: vote.map_or(0, |vote| vote.stored.serial),
+            serial: a.vote.as_ref().map_or(0, |vote| vote.stored.serial),
             seen: if to == self.me { 0 } else { a.witness.seen(to) },
             incarnation: self.own_incarnation(v),
             answers: self.seat(to, v).map_or(0, |seat| seat.answered),
