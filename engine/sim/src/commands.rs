@@ -227,6 +227,11 @@ impl Runner {
                 self.world().nodes[n].create_md()?;
                 quiet()
             }
+            "lose-record" => {
+                let n = self.index(args.first().context("which node?")?)?;
+                self.world().lose_record(n, VOLUME);
+                quiet()
+            }
             "set-current-uuid" => self.set_current_uuid(args),
             "open" | "close" => {
                 let n = self.index(args.first().context("which node?")?)?;

@@ -6,7 +6,7 @@ use crate::plan::Damage;
 use anyhow::{Result, bail};
 use palisade_core::config::DiskConfig;
 use palisade_core::io::{Backing, Command, Measured};
-use palisade_core::tables::uuid::is_just_created;
+use palisade_core::tables::uuid::{is_just_created, same};
 use palisade_core::types::VolumeNr;
 use palisade_core::{Ledger, Roster};
 use palisade_metadata::image::{self, BlockIo, Extent, Fill};
@@ -204,6 +204,17 @@ impl Drive {
     #[must_use]
     pub fn can_hold(&self) -> bool {
         self.has_record() && self.superblock().is_some_and(|(sb, _)| !is_just_created(sb.current_uuid))
+    }
+
+    /// Whether its data is whole, and of a later generation than that of the `other` disk.
+    #[must_use]
+    pub fn descends_from(&self, other: &Self) -> bool {
+        self.superblock().zip(other.superblock()).is_some_and(|((own, _), (theirs, _))| {
+            let mut former = own.peers.iter().map(|peer| peer.bitmap_uuid).chain(own.history);
+            own.flags.contains(DeviceFlags::CONSISTENT)
+                && !same(own.current_uuid, theirs.current_uuid)
+                && former.any(|uuid| same(uuid, theirs.current_uuid))
+        })
     }
 
     /// The newer roster of the superblock and the state file.

@@ -55,8 +55,13 @@ impl Core {
         let source_slot = self.told(n, v).map_or(0, |u| u.set.bitmap[self.me.idx()]);
         let compares = self.equal_generation(n, v) && self.follows(Rule::EqualBlockIsNotPassedOn);
         let Some(mut set) = self.uuid_set(v) else { return };
+        let former = set.current;
         let start_uuid = set.resync_starting_target(source_slot);
         self.store_uuids(v, &set);
+        if start_uuid != former && self.roster_in_force(v) {
+            // A node that is forced later has to know this generation, or the two would look unrelated.
+            self.todo(Todo::SendUuids { vnr: v, except: Some(n), got_stable: false });
+        }
         let t = TargetState {
             start_uuid,
             start_serial: self.id(),

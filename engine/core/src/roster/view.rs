@@ -24,7 +24,7 @@ pub struct RosterView {
     pub unwritable: NodeMask,
     /// The voters that are not in this node's configuration.
     pub unconfigured: NodeMask,
-    /// The present node whose whole disk has the newest generation.
+    /// The present node whose whole disk has the newest generation; of several, an UpToDate one.
     pub newest: Option<NodeId>,
     /// This Primary fails its I/O until it is demoted.
     pub deposed: bool,
@@ -40,11 +40,8 @@ impl Core {
         let (present, votes) = (self.present(s, v), self.prospective_votes(s, v));
         let abstaining = roster.map_or(present, |roster| roster.voters.and(present)).and(votes.not());
         let usable = roster.map_or(NodeMask::EMPTY, |roster| self.whole_holders(s, v, roster));
-        let ids =
-            |n| if n == self.me { self.uuid_set(v) } else { self.told(n, v).map(|told| told.set.clone()) };
-        let whole =
-            present.filter(|n| self.has_disk(s, n, v) && self.disk_of(s, n, v) > DiskState::Inconsistent);
-        let precedes = |n, m| ids(n).zip(ids(m)).is_some_and(|(one, other)| other.went_on_from(one.current));
+        let whole = self.whole_disks(s, v, present);
+        let newest = whole.filter(|n| !self.precedes_any(n, v, whole));
         let configured = NodeMask(self.configured_mask()).with(self.me);
         RosterView {
             holders: roster.map_or(NodeMask::EMPTY, |roster| roster.holders),
@@ -53,11 +50,34 @@ impl Core {
             restored: abstaining.filter(|n| self.reports(n, v, ReportFlags::RESTORED)),
             unwritable: abstaining.filter(|n| self.report_of(n, v).incarnation == 0),
             unconfigured: roster.map_or(NodeMask::EMPTY, |roster| roster.voters).and(configured.not()),
-            newest: whole.iter().find(|n| !whole.iter().any(|m| precedes(*n, m))),
+            newest: newest.iter().min_by_key(|n| self.disk_of(s, *n, v) != DiskState::UpToDate),
             deposed: self.is_deposed(v),
             needs_fence: usable.has(self.me) && self.lacks_second_vote(s, v),
             record: self.stored_voter(v).roster(),
         }
+    }
+
+    fn whole_disks(&self, s: &State, v: VolumeNr, nodes: NodeMask) -> NodeMask {
+        nodes.filter(|n| self.has_disk(s, n, v) && self.disk_of(s, n, v) > DiskState::Inconsistent)
+    }
+
+    /// Whether one of the `others` has a later generation of this node's data.
+    fn precedes_any(&self, n: NodeId, v: VolumeNr, others: NodeMask) -> bool {
+        let ids =
+            |n| if n == self.me { self.uuid_set(v) } else { self.told(n, v).map(|told| told.set.clone()) };
+        let precedes = |m| ids(n).zip(ids(m)).is_some_and(|(one, other)| other.went_on_from(one.current));
+        others.iter().any(precedes)
+    }
+
+    /// The whole holders of this roster. Without a quorum it may not be the newest, and a disk that has lost its record
+    /// can prove that by its generation. `primary --force` there must not be served from an older disk.
+    fn credible_holders(&self, s: &State, v: VolumeNr, roster: Roster) -> NodeMask {
+        let holders = self.whole_holders(s, v, roster);
+        let blank = self.present(s, v).filter(|n| self.voter_of(n, v).0.is_none());
+        if blank.is_empty() || roster.is_quorum(self.prospective_votes(s, v), self.fenced(v)) {
+            return holders;
+        }
+        holders.filter(|n| !self.precedes_any(n, v, self.whole_disks(s, v, blank)))
     }
 
     pub(super) fn known_rosters(&self, v: VolumeNr) -> impl Iterator<Item = Roster> {
@@ -131,7 +151,7 @@ impl Core {
             return false;
         }
         let newest = self.newest_roster(v);
-        let whole = newest.map_or(NodeMask::EMPTY, |roster| self.whole_holders(s, v, roster));
+        let whole = newest.map_or(NodeMask::EMPTY, |roster| self.credible_holders(s, v, roster));
         // A crash may have taken unflushed writes that a survivor still has.
         let survivors = whole.filter(|n| !self.reports(n, v, ReportFlags::CRASHED));
         let differ = |n, m| self.report_of(n, v).differs.has(m) || self.report_of(m, v).differs.has(n);
@@ -152,7 +172,8 @@ impl Core {
         let decided = self.agreement(v).and_then(|a| a.decided);
         if s.disk(v) > DiskState::Inconsistent {
             let lost_primary = !self.st.primary_peers().and(s.connected_mask().not()).is_empty();
-            let doubtful = lost_primary || self.st.disk(v) < DiskState::Inconsistent;
+            let crashed = !survivors.has(self.me) && self.st.disk(v) < DiskState::UpToDate;
+            let doubtful = lost_primary || crashed || self.st.disk(v) < DiskState::Inconsistent;
             let best =
                 if doubtful && s.role != Role::Primary { DiskState::Consistent } else { DiskState::UpToDate };
             s.disk_event(v, Judged(worth(self.me, s.disk(v).min(best))));

@@ -309,9 +309,18 @@ impl Run<'_> {
         self.w.tally.excuse(excuse);
         self.administrator = true;
         for (v, _) in lost {
-            self.w.start_volume_over(keep, v);
+            self.w.start_volume_over(self.forced_data(keep, v), v);
         }
         self.w.command(keep, Command::Promote { force: true });
+    }
+
+    /// Whose data a forced promotion continues with. As in DRBD it overwrites no UpToDate peer, so a peer with an
+    /// earlier generation than the forced disk must not be one.
+    fn forced_data(&self, forced: usize, v: VolumeNr) -> usize {
+        let is_current = |n: &usize| self.w.nodes[*n].disk(v) == DiskState::UpToDate;
+        let is_behind = |n: &usize| self.w.nodes[forced].drive(v).descends_from(self.w.nodes[*n].drive(v));
+        let peers = (0..self.count()).filter(|n| !is_behind(n));
+        [forced].into_iter().chain(peers).find(is_current).unwrap_or(forced)
     }
 
     /// A disk has failed, and no replica of the volume is UpToDate although all are connected. The administrator forces the best.
