@@ -3,7 +3,7 @@
 use crate::core::Core;
 use crate::state::State;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
-use palisade_roster::{Request, Voter};
+use palisade_roster::{Request, Roster, Voter};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{Packet, ReportFlags, RosterOrder, RosterReport};
 
@@ -43,6 +43,10 @@ pub(crate) struct Seat {
 impl Seat {
     pub(super) fn forget_orders(&mut self) {
         *self = Self { report: self.report, told: self.told, ..Self::default() };
+    }
+
+    pub(super) fn reported_roster(&self) -> Option<Roster> {
+        self.report.as_ref()?.voter.roster()
     }
 
     /// The node has answered up to this serial.

@@ -1,7 +1,7 @@
 //! Quorum and disk states as the roster has them. They are what administrators and cluster managers see, and they refuse a
 //! promotion early. No write depends on them being right.
 
-use super::Fence;
+use super::{Agreement, Fence, Seat};
 use crate::core::Core;
 use crate::state::State;
 use crate::types::{NodeId, NodeMask, VolumeNr};
@@ -32,6 +32,15 @@ pub struct RosterView {
     pub needs_fence: bool,
     /// The roster that this node has on stable storage, if it votes.
     pub record: Option<Roster>,
+}
+
+impl Agreement {
+    /// The roster that this node has stored, the one that it proposes, and the newest decided one.
+    fn own_rosters(&self) -> [Option<Roster>; 3] {
+        let stored = self.vote.as_ref().and_then(|vote| vote.stored.voter().roster());
+        let proposed = self.lead.as_ref().and_then(super::Lead::owner).map(|owner| owner.roster());
+        [stored, proposed, self.decided]
+    }
 }
 
 impl Core {
@@ -81,10 +90,9 @@ impl Core {
     }
 
     pub(super) fn known_rosters(&self, v: VolumeNr) -> impl Iterator<Item = Roster> {
-        let recorded = self.conns.keys().chain([&self.me]).filter_map(move |n| self.voter_of(*n, v).roster());
-        recorded
-            .chain(self.owner(v).map(|owner| owner.roster()))
-            .chain(self.agreement(v).and_then(|a| a.decided))
+        let seats = self.pds.iter().filter(move |((_, vnr), _)| *vnr == v).map(|(_, p)| &p.link.seat);
+        let own = self.agreement(v).map(Agreement::own_rosters).unwrap_or_default();
+        seats.filter_map(Seat::reported_roster).chain(own.into_iter().flatten())
     }
 
     pub(super) fn newest_roster(&self, v: VolumeNr) -> Option<Roster> {
