@@ -222,6 +222,12 @@ impl Runner {
                 self.world().damage(n, first, count);
                 quiet()
             }
+            "erase" => {
+                let [node, position, length] = args else { bail!("erase NODE POSITION LENGTH") };
+                let (n, zeroes) = (self.index(node)?, vec![0; bytes(length)? as usize / 512]);
+                self.world().nodes[n].drive_mut(VOLUME).data.write(bytes(position)? / 512, &zeroes, true);
+                quiet()
+            }
             "recreate-md" => {
                 let n = self.index(args.first().context("which node?")?)?;
                 self.world().nodes[n].create_md()?;

@@ -83,21 +83,6 @@ impl World {
         Some(roster)
     }
 
-    /// A new Primary completes its first request. It may have continued the term that it began as a steward.
-    pub(crate) fn note_failover(&mut self, v: VolumeNr) {
-        if let Some(roster) = self.newest_roster(v) {
-            self.keep_only_what_holders_have(v, roster);
-        }
-    }
-
-    /// A fail-over leaves out the Primary, so an unflushed write is certain only if a holder has kept it.
-    fn keep_only_what_holders_have(&mut self, v: VolumeNr, roster: Roster) {
-        let nodes = &self.nodes;
-        let held =
-            |sector, stamp| roster.holders.iter().any(|n| nodes[n.idx()].drive(v).has_kept(sector, stamp));
-        self.histories[usize::from(v.0)].cache_lost(|sector, stamp| stamp != 0 && held(sector, stamp));
-    }
-
     /// Deletes a state file, or damages the record in a superblock.
     pub(crate) fn lose_record(&mut self, n: usize, v: VolumeNr) {
         self.check_holders(v);

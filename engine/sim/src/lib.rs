@@ -35,5 +35,6 @@ pub mod scrub;
 pub mod search;
 pub mod seeds;
 mod storage;
+mod unflushed;
 pub mod world;
 mod written;

@@ -4,7 +4,6 @@
 //! before, every read counts, and one Primary writes at a time. [`crate::exceptions`] lists everything else.
 
 use crate::disk::to_stamps;
-use crate::drive::Drive;
 use crate::exceptions::{Excuse, Known};
 use crate::history::{Completion, Stale, Verdict, Version};
 use crate::known::cause_of_loss;
@@ -12,9 +11,8 @@ use crate::node::{Node, Request, RequestKind, VOLUME};
 use crate::world::{World, node_id};
 use palisade_core::config::{Fencing, QuorumOption};
 use palisade_core::io::BlockResult;
-use palisade_core::state::State;
 use palisade_core::types::{NodeId, NodeMask, VolumeNr};
-use palisade_wire::enums::{DiskState, ReplState, WireProtocol};
+use palisade_wire::enums::{DiskState, WireProtocol};
 
 impl World {
     /// Why this cluster may lose even a flushed write in a fail-over.
@@ -216,17 +214,6 @@ impl World {
         }
     }
 
-    /// A disk that has failed or is about to leave no longer serves, although the core has yet to release it.
-    pub(crate) fn note_disks_leaving(&mut self, n: usize, s: &State) {
-        let is_leaving = |disk| matches!(disk, DiskState::Failed | DiskState::Outdated);
-        let leaving: Vec<VolumeNr> =
-            s.devs.iter().filter(|(_, d)| is_leaving(d.disk)).map(|(v, _)| *v).collect();
-        let before = std::mem::replace(&mut self.nodes[n].leaving, leaving);
-        if self.is_guaranteed() && self.nodes[n].leaving.iter().any(|v| !before.contains(v)) {
-            self.lost_a_copy(NodeMask::EMPTY);
-        }
-    }
-
     /// The core has released a disk.
     pub(crate) fn disk_released(&mut self, n: usize, v: VolumeNr) {
         self.lost_a_copy(self.left_behind(n));
@@ -257,54 +244,12 @@ impl World {
         self.histories[usize::from(v.0)].excuse(Excuse::LastCopyReplaced, only_here);
     }
 
-    /// Peers that this Primary continued without. They may have later writes by chance, but the Primary's data wins.
-    pub(crate) fn left_behind(&self, n: usize) -> NodeMask {
-        match self.core(n) {
-            Some(c) if self.nodes[n].front_end => {
-                let s = c.state();
-                let overwritten = s.pds.iter().filter(|(_, p)| p.repl > ReplState::Established);
-                let kept = overwritten.fold(s.connected_mask(), |mask, ((m, _), _)| mask.without(*m));
-                kept.with(node_id(n)).not()
-            }
-            _ => NodeMask::EMPTY,
-        }
-    }
-
-    /// A running replica is gone, with its machine or its disk. Only a flush makes a write outlive all who have it.
-    pub(crate) fn lost_a_copy(&mut self, left_behind: NodeMask) {
-        let (quorum, guaranteed) = (self.has_quorum_option(), self.is_guaranteed());
-        let nodes = &self.nodes;
-        for (v, history) in (0..).map(VolumeNr).zip(&mut self.histories) {
-            let current = |m: usize| nodes[m].disk(v) == DiskState::UpToDate && !left_behind.has(node_id(m));
-            // With quorum, the nodes that lost power may form a majority with stale ones before the last replica that has
-            // everything joins them. A node that sees a Primary does not help them.
-            let sees_primary = |s: &State| s.primary_peers().iter().any(|p| nodes[p.idx()].core.is_some());
-            let guards =
-                |m: &usize| current(*m) || nodes[*m].core.as_ref().is_some_and(|c| sees_primary(c.state()));
-            let enough = !quorum || (0..nodes.len()).filter(guards).count() * 2 > nodes.len();
-            // Zeroes have no number: a replica may have them from before.
-            history.cache_lost(|sector, stamp| {
-                let has =
-                    |d: &Drive| if guaranteed { d.has_kept(sector, stamp) } else { d.has(sector, stamp) };
-                let holds = |m: usize| current(m) && nodes[m].joined && has(nodes[m].drive(v));
-                stamp != 0 && enough && (0..nodes.len()).any(holds)
-            });
-        }
-    }
-
     /// The disk has completed writes that no other disk has.
     fn is_last_copy(&self, n: usize, v: VolumeNr) -> bool {
         let elsewhere = |sector: u64, stamp: u64| {
             self.nodes.iter().enumerate().any(|(i, m)| i != n && m.drive(v).has(sector, stamp))
         };
         !self.history(v).all_held(elsewhere)
-    }
-
-    /// Unflushed writes are certain only if `n` has them.
-    pub fn only_copy(&mut self, n: usize) {
-        for (drive, history) in self.nodes[n].drives.iter().zip(&mut self.histories) {
-            history.cache_lost(|sector, stamp| stamp != 0 && drive.has(sector, stamp));
-        }
     }
 
     /// An administrator chose a side: its data counts from here on.

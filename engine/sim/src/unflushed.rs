@@ -1,0 +1,79 @@
+//! When a completed write that no flush has covered may be lost: once no running, current replica has kept it, or a
+//! majority could continue without those that have. Until then it has to be read like any other (`tests/oracle.rs`).
+
+use crate::drive::Drive;
+use crate::world::{World, node_id};
+use palisade_core::Roster;
+use palisade_core::state::State;
+use palisade_core::types::{NodeMask, VolumeNr};
+use palisade_wire::enums::{DiskState, ReplState};
+
+impl World {
+    /// A running replica is gone, with its machine or its disk. Only a flush makes a write outlive all who have it.
+    pub(crate) fn lost_a_copy(&mut self, left_behind: NodeMask) {
+        let (quorum, guaranteed) = (self.has_quorum_option(), self.is_guaranteed());
+        let nodes = &self.nodes;
+        for (v, history) in (0..).map(VolumeNr).zip(&mut self.histories) {
+            let current = |m: usize| nodes[m].disk(v) == DiskState::UpToDate && !left_behind.has(node_id(m));
+            // With quorum, the nodes that lost power may form a majority with stale ones before the last replica that has
+            // everything joins them. A node that sees a Primary does not help them.
+            let sees_primary = |s: &State| s.primary_peers().iter().any(|p| nodes[p.idx()].core.is_some());
+            let guards =
+                |m: &usize| current(*m) || nodes[*m].core.as_ref().is_some_and(|c| sees_primary(c.state()));
+            let enough = !quorum || (0..nodes.len()).filter(guards).count() * 2 > nodes.len();
+            // Zeroes have no number: a replica may have them from before.
+            history.cache_lost(|sector, stamp| {
+                let has =
+                    |d: &Drive| if guaranteed { d.has_kept(sector, stamp) } else { d.has(sector, stamp) };
+                let holds = |m: usize| current(m) && nodes[m].joined && has(nodes[m].drive(v));
+                stamp != 0 && enough && (0..nodes.len()).any(holds)
+            });
+        }
+    }
+
+    /// Peers that this Primary continued without. They may have later writes by chance, but the Primary's data wins.
+    pub(crate) fn left_behind(&self, n: usize) -> NodeMask {
+        match self.core(n) {
+            Some(c) if self.nodes[n].front_end => {
+                let s = c.state();
+                let overwritten = s.pds.iter().filter(|(_, p)| p.repl > ReplState::Established);
+                let kept = overwritten.fold(s.connected_mask(), |mask, ((m, _), _)| mask.without(*m));
+                kept.with(node_id(n)).not()
+            }
+            _ => NodeMask::EMPTY,
+        }
+    }
+
+    /// A disk that has failed or is about to leave no longer serves, although the core has yet to release it.
+    pub(crate) fn note_disks_leaving(&mut self, n: usize, s: &State) {
+        let is_leaving = |disk| matches!(disk, DiskState::Failed | DiskState::Outdated);
+        let leaving: Vec<VolumeNr> =
+            s.devs.iter().filter(|(_, d)| is_leaving(d.disk)).map(|(v, _)| *v).collect();
+        let before = std::mem::replace(&mut self.nodes[n].leaving, leaving);
+        if self.is_guaranteed() && self.nodes[n].leaving.iter().any(|v| !before.contains(v)) {
+            self.lost_a_copy(NodeMask::EMPTY);
+        }
+    }
+
+    /// A new Primary completes its first request. It may have continued the term that it began as a steward.
+    pub(crate) fn note_failover(&mut self, v: VolumeNr) {
+        if let Some(roster) = self.newest_roster(v) {
+            self.keep_only_what_holders_have(v, roster);
+        }
+    }
+
+    /// A fail-over leaves out the Primary, so an unflushed write is certain only if a holder has kept it.
+    pub(crate) fn keep_only_what_holders_have(&mut self, v: VolumeNr, roster: Roster) {
+        let nodes = &self.nodes;
+        let held =
+            |sector, stamp| roster.holders.iter().any(|n| nodes[n.idx()].drive(v).has_kept(sector, stamp));
+        self.histories[usize::from(v.0)].cache_lost(|sector, stamp| stamp != 0 && held(sector, stamp));
+    }
+
+    /// Unflushed writes are certain only if `n` has them.
+    pub fn only_copy(&mut self, n: usize) {
+        for (drive, history) in self.nodes[n].drives.iter().zip(&mut self.histories) {
+            history.cache_lost(|sector, stamp| stamp != 0 && drive.has(sector, stamp));
+        }
+    }
+}
