@@ -594,8 +594,9 @@ pub enum FrontOp {
     Flush,
 }
 
-/// A text of bounded length for traces.
+/// A text of bounded length for traces. Payloads make it long, but an order or a report is needed whole.
 #[must_use]
 pub fn short(s: &str) -> String {
-    if s.len() <= 300 { s.to_string() } else { s.chars().take(300).collect::<String>() + "..." }
+    let most = if s.contains("Roster") { 900 } else { 300 };
+    if s.len() <= most { s.to_string() } else { s.chars().take(most).collect::<String>() + "..." }
 }

@@ -95,7 +95,7 @@ impl Core {
         };
         if self.leadership(v).is_some_and(replaced) {
             self.step_down(v, REPLACED);
-        } else if used && newest.holders.iter().all(|n| self.has_lost_writes(n, v)) {
+        } else if used && self.unflushed_writes_are_lost(v, newest) {
             self.step_down(v, "completed writes may have been lost from the last replica's write cache");
         }
         if self.is_deposed(v) {
@@ -205,6 +205,16 @@ impl Core {
         let exposed = self.leadership(v).and_then(|lead| lead.exposed.get(&n));
         let incarnation = self.incarnation(&self.st, n, v);
         exposed.is_some_and(|then| incarnation != 0 && incarnation != *then) && self.has_disk(&self.st, n, v)
+    }
+
+    /// A holder may have lost such writes, and no other can be expected to supply them. An absent one may still return.
+    fn unflushed_writes_are_lost(&self, v: VolumeNr, roster: Roster) -> bool {
+        let may_supply = |n| {
+            let whole = self.disk_of(&self.st, n, v) > DiskState::Inconsistent;
+            !self.present(&self.st, v).has(n)
+                || whole && self.voter_of(n, v).0.is_some() && !self.has_lost_writes(n, v)
+        };
+        roster.holders.iter().any(|n| self.has_lost_writes(n, v)) && !roster.holders.iter().any(may_supply)
     }
 
     /// The holders that a term can start from.
