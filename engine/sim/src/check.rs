@@ -20,6 +20,7 @@ const REPEATED_MAX: u32 = 60;
 impl World {
     /// A log that repeats itself hides what matters, and fills the disk.
     pub(crate) fn logged(&mut self, n: usize, text: &str) {
+        self.lines_logged += 1;
         let now = self.now;
         let (since, count) = self.repeated.entry((n, text.to_owned())).or_insert((now, 0));
         if now - *since > 10 * SECOND {

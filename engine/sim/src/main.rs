@@ -24,8 +24,9 @@ const NEEDLESS_PERCENT: u64 = 1;
 /// Time for making one failing seed smaller.
 const MINIMISE: Duration = Duration::from_secs(10);
 
-const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster] [--offer-roster] [--scrub] [--faults=MOST] [--all]
-       palisade-sim replay SEED [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster] [--offer-roster] [--scrub] [--faults=MOST] [--trace] [--minimised] [--write=FILE]
+const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster] [--offer-roster] [--scrub] [--races] [--faults=MOST] [--all]
+       palisade-sim replay SEED [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster] [--offer-roster] [--scrub] [--races] [--faults=MOST] [--trace] [--minimised] [--write=FILE]
+                      --races: add faults right after log lines; for --clusters and --roster
        palisade-sim search FAULTS [PART/PARTS] [--late] [--all]
                       every fault at every moment of small worlds, so many after each other; --late: one is a late packet
        palisade-sim search WORLD NUMBER... [--trace]                                    one of these combinations
@@ -49,10 +50,22 @@ struct Source {
     roster: bool,
     /// Scrubs run, and reads fail.
     scrub: bool,
+    /// More faults follow log lines closely.
+    races: bool,
 }
 
 impl Source {
     fn plan(self, seed: u64) -> Plan {
+        let plan = self.plan_without_races(seed);
+        if self.races { seeds::run_with_races(&plan).0 } else { plan }
+    }
+
+    fn run(self, seed: u64) -> seeds::Outcome {
+        let plan = self.plan_without_races(seed);
+        if self.races { seeds::run_with_races(&plan).1 } else { seeds::run_caught(&plan) }
+    }
+
+    fn plan_without_races(self, seed: u64) -> Plan {
         let plan = self.family.plan(seed).without(self.without);
         let plan = if self.roster { plan.with_roster() } else { plan };
         let plan = if self.scrub { plan.with_scrub() } else { plan };
@@ -69,7 +82,8 @@ impl Source {
             self.without.iter().map(|r| format!(" --without={}", <&str>::from(r))).collect();
         let roster = if self.roster { " --offer-roster" } else { "" };
         let scrub = if self.scrub { " --scrub" } else { "" };
-        format!("{}{}{without}{roster}{scrub}", self.family.option(), faults.unwrap_or_default())
+        let races = if self.races { " --races" } else { "" };
+        format!("{}{}{without}{roster}{scrub}{races}", self.family.option(), faults.unwrap_or_default())
     }
 }
 
@@ -91,7 +105,14 @@ fn main() -> ExitCode {
         };
         without.insert(rule);
     }
-    let source = Source { family, without, faults, roster: flag("--offer-roster"), scrub: flag("--scrub") };
+    let source = Source {
+        family,
+        without,
+        faults,
+        roster: flag("--offer-roster"),
+        scrub: flag("--scrub"),
+        races: flag("--races"),
+    };
     match words.as_slice() {
         ["seeds", from, count] => match (from.parse(), count.parse()) {
             (Ok(from), Ok(count)) => many(source, from, count, flag("--all")),
@@ -173,7 +194,7 @@ fn many(source: Source, from: u64, count: u64, all: bool) -> ExitCode {
                     if seed >= from + count {
                         break;
                     }
-                    let o = seeds::run_caught(&source.plan(seed));
+                    let o = source.run(seed);
                     if let Ok(mut t) = totals.lock() {
                         *t = (
                             t.0 + o.counts.0,

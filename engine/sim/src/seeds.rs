@@ -3,12 +3,13 @@
 mod clients;
 mod healing;
 pub mod orders;
+mod races;
 
 use crate::drive::Failing;
 use crate::exceptions::{Excuse, Known, Tally};
 use crate::handlers::Cluster;
 use crate::node::{Node, NodeConfig, VOLUME};
-use crate::plan::{DiskOp, Op, Plan};
+use crate::plan::{DiskOp, Op, Plan, Step};
 use crate::world::{FrontOp, MS, SECOND, World};
 use clients::Load;
 use palisade_core::config::{Fencing, QuorumOption};
@@ -16,7 +17,10 @@ use palisade_core::io::{Command, Resize};
 use palisade_core::types::{NodeId, VolumeNr};
 use palisade_core::{Core, RuleSet};
 use palisade_wire::enums::{DiskState, ReplState, Role, WireProtocol};
+use races::Races;
+use std::any::Any;
 use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 /// Longest time until a new cluster is connected and UpToDate.
@@ -61,6 +65,26 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    fn of_panic(e: &(dyn Any + Send)) -> Self {
+        let text = e.downcast_ref::<String>().cloned();
+        let text = text.or_else(|| e.downcast_ref::<&str>().map(|s| (*s).to_string()));
+        Self {
+            administrator: false,
+            failure: Some(format!("panic: {}", text.unwrap_or_default())),
+            known: None,
+            tally: Tally::default(),
+            counts: (0, 0, 0),
+            bypassed_reads: 0,
+            needless_resync: None,
+            status: String::new(),
+            scrubs: crate::scrub::Scrubs::default(),
+            moments: Vec::new(),
+            sent: BTreeSet::new(),
+            asked: RuleSet::empty(),
+            asked_under_roster: RuleSet::empty(),
+        }
+    }
+
     /// The failure, unless it is a known one.
     #[must_use]
     pub fn new_failure(&self) -> Option<String> {
@@ -78,6 +102,9 @@ impl Outcome {
 struct Run<'a> {
     w: World,
     plan: &'a Plan,
+    /// The steps of the plan, and then those that `races` has added.
+    steps: Vec<Step>,
+    races: Option<Races>,
     /// Without quorum: who may be promoted, by what the last Primary knew.
     eligible: BTreeSet<usize>,
     /// Being demoted: until it is, it completes writes.
@@ -107,21 +134,17 @@ fn id(n: usize) -> NodeId {
 pub fn run(plan: &Plan, trace: bool) -> Outcome {
     let mut r = Run::new(plan, trace);
     r.all();
-    Outcome {
-        failure: r.w.failure.clone(),
-        known: r.w.known,
-        tally: r.w.tally.clone(),
-        counts: (r.w.steps, r.w.counts.0, r.w.counts.1),
-        bypassed_reads: r.w.bypassed_reads,
-        administrator: r.administrator,
-        needless_resync: r.needless_resync(),
-        status: r.w.status(),
-        moments: r.moments,
-        sent: r.sent,
-        asked: r.w.asked,
-        asked_under_roster: r.w.asked_under_roster,
-        scrubs: r.w.scrubs,
-    }
+    r.outcome()
+}
+
+/// Runs a plan with more faults, which follow log lines closely. Returns the plan that includes them.
+#[must_use]
+pub fn run_with_races(plan: &Plan) -> (Plan, Outcome) {
+    let mut r = Run { races: Some(Races::new(plan.seed)), ..Run::new(plan, false) };
+    let panic = catch_unwind(AssertUnwindSafe(|| r.all())).err();
+    let mut steps = r.steps.clone();
+    steps.sort_by_key(|step| step.at);
+    (Plan { steps, ..plan.clone() }, panic.map_or_else(|| r.outcome(), |panic| Outcome::of_panic(&*panic)))
 }
 
 impl<'a> Run<'a> {
@@ -136,6 +159,8 @@ impl<'a> Run<'a> {
         Self {
             w,
             plan,
+            steps: plan.steps.clone(),
+            races: None,
             eligible,
             demoting: None,
             stopped: None,
@@ -152,6 +177,24 @@ impl<'a> Run<'a> {
 }
 
 impl Run<'_> {
+    fn outcome(self) -> Outcome {
+        Outcome {
+            failure: self.w.failure.clone(),
+            known: self.w.known,
+            tally: self.w.tally.clone(),
+            counts: (self.w.steps, self.w.counts.0, self.w.counts.1),
+            bypassed_reads: self.w.bypassed_reads,
+            administrator: self.administrator,
+            needless_resync: self.needless_resync(),
+            status: self.w.status(),
+            moments: self.moments,
+            sent: self.sent,
+            asked: self.w.asked,
+            asked_under_roster: self.w.asked_under_roster,
+            scrubs: self.w.scrubs,
+        }
+    }
+
     fn count(&self) -> usize {
         self.w.nodes.len()
     }
@@ -188,6 +231,7 @@ impl Run<'_> {
                 if self.moments.last() != Some(&moment) {
                     self.moments.push(moment);
                 }
+                self.race(start);
                 if let Some(p) = self.demoting {
                     self.leaves(p);
                 }
@@ -199,7 +243,7 @@ impl Run<'_> {
                 }
             }
             for i in std::mem::take(&mut self.w.due) {
-                self.step(self.plan.steps[i].op);
+                self.step(self.steps[i].op);
             }
             self.shoot();
             self.run_clients();
@@ -681,7 +725,7 @@ impl Run<'_> {
             )
         };
         let kernels = self.plan.drbd84 || self.plan.nodes.iter().any(|n| n.kernel);
-        let explained = kernels || self.administrator || self.plan.steps.iter().any(|s| explains(&s.op));
+        let explained = kernels || self.administrator || self.steps.iter().any(|s| explains(&s.op));
         self.w.whole_disk.clone().filter(|_| !explained)
     }
 
@@ -733,26 +777,7 @@ fn target(op: Op) -> usize {
 /// Runs a plan; a panic of a core is a failure like any other.
 #[must_use]
 pub fn run_caught(plan: &Plan) -> Outcome {
-    let r = std::panic::catch_unwind(|| run(plan, false));
-    r.unwrap_or_else(|e| {
-        let text = e.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| e.downcast_ref::<&str>().map(|s| (*s).to_string()));
-        Outcome {
-            administrator: false,
-            failure: Some(format!("panic: {}", text.unwrap_or_default())),
-            known: None,
-            tally: Tally::default(),
-            counts: (0, 0, 0),
-            bypassed_reads: 0,
-            needless_resync: None,
-            status: String::new(),
-            scrubs: crate::scrub::Scrubs::default(),
-            moments: Vec::new(),
-            sent: BTreeSet::new(),
-            asked: RuleSet::empty(),
-            asked_under_roster: RuleSet::empty(),
-        }
-    })
+    catch_unwind(|| run(plan, false)).unwrap_or_else(|panic| Outcome::of_panic(&*panic))
 }
 
 /// What kind of failure it is: the text without names and numbers.

@@ -137,6 +137,7 @@ pub struct World {
     pub writers_excused: Option<Excuse>,
     /// By node and line: since when it is counted, and how often it was logged.
     pub(crate) repeated: HashMap<(usize, String), (u64, u32)>,
+    pub(crate) lines_logged: u64,
     /// Steps of the plan that are due; taken by the runner.
     pub due: Vec<usize>,
     /// Something changed since the replicas were compared last.
@@ -219,6 +220,7 @@ impl World {
             reads_excused: None,
             writers_excused: None,
             repeated: HashMap::new(),
+            lines_logged: 0,
             due: Vec::new(),
             dirty: false,
             asking_since: None,

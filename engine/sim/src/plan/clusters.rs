@@ -65,9 +65,7 @@ impl Plan {
                 at += rng.range(MS, end / 3 + 2 * MS);
             }
         }
-        // A node that loses its record forgets what it has witnessed.
-        let forgets = |step: &Step| matches!(step.op, Op::Disk(_, _, DiskOp::Replace | DiskOp::LoseRecord));
-        if rng.chance(40) && !plan.steps.iter().any(forgets) {
+        if rng.chance(40) && !plan.steps.iter().any(|step| forgets(step.op)) {
             let n = rng.below(plan.nodes.len() as u64) as usize;
             let (copied, restored) = (rng.range(MS, end), rng.range(end / 2, end + SECOND));
             plan.steps.push(Step { at: copied, op: Op::Disk(n, 0, DiskOp::Copy) });
@@ -76,6 +74,17 @@ impl Plan {
         }
         plan.steps.sort_by_key(|step| step.at);
         plan
+    }
+
+    /// One more fault of this family, and what repairs it.
+    pub(crate) fn random_fault(&self, rng: &mut Rng) -> Vec<Op> {
+        let has_roster = self.nodes.iter().all(|node| node.roster);
+        let mut ops =
+            if has_roster && rng.chance(20) { routine(rng, &self.nodes) } else { fault(rng, &self.nodes) };
+        if self.steps.iter().any(|step| matches!(step.op, Op::Disk(_, _, DiskOp::Restore))) {
+            ops.retain(|op| !forgets(*op));
+        }
+        ops
     }
 
     /// The same plan with nodes that offer the roster.
@@ -121,6 +130,11 @@ impl Plan {
         }
         plan
     }
+}
+
+/// A node that loses its record forgets what it has witnessed, and could not detect a restored peer.
+fn forgets(op: Op) -> bool {
+    matches!(op, Op::Disk(_, _, DiskOp::Replace | DiskOp::LoseRecord))
 }
 
 /// Timeouts and the like are those of `like`.

@@ -158,7 +158,7 @@ impl Run<'_> {
     fn check_disconnected_by_plan(&mut self, n: usize, m: usize) {
         let disconnects =
             |step: &Step| matches!(step.op, Op::Disconnect(a, b, _) if pair(a, b) == pair(n, m));
-        if self.w.is_guaranteed() && !self.plan.steps.iter().any(disconnects) {
+        if self.w.is_guaranteed() && !self.steps.iter().any(disconnects) {
             self.w.fail(format!("stuck: {} is StandAlone towards {}", self.w.name(n), self.w.name(m)));
         }
     }
