@@ -211,8 +211,8 @@ impl Core {
     fn unflushed_writes_are_lost(&self, v: VolumeNr, roster: Roster) -> bool {
         let may_supply = |n| {
             let whole = self.disk_of(&self.st, n, v) > DiskState::Inconsistent;
-            !self.present(&self.st, v).has(n)
-                || whole && self.voter_of(n, v).0.is_some() && !self.has_lost_writes(n, v)
+            let absent = !self.present(&self.st, v).has(n);
+            !self.has_lost_writes(n, v) && (absent || whole && self.voter_of(n, v).0.is_some())
         };
         roster.holders.iter().any(|n| self.has_lost_writes(n, v)) && !roster.holders.iter().any(may_supply)
     }
