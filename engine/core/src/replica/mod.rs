@@ -86,6 +86,9 @@ impl Core {
             && self.attached(v).is_some()
             && self.accepts_writes_of(n, v);
         let id = self.id();
+        // Under a roster, a Primary does not write to its own disk while that waits for a resync.
+        let least = if self.roster_in_force(v) { DiskState::UpToDate } else { DiskState::Inconsistent };
+        let writer_lacks = self.st.pdsk(n, v) < least;
         let Some(c) = self.conns.get_mut(&n) else { return };
         // With protocol C, an engine completes a write or a flush only when this node has acknowledged it. The offer of a
         // roster shows that the peer is such an engine.
@@ -95,6 +98,9 @@ impl Core {
         if !usable {
             // Counted in the epoch, but refused.
             return self.send_ack(n, v, sector, len, block_id, Packet::NegAck);
+        }
+        if writer_lacks {
+            c.received.writer_lacks(id);
         }
         c.link.buffered += u64::from(len);
         if flags.contains(DpFlags::SEND_RECEIVE_ACK) {

@@ -105,7 +105,7 @@ impl Core {
     }
 
     /// The writer is gone. Every other node may lack the writes it had sent no peer-ack for (`spec/wire-protocol.md`
-    /// §9.8), and so does the writer itself if it had no disk.
+    /// §9.8), and so does the writer itself if it had no disk, then or now.
     pub(crate) fn replica_lost_peer(&mut self, n: NodeId, old: &State) {
         let primary = old.peer_role(n) == Role::Primary;
         let Some(c) = self.conns.get_mut(&n) else { return };
@@ -131,7 +131,7 @@ impl Core {
                     lost.suspected.entry((*m, u.vnr)).or_default().extend(bits);
                 }
             }
-            let had_disk = old.pdsk(n, u.vnr) >= DiskState::Inconsistent;
+            let had_disk = !u.writer_lacks && old.pdsk(n, u.vnr) >= DiskState::Inconsistent;
             l.mark_others(range, if had_disk { n.mask() } else { NodeMask::EMPTY });
             if u.al && u.done {
                 l.al.put(Ldev::extents(u.sector, u.len));

@@ -18,6 +18,8 @@ pub(crate) struct Unacked {
     pub done: bool,
     /// Holds activity-log references.
     pub al: bool,
+    /// The writer's own disk did not get it.
+    pub writer_lacks: bool,
     pub id: u64,
 }
 
@@ -60,7 +62,16 @@ impl Received {
         self.dagtag += u64::from(len) / SECTOR;
         if let Some(id) = id {
             let dagtag = self.dagtag;
-            self.unacked.push_back(Unacked { dagtag, vnr, sector, len, done: false, al: false, id });
+            self.unacked.push_back(Unacked {
+                dagtag,
+                vnr,
+                sector,
+                len,
+                done: false,
+                al: false,
+                writer_lacks: false,
+                id,
+            });
         }
         self.epochs.write(block_id, id.map(|id| (id, vnr)), order)
     }
@@ -81,6 +92,10 @@ impl Received {
 
     pub fn holds_extents(&mut self, id: u64, al: bool) {
         self.update(id, |u| u.al = al);
+    }
+
+    pub fn writer_lacks(&mut self, id: u64) {
+        self.update(id, |u| u.writer_lacks = true);
     }
 
     /// The disk is released, and its log with it.
