@@ -138,9 +138,11 @@ impl Core {
     /// and it would keep its own voters from connecting to them.
     fn check_rival(&mut self, v: VolumeNr, newest: Roster) {
         let serves_rival = |n| !self.st.connected(n) && self.reports(n, v, ReportFlags::SEES_PRIMARY);
+        let has_served = self.agreement(v).is_some_and(|a| a.used)
+            && self.leadership(v).is_some_and(|lead| lead.term.promotion == newest.version.term.promotion);
         let is_replaced = self.is_primary()
             && !self.is_deposed(v)
-            && self.leadership(v).is_none_or(|lead| lead.term.promotion != newest.version.term.promotion)
+            && !has_served
             && newest.holders.without(self.me).iter().any(serves_rival)
             && self.usable_holders(v, newest).is_empty();
         if is_replaced {
