@@ -11,7 +11,7 @@ use crate::world::{MS, SECOND, US};
 /// Keeps these random numbers apart from those of the plan.
 const RACES: u64 = 0x72_6163_6573;
 /// Faults that one run adds at most.
-const FAULTS_MAX: u64 = 10;
+const FAULTS_MAX: u64 = 60;
 
 #[derive(Clone)]
 pub(super) struct Races {
@@ -26,7 +26,7 @@ pub(super) struct Races {
 impl Races {
     pub(super) fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ RACES);
-        Self { faults_left: rng.range(2, FAULTS_MAX), lines: 5 << rng.below(4), line: None, rng }
+        Self { faults_left: rng.range(2, FAULTS_MAX), lines: 4 << rng.below(4), line: None, rng }
     }
 }
 
@@ -47,7 +47,7 @@ impl Run<'_> {
         for op in self.plan.random_fault(rng) {
             at += 1 + rng.below(pause);
             steps.push(Step { at, op });
-            pause = [3 * MS, 100 * MS, SECOND, 10 * SECOND][rng.below(4) as usize];
+            pause = [3 * MS, 30 * MS, 300 * MS, 3 * SECOND][rng.below(4) as usize];
         }
         // A later step would move the end of the plan. The healing repairs what is left.
         let last = self.plan.steps.last().map_or(0, |step| step.at);
