@@ -281,6 +281,11 @@ impl History {
 }
 
 impl Version {
+    /// It was issued by the time of that request, and no flush has covered it since.
+    pub(crate) fn was_cached_at(&self, request: u64) -> bool {
+        self.is_unflushed() && self.request <= request
+    }
+
     fn is_unflushed(&self) -> bool {
         self.fate == Fate::Completed && !self.stable
     }

@@ -139,6 +139,8 @@ impl World {
         let deposed = self.nodes.iter().any(|m| m.era > req.era) || self.is_deserted(n);
         if let Some(excuse) = self.reads_excused.or(self.lenient().filter(|_| deposed)) {
             self.tally.excuse(excuse);
+        } else if self.misses_lost_cache(n, req.vnr, stale) {
+            self.tally.excuse(Excuse::UnflushedWrite);
         } else if self.is_guaranteed() && (self.nodes[n].front_end || self.has_quorum_option())
             || !self.reads_while_cut_off(n, req, found, stale)
         {

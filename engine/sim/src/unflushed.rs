@@ -2,10 +2,11 @@
 //! majority could continue without those that have. Until then it has to be read like any other (`tests/oracle.rs`).
 
 use crate::drive::Drive;
+use crate::history::{Stale, Version};
 use crate::world::{World, node_id};
-use palisade_core::Roster;
 use palisade_core::state::State;
 use palisade_core::types::{NodeMask, VolumeNr};
+use palisade_core::{Core, Roster};
 use palisade_wire::enums::{DiskState, ReplState};
 
 impl World {
@@ -68,6 +69,18 @@ impl World {
         let held =
             |sector, stamp| roster.holders.iter().any(|n| nodes[n.idx()].drive(v).has_kept(sector, stamp));
         self.histories[usize::from(v.0)].cache_lost(|sector, stamp| stamp != 0 && held(sector, stamp));
+    }
+
+    /// A Secondary that reaches no Primary has read from a replica that lost power. No flush can cover those writes any more.
+    pub(crate) fn misses_lost_cache(&self, n: usize, v: VolumeNr, stale: &Stale) -> bool {
+        let Some(s) = self.core(n).map(Core::state).filter(|_| self.is_guaranteed()) else { return false };
+        let sources = s.connected_mask().with(node_id(n));
+        let lost =
+            |w: &Version| sources.iter().any(|m| w.was_cached_at(self.nodes[m.idx()].drive(v).lost_power_at));
+        !self.nodes[n].front_end
+            && s.primary_peers().is_empty()
+            && !stale.missing.is_empty()
+            && stale.missing.iter().all(lost)
     }
 
     /// Unflushed writes are certain only if `n` has them.
