@@ -140,6 +140,7 @@ pub fn run(plan: &Plan, trace: bool) -> Outcome {
 /// Runs a plan with more faults, which follow log lines closely. Returns the plan that includes them.
 #[must_use]
 pub fn run_with_races(plan: &Plan) -> (Plan, Outcome) {
+    let plan = &Races::fit(plan);
     let mut r = Run { races: Some(Races::new(plan.seed)), ..Run::new(plan, false) };
     let panic = catch_unwind(AssertUnwindSafe(|| r.all())).err();
     let mut steps = r.steps.clone();
