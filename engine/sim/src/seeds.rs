@@ -141,7 +141,7 @@ pub fn run(plan: &Plan, trace: bool) -> Outcome {
 #[must_use]
 pub fn run_with_races(plan: &Plan) -> (Plan, Outcome) {
     let plan = &Races::fit(plan);
-    let mut r = Run { races: Some(Races::new(plan.seed)), ..Run::new(plan, false) };
+    let mut r = Run { races: Some(Races::new(plan)), ..Run::new(plan, false) };
     let panic = catch_unwind(AssertUnwindSafe(|| r.all())).err();
     let mut steps = r.steps.clone();
     steps.sort_by_key(|step| step.at);

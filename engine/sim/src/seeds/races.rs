@@ -21,6 +21,8 @@ const QUIET_MAX: u64 = 500 * MS;
 pub(super) struct Races {
     rng: Rng,
     faults: u64,
+    /// A run repeats a few faults, so that it tries many orders of those, and the cluster keeps working.
+    repertoire: Vec<Vec<Op>>,
     /// The mean number of log lines between two faults.
     lines: u64,
     /// The next fault follows this line, or comes at this time.
@@ -28,9 +30,14 @@ pub(super) struct Races {
 }
 
 impl Races {
-    pub(super) fn new(seed: u64) -> Self {
-        let mut rng = Rng::new(seed ^ RACES);
-        Self { lines: 10 << rng.below(4), faults: 0, due: (0, 0), rng }
+    pub(super) fn new(plan: &Plan) -> Self {
+        let mut rng = Rng::new(plan.seed ^ RACES);
+        let mut repertoire: Vec<_> = (0..rng.range(2, 6)).map(|_| plan.random_fault(&mut rng)).collect();
+        if rng.chance(50) {
+            repertoire
+                .push(plan.managed.iter().map(|n| Op::Promote(*n)).filter(|_| rng.chance(70)).collect());
+        }
+        Self { lines: 8 << rng.below(4), faults: 0, repertoire, due: (0, 0), rng }
     }
 
     /// The plan with the duration that races need. The healing repairs what it no longer does.
@@ -56,7 +63,7 @@ impl Run<'_> {
             Op::Load { count: rng.range(3, 20) as u32, gap: rng.range(10, 1000) * US, seed: rng.draw() };
         let mut steps = vec![Step { at, op: load }];
         let mut pause = [20 * US, 500 * US, 3 * MS, 30 * MS][rng.below(4) as usize];
-        let ops = self.plan.random_fault(rng);
+        let ops = &races.repertoire[rng.below(races.repertoire.len() as u64) as usize];
         for op in ops.iter().copied() {
             at += 1 + rng.below(pause);
             steps.push(Step { at, op });
