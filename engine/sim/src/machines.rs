@@ -20,6 +20,8 @@ impl World {
             return;
         }
         self.say(|| format!("start {}", self.name(n)));
+        // Each start is a reason for all nodes to log the same lines again.
+        self.repeated.clear();
         let seed = self.rng.seed();
         let node = &mut self.nodes[n];
         node.life += 1;
