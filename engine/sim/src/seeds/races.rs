@@ -81,3 +81,20 @@ impl Run<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seeds::{run, run_with_races};
+
+    #[test]
+    fn the_returned_plan_repeats_the_run() {
+        for seed in [1, 2, 6] {
+            let plan = Plan::roster(seed);
+            let (longer, outcome) = run_with_races(&plan);
+            assert!(longer.steps.len() > plan.steps.len());
+            assert_eq!(outcome.failure, None);
+            assert_eq!(run(&longer, false).counts, outcome.counts);
+        }
+    }
+}
