@@ -164,13 +164,16 @@ impl Core {
         let survivors = whole.filter(|n| !self.reports(n, v, ReportFlags::CRASHED));
         let differ = |n, m| self.report_of(n, v).differs.has(m) || self.report_of(m, v).differs.has(n);
         let current = self.leadership(v).map_or(NodeMask::EMPTY, super::Lead::current);
-        // Without a quorum option, the disk states say whether a node may be promoted. So a holder is raised only if it knows.
+        // Without a quorum option, the disk states say whether a node may be promoted. So a holder becomes UpToDate only if it knows.
         let uncertain = self.lacks_second_vote(s, v);
+        // An Outdated disk could not call for the fence that tells.
+        let refused = self.conns.values().any(|c| c.fence == Fence::Refused);
+        let least = if refused { DiskState::Outdated } else { DiskState::Consistent };
         let worth = |n: NodeId, disk: DiskState| {
             if !whole.has(n) {
                 DiskState::Outdated
             } else if uncertain {
-                disk
+                disk.max(least)
             } else if !survivors.or(current).has(n) && survivors.iter().any(|m| differ(n, m)) {
                 DiskState::Consistent
             } else {
