@@ -12,7 +12,7 @@ use crate::world::{MS, SECOND, US};
 const RACES: u64 = 0x72_6163_6573;
 /// How long faults are added.
 const DURATION: u64 = 12 * SECOND;
-/// With more, a node would rightly log one line more often than the checks allow.
+/// Faults that one run adds at most.
 const FAULTS_MAX: u64 = 36;
 /// A cluster that logs nothing for so long gets a fault all the same.
 const QUIET_MAX: u64 = 500 * MS;
@@ -40,7 +40,7 @@ impl Races {
         Self { lines: 8 << rng.below(4), faults: 0, repertoire, due: (0, 0), rng }
     }
 
-    /// The plan with the duration that races need. The healing repairs what it no longer does.
+    /// The plan, cut or extended to [`DURATION`]. The healing makes up for repairs that are cut off.
     pub(super) fn fit(plan: &Plan) -> Plan {
         let early = plan.steps.iter().copied().filter(|step| step.at < DURATION);
         Plan { steps: early.chain([Step { at: DURATION, op: Op::HealAll }]).collect(), ..plan.clone() }
