@@ -137,6 +137,7 @@ pub struct World {
     pub writers_excused: Option<Excuse>,
     /// By node and line: since when it is counted, and how often it was logged.
     pub(crate) repeated: HashMap<(usize, String), (u64, u32)>,
+    /// By all nodes together.
     pub(crate) lines_logged: u64,
     /// Steps of the plan that are due; taken by the runner.
     pub due: Vec<usize>,

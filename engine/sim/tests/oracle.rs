@@ -41,6 +41,7 @@ fn only_a_flush_makes_a_write_outlast_every_cache() {
     let blackout = "crash a b c; restart a b c; wait uptodate; promote a";
     assert_eq!(violation(&format!("write a 0 4k; {blackout}"), "a"), None);
     for write in ["write a 0 4k fua", "write a 0 4k; flush a"] {
-        assert!(violation(&format!("{write}; {blackout}"), "a").is_some(), "{write}");
+        let found = violation(&format!("{write}; {blackout}"), "a");
+        assert!(found.is_some_and(|text| text.contains("wrong data read")), "{write}");
     }
 }

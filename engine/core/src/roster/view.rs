@@ -1,7 +1,7 @@
 //! Quorum and disk states as the roster has them. They are what administrators and cluster managers see, and they refuse a
 //! promotion early. No write depends on them being right.
 
-use super::{Agreement, Fence, Seat};
+use super::{Fence, Seat};
 use crate::core::Core;
 use crate::state::State;
 use crate::types::{NodeId, NodeMask, VolumeNr};
@@ -32,15 +32,6 @@ pub struct RosterView {
     pub needs_fence: bool,
     /// The roster that this node has on stable storage, if it votes.
     pub record: Option<Roster>,
-}
-
-impl Agreement {
-    /// The roster that this node has stored, the one that it proposes, and the newest decided one.
-    fn own_rosters(&self) -> [Option<Roster>; 3] {
-        let stored = self.vote.as_ref().and_then(|vote| vote.stored.voter().roster());
-        let proposed = self.lead.as_ref().and_then(super::Lead::owner).map(|owner| owner.roster());
-        [stored, proposed, self.decided]
-    }
 }
 
 impl Core {
@@ -91,7 +82,8 @@ impl Core {
 
     pub(super) fn known_rosters(&self, v: VolumeNr) -> impl Iterator<Item = Roster> {
         let seats = self.pds.iter().filter(move |((_, vnr), _)| *vnr == v).map(|(_, p)| &p.link.seat);
-        let own = self.agreement(v).map(Agreement::own_rosters).unwrap_or_default();
+        let proposed = self.owner(v).map(|owner| owner.roster());
+        let own = [self.stored_voter(v).roster(), proposed, self.agreement(v).and_then(|a| a.decided)];
         seats.filter_map(Seat::reported_roster).chain(own.into_iter().flatten())
     }
 
@@ -166,7 +158,7 @@ impl Core {
         let current = self.leadership(v).map_or(NodeMask::EMPTY, super::Lead::current);
         // Without a quorum option, the disk states say whether a node may be promoted. So a holder becomes UpToDate only if it knows.
         let uncertain = self.lacks_second_vote(s, v);
-        // An Outdated disk could not call for the fence that tells.
+        // It finds out by calling fence-peer, which takes a Consistent disk. A refusal may outdate it.
         let refused = self.conns.values().any(|c| c.fence == Fence::Refused);
         let least = if refused { DiskState::Outdated } else { DiskState::Consistent };
         let worth = |n: NodeId, disk: DiskState| {
