@@ -160,15 +160,18 @@ impl History {
         self.fail(request, range, now + LATE_ARRIVAL_NS);
     }
 
-    /// A flush that was issued at `issued` succeeded. `vouches` tells whether it also covers a version that may have been
-    /// lost with a cache before. `without_disk`: the term of the Primary, if it has been without an UpToDate disk.
+    /// A flush that was issued at `issued` succeeded. It does not cover the writes of the `successors` of its Primary.
+    /// `vouches` tells whether it also covers a version that may have been lost with a cache before. `without_disk`: the term
+    /// of the Primary, if it has been without an UpToDate disk.
     pub fn flushed(
         &mut self,
         issued: u64,
+        successors: &[u64],
         without_disk: Option<u64>,
         vouches: impl Fn(u64, &Version) -> bool,
     ) {
-        for (sector, v) in self.versions().filter(|(_, v)| v.is_unflushed() && v.done <= issued) {
+        let covers = |v: &Version| v.is_unflushed() && v.done <= issued && !successors.contains(&v.era);
+        for (sector, v) in self.versions().filter(|(_, v)| covers(v)) {
             v.stable = true;
             v.flushed_by_diskless_successor = without_disk.is_some_and(|era| era > v.era);
             if v.excuse == Some(Excuse::UnflushedWrite) && vouches(sector, v) {
@@ -350,16 +353,25 @@ mod tests {
     #[test]
     fn a_flushed_write_has_no_excuse() {
         let mut h = written();
-        h.flushed(21, None, |_, _| true);
+        h.flushed(21, &[], None, |_, _| true);
         h.cache_lost(|_, _| false);
         assert!(matches!(h.check(0, 0, 50, 51), Verdict::Wrong(_)));
+    }
+
+    #[test]
+    fn a_flush_covers_the_writes_of_a_predecessor_but_not_of_a_successor() {
+        for (successors, covered) in [([2], true), ([1], false)] {
+            let mut h = written();
+            h.flushed(21, &successors, None, |_, _| true);
+            assert_eq!(h.first_unstable(&[0], 50).is_some(), covered);
+        }
     }
 
     #[test]
     fn a_flush_covers_a_write_that_was_lost_before_it() {
         let mut h = written();
         h.cache_lost(|_, _| false);
-        h.flushed(30, Some(1), |_, _| true);
+        h.flushed(30, &[], Some(1), |_, _| true);
         assert!(matches!(h.check(0, 0, 50, 51), Verdict::Wrong(s) if s.missing[0].flushed_after_loss));
     }
 }

@@ -109,8 +109,12 @@ impl World {
                 && node.drive(req.vnr).has(sector, w.stamp)
         };
         let vouches = |sector: u64, w: &Version| strict && (w.era == req.era || survived(sector, w));
+        // A Primary that has nothing left to flush asks no peer, so it may not know yet that it was replaced.
+        let began = self.first_answers.get(&req.era).filter(|_| self.is_guaranteed());
+        let successors = self.first_answers.iter().filter(|(_, at)| began.is_some_and(|began| *at > began));
         self.histories[usize::from(req.vnr.0)].flushed(
             req.issued,
+            &successors.map(|(era, _)| *era).collect::<Vec<_>>(),
             node.served_without_disk.then_some(req.era),
             vouches,
         );
