@@ -75,19 +75,22 @@ impl Core {
     }
 
     /// This Primary could serve with the fence's vote, and cannot without it.
-    fn needs_fence(&self, v: VolumeNr) -> bool {
+    fn needs_fence(&self, n: NodeId, v: VolumeNr) -> bool {
         let Some(newest) = self.newest_roster(v) else { return false };
         let votes = self.votes(&self.st, v);
-        let fenced = self.fenced(v).filter(|n| self.st.connected(*n));
-        let decides = self.owner(v).map_or(newest.is_quorum(votes, fenced), |o| o.can_decide(votes, fenced));
-        self.fence_is_a_vote() && self.is_primary() && !decides && self.usable_holders(v, newest).has(self.me)
+        let decides =
+            |fenced| self.owner(v).map_or(newest.is_quorum(votes, fenced), |o| o.can_decide(votes, fenced));
+        self.is_primary()
+            && !decides(self.fenced(v).filter(|n| self.st.connected(*n)))
+            && decides(Some(n))
+            && self.usable_holders(v, newest).has(self.me)
     }
 
     /// Calls `fence-peer` if nothing else has. A peer that is connected and cannot vote is disconnected first.
     pub(super) fn seek_fence(&mut self, v: VolumeNr) {
         let Some(c) = self.conns.values().next().filter(|_| self.fence_is_a_vote()) else { return };
         let (n, fence, phase, timeout) = (c.peer, c.fence, c.link.phase, c.net.timeout);
-        let (needed, now) = (self.needs_fence(v), self.now);
+        let (needed, now) = (self.needs_fence(n, v), self.now);
         let waits = needed && self.st.connected(n);
         let promotes = self.operations.iter().any(|op| matches!(op.change, Change::Promote { .. }));
         if !needed && !promotes || fence == Fence::Refused {
