@@ -19,11 +19,10 @@ impl Core {
             match next {
                 Next::Flush(mut volumes) => {
                     volumes.retain(|v| self.devs.get(v).is_some_and(|d| d.cfg.disk_flushes));
-                    if volumes.iter().any(|v| self.st.disk(*v) < DiskState::Inconsistent) {
-                        let why = "the disk failed or was detached before a replicated epoch was flushed";
-                        return self.cannot_flush_epoch(n, why);
-                    }
                     self.flush_epoch(n, &volumes);
+                    if !volumes.is_empty() {
+                        return;
+                    }
                 }
                 Next::Acknowledge(ack, begin) => self.answer_epoch(n, Packet::BarrierAck(ack), begin),
                 Next::Refuse(ack, begin) => self.answer_epoch(n, Packet::BarrierNegAck(ack), begin),
@@ -45,7 +44,7 @@ impl Core {
     fn cannot_flush_epoch(&mut self, n: NodeId, why: &str) {
         let is_gone = |v| self.st.disk(v) < DiskState::Inconsistent;
         let can_refuse = self.vnrs_without_roster().is_empty()
-            && self.conns.get(&n).is_some_and(|c| c.link.roster && c.received.epochs.volumes().all(is_gone));
+            && self.conns.get(&n).is_some_and(|c| c.link.roster && c.received.epochs.ended_within(is_gone));
         if !can_refuse {
             return self.drop_link(n, ConnState::BrokenPipe, why);
         }
@@ -55,6 +54,10 @@ impl Core {
 
     /// Flushes the disks that the oldest epoch was written to.
     fn flush_epoch(&mut self, n: NodeId, volumes: &BTreeSet<VolumeNr>) {
+        if volumes.iter().any(|v| self.st.disk(*v) < DiskState::Inconsistent) {
+            let why = "the disk failed or was detached before a replicated epoch was flushed";
+            return self.cannot_flush_epoch(n, why);
+        }
         let serial = self.id();
         self.update_connection(n, |c| c.received.epochs.flushes(serial, volumes.len()));
         for v in volumes {

@@ -134,9 +134,9 @@ impl ReceivedEpochs {
         e.flush = if disks == 0 { Flush::Done } else { Flush::Runs { serial, disks, part } };
     }
 
-    /// The volumes that the oldest epoch was written to.
-    pub fn volumes(&self) -> impl Iterator<Item = VolumeNr> {
-        self.0.iter().take(1).flat_map(|e| &e.volumes).copied()
+    /// Whether the oldest epoch has ended, and was written only to volumes that `selects` accepts.
+    pub fn ended_within(&self, selects: impl Fn(VolumeNr) -> bool) -> bool {
+        self.0.front().is_some_and(|e| e.barrier.is_some() && e.volumes.iter().copied().all(selects))
     }
 
     /// The oldest epoch is complete, and cannot be flushed.
