@@ -202,6 +202,7 @@ def _belongs_to_this_node(device: int) -> bool:
 def main() -> None:
     client = Client(**json.loads(sys.argv[1]))
     threading.Thread(target=client.follow_orders, daemon=True).start()
+    client.report("started")
     client.run()
 
 

@@ -9,14 +9,16 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from client import Order
-from cluster import PROGRAMS, Cluster
+from cluster import COMMAND_TIMEOUT, PROGRAMS, Cluster
 from history import NEVER, History, Operation, Read, Write
-from support import wait_until
+from support import HarnessError, wait_until
 
 
 @dataclass
 class _Process:
     child: subprocess.Popen[bytes]
+    # Set when the client runs, or has exited.
+    started: threading.Event = field(default_factory=threading.Event)
     is_open: bool = False
     has_read_back: bool = False
     in_flight: dict[int, Write] = field(default_factory=dict)
@@ -47,6 +49,9 @@ class Clients:
         recorder = threading.Thread(target=self._record, args=(node, process), daemon=True)
         recorder.start()
         self._recorders.append(recorder)
+        # The lab refuses to start a program in a frozen node, so the next fault must wait.
+        if not process.started.wait(COMMAND_TIMEOUT) or child.poll() is not None:
+            raise HarnessError(f"the client of {node} did not start")
         self.resume(node)
 
     def join(self) -> None:
@@ -90,12 +95,15 @@ class Clients:
                     if line.startswith(b"Traceback"):
                         self.crashed.append(node)
         process.child.wait()
+        process.started.set()
         process.is_open = False
         for write in process.in_flight.values():
             write.ended = self._cluster.now()
 
     def _handle(self, node: str, process: _Process, fields: dict[str, Any]) -> None:
         match fields.pop("event"):
+            case "started":
+                process.started.set()
             case "read":
                 self._history.reads.append(Read(node, **fields))
             case "flush":
