@@ -56,7 +56,7 @@ pub(crate) fn check_soft(old: &State, new: &State, f: &Facts<'_>, o: Options) ->
     }
     for (n, v) in new.pds.keys() {
         let Some(x) = f.pd.get(&(*n, *v)) else { continue };
-        may_leave_peer(old, new, *n, *v, x)?;
+        may_leave_peer(old, new, o, *n, *v, x)?;
         may_resync(old, new, *n, *v)?;
         may_verify_with(old, new, *n, *v, x)?;
         may_attach_at_peer(old, new, *n, *v, x)?;
@@ -139,10 +139,18 @@ fn may_change_disk(old: &State, new: &State, f: &Facts<'_>, o: Options, v: Volum
 }
 
 /// 16: a Primary goes on without a peer that is not fenced.
-fn may_leave_peer(old: &State, new: &State, n: NodeId, v: VolumeNr, x: &PdFacts) -> Result<(), Refusal> {
+fn may_leave_peer(
+    old: &State,
+    new: &State,
+    o: Options,
+    n: NodeId,
+    v: VolumeNr,
+    x: &PdFacts,
+) -> Result<(), Refusal> {
+    let may_write = x.left_as_primary && !o.ignore_lost_primary;
     let unfenced = |s: &State| {
         let apart = s.role == Role::Primary && s.repl(n, v) < ReplState::Established;
-        apart && (s.pds.get(&(n, v)).is_none_or(PdStates::needs_fencing) || x.left_as_primary)
+        apart && (s.pds.get(&(n, v)).is_none_or(PdStates::needs_fencing) || may_write)
     };
     // A peer without its disk has nothing to outdate. It is fenced like a lost peer once it has left.
     let leaves_diskless =

@@ -146,6 +146,13 @@ impl Core {
         result.fenced
     }
 
+    /// A peer that was lost as Primary no longer writes: it is fenced, or an administrator says so.
+    pub(crate) fn forget_primary_role(&mut self, n: NodeId) {
+        for left in self.pds.iter_mut().filter(|((m, _), _)| *m == n).filter_map(|(_, p)| p.left.as_mut()) {
+            left.primary = false;
+        }
+    }
+
     fn peer_is_fenced(&mut self, n: NodeId, disk: DiskState) {
         // The peer is known to be gone. Where no bitmap UUID says since which generation, the next one has to (§8.4).
         for v in self.vnrs() {
@@ -153,9 +160,7 @@ impl Core {
                 self.need_generation(v);
             }
         }
-        for left in self.pds.iter_mut().filter(|((m, _), _)| *m == n).filter_map(|(_, p)| p.left.as_mut()) {
-            left.primary = false;
-        }
+        self.forget_primary_role(n);
         let event = match disk {
             DiskState::Inconsistent => DiskEvent::LosesBlocks,
             _ => DiskEvent::LeftBehind,

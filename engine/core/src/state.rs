@@ -364,6 +364,8 @@ pub(crate) struct Options {
     pub hard: bool,
     /// A forced demotion: those who have the device open do not stop it.
     pub ignore_openers: bool,
+    /// A forced promotion: a lost Primary that could not be fenced does not stop it.
+    pub ignore_lost_primary: bool,
 }
 
 pub(crate) fn is_target(r: ReplState) -> bool {

@@ -106,6 +106,7 @@ impl Core {
         }
         let options = Options {
             ignore_openers: matches!(change, Change::Demote { force: true }),
+            ignore_lost_primary: matches!(change, Change::Promote { outdate_peers: true, .. }),
             ..Options::default()
         };
         self.would(options, |s| self.apply(s, change)).map(|_| ())
@@ -454,6 +455,9 @@ impl Core {
         let begins = |v: &VolumeNr| !self.is_primary() || self.st.disk(*v) != new.disk(*v);
         let begin: Vec<VolumeNr> = self.vnrs().into_iter().filter(begins).collect();
         self.primary_is_back(&new);
+        if matches!(change, Change::Promote { outdate_peers: true, .. }) {
+            self.to_fence(false).iter().for_each(|n| self.forget_primary_role(n));
+        }
         if matches!(change, Change::Promote { up_to_date: Some(_), .. }) {
             for v in &begin {
                 self.supersede_holders(*v);
