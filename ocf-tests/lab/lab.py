@@ -14,6 +14,7 @@ import sys
 import time
 import uuid
 import xml.etree.ElementTree as ElementTree
+from pathlib import Path
 
 HERE = os.path.dirname(os.path.realpath(__file__))
 sys.path.insert(0, HERE)
@@ -505,6 +506,14 @@ def cmd_events(args):
         sys.stdout.write(f.read())
 
 
+def cmd_logs(args: argparse.Namespace) -> None:
+    state = Path(run_directory(args.name), "state")
+    logs = [state / "events.log", *state.glob("nodes/*/root/var/log/syslog")]
+    lines = [line for log in logs for line in log.read_text(encoding="utf-8", errors="replace").splitlines()]
+    # Every line starts with its time.
+    print(*sorted(lines, key=lambda line: line.partition(" ")[0])[-args.lines:], sep="\n")
+
+
 # --- power, network, fencing --------------------------------------------------------------------
 
 def cmd_nodes_op(args):
@@ -618,6 +627,8 @@ def build_parser():
     sub.add_argument("--brief", action="store_true", help="do not ask the nodes")
     add("list", cmd_list, "list the labs on this machine")
     add("events", cmd_events, "show the power and network events of a lab")
+    sub = add("logs", cmd_logs, "show the events and the syslog files of all nodes, merged by time")
+    sub.add_argument("--lines", type=int, default=400, help="show only this many of the last lines")
     sub = add("wait", cmd_wait, "wait for one quorate cluster of all (or the given) nodes")
     sub.add_argument("nodes", nargs="?", help="comma separated; default: all that are on")
     sub.add_argument("--ssh", action="store_true", help="wait for ssh instead (up --servers)")

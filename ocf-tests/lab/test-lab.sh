@@ -34,6 +34,7 @@ has_quorum() { on "$1" crm_mon -1 2>/dev/null | grep 'partition with quorum' >/d
 online() { on "$1" crm_mon -1 2>/dev/null | grep "Online: \[.* $2 .*\]" >/dev/null; }
 runs_somewhere() { on "$1" crm_resource --resource "$2" --locate 2>/dev/null | grep 'on:' >/dev/null; }
 event() { lab events | grep "$1" >/dev/null; }
+last_logged() { [[ $(lab logs --lines 1) == *"$1" ]]; }
 
 cleanup() {
     lab down || true
@@ -173,6 +174,8 @@ test_disks() {
     [[ $(on bob head -c 3 /dev/vdc | tr -d '\0' | wc -c) == 0 ]] || die "bob sees alice's disk"
     lab kill alice
     event "alice: lost unwritten data of /mnt"
+    on bob logger "after the power cut"
+    await 5 "merged logs" last_logged "after the power cut"
     lab start alice
     on alice mount /dev/vdb /mnt
     [[ $(on alice cat /mnt/a) == synced ]]

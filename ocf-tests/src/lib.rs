@@ -324,6 +324,10 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
+        // `down` deletes the logs, and a rare failure cannot be repeated to get them.
+        if std::thread::panicking() {
+            eprintln!("{}", self.command("logs", &[]).unwrap_or_else(|error| error.to_string()));
+        }
         if let Err(error) = self.command("down", &[]) {
             eprintln!("the lab {} was not removed: {error}", self.name);
         }
