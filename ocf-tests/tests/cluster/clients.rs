@@ -69,6 +69,11 @@ impl Scratch {
         std::fs::write(Path::new(&path).join("pause"), "0.01").unwrap();
         Self(path)
     }
+
+    fn acknowledged(&self, node: &str) -> usize {
+        let text = std::fs::read_to_string(format!("{}/acknowledged.{node}", self.0)).unwrap_or_default();
+        text.lines().filter(|line| line.starts_with("ack")).count()
+    }
 }
 
 impl Drop for Scratch {
@@ -128,9 +133,9 @@ fn packaged_programs_run_on_our_tools() {
     drbdadm_refuses_as_we_do(&lab);
     completion_offers_resources(&lab);
     drbdadm_takes_down(&lab);
-    agent_starts_the_service(&lab);
+    agent_starts_the_service(&lab, &report);
     fence_handler_works_by_hand(&lab);
-    agent_fails_over(&lab);
+    agent_fails_over(&lab, &report);
     agent_stops(&lab);
 }
 
@@ -240,16 +245,19 @@ fn promoted(lab: &Lab, seen_by: &str) -> Result<Option<String>, Error> {
     Ok(line.map(|names| names.trim_end_matches(" ]").to_owned()))
 }
 
-fn acknowledged(lab: &Lab, node: &str) -> usize {
-    let file = format!("{REPORT}/acknowledged.{node}");
-    lab.on("alice", &["grep", "-c", "^ack", &file], "").map_or(0, |ran| ran.out.trim().parse().unwrap_or(0))
+/// Waits until the promoted node, as `seen_by` reports it, has acknowledged records, and returns it. Pacemaker can move the
+/// role before the service starts, because the nodes update their scores at different times.
+fn serving(lab: &Lab, report: &Scratch, seen_by: &str, except: Option<&str>) -> String {
+    wait_for("records by a promoted node", 150, || {
+        let node = promoted(lab, seen_by)?.filter(|node| Some(node.as_str()) != except);
+        Ok(node.filter(|node| report.acknowledged(node) >= 100))
+    })
 }
 
-fn agent_starts_the_service(lab: &Lab) {
+fn agent_starts_the_service(lab: &Lab, report: &Scratch) {
     let ran = lab.on("alice", &["crm", "configure"], CLUSTER).unwrap();
     assert!(ran.success && !ran.err.contains("ERROR"), "{}{}", ran.out, ran.err);
-    let node = wait_for("a promoted node", 90, || promoted(lab, "alice"));
-    wait_for("the service's first records", 60, || Ok((acknowledged(lab, &node) >= 100).then_some(())));
+    serving(lab, report, "alice", None);
     wait_for("all scores", 30, || {
         let text = lab.must_on("alice", &["crm_mon", "-1", "-A"])?;
         let full = text.lines().filter(|l| l.contains("master-drbd_r0") && l.contains(" 10000")).count();
@@ -310,7 +318,7 @@ fn fence_handler_works_by_hand(lab: &Lab) {
     assert!(!constraint(lab, &primary).unwrap().contains(CONSTRAINT));
 }
 
-fn agent_fails_over(lab: &Lab) {
+fn agent_fails_over(lab: &Lab, report: &Scratch) {
     let victim = promoted(lab, "alice").unwrap().unwrap();
     let witness = NODES.into_iter().find(|n| *n != victim).unwrap();
     let tmux = ["tmux", "new-session", "-d", "-x", "120", "-y", "40", "-s", "mon", "drbdmon", "--ascii"];
@@ -320,10 +328,7 @@ fn agent_fails_over(lab: &Lab) {
         Ok((text.contains("RES: r0") && text.contains("Secondary") && text.contains(&victim)).then_some(()))
     });
     lab.order("kill", &[&victim]).unwrap();
-    let survivor = wait_for("a promoted survivor", 90, || {
-        Ok(promoted(lab, witness)?.filter(|node| *node != victim && !node.contains(' ')))
-    });
-    wait_for("records by the survivor", 60, || Ok((acknowledged(lab, &survivor) >= 50).then_some(())));
+    let survivor = serving(lab, report, witness, Some(&victim));
     let files = [&victim, &survivor].map(|node| format!("{REPORT}/acknowledged.{node}"));
     let records = format!("{MOUNT_POINT}/records");
     let recorder = "/usr/lib/ocf/resource.d/demo/recorder";
