@@ -46,21 +46,23 @@ pub fn text<'a>(voters: impl Iterator<Item = &'a Voter> + Clone, counts: Counts)
     ] {
         metrics.add_one(kind, name, help, value);
     }
-    let mut peers = Vec::new();
+    let (mut peers, mut votes) = (Vec::new(), Vec::new());
     for voter in voters {
-        let (name, needed) = (&voter.plan.name, voter.needed_by());
-        peers.extend(voter.status().connections.iter().map(|peer| PeerSample {
+        let (name, needed, status) = (&voter.plan.name, voter.needed_by(), voter.status());
+        let labels: Labels = vec![
+            ("cluster", name.cluster.as_deref().unwrap_or_default().to_owned()),
+            ("resource", name.resource.clone()),
+        ];
+        votes.push((labels.clone(), crate::show::abstention(&status).is_none().into()));
+        peers.extend(status.connections.iter().map(|peer| PeerSample {
             connected: peer.connection_state == ConnectionState::Connected,
             primary: peer.peer_role == Role::Primary,
             up_to_date: peer.peer_devices.iter().all(|device| device.peer_disk_state == DiskState::UpToDate),
             needs: needed.iter().any(|one| one.name == peer.name),
-            labels: vec![
-                ("cluster", name.cluster.as_deref().unwrap_or_default().to_owned()),
-                ("resource", name.resource.clone()),
-                ("peer", peer.name.clone()),
-            ],
+            labels: [labels.clone(), vec![("peer", peer.name.clone())]].concat(),
         }));
     }
+    metrics.add(Kind::Gauge, "voting", "0 if this tiebreaker has lost its record or cannot write it.", votes);
     for (name, help, value) in MEASURES {
         let samples = peers.iter().map(|peer| (peer.labels.clone(), value(peer).into()));
         metrics.add(Kind::Gauge, name, help, samples);

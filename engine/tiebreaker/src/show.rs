@@ -1,5 +1,6 @@
 //! How the answers of the running process look on the terminal.
 
+use palisade_control::ResourceStatus;
 use palisade_control::render::{TextOptions, status_json, status_text};
 use palisade_control::tiebreaker::{Dependent, Shown};
 use serde_json::{Value, json};
@@ -13,10 +14,25 @@ pub fn losses(resource: &str, needed: &[Dependent]) -> Vec<String> {
     needed.iter().map(loss).collect()
 }
 
+/// Why this process does not vote for a resource, if it does not.
+pub fn abstention(status: &ResourceStatus) -> Option<&'static str> {
+    let roster =
+        status.obstacles.rosters.values().find(|roster| roster.abstaining.contains(&status.node_id))?;
+    Some(if roster.unwritable.contains(&status.node_id) {
+        "it cannot write its state file"
+    } else {
+        "it has lost its record, and a majority must readmit it"
+    })
+}
+
 /// A resource as `drbdadm status` shows it.
 pub fn text(shown: &Shown, terminal: bool) -> String {
     let options = TextOptions { terminal, color: terminal, ..TextOptions::default() };
-    status_text(std::slice::from_ref(&shown.status), &options)
+    let text = status_text(std::slice::from_ref(&shown.status), &options);
+    match abstention(&shown.status) {
+        Some(why) => format!("{text}{}: this tiebreaker is not voting: {why}.\n\n", shown.status.name),
+        None => text,
+    }
 }
 
 /// What the end of the process would mean, for below the resources.

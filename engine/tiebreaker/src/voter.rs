@@ -411,6 +411,9 @@ impl Voter {
 
     /// Peers that would lose quorum without this process.
     pub fn needed_by(&self) -> Vec<Dependent> {
+        if crate::show::abstention(&self.status()).is_some() {
+            return Vec::new();
+        }
         let diskful = self.plan.peers.iter().filter(|peer| peer.diskful);
         let servers: Vec<NodeId> = diskful.map(|peer| peer.id).collect();
         let name = |id: NodeId| self.plan.peer(id).map_or_else(String::new, |peer| peer.name.clone());

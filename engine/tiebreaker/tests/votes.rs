@@ -275,6 +275,25 @@ fn the_roster_survives_a_restart_and_a_damaged_state_file_is_rewritten() {
     assert_eq!(cluster.nodes[1].nbd().read(0, 4096).unwrap(), [1; 4096]);
 }
 
+#[test]
+fn a_tiebreaker_without_its_record_says_that_it_does_not_vote() {
+    let (mut cluster, mut tiebreaker) = voting("roster");
+    cluster.nodes[..2].iter_mut().for_each(support::Node::await_guarantee);
+    tiebreaker.kill();
+    // One of two holders cannot readmit it.
+    cluster.nodes[0].kill();
+    std::fs::remove_file(tiebreaker.path("state/votes")).unwrap();
+    tiebreaker.run(&[]);
+    let status =
+        until("the abstention", || Some(tiebreaker.ok(&["status"])).filter(|s| s.contains("not voting")));
+    assert!(status.contains("No peer currently depends"), "{status}");
+    let metrics = tiebreaker.ok(&["status", "--metrics"]);
+    assert!(
+        metrics.contains("palisade_tiebreaker_voting{cluster=\"\",resource=\"roster\"} 0\n"),
+        "{metrics}"
+    );
+}
+
 /// The vote decided when the server was lost, and is not needed again for that.
 #[test]
 fn a_restart_of_the_tiebreaker_freezes_nobody() {
