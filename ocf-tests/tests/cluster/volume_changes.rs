@@ -179,6 +179,8 @@ fn a_node_fails_in_the_middle_of_a_move() {
     succeeds(&lab, "alice", "dd if=/dev/urandom of=/dev/drbd100 bs=1M seek=1 count=8 conv=fsync status=none");
     shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
     interrupt(&lab, "alice", "palisade volume move web alice dave", "% of");
+    // dave already votes, so the others need it after a power failure.
+    succeeds(&lab, "dave", "systemctl is-enabled palisade@web.target");
     lab.power_cut("bob").unwrap();
     for node in ["alice", "charlie"] {
         succeeds(&lab, node, "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");

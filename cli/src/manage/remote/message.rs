@@ -49,6 +49,9 @@ pub enum Task {
     Provision {
         /// Its name.
         name: String,
+        /// Also enables it at boot. A node that joins a volume votes long before its resync ends.
+        #[serde(default)]
+        starts_at_boot: bool,
     },
     /// The volume is about to hold data: from now on it is never rolled back. Answer: `()`.
     #[serde(rename = "Keep")]

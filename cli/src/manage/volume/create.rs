@@ -384,7 +384,7 @@ fn provision(nodes: &Nodes, layout: &Layout, text: String, facts: &[(String, Fac
             ..IntentRecord::new(Change::Create, layout, text, disk)
         })))
     })?;
-    nodes.each::<()>(one(|name| Task::Provision { name }))?;
+    nodes.each::<()>(one(|name| Task::Provision { name, starts_at_boot: false }))?;
 
     notice("connecting the nodes");
     let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();

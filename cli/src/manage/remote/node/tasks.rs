@@ -31,7 +31,10 @@ pub fn execute(task: Task) -> Result<()> {
             Some(_) => Ok(()),
             None => intent::write(&record),
         },
-        Task::Provision { name } => provision(&name),
+        Task::Provision { name, starts_at_boot } => {
+            provision(&name)?;
+            if starts_at_boot { tool::systemctl("enable", &name) } else { Ok(()) }
+        }
         Task::Commit { name } => {
             let mut record = intent::require(&name)?;
             record.is_committed = true;

@@ -82,7 +82,7 @@ pub fn start(plan: &Plan) -> Result<()> {
             let change = if join.can_roll_back { View::change_or_revert } else { View::change };
             change(view, &summary, update, Some(&join.host))?;
         }
-        new.request::<()>(&Task::Provision { name: name.to_owned() })?;
+        new.request::<()>(&Task::Provision { name: name.to_owned(), starts_at_boot: !is_in_cluster(plan) })?;
         // They may have rejected it in an earlier attempt.
         let reconnect = Step::Reconnect { volume: name.to_owned(), peer: join.host.clone() };
         view.nodes.chosen::<()>(|host| view.state(host).is_some(), &Task::Pending(reconnect)).map(drop)
@@ -167,7 +167,7 @@ fn finish(plan: &Plan) -> Result<()> {
     if view.is_service() {
         ServiceNodes::of(&view.again()?)?.unfence()?;
     }
-    let is_in_cluster = plan.view.facts.iter().any(|(_, facts)| facts.is_in_cluster);
+    let is_in_cluster = is_in_cluster(plan);
     if is_in_cluster && !view.is_service() && plan.view.layout.hosts() != view.again()?.layout.hosts() {
         notice(&format!(
             "{name}: Pacemaker manages it; adapt 'clone-max' and its location constraints to the new nodes"
@@ -183,6 +183,11 @@ fn finish(plan: &Plan) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// Pacemaker starts the volume, not systemd.
+fn is_in_cluster(plan: &Plan) -> bool {
+    plan.view.facts.iter().any(|(_, facts)| facts.is_in_cluster)
 }
 
 /// Takes a node out again that has only been added. Any other change stays, and the same command resumes it.
