@@ -26,14 +26,21 @@ pub fn missing(resource: &ResourceStatus) -> Vec<Missing> {
 }
 
 fn why_not(resource: &ResourceStatus, guarantee: Guarantee) -> Option<String> {
+    let has_remote_replica =
+        resource.connections.iter().any(|peer| !peer.peer_devices.iter().any(|device| device.peer_client));
     Some(match guarantee {
         Guarantee::InForce => return None,
         Guarantee::Disabled => {
             "/etc/palisade/palisade.toml had 'roster = false' when the resource was started".to_owned()
         }
+        Guarantee::Waiting if super::problem::of(resource).is_empty() => {
+            "it takes effect once every node is ready. If this lasts, run 'palisade explain' on the other nodes"
+                .to_owned()
+        }
         Guarantee::Waiting => {
             "it takes effect once all nodes are connected and all replicas are in sync".to_owned()
         }
+        Guarantee::UnsuitableOptions if !has_remote_replica => "the volume has only one replica".to_owned(),
         Guarantee::UnsuitableOptions => {
             "the resource's options are incompatible with it. Run 'palisade lint' to see which to change"
                 .to_owned()
@@ -66,5 +73,11 @@ mod tests {
         assert_eq!([text(None), text(Some(Guarantee::InForce))], [None, None]);
         assert!(text(Some(Guarantee::UnsuitablePeer(1))).unwrap().contains("bob runs kernel DRBD"));
         assert!(text(Some(Guarantee::UnsuitableOptions)).unwrap().contains("palisade lint"));
+        assert!(text(Some(Guarantee::Waiting)).unwrap().contains("on the other nodes"));
+        resource.connections[0].connection_state = palisade_control::ConnectionState::Connecting;
+        assert!(missing(&resource)[0].text.contains("once all nodes are connected"));
+        resource.devices[0].guarantee = Some(Guarantee::UnsuitableOptions);
+        resource.connections.clear();
+        assert!(missing(&resource)[0].text.ends_with("the volume has only one replica."));
     }
 }

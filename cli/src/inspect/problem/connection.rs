@@ -170,6 +170,19 @@ impl Diagnosis<'_> {
             replica.out_of_sync == 0 && self.was_verified_beside(other, peer, volume)
         });
         let (about, size) = (format!("{name}:{who}"), human::size(device.out_of_sync.saturating_mul(1024)));
+        if self.awaits_lost_primary(peer, volume) {
+            let text = format!(
+                "{size} of volume {volume} may differ on {who}, because a Primary was lost while writing. These \
+                 blocks are resynced when a node is promoted, or 30 s after the loss."
+            );
+            return Some(problem(
+                Level::Busy,
+                &about,
+                &format!("{size} to resync with {who}"),
+                text,
+                Vec::new(),
+            ));
+        }
         let found = format!("Online verify found {size} of volume {volume} out of sync with {who}.");
         // A Primary refuses `invalidate`.
         let overwrite = |on: &str, role: Role, condition: &str| {
@@ -203,6 +216,15 @@ impl Diagnosis<'_> {
             (text, vec![there, here])
         };
         Some(problem(Level::Bad, &about, &format!("{size} out of sync with {who}"), text, remedy))
+    }
+
+    /// Under the guarantee, the survivors of a Primary keep its last writes marked while it may still return.
+    fn awaits_lost_primary(&self, peer: &ConnectionStatus, volume: u16) -> bool {
+        let mut roles = self.0.connections.iter().map(|peer| peer.peer_role).chain([self.0.role]);
+        self.0.is_guaranteed()
+            && roles.clone().any(|role| role == Role::Unknown)
+            && roles.all(|role| role != Role::Primary)
+            && self.last_verify(peer, volume).is_none_or(|last| last.differed == 0)
     }
 
     /// Whether `witness` was verified completely, and at about the same time as `peer` or later.

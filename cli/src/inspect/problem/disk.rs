@@ -33,7 +33,9 @@ impl Diagnosis<'_> {
     pub(super) fn attach(&self, volume: u16, on: &str) -> Vec<String> {
         let name = &self.0.name;
         vec![
-            format!("{on}palisade drbdadm create-md {name}/{volume}   # only if the disk is new"),
+            format!(
+                "{on}palisade drbdadm create-md {name}/{volume}   # only if the disk is new or has no valid metadata"
+            ),
             format!("{on}palisade drbdadm adjust {name}"),
             format!("{on}palisade doctor   # only if that fails: reports a missing backing disk"),
         ]

@@ -77,6 +77,7 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
         found.extend(resource.connections.iter().flat_map(|peer| diagnosis.connection(peer)));
         found.extend(resource.devices.iter().filter_map(|device| diagnosis.disk(device)));
         found.extend(diagnosis.abstentions());
+        found.extend(diagnosis.possibly_stale());
     }
     found.extend(blocked);
     found.iter_mut().for_each(|problem| problem.since = began(resource, &problem.about));
@@ -97,7 +98,11 @@ fn began(resource: &ResourceStatus, about: &str) -> Option<u64> {
     };
     match about.strip_prefix(&resource.name)?.split_at_checked(1) {
         Some((":", name)) => away(resource.connections.iter().find(|peer| peer.name == name)?),
-        Some(("/", volume)) => history.disks.get(&volume.parse().ok()?).map(|(_, since)| *since),
+        Some(("/", volume)) => {
+            // The disk of a client never changes its state.
+            let device = resource.device(volume.parse().ok()?).filter(|device| !device.client)?;
+            history.disks.get(&device.volume).map(|(_, since)| *since)
+        }
         _ if resource.suspended_user => None,
         _ => resource.connections.iter().filter_map(away).min(),
     }

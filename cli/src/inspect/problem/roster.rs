@@ -22,9 +22,19 @@ impl<'r> Diagnosis<'r> {
     /// Why volumes cannot be used, where the states alone would suggest the wrong remedy.
     pub(super) fn blocked_by_roster(&self) -> Vec<Problem> {
         let blocked = |v: Volume<'_, '_>| {
-            v.deposed().or_else(|| v.no_holder()).or_else(|| v.no_quorum()).or_else(|| v.needs_fence())
+            let needs_fence = || v.needs_fence().filter(|_| v.device.disk_state != DiskState::UpToDate);
+            v.deposed().or_else(|| v.no_holder()).or_else(|| v.no_quorum()).or_else(needs_fence)
         };
         self.with_rosters().filter_map(blocked).collect()
+    }
+
+    /// With fencing, a Secondary stays UpToDate when it loses its peer, so that it can be promoted. It may still be stale.
+    pub(super) fn possibly_stale(&self) -> Vec<Problem> {
+        let is_isolated = self.0.role == Role::Secondary && !self.0.connections.iter().any(is_connected);
+        let found = self.with_rosters().filter(|_| is_isolated).filter_map(|v| v.needs_fence());
+        found
+            .map(|found| Problem { level: Level::Weak, short: "data may be stale".to_owned(), ..found })
+            .collect()
     }
 
     /// The connected nodes that do not vote.
@@ -175,13 +185,13 @@ impl<'r> Volume<'_, 'r> {
 
     fn needs_fence(&self) -> Option<Problem> {
         let peer = self.diagnosis.0.connections.first()?;
-        if !self.roster.needs_fence || self.device.disk_state == DiskState::UpToDate {
+        if !self.roster.needs_fence {
             return None;
         }
         let (name, who) = (&self.diagnosis.0.name, &peer.name);
         let text = format!(
             "Cannot determine whether {who} has continued without this node. Promotion fences {who} first, \
-             and is refused if this node has itself been fenced."
+             and is refused unless the fence handler can confirm that this node was not fenced itself."
         );
         let mut remedy = self.diagnosis.meet(&self.diagnosis.away());
         remedy.push(format!("palisade drbdadm primary {name}   # only to continue without {who}"));

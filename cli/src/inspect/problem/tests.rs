@@ -32,6 +32,18 @@ fn the_engine_remembers_when_a_problem_began() {
 }
 
 #[test]
+fn a_problem_does_not_date_from_the_start_of_a_client() {
+    let found = told(|r| {
+        (r.devices[0].client, r.devices[0].disk_state) = (true, DiskState::Diskless);
+        let roster =
+            palisade_control::RosterStatus { holders: vec![1], restored: vec![1], ..Default::default() };
+        r.obstacles.rosters.insert(0, roster);
+        r.history = serde_json::from_str(r#"{"peers": {}, "disks": {"0": ["Diskless", 9]}}"#).unwrap();
+    });
+    assert_eq!((found[0].about.as_str(), found[0].since), ("r0/0", None));
+}
+
+#[test]
 fn each_problem_names_what_ends_it() {
     type Case = (fn(&mut ResourceStatus), Level, &'static str, &'static [&'static str]);
     let cases: [Case; 26] = [
@@ -227,7 +239,7 @@ fn each_problem_names_what_ends_it() {
             Level::Weak,
             "The disk on bob",
             &[
-                "bob# palisade drbdadm create-md r0/0   # only if the disk is new",
+                "bob# palisade drbdadm create-md r0/0   # only if the disk is new or has no valid metadata",
                 "bob# palisade drbdadm adjust r0",
                 "bob# palisade doctor   # only if that fails",
             ],
@@ -237,7 +249,7 @@ fn each_problem_names_what_ends_it() {
             Level::Bad,
             "I/O continues",
             &[
-                "palisade drbdadm create-md r0/0   # only if the disk is new",
+                "palisade drbdadm create-md r0/0   # only if the disk is new or has no valid metadata",
                 "palisade drbdadm adjust r0",
                 "palisade doctor   # only if that fails",
             ],
@@ -378,6 +390,50 @@ fn a_secondary_is_outvoted_only_by_a_verify_with_its_primary() {
         text.contains("out of sync with bob") && !text.contains("charlie") && !text.contains("probably"),
         "{text}"
     );
+}
+
+#[test]
+fn the_last_writes_of_a_lost_primary_are_not_reported_as_found_by_a_verify() {
+    let about_bob = |differed: u64| {
+        let found = told(|r| {
+            (r.role, r.devices[0].guarantee) = (Role::Secondary, Some(palisade_control::Guarantee::InForce));
+            r.connections.push(ConnectionStatus {
+                name: "charlie".into(),
+                peer_node_id: 2,
+                peer_role: Role::Unknown,
+                connection_state: ConnectionState::Connecting,
+                peer_devices: Vec::new(),
+                ..r.connections[0].clone()
+            });
+            r.connections[0].peer_devices[0].out_of_sync = 16;
+            let verified = serde_json::json!({"0": {"at": 7, "complete": true, "differed": differed}});
+            r.history =
+                serde_json::from_value(serde_json::json!({"peers": {"1": {"verified": verified}}})).unwrap();
+        });
+        found.into_iter().find(|problem| problem.short.ends_with("with bob")).unwrap()
+    };
+    let marked = about_bob(0);
+    assert_eq!((marked.level, &marked.remedy[..]), (Level::Busy, &[][..]));
+    assert!(marked.text.contains("a Primary was lost while writing"), "{marked:?}");
+    assert!(about_bob(16).text.starts_with("Online verify found 16 KiB"));
+}
+
+#[test]
+fn an_isolated_secondary_that_needs_a_fence_may_be_stale() {
+    for (role, needs_fence, expected) in
+        [(Role::Secondary, true, true), (Role::Secondary, false, false), (Role::Primary, true, false)]
+    {
+        let found = told(|r| {
+            (r.role, r.connections[0].connection_state) = (role, ConnectionState::Connecting);
+            let (holders, usable) = (vec![0, 1], vec![0]);
+            let roster =
+                palisade_control::RosterStatus { holders, usable, needs_fence, ..Default::default() };
+            r.obstacles.rosters.insert(0, roster);
+        });
+        let says = |part: &str| found.iter().any(|problem| problem.text.contains(part));
+        assert!(says("bob is unreachable"), "{found:?}");
+        assert_eq!(says("whether bob has continued without this node"), expected, "{found:?}");
+    }
 }
 
 #[test]

@@ -167,9 +167,6 @@ impl<'r> Evidence<'r> {
 
     /// Whether a node has every write, by its own word and by that of `leader`.
     fn is_current(&self, leader: &Host, host: &Host) -> bool {
-        let is_good = |state: &ResourceStatus| {
-            state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate)
-        };
         let is_vouched_for = host.id == leader.id
             || self.peer(leader, host).is_some_and(|peer| {
                 let is_equal = |one: &palisade_control::PeerDeviceStatus| {
@@ -185,11 +182,18 @@ impl<'r> Evidence<'r> {
         host.has_disk
             && self.reaches(leader, host)
             && is_vouched_for
-            && self.state(&host.name).is_none_or(is_good)
+            && self.state(&host.name).is_none_or(is_up_to_date)
     }
 
     fn current(&self, leader: &Host) -> Vec<&'r Host> {
         self.hosts.iter().copied().filter(|host| self.is_current(leader, host)).collect()
+    }
+
+    /// A volume that no node can serve still has the guarantee: that may be why it is unavailable.
+    fn is_guaranteed(&self, leader: Option<&Host>) -> bool {
+        let counts = |(host, _): &(&Host, _)| leader.is_none_or(|leader| leader.name == host.name);
+        let mut states = self.running().filter(counts).map(|(_, state)| state).peekable();
+        states.peek().is_some() && states.all(ResourceStatus::is_guaranteed)
     }
 
     /// The node whose view counts: the Primary, or else the one that reaches most copies. It can serve the volume.
@@ -252,10 +256,12 @@ impl<'r> Evidence<'r> {
             .iter()
             .filter(|host| !self.reaches(leader, host) || host.has_disk && !self.is_current(leader, host));
         let of = |host: &&Host| {
-            let disks = self
-                .state(&host.name)
-                .filter(|_| self.reaches(leader, host))
-                .and_then(|state| state.history.as_ref());
+            let state = self.state(&host.name).filter(|_| self.reaches(leader, host));
+            // No time is recorded for blocks that are marked between two UpToDate disks.
+            if state.is_some_and(is_up_to_date) {
+                return None;
+            }
+            let disks = state.and_then(|state| state.history.as_ref());
             let of_disk = disks.and_then(|history| history.disks.values().map(|(_, since)| *since).max());
             of_disk.or_else(|| Some(history.peers.get(&host.id.try_into().ok()?)?.since))
         };
@@ -335,6 +341,10 @@ impl<'r> Evidence<'r> {
         };
         self.pairs().filter_map(of).collect()
     }
+}
+
+fn is_up_to_date(state: &ResourceStatus) -> bool {
+    state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate)
 }
 
 fn can_serve(state: &ResourceStatus) -> bool {
@@ -440,9 +450,7 @@ impl Volume {
             in_use_on: primaries.iter().map(|host| host.name.clone()).collect(),
             current_copies: current.len(),
             since: leader.and_then(|leader| evidence.since(leader)),
-            guaranteed: leader
-                .and_then(|leader| evidence.state(&leader.name))
-                .is_some_and(ResourceStatus::is_guaranteed),
+            guaranteed: evidence.is_guaranteed(leader),
             cannot_lose: evidence.hosts.iter().filter(is_needed).map(|host| host.name.clone()).collect(),
             members: evidence.hosts.iter().map(|host| evidence.member(host, leader)).collect(),
             resyncs: evidence.resyncs(),
@@ -523,6 +531,31 @@ mod tests {
             scrub.progress.undecided.insert(0);
         });
         assert!(damaged.ends_with("  verified 3 h ago, repaired on bob, 1 MiB undecided\n"), "{damaged}");
+    }
+
+    #[test]
+    fn an_unavailable_volume_keeps_the_guarantee() {
+        use palisade_control::Guarantee;
+        for (guarantee, expected) in [(Guarantee::InForce, true), (Guarantee::Waiting, false)] {
+            let mut report = healthy(0);
+            let device = &mut report.state.as_mut().unwrap().devices[0];
+            (device.quorum, device.guarantee) = (false, Some(guarantee));
+            let volume = Volume::of(&[&report], &["alice"].into(), None).unwrap();
+            assert_eq!((volume.state, volume.guaranteed), (State::Unavailable, expected));
+        }
+    }
+
+    #[test]
+    fn marked_blocks_do_not_date_from_an_earlier_outage() {
+        let mut reports = [0, 1].map(healthy);
+        for state in reports.iter_mut().filter_map(|report| report.state.as_mut()) {
+            lose(state, 2);
+            state.connections[0].peer_devices[0].out_of_sync = 4;
+            let history = r#"{"peers": {"2": {"since": 90}}, "disks": {"0": ["UpToDate", 7]}}"#;
+            state.history = serde_json::from_str(history).unwrap();
+        }
+        let volume = Volume::of(&reports.each_ref(), &["alice", "bob"].into(), None).unwrap();
+        assert_eq!((volume.current_copies, volume.since), (1, Some(90)));
     }
 
     fn judged(
