@@ -204,6 +204,16 @@ const KNOWN_DIFFERENCES: &[(Why, &[Occurrence])] = &[
         ],
     ),
     (
+        Chance(
+            "an isolated Primary that misses the replica first proposes a roster, which is a new generation",
+        ),
+        &[
+            ("30-tiebreaker with a roster", "05-vm1-isolated vm2 drbdadm show-gi"),
+            ("30-tiebreaker with a roster", "06-vm2-took-over vm1 drbdadm show-gi"),
+            ("30-tiebreaker with a roster", "06-vm2-took-over vm2 drbdadm show-gi"),
+        ],
+    ),
+    (
         Chance("a replica that returns has quorum, and is Outdated until it is a holder again"),
         &[
             ("30-tiebreaker with a roster", ": only ours: client:no disk:Outdated quorum:yes"),
