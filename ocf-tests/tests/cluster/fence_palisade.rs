@@ -95,7 +95,9 @@ fn a_fenced_node_completes_no_write_and_rejoins_by_itself() {
         succeeds(&lab, node, "nft delete table inet f");
     }
     rejoined(&lab, &frozen);
-    assert_eq!(query(&lab, "select count(*) from numbers"), "2");
+    // It rejoins with outdated state, so Pacemaker may restart the service.
+    let count = "psql -Atc 'select count(*) from numbers' | grep -x 2";
+    shows(&lab, "charlie", &format!("{CLIENT}; crm_resource --wait && {count}"), "2");
 
     // The only holder could write alone, so even a majority cannot fence it. The attempt changes nothing.
     succeeds(&lab, "charlie", &format!("palisade node maintenance {frozen} on"));
