@@ -157,7 +157,7 @@ impl Diagnosis<'_> {
         let is_inferred = |peer: &ConnectionStatus| {
             peer.peer_role == Role::Primary
                 && self.0.history.is_some()
-                && self.last_verify(peer, volume).is_none_or(|last| last.differed == 0)
+                && !self.verify_found_difference(peer, volume)
         };
         let agrees = |(other, replica): &(&ConnectionStatus, &PeerDeviceStatus)| {
             replica.out_of_sync == device.out_of_sync && !is_inferred(other)
@@ -224,7 +224,7 @@ impl Diagnosis<'_> {
         self.0.is_guaranteed()
             && roles.clone().any(|role| role == Role::Unknown)
             && roles.all(|role| role != Role::Primary)
-            && self.last_verify(peer, volume).is_none_or(|last| last.differed == 0)
+            && !self.verify_found_difference(peer, volume)
     }
 
     /// Whether `witness` was verified completely, and at about the same time as `peer` or later.
@@ -237,6 +237,10 @@ impl Diagnosis<'_> {
                     && witness.at.saturating_add(SAME_RUN_SECONDS) >= peer.at
             },
         )
+    }
+
+    fn verify_found_difference(&self, peer: &ConnectionStatus, volume: u16) -> bool {
+        self.last_verify(peer, volume).is_some_and(|last| last.differed > 0)
     }
 
     fn last_verify(&self, peer: &ConnectionStatus, volume: u16) -> Option<&Verified> {

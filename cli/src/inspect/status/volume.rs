@@ -17,6 +17,7 @@ use crate::inspect::problem::{Level, Problem};
 use crate::inspect::scrub::Summary;
 use crate::manage::backup::record;
 use crate::manage::cluster::corosync;
+use crate::manage::volume::is_up_to_date;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -341,10 +342,6 @@ impl<'r> Evidence<'r> {
         };
         self.pairs().filter_map(of).collect()
     }
-}
-
-fn is_up_to_date(state: &ResourceStatus) -> bool {
-    state.devices.iter().all(|device| device.disk_state == DiskState::UpToDate)
 }
 
 fn can_serve(state: &ResourceStatus) -> bool {
