@@ -151,9 +151,10 @@ impl Core {
             self.identifiers_first.extend(self.vnrs());
         }
         for v in self.vnrs() {
-            // Others were shown the generation of the node that had pulled ahead.
+            // Others were shown the source's generation. Under a roster, no comparison follows that would correct it.
             let was_behind = old.peers_of(v).any(|(_, p)| p.repl == ReplState::Behind);
-            if was_behind && !self.st.is_sync_target(v) {
+            let was_unfinished = old.is_sync_target(v) && self.st.disk(v) == DiskState::Inconsistent;
+            if (was_behind || was_unfinished && self.roster_in_force(v)) && !self.st.is_sync_target(v) {
                 self.identifiers_first.insert(v);
             }
         }
