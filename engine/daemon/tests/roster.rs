@@ -82,6 +82,9 @@ fn it_is_disabled_and_enabled_one_node_at_a_time() {
     for (n, byte) in [(1, 1), (2, 2), (0, 3)] {
         restart(&mut cluster, n, |node| node.set_roster(false));
         write(&mut cluster.nodes[0], 0, byte);
+        until("the dissolution to be forgotten", || {
+            cluster.nodes[..2].iter().all(|node| !node.superblock().roster_dissolved).then_some(())
+        });
     }
     assert!(!cluster.nodes[2].dir.join("r0.votes").exists());
     assert!(cluster.nodes[..2].iter().all(|node| node.superblock().vote.is_none()));

@@ -217,6 +217,7 @@ fn empty(version: Version) -> Superblock {
         history: [0; HISTORY_LEN],
         vote: None,
         seal: None,
+        roster_dissolved: false,
     }
 }
 

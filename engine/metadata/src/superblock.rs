@@ -101,7 +101,7 @@ impl Default for PeerSlot {
 /// | 0x70 | zero | 32 peer slots, 32 history UUIDs |
 /// | 0x800 | zero | Palisade's own: the stamp of a detached disk that has checkpoints or scrub digests. Every rewrite must zero it |
 /// | 0xa00 | zero | Palisade's own: the seal, or zero |
-/// | 0xc00, 0xe00 | zero | Palisade's own: two copies of the vote, or zero |
+/// | 0xc00, 0xe00 | zero | Palisade's own: two copies of the vote or of the mark of a dissolved roster, or zero |
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
     /// Format.
@@ -146,6 +146,8 @@ pub struct Superblock {
     pub vote: Option<Ledger>,
     /// Only beside a vote. `None` there means that nothing can be verified: the superblock may be damaged.
     pub seal: Option<Seal>,
+    /// Only without a vote: this disk's roster was dissolved, and the replicas have not been in sync since.
+    pub roster_dissolved: bool,
 }
 
 /// Why a block is no superblock.
@@ -186,6 +188,7 @@ impl Superblock {
             history: [0; HISTORY_LEN],
             vote: None,
             seal: None,
+            roster_dissolved: false,
         };
         sb.set_layout(layout);
         sb
@@ -234,6 +237,7 @@ impl Superblock {
             history: [0; HISTORY_LEN],
             vote: None,
             seal: None,
+            roster_dissolved: false,
         };
         match version {
             Version::V08 => {
@@ -270,6 +274,7 @@ impl Superblock {
                 }
                 sb.vote = vote::read(block, sb.device_uuid);
                 sb.seal = sb.vote.and_then(|_| Seal::read(block));
+                sb.roster_dissolved = sb.vote.is_none() && vote::is_dissolved(block);
             }
         }
         Ok(sb)
@@ -323,6 +328,8 @@ impl Superblock {
                 if let Some(ledger) = &self.vote {
                     vote::write(&mut block, ledger, self.device_uuid);
                     self.seal.inspect(|seal| seal.write(&mut block));
+                } else if self.roster_dissolved {
+                    vote::write_dissolved(&mut block);
                 }
             }
         }

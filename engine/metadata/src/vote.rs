@@ -11,12 +11,15 @@
 //! | 212 | 4 | CRC-32C of the above |
 //!
 //! The record is not tied to the current UUID. That is in another sector, so a torn write would void the record.
+//!
+//! A dissolved roster leaves another magic in both places, and nothing else.
 
 use crate::{Block, put};
 use palisade_roster::{Encoded, Ledger};
 
 const COPIES: [usize; 2] = [0xc00, 0xe00];
 const MAGIC: &[u8; 8] = b"PalVote2";
+const DISSOLVED: &[u8; 8] = b"PalGone1";
 const CHECKED: usize = MAGIC.len() + u64::LEN + Ledger::LEN;
 const LEN: usize = CHECKED + u32::LEN;
 
@@ -35,6 +38,16 @@ pub(crate) fn read(block: &Block, device_uuid: u64) -> Option<Ledger> {
     let copies = || COPIES.into_iter().filter_map(|at| block.get(at..at + LEN));
     let newest = copies().filter_map(|bytes| decode(bytes, device_uuid)).max_by_key(|ledger| ledger.serial);
     newest.or_else(|| copies().any(|bytes| bytes.starts_with(MAGIC)).then(Ledger::default))
+}
+
+pub(crate) fn write_dissolved(block: &mut Block) {
+    for at in COPIES {
+        put(block, at, DISSOLVED);
+    }
+}
+
+pub(crate) fn is_dissolved(block: &Block) -> bool {
+    COPIES.into_iter().filter_map(|at| block.get(at..)).any(|bytes| bytes.starts_with(DISSOLVED))
 }
 
 fn decode(bytes: &[u8], device_uuid: u64) -> Option<Ledger> {
@@ -68,6 +81,15 @@ mod tests {
     fn zeroes_mean_no_roster() {
         assert_eq!(read(&[0; BLOCK_SIZE], DEVICE), None);
         assert_eq!(read(&block(&Ledger::default()), DEVICE), Some(Ledger::default()));
+    }
+
+    #[test]
+    fn a_dissolved_roster_leaves_no_record() {
+        let mut dissolved = [0; BLOCK_SIZE];
+        assert!(!is_dissolved(&dissolved) && !is_dissolved(&block(&ledger(1))));
+        write_dissolved(&mut dissolved);
+        assert!(is_dissolved(&dissolved));
+        assert_eq!(read(&dissolved, DEVICE), None);
     }
 
     #[test]

@@ -190,6 +190,7 @@ impl Core {
             works_on_peers: self.works_on_peers(v, &shown.theirs),
             served_with_quorum: self.devs.get(&v).is_some_and(|d| served(d.served_in, d.current_uuid()))
                 && self.follows(Rule::TwoQuorateSidesAreSplit),
+            roster_dissolved: self.roster_is_dissolved(v),
             lost_primary: if connecting { self.lost_by_both(c) } else { None },
             demoted: None,
         })

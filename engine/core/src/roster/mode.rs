@@ -3,7 +3,8 @@
 //! A roster is founded when all nodes are connected and equal. It is dissolved when one of them cannot keep it: a kernel or an
 //! older engine, options that rule it out, or an administrator who overrides it. A node that has been without the roster may
 //! have data that the roster knows nothing of, so **off always wins** when two nodes meet, and the generation identifiers
-//! decide until all are equal again.
+//! decide until all are equal again. Until then the disk remembers the dissolution, because it may hold flushed writes that
+//! a forced replica lacks: quorum does not resolve a split brain against either of them.
 
 use super::{Agreement, RosterView};
 use crate::config::{Fencing, QuorumOption};
@@ -176,7 +177,10 @@ impl Core {
         match self.mode(v) {
             Mode::Unknown if has_data => self.dissolve_roster(v, "the disk was used without a roster"),
             Mode::Unknown => {}
-            Mode::Off | Mode::Draining => self.found_if_due(v),
+            Mode::Off | Mode::Draining => {
+                self.forget_dissolution_if_in_sync(v);
+                self.found_if_due(v);
+            }
             _ if !self.metadata_allows_roster(v) => self.dissolve_roster(v, "the metadata format is v08"),
             // The resource is still being configured, or is being taken down.
             Mode::InForce if self.conns.is_empty() && !self.is_primary() || self.down.is_some() => {}
@@ -226,15 +230,39 @@ impl Core {
     }
 
     /// Every node is connected, and every disk is UpToDate.
-    fn is_whole_for_roster(&self, v: VolumeNr) -> bool {
+    fn all_are_up_to_date(&self, v: VolumeNr) -> bool {
         let wanted = |n| if self.is_client(n, v) { DiskState::Diskless } else { DiskState::UpToDate };
-        let whole = |c: &Connection| c.link.roster && self.st.rests_beside(c.peer, v, wanted(c.peer));
+        let whole = |c: &Connection| self.st.rests_beside(c.peer, v, wanted(c.peer));
         self.st.disk(v) == wanted(self.me) && self.conns.values().all(whole)
     }
 
+    fn is_whole_for_roster(&self, v: VolumeNr) -> bool {
+        self.all_are_up_to_date(v) && self.conns.values().all(|c| c.link.roster)
+    }
+
+    /// No block is marked for a replica.
+    fn has_no_marks(&self, v: VolumeNr) -> bool {
+        self.peers().into_iter().all(|n| self.is_client(n, v) || self.bits_towards(n, v) == 0)
+    }
+
+    /// Whether this disk had a roster, and the replicas have not been in sync since.
+    pub(crate) fn roster_is_dissolved(&self, v: VolumeNr) -> bool {
+        self.attached(v).is_some_and(|l| l.sb.roster_dissolved)
+    }
+
+    /// A node without peers is still being configured, and knows nothing of the other replicas.
+    fn forget_dissolution_if_in_sync(&mut self, v: VolumeNr) {
+        if self.roster_is_dissolved(v)
+            && !self.conns.is_empty()
+            && self.all_are_up_to_date(v)
+            && self.has_no_marks(v)
+        {
+            self.update_disk(v, |l| l.sb.roster_dissolved = false);
+            self.store_superblock(v);
+        }
+    }
+
     fn is_ready_for_roster(&self, v: VolumeNr) -> bool {
-        let replica = |n: NodeId| !self.is_client(n, v);
-        let equal = |n: NodeId| !replica(n) || self.bits_towards(n, v) == 0;
         self.options_allow_roster()
             && self.metadata_allows_roster(v)
             && self.is_whole_for_roster(v)
@@ -242,7 +270,7 @@ impl Core {
             && self.agreement(v).is_some_and(|a| a.unready_until <= self.now)
             && self.vote_is_stored(v)
             && self.operations.is_empty()
-            && self.attached(v).is_none_or(|l| l.announced.is_none() && self.peers().into_iter().all(equal))
+            && self.attached(v).is_none_or(|l| l.announced.is_none() && self.has_no_marks(v))
     }
 
     /// The Primary founds the roster, because only it can hold back writes. Without one, the first replica does.

@@ -116,7 +116,7 @@ impl Core {
         let Some(l) = self.ldev(v) else { return };
         let (on_disk, flags) = (l.sb.vote, l.sb.flags);
         if !offers {
-            l.sb.vote = None;
+            (l.sb.vote, l.sb.roster_dissolved) = (None, false);
             return;
         }
         if on_disk.is_some() && !flags.contains(DeviceFlags::CONSISTENT) {
@@ -255,6 +255,7 @@ impl Core {
             self.write_state_file(v);
         } else if let Some(l) = &mut d.ldev {
             let first = std::mem::replace(&mut l.sb.vote, vote.ledger).is_none();
+            l.sb.roster_dissolved = vote.ledger.is_none() && (l.sb.roster_dissolved || !first);
             vote.latest = l.rewrite_superblock();
             if first {
                 // That seals it.

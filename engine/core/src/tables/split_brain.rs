@@ -92,6 +92,8 @@ pub struct Negotiation<'a> {
     /// Writes of the own generation were completed with quorum. The other side may have quorum by now: a promotion was
     /// forced, or a lost node counted as gone.
     pub served_with_quorum: bool,
+    /// The own disk's roster was dissolved. It was forced, or may hold flushed writes that a forced replica lacks.
+    pub roster_dissolved: bool,
     /// While connecting: the common lost Primary, if there is one.
     pub lost_primary: Option<LostPrimary>,
     /// How the demotion asked for by [`Action::Demote`] went. Repeat the call with otherwise the same

@@ -13,6 +13,12 @@ impl Work<'_, '_> {
                 self.log("The peer has quorum, but this side completed writes with quorum as well");
                 return Recovery::Unresolved;
             }
+            if self.n.roster_dissolved {
+                self.log(
+                    "Only one side has quorum, but the roster was dissolved: both may have flushed writes",
+                );
+                return Recovery::Unresolved;
+            }
             return Recovery::Solved(Direction::source_if(me.quorate));
         }
         let policies = self.n.policies;

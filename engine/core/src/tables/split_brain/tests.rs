@@ -41,6 +41,7 @@ fn negotiation<'a>(mine: &'a UuidSet, its: &'a UuidSet) -> Negotiation<'a> {
         beside_its_primary: false,
         works_on_peers: false,
         served_with_quorum: false,
+        roster_dissolved: false,
         lost_primary: None,
         demoted: None,
     }
@@ -255,6 +256,17 @@ fn quorum_decides_first() {
     assert_eq!(winner(&quorate(false, true, 118)), Some(false));
     assert_eq!(winner(&quorate(true, true, 118)), Some(false), "policy");
     assert_eq!(winner(&quorate(true, false, 101)), Some(false), "policy");
+}
+
+#[test]
+fn quorum_does_not_decide_after_a_roster_was_dissolved() {
+    for quorate in [(true, false), (false, true)] {
+        let outcome = split(0, 0, |n| {
+            (n.policies.quorum_enabled, n.roster_dissolved) = (true, true);
+            (n.compare.me.quorate, n.compare.peer.quorate) = quorate;
+        });
+        assert!(unresolved(&outcome), "{quorate:?}");
+    }
 }
 
 /// Only the history is common: bitmaps are of no use.
