@@ -231,7 +231,8 @@ class Servers:
     def check_in_sync(self, node: str) -> None:
         """Fails unless a replica is connected to both peers, and sees both disks UpToDate."""
         status = self.volume(node)
-        if not status:
+        # A resource that is starting has no volume yet.
+        if not status or not status["devices"]:
             raise Failure(f"db is not up on {node}")
         if (disk := status["devices"][0]["disk-state"]) != "UpToDate":
             raise Failure(f"the disk of {node} is {disk}")
