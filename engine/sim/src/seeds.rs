@@ -27,6 +27,8 @@ use std::time::{Duration, Instant};
 const SETUP_NS: u64 = 300 * SECOND;
 /// For the first synchronisation, which takes up to four seconds.
 const FIRST_SYNC_NS: u64 = 6 * SECOND;
+/// The founding waits for pending state changes. With five nodes, one that has collided backs off for up to 12.8 s.
+const FOUNDING_NS: u64 = 15 * SECOND;
 /// Longer than some plans' `timeout`, and shorter than that of others.
 const SLOW_METADATA_NS: u64 = 4 * SECOND;
 /// Events of one seed at most.
@@ -293,7 +295,7 @@ impl Run<'_> {
         let limit = if kernel { SETUP_NS } else { FIRST_SYNC_NS };
         self.until(limit, "the new disks do not become UpToDate", World::all_up_to_date);
         if self.w.allows_roster() {
-            self.until(FIRST_SYNC_NS, "no roster is founded", World::all_have_rosters);
+            self.until(FOUNDING_NS, "no roster is founded", World::all_have_rosters);
             self.w.begin_guarantee();
         }
         if !self.plan.skip_initial_sync {
