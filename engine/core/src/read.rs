@@ -53,6 +53,8 @@ impl Core {
             Err(Refusal::NoQuorum)
         } else if !self.st.data_accessible(v) {
             Err(Refusal::NoUpToDateData)
+        } else if self.reader_lacks_vote(v) {
+            Err(Refusal::NoQuorum)
         } else {
             Ok(())
         }

@@ -21,7 +21,7 @@ pub enum Excuse {
     KernelPeer,
     /// Without quorum or fencing a split brain is detected, not prevented.
     Unprotected,
-    /// Without quorum a Secondary cannot know that it is cut off: fencing forbids its promotion, not its reads.
+    /// Without quorum or a roster a Secondary cannot know that it is cut off: fencing forbids its promotion, not its reads.
     ReaderWithoutQuorum,
     /// An administrator chose a side or forced a promotion, and discarded what only other disks had.
     DiscardedByAdministrator,

@@ -145,9 +145,7 @@ impl World {
             self.tally.excuse(excuse);
         } else if self.misses_lost_cache(n, req.vnr, stale) {
             self.tally.excuse(Excuse::UnflushedWrite);
-        } else if self.is_guaranteed() && (self.nodes[n].front_end || self.has_quorum_option())
-            || !self.reads_while_cut_off(n, req, found, stale)
-        {
+        } else if self.is_guaranteed() || !self.reads_while_cut_off(n, req, found, stale) {
             let known = self.was_resynced_as_deposed(n).or_else(|| cause_of_loss(stale));
             self.fail_as(known, format!("{}: wrong data read: {}", self.name(n), stale.text));
         } else if self.nodes[n].front_end || self.has_quorum_option() {

@@ -145,8 +145,11 @@ impl Core {
     /// A Secondary has no lease. It knows the newest roster once a quorum has answered, and its disk states follow that.
     fn quorum_has_answered(&self, v: VolumeNr, arrival: u64) -> bool {
         let answered = self.votes(&self.st, v).filter(|n| n == self.me || self.has_confirmed(n, v, arrival));
-        // Fencing forbids a promotion, not a reader.
-        let alone = self.fence_is_a_vote() && self.votes(&self.st, v).without(self.me).is_empty();
-        alone || self.newest_roster(v).is_some_and(|roster| roster.is_quorum(answered, None))
+        self.newest_roster(v).is_some_and(|roster| roster.is_quorum(answered, self.fenced(v)))
+    }
+
+    /// No quorum can answer this Secondary. With fencing its state does not show that, so that it can be promoted.
+    pub(crate) fn reader_lacks_vote(&self, v: VolumeNr) -> bool {
+        !self.is_primary() && self.roster_judges(v) && self.lacks_second_vote(&self.st, v)
     }
 }

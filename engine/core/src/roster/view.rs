@@ -102,7 +102,7 @@ impl Core {
 
     /// A node without peers is still being configured, or is meant to be alone. Its metadata tells which, and its promotion
     /// dissolves the roster.
-    fn roster_judges(&self, v: VolumeNr) -> bool {
+    pub(super) fn roster_judges(&self, v: VolumeNr) -> bool {
         self.roster_decides(v) && !self.conns.is_empty()
     }
 

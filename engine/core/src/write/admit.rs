@@ -133,7 +133,7 @@ impl Core {
 
     /// Starts what can start, in order; a request overtakes only requests it does not overlap.
     pub(crate) fn kick(&mut self, v: VolumeNr) {
-        if self.io_must_fail() && self.is_primary() {
+        if self.io_must_fail() && self.is_primary() || self.has_reader(v) && self.reader_lacks_vote(v) {
             self.fail_waiting(&BlockResult::IoError);
         }
         if self.st.suspended() || !self.st.data_accessible(v) {
