@@ -102,6 +102,7 @@ impl Core {
                         || self.st.repl(*n, *v) == ReplState::SyncSource
                             && self.attached(*v).is_some_and(|l| l.bits_towards(*n) == 0))
                         && self.follows(Rule::LostWholePeerIsUnknown),
+                    unaware_of_removal: self.is_unaware_of_removal(*n, *v),
                     left_as_primary: p.left.is_some_and(|l| l.primary)
                         && self.follows(Rule::PromotionFencesLostPrimary),
                     verify_alg: c.net.verify_alg.is_some_and(|a| a.name() == c.peer_verify_alg),

@@ -330,6 +330,8 @@ pub(crate) struct PdFacts {
     /// The peer is taken for Inconsistent, and may be promoted when it is lost: it lacks only what a resize added, or has
     /// got the last block of its resync and not said so yet.
     pub may_be_whole: bool,
+    /// The peer is Outdated by the roster, and has not reported that it knows.
+    pub unaware_of_removal: bool,
     /// The peer was lost as a Primary, and nobody has fenced it since.
     pub left_as_primary: bool,
 }
@@ -395,11 +397,11 @@ pub(crate) fn sanitize(old: &State, new: &mut State, f: &Facts<'_>) {
             p.peer_quorum = false;
             p.pause = Pause { user: p.pause.user, ..Pause::default() };
             let facts = f.pd.get(&(*n, *v));
-            let whole = old.connected(*n) && facts.is_some_and(|x| x.may_be_whole);
+            let unsure = old.connected(*n) && facts.is_some_and(|x| x.may_be_whole || x.unaware_of_removal);
             // A peer that is meant to have no disk has none that could fall behind.
             let client = facts.is_some_and(|x| !x.diskful);
             p.fenced_client |= client && matches!(p.pdsk, D::Inconsistent | D::Outdated);
-            if whole || client || !(D::Inconsistent..=D::DUnknown).contains(&p.pdsk) {
+            if unsure || client || !(D::Inconsistent..=D::DUnknown).contains(&p.pdsk) {
                 p.disk_event(DiskEvent::Unreachable);
             }
         } else {

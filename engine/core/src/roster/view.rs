@@ -144,6 +144,13 @@ impl Core {
         recorded.is_some_and(|roster| roster.is_quorum(votes, None))
     }
 
+    /// A silent holder is removed while it still counts as connected, so it may go on showing its disk as UpToDate.
+    pub(crate) fn is_unaware_of_removal(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.st.pdsk(n, v) == DiskState::Outdated
+            && self.roster_judges(v)
+            && !self.reports(n, v, ReportFlags::REMOVED)
+    }
+
     /// Sets each whole disk to UpToDate if it is a holder, else to Outdated. Returns false if no roster says so.
     pub(crate) fn judge_by_roster(&self, s: &mut State, v: VolumeNr) -> bool {
         use crate::disk_event::DiskEvent::Judged;
