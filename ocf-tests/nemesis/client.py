@@ -36,7 +36,7 @@ class Client:
     def __init__(self, ident: int, seed: str, chunks: list[int], zero: float, primary_only: bool) -> None:
         self.rng = random.Random(seed)
         self.chunks = chunks
-        # Fencing keeps a stale node from being promoted, not from reading as Secondary.
+        # Without the roster, fencing keeps a stale node from being promoted, not from reading as Secondary.
         self.primary_only = primary_only
         self.numbers = itertools.count(ident * NUMBERS_PER_CLIENT + 1)
         self.order = Order.PAUSE

@@ -43,7 +43,7 @@ class Clients:
             return
         ident = next(self._idents)
         settings = {"ident": ident, "seed": f"{cluster.plan.seed} client {ident}", "chunks": cluster.plan.chunks,
-                    "zero": cluster.zero, "primary_only": cluster.layout.fencing}
+                    "zero": cluster.zero, "primary_only": cluster.layout.fencing and not cluster.plan.roster}
         child = cluster.spawn(node, "/usr/bin/python3", "-BS", f"{PROGRAMS}/client.py", json.dumps(settings))
         self._processes[node] = process = _Process(child)
         recorder = threading.Thread(target=self._record, args=(node, process), daemon=True)
