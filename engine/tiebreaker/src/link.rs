@@ -64,6 +64,8 @@ struct Half {
     /// Bytes may have arrived since the last read that found none: the event loop tells of changes only.
     readable: bool,
     ended: bool,
+    /// The sending side is shut down. Each further shutdown would wake the event loop.
+    shut_down: bool,
     /// Since when the socket takes nothing although something waits.
     stalled_since: Option<Time>,
     /// With `tls yes`.
@@ -139,6 +141,7 @@ impl Half {
             outbound,
             readable: true,
             ended: false,
+            shut_down: false,
             stalled_since: None,
             records,
             chunks: None,
@@ -391,7 +394,7 @@ impl Link {
     pub fn part(&mut self, now: Time) -> bool {
         self.flush(now);
         for half in [&mut self.data, &mut self.control] {
-            if half.outbound.is_empty() && !half.ended {
+            if half.outbound.is_empty() && !half.ended && !std::mem::replace(&mut half.shut_down, true) {
                 sockets::shutdown_write(half.socket.as_fd());
             }
             // Bytes that nobody read would reset the connection, and the peer would lose what it has not read yet.
@@ -412,8 +415,11 @@ impl Link {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mio::unix::SourceFd;
+    use mio::{Events, Interest, Poll};
     use palisade_wire::{Data, DpFlags};
     use std::net::TcpListener;
+    use std::os::fd::AsRawFd;
     use std::time::Instant;
 
     const CTX: DecodeCtx = DecodeCtx { apv: 124, ..DecodeCtx::initial() };
@@ -479,6 +485,23 @@ mod tests {
         assert!(link.part(Time(1000)), "its time is over");
         drop(link);
         sender.join().unwrap();
+    }
+
+    #[test]
+    fn a_closing_link_with_a_silent_peer_does_not_wake_the_event_loop() {
+        let (mut link, _far) = link();
+        link.closing = Some(Time(1000));
+        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(1));
+        let socket = link.data.socket.as_raw_fd();
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        poll.registry().register(&mut SourceFd(&socket), Token(0), interest).unwrap();
+        // The first shutdown and its acknowledgement are events. Calling it again would be one every time.
+        let is_quiet = |_| {
+            assert!(!link.part(Time(0)));
+            poll.poll(&mut events, Some(Duration::ZERO)).unwrap();
+            events.is_empty()
+        };
+        assert!((0..10).any(is_quiet));
     }
 
     #[test]
