@@ -40,6 +40,8 @@ class _Node:
     disk_missing: bool = False
     # Counts stops of the engine: a command that overlapped one has undone nothing.
     stops: int = 0
+    # The processes that were last told to exit. A freeze can delay that, and they must not pass for a restarted engine.
+    signalled: frozenset[int] = frozenset()
     due: set[Undo] = field(default_factory=lambda: {UP})
 
 
@@ -105,6 +107,7 @@ class Nodes:
             if not self.is_responsive(name) or not (pids := self._cluster.engine_pids(name)):
                 return False
             self._expect_stop(name)
+            self._nodes[name].signalled = frozenset(pids)
             self._cluster.log(f"{number.name} to the engine of {name}")
             for pid in pids:
                 with contextlib.suppress(ProcessLookupError):
@@ -172,6 +175,8 @@ class Nodes:
 
     def _start_engine(self, name: str) -> bool:
         cluster = self._cluster
+        if not self._nodes[name].signalled.isdisjoint(cluster.engine_pids(name)):
+            return False
         if name not in cluster.layout.engines:
             return cluster.start_tiebreaker(name)
         # `up` fails on a resource that is partly up, for example after a refused `down`.
