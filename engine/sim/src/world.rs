@@ -408,7 +408,8 @@ impl World {
         }
         let asked = core.take_asked();
         self.asked |= asked;
-        if self.is_guaranteed() && !asked.is_empty() && self.volumes().all(|v| core.roster(v).is_some()) {
+        let is_new = !self.asked_under_roster.is_superset(asked);
+        if is_new && self.is_guaranteed() && self.volumes().all(|v| core.roster(v).is_some()) {
             self.asked_under_roster |= asked;
         }
         let due = core.next_timeout();
