@@ -210,6 +210,36 @@ fn of_two_nodes_that_mount_at_once_one_wins() {
     assert!(wins >= 2, "{wins} of 4 rounds had a winner");
 }
 
+/// With and without a type, because mount(8) probes the device first if it has none.
+#[test]
+fn a_mount_fences_a_lost_peer_and_a_reader_does_not() {
+    for (minor, script) in [(871, r#"mount "$1" "$2""#), (873, r#"mount -t ext4 "$1" "$2""#)] {
+        let mut setup = Setup { device: true, minor, ..Setup::default() };
+        setup.net.push(("fencing", "resource-and-stonith"));
+        let mut cluster = cluster_with(&setup, 50);
+        let (survivor, home) = (device(&cluster.nodes[0]), cluster.nodes[0].dir.clone());
+        let (at, fenced) = (home.join("at"), home.join("fenced"));
+        std::fs::create_dir(&at).unwrap();
+        cluster.nodes[0].handlers(&[("fence-peer", format!("touch {}; exit 7", fenced.display()))]);
+        cluster.nodes.iter_mut().for_each(support::Node::await_guarantee);
+        ok("mkfs.ext4", &[Path::new("-q"), &survivor]);
+        until("mkfs has let go", || (role(&mut cluster, 0) == "Secondary").then_some(()));
+        cluster.nodes[1].kill();
+        until("the loss", || (cluster.nodes[0].connection(1).peer_role.as_str() == "Unknown").then_some(()));
+
+        let input = format!("if={}", survivor.display());
+        let read = run("dd", &[&input, "of=/dev/null", "bs=4k", "count=1", "iflag=direct"].map(Path::new));
+        assert!(!read.status.success() && !fenced.exists(), "{read:?}");
+        assert!(cluster.nodes[0].log().contains("the disconnected peer may have newer data"));
+
+        // For a second after a refusal, every request is refused.
+        let call = ["--mount", "sh", "-c", script, "visit"].map(Path::new);
+        let call = [&call[..], &[&survivor, &at]].concat();
+        until("the mount", || run("unshare", &call).status.success().then_some(()));
+        assert!(fenced.exists());
+    }
+}
+
 /// What was written without quorum goes nowhere, and keeps nobody from being demoted.
 #[test]
 fn the_last_close_demotes_a_node_without_quorum() {

@@ -268,6 +268,11 @@ pub enum User {
         /// It may write.
         writes: bool,
     },
+    /// The kernel has it open while mount(8) runs. A mount is listed only when it is complete.
+    Mounting {
+        /// The process identifier of mount(8).
+        pid: u32,
+    },
     /// The kernel says it is open, but not by whom (another PID namespace, or the kernel itself).
     Unknown,
 }
@@ -279,8 +284,15 @@ impl User {
         match self {
             Self::Mount { writes, .. } | Self::Open { writes, .. } => *writes,
             Self::Swap => true,
-            Self::Holder { .. } | Self::Unknown => false,
+            Self::Holder { .. } | Self::Mounting { .. } | Self::Unknown => false,
         }
+    }
+
+    /// Whether it is about to mount the device. mount(8) first opens it read-only to find the file system's type.
+    #[must_use]
+    pub fn is_mounting(&self) -> bool {
+        matches!(self, Self::Mounting { .. })
+            || matches!(self, Self::Open { process, .. } if process == crate::users::MOUNT)
     }
 }
 
@@ -293,6 +305,7 @@ impl fmt::Display for User {
             Self::Swap => f.write_str("used as swap space"),
             Self::Holder { device } => write!(f, "held by block device {device}"),
             Self::Open { pid, process, .. } => write!(f, "held open by {process} (PID {pid})"),
+            Self::Mounting { pid } => write!(f, "being mounted (PID {pid})"),
             Self::Unknown => f.write_str("held open by the kernel, or by a process in another container"),
         }
     }

@@ -15,6 +15,8 @@ const USERS_MAX: usize = 64;
 
 /// Name of an engine's process.
 const ENGINE: &str = "palisaded";
+/// The process name of mount(8).
+pub(crate) const MOUNT: &str = "mount";
 /// The process name of an engine's launcher, which never opens a device.
 pub const LAUNCHER_NAME: &str = "palisade-launch";
 
@@ -63,6 +65,12 @@ pub(crate) fn some_users_of(dev: DevNumber, node: &Path) -> io::Result<Vec<User>
         users.insert(User::Swap);
     }
     Ok(users.into_iter().collect())
+}
+
+/// The user of a device that the kernel has open although no process, mount or other device shows it.
+pub(crate) fn unlisted_user() -> io::Result<User> {
+    let is_mount = |pid: &u32| process_name(Path::new(&format!("/proc/{pid}"))) == MOUNT;
+    Ok(processes()?.into_iter().rev().find(is_mount).map_or(User::Unknown, |pid| User::Mounting { pid }))
 }
 
 /// The processes that run, the oldest first unless their numbers have begun anew.

@@ -153,7 +153,7 @@ impl<'a> Watcher<'a> {
             let cost = processor_time()?.saturating_sub(began);
             // That may wait for the end of an unmount.
             if users.is_empty() && !unused && !self.node.is_released() {
-                users.push(User::Unknown);
+                users.push(crate::users::unlisted_user()?);
             }
             if self.follow_mounts(&users) {
                 // A mount that went before its table was followed would be missed.
@@ -206,16 +206,16 @@ impl<'a> Watcher<'a> {
 
     /// Waits until something about the users may have changed.
     fn wait(&mut self, usage: &Usage) -> io::Result<()> {
-        let unseen = usage.users == [User::Unknown];
+        let unseen = matches!(usage.users[..], [User::Mounting { .. } | User::Unknown]);
         self.patience = if unseen { POLL_INTERVAL.min(self.patience * 2) } else { RELEASE_INTERVAL };
         let announced = |user: &User| match user {
             User::Mount { .. } => self.mounts.is_some(),
             User::Open { path, .. } => self.opens.is_some() && *path == self.node.path,
-            User::Swap | User::Holder { .. } | User::Unknown => false,
+            User::Swap | User::Holder { .. } | User::Mounting { .. } | User::Unknown => false,
         };
         let interval = match usage.users.as_slice() {
             [] => None,
-            [User::Unknown] => Some(self.patience),
+            _ if unseen => Some(self.patience),
             users if users.iter().any(announced) => None,
             _ => Some(POLL_INTERVAL),
         };

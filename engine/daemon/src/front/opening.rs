@@ -64,11 +64,14 @@ struct Held {
     /// Not before this time.
     from: Option<Time>,
     until: Time,
+    /// A read that waits for the promotion, like a write.
+    promotes: bool,
 }
 
 impl Held {
+    /// Whether it is to be served by a Secondary.
     fn reads(&self) -> bool {
-        matches!(self.request.op, Op::Read { .. })
+        matches!(self.request.op, Op::Read { .. }) && !self.promotes
     }
 }
 
@@ -136,7 +139,7 @@ impl Engine {
         let patience =
             self.core.as_ref().map_or(Duration::ZERO, |core| core.resource_config().auto_promote_timeout);
         let until = self.now() + patience;
-        self.front.openings.held.push(Held { vnr, request, from: None, until });
+        self.front.openings.held.push(Held { vnr, request, from: None, until, promotes: false });
         self.ask_for_dead_primary(vnr);
         self.openings_continue();
     }
@@ -158,7 +161,7 @@ impl Engine {
         let Ok(len) = u32::try_from(r.end - r.start) else { return false };
         let request = BlockRequest { id: r.id, op: Op::Read { offset: r.start, len } };
         let from = Some(self.now() + READ_RETRY_INTERVAL);
-        self.front.openings.held.push(Held { vnr: r.vnr, request, from, until });
+        self.front.openings.held.push(Held { vnr: r.vnr, request, from, until, promotes: false });
         true
     }
 
@@ -336,10 +339,11 @@ impl Engine {
         let vnr = held.vnr;
         let goes_down = self.is_going_down();
         let measured = self.is_measured(vnr);
+        held.promotes |= held.reads() && self.mount_needs_promotion(vnr);
         match held.request.op {
             _ if self.is_primary() && measured => self.serve_device(vnr, held.request),
             Op::Read { .. } if held.from.is_some_and(|at| at > now) => self.front.openings.held.push(held),
-            Op::Read { .. } => {
+            Op::Read { .. } if !held.promotes => {
                 held.from = None;
                 let core = self.core.as_ref().filter(|_| measured);
                 match core.map_or(Err(Refusal::NoUpToDateData), |core| core.may_read(vnr)) {
@@ -351,7 +355,11 @@ impl Engine {
                     Err(refused)
                         if now >= held.until || goes_down || self.refuses() || self.only_looked_at(vnr) =>
                     {
-                        self.refuse_held(&held, &AdminError::from(refused).to_string());
+                        let why = match self.needs_fence_to_read(vnr) {
+                            true => "the disconnected peer may have newer data".to_owned(),
+                            false => AdminError::from(refused).to_string(),
+                        };
+                        self.refuse_held(&held, &why);
                     }
                     Err(_) => self.front.openings.held.push(held),
                 }
@@ -366,6 +374,21 @@ impl Engine {
                 self.front.openings.held.push(held);
             }
         }
+    }
+
+    /// With two nodes and fencing, an isolated Secondary has quorum for a promotion, which fences the peer, but not for a read.
+    fn needs_fence_to_read(&self, vnr: VolumeNr) -> bool {
+        self.core.as_ref().is_some_and(|core| {
+            core.may_read(vnr) == Err(Refusal::NoQuorum)
+                && core.state().quorum(vnr)
+                && core.roster(vnr).is_some()
+        })
+    }
+
+    /// A mount reads before it writes, so it could never take over from a lost peer. Other readers must not fence a node.
+    fn mount_needs_promotion(&self, vnr: VolumeNr) -> bool {
+        let users = self.front.nodes.get(&vnr).and_then(|node| node.users.as_ref());
+        users.is_some_and(|users| users.iter().any(User::is_mounting)) && self.needs_fence_to_read(vnr)
     }
 
     /// Whether a request was refused a moment ago.
