@@ -124,9 +124,10 @@ impl<'r> Volume<'_, 'r> {
     fn no_holder(&self) -> Option<Problem> {
         let RosterStatus { holders, usable, restored, .. } = self.roster;
         let away = self.away(holders);
-        // The states tell that as well.
+        // The states tell that as well, but their remedy forces this node, whose data may not be the newest.
+        let is_newest = self.roster.newest.is_none_or(|id| id == self.diagnosis.0.node_id);
         let plain = away.len() == holders.len()
-            && (self.diagnosis.newer_data().is_some() || !self.diagnosis.has_quorum());
+            && (is_newest && self.diagnosis.newer_data().is_some() || !self.diagnosis.has_quorum());
         if !usable.is_empty() || holders.is_empty() || plain || self.roster.deposed {
             return None;
         }
@@ -190,8 +191,9 @@ impl<'r> Volume<'_, 'r> {
         }
         let (name, who) = (&self.diagnosis.0.name, &peer.name);
         let text = format!(
-            "Cannot determine whether {who} has continued without this node. Promotion fences {who} first, \
-             and is refused unless the fence handler can confirm that this node was not fenced itself."
+            "Cannot determine whether {who} has continued without this node, so reads fail. Promotion \
+             fences {who} first, and is refused unless the fence handler can confirm that this node was \
+             not fenced itself."
         );
         let mut remedy = self.diagnosis.meet(&self.diagnosis.away());
         remedy.push(format!("palisade drbdadm primary {name}   # only to continue without {who}"));
@@ -203,10 +205,14 @@ impl<'r> Volume<'_, 'r> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use palisade_control::ResourceStatus;
+    use palisade_control::{ConnectionState, ResourceStatus};
 
     /// This node, 0, and bob, who is connected.
     fn problems(disks: [&str; 2], quorum: bool, roster: RosterStatus) -> Vec<Problem> {
+        crate::inspect::problem::of(&resource(disks, quorum, roster))
+    }
+
+    fn resource(disks: [&str; 2], quorum: bool, roster: RosterStatus) -> ResourceStatus {
         let [own, theirs] = disks;
         let json = format!(
             r#"[{{"name": "r0", "node-id": 0, "role": "Secondary", "devices": [{{"volume": 0, "minor": 0, "disk-state": "{own}",
@@ -216,7 +222,26 @@ mod tests {
         );
         let mut resource = ResourceStatus::read_all(&json).unwrap().remove(0);
         resource.obstacles.rosters.insert(0, roster);
-        crate::inspect::problem::of(&resource)
+        resource
+    }
+
+    #[test]
+    fn the_newest_replica_is_named_while_the_only_holder_is_unreachable() {
+        for (newest, prompt) in [(0, ""), (1, "bob# ")] {
+            let roster = RosterStatus { holders: vec![2], newest: Some(newest), ..RosterStatus::default() };
+            let mut resource = resource(["Outdated"; 2], true, roster);
+            resource.connections.push(ConnectionStatus {
+                peer_node_id: 2,
+                name: "carol".to_owned(),
+                connection_state: ConnectionState::Connecting,
+                waits_for: Some("peer-data".to_owned()),
+                ..resource.connections[0].clone()
+            });
+            let remedies = crate::inspect::problem::of(&resource).into_iter().flat_map(|found| found.remedy);
+            let forced: Vec<String> = remedies.filter(|command| command.contains("--force")).collect();
+            let expected = format!("{prompt}palisade drbdadm primary --force r0");
+            assert!(matches!(&forced[..], [only] if only.starts_with(&expected)), "{forced:?}");
+        }
     }
 
     #[test]
