@@ -170,7 +170,7 @@ fn a_reader_keeps_others_from_writing_and_a_writer_from_reading() {
 /// A script that tries to mount again and again is heard when the other node lets go.
 #[test]
 fn who_was_refused_and_tries_again_is_heard() {
-    let mut cluster = cluster(941);
+    let mut cluster = cluster(877);
     let second = device(&cluster.nodes[1]);
     let writer = File::options().write(true).open(device(&cluster.nodes[0])).unwrap();
     until("the writer makes a Primary", || (role(&mut cluster, 0) == "Primary").then_some(()));
@@ -348,16 +348,16 @@ fn a_device_is_there_before_its_data() {
         let size = std::fs::read_to_string(format!("/sys/dev/block/{number}/size")).unwrap();
         size.trim().parse().unwrap()
     }
-    let setup = Setup { device: true, minor: 935, clients: &[1], ..Setup::default() };
+    let setup = Setup { device: true, minor: 875, clients: &[1], ..Setup::default() };
     let mut cluster = Cluster::prepare(&setup);
-    for (node, number) in cluster.nodes.iter_mut().zip(935..) {
+    for (node, number) in cluster.nodes.iter_mut().zip(875..) {
         (node.auto_promote, node.minor, node.name) = (true, number, format!("auto{number}"));
     }
     cluster.up(0);
     let size = sectors(&cluster.nodes[0]);
     assert_eq!(size, cluster.nodes[0].size_kib() * 2);
     cluster.nodes[0].ok(palisade_control::Command::NewCurrentUuid {
-        minor: 935,
+        minor: 875,
         clear_bitmap: true,
         force_resync: false,
     });
