@@ -124,6 +124,15 @@ impl Node {
         true
     }
 
+    /// Whether a mount has sent the waiting requests. A look that began before them can miss a reader that has just opened
+    /// the device, so this asks for another one.
+    pub(crate) fn confirm_mounting(&mut self) -> bool {
+        if !self.quiet {
+            self.look();
+        }
+        !self.looking && self.users.iter().flatten().any(User::is_mounting)
+    }
+
     pub(crate) fn is_unused(&self) -> bool {
         self.quiet && self.users.as_ref().is_some_and(Vec::is_empty)
     }

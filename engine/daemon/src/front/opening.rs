@@ -386,9 +386,8 @@ impl Engine {
     }
 
     /// A mount reads before it writes, so it could never take over from a lost peer. Other readers must not fence a node.
-    fn mount_needs_promotion(&self, vnr: VolumeNr) -> bool {
-        let users = self.front.nodes.get(&vnr).and_then(|node| node.users.as_ref());
-        users.is_some_and(|users| users.iter().any(User::is_mounting)) && self.needs_fence_to_read(vnr)
+    fn mount_needs_promotion(&mut self, vnr: VolumeNr) -> bool {
+        self.needs_fence_to_read(vnr) && self.front.nodes.get_mut(&vnr).is_some_and(Node::confirm_mounting)
     }
 
     /// Whether a request was refused a moment ago.
