@@ -144,7 +144,7 @@ impl Core {
         recorded.is_some_and(|roster| roster.is_quorum(votes, None))
     }
 
-    /// A silent holder is removed while it still counts as connected, so it may go on showing its disk as UpToDate.
+    /// A silent holder is removed while it still counts as connected, so it may still show its disk as UpToDate.
     pub(crate) fn is_unaware_of_removal(&self, n: NodeId, v: VolumeNr) -> bool {
         self.st.pdsk(n, v) == DiskState::Outdated
             && self.roster_judges(v)
