@@ -3,7 +3,7 @@ resource r0 {
     options { auto-promote no; }
     net { fencing resource-and-stonith; }
     handlers {
-        fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh";
+        fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh --require-confirmed-peer";
         unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh";
     }
     device /dev/drbd0 minor 0;

@@ -125,6 +125,10 @@ impl Core {
         for line in &result.log {
             self.log(level, n, line.clone());
         }
+        if result.is_assumed && self.fence_is_a_vote() {
+            // The peer may assume the same, so this is no vote. DRBD's rules then detect the split brain.
+            self.dissolve_rosters("fence-peer has not confirmed that the peer is fenced");
+        }
         // A handshake since the call may have led to an unfence.
         let outcome = if result.fenced { Fence::Granted } else { Fence::Refused };
         self.update_connection(n, |c| c.fence = if c.fence == Fence::Asked { outcome } else { c.fence });

@@ -161,6 +161,9 @@ impl World {
             self.nodes[n].config.net.get(peer).is_some_and(|c| c.fencing == Fencing::ResourceAndStonith);
         let left_behind = (0..self.nodes.len()).filter(|m| *m == peer || admitted >> m & 1 == 0);
         let left_behind: Vec<usize> = left_behind.collect();
+        // The guarantee requires a handler that confirms a dead peer. On a disk that is not UpToDate, 5 is a refusal.
+        let confirms = self.is_guaranteed()
+            && self.core(n).is_some_and(|c| c.state().devs.values().any(|d| d.disk == DiskState::UpToDate));
         let Some(cluster) = &mut self.cluster else { return None };
         let draw = cluster.rng.below(100);
         if cluster.fenced.contains(&n) {
@@ -181,6 +184,7 @@ impl World {
             (16..=60, false) => {
                 cluster.fenced.extend(left_behind);
                 Some(match disk {
+                    None if confirms => 7,
                     None => 5,
                     Some(DiskState::Inconsistent) => 3,
                     Some(_) => 4,

@@ -19,7 +19,7 @@ fn required(volume: &Volume) -> Vec<Setting> {
     if volume.has("options", "quorum", "off") {
         settings.push(("net", "fencing", "resource-and-stonith".to_owned()));
         settings.extend([
-            handler("fence-peer", "crm-fence-peer.9.sh"),
+            handler("fence-peer", "crm-fence-peer.9.sh --require-confirmed-peer"),
             handler("unfence-peer", "crm-unfence-peer.9.sh"),
         ]);
     } else {

@@ -55,6 +55,8 @@ pub struct FenceResult {
     pub change: Change,
     /// The peer is known not to go on with newer data.
     pub fenced: bool,
+    /// `fenced` is only an assumption: the peer may still be running.
+    pub is_assumed: bool,
     /// With `resource-and-stonith`: I/O stays frozen.
     pub stays_frozen: bool,
     /// To be logged as an error rather than as information.
@@ -90,13 +92,14 @@ pub fn fence_result(exit: HandlerExit, policy: Fencing, disk: DiskState) -> Fenc
         log.push("fence-peer() = 7 && fencing != Stonith !!!".to_owned());
     }
     let stays_frozen = !fenced && policy == Fencing::ResourceAndStonith;
-    FenceResult { change, fenced, stays_frozen, is_error: unexpected, log }
+    FenceResult { change, fenced, is_assumed: fenced && code == 5, stays_frozen, is_error: unexpected, log }
 }
 
 fn broken(text: String, policy: Fencing) -> FenceResult {
     FenceResult {
         change: Change::Nothing,
         fenced: false,
+        is_assumed: false,
         stays_frozen: policy == Fencing::ResourceAndStonith,
         is_error: true,
         log: vec![text],

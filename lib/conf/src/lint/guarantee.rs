@@ -10,7 +10,24 @@ pub(super) fn check(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     }
     if let Some((option, help)) = obstacle(seen) {
         seen.add(lint, rules::NO_GUARANTEE, option, "the guarantee does not apply with these options", help);
+    } else if let Some(help) = unconfirmed_fence(seen) {
+        let message = "the guarantee ends when this fence-peer handler cannot reach the peer and assumes that it is dead";
+        seen.add(lint, rules::NO_GUARANTEE, "fence-peer", message, help);
     }
+}
+
+/// What to change, if the fence is a vote and the handler is known to return 5.
+fn unconfirmed_fence(seen: &ExpandedResource<'_>) -> Option<&'static str> {
+    let is_vote = seen.body.options.value("quorum").is_none_or(|quorum| quorum == "off");
+    let handler = seen.body.handlers.value("fence-peer").filter(|_| is_vote)?;
+    if handler.contains("crm-fence-peer") && !handler.contains("--require-confirmed-peer") {
+        return Some(
+            "add '--require-confirmed-peer' to the handler; Palisade's crm-fence-peer.9.sh supports it",
+        );
+    }
+    handler
+        .contains("outdate-peer.sh")
+        .then_some("add a third node and set 'quorum majority;', or use a fencing device")
 }
 
 /// The first option that is in the way, and what to change.
