@@ -165,6 +165,15 @@ pub struct Decision {
     pub warn: bool,
 }
 
+/// Why `--require-confirmed-peer` fails.
+pub const UNCONFIRMED: &str = "a peer is neither confirmed down nor reachable (--require-confirmed-peer)";
+
+/// Whether each of these peers is known to be down or reachable.
+#[must_use]
+pub fn are_confirmed(peers: &[PeerState]) -> bool {
+    !peers.is_empty() && peers.iter().all(|peer| peer.counts_as_reachable() || peer.counts_as_fenced())
+}
+
 /// Table §3.3.
 #[must_use]
 pub fn decide(facts: &Facts<'_>) -> Decision {
@@ -178,7 +187,6 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
     let any = !facts.peers.is_empty();
     let reachable = any && facts.peers.iter().all(|peer| peer.counts_as_reachable());
     let fenced = any && facts.peers.iter().all(|peer| peer.counts_as_fenced());
-    let confirmed = any && facts.peers.iter().all(|p| p.counts_as_reachable() || p.counts_as_fenced());
     if reachable && local >= LocalData::Consistent {
         return decision(3, true, Outcome::PeerFenced, false, "every peer is reachable or banned");
     }
@@ -186,14 +194,8 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
         return decision(4, true, Outcome::PeerShot, false, "every peer is down");
     }
     if local == LocalData::UpToDate {
-        return match (facts.require_confirmed, confirmed) {
-            (true, false) => decision(
-                5,
-                true,
-                Outcome::Undecided,
-                true,
-                "a peer is neither confirmed down nor reachable (--require-confirmed-peer)",
-            ),
+        return match (facts.require_confirmed, are_confirmed(facts.peers)) {
+            (true, false) => decision(5, true, Outcome::Undecided, true, UNCONFIRMED),
             (_, true) => {
                 decision(5, true, Outcome::PeerUnreachable, false, "some peers are down, others reachable")
             }

@@ -9,7 +9,7 @@ use palisade_pacemaker::cib::Location;
 use palisade_pacemaker::handler::{NODE_ID_MAX, UpToDateNodes};
 
 use super::Context;
-use super::decision::{Facts, PeerCheck, PeerState, decide, when_time_is_over};
+use super::decision::{Facts, PeerCheck, PeerState, are_confirmed, decide, when_time_is_over};
 use super::disks::{Disks, Peer};
 use super::fence::{Existing, Fence, OUTSIDER_LOST};
 use crate::outcome::Outcome;
@@ -95,7 +95,13 @@ fn report(context: &Context<'_>) -> anyhow::Result<(String, Outcome)> {
     });
     let id = &plan.wanted.id;
     let (outcome, constraint) = match &plan.existing {
-        Existing::Suitable => (Outcome::PeerFenced, format!("{id} is already in place")),
+        Existing::Suitable => {
+            let holds = !fence.must_confirm(&plan) || quorum && are_confirmed(&peers);
+            (
+                if holds { Outcome::PeerFenced } else { Outcome::Undecided },
+                format!("{id} is already in place"),
+            )
+        }
         Existing::Rejects | Existing::Foreign => {
             (Outcome::Undecided, format!("{id} exists, but bans this node or is not a fencing constraint"))
         }

@@ -10,7 +10,10 @@ use palisade_os::clock::unix_time;
 use palisade_pacemaker::cib::tool::{ControllerQuery, QuorumQuery, Writer};
 use palisade_pacemaker::cib::{Cib, CibError, Location};
 
-use super::decision::{Decision, Facts, Fencing, PeerCheck, PeerState, decide, look, when_time_is_over};
+use super::decision::{
+    Decision, Facts, Fencing, PeerCheck, PeerState, UNCONFIRMED, are_confirmed, decide, look,
+    when_time_is_over,
+};
 use super::disks::Disks;
 use super::members::{Members, desired};
 use super::{Context, Read, Reader, Verdict, has_quorum};
@@ -33,6 +36,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(40);
 
 /// Why no constraint is needed.
 pub(super) const OUTSIDER_LOST: &str = "the lost peer is diskless and not a cluster node: nothing to fence";
+const ALREADY_PLACED: &str = "suitable constraint already placed";
 
 /// Fences and says how it ended.
 pub(super) fn run(context: &Context<'_>) -> Verdict {
@@ -215,9 +219,8 @@ impl<'a> Fence<'a> {
                 Some(Verdict::good(Outcome::PeerFenced, OUTSIDER_LOST))
             }
             Existing::None | Existing::Narrow(_) => None,
-            Existing::Suitable => {
-                Some(self.recheck(plan, Outcome::PeerFenced, "suitable constraint already placed"))
-            }
+            Existing::Suitable if self.must_confirm(plan) => None,
+            Existing::Suitable => Some(self.recheck(plan, Outcome::PeerFenced, ALREADY_PLACED)),
             Existing::Rejects => Some(rejected(id)),
             Existing::Foreign => {
                 let why =
@@ -225,6 +228,11 @@ impl<'a> Fence<'a> {
                 Some(Verdict::bad(Outcome::Undecided, why))
             }
         }
+    }
+
+    /// An earlier call may have placed the constraint without a confirmation, in a CIB that the peer cannot see.
+    pub(super) fn must_confirm(&self, plan: &Plan) -> bool {
+        self.context.options.require_confirmed && plan.existing == Existing::Suitable
     }
 
     pub(super) fn looks(&self, plan: &Plan) -> Vec<(String, PeerCheck)> {
@@ -235,6 +243,7 @@ impl<'a> Fence<'a> {
             cts_mode: options.cts_mode,
         };
         let have = plan.cib.constraint(&plan.wanted.id).and_then(Location::read);
+        let have = have.filter(|_| !self.must_confirm(plan));
         let of = |name: &str| {
             let node = plan.cib.nodes().find(|node| node.name == name);
             if node.zip(have.as_ref()).is_some_and(|(node, have)| have.bans(&node)) {
@@ -332,6 +341,14 @@ impl<'a> Fence<'a> {
         // If all peers are back, there is nothing to protect. Without quorum nothing can be protected.
         if !known.quorum && decision.row != 1 {
             return Verdict::bad(Outcome::Undecided, format!("this partition has no quorum ({seen})"));
+        }
+        if self.must_confirm(&plan) && decision.row != 1 {
+            return match are_confirmed(&known.peers) {
+                true => self.recheck(&plan, Outcome::PeerFenced, ALREADY_PLACED),
+                false => {
+                    Verdict::bad(Outcome::Undecided, format!("{ALREADY_PLACED}, but {UNCONFIRMED} ({seen})"))
+                }
+            };
         }
         if !decision.place {
             let hopeless = !matches!(decision.row, 1 | 2);

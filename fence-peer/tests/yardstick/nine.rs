@@ -94,6 +94,16 @@ fn states() -> Vec<Case> {
             .args(&["--require-confirmed-peer"])
             .gives(1, placed())
             .takes(1900, 9000),
+        Case::fence("a retry is no confirmation", &with(WILL_BE_FENCED).constraints(&r0("Master", BOTH)))
+            .answering(none)
+            .args(&["--require-confirmed-peer"])
+            .gives(1, After::Same)
+            .takes(1900, 9000),
+        Case::fence("a retry after the peer is down", &with(CLEAN_DOWN).constraints(&r0("Master", BOTH)))
+            .answering(none)
+            .disk("Consistent")
+            .args(&["--require-confirmed-peer"])
+            .gives(4, After::Same),
         Case::fence(
             "no stonith and an offline peer",
             &with(WILL_BE_FENCED).property("stonith-enabled", "false"),
