@@ -213,7 +213,11 @@ fn of_two_nodes_that_mount_at_once_one_wins() {
 /// With and without a type, because mount(8) probes the device first if it has none.
 #[test]
 fn a_mount_fences_a_lost_peer_and_a_reader_does_not() {
-    for (minor, script) in [(871, r#"mount "$1" "$2""#), (873, r#"mount -t ext4 "$1" "$2""#)] {
+    for (minor, script) in [
+        (871, r#"mount "$1" "$2""#),
+        (873, r#"mount -t ext4 -o ro "$1" "$2""#),
+        (875, r#"dd if=/dev/zero of="$1" bs=4k count=1 oflag=direct"#),
+    ] {
         let mut setup = Setup { device: true, minor, ..Setup::default() };
         setup.net.push(("fencing", "resource-and-stonith"));
         let mut cluster = cluster_with(&setup, 50);
@@ -227,16 +231,20 @@ fn a_mount_fences_a_lost_peer_and_a_reader_does_not() {
         cluster.nodes[1].kill();
         until("the loss", || (cluster.nodes[0].connection(1).peer_role.as_str() == "Unknown").then_some(()));
 
+        // mount(8) reads every device to find a label. This dd has its name, and leaves the machine's devices alone.
+        let searcher = home.join("mount");
+        std::os::unix::fs::symlink("/bin/dd", &searcher).unwrap();
         let input = format!("if={}", survivor.display());
-        let read = run("dd", &[&input, "of=/dev/null", "bs=4k", "count=1", "iflag=direct"].map(Path::new));
-        assert!(!read.status.success() && !fenced.exists(), "{read:?}");
+        for reader in [searcher.to_str().unwrap(), "dd"] {
+            let read =
+                run(reader, &[&input, "of=/dev/null", "bs=4k", "count=1", "iflag=direct"].map(Path::new));
+            assert!(!read.status.success() && !fenced.exists(), "{read:?}");
+        }
         assert!(cluster.nodes[0].log().contains("the disconnected peer may have newer data"));
 
-        // For a second after a refusal, every request is refused.
         let call = ["--mount", "sh", "-c", script, "visit"].map(Path::new);
-        let call = [&call[..], &[&survivor, &at]].concat();
-        until("the mount", || run("unshare", &call).status.success().then_some(()));
-        assert!(fenced.exists());
+        let used = run("unshare", &[&call[..], &[&survivor, &at]].concat());
+        assert!(used.status.success() && fenced.exists(), "{script}: {used:?}");
     }
 }
 

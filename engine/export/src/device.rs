@@ -288,11 +288,10 @@ impl User {
         }
     }
 
-    /// Whether it is about to mount the device. mount(8) first opens it read-only to find the file system's type.
+    /// Whether the kernel is mounting the device. An open by mount(8) itself proves nothing: it may be searching for a label.
     #[must_use]
     pub fn is_mounting(&self) -> bool {
         matches!(self, Self::Mounting { .. })
-            || matches!(self, Self::Open { process, .. } if process == crate::users::MOUNT)
     }
 }
 

@@ -16,7 +16,7 @@ const USERS_MAX: usize = 64;
 /// Name of an engine's process.
 const ENGINE: &str = "palisaded";
 /// The process name of mount(8).
-pub(crate) const MOUNT: &str = "mount";
+const MOUNT: &str = "mount";
 /// The process name of an engine's launcher, which never opens a device.
 pub const LAUNCHER_NAME: &str = "palisade-launch";
 

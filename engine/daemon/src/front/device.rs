@@ -133,6 +133,10 @@ impl Node {
         !self.looking && self.users.iter().flatten().any(User::is_mounting)
     }
 
+    pub(crate) fn is_looking(&self) -> bool {
+        self.looking
+    }
+
     pub(crate) fn is_unused(&self) -> bool {
         self.quiet && self.users.as_ref().is_some_and(Vec::is_empty)
     }

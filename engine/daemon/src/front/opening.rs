@@ -38,8 +38,9 @@ pub(crate) struct Openings {
     /// The core was asked whether its peers are there.
     asks_peers: bool,
     role: Role,
-    /// When a request was last refused.
+    /// When a request was last refused, and the same for one that needed a promotion.
     refused: Option<Time>,
+    refused_write: Option<Time>,
 }
 
 /// A change of the role that an opener, or its end, has caused.
@@ -352,9 +353,7 @@ impl Engine {
                         self.front.openings.reads.insert((vnr, held.request.id), held.until);
                         self.serve_device(vnr, held.request);
                     }
-                    Err(refused)
-                        if now >= held.until || goes_down || self.refuses() || self.only_looked_at(vnr) =>
-                    {
+                    Err(refused) if now >= held.until || goes_down || self.refuses_read_early(&held) => {
                         let why = match self.needs_fence_to_read(vnr) {
                             true => "the disconnected peer may have newer data".to_owned(),
                             false => AdminError::from(refused).to_string(),
@@ -366,7 +365,7 @@ impl Engine {
             }
             // A Secondary has written nothing that is not on its disk.
             Op::Flush => self.front_reply(Origin::Device(vnr), held.request.id, Reply::Done),
-            _ if goes_down || !self.auto_promotes() || self.refuses() => {
+            _ if goes_down || !self.auto_promotes() || self.refuses(&held) => {
                 self.refuse_held(&held, "this node is Secondary");
             }
             _ => {
@@ -390,9 +389,17 @@ impl Engine {
         self.needs_fence_to_read(vnr) && self.front.nodes.get_mut(&vnr).is_some_and(Node::confirm_mounting)
     }
 
-    /// Whether a request was refused a moment ago.
-    fn refuses(&self) -> bool {
-        self.front.openings.refused.is_some_and(|at| self.now().since(at) < REFUSED_FOR)
+    /// Whether such a request was refused a moment ago. A refused read says nothing about a promotion.
+    fn refuses(&self, held: &Held) -> bool {
+        let last = if held.reads() { self.front.openings.refused } else { self.front.openings.refused_write };
+        last.is_some_and(|at| self.now().since(at) < REFUSED_FOR)
+    }
+
+    /// Whether a read fails without waiting. Not before it is known who has sent it, if a mount would be served.
+    fn refuses_read_early(&self, held: &Held) -> bool {
+        let may_be_mount = self.needs_fence_to_read(held.vnr)
+            && self.front.nodes.get(&held.vnr).is_some_and(Node::is_looking);
+        !may_be_mount && (self.refuses(held) || self.only_looked_at(held.vnr))
     }
 
     fn refuse_held(&mut self, held: &Held, why: &str) {
@@ -403,13 +410,16 @@ impl Engine {
             tracing::debug!("{}/{vnr}: rejected a read from a device probe: {why}", self.name);
             return self.front_reply(Origin::Device(vnr), held.request.id, reply);
         }
-        if !self.refuses() {
+        if !self.refuses(held) {
             let what = if held.reads() { "read" } else { "write" };
             let users = self.front.nodes.get(&vnr).and_then(|node| node.users.as_ref());
             let users = users.into_iter().flatten().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             let users = if users.is_empty() { users } else { format!(" ({users})") };
             tracing::warn!("{}/{vnr}: cannot {what} the device{users}: {why}", self.name);
             self.front.openings.refused = Some(self.now());
+            if !held.reads() {
+                self.front.openings.refused_write = self.front.openings.refused;
+            }
         }
         self.front_reply(Origin::Device(vnr), held.request.id, reply);
     }
