@@ -65,7 +65,7 @@ impl Diagnosis<'_> {
             (_, ConnectionState::StandAlone) => {
                 let text = format!(
                     "The connection to {who} is StandAlone: it was disconnected manually, or one node \
-                     rejected the other's version, shared secret or options. Check the log for the reason, \
+                     rejected the other's version, shared secret, options or unrelated data. Check the log for the reason, \
                      or run 'palisade doctor' to compare the nodes."
                 );
                 let short = format!("{who} is disconnected");

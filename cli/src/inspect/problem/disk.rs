@@ -65,7 +65,7 @@ impl Diagnosis<'_> {
                 Some(problem(Level::Bad, &about, "disk not responding", text.into(), Vec::from_iter(detach)))
             }
             DiskState::Diskless | DiskState::Failed if !device.client && !is_told => {
-                let goes_on = if self.is_current_somewhere(device) {
+                let goes_on = if self.is_current_somewhere(device) && self.has_quorum() {
                     " I/O continues through the peers, with one replica missing."
                 } else {
                     ""

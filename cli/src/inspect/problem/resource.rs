@@ -163,6 +163,7 @@ impl Diagnosis<'_> {
                     "No quorum: all nodes are connected, but too few of them have a current disk. {then}."
                 )
             } else {
+                remedy.extend(self.force_without_quorum());
                 format!(
                     "No quorum: too few nodes are connected, and the others may have taken over. {then} until \
                  enough nodes reconnect. Missing: {}.",

@@ -28,6 +28,12 @@ impl<'r> Diagnosis<'r> {
         self.with_rosters().filter_map(blocked).collect()
     }
 
+    /// The way out for a minority whose peers never return.
+    pub(super) fn force_without_quorum(&self) -> Vec<String> {
+        let volume = self.with_rosters().find(|v| !v.device.quorum);
+        volume.map_or_else(Vec::new, |v| v.force("if the missing nodes are permanently lost"))
+    }
+
     /// With fencing, a Secondary stays UpToDate when it loses its peer, so that it can be promoted. It may still be stale.
     pub(super) fn possibly_stale(&self) -> Vec<Problem> {
         let is_isolated = self.0.role == Role::Secondary && !self.0.connections.iter().any(is_connected);
@@ -242,6 +248,25 @@ mod tests {
             let expected = format!("{prompt}palisade drbdadm primary --force r0");
             assert!(matches!(&forced[..], [only] if only.starts_with(&expected)), "{forced:?}");
         }
+    }
+
+    #[test]
+    fn a_primary_without_a_majority_is_demoted_before_it_is_forced() {
+        let holders = vec![0, 1];
+        let roster = RosterStatus { holders, usable: vec![0], newest: Some(0), ..RosterStatus::default() };
+        let mut resource = resource(["UpToDate", "DUnknown"], false, roster);
+        resource.role = Role::Primary;
+        resource.connections[0].connection_state = ConnectionState::Connecting;
+        let [found] = &crate::inspect::problem::of(&resource)[..] else { unreachable!() };
+        let [.., demote, force] = &found.remedy[..] else { unreachable!() };
+        assert!(
+            demote.starts_with("palisade drbdadm secondary --force r0   # only if the missing"),
+            "{found:?}"
+        );
+        assert!(
+            force.starts_with("palisade drbdadm primary --force r0   # only if the missing"),
+            "{found:?}"
+        );
     }
 
     #[test]
