@@ -84,3 +84,27 @@ fn one_side_gives_way_and_keeps_a_copy() {
     assert_eq!(must(&lab, "bob", "cat /mnt/common '/mnt/of alice'; ls /mnt | wc -l"), "first\nalice\n3\n");
     assert_eq!(must(&lab, "bob", "palisade split-brain show web"), "web: no split brain detected.\n");
 }
+
+#[test]
+fn a_node_that_gives_way_reconnects_to_the_whole_other_side() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    let explained = |node: &str| shell(&lab, node, "palisade explain web").out;
+    let guaranteed =
+        || ["alice", "bob", "charlie"].iter().all(|n| explained(n).contains("has the guarantee"));
+    let write = "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=1 oflag=direct,sync";
+    must(&lab, "alice", "palisade volume create web --size 32M --on alice,bob,charlie");
+    until("the guarantee", guaranteed);
+
+    lab.partition(&["alice", "|", "bob,charlie"]).unwrap();
+    until("the cut", || explained("alice").contains("No quorum"));
+    until("the majority's write", || shell(&lab, "bob", write).success);
+    must(&lab, "alice", &format!("palisade drbdadm primary --force web && {write}"));
+    must(&lab, "alice", "palisade drbdadm secondary web");
+    lab.order("heal", &[]).unwrap();
+    let given_up = || shell(&lab, "alice", "palisade drbdadm cstate web").out.matches("StandAlone").count();
+    until("the split brain with both", || given_up() == 2);
+
+    must(&lab, "bob", "palisade split-brain resolve web --keep bob --yes");
+    until("the guarantee", guaranteed);
+}

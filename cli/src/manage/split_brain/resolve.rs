@@ -4,7 +4,7 @@ use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
 use anyhow::{Result, anyhow, bail};
 use palisade_conf::hostnames_equal;
-use palisade_control::DiskState;
+use palisade_control::{ConnectionState, DiskState};
 
 use super::divergence::{Divergence, SideChanges, Sides, hosts};
 use super::{merge, recovery, show};
@@ -36,8 +36,10 @@ pub fn run(args: &Args) -> Result<()> {
     if sides.is_merging() {
         return Err(merge::record::refusal(name));
     }
-    let mut divergences = sides.divergences();
-    divergences.retain(|divergence| divergence.sides.iter().any(|side| hostnames_equal(&side.node, keep)));
+    let (mut divergences, others): (Vec<Divergence>, Vec<Divergence>) = sides
+        .divergences()
+        .into_iter()
+        .partition(|divergence| divergence.sides.iter().any(|side| hostnames_equal(&side.node, keep)));
     if divergences.is_empty() {
         let nodes = Vec::from_iter(hosts(name)?);
         if !nodes.iter().any(|node| hostnames_equal(node, keep)) {
@@ -58,7 +60,26 @@ pub fn run(args: &Args) -> Result<()> {
     for divergence in &divergences {
         discard_my_data(&sides, divergence, args, &label)?;
     }
-    Ok(())
+    let losers: Vec<&str> =
+        divergences.iter().map(|divergence| roles(divergence, keep).1.node.as_str()).collect();
+    others.iter().try_for_each(|divergence| rejoin(&sides, divergence, &losers, args))
+}
+
+/// A node that has given way was also divided from the other nodes of the kept side, and from others that gave way.
+fn rejoin(sides: &Sides, divergence: &Divergence, losers: &[&str], args: &Args) -> Result<()> {
+    let kept = sides.reports.iter().find(|(node, _)| hostnames_equal(node, &args.keep));
+    let follows = |node: &str| {
+        let connection = kept.and_then(|(_, side)| side.towards(node));
+        losers.contains(&node) || connection.is_some_and(|c| c.connection_state == ConnectionState::Connected)
+    };
+    let [one, other] = divergence.sides.each_ref().map(|side| side.node.as_str());
+    match [(one, other), (other, one)]
+        .into_iter()
+        .find(|(loser, peer)| losers.contains(loser) && follows(peer))
+    {
+        Some((loser, peer)) => recovery::take_data(sides.node(loser)?, sides.node(peer)?, &args.name),
+        None => Ok(()),
+    }
 }
 
 /// The side that stays, and the one that gives way.
