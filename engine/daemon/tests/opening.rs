@@ -212,11 +212,12 @@ fn of_two_nodes_that_mount_at_once_one_wins() {
 
 /// With and without a type, because mount(8) probes the device first if it has none.
 #[test]
-fn a_mount_fences_a_lost_peer_and_a_reader_does_not() {
+fn a_mount_or_a_writer_fences_a_lost_peer_and_a_reader_does_not() {
     for (minor, script) in [
         (871, r#"mount "$1" "$2""#),
         (873, r#"mount -t ext4 -o ro "$1" "$2""#),
-        (875, r#"dd if=/dev/zero of="$1" bs=4k count=1 oflag=direct"#),
+        (875, r#"fsck -p "$1""#),
+        (877, r#"dd if=/dev/zero of="$1" bs=4k count=1 oflag=direct"#),
     ] {
         let mut setup = Setup { device: true, minor, ..Setup::default() };
         setup.net.push(("fencing", "resource-and-stonith"));

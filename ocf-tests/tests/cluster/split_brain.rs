@@ -86,7 +86,7 @@ fn one_side_gives_way_and_keeps_a_copy() {
 }
 
 #[test]
-fn a_node_that_gives_way_reconnects_to_the_whole_other_side() {
+fn the_losing_node_reconnects_to_the_whole_kept_side() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
     let explained = |node: &str| shell(&lab, node, "palisade explain web").out;

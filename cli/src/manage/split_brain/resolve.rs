@@ -65,7 +65,7 @@ pub fn run(args: &Args) -> Result<()> {
     others.iter().try_for_each(|divergence| rejoin(&sides, divergence, &losers, args))
 }
 
-/// A node that has given way was also divided from the other nodes of the kept side, and from others that gave way.
+/// A losing node also has a split brain with the other nodes of the kept side, and possibly with other losing nodes.
 fn rejoin(sides: &Sides, divergence: &Divergence, losers: &[&str], args: &Args) -> Result<()> {
     let kept = sides.reports.iter().find(|(node, _)| hostnames_equal(node, &args.keep));
     let follows = |node: &str| {

@@ -124,13 +124,13 @@ impl Node {
         true
     }
 
-    /// Whether a mount has sent the waiting requests. A look that began before them can miss a reader that has just opened
-    /// the device, so this asks for another one.
-    pub(crate) fn confirm_mounting(&mut self) -> bool {
+    /// Whether a mount or a writer has sent the waiting requests. A look that began before them can miss a reader that has
+    /// just opened the device, so this asks for another one.
+    pub(crate) fn confirm_mount_or_writer(&mut self) -> bool {
         if !self.quiet {
             self.look();
         }
-        !self.looking && self.users.iter().flatten().any(User::is_mounting)
+        !self.looking && self.users.iter().flatten().any(|user| user.is_mounting() || user.writes())
     }
 
     pub(crate) fn is_looking(&self) -> bool {

@@ -340,7 +340,7 @@ impl Engine {
         let vnr = held.vnr;
         let goes_down = self.is_going_down();
         let measured = self.is_measured(vnr);
-        held.promotes |= held.reads() && self.mount_needs_promotion(vnr);
+        held.promotes |= held.reads() && self.read_needs_promotion(vnr);
         match held.request.op {
             _ if self.is_primary() && measured => self.serve_device(vnr, held.request),
             Op::Read { .. } if held.from.is_some_and(|at| at > now) => self.front.openings.held.push(held),
@@ -384,9 +384,10 @@ impl Engine {
         })
     }
 
-    /// A mount reads before it writes, so it could never take over from a lost peer. Other readers must not fence a node.
-    fn mount_needs_promotion(&mut self, vnr: VolumeNr) -> bool {
-        self.needs_fence_to_read(vnr) && self.front.nodes.get_mut(&vnr).is_some_and(Node::confirm_mounting)
+    /// mount and fsck read before they write, so they could never take over from a lost peer. Mere readers must not fence it.
+    fn read_needs_promotion(&mut self, vnr: VolumeNr) -> bool {
+        self.needs_fence_to_read(vnr)
+            && self.front.nodes.get_mut(&vnr).is_some_and(Node::confirm_mount_or_writer)
     }
 
     /// Whether such a request was refused a moment ago. A refused read says nothing about a promotion.
@@ -395,11 +396,11 @@ impl Engine {
         last.is_some_and(|at| self.now().since(at) < REFUSED_FOR)
     }
 
-    /// Whether a read fails without waiting. Not before it is known who has sent it, if a mount would be served.
+    /// Whether a read fails without waiting. If it may promote this node, its sender must be known first.
     fn refuses_read_early(&self, held: &Held) -> bool {
-        let may_be_mount = self.needs_fence_to_read(held.vnr)
+        let may_promote = self.needs_fence_to_read(held.vnr)
             && self.front.nodes.get(&held.vnr).is_some_and(Node::is_looking);
-        !may_be_mount && (self.refuses(held) || self.only_looked_at(held.vnr))
+        !may_promote && (self.refuses(held) || self.only_looked_at(held.vnr))
     }
 
     fn refuse_held(&mut self, held: &Held, why: &str) {
