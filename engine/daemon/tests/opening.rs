@@ -216,8 +216,8 @@ fn a_mount_or_a_writer_fences_a_lost_peer_and_a_reader_does_not() {
     for (minor, script) in [
         (871, r#"mount "$1" "$2""#),
         (873, r#"mount -t ext4 -o ro "$1" "$2""#),
-        (875, r#"fsck -p "$1""#),
-        (877, r#"dd if=/dev/zero of="$1" bs=4k count=1 oflag=direct"#),
+        (881, r#"fsck -p "$1""#),
+        (883, r#"dd if=/dev/zero of="$1" bs=4k count=1 oflag=direct"#),
     ] {
         let mut setup = Setup { device: true, minor, ..Setup::default() };
         setup.net.push(("fencing", "resource-and-stonith"));
@@ -225,7 +225,10 @@ fn a_mount_or_a_writer_fences_a_lost_peer_and_a_reader_does_not() {
         let (survivor, home) = (device(&cluster.nodes[0]), cluster.nodes[0].dir.clone());
         let (at, fenced) = (home.join("at"), home.join("fenced"));
         std::fs::create_dir(&at).unwrap();
-        cluster.nodes[0].handlers(&[("fence-peer", format!("touch {}; exit 7", fenced.display()))]);
+        // Longer than a read waits if it does not cause the promotion.
+        let seconds = if script.starts_with("fsck") { 12 } else { 0 };
+        cluster.nodes[0]
+            .handlers(&[("fence-peer", format!("touch {}; sleep {seconds}; exit 7", fenced.display()))]);
         cluster.nodes.iter_mut().for_each(support::Node::await_guarantee);
         ok("mkfs.ext4", &[Path::new("-q"), &survivor]);
         until("mkfs has let go", || (role(&mut cluster, 0) == "Secondary").then_some(()));
