@@ -225,7 +225,7 @@ mod tests {
     const EIGHT: [(&str, &str); 3] =
         [("DRBD_PEER", "bob.example.com"), ("DRBD_MINOR", "0"), ("DRBD_RESOURCE", "r0")];
 
-    /// A cluster whose `bob` is of this type; `ls` prints what the file `domain` holds.
+    /// A cluster whose `bob` is of this type; `ls` prints the file `domain`, which `next` replaces after two calls.
     fn machine(node_type: &str, on_kill: &str, on_fence: &str) -> Machine {
         let machine = Machine::new();
         machine.program(
@@ -236,7 +236,9 @@ mod tests {
                 machine.dir.path().display()
             ),
         );
-        machine.program("fence_tool", &format!("cat '{}/domain'", machine.dir.path().display()));
+        let advance = "if [ -e seen ]; then rm seen; mv next domain; elif [ -e next ]; then touch seen; fi";
+        machine
+            .program("fence_tool", &format!("cd '{}'; cat domain; {advance}", machine.dir.path().display()));
         machine.program("fence_node", on_fence);
         domain(&machine, 0, "1 2");
         machine
@@ -275,7 +277,7 @@ mod tests {
     #[test]
     fn a_member_is_killed_and_shot_by_the_daemon() {
         let taken_on = "printf 'victim now 2\\nmembers 1 2\\n' > domain; \
-             (sleep 0.3; printf 'victim now 0\\nmembers 1\\n' > domain) > /dev/null 2>&1 &";
+             printf 'victim now 0\\nmembers 1\\n' > next";
         let machine = machine("M", taken_on, "exit 1");
         assert_eq!(shoot(&machine, &NINE), Outcome::PeerShot);
         assert!(!directly(&machine), "{:?}", machine.calls());
@@ -302,13 +304,8 @@ mod tests {
     fn a_victim_of_the_daemon_is_waited_for() {
         let machine = machine("X", "exit 1", "exit 1");
         domain(&machine, 2, "1");
-        let later = machine.dir.path().join("domain");
-        let writer = std::thread::spawn(move || {
-            std::thread::sleep(Duration::from_millis(200));
-            std::fs::write(later, "victim now 0\nmembers 1\n").unwrap();
-        });
+        std::fs::write(machine.dir.path().join("next"), "victim now 0\nmembers 1\n").unwrap();
         assert_eq!(shoot(&machine, &NINE), Outcome::PeerShot);
-        writer.join().unwrap();
         assert!(!directly(&machine));
     }
 
