@@ -28,10 +28,11 @@ impl<'r> Diagnosis<'r> {
         self.with_rosters().filter_map(blocked).collect()
     }
 
-    /// The way out for a minority whose peers never return.
-    pub(super) fn force_without_quorum(&self) -> Vec<String> {
-        let volume = self.with_rosters().find(|v| !v.device.quorum);
-        volume.map_or_else(Vec::new, |v| v.force("if the missing nodes are permanently lost"))
+    /// The promotion of a minority whose peers never return. It has no effect on a Primary, which must be demoted first.
+    pub(super) fn force_without_quorum(&self) -> Option<String> {
+        let after = if self.0.role == Role::Primary { "after that, and " } else { "" };
+        let volume = self.with_rosters().find(|v| !v.device.quorum)?;
+        volume.force(&format!("{after}if the missing nodes are permanently lost")).pop()
     }
 
     /// With fencing, a Secondary stays UpToDate when it loses its peer, so that it can be promoted. It may still be stale.
@@ -259,14 +260,8 @@ mod tests {
         resource.connections[0].connection_state = ConnectionState::Connecting;
         let [found] = &crate::inspect::problem::of(&resource)[..] else { unreachable!() };
         let [.., demote, force] = &found.remedy[..] else { unreachable!() };
-        assert!(
-            demote.starts_with("palisade drbdadm secondary --force r0   # only if the missing"),
-            "{found:?}"
-        );
-        assert!(
-            force.starts_with("palisade drbdadm primary --force r0   # only if the missing"),
-            "{found:?}"
-        );
+        assert!(demote.starts_with("palisade drbdadm secondary --force r0"), "{found:?}");
+        assert!(force.starts_with("palisade drbdadm primary --force r0   # only after that"), "{found:?}");
     }
 
     #[test]
