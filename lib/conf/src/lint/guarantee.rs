@@ -1,7 +1,7 @@
 //! Whether a resource's options allow the guarantee (`docs/guarantee.md`). The engine asks the same of a running resource.
 
 use super::Lint;
-use super::resources::ExpandedResource;
+use super::resources::{ExpandedResource, leaves_constraint};
 use super::rules;
 
 pub(super) fn check(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
@@ -20,7 +20,7 @@ pub(super) fn check(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
 fn unconfirmed_fence(seen: &ExpandedResource<'_>) -> Option<&'static str> {
     let is_vote = seen.body.options.value("quorum").is_none_or(|quorum| quorum == "off");
     let handler = seen.body.handlers.value("fence-peer").filter(|_| is_vote)?;
-    if handler.contains("crm-fence-peer") && !handler.contains("--require-confirmed-peer") {
+    if leaves_constraint(handler) && !handler.contains("--require-confirmed-peer") {
         return Some(
             "add '--require-confirmed-peer' to the handler; Palisade's crm-fence-peer.9.sh supports it",
         );

@@ -133,7 +133,7 @@ fn dual_primary(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
 }
 
 /// Programs of a handler that leave a constraint behind.
-fn leaves_constraint(handler: &str) -> bool {
+pub(super) fn leaves_constraint(handler: &str) -> bool {
     handler.contains("crm-fence-peer")
 }
 
