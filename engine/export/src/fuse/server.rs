@@ -25,6 +25,10 @@ const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 /// Payloads up to this size are copied out of the receive buffer; larger ones keep it.
 const COPY_MAX: usize = 64 * 1024;
 
+/// Payloads up to this size do not touch the receive buffer. It lies in a huge page, and zeroing that takes longer than
+/// starting the device.
+const INLINE_MAX: usize = 4096;
+
 /// What the file is like.
 #[derive(Debug, Clone)]
 pub(super) struct FileParams {
@@ -159,7 +163,7 @@ impl Connection {
 
     /// Serves until [`Self::kill`] or the end of the file system; gives the reason of the latter.
     pub fn serve(&self, pool: &BufferPool, requests: &mut Requests) -> Option<String> {
-        let mut head = [0u8; proto::HEAD_LEN];
+        let mut head = [0u8; proto::HEAD_LEN + INLINE_MAX];
         loop {
             while let Some((id, data)) = requests.next() {
                 self.complete(id, Reply::Data(data));
@@ -188,7 +192,7 @@ impl Connection {
             let mut body = pool.alloc(proto::IO_MAX);
             // As long as the kernel has more, the extra poll is saved.
             while self.pending().may_grow() {
-                let len = match sys::read_two(self.fuse.as_fd(), &mut head, &mut body) {
+                let len = match sys::read_two(self.fuse.as_fd(), &mut head, &mut body[INLINE_MAX..]) {
                     Ok(len) => len,
                     Err(error) => match error.raw_os_error() {
                         Some(libc::EAGAIN) => break,
@@ -209,24 +213,27 @@ impl Connection {
                     return Some("the file system was unmounted".into());
                 }
                 let payload_len = len.saturating_sub(proto::HEAD_LEN);
+                let inline = &head[proto::HEAD_LEN..];
+                if payload_len > INLINE_MAX {
+                    body[..INLINE_MAX].copy_from_slice(inline);
+                }
                 if header.opcode == proto::WRITE && payload_len > COPY_MAX {
                     let mut full = std::mem::replace(&mut body, pool.alloc(proto::IO_MAX));
                     full.truncate(payload_len);
                     self.write(header, &head, full.freeze(), requests);
                 } else if header.opcode == proto::WRITE {
-                    let payload = pool.copy_from(body.get(..payload_len).unwrap_or_default());
-                    self.write(header, &head, payload.freeze(), requests);
+                    let payload = inline.get(..payload_len).or(body.get(..payload_len)).unwrap_or_default();
+                    self.write(header, &head, pool.copy_from(payload).freeze(), requests);
                 } else {
-                    let mut arguments =
-                        head.get(proto::HEADER_LEN..len.min(head.len())).unwrap_or_default().to_vec();
-                    arguments.extend_from_slice(body.get(..payload_len).unwrap_or_default());
-                    self.dispatch(header, &arguments, requests);
+                    // Only requests that are ignored or unsupported have longer arguments.
+                    let arguments = head.get(proto::HEADER_LEN..len.min(head.len())).unwrap_or_default();
+                    self.dispatch(header, arguments, requests);
                 }
             }
         }
     }
 
-    fn write(&self, header: Header, head: &[u8; proto::HEAD_LEN], data: Bytes, requests: &mut Requests) {
+    fn write(&self, header: Header, head: &[u8], data: Bytes, requests: &mut Requests) {
         let mut r = Reader(head.get(proto::HEADER_LEN..).unwrap_or_default());
         let (Some(_handle), Some(offset), Some(len)) = (r.u64(), r.u64(), r.u32()) else { return };
         let result = if data.len() != len as usize || !self.is_inside(offset, u64::from(len)) {
