@@ -131,9 +131,9 @@ impl Node {
         users::users_of(self.dev)
     }
 
-    /// None only if nobody uses it; not all of them otherwise.
-    pub fn some_users(&self) -> io::Result<Vec<User>> {
-        users::some_users_of(self.dev, &self.path)
+    /// None only if nobody uses it; not all of them otherwise. The `previous` ones are checked first.
+    pub fn some_users(&self, previous: &[User]) -> io::Result<Vec<User>> {
+        users::some_users_of(self.dev, &self.path, previous)
     }
 
     /// Keeps what a look at the device has found.
@@ -195,8 +195,9 @@ impl Node {
     pub fn refuse_if_used(&self) -> Result<(), DeviceError> {
         let deadline = Deadline::after(UDEV_TIMEOUT);
         loop {
-            let users =
-                self.some_users().map_err(system("reading /proc for users of the device", "mount /proc"))?;
+            let users = self
+                .some_users(&[])
+                .map_err(system("reading /proc for users of the device", "mount /proc"))?;
             if users.is_empty() {
                 return Ok(());
             }

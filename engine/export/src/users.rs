@@ -4,15 +4,18 @@
 use crate::User;
 use crate::sys::{DevNumber, block_device_of};
 use palisade_os::mounts;
+use rustix::fs::Dir;
 use std::collections::{BTreeSet, HashSet};
-use std::fs;
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Most users that are listed; more would not help anybody.
 const USERS_MAX: usize = 64;
 
+/// How many of the last process and thread IDs are searched before the others are listed.
+const RECENT_IDS: u64 = 512;
 /// Name of an engine's process.
 const ENGINE: &str = "palisaded";
 /// The process name of mount(8).
@@ -41,18 +44,28 @@ pub(crate) fn users_of(dev: DevNumber) -> io::Result<Vec<User>> {
 ///
 /// A node can have hundreds of volumes, and an engine for each. What one engine looks at must not grow with all that the
 /// others have open. So the newest processes come first, because they open devices, and engines last: one that uses a
-/// device has locked it ([`engines_at`]).
-pub(crate) fn some_users_of(dev: DevNumber, node: &Path) -> io::Result<Vec<User>> {
-    let (mut users, mut engines) = (BTreeSet::new(), Vec::new());
-    let mut namespaces = HashSet::new();
-    for pid in processes()?.into_iter().rev() {
-        if pid != std::process::id() && is_engine(pid) {
-            engines.push(pid);
-            continue;
-        }
-        users.extend(of_process(pid, dev, &mut namespaces));
+/// device has locked it ([`engines_at`]). If a writer among the `previous` users still writes, processes are not even listed.
+pub(crate) fn some_users_of(dev: DevNumber, node: &Path, previous: &[User]) -> io::Result<Vec<User>> {
+    if let Some(User::Open { pid, .. } | User::Mount { pid, .. }) = previous.iter().find(|user| user.writes())
+    {
+        let users = BTreeSet::from_iter(of_process(*pid, dev, &mut HashSet::new()));
         if users.iter().any(User::writes) {
             return Ok(users.into_iter().collect());
+        }
+    }
+    let (mut users, mut engines) = (BTreeSet::new(), Vec::new());
+    let mut namespaces = HashSet::new();
+    let mut seen = HashSet::new();
+    for offset in [offset_of_recent().unwrap_or(0), 0] {
+        for pid in processes_from(offset)?.into_iter().rev().filter(|pid| seen.insert(*pid)) {
+            if pid != std::process::id() && is_engine(pid) {
+                engines.push(pid);
+                continue;
+            }
+            users.extend(of_process(pid, dev, &mut namespaces));
+            if users.iter().any(User::writes) {
+                return Ok(users.into_iter().collect());
+            }
         }
     }
     for pid in engines_at(&[node.to_owned(), kernel_node(dev)], engines) {
@@ -75,9 +88,22 @@ pub(crate) fn unlisted_user() -> io::Result<User> {
 
 /// The processes that run, the oldest first unless their numbers have begun anew.
 fn processes() -> io::Result<Vec<u32>> {
+    processes_from(0)
+}
+
+/// The processes that `/proc` lists from an offset on.
+fn processes_from(offset: u64) -> io::Result<Vec<u32>> {
+    let mut directory = File::open("/proc")?;
+    directory.seek(SeekFrom::Start(offset))?;
     // Processes come and go while we look: what cannot be read is gone.
-    let entries = fs::read_dir("/proc")?.flatten();
-    Ok(entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
+    let entries = Dir::new(directory)?.flatten();
+    Ok(entries.filter_map(|entry| entry.file_name().to_str().ok()?.parse().ok()).collect())
+}
+
+/// Where the newest processes are likely to be in `/proc`: Linux derives the offsets from the IDs. Only speed depends on that.
+fn offset_of_recent() -> Option<u64> {
+    let last: u64 = fs::read_to_string("/proc/loadavg").ok()?.split_whitespace().nth(4)?.parse().ok()?;
+    last.checked_sub(RECENT_IDS)
 }
 
 /// Launchers count too, because there is one for each engine.
@@ -140,12 +166,16 @@ fn of_process(pid: u32, dev: DevNumber, namespaces: &mut HashSet<PathBuf>) -> Ve
 /// The name under which a process has a device open, and whether it may write.
 fn opened(dir: &Path, dev: DevNumber) -> Option<(PathBuf, bool)> {
     let fds = fs::read_dir(dir.join("fd")).ok()?.flatten();
-    let opened = fds.filter(|fd| block_device_of(&fd.path()) == Some(dev)).map(|fd| {
+    let mut read_only = None;
+    for fd in fds.filter(|fd| block_device_of(&fd.path()) == Some(dev)) {
         let path = fs::read_link(fd.path()).unwrap_or_default();
-        (may_write(&dir.join("fdinfo").join(fd.file_name())), path)
-    });
-    // A descriptor for writing says more than one for reading.
-    opened.max().map(|(writes, path)| (path, writes))
+        // A descriptor for writing says more than one for reading.
+        if may_write(&dir.join("fdinfo").join(fd.file_name())) {
+            return Some((path, true));
+        }
+        read_only = read_only.max(Some(path));
+    }
+    read_only.map(|path| (path, false))
 }
 
 fn may_write(info: &Path) -> bool {

@@ -136,6 +136,7 @@ impl<'a> Watcher<'a> {
 
     fn run(mut self, mut new: bool, tell: &impl Fn(Usage)) -> io::Result<()> {
         let mut told: Option<Usage> = None;
+        let mut previous = Vec::new();
         while !self.shared.ended.load(Ordering::SeqCst) {
             if self.node.is_leaving() {
                 std::thread::sleep(RELEASE_INTERVAL);
@@ -149,7 +150,8 @@ impl<'a> Watcher<'a> {
             }
             let unused = std::mem::take(&mut new) && !opened && asked == 0;
             let began = processor_time()?;
-            let mut users = if unused { Vec::new() } else { self.node.some_users()? };
+            let mut users = if unused { Vec::new() } else { self.node.some_users(&previous)? };
+            previous.clone_from(&users);
             let cost = processor_time()?.saturating_sub(began);
             // That may wait for the end of an unmount.
             if users.is_empty() && !unused && !self.node.is_released() {

@@ -156,6 +156,31 @@ fn it_tells_who_opens_and_who_has_let_go() {
     engine.detach(false).unwrap();
 }
 
+/// The previous writer and the newest processes are checked first.
+#[test]
+fn an_old_process_is_found_when_the_known_writer_has_closed() {
+    let (disk, dir) = (MemDisk::new(SIZE), scratch());
+    let params = params(dir.path(), 21);
+    let node = params.node();
+    let engine = engine(&disk);
+    engine.attach(&params).unwrap();
+    let wait_for_writer = |wanted: u32| {
+        let is_it =
+            |users: &[User]| matches!(users, [User::Open { pid, writes: true, .. }] if *pid == wanted);
+        eventually("the writer", || engine.users.lock().unwrap().as_deref().is_some_and(is_it));
+    };
+    // Each thread takes an ID, which makes this process old.
+    (0..2000).for_each(|_| std::thread::spawn(|| ()).join().unwrap());
+    let mut new = Command::new("sh");
+    let mut new = new.args(["-c", r#"read end 3<>"$0""#]).arg(&node).stdin(Stdio::piped()).spawn().unwrap();
+    wait_for_writer(new.id());
+    let old = direct(&node);
+    new.wait().unwrap();
+    wait_for_writer(std::process::id());
+    drop(old);
+    engine.detach(false).unwrap();
+}
+
 /// A container may end without unmounting. Whoever follows its mounts must not keep them.
 #[test]
 fn a_mount_ends_with_the_namespace_that_has_it() {
