@@ -42,6 +42,10 @@ impl LocationHint {
         if let Some(uuid) = uuid {
             text.push_str(&format!("uuid:\t{uuid:016X}\n"));
         }
+        // Every attach notes the location, which rarely changes.
+        if file::read_text(&self.0, NOTE_BYTES_MAX).as_ref() == Some(&text) {
+            return Ok(());
+        }
         Ok(file::replace(&self.0, text, file::PUBLIC)?)
     }
 
@@ -119,6 +123,10 @@ mod tests {
         note.write("/dev/x", 4096, Some(0x1_0000_00AB)).unwrap();
         assert_eq!(std::fs::read_to_string(note.path()).unwrap(), "4096\t/dev/x\nuuid:\t00000001000000AB\n");
         assert_eq!(note.read(), Some(Seen { bytes: 4096, uuid: Some(0x1_0000_00AB) }));
+        let inode = || std::os::unix::fs::MetadataExt::ino(&note.path().metadata().unwrap());
+        let before = inode();
+        note.resized("/dev/x", 4096).unwrap();
+        assert_eq!(inode(), before, "an unchanged note is not replaced");
         note.resized("/dev/x", 8192).unwrap();
         assert_eq!(note.read(), Some(Seen { bytes: 8192, uuid: Some(0x1_0000_00AB) }));
         note.write("/dev/x", 7, None).unwrap();
