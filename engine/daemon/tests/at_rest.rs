@@ -88,11 +88,15 @@ fn a_change_is_never_overlooked() {
     let mut cluster = Cluster::ready(&Setup::default());
     let node = &mut cluster.nodes[0];
     let minor = node.minor;
+    let changes = [(Command::SuspendIo { minor }, true), (Command::ResumeIo { minor }, false)];
+    for (command, suspended) in changes.clone() {
+        wait_until_shown(node);
+        node.ok(command);
+        assert_eq!(asked(node)[0].suspended_user, suspended);
+    }
     // Around the moment in which the state is shown again.
     for wait in (90..=110).map(Duration::from_millis) {
-        for (command, suspended) in
-            [(Command::SuspendIo { minor }, true), (Command::ResumeIo { minor }, false)]
-        {
+        for (command, suspended) in changes.clone() {
             node.ok(command);
             assert_eq!(asked(node)[0].suspended_user, suspended);
             std::thread::sleep(wait);

@@ -14,6 +14,8 @@ use std::time::Duration;
 /// How long nothing has to happen before the file is written. Without this wait an engine at work would write and
 /// remove a file for every request.
 const IDLE_DELAY: Duration = Duration::from_millis(100);
+/// The shortest time between two writes. A start or a failover pauses often, in all engines at once.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A file is renewed after this part of the time for which it counts, if the engine is awake then: peers wake it every ten
 /// seconds.
@@ -71,7 +73,7 @@ impl Engine {
             });
         self.control.rest.shown = kept;
         if self.control.rest.shown.is_none() {
-            self.control.rest.next = Some(now + IDLE_DELAY);
+            self.control.rest.next = Some((now + IDLE_DELAY).max(self.control.rest.since + WRITE_INTERVAL));
         } else if now.since(self.control.rest.since) >= SHOWN_MAX / AWAKE {
             self.show_state(now);
         }
