@@ -70,12 +70,13 @@
   </constraints>
 </configuration>
 <!--
+  XML comments cannot contain a double hyphen: type - - without the space.
   In lvm.conf on every node: volume_list with the node's local volume groups, and a global_filter that hides the backing disk
   On the Primary: vgcreate vg_r0 /dev/drbd0; lvcreate -n data -l 100%FREE vg_r0
   Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
-      handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
+      handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh - -require-confirmed-peer"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
   To load it: cibadmin -M -c -o configuration -x FILE
 -->

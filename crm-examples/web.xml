@@ -76,7 +76,7 @@
   Required drbd.conf settings for resource r0:
       options { auto-promote no; }
       net { fencing resource-and-stonith; }
-      handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
+      handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh - -require-confirmed-peer"; }
       handlers { unfence-peer "/usr/lib/palisade/crm-unfence-peer.9.sh"; }
   To load it: cibadmin -M -c -o configuration -x FILE
 -->

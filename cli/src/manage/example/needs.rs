@@ -38,6 +38,14 @@ fn handler(volume: &Volume, name: &str, program: &str) -> ConfLine {
     }
 }
 
+/// The guarantee needs a confirmed fence where that is a vote: with two nodes, one Primary and no quorum.
+fn fence_handler(volume: &Volume) -> &'static str {
+    let is_vote = volume.nodes.len() == 2
+        && volume.has("options", "quorum", "off")
+        && !volume.has("net", "allow-two-primaries", "yes");
+    if is_vote { "crm-fence-peer.9.sh --require-confirmed-peer" } else { "crm-fence-peer.9.sh" }
+}
+
 /// How long an open has to wait, in tenths of a second: until a lost Primary has missed its ping, and then for the default
 /// time, in which this node becomes Primary.
 fn promote_timeout(volume: &Volume) -> u64 {
@@ -57,7 +65,7 @@ impl Need {
             }
             Self::Protection | Self::Fencing => vec![
                 option(volume, "net", "fencing", "resource-and-stonith"),
-                handler(volume, "fence-peer", "crm-fence-peer.9.sh"),
+                handler(volume, "fence-peer", fence_handler(volume)),
                 handler(volume, "unfence-peer", "crm-unfence-peer.9.sh"),
             ],
             Self::DisklessNode => vec![ConfLine {
