@@ -43,6 +43,9 @@ struct Explained {
     /// The roster of every volume is in force.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     guaranteed: bool,
+    /// What can end the guarantee.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    caveat: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unguaranteed: Vec<Missing>,
     #[serde(skip)]
@@ -92,6 +95,10 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
         role: status.role,
         problems: problem::of(status),
         guaranteed: status.is_guaranteed(),
+        caveat: views
+            .iter()
+            .find(|view| status.is_guaranteed() && view.resource == status.name)
+            .and_then(guarantee::caveat),
         unguaranteed: guarantee::missing(status),
         runs: true,
         state: Some(status.clone()),
@@ -101,6 +108,7 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
         role: Role::Unknown,
         problems: vec![problem],
         guaranteed: false,
+        caveat: None,
         unguaranteed: Vec::new(),
         runs,
         state: None,
@@ -189,6 +197,9 @@ fn text(one: &Explained) -> String {
         let lasts = lasts.map_or_else(String::new, |lasts| format!(" (for {})", human::duration(lasts)));
         text += &format!("{}: {}{lasts}\n", plain(&problem.about), plain(&problem.text));
         problem.remedy.iter().for_each(|line| text += &format!("    {}\n", plain(line)));
+    }
+    if let Some(caveat) = one.caveat.as_ref().filter(|_| problems.is_empty()) {
+        text += &format!("{name}: {caveat}\n");
     }
     for missing in &one.unguaranteed {
         text += &format!("{}: {}\n", plain(&missing.about), plain(&missing.text));

@@ -1,5 +1,6 @@
 //! Why a volume does not have the guarantee. That is advice, not a problem: the volume works as DRBD's would.
 
+use palisade_conf::{HostView, lint};
 use palisade_control::{DeviceStatus, Guarantee, ResourceStatus};
 use serde::Serialize;
 
@@ -23,6 +24,13 @@ pub fn missing(resource: &ResourceStatus) -> Vec<Missing> {
         Some(Missing { about: format!("{}/{}", resource.name, device.volume), text, cause })
     };
     resource.devices.iter().filter_map(lacks).collect()
+}
+
+/// What can end the guarantee of a resource that has it, and what to change.
+#[must_use]
+pub fn caveat(view: &HostView) -> Option<String> {
+    let help = lint::unconfirmed_fence(&view.options, &view.handlers)?;
+    Some(format!("However, {}; {help}.", lint::UNCONFIRMED_FENCE))
 }
 
 fn why_not(resource: &ResourceStatus, guarantee: Guarantee) -> Option<String> {

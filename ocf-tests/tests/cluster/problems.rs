@@ -272,6 +272,39 @@ fn explain_names_a_reader_that_blocks_a_promotion() {
     cluster.wait_healthy();
 }
 
+#[test]
+fn explain_warns_of_a_fence_handler_that_can_end_the_guarantee() {
+    let _turn = Turn::take().unwrap();
+    let lab = Lab::up(2, &staged().unwrap(), &["--no-cluster", "--disk-size", "64M"]).unwrap();
+    let cluster = Cluster { lab, reported: RefCell::default() };
+    let pair = r#"resource r0 {
+        net { fencing resource-and-stonith; }
+        handlers { fence-peer "/usr/lib/palisade/crm-fence-peer.9.sh"; }
+        device minor 0; disk /dev/vdb; meta-disk internal;
+        on alice { node-id 0; address 10.43.71.11:7789; }
+        on bob { node-id 1; address 10.43.71.12:7789; }
+    }"#;
+    for node in ["alice", "bob"] {
+        cluster.lab.write(node, "/etc/drbd.conf", pair).unwrap();
+        cluster.run(node, "palisade drbdadm create-md r0 && palisade drbdadm up r0");
+    }
+    cluster.run("alice", "palisade drbdadm wait-connect r0");
+    cluster.run("alice", "palisade drbdadm new-current-uuid --clear-bitmap r0/0");
+    let explain = || cluster.lab.on("alice", &["palisade", "explain", "r0"], "").unwrap();
+    let warned = WAIT.until_ok("the guarantee", || {
+        let ran = explain();
+        if ran.out.contains("has the guarantee") { Ok(ran) } else { Err(ran.out) }
+    });
+    assert!(warned.success && warned.out.contains("add '--require-confirmed-peer'"), "{}", warned.out);
+
+    cluster.run("alice", "sed -i 's/9.sh/& --require-confirmed-peer/' /etc/drbd.conf");
+    cluster.run("alice", "palisade drbdadm adjust r0");
+    assert_eq!(
+        explain().out,
+        "r0: Secondary, connected to all peers, and UpToDate. The resource has the guarantee.\n"
+    );
+}
+
 fn disks(cluster: &Cluster) {
     cluster.run("bob", "palisade drbdadm detach r0");
     cluster.wait_problem("alice", "The disk on bob has failed");

@@ -3,6 +3,11 @@
 use super::Lint;
 use super::resources::{ExpandedResource, leaves_constraint};
 use super::rules;
+use crate::options::OptionList;
+
+/// What a handler that can return 5 means for two nodes.
+pub const UNCONFIRMED_FENCE: &str =
+    "the guarantee ends when the fence-peer handler cannot reach the peer and assumes that it is dead";
 
 pub(super) fn check(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     if seen.body.hosts.len() < 2 {
@@ -10,16 +15,16 @@ pub(super) fn check(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     }
     if let Some((option, help)) = obstacle(seen) {
         seen.add(lint, rules::NO_GUARANTEE, option, "the guarantee does not apply with these options", help);
-    } else if let Some(help) = unconfirmed_fence(seen) {
-        let message = "the guarantee ends when this fence-peer handler cannot reach the peer and assumes that it is dead";
-        seen.add(lint, rules::NO_GUARANTEE, "fence-peer", message, help);
+    } else if let Some(help) = unconfirmed_fence(&seen.body.options, &seen.body.handlers) {
+        seen.add(lint, rules::NO_GUARANTEE, "fence-peer", UNCONFIRMED_FENCE, help);
     }
 }
 
 /// What to change, if the fence is a vote and the handler is known to return 5.
-fn unconfirmed_fence(seen: &ExpandedResource<'_>) -> Option<&'static str> {
-    let is_vote = seen.body.options.value("quorum").is_none_or(|quorum| quorum == "off");
-    let handler = seen.body.handlers.value("fence-peer").filter(|_| is_vote)?;
+#[must_use]
+pub fn unconfirmed_fence(options: &OptionList, handlers: &OptionList) -> Option<&'static str> {
+    let is_vote = options.value("quorum").is_none_or(|quorum| quorum == "off");
+    let handler = handlers.value("fence-peer").filter(|_| is_vote)?;
     if leaves_constraint(handler) && !handler.contains("--require-confirmed-peer") {
         return Some(
             "add '--require-confirmed-peer' to the handler; Palisade's crm-fence-peer.9.sh supports it",

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 pub use facts::{Facts, FileFact, NoFacts, TlsFact};
+pub use guarantee::{UNCONFIRMED_FENCE, unconfirmed_fence};
 pub use rules::{RULES, Rule, Severity};
 use tree::{Span, Statement, Tree, Word};
 
