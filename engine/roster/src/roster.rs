@@ -57,6 +57,16 @@ impl Roster {
         self.is_unanimous(votes) || self.is_majority(votes, fenced)
     }
 
+    /// Whether `other` has left out `node`, although that has recorded this roster as decided and is its only holder. That
+    /// cannot happen while a fence holds against only one node at a time; if it has, each side may have writes of its own.
+    #[must_use]
+    pub fn is_bypassed(&self, node: NodeId, other: &Self) -> bool {
+        self.decided
+            && self.holders == node.mask()
+            && other.version > self.version
+            && !other.holders.has(node)
+    }
+
     /// A roster that follows a decided one is recorded by one of its holders first, so together they know of it.
     pub(crate) fn is_unanimous(&self, votes: NodeMask) -> bool {
         Condition::ElectAloneOnlyIfDecided.met(self.decided)

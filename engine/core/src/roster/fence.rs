@@ -1,6 +1,7 @@
 //! Of two nodes without a quorum, a successful `fence-peer` stands in for the peer's vote.
 //!
-//! That is safe if the fence is an arbiter: while it holds against one node, that node cannot fence the other.
+//! That is safe if the fence is an arbiter: while it holds against one node, that node cannot fence the other. If the records show
+//! that it was none, the roster is dissolved, so that the generation identifiers report the split brain.
 
 use crate::config::QuorumOption;
 use crate::connection::Phase;
@@ -9,8 +10,8 @@ use crate::state::State;
 use crate::twopc::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Roster;
-use palisade_wire::ReportFlags;
 use palisade_wire::enums::{ConnState, DiskState};
+use palisade_wire::{ReportFlags, RosterReport};
 
 /// What has become of the fence against a peer since its last handshake. From then on the peer may get it lifted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -43,6 +44,19 @@ impl Core {
         }
         self.has_disk(&self.st, n, v)
             && self.uuid_set(v).is_some_and(|own| own.knows(self.their_generation(n, v)))
+    }
+
+    /// Dissolves the roster if both nodes have continued alone. A restored record is merely old.
+    pub(super) fn check_arbiter(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
+        let applies =
+            self.fence_is_a_vote() && self.roster_decides(v) && !self.is_older_than_seen(n, v, report);
+        let Some((own, theirs)) = self.stored_voter(v).roster().zip(report.voter.roster()) else { return };
+        if applies && (own.is_bypassed(self.me, &theirs) || theirs.is_bypassed(n, &own)) {
+            self.dissolve_roster(
+                v,
+                "each node has fenced the other and continued alone; check the fence-peer handler",
+            );
+        }
     }
 
     /// There are two nodes, and this one has neither the vote of the other nor that of the fence.

@@ -263,6 +263,7 @@ impl Core {
         });
         self.mode_from_report(n, v, report);
         self.witness_report(n, v, report);
+        self.check_arbiter(n, v, report);
         self.note_losses(v);
         self.roster_due(v);
     }

@@ -21,6 +21,12 @@ impl<const NODES: usize, const PRIMARIES: usize> State<NODES, PRIMARIES> {
                 .contains(self.decided.holders)
     }
 
+    /// The sign of a fence that is no arbiter. A false alarm would cost the guarantee.
+    pub fn has_bypassed_holder(&self) -> bool {
+        let records = || ids(NODES).filter_map(|n| Some((n, self.nodes[n.idx()].voter.roster()?)));
+        records().any(|(n, own)| records().any(|(_, other)| own.is_bypassed(n, &other)))
+    }
+
     /// Every Primary reads a flushed write, and its own Primary a completed one.
     pub fn reads_are_fresh(&self) -> bool {
         let Some(write) = self.write else { return true };

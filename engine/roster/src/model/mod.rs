@@ -191,6 +191,8 @@ impl<const NODES: usize, const PRIMARIES: usize> Model for World<NODES, PRIMARIE
         // A condition has to earn its place by safety.
         if self.cluster.removed.is_none() {
             properties.push(Property::<Self>::always("a majority with a holder heals", |_, s| s.heals()));
+            properties
+                .push(Property::<Self>::always("no holder is bypassed", |_, s| !s.has_bypassed_holder()));
         }
         properties
     }
