@@ -181,6 +181,22 @@ fn who_was_refused_and_tries_again_is_heard() {
     until("a read after many that were refused", || read().ok());
 }
 
+/// udev or `blkid` may scan the device just before a service takes over.
+#[test]
+fn a_read_that_follows_a_probe_waits_for_the_primary_to_go() {
+    let mut cluster = patient_cluster(885);
+    let second = device(&cluster.nodes[1]);
+    let writer = File::options().write(true).open(device(&cluster.nodes[0])).unwrap();
+    until("the writer makes a Primary", || (role(&mut cluster, 0) == "Primary").then_some(()));
+    let read = |path: &Path| File::open(path).and_then(|mut file| file.read_exact(&mut [0; 4096]));
+    let directory = tempfile::tempdir_in("/dev").unwrap();
+    let alias = directory.path().join("alias");
+    ok("cp", &[Path::new("-a"), &second, &alias]);
+    read(&alias).unwrap_err();
+    drop(writer);
+    read(&second).unwrap();
+}
+
 /// Both have read when the first writes. One wins, and the other hears why.
 #[test]
 fn of_two_nodes_that_mount_at_once_one_wins() {

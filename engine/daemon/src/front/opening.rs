@@ -137,6 +137,10 @@ impl Engine {
             return;
         }
         self.stirs(vnr, &request);
+        // Nothing announces the end of a probe, so this request may be another user's.
+        if self.only_looked_at(vnr) {
+            self.front.nodes.get_mut(&vnr).into_iter().for_each(Node::look);
+        }
         let patience =
             self.core.as_ref().map_or(Duration::ZERO, |core| core.resource_config().auto_promote_timeout);
         let until = self.now() + patience;
@@ -200,6 +204,9 @@ impl Engine {
         } else if let Some(writer) = writer.filter(|_| !self.is_primary()) {
             tracing::info!("{}/{vnr}: {writer}", self.name);
             self.rise();
+        }
+        if self.front.openings.held.iter().any(|held| held.vnr == vnr) {
+            self.ask_for_dead_primary(vnr);
         }
         self.openings_continue();
     }
@@ -396,11 +403,12 @@ impl Engine {
         last.is_some_and(|at| self.now().since(at) < REFUSED_FOR)
     }
 
-    /// Whether a read fails without waiting. If it may promote this node, its sender must be known first.
+    /// Whether a read fails without waiting. Where that depends on its sender, the sender must be known first.
     fn refuses_read_early(&self, held: &Held) -> bool {
-        let may_promote = self.needs_fence_to_read(held.vnr)
-            && self.front.nodes.get(&held.vnr).is_some_and(Node::is_looking);
-        !may_promote && (self.refuses(held) || self.only_looked_at(held.vnr))
+        if self.front.nodes.get(&held.vnr).is_some_and(Node::is_looking) {
+            return self.refuses(held) && !self.needs_fence_to_read(held.vnr);
+        }
+        self.refuses(held) || self.only_looked_at(held.vnr)
     }
 
     fn refuse_held(&mut self, held: &Held, why: &str) {
