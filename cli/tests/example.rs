@@ -71,6 +71,14 @@ fn what_the_configuration_lacks_is_said() {
     assert_eq!((code, err.lines().count()), (Some(1), 4), "{err}");
 }
 
+/// The fence handler works only with a promotable clone.
+#[test]
+fn auto_promote_needs_quorum_instead_of_fencing() {
+    let (code, _, err) = texts(&["auto-promote", "--resource", "r0", "--ip", "192.0.2.9"]);
+    assert_eq!(code, Some(1));
+    assert!(err.contains("quorum majority") && err.contains("disk none"), "{err}");
+}
+
 #[test]
 fn what_makes_no_sense_is_refused_with_a_way_out() {
     let cases: &[(&[&str], &str)] = &[

@@ -214,7 +214,7 @@ pub static EXAMPLES: &[Example] = &[
     },
     Example {
         sample: &AUTO_PROMOTE,
-        needs: &[Need::Option("options", "auto-promote", "yes"), Need::PromoteTimeout, Need::Protection],
+        needs: &[Need::Option("options", "auto-promote", "yes"), Need::PromoteTimeout, Need::Quorum],
         ..service(
             "auto-promote",
             "A file system without a promotable clone: mounting it promotes the node.",

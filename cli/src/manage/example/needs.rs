@@ -9,6 +9,8 @@ pub enum Need {
     Option(&'static str, &'static str, &'static str),
     /// A lost peer cannot go on with older data: quorum decides, or the peer is fenced.
     Protection,
+    /// Quorum decides. The fence handler needs a promotable clone, so an example without one cannot use it.
+    Quorum,
     /// Lost peers are fenced by a constraint, whatever the quorum says.
     Fencing,
     /// A node that votes and has no disk.
@@ -62,6 +64,14 @@ impl Need {
             // A Primary that only waits for its quorum cannot be stopped by Pacemaker.
             Self::Protection if !volume.has("options", "quorum", "off") => {
                 vec![option(volume, "options", "on-no-quorum", "io-error")]
+            }
+            Self::Quorum if !volume.has("options", "quorum", "off") => Self::Protection.lines(volume),
+            Self::Quorum => {
+                let options = [("quorum", "majority"), ("on-no-quorum", "io-error")];
+                let options = options.map(|(name, value)| option(volume, "options", name, value));
+                let third =
+                    if volume.nodes.len() < 3 { Self::DisklessNode.lines(volume) } else { Vec::new() };
+                options.into_iter().chain(third).collect()
             }
             Self::Protection | Self::Fencing => vec![
                 option(volume, "net", "fencing", "resource-and-stonith"),
