@@ -156,6 +156,13 @@ impl Diagnosis<'_> {
                 let text = "The local disk has no data yet, and neither does any peer.";
                 (text.to_owned(), "on one node: the source of the initial sync".to_owned())
             }
+            (true, true)
+                if theirs.is_some_and(|(_, replica)| replica.peer_disk_state == DiskState::Consistent) =>
+            {
+                let text =
+                    "No node is UpToDate. A peer's replica is consistent, but may lack the newest writes.";
+                (text.to_owned(), "discards writes that this replica is missing".to_owned())
+            }
             (true, true) => {
                 let text =
                     "The newest data is incomplete and no node is UpToDate. An older replica is consistent.";

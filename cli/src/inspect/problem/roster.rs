@@ -197,6 +197,15 @@ impl<'r> Volume<'_, 'r> {
             return None;
         }
         let (name, who) = (&self.diagnosis.0.name, &peer.name);
+        // A promotion would fence it, although it only waits for a resync.
+        if is_connected(peer) && self.disk(peer.peer_node_id) == Some(DiskState::Inconsistent) {
+            let text = format!(
+                "The volume is unavailable because {who} has a new disk, and may have continued without this \
+                 node on its old one."
+            );
+            let remedy = self.force(&format!("if the old disk of {who} is permanently lost"));
+            return Some(self.bad("no UpToDate data", text, remedy));
+        }
         let text = format!(
             "Cannot determine whether {who} has continued without this node, so reads fail. Promotion \
              fences {who} first, and is refused unless the fence handler can confirm that this node was \
@@ -262,6 +271,24 @@ mod tests {
         let [.., demote, force] = &found.remedy[..] else { unreachable!() };
         assert!(demote.starts_with("palisade drbdadm secondary --force r0"), "{found:?}");
         assert!(force.starts_with("palisade drbdadm primary --force r0   # only after that"), "{found:?}");
+    }
+
+    #[test]
+    fn of_two_nodes_the_one_beside_a_new_disk_is_to_be_forced() {
+        let roster = |survivor| RosterStatus {
+            holders: vec![0, 1],
+            usable: vec![survivor],
+            newest: Some(survivor),
+            needs_fence: survivor == 0,
+            ..RosterStatus::default()
+        };
+        let on_survivor = problems(["Consistent", "Inconsistent"], true, roster(0));
+        assert!(on_survivor[0].text.contains("bob has a new disk"), "{on_survivor:?}");
+        assert_eq!(on_survivor[0].remedy.len(), 1);
+        assert!(on_survivor[0].remedy[0].starts_with("palisade drbdadm primary --force r0"));
+        let on_new = problems(["Inconsistent", "Consistent"], true, roster(1));
+        assert!(on_new[0].text.contains("may lack the newest writes"), "{on_new:?}");
+        assert!(on_new[0].remedy[0].starts_with("bob# palisade drbdadm primary --force r0"));
     }
 
     #[test]
