@@ -81,7 +81,7 @@ pub fn missing_disks(disks: &[(String, PathBuf)]) -> Vec<Problem> {
         let remedy = vec![
             format!("palisade drbdadm detach {name}   # only if it is lost for good, and still attached"),
             format!(
-                "palisade volume add-replica {name} {}   # only then: creates it again",
+                "palisade volume add-replica {name} {}   # only then, for a logical volume, zvol or file: creates it again",
                 palisade_os::hostname()
             ),
         ];

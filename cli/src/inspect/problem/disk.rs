@@ -151,6 +151,8 @@ impl Diagnosis<'_> {
             ));
             return (text, remedy);
         }
+        let is_client = |replica: &PeerDeviceStatus| replica.volume == device.volume && replica.peer_client;
+        let away: Vec<_> = away.into_iter().filter(|peer| !peer.peer_devices.iter().any(is_client)).collect();
         let (text, when) = match (away.is_empty(), theirs.is_some() || own) {
             (true, false) => {
                 let text = "The local disk has no data yet, and neither does any peer.";

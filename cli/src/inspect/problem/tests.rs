@@ -455,6 +455,16 @@ fn an_inconsistent_disk_is_not_forced_beside_a_peer_that_is_not_lost() {
 }
 
 #[test]
+fn an_absent_diskless_node_is_not_said_to_have_data() {
+    let found = told(|r| {
+        (r.role, r.devices[0].disk_state) = (Role::Secondary, DiskState::Inconsistent);
+        r.connections[0].connection_state = ConnectionState::Connecting;
+        r.connections[0].peer_devices[0].peer_client = true;
+    });
+    assert!(found.iter().any(|problem| problem.text.contains("has no data yet")), "{found:?}");
+}
+
+#[test]
 fn a_detached_disk_is_tried_before_an_inconsistent_one_is_forced() {
     let found = told(|r| {
         (r.role, r.devices[0].disk_state) = (Role::Secondary, DiskState::Inconsistent);
