@@ -257,13 +257,17 @@ impl Core {
             return;
         }
         let now = self.now;
+        let is_first_record = self.seat(n, v).is_some_and(|seat| seat.reported_roster().is_none());
         self.update_seat(n, v, |seat| {
             seat.confirm(report.answers, now);
             seat.report = Some(*report);
         });
         self.mode_from_report(n, v, report);
         self.witness_report(n, v, report);
-        self.check_arbiter(n, v, report);
+        // Orders can overtake later reports, which then look as if their sender had been bypassed.
+        if is_first_record {
+            self.check_arbiter(n, v, report);
+        }
         self.note_losses(v);
         self.roster_due(v);
     }
