@@ -161,8 +161,9 @@ impl World {
             self.nodes[n].config.net.get(peer).is_some_and(|c| c.fencing == Fencing::ResourceAndStonith);
         let left_behind = (0..self.nodes.len()).filter(|m| *m == peer || admitted >> m & 1 == 0);
         let left_behind: Vec<usize> = left_behind.collect();
-        // The guarantee requires a handler that confirms a dead peer. On a disk that is not UpToDate, 5 is a refusal.
-        let confirms = self.is_guaranteed()
+        // The guarantee requires a handler that never returns 5: it confirms a dead peer, or refuses without an UpToDate disk.
+        let is_guaranteed = self.is_guaranteed();
+        let confirms = is_guaranteed
             && self.core(n).is_some_and(|c| c.state().devs.values().any(|d| d.disk == DiskState::UpToDate));
         let Some(cluster) = &mut self.cluster else { return None };
         let draw = cluster.rng.below(100);
@@ -185,6 +186,7 @@ impl World {
                 cluster.fenced.extend(left_behind);
                 Some(match disk {
                     None if confirms => 7,
+                    None if is_guaranteed => 1,
                     None => 5,
                     Some(DiskState::Inconsistent) => 3,
                     Some(_) => 4,

@@ -218,10 +218,12 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
              be lost",
         );
     }
+    // The engine takes 5 for a fence if any one volume is UpToDate.
+    let refusal = if facts.require_confirmed { Outcome::Undecided } else { Outcome::PeerUnreachable };
     decision(
         7,
         false,
-        Outcome::PeerUnreachable,
+        refusal,
         true,
         "the local data is not known to be UpToDate and not all peers are reachable; promotion will be refused",
     )

@@ -94,6 +94,11 @@ fn states() -> Vec<Case> {
             .args(&["--require-confirmed-peer"])
             .gives(1, placed())
             .takes(1900, 9000),
+        Case::fence("a refusal that the engine cannot take for a fence", &with(CLEAN_DOWN))
+            .answering(none)
+            .disk("Consistent")
+            .args(&["--require-confirmed-peer"])
+            .gives(1, After::Same),
         Case::fence("a retry is no confirmation", &with(WILL_BE_FENCED).constraints(&r0("Master", BOTH)))
             .answering(none)
             .args(&["--require-confirmed-peer"])
