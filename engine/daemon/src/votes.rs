@@ -57,7 +57,7 @@ impl Engine {
         if let Err(e) = result {
             tracing::warn!("{}: cannot write {}: {e}", self.name, file.path().display());
         }
-        for id in file.finish_write() {
+        for id in file.finish_write(result.is_ok()) {
             let result = result.as_ref().map(|_| Bytes::new()).map_err(|_| IoError);
             self.inbox.push_back(Input::IoDone { id, result });
         }

@@ -136,6 +136,8 @@ fn a_node_that_cannot_write_its_state_file_does_not_vote_until_it_can() {
     let mut cluster = guaranteed(&setup());
     let obstacle = cluster.nodes[2].dir.join(".r0.votes.new");
     until("the last write", || std::fs::create_dir(&obstacle).ok());
+    // A file with a second link is replaced, not overwritten.
+    std::fs::hard_link(obstacle.with_file_name("r0.votes"), obstacle.with_file_name("backup")).unwrap();
     write(&mut cluster.nodes[0], 0, 1);
     await_log(&cluster.nodes[2], "will not vote until the write succeeds");
     cluster.nodes[0].kill();

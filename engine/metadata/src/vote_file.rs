@@ -1,6 +1,6 @@
 //! The roster's records of volumes without a disk. One file holds many, so one write serves all that changed meanwhile.
 //!
-//! The file is replaced as a whole, and removed when it has no record. A file that is not valid is never overwritten, because it
+//! The file is written as a whole, and removed when it has no record. A file that is not valid is never overwritten, because it
 //! may be another program's: it is renamed first. Numbers are big-endian:
 //!
 //! | bytes | field |
@@ -32,6 +32,8 @@ pub struct VoteFile<Waiter> {
     next: Option<Vec<Waiter>>,
     /// The same for the write in progress.
     writing: Option<Vec<Waiter>>,
+    /// The last write has failed, perhaps after a rename that is not on stable storage.
+    has_failed: bool,
 }
 
 /// The file of the engine of a resource.
@@ -71,11 +73,11 @@ impl<Waiter> VoteFile<Waiter> {
     /// Reads the file. One that is missing has no records. So has one that cannot be read, and the error is returned with it:
     /// a voter without a record is safe, because it does not vote until it is readmitted.
     pub fn open(path: PathBuf) -> (Self, Option<io::Error>) {
-        let (votes, error) = match read(&path) {
+        let (votes, error) = match read_synced(&path) {
             Ok(votes) => (votes, None),
             Err(e) => (Votes::new(), Some(e).filter(|e| !is_missing(e))),
         };
-        (Self { path, votes, next: None, writing: None }, error)
+        (Self { path, votes, next: None, writing: None, has_failed: error.is_some() }, error)
     }
 
     /// Where it is.
@@ -117,16 +119,30 @@ impl<Waiter> VoteFile<Waiter> {
         }
         self.writing = Some(self.next.take()?);
         let (path, bytes) = (self.path.clone(), (!self.votes.is_empty()).then(|| encode(&self.votes)));
-        Some(move || match bytes {
-            Some(bytes) => set_aside(&path).and_then(|()| Ok(file::replace(&path, bytes, file::PUBLIC)?)),
-            None => remove(&path),
+        let has_failed = self.has_failed;
+        Some(move || {
+            let Some(bytes) = bytes else { return remove(&path) };
+            set_aside(&path)?;
+            Ok(match has_failed {
+                true => file::replace(&path, bytes, file::PUBLIC),
+                false => file::overwrite(&path, &bytes, file::PUBLIC),
+            }?)
         })
     }
 
     /// The write has ended. Returns who waited for it.
-    pub fn finish_write(&mut self) -> Vec<Waiter> {
+    pub fn finish_write(&mut self, succeeded: bool) -> Vec<Waiter> {
+        self.has_failed = !succeeded;
         self.writing.take().unwrap_or_default()
     }
+}
+
+/// A killed writer may have left its last record in the page cache only. Nobody may rely on that before it is stored.
+fn read_synced(path: &Path) -> io::Result<Votes> {
+    let votes = read(path)?;
+    File::open(path)?.sync_all()?;
+    file::sync_parent(path)?;
+    Ok(votes)
 }
 
 fn read(path: &Path) -> io::Result<Votes> {
@@ -183,16 +199,30 @@ mod tests {
         let stored = |resource, volume| VoteFile::<()>::open(path.clone()).0.get(resource, volume);
 
         first().unwrap();
-        assert_eq!(file.finish_write(), ['a']);
+        assert_eq!(file.finish_write(true), ['a']);
         assert_eq!([stored("r0", 0), stored("r1", 2)], [Some(ledger(3)), None]);
 
         file.begin_write().unwrap()().unwrap();
-        assert_eq!(file.finish_write(), ['b', 'c']);
+        assert_eq!(file.finish_write(true), ['b', 'c']);
         assert_eq!([stored("r0", 0), stored("r1", 2)], [Some(ledger(1)), Some(ledger(2))]);
 
         file.forget("r0", 0);
         file.begin_write().unwrap()().unwrap();
         assert_eq!([stored("r0", 0), stored("r1", 2)], [None, Some(ledger(2))]);
+    }
+
+    #[test]
+    fn the_write_after_a_failure_replaces_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("votes");
+        let mut file = VoteFile::open(path.clone()).0;
+        let [first, second, retry] = [true, false, true].map(|succeeded| {
+            file.set("r0", 0, Some(ledger(3)), ());
+            file.begin_write().unwrap()().unwrap();
+            file.finish_write(succeeded);
+            std::os::unix::fs::MetadataExt::ino(&path.metadata().unwrap())
+        });
+        assert_eq!((first == second, second == retry), (true, false));
     }
 
     #[test]

@@ -98,6 +98,6 @@ impl Votes {
         if let Err(e) = &result {
             tracing::warn!("cannot write {}: {e}", self.file.path().display());
         }
-        Some((self.file.finish_write(), result.is_ok()))
+        Some((self.file.finish_write(result.is_ok()), result.is_ok()))
     }
 }

@@ -16,6 +16,9 @@ pub const PUBLIC: u32 = 0o644;
 /// Suffix of a file that is still being written.
 pub const TEMPORARY_SUFFIX: &str = ".new";
 
+/// The smallest unit that a disk writes atomically.
+const SECTOR_BYTES: usize = 512;
+
 /// A failed operation on a file.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {action} {}: {source}", path.display())]
@@ -59,6 +62,23 @@ pub fn replace(path: &Path, contents: impl AsRef<[u8]>, mode: u32) -> Result<(),
     create_dirs(parent(path))?;
     replace_with(path, contents.as_ref(), mode, File::sync_all)?;
     sync_parent(path)
+}
+
+/// As [`replace`], but writes in place if the file keeps its length and fits in one sector. That takes one flush and changes no
+/// metadata. The file's name must already be on stable storage. A concurrent reader may see a part, so include a checksum.
+///
+/// # Errors
+/// As for [`replace`].
+pub fn overwrite(path: &Path, contents: &[u8], mode: u32) -> Result<(), FileError> {
+    // Another link may be somebody's backup.
+    let fits = |old: &fs::Metadata| old.is_file() && old.nlink() == 1 && old.len() == contents.len() as u64;
+    if contents.len() <= SECTOR_BYTES
+        && path.symlink_metadata().is_ok_and(|old| fits(&old))
+        && let Ok(mut file) = File::options().write(true).open(path)
+    {
+        return file.write_all(contents).and_then(|()| file.sync_data()).map_err(failed("write", path));
+    }
+    replace(path, contents, mode)
 }
 
 /// As [`replace`], for state that need not survive a power cut: nothing is synced, and the directory must exist.
@@ -176,6 +196,35 @@ mod tests {
         assert_eq!(error.to_string(), format!("cannot write {}: full", file.display()));
         assert_eq!(fs::read_to_string(&file).unwrap(), "old");
         assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn only_one_sector_of_unchanged_length_is_overwritten_in_place() {
+        let home = tempfile::tempdir().unwrap();
+        let file = home.path().join("file");
+        for (old, new, in_place) in [(512, 512, true), (513, 513, false), (9, 8, false), (8, 9, false)] {
+            replace(&file, "o".repeat(old), PUBLIC).unwrap();
+            let opened = File::open(&file).unwrap();
+            overwrite(&file, "n".repeat(new).as_bytes(), PUBLIC).unwrap();
+            assert_eq!(fs::read_to_string(&file).unwrap(), "n".repeat(new));
+            assert_eq!(opened.metadata().unwrap().nlink() == 1, in_place, "{old} to {new} bytes");
+        }
+    }
+
+    #[test]
+    fn an_overwrite_spares_a_linked_file() {
+        let home = tempfile::tempdir().unwrap();
+        let [foreign, hard, soft] = ["foreign", "hard", "soft"].map(|name| home.path().join(name));
+        fs::write(&foreign, "foreign").unwrap();
+        fs::hard_link(&foreign, &hard).unwrap();
+        std::os::unix::fs::symlink("foreign", &soft).unwrap();
+        for link in [hard, soft] {
+            overwrite(&link, b"changed", PUBLIC).unwrap();
+            assert_eq!(
+                [&link, &foreign].map(|path| fs::read_to_string(path).unwrap()),
+                ["changed", "foreign"]
+            );
+        }
     }
 
     #[test]
