@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// At boot hundreds of engines find their peers, and have other things to do.
-const WRITE_DELAY: Duration = Duration::from_secs(10);
+const LATER: Duration = Duration::from_secs(10);
+/// Long enough to share one write with the promotion or the exit that follows the loss of a peer.
+const SOON: Duration = Duration::from_secs(1);
 
 /// This engine's event history.
 #[derive(Debug, Default)]
@@ -42,9 +44,13 @@ impl HistoryState {
     }
 
     fn lacks(&mut self, urgency: Urgency, now: Time) {
-        if urgency > self.due.map_or(Urgency::None, |(urgency, _)| urgency) {
-            self.due = Some((urgency, if urgency == Urgency::Now { now } else { now + WRITE_DELAY }));
-        }
+        let at = match urgency {
+            Urgency::None => return,
+            Urgency::Later => now + LATER,
+            Urgency::Soon => now + SOON,
+            Urgency::Now => now,
+        };
+        self.due = Some(self.due.map_or((urgency, at), |due| (due.0.max(urgency), due.1.min(at))));
     }
 }
 
@@ -63,7 +69,7 @@ impl Engine {
             let (name, path, history) =
                 (self.name.clone(), history_of(&self.name), self.past.history.clone());
             let written = Op::call(move || {
-                if let Err(e) = history.write(&path, urgency == Urgency::Now) {
+                if let Err(e) = history.write(&path, urgency >= Urgency::Soon) {
                     tracing::warn!("{name}: cannot write history file {}: {e}", path.display());
                 }
                 Ok(0)

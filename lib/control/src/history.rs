@@ -92,7 +92,9 @@ pub enum Urgency {
     None,
     /// It is enough if the file has it in the end.
     Later,
-    /// Who lost whom, and who was Primary: that may be asked for after a power failure.
+    /// Who lost whom: that may be asked for after a power failure, but must not slow down the failover that follows.
+    Soon,
+    /// Who was Primary, which `split-brain` commands rely on.
     Now,
 }
 
@@ -161,7 +163,7 @@ impl History {
             }
             let together = are_together(connection);
             if peer.together != together || peer.since == 0 {
-                urgency = urgency.max(if peer.together { Urgency::Now } else { Urgency::Later });
+                urgency = urgency.max(if peer.together { Urgency::Soon } else { Urgency::Later });
                 (peer.together, peer.since) = (together, now);
             }
         }
@@ -217,7 +219,7 @@ mod tests {
             (20, "Secondary", "Connected", "Off", Urgency::None),
             (21, "Secondary", "Connected", "Established", Urgency::Later),
             (30, "Primary", "Connected", "SyncSource", Urgency::Now),
-            (40, "Primary", "Unconnected", "Off", Urgency::Now),
+            (40, "Primary", "Unconnected", "Off", Urgency::Soon),
             (45, "Primary", "Connecting", "Off", Urgency::None),
             (50, "Secondary", "StandAlone", "Off", Urgency::Now),
         ];
