@@ -176,6 +176,7 @@ fn evidence(node: &str, view: &HostView) -> Vec<Evidence> {
                 let has_no_roster = device.guarantee.is_some_and(|state| state != Guarantee::InForce);
                 has_no_roster && device.quorum && device.disk_state == DiskState::UpToDate
             }),
+            is_engine_too_old: device.is_some_and(|device| device.guarantee.is_none()),
         })
     };
     view.volumes.iter().filter_map(of).collect()

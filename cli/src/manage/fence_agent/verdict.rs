@@ -27,6 +27,9 @@ pub struct Evidence {
     pub record: Option<RosterRecord>,
     /// Its engine runs without a roster, has quorum, and has an UpToDate disk.
     pub is_promotable_without_roster: bool,
+    /// Its engine was started before an upgrade, and knows neither rosters nor fences.
+    #[serde(default)]
+    pub is_engine_too_old: bool,
 }
 
 /// The error for a resource whose configuration rules a fence out.
@@ -42,14 +45,17 @@ pub fn objections<'e>(node: &str, reports: impl Iterator<Item = &'e Evidence>, n
     reports.for_each(|one| volumes.entry((&one.resource, one.volume)).or_default().push(one));
     let objection = |((resource, _), mut reports): ((&String, u16), Vec<&Evidence>)| {
         let size = reports.iter().map(|one| one.majority_of).max().flatten();
-        reports.retain(|one| one.enforces || !now);
+        let has_old_engine = reports.iter().any(|one| one.is_engine_too_old);
+        reports.retain(|one| !one.is_engine_too_old && (one.enforces || !now));
         if could_elect(&reports) {
             return None;
         }
         let Some(size) = size else { return Some(unsuitable(resource)) };
         if reports.len() * 2 <= size {
+            let cause =
+                if has_old_engine { ": a running engine is too old; run 'palisade upgrade'" } else { "" };
             return Some(anyhow!(
-                "only {} of the {size} nodes of '{resource}' can fence {node}",
+                "only {} of the {size} nodes of '{resource}' can fence {node}{cause}",
                 reports.len()
             ));
         }
@@ -92,6 +98,7 @@ mod tests {
             enforces: true,
             record,
             is_promotable_without_roster: false,
+            is_engine_too_old: false,
         }
     }
 
@@ -122,6 +129,13 @@ mod tests {
         let reports =
             [report(1, Some((0, 0b11))), Evidence { enforces: false, ..report(2, Some((0, 0b11))) }];
         assert_eq!((verdict(&reports, false).is_empty(), verdict(&reports, true).is_empty()), (true, false));
+    }
+
+    #[test]
+    fn an_old_engine_fails_the_fence_before_anything_is_changed() {
+        let promotable = Evidence { is_promotable_without_roster: true, ..report(1, None) };
+        let old = Evidence { is_engine_too_old: true, enforces: false, ..report(2, None) };
+        assert!(verdict(&[promotable, old], false).contains("too old; run 'palisade upgrade'"));
     }
 
     #[test]
