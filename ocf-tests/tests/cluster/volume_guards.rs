@@ -303,7 +303,31 @@ fn small_tiebreaker(site: &PoolServers) {
     until("the tiebreaker", || shell(&site.0, "bob", "palisade explain web").success);
     site.run("alice", "palisade drbdadm adjust web");
     assert_eq!(site.run("alice", "blockdev --getsize64 /dev/drbd100"), "12582912");
+    new_volume_beside_small_tiebreaker(site);
     site.run("charlie", "systemctl stop palisade-tiebreaker && palisade drbdadm up web");
+}
+
+/// The running tiebreaker will read the new files at the next boot, so no engine may compete for their ports.
+fn new_volume_beside_small_tiebreaker(site: &PoolServers) {
+    let is_served_alone = |name: &str| {
+        let check = format!(
+            "palisade-tiebreaker status | grep '^{name} ' && ! test -e /run/palisade/{name}.sock && \
+             ! systemctl is-enabled palisade@{name}.target"
+        );
+        site.run("charlie", &check);
+    };
+    site.volume(&format!("create voted {THREE}"));
+    is_served_alone("voted");
+    site.volume("rename voted renamed");
+    is_served_alone("renamed");
+    site.volume("remove-replica renamed charlie");
+    site.volume("add-replica renamed charlie --tiebreaker");
+    is_served_alone("renamed");
+    site.volume("delete renamed --yes");
+
+    site.refused("volume create kept --size 8M --on alice,charlie", "palisade-tiebreaker runs on this node");
+    assert_eq!(site.files("kept"), Vec::<String>::new());
+    site.run("charlie", "palisade-tiebreaker check");
 }
 
 fn delete(site: &PoolServers) {

@@ -172,8 +172,10 @@ pub fn apply(Rename { volume: name, new, before, disks }: &Rename) -> Result<()>
         file::rename(&path, &inventory::file_of(new))?;
     }
     degraded::rename(name, new)?;
-    tool::systemctl("enable", new)?;
-    if tasks::own_disk_path(new)?.is_none() && tool::state(new)?.is_none() && tool::reload_tiebreaker()? {
+    let is_reloaded =
+        tasks::own_disk_path(new)?.is_none() && tool::state(new)?.is_none() && tool::reload_tiebreaker()?;
+    tool::start_at_boot(new)?;
+    if is_reloaded {
         return Ok(());
     }
     tool::drbdadm(&["adjust", new]).map(drop)

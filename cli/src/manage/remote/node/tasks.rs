@@ -23,6 +23,9 @@ const JUST_CREATED: &str = "0000000000000004:";
 /// `/etc/drbd.conf` where there is none.
 const CONFIGURATION: &str = "include \"drbd.d/*.res\";\n";
 
+const TIEBREAKER_REJECTS: &str = "palisade-tiebreaker runs on this node and rejects the new configuration; to keep a replica \
+     here, give it a file of its own with --config";
+
 /// Tasks without an answer of their own.
 pub fn execute(task: Task) -> Result<()> {
     match task {
@@ -33,7 +36,7 @@ pub fn execute(task: Task) -> Result<()> {
         },
         Task::Provision { name, starts_at_boot } => {
             provision(&name)?;
-            if starts_at_boot { tool::systemctl("enable", &name) } else { Ok(()) }
+            if starts_at_boot { tool::start_at_boot(&name) } else { Ok(()) }
         }
         Task::Commit { name } => {
             let mut record = intent::require(&name)?;
@@ -83,7 +86,7 @@ pub fn execute(task: Task) -> Result<()> {
         Task::Mount { name, at } => filesystem::mount(&name, &at),
         Task::Finish { name, is_in_cluster } => {
             if !is_in_cluster {
-                tool::systemctl("enable", &name)?;
+                tool::start_at_boot(&name)?;
             }
             intent::remove(&name)
         }
@@ -106,8 +109,6 @@ fn provision(name: &str) -> Result<()> {
     if let Some(member) = gets_a_disk(&record) {
         let (path, text) = file(name)?;
         file::edit(&path, edit::apply(name, &text, &[Edit::PutMember(member)])?)?;
-        // A tiebreaker process has the port that the engine needs.
-        tool::reload_tiebreaker()?;
     } else if let Some((path, text)) = copy_without_this_node(&record) {
         let section = edit::section(name, &record.text)?.to_owned();
         file::edit(&path, edit::apply(name, &text, &[Edit::Restore(section)])?)?;
@@ -121,6 +122,10 @@ fn provision(name: &str) -> Result<()> {
     }
     if inventory::configuration()?.is_none_or(|config| config.resource(name).is_none()) {
         bail!(inventory::NOT_INCLUDED);
+    }
+    // Otherwise it would find the file at the next boot, and then take the engine's port or refuse to start.
+    if tool::reload_tiebreaker().context(TIEBREAKER_REJECTS)? && tool::tiebreaker_serves(name) {
+        return Ok(());
     }
     // An attached disk has its metadata, whatever the record says.
     if record.disk.is_some() && !record.has_metadata && !is_attached(name)? {

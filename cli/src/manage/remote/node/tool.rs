@@ -88,6 +88,11 @@ pub fn systemctl(verb: &str, name: &str) -> Result<()> {
     change_units(verb, &[&format!("palisade@{}.target", systemd_escape(name))])
 }
 
+/// Has systemd start the engine of a volume at boot, unless `palisade-tiebreaker` takes its place.
+pub fn start_at_boot(name: &str) -> Result<()> {
+    if tiebreaker_serves(name) { Ok(()) } else { systemctl("enable", name) }
+}
+
 /// Has systemd start or stop a volume, without waiting. It has planned a boot before any change is applied.
 pub fn queue_job(verb: &str, name: &str) -> Result<()> {
     if !has_systemd() {
@@ -125,4 +130,9 @@ pub fn reload_tiebreaker() -> Result<bool> {
         return Ok(false);
     }
     run("systemctl", &["reload", UNIT]).map(|_| true)
+}
+
+/// Whether `palisade-tiebreaker` votes for the volume on this node.
+pub fn tiebreaker_serves(name: &str) -> bool {
+    palisade_control::tiebreaker::resources().iter().any(|resource| resource.name == name)
 }

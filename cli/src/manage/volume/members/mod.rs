@@ -18,6 +18,7 @@ use anyhow::{Result, anyhow, bail};
 use palisade_control::Role;
 
 use super::edit::{self, Edit};
+use super::layout::Layout;
 use super::snapshot::schedule;
 use super::view::View;
 use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
@@ -95,14 +96,23 @@ pub fn complete(plans: &[Plan]) -> Result<()> {
     let joins = || plans.iter().filter_map(|plan| Some((&plan.view, plan.join.as_ref()?)));
     for (view, join) in joins() {
         let layout = edit::read(view.name(), &edit::apply(view.name(), &view.text, &join.edits)?)?;
-        let is_running = |host: &str| view.state(host).is_some();
-        wait_connected(view.nodes.get(&join.host)?, &layout, is_running)
-            .map_err(|why| roll_back(view, join, why))?;
+        wait_joined(view, &layout, &join.host).map_err(|why| roll_back(view, join, why))?;
     }
     let replicas = joins().filter(|(_, join)| join.has_disk);
     let replicas = replicas.map(|(view, join)| Ok((view.nodes.get(&join.host)?, view.name())));
     progress::wait_synced(Errors::try_collect(replicas)?)?;
     Errors::try_collect(plans.iter().map(finish)).map(drop)
+}
+
+/// Waits until a new node is connected to the members that are running.
+fn wait_joined(view: &View, layout: &Layout, host: &str) -> Result<()> {
+    let (new, is_running) = (view.nodes.get(host)?, |member: &str| view.state(member).is_some());
+    if layout.is_replica(host) || state(new, view.name())?.is_some() {
+        return wait_connected(new, layout, is_running);
+    }
+    // `palisade-tiebreaker` serves it there, and only engines can be asked.
+    let mut others = layout.members.iter().filter(|member| member.host != host && is_running(&member.host));
+    others.try_for_each(|member| wait_connected(view.nodes.get(&member.host)?, layout, |peer| peer == host))
 }
 
 fn finish(plan: &Plan) -> Result<()> {
