@@ -68,6 +68,17 @@ fn status_follows_a_volume_from_redundant_to_lost() {
 }
 
 #[test]
+fn a_node_that_a_new_volume_waits_for_is_missed() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    lab.power_cut("charlie").unwrap();
+    let create = "palisade volume create web --size 8M --on alice,bob --tiebreaker charlie --allow-degraded";
+    succeeds(&lab, "alice", create);
+    let status = shell(&lab, "alice", "palisade status");
+    assert!(status.code == Some(1) && status.out.contains("2 of 3 nodes up"), "{}", status.out);
+}
+
+#[test]
 fn doctor_names_the_causes_on_the_host() {
     let _turn = Turn::take().unwrap();
     let lab = with_web();

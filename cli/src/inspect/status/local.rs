@@ -22,6 +22,7 @@ use crate::manage::guard;
 use crate::manage::pacemaker::{Call, Tool};
 use crate::manage::remote::discover::Overview;
 use crate::manage::remote::node::{inventory, pending};
+use crate::manage::remote::pending::{Action, Pending};
 use crate::manage::service::Service;
 use crate::manage::service::list::{self, Row};
 use crate::manage::storage::Usage;
@@ -178,6 +179,9 @@ pub fn report(timeout: Duration) -> Report {
     );
     let mut peers = Overview::of(config.as_ref()).peers;
     peers.extend(cluster.iter().flat_map(|cluster| cluster.nodes.keys().cloned()));
+    // No configuration names these nodes yet, but their volumes miss them.
+    let joins = pending::all().into_iter().filter(|change| matches!(change.action, Action::Join(_)));
+    peers.extend(joins.flat_map(|change| change.nodes));
     Report {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         peers,
@@ -249,7 +253,7 @@ fn cluster() -> Option<Cluster> {
 }
 
 fn waiting() -> Vec<Waiting> {
-    let of = |change: crate::manage::remote::pending::Pending| {
+    let of = |change: Pending| {
         change.nodes.clone().into_iter().map(move |node| Waiting {
             id: change.id.clone(),
             change: change.summary.clone(),
