@@ -48,15 +48,17 @@ impl Engine {
 
     fn write_votes(&mut self) {
         if let Some(write) = self.votes.as_mut().and_then(VoteFile::begin_write) {
-            self.ring.push(Token::VotesWritten, Op::call(move || write().map(|()| 0)));
+            // The ring would pass on only an error number.
+            let name = self.name.clone();
+            let logged = move || {
+                write().map(|()| 0).inspect_err(|e| tracing::warn!("{name}: cannot store a vote: {e}"))
+            };
+            self.ring.push(Token::VotesWritten, Op::call(logged));
         }
     }
 
     pub(crate) fn votes_written(&mut self, result: &io::Result<u32>) {
         let Some(file) = &mut self.votes else { return };
-        if let Err(e) = result {
-            tracing::warn!("{}: cannot write {}: {e}", self.name, file.path().display());
-        }
         for id in file.finish_write(result.is_ok()) {
             let result = result.as_ref().map(|_| Bytes::new()).map_err(|_| IoError);
             self.inbox.push_back(Input::IoDone { id, result });

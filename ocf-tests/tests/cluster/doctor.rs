@@ -35,6 +35,12 @@ fn the_doctor_tells_healthy_nodes_from_others() {
     assert!(healthy.contains("neither quorum nor fencing is configured"), "{healthy}");
     assert_eq!(code, Some(1), "{healthy}");
 
+    let bind = "mkdir -p /var/lib/drbd && mount -o bind,ro /var/lib/drbd /var/lib/drbd";
+    lab.must_on("alice", &["sh", "-c", bind]).unwrap();
+    let (_, read_only) = doctor(&lab);
+    assert!(read_only.contains("warning  engine: /var/lib/drbd is read-only"), "{read_only}");
+    lab.must_on("alice", &["umount", "--lazy", "/var/lib/drbd"]).unwrap();
+
     let other =
         CONFIGURATION.replace("of this test", "of this test too").replace("net {", "net { ping-int 3;");
     lab.write("bob", "/etc/drbd.conf", &other).unwrap();

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::sys::stat::{major, minor};
+use nix::sys::statvfs::{FsFlags, statvfs};
 use palisade_control::{Client, ResourceStatus};
 
 use super::STATUS_TIMEOUT;
@@ -37,7 +38,24 @@ pub fn look(running: &[ResourceStatus], findings: &mut Vec<Finding>) {
     if running.iter().all(|resource| resource.devices.is_empty()) {
         findings.push(front_ends(Path::new("/")));
     }
+    findings.extend(state_directory().filter(|_| !running.is_empty()));
     clock(findings);
+}
+
+/// An engine notices this only when it has to vote, which is during a failure.
+fn state_directory() -> Option<Finding> {
+    let directory = palisade_metadata::note::state_directory(None);
+    let file_system = directory.ancestors().find_map(|path| statvfs(path).ok())?;
+    let (fault, remedy) = if file_system.flags().contains(FsFlags::ST_RDONLY) {
+        ("read-only", "remount its file system read-write")
+    } else if file_system.blocks() > 0 && file_system.blocks_free() == 0 {
+        ("full", "free some space on its file system")
+    } else {
+        return None;
+    };
+    let text =
+        format!("{} is {fault}, so this node may be unable to vote without a disk.", directory.display());
+    Some(Finding::warning("engine", "", text).remedy(remedy))
 }
 
 fn program(findings: &mut Vec<Finding>) {

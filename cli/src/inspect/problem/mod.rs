@@ -76,12 +76,14 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
         found.extend(diagnosis.declined_promotion());
         found.extend(resource.connections.iter().flat_map(|peer| diagnosis.connection(peer)));
         found.extend(resource.devices.iter().filter_map(|device| diagnosis.disk(device)));
+    }
+    found.iter_mut().for_each(|problem| problem.since = began(resource, &problem.about));
+    // Not before: the age of a disk's state is not the age of these.
+    if blocked.is_empty() {
         found.extend(diagnosis.abstentions());
         found.extend(diagnosis.possibly_stale());
     }
     found.extend(blocked);
-    found.iter_mut().for_each(|problem| problem.since = began(resource, &problem.about));
-    // Not before: the age of a disk's state is not the age of these.
     found.extend(resource.devices.iter().filter_map(|device| diagnosis.undecided(device)));
     found.extend(resource.devices.iter().filter_map(|device| diagnosis.repaired(device)));
     found.sort_by_key(|problem| std::cmp::Reverse(problem.level));

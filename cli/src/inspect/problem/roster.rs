@@ -171,7 +171,9 @@ impl<'r> Volume<'_, 'r> {
                     "it was removed from the configuration but still counts towards quorum"
                 }
                 _ if restored.contains(id) => "it was restored from an older copy",
-                _ if unwritable.contains(id) => "it cannot write its state file (see its log)",
+                _ if unwritable.contains(id) => {
+                    "it cannot write its state file (make the file that its log names writable)"
+                }
                 _ => "it has no roster record and has not been readmitted yet",
             };
             format!("{} is not voting because {why}", self.name(*id))
@@ -324,7 +326,10 @@ mod tests {
             ..RosterStatus::default()
         };
         for (quorum, level) in [(true, Level::Weak), (false, Level::Bad)] {
-            let [found] = &problems(["UpToDate"; 2], quorum, roster.clone())[..] else { unreachable!() };
+            let mut resource = resource(["UpToDate"; 2], quorum, roster.clone());
+            resource.history = serde_json::from_str(r#"{"disks": {"0": ["UpToDate", 9]}}"#).unwrap();
+            let [found] = &crate::inspect::problem::of(&resource)[..] else { unreachable!() };
+            assert_eq!(found.since, None, "it does not date from the disk's state");
             assert!(
                 found.level == level && found.text.contains("bob is not voting because it cannot write"),
                 "{found:?}"
