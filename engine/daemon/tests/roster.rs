@@ -140,11 +140,38 @@ fn a_node_that_cannot_write_its_state_file_does_not_vote_until_it_can() {
     std::fs::hard_link(obstacle.with_file_name("r0.votes"), obstacle.with_file_name("backup")).unwrap();
     write(&mut cluster.nodes[0], 0, 1);
     await_log(&cluster.nodes[2], "will not vote until the write succeeds");
+    await_log(&cluster.nodes[2], "r0.votes: File exists");
     cluster.nodes[0].kill();
     until("the loss of quorum", || (!cluster.nodes[1].status().devices[0].quorum).then_some(()));
 
     std::fs::remove_dir(&obstacle).unwrap();
     assert_eq!(read(&mut cluster.nodes[1], 0), 1);
+}
+
+/// A plain power switch also succeeds on a node that was itself fenced and has restarted.
+#[test]
+fn nodes_that_have_fenced_each_other_report_a_split_brain() {
+    let mut setup = Setup::default();
+    setup.net.push(("fencing", "resource-and-stonith"));
+    let mut cluster = guaranteed(&setup);
+    let write_alone = |node: &mut Node, n: u8| {
+        node.handlers(&[("fence-peer", "exit 7".to_owned())]);
+        write(node, n.into(), n + 1);
+        await_roster(node, 0b11, 1 << n);
+    };
+    cluster.nodes[1].kill();
+    write_alone(&mut cluster.nodes[0], 0);
+    cluster.nodes[0].kill();
+    start(&mut cluster, 1);
+    write_alone(&mut cluster.nodes[1], 1);
+
+    start(&mut cluster, 0);
+    until("the report", || cluster.nodes.iter().any(|node| node.log().contains("Split-Brain")).then_some(()));
+    for n in 0..2 {
+        let mut byte = [0];
+        File::open(&cluster.nodes[n].disk).unwrap().read_exact_at(&mut byte, n as u64 * BLOCK).unwrap();
+        assert_eq!(usize::from(byte[0]), n + 1);
+    }
 }
 
 #[test]
