@@ -20,6 +20,8 @@ pub fn abstention(status: &ResourceStatus) -> Option<&'static str> {
         status.obstacles.rosters.values().find(|roster| roster.abstaining.contains(&status.node_id))?;
     Some(if roster.unwritable.contains(&status.node_id) {
         "it cannot write its state file"
+    } else if roster.restored.contains(&status.node_id) {
+        "it was restored from an older copy, and a majority must readmit it"
     } else {
         "it has lost its record, and a majority must readmit it"
     })
