@@ -323,11 +323,16 @@ fn new_volume_beside_small_tiebreaker(site: &PoolServers) {
     site.volume("remove-replica renamed charlie");
     site.volume("add-replica renamed charlie --tiebreaker");
     is_served_alone("renamed");
+    for words in ["create kept --size 8M --on alice,charlie", "add-replica renamed charlie"] {
+        site.refused(&format!("volume {words}"), "would not start with a replica");
+    }
+    site.run("charlie", "palisade-tiebreaker check");
     site.volume("delete renamed --yes");
 
-    site.refused("volume create kept --size 8M --on alice,charlie", "palisade-tiebreaker runs on this node");
+    site.run("charlie", "systemctl enable palisade-tiebreaker && systemctl stop palisade-tiebreaker");
+    site.refused(&format!("volume create kept {THREE}"), "enabled but not running");
+    site.run("charlie", "systemctl disable palisade-tiebreaker");
     assert_eq!(site.files("kept"), Vec::<String>::new());
-    site.run("charlie", "palisade-tiebreaker check");
 }
 
 fn delete(site: &PoolServers) {

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use nix::sys::socket::SockaddrStorage;
 use palisade_conf::{Config, FileSource, MetaDisk, Resource, Source};
 use palisade_os::clock::unix_millis;
@@ -90,7 +90,7 @@ pub fn file_of(name: &str) -> PathBuf {
     Path::new("/etc/drbd.d").join(format!("{name}.res"))
 }
 
-/// What uses a name that no configured resource has.
+/// What uses a name that no configured resource has, or will at the next boot.
 pub fn name_conflict(name: &str) -> Option<String> {
     let file = file_of(name);
     if file::exists(&file) {
@@ -98,6 +98,9 @@ pub fn name_conflict(name: &str) -> Option<String> {
     }
     if !may_include(&file) {
         return Some(NOT_INCLUDED.to_owned());
+    }
+    if !tool::tiebreaker_runs() && tool::tiebreaker_shares_configuration() {
+        return Some("palisade-tiebreaker is enabled but not running; start it or disable it".to_owned());
     }
     (!matches!(tool::state(name), Ok(None)))
         .then(|| format!("resource '{name}' is up but is not in drbd.conf; choose another name"))
@@ -179,6 +182,11 @@ fn common(config: Option<&Config>) -> BTreeSet<(String, String)> {
 }
 
 fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Result<PlannedDisk> {
+    ensure!(
+        !tool::tiebreaker_shares_configuration(),
+        "palisade-tiebreaker reads drbd.conf on this node, and would not start with a replica in it; choose another \
+         node, or disable that service and run engines for its resources"
+    );
     let pool = storage::choose(wanted.pool.as_deref()).or_else(|why| {
         let pools = storage::all().ok().filter(|_| wanted.pool.is_none()).unwrap_or_default();
         let gives = |path: &PathBuf| {

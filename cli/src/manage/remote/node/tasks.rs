@@ -23,8 +23,8 @@ const JUST_CREATED: &str = "0000000000000004:";
 /// `/etc/drbd.conf` where there is none.
 const CONFIGURATION: &str = "include \"drbd.d/*.res\";\n";
 
-const TIEBREAKER_REJECTS: &str = "palisade-tiebreaker runs on this node and rejects the new configuration; to keep a replica \
-     here, give it a file of its own with --config";
+const TIEBREAKER_REJECTS: &str =
+    "palisade-tiebreaker rejects the configuration; see 'palisade-tiebreaker check'";
 
 /// Tasks without an answer of their own.
 pub fn execute(task: Task) -> Result<()> {

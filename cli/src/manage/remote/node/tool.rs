@@ -21,6 +21,8 @@ const UDEV_TIMEOUT: Duration = Duration::from_secs(10);
 /// Nodes that have just connected may still be agreeing on a roster, and udev may hold the device.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
+const TIEBREAKER: &str = "palisade-tiebreaker.service";
+
 /// Runs a program; gives what it printed.
 pub fn run(program: &str, args: &[&str]) -> Result<String> {
     Ok(child::Command::new(program, args).run(COMMAND_TIMEOUT)?.checked(program)?)
@@ -125,11 +127,23 @@ pub fn change_units(verb: &str, units: &[&str]) -> Result<()> {
 
 /// Has `palisade-tiebreaker` read the configuration again. Returns false if it does not run on this node.
 pub fn reload_tiebreaker() -> Result<bool> {
-    const UNIT: &str = "palisade-tiebreaker.service";
-    if !unit_is("is-active", UNIT) {
+    if !tiebreaker_runs() {
         return Ok(false);
     }
-    run("systemctl", &["reload", UNIT]).map(|_| true)
+    run("systemctl", &["reload", TIEBREAKER]).map(|_| true)
+}
+
+pub fn tiebreaker_runs() -> bool {
+    unit_is("is-active", TIEBREAKER)
+}
+
+/// Whether `palisade-tiebreaker` reads this node's `drbd.conf`, now or at the next boot.
+pub fn tiebreaker_shares_configuration() -> bool {
+    let names_file =
+        |text: String| text.lines().any(|line| !line.trim().starts_with('#') && line.contains("--config"));
+    (tiebreaker_runs() || unit_is("is-enabled", TIEBREAKER))
+        && !fs::read_to_string("/etc/default/palisade-tiebreaker").is_ok_and(names_file)
+        && !run("systemctl", &["show", "--property=ExecStart", TIEBREAKER]).is_ok_and(names_file)
 }
 
 /// Whether `palisade-tiebreaker` votes for the volume on this node.

@@ -218,7 +218,9 @@ impl Join {
         let (name, host) = (view.name().to_owned(), &newcomer.host);
         let leaver = request.leaver.as_deref();
         if let Some(begun) = inspect(view, newcomer, leaver)?.0.unfinished {
-            let is_other = begun.replaces.is_some() && begun.replaces.as_deref() != leaver;
+            let is_replica = edit::read(&name, &begun.text).is_ok_and(|joined| joined.is_replica(host));
+            let is_other = begun.replaces.is_some() && begun.replaces.as_deref() != leaver
+                || is_replica && !newcomer.has_disk && leaver.is_none();
             if begun.change != Change::Join || is_other {
                 bail!(interrupted::refusal(host, &begun));
             }
