@@ -137,7 +137,7 @@ impl<Waiter> VoteFile<Waiter> {
     }
 }
 
-/// A killed writer may have left its last record in the page cache only. Nobody may rely on that before it is stored.
+/// A killed writer may have left its last record in the page cache only. Sync it before it is used.
 fn read_synced(path: &Path) -> io::Result<Votes> {
     let votes = read(path)?;
     File::open(path)?.sync_all()?;

@@ -1,4 +1,5 @@
-//! Replaces and removes files atomically: a reader sees the old contents or the new, never a part.
+//! Replaces and removes files atomically: a reader sees the old contents or the new, never a part. [`overwrite`] is atomic
+//! only across a power cut.
 //!
 //! The new contents go to `.NAME.new` beside the file. The name is fixed, so that the next write cleans up after a crash.
 //! Callers must therefore not write one path concurrently.
@@ -70,7 +71,7 @@ pub fn replace(path: &Path, contents: impl AsRef<[u8]>, mode: u32) -> Result<(),
 /// # Errors
 /// As for [`replace`].
 pub fn overwrite(path: &Path, contents: &[u8], mode: u32) -> Result<(), FileError> {
-    // Another link may be somebody's backup.
+    // A second hard link may be a backup, which must not change.
     let fits = |old: &fs::Metadata| old.is_file() && old.nlink() == 1 && old.len() == contents.len() as u64;
     if contents.len() <= SECTOR_BYTES
         && path.symlink_metadata().is_ok_and(|old| fits(&old))
