@@ -221,7 +221,9 @@ fn a_rollback_of_every_replica_is_accepted() {
         std::fs::write(&cluster.nodes[n].disk, copy).unwrap();
         start(&mut cluster, n);
     }
-    await_log(&cluster.nodes[1], "every replica was restored");
+    // The first replica to accept the rollback may readmit the other.
+    let accepts = |node: &Node| node.log().contains("every replica was restored");
+    until("the rollback to be accepted", || cluster.nodes.iter().any(accepts).then_some(()));
     assert_eq!(read(&mut cluster.nodes[1], 0), 1);
     cluster.in_sync();
     assert!(cluster.images_equal());
