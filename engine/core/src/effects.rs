@@ -580,7 +580,9 @@ impl Core {
             self.emit(Output::FrontEnd { present: want });
         }
         if !want {
-            self.fail_waiting(&BlockResult::NotPrimary);
+            if !self.devs.iter().all(|(v, d)| d.waiting.iter().all(|w| self.secondary_serves(*v, &w.op))) {
+                self.fail_waiting(&BlockResult::NotPrimary);
+            }
         } else if self.io_must_fail() {
             self.fail_waiting(&BlockResult::IoError);
         }

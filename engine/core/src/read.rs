@@ -65,6 +65,11 @@ impl Core {
         self.devs.get(&v).is_some_and(|d| d.openers_ro > 0)
     }
 
+    /// Whether this request is a read that needs no promotion.
+    pub(crate) fn secondary_serves(&self, v: VolumeNr, op: &BlockOp) -> bool {
+        matches!(op, BlockOp::Read { .. }) && self.has_reader(v) && self.may_read(v).is_ok()
+    }
+
     pub(crate) fn start_read(&mut self, v: VolumeNr, block: BlockId, sector: u64, len: u32) {
         let id = self.id();
         let r = ReadRequest {

@@ -43,6 +43,8 @@ pub(crate) enum Condition {
     HoldersConfirmReads,
     MajorityConfirmsReads,
     ReadMajorityHasHolder,
+    AgreeOnlyIfDecided,
+    AgreeOnlyByAllHolders,
     // Caches and resyncs.
     RestartEndsCurrent,
     RestartAbortsResync,

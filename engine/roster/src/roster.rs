@@ -57,6 +57,14 @@ impl Roster {
         self.is_unanimous(votes) || self.is_majority(votes, fenced)
     }
 
+    /// Whether every later term starts from the data of the nodes in `equal`, so that a Secondary may read it. Those nodes
+    /// know of no newer roster, have flushed every write, and do not differ.
+    #[must_use]
+    pub fn holders_agree(&self, equal: NodeMask) -> bool {
+        Condition::AgreeOnlyIfDecided.met(self.decided)
+            && Condition::AgreeOnlyByAllHolders.met(equal.contains(self.holders))
+    }
+
     /// Whether `other` has left out `node`, although that has recorded this roster as decided and is its only holder. That
     /// cannot happen while a fence holds against only one node at a time; if it has, each side may have writes of its own.
     #[must_use]

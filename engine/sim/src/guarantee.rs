@@ -4,6 +4,7 @@
 
 use crate::drive::Drive;
 use crate::exceptions::Excuse;
+use crate::node::Request;
 use crate::world::{World, node_id};
 use palisade_core::config::{Fencing, QuorumOption};
 use palisade_core::io::Command;
@@ -135,6 +136,26 @@ impl World {
                     self.name(n.idx()),
                     stale.text
                 ));
+            }
+        }
+    }
+
+    /// What a Secondary has read is on every holder's stable storage, unless a Primary has written since the read was issued.
+    pub(crate) fn check_read_is_final(&mut self, n: usize, req: &Request, stamps: &[u64]) {
+        let v = req.vnr;
+        if self.nodes[n].front_end || self.nodes[n].era != req.era {
+            return;
+        }
+        let Some(roster) = self.newest_roster(v) else { return };
+        for m in roster.holders.and(self.nodes_whose_drive(v, Drive::can_hold)).iter() {
+            let stable = self.nodes[m.idx()].drive(v).data.stable();
+            let differs = |(sector, stamp): &(u64, &u64)| {
+                stable.get(*sector as usize) != Some(stamp)
+                    && !self.history(v).written_since(*sector, req.issued)
+            };
+            if let Some((sector, _)) = (req.sector..).zip(stamps).find(differs) {
+                let (reader, holder) = (self.name(n), self.name(m.idx()));
+                self.fail(format!("{reader} has read sector {sector}, in which the holder {holder} differs"));
             }
         }
     }

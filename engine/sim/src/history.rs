@@ -124,6 +124,12 @@ impl History {
         }
     }
 
+    /// Whether a write to the sector was issued at that time or later.
+    #[must_use]
+    pub fn written_since(&self, sector: u64, time: u64) -> bool {
+        self.0.get(&sector).and_then(|list| list.last()).is_some_and(|newest| newest.issued >= time)
+    }
+
     /// The write succeeded. `held` tells whether a running replica has a version: the last one that acknowledged it may
     /// have lost power since.
     pub fn complete(

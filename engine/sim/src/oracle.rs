@@ -130,6 +130,7 @@ impl World {
                 req.sector
             ));
         };
+        self.check_read_is_final(n, req, &stamps);
         for (sector, stamp) in (req.sector..).zip(stamps) {
             match self.history(req.vnr).check(sector, stamp, req.issued, self.now) {
                 Verdict::Right => {}

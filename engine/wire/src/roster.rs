@@ -51,6 +51,12 @@ bitflags! {
         const RESTORED = 2048;
         /// The node is a replica, and knows that it is no holder.
         const REMOVED = 4096;
+        /// The node is Secondary, and has a read that waits until the holders agree.
+        const READ_WAITS = 8192;
+        /// The node has flushed every write, has marked who may lack one, and has seen no Primary since.
+        const AT_REST = 16384;
+        /// With `AT_REST`: the node sees that the holders of its record are at rest and equal.
+        const HOLDERS_AGREE = 32768;
     }
 }
 

@@ -209,8 +209,9 @@ impl Core {
         if owner.current().and(staying).is_empty() {
             return;
         }
-        // A steward has no requests, so an absent holder misses nothing.
-        let concerned = if self.is_primary() { owner.roster().holders } else { self.present(&self.st, v) };
+        // A steward has no requests, so an absent holder misses nothing. But it may differ from what a reader gets.
+        let has_users = self.is_primary() || self.a_read_waits(v);
+        let concerned = if has_users { owner.roster().holders } else { self.present(&self.st, v) };
         for n in owner.roster().holders.and(concerned).and(staying.not()).iter() {
             if self.propose(v, reachable, |owner| owner.remove(n)) && owner.current().has(n) {
                 self.lose(n, v);

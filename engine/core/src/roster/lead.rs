@@ -4,6 +4,7 @@
 //! an election drops the holders that are absent, and deposes a Primary that is only cut off.
 
 use super::refill::Round;
+use crate::config::NetConfig;
 use crate::core::Core;
 use crate::state::Map;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 /// How long repair has to be needed before a steward stands. Reports in flight or a promotion often make it unnecessary.
 const STEWARD_DELAY: Duration = Duration::from_millis(100);
-/// The same after the loss of a Primary, which may still run and return.
+/// The same after the loss of a Primary, which may still run and return. A reader does not wait for it.
 const PRIMARY_RETURN: Duration = Duration::from_secs(30);
 const REPLACED: &str = "another node has taken over the volume in the meantime";
 
@@ -232,11 +233,12 @@ impl Core {
     // ----- the steward -----
 
     fn steward_is_due(&mut self, v: VolumeNr, newest: Roster) -> bool {
-        let busy = |n| self.report_of(n, v).flags.intersects(ReportFlags::LEADS | ReportFlags::SEES_PRIMARY);
+        let busy = |n| self.flags_of(n, v).intersects(ReportFlags::LEADS | ReportFlags::SEES_PRIMARY);
         let due = self.usable_holders(v, newest).iter().next() == Some(self.me)
             && !self.present(&self.st, v).iter().any(busy)
             && self.needs_repair(v, newest);
-        let away = self.lost_primary.as_ref().is_some_and(|lost| !self.st.connected(lost.node));
+        let away = self.lost_primary.as_ref().is_some_and(|lost| !self.st.connected(lost.node))
+            && !self.a_read_waits(v);
         let now = self.now;
         let since = self.update_agreement(v, |a| {
             a.needs_steward = due.then(|| a.needs_steward.unwrap_or(now));
@@ -271,7 +273,7 @@ impl Core {
         sent.is_some_and(|sent| RosterOrder { serial: 0, ..sent.order } == self.order_for(n, v).1)
     }
 
-    /// A present node could vote or hold the data, and does not; or two holders differ.
+    /// A present node could vote or hold the data, and does not; or two holders differ; or a reader needs them to agree.
     fn needs_repair(&self, v: VolumeNr, newest: Roster) -> bool {
         let whole = self.whole_holders(&self.st, v, newest);
         let evicted = self.evicted(v);
@@ -283,6 +285,7 @@ impl Core {
                 || whole.has(n) && !self.report_of(n, v).differs.and(whole).is_empty()
         };
         !self.retired_voters(v, newest).is_empty()
+            || self.a_read_waits(v) && self.holders_need_steward(v, newest)
             || self.present(&self.st, v).iter().any(|n| self.incarnation(&self.st, n, v) != 0 && needs(n))
     }
 
@@ -336,9 +339,13 @@ impl Core {
         }
     }
 
+    pub(super) fn answer_timeout(&self) -> Duration {
+        self.conns.values().map(|c| c.net.timeout).max().unwrap_or_else(|| NetConfig::default().timeout)
+    }
+
     /// The present nodes that have owed an answer for longer than `timeout`. Nothing waits for them if it can be avoided.
     pub(super) fn silent(&mut self, v: VolumeNr) -> NodeMask {
-        let timeout = self.conns.values().map(|c| c.net.timeout).max().unwrap_or_default();
+        let timeout = self.answer_timeout();
         let owing = self.present(&self.st, v).iter().filter_map(|n| Some((n, self.seat(n, v)?.owes_since?)));
         let owing: Vec<(NodeId, Time)> = owing.collect();
         owing.into_iter().filter(|(_, since)| self.has_come(v, *since + timeout)).map(|(n, _)| n).collect()

@@ -14,6 +14,7 @@
 //! | `fence` | lets a fence vote for one of two nodes |
 //! | `refill` | resyncs a node that is no holder, until it is one |
 //! | `requests` | holds back reads, writes and flushes that the roster does not allow |
+//! | `readers` | holds back a Secondary's reads until the holders agree |
 //! | `view` | derives quorum and disk states |
 //! | `generation` | maintains the generation identifiers |
 //!
@@ -29,6 +30,7 @@ mod generation;
 mod holders;
 mod lead;
 mod mode;
+mod readers;
 mod refill;
 mod requests;
 mod seat;
@@ -49,7 +51,7 @@ use crate::core::{Core, Todo};
 use crate::types::{Time, VolumeNr};
 use lead::Lead;
 use mode::Mode;
-use palisade_roster::Roster;
+use palisade_roster::{Roster, Version};
 use store::{StateFile, Vote};
 use witness::Witness;
 
@@ -77,6 +79,12 @@ pub(crate) struct Agreement {
     confirm_from: u64,
     /// The orders of this Primary ask for a lease until then.
     reads_until: Time,
+    /// When the read that waits for the holders fails.
+    read_deadline: Option<Time>,
+    /// No peer is pinged for a reader before this time.
+    next_ping: Time,
+    /// The roster whose holders this node sees agree.
+    agreed: Option<Version>,
     /// The first id that is later than the last local write, and the id of the last local flush that succeeded.
     written: u64,
     flushed: u64,
@@ -147,8 +155,11 @@ impl Core {
         }
         if self.roster_decides(v) {
             self.tend_serials(v);
+            self.tend_reads(v);
+            self.ping_for_reader(v);
             self.lead(v);
             self.note_decided(v);
+            self.tend_rest(v);
             self.expose_generation(v);
             self.resync_as_ordered(v);
             self.send_orders(v);

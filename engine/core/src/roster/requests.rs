@@ -79,7 +79,7 @@ impl Core {
         let safe = if self.is_primary() {
             self.voters_are_loyal(v, arrival)
         } else {
-            self.quorum_has_answered(v, arrival)
+            self.secondary_may_read(v, arrival)
         };
         if !safe {
             self.request_confirmation(v, arrival);
@@ -140,16 +140,5 @@ impl Core {
             |time| leases().filter(|(_, end)| *end >= time).fold(own, |loyal, (n, _)| loyal.with(n));
         let ends = leases().map(|(_, end)| end).chain([longest]);
         ends.filter(|end| self.now < *end && owner.may_read(loyal_until(*end))).max()
-    }
-
-    /// A Secondary has no lease. It knows the newest roster once a quorum has answered, and its disk states follow that.
-    fn quorum_has_answered(&self, v: VolumeNr, arrival: u64) -> bool {
-        let answered = self.votes(&self.st, v).filter(|n| n == self.me || self.has_confirmed(n, v, arrival));
-        self.newest_roster(v).is_some_and(|roster| roster.is_quorum(answered, self.fenced(v)))
-    }
-
-    /// No quorum can answer this Secondary. With fencing its state does not show that, so that it can be promoted.
-    pub(crate) fn reader_lacks_vote(&self, v: VolumeNr) -> bool {
-        !self.is_primary() && self.roster_judges(v) && self.lacks_second_vote(&self.st, v)
     }
 }

@@ -101,10 +101,19 @@ impl Core {
     }
 
     pub(super) fn reports(&self, n: NodeId, v: VolumeNr, flags: ReportFlags) -> bool {
+        self.flags_of(n, v).contains(flags)
+    }
+
+    pub(super) fn flags_of(&self, n: NodeId, v: VolumeNr) -> ReportFlags {
         match n == self.me {
-            true => self.own_flags(v).contains(flags),
-            false => self.last_report(n, v).is_some_and(|report| report.flags.contains(flags)),
+            true => self.own_flags(v),
+            false => self.last_report(n, v).map(|report| report.flags).unwrap_or_default(),
         }
+    }
+
+    /// See [`ReportFlags::SEES_PRIMARY`].
+    pub(super) fn sees_primary(&self) -> bool {
+        self.is_primary() || self.expects_takeover || !self.st.primary_peers().is_empty()
     }
 
     pub(super) fn voter_of(&self, n: NodeId, v: VolumeNr) -> Voter {
@@ -170,8 +179,7 @@ impl Core {
             return flags;
         };
         flags.set(ReportFlags::LEADS, a.lead.is_some());
-        let primary = self.is_primary() || self.expects_takeover;
-        flags.set(ReportFlags::SEES_PRIMARY, primary || !self.st.primary_peers().is_empty());
+        flags.set(ReportFlags::SEES_PRIMARY, self.sees_primary());
         flags.set(
             ReportFlags::REMOVED,
             !self.is_client(self.me, v) && a.decided.is_some_and(|r| !r.holders.has(self.me)),
@@ -185,6 +193,12 @@ impl Core {
         );
         flags.set(ReportFlags::UNVERIFIED, self.attached(v).is_some_and(|l| l.unverified));
         flags.set(ReportFlags::DRAINED, self.is_drained(v));
+        flags.set(ReportFlags::READ_WAITS, a.read_deadline.is_some());
+        if vote.is_some_and(|vote| vote.at_rest) && !self.sees_primary() && self.vote_is_stored(v) {
+            let recorded = self.stored_voter(v).roster().map(|roster| roster.version);
+            flags.insert(ReportFlags::AT_REST);
+            flags.set(ReportFlags::HOLDERS_AGREE, a.agreed.is_some() && a.agreed == recorded);
+        }
         flags
     }
 

@@ -47,6 +47,8 @@ pub(super) struct Vote {
     incarnation: u64,
     /// See [`palisade_wire::ReportFlags::CRASHED`].
     pub crashed: bool,
+    /// See [`palisade_wire::ReportFlags::AT_REST`]. The flush may still be running.
+    pub at_rest: bool,
     /// The promotion whose roster the store had when it was opened.
     pub opened_in: Option<u64>,
     /// Who has a lease, and until when. After a restart anybody may have one.
@@ -195,6 +197,7 @@ impl Core {
             disk_serial,
             incarnation,
             crashed: false,
+            at_rest: false,
             opened_in,
             lease,
         };

@@ -83,12 +83,7 @@ impl Core {
         if raises && (self.is_loyal_to_another(n, v) || self.is_leased_to_another(n, v)) {
             return false;
         }
-        let busy = (newcomer || raises) && self.has_writes_of_others(n, v);
-        if busy {
-            // Rare and brief, so polling is cheaper than a check after every write.
-            self.has_come(v, self.now + Duration::from_millis(2));
-        }
-        !busy
+        !(newcomer || raises) || self.await_writes(n.mask(), v)
     }
 
     fn is_primary_node(&self, n: NodeId) -> bool {
@@ -106,11 +101,17 @@ impl Core {
         !lessee.is_some_and(|m| m == n || demoted(m)) && !self.has_come(v, until)
     }
 
-    /// Writes of an earlier term or link are in flight, or it is not known yet who lacks them.
-    fn has_writes_of_others(&self, n: NodeId, v: VolumeNr) -> bool {
-        self.peer_writes.of(v).any(|(_, r)| r.orphan || r.peer != n)
-            || self.conns.values().any(|c| c.peer != n && c.received.unacked().any(|u| u.vnr == v))
-            || n != self.me && self.writes.of(v).any(|r| r.submitted)
+    /// Whether all writes have ended and it is known who lacks them, `except` for those of these nodes' present links. If not,
+    /// the step runs again.
+    pub(super) fn await_writes(&mut self, except: NodeMask, v: VolumeNr) -> bool {
+        let busy = self.peer_writes.of(v).any(|(_, r)| r.orphan || !except.has(r.peer))
+            || self.conns.values().any(|c| !except.has(c.peer) && c.received.unacked().any(|u| u.vnr == v))
+            || !except.has(self.me) && self.writes.of(v).any(|r| r.submitted);
+        if busy {
+            // Rare and brief, so polling is cheaper than a check after every write.
+            self.has_come(v, self.now + Duration::from_millis(2));
+        }
+        !busy
     }
 
     fn obey(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder) {

@@ -143,7 +143,7 @@ impl Core {
     }
 
     /// Pings every connected peer; returns when the last answer is due.
-    fn ping_all(&mut self) -> Time {
+    pub(crate) fn ping_all(&mut self) -> Time {
         let mut until = self.now;
         for n in self.st.connected_mask().iter() {
             self.ping(n);

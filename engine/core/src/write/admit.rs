@@ -28,10 +28,9 @@ impl Core {
             _ => BIO_SIZE_MAX,
         };
         let fits = *op == BlockOp::Flush || len <= u64::from(max) && self.inside(v, sector, len as u32);
-        let reads = || matches!(op, BlockOp::Read { .. }) && self.has_reader(v) && self.may_read(v).is_ok();
         if !fits || !self.devs.contains_key(&v) {
             Some(BlockResult::Invalid)
-        } else if !self.is_primary() && !reads() {
+        } else if !self.is_primary() && !self.secondary_serves(v, op) {
             Some(BlockResult::NotPrimary)
         } else {
             // A new volume does not freeze the resource, so its own requests cannot wait for quorum.

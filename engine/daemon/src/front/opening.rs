@@ -354,7 +354,14 @@ impl Engine {
             Op::Read { .. } if !held.promotes => {
                 held.from = None;
                 let core = self.core.as_ref().filter(|_| measured);
+                let elects = core.is_some_and(|core| core.read_needs_election(vnr));
+                let looking = now < held.until && self.front.nodes.get(&vnr).is_some_and(Node::is_looking);
                 match core.map_or(Err(Refusal::NoUpToDateData), |core| core.may_read(vnr)) {
+                    // A probe must not cost an absent replica its place among the holders.
+                    Ok(()) if elects && looking => self.front.openings.held.push(held),
+                    Ok(()) if elects && self.only_looked_at(vnr) => {
+                        self.refuse_held(&held, "the replicas may differ");
+                    }
                     Ok(()) => {
                         self.reader(vnr, true);
                         self.front.openings.reads.insert((vnr, held.request.id), held.until);

@@ -38,6 +38,22 @@ impl<const NODES: usize, const PRIMARIES: usize> State<NODES, PRIMARIES> {
         })
     }
 
+    /// What a Secondary may read is on stable storage on every holder that an election can start from.
+    pub fn secondary_reads_are_final(&self) -> bool {
+        let roster = |n: NodeId| self.nodes[n.idx()].voter.roster();
+        let recorded = || ids(NODES).filter_map(roster);
+        let eligible = recorded().filter(|later| later.version > self.decided.version);
+        let sources = eligible.fold(self.decided.holders, |all, later| all.or(later.holders));
+        [false, true].into_iter().all(|has| {
+            let equal = self.disks(|block| block.cached == has && block.stored == has);
+            let is_read = |known: Roster| {
+                let unaware = equal.filter(|n| roster(n).is_some_and(|own| own.version <= known.version));
+                !unaware.and(known.holders).is_empty() && known.holders_agree(unaware)
+            };
+            equal.or(self.blank()).contains(sources) || !recorded().any(is_read)
+        })
+    }
+
     /// Once a term has decided a roster, no lower one can complete a new request.
     pub fn one_primary_serves(&self) -> bool {
         let serves = |owner: &Owner, loyal| owner.may_complete(loyal) || owner.may_read(loyal);

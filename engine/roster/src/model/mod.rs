@@ -183,6 +183,7 @@ impl<const NODES: usize, const PRIMARIES: usize> Model for World<NODES, PRIMARIE
                 s.holders_have_flushed_write()
             }),
             Property::<Self>::always("reads are fresh", |_, s| s.reads_are_fresh()),
+            Property::<Self>::always("a Secondary's read is final", |_, s| s.secondary_reads_are_final()),
             Property::<Self>::always("one Primary serves", |_, s| s.one_primary_serves()),
             Property::<Self>::always("a deposed Primary does not continue", |_, s| !s.interleaved),
             Property::<Self>::always("current holders are equal", |_, s| s.current_holders_are_equal()),

@@ -122,6 +122,7 @@ fn counterexample(condition: Condition) -> Option<String> {
         | C::HoldersConfirmReads
         | C::MajorityConfirmsReads
         | C::ReadMajorityHasHolder => search(cluster(1)),
+        C::AgreeOnlyIfDecided | C::AgreeOnlyByAllHolders => search(cluster(1).focus(Focus::Both)),
         C::HolderRecordsFirst => search(cluster(2)),
         C::ElectAloneOnlyIfDecided | C::DecideAloneOnlyIfDecided => {
             explore::<3, 3>(without(cluster(0))).counterexample

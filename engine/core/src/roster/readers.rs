@@ -1,0 +1,125 @@
+//! When a Secondary may read.
+//!
+//! After a Primary is lost, holders can differ in its unflushed writes, and the next term keeps the data of any one of them.
+//! So a read waits until [the holders agree](Roster::holders_agree). The reader reports that it waits, and the other nodes do
+//! what is missing: they flush, ping their peers, and elect a steward if a holder is absent or differs.
+
+use crate::core::Core;
+use crate::io::BlockResult;
+use crate::types::{NodeId, NodeMask, VolumeNr};
+use palisade_roster::Roster;
+use palisade_wire::ReportFlags;
+use palisade_wire::enums::DiskState;
+use std::time::Duration;
+
+/// How often the peers are pinged while a read waits.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Core {
+    // ----- the reader -----
+
+    /// A Secondary has no lease. It knows the newest roster once a quorum has answered, and its disk states follow that.
+    pub(super) fn secondary_may_read(&self, v: VolumeNr, arrival: u64) -> bool {
+        let answered = self.votes(&self.st, v).filter(|n| n == self.me || self.has_confirmed(n, v, arrival));
+        self.newest_roster(v).is_some_and(|roster| {
+            roster.is_quorum(answered, self.fenced(v))
+                && answered.contains(roster.holders.and(self.present(&self.st, v)))
+                && self.data_is_final(v, roster)
+        })
+    }
+
+    /// No quorum can answer this Secondary. With fencing its state does not show that, so that it can be promoted.
+    pub(crate) fn reader_lacks_vote(&self, v: VolumeNr) -> bool {
+        !self.is_primary() && self.roster_judges(v) && self.lacks_second_vote(&self.st, v)
+    }
+
+    /// Whether a read on this Secondary would cause an election, which drops the absent holders and deposes a Primary that is
+    /// only cut off.
+    #[must_use]
+    pub fn read_needs_election(&self, v: VolumeNr) -> bool {
+        let needs = |roster| self.holders_need_steward(v, roster) && !self.data_is_final(v, roster);
+        !self.is_primary() && self.roster(v).is_some_and(needs)
+    }
+
+    /// The holders agree. If this node cannot reach them all, a peer that does may say so.
+    fn data_is_final(&self, v: VolumeNr, roster: Roster) -> bool {
+        let (present, resting) = (self.present(&self.st, v), self.resting_holders(v, roster));
+        let vouches = |n| self.has_recorded(n, v, roster) && self.reports(n, v, ReportFlags::HOLDERS_AGREE);
+        roster.holders_agree(resting)
+            || resting == roster.holders.and(present) && present.without(self.me).iter().any(vouches)
+    }
+
+    /// Notes whether a read waits for the holders, and fails it after `timeout`: a Primary may be writing to them.
+    pub(super) fn tend_reads(&mut self, v: VolumeNr) {
+        let waits = !self.is_primary()
+            && self.has_reader(v)
+            && self.devs.get(&v).is_some_and(|d| !d.waiting.is_empty())
+            && !self.newest_roster(v).is_some_and(|roster| self.data_is_final(v, roster));
+        let deadline = self.now + self.answer_timeout();
+        let deadline = self.update_agreement(v, |a| {
+            a.read_deadline = waits.then(|| a.read_deadline.unwrap_or(deadline));
+            a.read_deadline
+        });
+        if deadline.flatten().is_some_and(|deadline| self.has_come(v, deadline)) {
+            self.warn(v, "cannot read on this Secondary: a replica is unreachable or is being written to");
+            self.update_agreement(v, |a| a.read_deadline = None);
+            self.fail_waiting(&BlockResult::IoError);
+        }
+    }
+
+    // ----- every node -----
+
+    pub(super) fn a_read_waits(&self, v: VolumeNr) -> bool {
+        self.present(&self.st, v).iter().any(|n| self.reports(n, v, ReportFlags::READ_WAITS))
+    }
+
+    /// A peer may be dead, and the next regular ping would be too late for the reader.
+    pub(super) fn ping_for_reader(&mut self, v: VolumeNr) {
+        let due = self.agreement(v).map_or(self.now, |a| a.next_ping);
+        if self.a_read_waits(v) && self.has_come(v, due) {
+            let next = self.now + PING_INTERVAL;
+            self.update_agreement(v, |a| a.next_ping = next);
+            self.has_come(v, next);
+            self.ping_all();
+        }
+    }
+
+    /// Whether the holders would not agree even if all of them were at rest.
+    pub(super) fn holders_need_steward(&self, v: VolumeNr, roster: Roster) -> bool {
+        !roster.holders_agree(self.equal_holders(v, roster))
+    }
+
+    /// The present holders that have recorded this roster, and have no marks for another holder.
+    fn equal_holders(&self, v: VolumeNr, roster: Roster) -> NodeMask {
+        let unmarked = |n| self.report_of(n, v).differs.and(roster.holders).is_empty();
+        self.whole_holders(&self.st, v, roster).filter(|n| self.has_recorded(n, v, roster) && unmarked(n))
+    }
+
+    fn resting_holders(&self, v: VolumeNr, roster: Roster) -> NodeMask {
+        self.equal_holders(v, roster).filter(|n| self.reports(n, v, ReportFlags::AT_REST))
+    }
+
+    fn has_recorded(&self, n: NodeId, v: VolumeNr, roster: Roster) -> bool {
+        self.voter_of(n, v).roster().is_some_and(|recorded| recorded.version == roster.version)
+    }
+
+    /// Comes to rest if a reader needs that, and notes whether the holders agree. A node also follows a peer that is at rest,
+    /// which may be its only link to the reader.
+    pub(super) fn tend_rest(&mut self, v: VolumeNr) {
+        let Some(rested) = self.vote(v).map(|vote| vote.at_rest) else { return };
+        let wanted = ReportFlags::READ_WAITS | ReportFlags::AT_REST;
+        let asks = |n| self.flags_of(n, v).intersects(wanted);
+        let rests = !self.sees_primary()
+            && (rested
+                || self.st.disk(v) != DiskState::Inconsistent
+                    && self.present(&self.st, v).iter().any(asks)
+                    && self.await_writes(NodeMask::EMPTY, v));
+        self.vote_mut(v).into_iter().for_each(|vote| vote.at_rest = rests);
+        if rests && !rested && self.vote(v).is_some_and(|vote| !vote.in_file) {
+            self.store_superblock(v);
+        }
+        let agree = |roster: &Roster| roster.holders_agree(self.resting_holders(v, *roster));
+        let agreed = if rests { self.newest_roster(v).filter(agree) } else { None };
+        self.update_agreement(v, |a| a.agreed = agreed.map(|roster| roster.version));
+    }
+}
