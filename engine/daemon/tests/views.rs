@@ -356,7 +356,7 @@ fn the_device_is_read_only_and_goes_with_its_view_or_its_engine() {
     assert!(!device.exists());
 
     node.create_view(request("v"));
-    assert_eq!(view_carriers(minor).len(), 1);
+    until("only the new device to remain", || (view_carriers(minor).len() == 1).then_some(()));
     node.kill();
     node.apply_al();
     cluster.up(1);

@@ -31,8 +31,14 @@ impl Node {
         }
     }
 
+    /// Retries while the device is open: LVM and udev scan every block device, also for other tests.
     pub fn delete_view(&mut self, name: &str) {
-        self.ok(Command::DeleteView { name: name.into(), force: false });
+        let delete = || match self.call(Command::DeleteView { name: name.into(), force: false }) {
+            Reply::Ok { .. } => Some(()),
+            Reply::Refused(refusal) if refusal.info.join(" ").contains("is in use") => None,
+            other => panic!("{other:?}"),
+        };
+        super::until("the view to be deleted", delete);
     }
 
     pub fn views(&mut self) -> ViewList {
