@@ -27,7 +27,7 @@ fn cluster_with(setup: &Setup, auto_promote_timeout: u16) -> Cluster {
         (node.auto_promote, node.minor, node.name) = (true, number, format!("auto{number}"));
         node.auto_promote_timeout = auto_promote_timeout;
     }
-    (0..2).for_each(|n| cluster.up(n));
+    (0..cluster.nodes.len()).for_each(|n| cluster.up(n));
     cluster.connected();
     let command =
         palisade_control::Command::NewCurrentUuid { minor, clear_bitmap: true, force_resync: false };
@@ -51,6 +51,19 @@ fn ok<A: AsRef<Path>>(program: &str, arguments: &[A]) {
     let arguments: Vec<&Path> = arguments.iter().map(AsRef::as_ref).collect();
     let output = run(program, &arguments);
     assert!(output.status.success(), "{program} {arguments:?}: {output:?}");
+}
+
+fn first_block(device: &Path) -> std::io::Result<[u8; 4096]> {
+    let mut block = [0; 4096];
+    File::open(device)?.read_exact(&mut block).map(|()| block)
+}
+
+/// Reads a device under another name, as udev and `blkid` do.
+fn probe(device: &Path) -> std::io::Result<[u8; 4096]> {
+    let directory = tempfile::tempdir_in("/dev").unwrap();
+    let alias = directory.path().join("alias");
+    ok("cp", &[Path::new("-a"), device, &alias]);
+    first_block(&alias)
 }
 
 fn role(cluster: &mut Cluster, n: usize) -> String {
@@ -188,13 +201,30 @@ fn a_read_that_follows_a_probe_waits_for_the_primary_to_go() {
     let second = device(&cluster.nodes[1]);
     let writer = File::options().write(true).open(device(&cluster.nodes[0])).unwrap();
     until("the writer makes a Primary", || (role(&mut cluster, 0) == "Primary").then_some(()));
-    let read = |path: &Path| File::open(path).and_then(|mut file| file.read_exact(&mut [0; 4096]));
-    let directory = tempfile::tempdir_in("/dev").unwrap();
-    let alias = directory.path().join("alias");
-    ok("cp", &[Path::new("-a"), &second, &alias]);
-    read(&alias).unwrap_err();
+    probe(&second).unwrap_err();
     drop(writer);
-    read(&second).unwrap();
+    first_block(&second).unwrap();
+}
+
+#[test]
+fn a_reader_removes_an_absent_holder_and_a_probe_does_not() {
+    let setup = Setup { nodes: 3, quorum: "majority", device: true, minor: 863, ..Setup::default() };
+    let mut cluster = cluster_with(&setup, 300);
+    cluster.nodes.iter_mut().for_each(support::Node::await_guarantee);
+    let mut writer = File::options().write(true).open(device(&cluster.nodes[0])).unwrap();
+    writer.write_all(&[7; 4096]).and_then(|()| writer.sync_all()).unwrap();
+    drop(writer);
+    until("the demotion", || (role(&mut cluster, 0) == "Secondary").then_some(()));
+    cluster.nodes[0].kill();
+    until("the loss", || (cluster.nodes[2].connection(0).peer_role.as_str() == "Unknown").then_some(()));
+
+    let survivor = &cluster.nodes[2];
+    let is_removed = || survivor.log().contains("voters=0x7 holders=0x6");
+    probe(&device(survivor)).unwrap_err();
+    assert!(!is_removed());
+    assert_eq!(first_block(&device(survivor)).unwrap(), [7; 4096]);
+    until("the new roster", || is_removed().then_some(()));
+    probe(&device(survivor)).unwrap();
 }
 
 /// Both have read when the first writes. One wins, and the other hears why.
