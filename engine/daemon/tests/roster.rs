@@ -74,6 +74,7 @@ fn await_roster(node: &Node, voters: u64, holders: u64) {
 fn detach(node: &mut Node) {
     let minor = node.minor;
     node.ok(Command::Detach { minor, force: true, diskless: false });
+    node.await_disk("Diskless");
 }
 
 #[test]
