@@ -601,6 +601,9 @@ impl Core {
             d.openers_rw = rw;
             d.openers_ro = ro;
         }
+        if ro == 0 {
+            self.end_reading(vnr);
+        }
         if self.devs.values().all(|d| d.openers_ro == 0) {
             self.reader_refused = None;
         }

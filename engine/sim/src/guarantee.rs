@@ -4,7 +4,7 @@
 
 use crate::drive::Drive;
 use crate::exceptions::Excuse;
-use crate::node::Request;
+use crate::node::{Reading, Request, RequestKind};
 use crate::world::{World, node_id};
 use palisade_core::config::{Fencing, QuorumOption};
 use palisade_core::io::Command;
@@ -156,6 +156,29 @@ impl World {
             if let Some((sector, _)) = (req.sector..).zip(stamps).find(differs) {
                 let (reader, holder) = (self.name(n), self.name(m.idx()));
                 self.fail(format!("{reader} has read sector {sector}, in which the holder {holder} differs"));
+            }
+        }
+    }
+
+    /// A reader's cache is stale once another node has written, so none of its later reads and writes may succeed. That includes
+    /// the first ones after its node is promoted.
+    pub(crate) fn check_reader_continues(&mut self, n: usize, req: &Request) {
+        if !self.is_guaranteed() {
+            return;
+        }
+        let (v, now, node) = (req.vnr, self.now, &mut self.nodes[n]);
+        let reading = node.readings.remove(&v).filter(|reading| node.front_end || reading.era == node.era);
+        if node.reader && !node.front_end && node.era == req.era {
+            node.readings
+                .insert(v, reading.unwrap_or(Reading { era: node.era, since: now, overtaken: None }));
+        }
+        if reading.and_then(|reading| reading.overtaken).is_some_and(|at| at < req.issued) {
+            self.fail(format!("{}: a reader continues after another node has written", self.name(n)));
+        }
+        if req.kind != RequestKind::Read {
+            let readings = self.nodes.iter_mut().filter_map(|node| node.readings.get_mut(&v));
+            for reading in readings.filter(|reading| reading.since < req.issued) {
+                reading.overtaken.get_or_insert(now);
             }
         }
     }

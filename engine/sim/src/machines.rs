@@ -140,6 +140,7 @@ impl World {
         node.front_end = false;
         node.openers = 0;
         node.reader = false;
+        node.readings.clear();
         node.resynced_as_deposed = false;
         node.commands.clear();
         for drive in &mut node.drives {
@@ -225,6 +226,7 @@ impl World {
     pub fn openers(&mut self, n: usize, rw: u32) {
         self.nodes[n].openers = rw;
         self.nodes[n].reader = false;
+        self.nodes[n].readings.clear();
         for vnr in self.volumes() {
             self.input(n, Input::Openers { vnr, rw, ro: 0 });
         }

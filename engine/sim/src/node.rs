@@ -139,6 +139,16 @@ pub struct Request {
     pub era: u64,
 }
 
+/// A reader's use of a volume. Times are in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reading {
+    /// The node's last term as Primary when the first read completed, and when that was.
+    pub era: u64,
+    pub since: u64,
+    /// When another node completed a write that it had issued after that.
+    pub overtaken: Option<u64>,
+}
+
 /// Kinds of front-end requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RequestKind {
@@ -196,6 +206,8 @@ pub struct Node {
     pub openers: u32,
     /// A reader holds the devices open.
     pub reader: bool,
+    /// The volumes that it has read as a Secondary.
+    pub(crate) readings: BTreeMap<VolumeNr, Reading>,
     /// Neither quorum nor fencing would keep the promotion that is under way from causing a split brain.
     pub promotion_splits: bool,
     /// At some time since its promotion it had no UpToDate disk.
@@ -235,6 +247,7 @@ impl Node {
 
             openers: 0,
             reader: false,
+            readings: BTreeMap::new(),
             promotion_splits: false,
             resynced_as_deposed: false,
             served_without_disk: false,

@@ -60,6 +60,9 @@ impl World {
             self.first_answers.insert(req.era, self.now);
             self.volumes().for_each(|v| self.note_failover(v));
         }
+        if ok && req.kind != RequestKind::Flush {
+            self.check_reader_continues(n, &req);
+        }
         match (req.kind, r) {
             (RequestKind::Write { fua }, _) if ok => self.write_completed(n, id, &req, fua),
             (RequestKind::Write { .. }, _) => {
@@ -202,6 +205,8 @@ impl World {
             self.excuse_split_brain(Excuse::Unprotected);
         }
         self.volumes().for_each(|v| self.check_holders(v));
+        let era = self.nodes[n].era;
+        self.nodes[n].readings.retain(|_, reading| reading.era == era);
         self.eras += 1;
         self.nodes[n].era = self.eras;
     }

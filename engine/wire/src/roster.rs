@@ -53,7 +53,7 @@ bitflags! {
         const REMOVED = 4096;
         /// The node is Secondary, and has a read that waits until the holders agree.
         const READ_WAITS = 8192;
-        /// The node has flushed every write, has marked who may lack one, and has seen no Primary since.
+        /// The node has a [`RosterReport::rest`], has flushed every write, and has marked who may lack one.
         const AT_REST = 16384;
         /// With `AT_REST`: the node sees that the holders of its record are at rest and equal.
         const HOLDERS_AGREE = 32768;
@@ -109,7 +109,7 @@ layout! {
 layout! {
     /// P_ROSTER_REPORT.
     #[derive(Default)]
-    RosterReport: 128 bytes, pad 0, check any;
+    RosterReport: 136 bytes, pad 0, check any;
     {
         /// The sender's situation.
         flags: ReportFlags,
@@ -137,6 +137,8 @@ layout! {
         mark: u64,
         /// From a target: the mark up to which its disk has everything on stable storage; else 0.
         filled: u64,
+        /// A random number that it keeps while its data does not change, drawn when a reader needs it; else 0.
+        rest: u64,
     }
 }
 

@@ -314,6 +314,7 @@ fn sample(cmd: Cmd, ctx: &DecodeCtx, n: &mut Numbers) -> Packet {
             generation: n.u64(),
             mark: n.u64(),
             filled: n.u64(),
+            rest: n.u64(),
         }),
         Cmd::InitialMeta => Packet::InitialMeta,
         Cmd::InitialData => Packet::InitialData,

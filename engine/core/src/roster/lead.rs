@@ -121,7 +121,7 @@ impl Core {
         self.tend_targets(v);
     }
 
-    /// The users of a dead engine's device may continue only if nobody has led since that engine.
+    /// The users of a dead engine's device, and a promoted reader, may continue only if no other node has led since.
     fn check_takeover(&mut self, v: VolumeNr, newest: Roster) {
         let (primary, expected) = (self.is_primary(), self.expects_takeover);
         let opened_in = self.vote(v).and_then(|vote| vote.opened_in);

@@ -14,7 +14,7 @@
 //! | `fence` | lets a fence vote for one of two nodes |
 //! | `refill` | resyncs a node that is no holder, until it is one |
 //! | `requests` | holds back reads, writes and flushes that the roster does not allow |
-//! | `readers` | holds back a Secondary's reads until the holders agree |
+//! | `readers` | holds back a Secondary's reads until the holders agree, and fails them once the data has changed |
 //! | `view` | derives quorum and disk states |
 //! | `generation` | maintains the generation identifiers |
 //!
@@ -52,6 +52,7 @@ use crate::types::{Time, VolumeNr};
 use lead::Lead;
 use mode::Mode;
 use palisade_roster::{Roster, Version};
+use readers::Reading;
 use store::{StateFile, Vote};
 use witness::Witness;
 
@@ -71,7 +72,7 @@ pub(crate) struct Agreement {
     lead: Option<Lead>,
     /// This Primary has started requests, so its users must never see another Primary's data.
     used: bool,
-    /// This Primary has taken over the users of that promotion, and is not elected yet.
+    /// This Primary has users that have seen the data of that promotion, and is not elected yet.
     continues: Option<u64>,
     /// This Primary can no longer keep that promise, and fails its I/O until it is demoted.
     deposed: bool,
@@ -79,6 +80,10 @@ pub(crate) struct Agreement {
     confirm_from: u64,
     /// The orders of this Primary ask for a lease until then.
     reads_until: Time,
+    /// See [`palisade_wire::RosterReport::rest`].
+    rest: u64,
+    /// What this Secondary's reader has seen, from its first read until it closes the device.
+    reading: Option<Reading>,
     /// When the read that waits for the holders fails.
     read_deadline: Option<Time>,
     /// No peer is pinged for a reader before this time.
@@ -155,6 +160,7 @@ impl Core {
         }
         if self.roster_decides(v) {
             self.tend_serials(v);
+            self.tend_reading(v);
             self.tend_reads(v);
             self.ping_for_reader(v);
             self.lead(v);

@@ -3,9 +3,13 @@
 //! After a Primary is lost, holders can differ in its unflushed writes, and the next term keeps the data of any one of them.
 //! So a read waits until [the holders agree](Roster::holders_agree). The reader reports that it waits, and the other nodes do
 //! what is missing: they flush, ping their peers, and elect a steward if a holder is absent or differs.
+//!
+//! A reader caches what it has read, but cannot prevent a promotion while it is cut off. Its data is unchanged as long as one
+//! holder has been at rest throughout, because every write reaches every holder. Otherwise its I/O fails until it closes.
 
 use crate::core::Core;
 use crate::io::BlockResult;
+use crate::state::Map;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Roster;
 use palisade_wire::ReportFlags;
@@ -15,17 +19,74 @@ use std::time::Duration;
 /// How often the peers are pinged while a read waits.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Identifies the data that a reader has seen.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reading {
+    /// The [`palisade_wire::RosterReport::rest`] of each holder that had this data.
+    rests: Map<NodeId, u64>,
+    /// The promotion of the last roster whose holders agreed on it.
+    promotion: u64,
+}
+
 impl Core {
     // ----- the reader -----
 
     /// A Secondary has no lease. It knows the newest roster once a quorum has answered, and its disk states follow that.
-    pub(super) fn secondary_may_read(&self, v: VolumeNr, arrival: u64) -> bool {
+    pub(super) fn secondary_may_read(&mut self, v: VolumeNr, arrival: u64) -> bool {
         let answered = self.votes(&self.st, v).filter(|n| n == self.me || self.has_confirmed(n, v, arrival));
-        self.newest_roster(v).is_some_and(|roster| {
-            roster.is_quorum(answered, self.fenced(v))
-                && answered.contains(roster.holders.and(self.present(&self.st, v)))
-                && self.data_is_final(v, roster)
-        })
+        let Some(roster) = self.newest_roster(v) else { return false };
+        let safe = roster.is_quorum(answered, self.fenced(v))
+            && answered.contains(roster.holders.and(self.present(&self.st, v)))
+            && self.data_is_final(v, roster)
+            && !self.data_may_have_changed(v, roster);
+        if safe {
+            self.note_reading(v, roster);
+        }
+        safe
+    }
+
+    /// The reader sees the data on which the holders of this roster agree.
+    fn note_reading(&mut self, v: VolumeNr, roster: Roster) {
+        let Some(mut reading) = self.update_agreement(v, |a| a.reading.take().unwrap_or_default()) else {
+            return;
+        };
+        reading.promotion = roster.version.term.promotion;
+        for n in self.resting_holders(v, roster).iter() {
+            reading.rests.insert(n, self.rest_of(n, v));
+        }
+        self.update_agreement(v, |a| a.reading = Some(reading));
+    }
+
+    /// Holders are present, and none of them is known to have the data that the reader has seen.
+    fn data_may_have_changed(&self, v: VolumeNr, roster: Roster) -> bool {
+        let Some(reading) = self.agreement(v).and_then(|a| a.reading.as_ref()) else { return false };
+        let holders = self.whole_holders(&self.st, v, roster);
+        !holders.is_empty() && !holders.iter().any(|n| reading.rests.get(&n) == Some(&self.rest_of(n, v)))
+    }
+
+    /// Follows the reader's data from one roster to the next, and fails the reader when it loses track.
+    pub(super) fn tend_reading(&mut self, v: VolumeNr) {
+        let Some(promotion) = self.agreement(v).and_then(|a| Some(a.reading.as_ref()?.promotion)) else {
+            return;
+        };
+        let Some(roster) = self.newest_roster(v) else { return };
+        if self.is_primary() {
+            self.update_agreement(v, |a| (a.reading, a.continues) = (None, Some(promotion)));
+        } else if self.data_may_have_changed(v, roster) {
+            self.warn(
+                v,
+                "another node may have written since the device was read: I/O will fail until it is closed",
+            );
+            self.end_reading(v);
+            self.force("roster", |s| s.fail_io = true);
+        } else if self.data_is_final(v, roster) {
+            self.note_reading(v, roster);
+        }
+    }
+
+    /// The reader has closed the device, or gets no more data.
+    pub(crate) fn end_reading(&mut self, v: VolumeNr) {
+        self.update_agreement(v, |a| a.reading = None);
     }
 
     /// No quorum can answer this Secondary. With fencing its state does not show that, so that it can be promoted.
@@ -106,18 +167,21 @@ impl Core {
     /// Comes to rest if a reader needs that, and notes whether the holders agree. A node also follows a peer that is at rest,
     /// which may be its only link to the reader.
     pub(super) fn tend_rest(&mut self, v: VolumeNr) {
-        let Some(rested) = self.vote(v).map(|vote| vote.at_rest) else { return };
-        let wanted = ReportFlags::READ_WAITS | ReportFlags::AT_REST;
-        let asks = |n| self.flags_of(n, v).intersects(wanted);
-        let rests = !self.sees_primary()
-            && (rested
-                || self.st.disk(v) != DiskState::Inconsistent
-                    && self.present(&self.st, v).iter().any(asks)
-                    && self.await_writes(NodeMask::EMPTY, v));
-        self.vote_mut(v).into_iter().for_each(|vote| vote.at_rest = rests);
-        if rests && !rested && self.vote(v).is_some_and(|vote| !vote.in_file) {
-            self.store_superblock(v);
+        let Some(in_file) = self.vote(v).map(|vote| vote.in_file) else { return };
+        let asks = |n| self.flags_of(n, v).intersects(ReportFlags::READ_WAITS | ReportFlags::AT_REST);
+        if self.sees_primary() || self.st.disk(v) == DiskState::Inconsistent {
+            self.update_agreement(v, |a| a.rest = 0);
+        } else if self.rest_of(self.me, v) == 0
+            && self.present(&self.st, v).iter().any(asks)
+            && self.await_writes(NodeMask::EMPTY, v)
+        {
+            let rest = self.rng.next_u64() | 1;
+            self.update_agreement(v, |a| a.rest = rest);
+            if !in_file {
+                self.store_superblock(v);
+            }
         }
+        let rests = self.rest_of(self.me, v) != 0;
         let agree = |roster: &Roster| roster.holders_agree(self.resting_holders(v, *roster));
         let agreed = if rests { self.newest_roster(v).filter(agree) } else { None };
         self.update_agreement(v, |a| a.agreed = agreed.map(|roster| roster.version));

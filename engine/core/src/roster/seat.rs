@@ -111,6 +111,14 @@ impl Core {
         }
     }
 
+    /// See [`RosterReport::rest`].
+    pub(super) fn rest_of(&self, n: NodeId, v: VolumeNr) -> u64 {
+        match n == self.me {
+            true => self.agreement(v).filter(|_| !self.sees_primary()).map_or(0, |a| a.rest),
+            false => self.last_report(n, v).map_or(0, |report| report.rest),
+        }
+    }
+
     /// See [`ReportFlags::SEES_PRIMARY`].
     pub(super) fn sees_primary(&self) -> bool {
         self.is_primary() || self.expects_takeover || !self.st.primary_peers().is_empty()
@@ -194,7 +202,7 @@ impl Core {
         flags.set(ReportFlags::UNVERIFIED, self.attached(v).is_some_and(|l| l.unverified));
         flags.set(ReportFlags::DRAINED, self.is_drained(v));
         flags.set(ReportFlags::READ_WAITS, a.read_deadline.is_some());
-        if vote.is_some_and(|vote| vote.at_rest) && !self.sees_primary() && self.vote_is_stored(v) {
+        if self.rest_of(self.me, v) != 0 && self.vote_is_stored(v) {
             let recorded = self.stored_voter(v).roster().map(|roster| roster.version);
             flags.insert(ReportFlags::AT_REST);
             flags.set(ReportFlags::HOLDERS_AGREE, a.agreed.is_some() && a.agreed == recorded);
@@ -225,6 +233,7 @@ impl Core {
             generation: 0,
             mark: self.mark_for(to, v),
             filled: if self.vote_is_stored(v) { a.filled } else { 0 },
+            rest: self.rest_of(self.me, v),
         }
     }
 

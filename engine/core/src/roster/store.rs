@@ -47,8 +47,6 @@ pub(super) struct Vote {
     incarnation: u64,
     /// See [`palisade_wire::ReportFlags::CRASHED`].
     pub crashed: bool,
-    /// See [`palisade_wire::ReportFlags::AT_REST`]. The flush may still be running.
-    pub at_rest: bool,
     /// The promotion whose roster the store had when it was opened.
     pub opened_in: Option<u64>,
     /// Who has a lease, and until when. After a restart anybody may have one.
@@ -197,7 +195,6 @@ impl Core {
             disk_serial,
             incarnation,
             crashed: false,
-            at_rest: false,
             opened_in,
             lease,
         };
@@ -218,7 +215,7 @@ impl Core {
     }
 
     fn close_vote(&mut self, v: VolumeNr) {
-        self.update_agreement(v, |a| (a.vote, a.filled, a.own.obeyed) = (None, 0, None));
+        self.update_agreement(v, |a| (a.vote, a.filled, a.rest, a.own.obeyed) = (None, 0, 0, None));
         self.towards_peers(v).for_each(|(_, p)| p.link.seat.obeyed = None);
         self.roster_due(v);
     }

@@ -12,7 +12,7 @@ use super::device::{Node, NodeState};
 use super::{Action, Origin, Request};
 use crate::core_api::{AdminError, Command, Refusal, Time, VolumeNr};
 use crate::engine::Engine;
-use foldhash::HashMap;
+use foldhash::HashSet;
 use palisade_export::{BlockRequest, DeviceParams, Errno, Op, Reply, Usage, User};
 use std::time::Duration;
 
@@ -26,6 +26,9 @@ const READ_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// it, so that who tries again and again is heard.
 const REFUSED_FOR: Duration = Duration::from_secs(1);
 
+/// How long a program that only reads waits before it causes an election. A Primary that has stalled may return meanwhile.
+const ELECTION_DELAY: Duration = Duration::from_secs(3);
+
 /// What openers have set going.
 #[derive(Default)]
 pub(crate) struct Openings {
@@ -33,8 +36,8 @@ pub(crate) struct Openings {
     pub(crate) automatic: bool,
     /// Requests of a Secondary's devices that cannot be served yet.
     held: Vec<Held>,
-    /// Reads that a Secondary serves, by volume and request: how long they may be held again.
-    reads: HashMap<(VolumeNr, u64), Time>,
+    /// Reads that a Secondary serves, by volume and request.
+    reads: HashSet<(VolumeNr, u64)>,
     /// The core was asked whether its peers are there.
     asks_peers: bool,
     role: Role,
@@ -67,6 +70,8 @@ struct Held {
     until: Time,
     /// A read that waits for the promotion, like a write.
     promotes: bool,
+    /// When a read may cause the election that it needs.
+    elects_at: Option<Time>,
 }
 
 impl Held {
@@ -141,12 +146,16 @@ impl Engine {
         if self.only_looked_at(vnr) {
             self.front.nodes.get_mut(&vnr).into_iter().for_each(Node::look);
         }
+        self.hold(vnr, request, None);
+        self.ask_for_dead_primary(vnr);
+        self.openings_continue();
+    }
+
+    fn hold(&mut self, vnr: VolumeNr, request: BlockRequest, from: Option<Time>) {
         let patience =
             self.core.as_ref().map_or(Duration::ZERO, |core| core.resource_config().auto_promote_timeout);
         let until = self.now() + patience;
-        self.front.openings.held.push(Held { vnr, request, from: None, until, promotes: false });
-        self.ask_for_dead_primary(vnr);
-        self.openings_continue();
+        self.front.openings.held.push(Held { vnr, request, from, until, promotes: false, elects_at: None });
     }
 
     /// A read waits for another Primary to go. If that one is dead, an unanswered ping shows it long before the next
@@ -159,14 +168,16 @@ impl Engine {
         }
     }
 
-    /// Holds a read of a Secondary's device again that no disk could serve just now, while its time lasts.
+    /// Holds a read of a Secondary's device again that no disk could serve just now. Its timeout starts over, because it
+    /// may have spent that waiting for a dead peer.
     pub(super) fn holds_again(&mut self, r: &Request) -> bool {
-        let Some(until) = self.front.openings.reads.remove(&(r.vnr, r.id)) else { return false };
+        if !self.front.openings.reads.remove(&(r.vnr, r.id)) {
+            return false;
+        }
         let (Some(Errno::Shutdown), Action::Read { .. }) = (r.error, &r.action) else { return false };
         let Ok(len) = u32::try_from(r.end - r.start) else { return false };
         let request = BlockRequest { id: r.id, op: Op::Read { offset: r.start, len } };
-        let from = Some(self.now() + READ_RETRY_INTERVAL);
-        self.front.openings.held.push(Held { vnr: r.vnr, request, from, until, promotes: false });
+        self.hold(r.vnr, request, Some(self.now() + READ_RETRY_INTERVAL));
         true
     }
 
@@ -362,15 +373,22 @@ impl Engine {
                     Ok(()) if elects && self.only_looked_at(vnr) => {
                         self.refuse_held(&held, "the replicas may differ");
                     }
+                    Ok(()) if elects && self.delays_election(&mut held, now) => {
+                        self.front.openings.held.push(held)
+                    }
                     Ok(()) => {
                         self.reader(vnr, true);
-                        self.front.openings.reads.insert((vnr, held.request.id), held.until);
+                        self.front.openings.reads.insert((vnr, held.request.id));
                         self.serve_device(vnr, held.request);
                     }
                     Err(refused) if now >= held.until || goes_down || self.refuses_read_early(&held) => {
-                        let why = match self.needs_fence_to_read(vnr) {
-                            true => "the disconnected peer may have newer data".to_owned(),
-                            false => AdminError::from(refused).to_string(),
+                        let why = if self.core.as_ref().is_some_and(|core| core.state().fail_io) {
+                            "the data may have changed since it was opened; close it and open it again"
+                                .to_owned()
+                        } else if self.needs_fence_to_read(vnr) {
+                            "the disconnected peer may have newer data".to_owned()
+                        } else {
+                            AdminError::from(refused).to_string()
                         };
                         self.refuse_held(&held, &why);
                     }
@@ -389,11 +407,21 @@ impl Engine {
         }
     }
 
+    /// Whether the first read of a program that neither mounts nor writes has yet to wait for [`ELECTION_DELAY`].
+    fn delays_election(&mut self, held: &mut Held, now: Time) -> bool {
+        let node = self.front.nodes.get_mut(&held.vnr);
+        let delays = node.is_some_and(|node| !node.reads && !node.confirm_mount_or_writer())
+            && now < *held.elects_at.get_or_insert(now + ELECTION_DELAY);
+        held.from = delays.then(|| now + READ_RETRY_INTERVAL);
+        delays
+    }
+
     /// With two nodes and fencing, an isolated Secondary has quorum for a promotion, which fences the peer, but not for a read.
     fn needs_fence_to_read(&self, vnr: VolumeNr) -> bool {
         self.core.as_ref().is_some_and(|core| {
             core.may_read(vnr) == Err(Refusal::NoQuorum)
                 && core.state().quorum(vnr)
+                && !core.state().fail_io
                 && core.roster(vnr).is_some()
         })
     }
