@@ -6,8 +6,10 @@ mod support;
 
 use std::fs::File;
 use std::io::{Read, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, Output};
+use std::time::{Duration, Instant};
 use support::{Cluster, Setup, until};
 
 /// Two nodes that are Secondary and in sync, each with its own device node.
@@ -18,6 +20,15 @@ fn cluster(minor: u32) -> Cluster {
 /// As [`cluster`], for mounts that have to succeed on a busy machine.
 fn patient_cluster(minor: u32) -> Cluster {
     cluster_with(&Setup { device: true, minor, ..Setup::default() }, 300)
+}
+
+/// Three nodes with the guarantee.
+fn three_replicas(minor: u32) -> Cluster {
+    let setup =
+        Setup { nodes: 3, quorum: "majority", device: true, minor, bytes: 16 << 20, ..Setup::default() };
+    let mut cluster = cluster_with(&setup, 50);
+    cluster.nodes.iter_mut().for_each(support::Node::await_guarantee);
+    cluster
 }
 
 fn cluster_with(setup: &Setup, auto_promote_timeout: u16) -> Cluster {
@@ -56,6 +67,15 @@ fn ok<A: AsRef<Path>>(program: &str, arguments: &[A]) {
 fn first_block(device: &Path) -> std::io::Result<[u8; 4096]> {
     let mut block = [0; 4096];
     File::open(device)?.read_exact(&mut block).map(|()| block)
+}
+
+/// Writes through the device, and waits until the node is Secondary again.
+fn write_first_block(cluster: &mut Cluster, n: usize, byte: u8) {
+    until("a write", || {
+        let mut writer = File::options().write(true).open(device(&cluster.nodes[n])).unwrap();
+        writer.write_all(&[byte; 4096]).and_then(|()| writer.sync_all()).ok()
+    });
+    until("the demotion", || (role(cluster, n) == "Secondary").then_some(()));
 }
 
 /// Reads a device under another name, as udev and `blkid` do.
@@ -208,13 +228,8 @@ fn a_read_that_follows_a_probe_waits_for_the_primary_to_go() {
 
 #[test]
 fn a_reader_removes_an_absent_holder_and_a_probe_does_not() {
-    let setup = Setup { nodes: 3, quorum: "majority", device: true, minor: 863, ..Setup::default() };
-    let mut cluster = cluster_with(&setup, 300);
-    cluster.nodes.iter_mut().for_each(support::Node::await_guarantee);
-    let mut writer = File::options().write(true).open(device(&cluster.nodes[0])).unwrap();
-    writer.write_all(&[7; 4096]).and_then(|()| writer.sync_all()).unwrap();
-    drop(writer);
-    until("the demotion", || (role(&mut cluster, 0) == "Secondary").then_some(()));
+    let mut cluster = three_replicas(863);
+    write_first_block(&mut cluster, 0, 7);
     cluster.nodes[0].kill();
     until("the loss", || (cluster.nodes[2].connection(0).peer_role.as_str() == "Unknown").then_some(()));
 
@@ -222,9 +237,33 @@ fn a_reader_removes_an_absent_holder_and_a_probe_does_not() {
     let is_removed = || survivor.log().contains("voters=0x7 holders=0x6");
     probe(&device(survivor)).unwrap_err();
     assert!(!is_removed());
+    let began = Instant::now();
     assert_eq!(first_block(&device(survivor)).unwrap(), [7; 4096]);
+    assert!(began.elapsed() >= Duration::from_secs(3), "a stalled Primary would have had no time to return");
     until("the new roster", || is_removed().then_some(()));
-    probe(&device(survivor)).unwrap();
+    until("a probe that succeeds", || probe(&device(survivor)).ok());
+}
+
+#[test]
+fn a_reader_that_missed_a_primary_gets_errors_until_it_closes() {
+    let mut cluster = three_replicas(867);
+    let path = device(&cluster.nodes[2]);
+    let mut reader = File::open(&path).unwrap();
+    reader.read_exact(&mut [0; 4096]).unwrap();
+    for peer_node_id in [0, 1] {
+        cluster.nodes[2].ok(palisade_control::Command::Disconnect { peer_node_id, force: true });
+    }
+    write_first_block(&mut cluster, 0, 7);
+    [0, 1].into_iter().for_each(|peer| cluster.nodes[2].connect(peer));
+    cluster.connected();
+    cluster.in_sync();
+
+    // Beyond what the kernel has read ahead.
+    reader.read_exact_at(&mut [0; 4096], 12 << 20).unwrap_err();
+    assert!(cluster.nodes[2].log().contains("close it and open it again"));
+    drop(reader);
+    until("the close", || (!cluster.nodes[2].status().force_io_failures).then_some(()));
+    assert_eq!(until("a read", || first_block(&path).ok()), [7; 4096]);
 }
 
 /// Both have read when the first writes. One wins, and the other hears why.

@@ -84,6 +84,7 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
         found.extend(diagnosis.possibly_stale());
     }
     found.extend(blocked);
+    found.extend(diagnosis.forced_io_failures());
     found.extend(resource.devices.iter().filter_map(|device| diagnosis.undecided(device)));
     found.extend(resource.devices.iter().filter_map(|device| diagnosis.repaired(device)));
     found.sort_by_key(|problem| std::cmp::Reverse(problem.level));

@@ -72,6 +72,16 @@ impl Diagnosis<'_> {
         Some(problem(Level::Weak, &format!("{name}:{who}"), &short, text, remedy))
     }
 
+    pub(super) fn forced_io_failures(&self) -> Option<Problem> {
+        let name = &self.0.name;
+        let text = "I/O on this node fails, because another node may have written since the device was opened. \
+                    Unmount or close the device, then open it again.";
+        let remedy = vec![format!("fuser -vm /dev/drbd/by-res/{name}/*   # shows the users")];
+        self.0
+            .force_io_failures
+            .then(|| problem(Level::Weak, name, "device must be reopened", text.into(), remedy))
+    }
+
     pub(super) fn readers(&self) -> impl Iterator<Item = Problem> {
         self.0.obstacles.readers.iter().map(|(volume, users)| {
             let text = format!(

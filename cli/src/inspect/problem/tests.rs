@@ -46,7 +46,7 @@ fn a_problem_does_not_date_from_the_start_of_a_client() {
 #[test]
 fn each_problem_names_what_ends_it() {
     type Case = (fn(&mut ResourceStatus), Level, &'static str, &'static [&'static str]);
-    let cases: [Case; 26] = [
+    let cases: [Case; 27] = [
         (
             |r| r.connections[0].peer_devices[0].replication_state = palisade_control::ReplicationState::Off,
             Level::Weak,
@@ -63,6 +63,12 @@ fn each_problem_names_what_ends_it() {
             &["palisade drbdadm detach --force r0/0   # only if it does not recover"],
         ),
         (|r| r.suspended_user = true, Level::Bad, "suspended manually", &["palisade drbdadm resume-io r0"]),
+        (
+            |r| r.force_io_failures = true,
+            Level::Weak,
+            "Unmount or close the device",
+            &["fuser -vm /dev/drbd/by-res/r0/*   # shows the users"],
+        ),
         (
             |r| {
                 r.suspended_fencing = true;

@@ -374,7 +374,7 @@ impl Engine {
                         self.refuse_held(&held, "the replicas may differ");
                     }
                     Ok(()) if elects && self.delays_election(&mut held, now) => {
-                        self.front.openings.held.push(held)
+                        self.front.openings.held.push(held);
                     }
                     Ok(()) => {
                         self.reader(vnr, true);
