@@ -75,7 +75,7 @@ impl Diagnosis<'_> {
     pub(super) fn forced_io_failures(&self) -> Option<Problem> {
         let name = &self.0.name;
         let text = "I/O on this node fails, because another node may have written since the device was opened. \
-                    Unmount or close the device, then open it again.";
+                    Unmount or close the device, then open it again two seconds later.";
         let remedy = vec![format!("fuser -vm /dev/drbd/by-res/{name}/*   # shows the users")];
         self.0
             .force_io_failures

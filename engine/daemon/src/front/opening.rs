@@ -383,7 +383,7 @@ impl Engine {
                     }
                     Err(refused) if now >= held.until || goes_down || self.refuses_read_early(&held) => {
                         let why = if self.core.as_ref().is_some_and(|core| core.state().fail_io) {
-                            "the data may have changed since it was opened; close it and open it again"
+                            "its data may have changed; close it and open it again two seconds later"
                                 .to_owned()
                         } else if self.needs_fence_to_read(vnr) {
                             "the disconnected peer may have newer data".to_owned()
