@@ -11,6 +11,8 @@
 //! | [`Candidate`] | a node that is being promoted: collects promises for a new term, and with them the newest roster |
 //! | [`Owner`] | the Primary of a term: decides rosters, and says when a request may complete |
 //!
+//! A Secondary has no term, so it reads only when [the holders agree](Roster::holders_agree).
+//!
 //! Nothing here does I/O or reads a clock. Requests follow from the state and are idempotent, so the caller may send one at
 //! any time and repeat it. `condition.rs` lists what safety rests on; `model` explores this code exhaustively.
 //!
