@@ -31,8 +31,10 @@ impl Core {
 
     fn is_newest_of_all(&self, v: VolumeNr) -> bool {
         let mut replicas = self.replicas_elsewhere().peekable();
+        // New metadata has no checksum yet, so one damaged flag can make a new disk Outdated.
+        let is_empty = |own: &UuidSet| is_just_created(own.current);
         (self.is_primary() || self.none_is_served(self.st.primary_peers(), v))
-            && !self.uuid_set(v).is_some_and(|own| self.replaced_a_newer(&own))
+            && !self.uuid_set(v).is_some_and(|own| is_empty(&own) || self.replaced_a_newer(&own))
             && !self.knows_a_stranger(v)
             && replicas.peek().is_some()
             && replicas.all(|n| self.is_no_newer(n, v))
