@@ -65,6 +65,7 @@ fn roster(d: &core::DeviceStatus) -> Option<(u16, RosterStatus)> {
         unconfigured: ids(view.unconfigured),
         newest: view.newest.map(|n| n.get().into()),
         deposed: view.deposed,
+        awaits_unflushed: view.awaits_unflushed,
         needs_fence: view.needs_fence,
         record: view.record.map(Into::into),
     };

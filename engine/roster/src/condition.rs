@@ -1,4 +1,4 @@
-//! The conditions that safety rests on, by name.
+//! The conditions that the guarantee rests on, by name.
 //!
 //! The names exist for one test: the model checker removes each condition in turn, and must find a counterexample. Outside
 //! of this crate's tests every condition applies, and the names compile to nothing.
@@ -20,7 +20,8 @@ pub(crate) enum Condition {
     ElectOnlyHolders,
     RenewOnlyOwnRoster,
     // A decision.
-    HolderRecordsFirst,
+    OldHolderRecordsFirst,
+    NewHolderRecordsFirst,
     CountOnlyRecords,
     CountVotesPerProposal,
     DecideByQuorum,

@@ -14,7 +14,7 @@
 //! A Secondary has no term, so it reads only when [the holders agree](Roster::holders_agree).
 //!
 //! Nothing here does I/O or reads a clock. Requests follow from the state and are idempotent, so the caller may send one at
-//! any time and repeat it. `condition.rs` lists what safety rests on; `model` explores this code exhaustively.
+//! any time and repeat it. `condition.rs` lists what the guarantee rests on; `model` explores this code exhaustively.
 //!
 //! # What the caller must do
 //!

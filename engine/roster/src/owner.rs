@@ -34,7 +34,7 @@ pub struct Owner {
 pub enum Refused {
     /// The latest proposal has to be decided first.
     Undecided,
-    /// No holder would remain.
+    /// No holder of the last decided roster would remain.
     LastHolder,
     /// The node is not a holder.
     NotHolder,
@@ -79,8 +79,15 @@ impl Owner {
         if self.admitted.has(to) && Condition::AdmitOnlyIfDecided.met(roster.decided) {
             return Some(Request::Admit(roster));
         }
-        let in_turn = roster.decided || !self.recorded.with(to).and(self.base.holders).is_empty();
-        Condition::HolderRecordsFirst.met(in_turn).then_some(Request::Record(roster))
+        (roster.decided || self.may_record(self.recorded.with(to))).then_some(Request::Record(roster))
+    }
+
+    /// Whether these voters include a holder that stays, which must be the first to record a proposal. Otherwise the old
+    /// holders could be elected without knowing of it, or be given up for new ones that are dead already.
+    fn may_record(&self, voters: NodeMask) -> bool {
+        let old = if Condition::OldHolderRecordsFirst.applies() { self.base.holders } else { voters };
+        let new = if Condition::NewHolderRecordsFirst.applies() { self.roster.holders } else { voters };
+        !voters.and(old).and(new).is_empty()
     }
 
     /// Takes a voter's reply. A blank one calls for [`Self::admit`], one with a higher term for [`Self::renew`].
@@ -117,7 +124,7 @@ impl Owner {
     #[must_use]
     pub fn can_decide(&self, reachable: NodeMask, fenced: Option<NodeId>) -> bool {
         let votes = self.recorded.or(reachable);
-        !votes.and(self.base.holders).is_empty() && self.is_quorum(votes, fenced)
+        self.may_record(votes) && self.is_quorum(votes, fenced)
     }
 
     fn propose(&mut self, voters: NodeMask, holders: NodeMask) {
@@ -143,7 +150,8 @@ impl Owner {
     }
 
     fn holders_without(&self, node: NodeId) -> Result<NodeMask, Refused> {
-        Some(self.roster.holders.without(node)).filter(|rest| !rest.is_empty()).ok_or(Refused::LastHolder)
+        let rest = self.roster.holders.without(node);
+        (!rest.and(self.base.holders).is_empty()).then_some(rest).ok_or(Refused::LastHolder)
     }
 
     /// Gives a blank voter its vote. That takes a roster which is decided without it: then no decision rests on what it lost.

@@ -195,6 +195,18 @@ impl World {
         }
     }
 
+    /// Whether the records of the running nodes give them a majority and a holder.
+    pub(crate) fn has_majority_and_holder(&self, v: VolumeNr) -> bool {
+        let running: NodeMask =
+            (0..self.nodes.len()).filter(|n| self.core(*n).is_some()).map(node_id).collect();
+        let known = running.iter().filter_map(|n| self.nodes[n.idx()].drive(v).recorded_roster());
+        known.reduce(Roster::newer).is_some_and(|roster| {
+            roster.voters.and(running).and(self.nodes_whose_drive(v, Drive::has_record)).len() * 2
+                > roster.voters.len()
+                && !roster.holders.and(running).and(self.nodes_whose_drive(v, Drive::can_hold)).is_empty()
+        })
+    }
+
     /// Why no node can know that its data is current, although all are connected.
     pub(crate) fn why_nobody_knows(&mut self, v: VolumeNr) -> Option<Excuse> {
         let (roster, recording) = (self.newest_roster(v)?, self.nodes_whose_drive(v, Drive::has_record));

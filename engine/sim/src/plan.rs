@@ -50,6 +50,8 @@ pub enum Op {
     Crash(usize),
     /// Power loss of all nodes at once.
     CrashAll,
+    /// Power loss, and the node stays down until the others have had to work without it.
+    Outage(usize),
     /// The process dies.
     Kill(usize),
     /// A dead node starts.
@@ -156,6 +158,7 @@ impl Op {
             | Self::Slow(..)
             | Self::Crash(_)
             | Self::CrashAll
+            | Self::Outage(_)
             | Self::Kill(_)
             | Self::Disconnect(..)
             | Self::Detach(..)

@@ -3,6 +3,7 @@
 mod clients;
 mod healing;
 pub mod orders;
+mod outage;
 mod races;
 
 use crate::drive::Failing;
@@ -113,6 +114,8 @@ struct Run<'a> {
     demoting: Option<usize>,
     /// The last Primary, if it was stopped as one.
     stopped: Option<usize>,
+    /// See [`Op::Outage`].
+    absent: Option<usize>,
     administrator: bool,
     loads: Vec<Load>,
     /// When the manager and the readers act next.
@@ -167,6 +170,7 @@ impl<'a> Run<'a> {
             eligible,
             demoting: None,
             stopped: None,
+            absent: None,
             administrator: false,
             loads: Vec::new(),
             tick: 0,
@@ -253,6 +257,7 @@ impl Run<'_> {
         }
         let sent = std::mem::take(&mut self.w.sent);
         self.sent = sent.into_iter().map(|(at, from, to)| (at - start, from, to)).collect();
+        self.outlast_outage();
         if self.failed() {
             return;
         }
@@ -412,7 +417,12 @@ impl Run<'_> {
                     self.stop(n, true);
                 }
             }
+            Op::Outage(n) => {
+                self.absent = Some(n);
+                self.stop(n, true);
+            }
             Op::Kill(n) => self.stop(n, false),
+            Op::Restart(n) | Op::RestartWithoutDisks(n) if self.absent == Some(n) => {}
             Op::Restart(n) => w.restart(n),
             Op::RestartWithoutDisks(n) => w.boot(n, false),
             Op::Disk(n, volume, op) => self.disk_step(n, VolumeNr(volume), op),
@@ -746,6 +756,7 @@ fn target(op: Op) -> usize {
         | Op::Demote(n)
         | Op::Isolate(n)
         | Op::Crash(n)
+        | Op::Outage(n)
         | Op::Kill(n)
         | Op::Restart(n)
         | Op::Detach(n, _)

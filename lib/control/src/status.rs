@@ -98,6 +98,8 @@ pub struct RosterStatus {
     pub newest: Option<i32>,
     /// This Primary serves no I/O until it is demoted.
     pub deposed: bool,
+    /// This Primary serves no I/O until an absent holder returns with its unflushed writes, or until it is demoted.
+    pub awaits_unflushed: bool,
     /// This node can be promoted only by fencing its peer.
     pub needs_fence: bool,
     /// The roster that this node has on stable storage, if it votes.

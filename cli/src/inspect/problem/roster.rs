@@ -23,7 +23,11 @@ impl<'r> Diagnosis<'r> {
     pub(super) fn blocked_by_roster(&self) -> Vec<Problem> {
         let blocked = |v: Volume<'_, '_>| {
             let needs_fence = || v.needs_fence().filter(|_| v.device.disk_state != DiskState::UpToDate);
-            v.deposed().or_else(|| v.no_holder()).or_else(|| v.no_quorum()).or_else(needs_fence)
+            v.deposed()
+                .or_else(|| v.awaits_unflushed())
+                .or_else(|| v.no_holder())
+                .or_else(|| v.no_quorum())
+                .or_else(needs_fence)
         };
         self.with_rosters().filter_map(blocked).collect()
     }
@@ -91,6 +95,18 @@ impl<'r> Volume<'_, 'r> {
             || peers.any(|(peer, d)| peer.peer_node_id == id && d.peer_client)
     }
 
+    fn has_lost_disk(&self, id: i32) -> bool {
+        self.lacks_disk(id) && !self.is_client(id)
+    }
+
+    /// A new disk would not help: it has neither the data nor the record.
+    fn reattach(&self, ids: &[i32]) -> Vec<String> {
+        let name = &self.diagnosis.0.name;
+        let lost = ids.iter().filter(|id| self.has_lost_disk(**id));
+        lost.map(|id| format!("{}palisade drbdadm adjust {name}   # with its old disk", self.on(*id)))
+            .collect()
+    }
+
     fn away(&self, ids: &[i32]) -> Vec<&'r ConnectionStatus> {
         self.diagnosis.peers(|peer| !is_connected(peer) && ids.contains(&peer.peer_node_id))
     }
@@ -128,6 +144,19 @@ impl<'r> Volume<'_, 'r> {
         Some(self.bad("must be demoted", text.to_owned(), remedy))
     }
 
+    fn awaits_unflushed(&self) -> Option<Problem> {
+        let away = self.away(&self.roster.holders);
+        let text = format!(
+            "I/O waits or fails because the connected replicas may have lost this Primary's unflushed writes. \
+             It resumes if one of these nodes returns with them: {}. Otherwise stop everything that uses the \
+             volume, and demote and promote this node. No flushed write is lost.",
+            names(&away)
+        );
+        let mut remedy = self.diagnosis.meet(&away);
+        remedy.push(self.diagnosis.give_up_use("to continue without those nodes"));
+        self.roster.awaits_unflushed.then(|| self.bad("unflushed writes missing", text, remedy))
+    }
+
     fn no_holder(&self) -> Option<Problem> {
         let RosterStatus { holders, usable, restored, .. } = self.roster;
         let away = self.away(holders);
@@ -152,17 +181,13 @@ impl<'r> Volume<'_, 'r> {
             "The volume is unavailable because no replica with all writes is accessible: {}.",
             holders.iter().map(why).collect::<Vec<_>>().join("; ")
         );
-        let name = &self.diagnosis.0.name;
-        let attach = holders.iter().filter(|id| self.lacks_disk(**id));
         let mut remedy = self.diagnosis.meet(&away);
-        remedy.extend(
-            attach.map(|id| format!("{}palisade drbdadm adjust {name}   # with its old disk", self.on(*id))),
-        );
+        remedy.extend(self.reattach(holders));
         remedy.extend(self.force("if that data is permanently lost"));
         Some(self.bad("no UpToDate data", text, remedy))
     }
 
-    /// A node that has lost its disk is named for that.
+    /// With quorum, a node that has lost its disk is reported only for that.
     fn abstentions(&self) -> Option<String> {
         let RosterStatus { abstaining, restored, unwritable, unconfigured, .. } = self.roster;
         let why = |id: &i32| {
@@ -170,6 +195,7 @@ impl<'r> Volume<'_, 'r> {
                 _ if unconfigured.contains(id) => {
                     "it was removed from the configuration but still counts towards quorum"
                 }
+                _ if self.has_lost_disk(*id) => "the disk with its roster record is not attached",
                 _ if restored.contains(id) => "it was restored from an older copy",
                 _ if unwritable.contains(id) => {
                     "it cannot write its state file (make the file that its log names writable)"
@@ -178,7 +204,7 @@ impl<'r> Volume<'_, 'r> {
             };
             format!("{} is not voting because {why}", self.name(*id))
         };
-        let named = abstaining.iter().filter(|id| self.is_client(**id) || !self.lacks_disk(**id));
+        let named = abstaining.iter().filter(|id| !self.device.quorum || !self.has_lost_disk(**id));
         // With quorum, such a voter is about to be removed.
         let named = named.chain(unconfigured.iter().filter(|_| !self.device.quorum));
         Some(named.map(why).collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
@@ -189,6 +215,7 @@ impl<'r> Volume<'_, 'r> {
         let away = self.diagnosis.away();
         let missing = if away.is_empty() { String::new() } else { format!(" Missing: {}.", names(&away)) };
         let mut remedy = self.diagnosis.meet(&away);
+        remedy.extend(self.reattach(&self.roster.abstaining));
         remedy.extend(self.force("if no other node can come back"));
         Some(self.bad("no quorum", format!("No quorum: {abstentions}.{missing}"), remedy))
     }
@@ -243,18 +270,22 @@ mod tests {
         resource
     }
 
+    fn unreachable_carol(resource: &ResourceStatus) -> ConnectionStatus {
+        ConnectionStatus {
+            peer_node_id: 2,
+            name: "carol".to_owned(),
+            connection_state: ConnectionState::Connecting,
+            waits_for: Some("peer-data".to_owned()),
+            ..resource.connections[0].clone()
+        }
+    }
+
     #[test]
     fn the_newest_replica_is_named_while_the_only_holder_is_unreachable() {
         for (newest, prompt) in [(0, ""), (1, "bob# ")] {
             let roster = RosterStatus { holders: vec![2], newest: Some(newest), ..RosterStatus::default() };
             let mut resource = resource(["Outdated"; 2], true, roster);
-            resource.connections.push(ConnectionStatus {
-                peer_node_id: 2,
-                name: "carol".to_owned(),
-                connection_state: ConnectionState::Connecting,
-                waits_for: Some("peer-data".to_owned()),
-                ..resource.connections[0].clone()
-            });
+            resource.connections.push(unreachable_carol(&resource));
             let remedies = crate::inspect::problem::of(&resource).into_iter().flat_map(|found| found.remedy);
             let forced: Vec<String> = remedies.filter(|command| command.contains("--force")).collect();
             let expected = format!("{prompt}palisade drbdadm primary --force r0");
@@ -313,6 +344,44 @@ mod tests {
         let [found] = &problems(["UpToDate"; 2], false, roster)[..] else { unreachable!() };
         assert!(found.text.contains("node 2 is not voting because it was removed"), "{found:?}");
         assert!(found.remedy[0].starts_with("palisade drbdadm primary --force r0"), "{found:?}");
+    }
+
+    #[test]
+    fn a_primary_that_awaits_its_unflushed_writes_is_demoted_and_not_forced() {
+        let roster = RosterStatus {
+            holders: vec![1, 2],
+            usable: vec![1],
+            newest: Some(1),
+            awaits_unflushed: true,
+            ..RosterStatus::default()
+        };
+        let mut resource = resource(["Diskless", "UpToDate"], false, roster);
+        resource.role = Role::Primary;
+        resource.connections.push(unreachable_carol(&resource));
+        let [found] = &crate::inspect::problem::of(&resource)[..] else { unreachable!() };
+        assert!(found.text.contains("returns with them: carol."), "{found:?}");
+        let [_, demote] = &found.remedy[..] else { unreachable!() };
+        assert!(demote.starts_with("palisade drbdadm secondary --force r0"), "{found:?}");
+    }
+
+    #[test]
+    fn a_vote_on_a_missing_disk_is_reported_only_without_quorum() {
+        let roster = RosterStatus {
+            holders: vec![0, 2],
+            usable: vec![0],
+            abstaining: vec![1],
+            unwritable: vec![1],
+            newest: Some(0),
+            ..RosterStatus::default()
+        };
+        let [found] = &problems(["UpToDate", "Diskless"], true, roster.clone())[..] else { unreachable!() };
+        assert!(found.text.starts_with("The disk on bob has failed"), "{found:?}");
+        let [found] = &problems(["UpToDate", "Diskless"], false, roster)[..] else { unreachable!() };
+        assert!(
+            found.text.contains("bob is not voting because the disk with its roster record"),
+            "{found:?}"
+        );
+        assert_eq!(found.remedy[0], "bob# palisade drbdadm adjust r0   # with its old disk");
     }
 
     #[test]

@@ -105,7 +105,8 @@ impl Core {
         let promised = self.present(&self.st, v).iter().filter_map(|n| self.voter_of(n, v).promised()).max();
         let highest = promised.unwrap_or_default().max(newest.version.term);
         let term = self.leadership(v).map(|lead| lead.term);
-        let outbid = term.is_none_or(|term| term < highest);
+        // A new term is the only way to withdraw a proposal, because an absent node may have recorded it.
+        let outbid = term.is_none_or(|term| term < highest) || self.proposal_is_stuck(v);
         if !primary && term.is_some() && (outbid || self.steward_is_done(v, newest)) {
             self.update_agreement(v, |a| a.lead = None);
             return self.roster_due(v);
@@ -113,12 +114,19 @@ impl Core {
         let wanted = primary || term.is_none() && self.steward_is_due(v, newest);
         if wanted && outbid && self.could_be_elected(v, newest) {
             let promotion = term.filter(|_| used).map_or_else(|| self.rng.next_u64(), |term| term.promotion);
-            self.stand(v, promotion, highest.round);
+            self.stand(v, promotion, highest.max(term.unwrap_or_default()).round);
         }
         self.take_replies(v);
         self.elect(v, newest);
         self.tend_holders(v);
         self.tend_targets(v);
+    }
+
+    /// The present voters cannot decide this owner's proposal.
+    pub(super) fn proposal_is_stuck(&self, v: VolumeNr) -> bool {
+        self.owner(v).is_some_and(|owner| {
+            !owner.roster().decided && !owner.can_decide(self.votes(&self.st, v), self.fenced(v))
+        })
     }
 
     /// The users of a dead engine's device, and a promoted reader, may continue only if no other node has led since.
@@ -260,12 +268,16 @@ impl Core {
         let finished = self.owner(v).is_some_and(|owner| owner.roster().decided)
             && !self.needs_repair(v, newest)
             && present.iter().all(idle);
-        // A proposal that cannot be decided would show a disk as UpToDate that nobody can be elected with.
-        let is_stuck =
-            self.owner(v).is_some_and(|owner| !owner.can_decide(self.votes(&self.st, v), self.fenced(v)));
+        // An owner may be able to decide where no election could succeed: its own proposal is not decided yet.
+        let can_continue = match self.owner(v) {
+            Some(owner) => {
+                owner.can_decide(self.votes(&self.st, v), self.fenced(v))
+                    && !self.usable_holders(v, newest).is_empty()
+            }
+            None => self.could_be_elected(v, newest),
+        };
         // Its writes as a Primary need the term until they are settled.
-        !self.writes.of(v).any(|r| r.submitted)
-            && (finished || is_stuck || present.iter().any(outranks) || !self.could_be_elected(v, newest))
+        !self.writes.of(v).any(|r| r.submitted) && (finished || !can_continue || present.iter().any(outranks))
     }
 
     fn is_up_to_order(&self, n: NodeId, v: VolumeNr) -> bool {

@@ -28,6 +28,8 @@ pub struct RosterView {
     pub newest: Option<NodeId>,
     /// This Primary fails its I/O until it is demoted.
     pub deposed: bool,
+    /// This Primary has a quorum, but only an absent holder can have its unflushed writes. A demotion ends the wait.
+    pub awaits_unflushed: bool,
     /// This holder has a quorum only with the fence's vote.
     pub needs_fence: bool,
     /// The roster that this node has on stable storage, if it votes.
@@ -52,9 +54,15 @@ impl Core {
             unconfigured: roster.map_or(NodeMask::EMPTY, |roster| roster.voters).and(configured.not()),
             newest: newest.iter().min_by_key(|n| self.disk_of(s, *n, v) != DiskState::UpToDate),
             deposed: self.is_deposed(v),
+            awaits_unflushed: roster.is_some_and(|roster| roster.is_quorum(votes, self.fenced(v)))
+                && self.all_have_lost_writes(usable, v),
             needs_fence: usable.has(self.me) && self.lacks_second_vote(s, v),
             record: self.stored_voter(v).roster(),
         }
+    }
+
+    fn all_have_lost_writes(&self, holders: NodeMask, v: VolumeNr) -> bool {
+        !holders.is_empty() && holders.iter().all(|n| self.has_lost_writes(n, v))
     }
 
     fn whole_disks(&self, s: &State, v: VolumeNr, nodes: NodeMask) -> NodeMask {
@@ -82,7 +90,7 @@ impl Core {
 
     pub(super) fn known_rosters(&self, v: VolumeNr) -> impl Iterator<Item = Roster> {
         let seats = self.pds.iter().filter(move |((_, vnr), _)| *vnr == v).map(|(_, p)| &p.link.seat);
-        let proposed = self.owner(v).map(|owner| owner.roster());
+        let proposed = self.owner(v).filter(|_| !self.proposal_is_stuck(v)).map(|owner| owner.roster());
         let own = [self.stored_voter(v).roster(), proposed, self.agreement(v).and_then(|a| a.decided)];
         seats.filter_map(Seat::reported_roster).chain(own.into_iter().flatten())
     }
@@ -129,8 +137,10 @@ impl Core {
         Some(match self.owner(v) {
             // It lacks data, not votes.
             _ if holders.is_empty() => newest.is_quorum(votes, None),
-            _ if holders.iter().all(|n| self.has_lost_writes(n, v)) => false,
-            Some(owner) if self.is_primary() => owner.can_decide(votes, None),
+            _ if self.all_have_lost_writes(holders, v) => false,
+            Some(owner) if self.is_primary() => {
+                owner.can_decide(votes, None) || !owner.roster().decided && self.could_elect(v, votes)
+            }
             _ => {
                 newest.is_quorum(votes, None) && self.could_elect(v, votes)
                     || s.primary_peers().iter().any(follows)

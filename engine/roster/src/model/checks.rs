@@ -27,6 +27,14 @@ impl<const NODES: usize, const PRIMARIES: usize> State<NODES, PRIMARIES> {
         records().any(|(n, own)| records().any(|(_, other)| own.is_bypassed(n, &other)))
     }
 
+    /// No voter gives up a holder for others that have not answered, and may never return.
+    pub fn every_roster_has_reached_a_holder(&self) -> bool {
+        let recorded = |n: NodeId| self.nodes[n.idx()].voter.roster();
+        ids(NODES).filter_map(recorded).all(|roster| {
+            roster.holders.iter().any(|n| recorded(n).is_none_or(|own| own.version >= roster.version))
+        })
+    }
+
     /// Every Primary reads a flushed write, and its own Primary a completed one.
     pub fn reads_are_fresh(&self) -> bool {
         let Some(write) = self.write else { return true };

@@ -189,7 +189,12 @@ impl<const NODES: usize, const PRIMARIES: usize> Model for World<NODES, PRIMARIE
             Property::<Self>::always("current holders are equal", |_, s| s.current_holders_are_equal()),
             Property::<Self>::sometimes(FAIL_OVER, |_, s| s.has_failed_over()),
         ];
-        // A condition has to earn its place by safety.
+        if matches!(self.cluster.removed, None | Some(Condition::NewHolderRecordsFirst)) {
+            properties.push(Property::<Self>::always("a roster's holders were alive", |_, s| {
+                s.every_roster_has_reached_a_holder()
+            }));
+        }
+        // Every other condition has to earn its place by safety.
         if self.cluster.removed.is_none() {
             properties.push(Property::<Self>::always("a majority with a holder heals", |_, s| s.heals()));
             properties

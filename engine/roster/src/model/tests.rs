@@ -114,6 +114,7 @@ fn counterexample(condition: Condition) -> Option<String> {
         | C::ElectByQuorum
         | C::ElectAloneOnlyByAllHolders
         | C::ElectOnlyHolders
+        | C::NewHolderRecordsFirst
         | C::CountOnlyRecords
         | C::CountVotesPerProposal
         | C::DecideByQuorum
@@ -123,7 +124,7 @@ fn counterexample(condition: Condition) -> Option<String> {
         | C::MajorityConfirmsReads
         | C::ReadMajorityHasHolder => search(cluster(1)),
         C::AgreeOnlyIfDecided | C::AgreeOnlyByAllHolders => search(cluster(1).focus(Focus::Both)),
-        C::HolderRecordsFirst => search(cluster(2)),
+        C::OldHolderRecordsFirst => search(cluster(2)),
         C::ElectAloneOnlyIfDecided | C::DecideAloneOnlyIfDecided => {
             explore::<3, 3>(without(cluster(0))).counterexample
         }

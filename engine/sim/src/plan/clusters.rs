@@ -72,6 +72,15 @@ impl Plan {
             let ops = [Op::Crash(n), Op::Disk(n, 0, DiskOp::Restore), Op::Restart(n)];
             plan.steps.extend((restored..).zip(ops).map(|(at, op)| Step { at, op }));
         }
+        // A fence handler's constraint may ban every node but the absent one.
+        if !layout.fences() && rng.chance(50) {
+            // Often too soon after another fault for any node to have noticed that.
+            let faults: Vec<u64> = plan.steps.iter().filter(|s| s.op.is_fault()).map(|s| s.at).collect();
+            let spread = [5 * MS, SECOND][rng.below(2) as usize];
+            let near = faults.get(rng.below(faults.len() as u64) as usize).unwrap_or(&end);
+            let at = near.saturating_sub(spread) + rng.below(2 * spread);
+            plan.steps.push(Step { at, op: Op::Outage(rng.below(plan.nodes.len() as u64) as usize) });
+        }
         plan.steps.sort_by_key(|step| step.at);
         plan
     }

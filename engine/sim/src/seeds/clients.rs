@@ -41,7 +41,8 @@ impl Run<'_> {
         let now = self.w.now;
         if !self.plan.managed.is_empty() && self.tick <= now {
             self.tick = now + TICK;
-            self.manage();
+            self.promote_managed();
+            self.loads.push(Load::new(now, 4, 500 * US, self.plan.seed ^ now));
             self.close_readers();
             (0..self.count()).for_each(|n| self.read_as_reader(n));
         }
@@ -87,7 +88,7 @@ impl Run<'_> {
 
     /// Each node acts on what its own engine shows, like a promoter: it tries a promotion if it sees no Primary, and its
     /// client exits after a forced demotion.
-    fn manage(&mut self) {
+    pub(super) fn promote_managed(&mut self) {
         // Each tick starts with another node.
         let first = (self.w.now / TICK) as usize;
         for i in 0..self.plan.managed.len() {
@@ -104,7 +105,6 @@ impl Run<'_> {
                 self.promote(n);
             }
         }
-        self.loads.push(Load::new(self.w.now, 4, 500 * US, self.plan.seed ^ self.w.now));
     }
 
     pub(super) fn open_reader(&mut self, n: usize) {

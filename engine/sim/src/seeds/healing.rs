@@ -33,23 +33,7 @@ impl Run<'_> {
         if self.w.trace {
             println!("{:>12.6} ### heal everything", self.w.now as f64 / 1e9);
         }
-        self.heal_links();
-        for l in self.w.links.values_mut() {
-            l.slow = [0; 2];
-        }
-        // A disk that the cluster has outgrown needs more room before it can be attached again.
-        let largest = self.w.nodes.iter().map(|n| n.config.sectors).max().unwrap_or(0);
-        for n in 0..self.count() {
-            self.w.nodes[n].drives.iter_mut().for_each(|drive| drive.failing = Failing::default());
-            self.w.nodes[n].metadata_slow = 0;
-            self.w.nodes[n].grow(largest);
-            self.closing.insert(n);
-            self.w.restart(n);
-            if self.w.core(n).is_some_and(|c| c.state().devs.values().any(|d| d.lets_other_volume_first)) {
-                self.w.command(n, Command::LetOtherVolumeFirst { vnr: VOLUME, waits: false });
-            }
-        }
-        self.resume_resyncs();
+        self.repair();
         let end = self.w.now + HEAL_NS;
         let mut intervene_at = self.w.now + INTERVENTION_TIMEOUT_NS;
         if self.w.nodes.iter().any(|n| n.config.kernel) {
@@ -89,21 +73,7 @@ impl Run<'_> {
                 self.w.fail(format!("stuck: the healed cluster does not become whole: {text}"));
                 return;
             }
-            // A Primary that lost quorum while another one took over has to give up.
-            let primaries: Vec<usize> = (0..self.count())
-                .filter(|n| self.w.core(*n).is_some_and(|c| c.state().role == Role::Primary))
-                .collect();
-            for n in &primaries {
-                let waits = |c: &Core| c.state().susp_fen || c.state().devs.values().any(|d| !d.quorum);
-                // The status names what it waits for, and the administrator does that.
-                let says_so = |c: &Core| {
-                    c.status().connections.iter().any(|c| c.waits_for == Some(WaitsFor::OwnDemotion))
-                };
-                let gives_up = |c: &Core| primaries.len() > 1 && waits(c) || says_so(c);
-                if self.w.core(*n).is_some_and(gives_up) {
-                    self.give_up(*n);
-                }
-            }
+            self.demote_replaced_primaries();
             if self.w.now >= intervene_at {
                 intervene_at = self.w.now + INTERVENTION_TIMEOUT_NS;
                 if self.w.is_guaranteed() {
@@ -112,33 +82,80 @@ impl Run<'_> {
                     self.intervene();
                 }
             }
-            // 8.4 does not compare two disks that are attached at the same time (`docs/kernels.md`).
-            let turn = (self.w.now / (5 * SECOND)) as usize % self.count();
-            for n in 0..self.count() {
-                let Some(c) = self.w.core(n) else { continue };
-                let s = c.state().clone();
-                if s.fail_io && s.role != Role::Primary {
-                    self.w.openers(n, 0);
-                }
-                if s.susp_user && !s.susp_fen {
-                    self.w.command(n, Command::ResumeIo(VOLUME));
-                }
-                for vnr in self.w.volumes().filter(|_| !self.plan.drbd84 || n == turn) {
-                    self.w.attach(n, vnr);
-                }
-                for m in (0..self.count()).filter(|m| *m != n) {
-                    if s.cstate(id(m)) == ConnState::StandAlone {
-                        self.check_disconnected_by_plan(n, m);
-                        // It was attached before it had room for what the others use.
-                        if self.in_use(n) < self.in_use(m) && s.disk(VOLUME) >= DiskState::Inconsistent {
-                            self.w.command(n, Command::Detach { vnr: VOLUME, force: false });
-                        }
-                        self.w.connect(n, m, false);
+            self.resume_everything();
+        }
+    }
+
+    pub(super) fn repairable(&self) -> Vec<usize> {
+        (0..self.count()).filter(|n| self.absent != Some(*n)).collect()
+    }
+
+    /// Ends the faults of links and disks, and starts the nodes.
+    pub(super) fn repair(&mut self) {
+        self.heal_links();
+        for l in self.w.links.values_mut() {
+            l.slow = [0; 2];
+        }
+        // A disk that the cluster has outgrown needs more room before it can be attached again.
+        let largest = self.w.nodes.iter().map(|n| n.config.sectors).max().unwrap_or(0);
+        for n in self.repairable() {
+            self.w.nodes[n].drives.iter_mut().for_each(|drive| drive.failing = Failing::default());
+            self.w.nodes[n].metadata_slow = 0;
+            self.w.nodes[n].grow(largest);
+            self.closing.insert(n);
+            self.w.restart(n);
+            if self.w.core(n).is_some_and(|c| c.state().devs.values().any(|d| d.lets_other_volume_first)) {
+                self.w.command(n, Command::LetOtherVolumeFirst { vnr: VOLUME, waits: false });
+            }
+        }
+        self.resume_resyncs();
+    }
+
+    /// A Primary that lost quorum while another one took over has to give up.
+    pub(super) fn demote_replaced_primaries(&mut self) {
+        let primaries: Vec<usize> = (0..self.count())
+            .filter(|n| self.w.core(*n).is_some_and(|c| c.state().role == Role::Primary))
+            .collect();
+        for n in &primaries {
+            let waits = |c: &Core| c.state().susp_fen || c.state().devs.values().any(|d| !d.quorum);
+            // The status names what it waits for, and the administrator does that.
+            let says_so =
+                |c: &Core| c.status().connections.iter().any(|c| c.waits_for == Some(WaitsFor::OwnDemotion));
+            let gives_up = |c: &Core| primaries.len() > 1 && waits(c) || says_so(c);
+            if self.w.core(*n).is_some_and(gives_up) {
+                self.give_up(*n);
+            }
+        }
+    }
+
+    /// Undoes what the plan has detached, disconnected, suspended or paused.
+    pub(super) fn resume_everything(&mut self) {
+        // 8.4 does not compare two disks that are attached at the same time (`docs/kernels.md`).
+        let turn = (self.w.now / (5 * SECOND)) as usize % self.count();
+        for n in 0..self.count() {
+            let Some(c) = self.w.core(n) else { continue };
+            let s = c.state().clone();
+            if s.fail_io && s.role != Role::Primary {
+                self.w.openers(n, 0);
+            }
+            if s.susp_user && !s.susp_fen {
+                self.w.command(n, Command::ResumeIo(VOLUME));
+            }
+            for vnr in self.w.volumes().filter(|_| !self.plan.drbd84 || n == turn) {
+                self.w.attach(n, vnr);
+            }
+            for m in (0..self.count()).filter(|m| *m != n) {
+                if s.cstate(id(m)) == ConnState::StandAlone {
+                    self.check_disconnected_by_plan(n, m);
+                    // It was attached before it had room for what the others use.
+                    if self.in_use(n) < self.in_use(m) && s.disk(VOLUME) >= DiskState::Inconsistent {
+                        self.w.command(n, Command::Detach { vnr: VOLUME, force: false });
                     }
+                    self.w.connect(n, m, false);
                 }
             }
-            self.resume_resyncs();
         }
+        self.resume_resyncs();
     }
 
     /// What a cluster without the guarantee may need from an administrator.
@@ -237,7 +254,7 @@ impl Run<'_> {
     }
 
     /// The users of a Primary lose what they did not flush, as in a crash.
-    fn give_up(&mut self, n: usize) {
+    pub(super) fn give_up(&mut self, n: usize) {
         let left_behind = self.w.left_behind(n);
         self.w.lost_a_copy(left_behind);
         self.demote(n);
