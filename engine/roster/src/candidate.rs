@@ -44,6 +44,12 @@ impl Candidate {
         Self { renews: true, ..Self::new(term) }
     }
 
+    /// The newest roster among the replies.
+    #[must_use]
+    pub fn newest(&self) -> Option<Roster> {
+        self.newest
+    }
+
     /// What to send to a voter, unless its promise counts already.
     #[must_use]
     pub fn request(&self, to: NodeId) -> Option<Request> {

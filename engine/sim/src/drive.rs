@@ -197,7 +197,17 @@ impl Drive {
     /// Whether [`Self::ledger`] has a vote, and is not that of a restored copy.
     #[must_use]
     pub fn has_record(&self) -> bool {
-        self.ledger().is_some_and(|ledger| ledger.voter().0.is_some() && ledger.serial >= self.restored_below)
+        self.can_vote_with(self.ledger())
+    }
+
+    /// The same for the state file, which has the record while the disk is detached.
+    #[must_use]
+    pub fn has_record_in_file(&self) -> bool {
+        self.can_vote_with(self.vote)
+    }
+
+    fn can_vote_with(&self, ledger: Option<Ledger>) -> bool {
+        ledger.is_some_and(|ledger| ledger.voter().0.is_some() && ledger.serial >= self.restored_below)
     }
 
     /// It has a record, and its disk is not a new one.

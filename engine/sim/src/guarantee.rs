@@ -5,6 +5,7 @@
 use crate::drive::Drive;
 use crate::exceptions::Excuse;
 use crate::node::{Reading, Request, RequestKind};
+use crate::plan::Outage;
 use crate::world::{World, node_id};
 use palisade_core::config::{Fencing, QuorumOption};
 use palisade_core::io::Command;
@@ -195,16 +196,22 @@ impl World {
         }
     }
 
-    /// Whether the records of the running nodes give them a majority and a holder.
-    pub(crate) fn has_majority_and_holder(&self, v: VolumeNr) -> bool {
-        let running: NodeMask =
-            (0..self.nodes.len()).filter(|n| self.core(*n).is_some()).map(node_id).collect();
-        let known = running.iter().filter_map(|n| self.nodes[n.idx()].drive(v).recorded_roster());
-        known.reduce(Roster::newer).is_some_and(|roster| {
-            roster.voters.and(running).and(self.nodes_whose_drive(v, Drive::has_record)).len() * 2
-                > roster.voters.len()
-                && !roster.holders.and(running).and(self.nodes_whose_drive(v, Drive::can_hold)).is_empty()
-        })
+    /// Whether the records give some nodes that can reach each other a majority and a holder of every volume.
+    pub(crate) fn can_recover_from(&self, outage: Outage) -> bool {
+        let suffice_without = |n: usize, v: VolumeNr| {
+            let mut votes = self.nodes_whose_drive(v, Drive::has_record).without(node_id(n));
+            if outage == Outage::Disks(n) && self.nodes[n].drive(v).has_record_in_file() {
+                votes = votes.with(node_id(n));
+            }
+            let holders = self.nodes_whose_drive(v, Drive::can_hold).without(node_id(n));
+            let running = self.nodes.iter().filter(|node| node.core.is_some());
+            let newest = running.filter_map(|node| node.drive(v).recorded_roster()).reduce(Roster::newer);
+            newest.is_some_and(|roster| {
+                votes.and(roster.voters).len() * 2 > roster.voters.len()
+                    && !holders.and(roster.holders).is_empty()
+            })
+        };
+        outage.nodes().into_iter().any(|n| self.volumes().all(|v| suffice_without(n, v)))
     }
 
     /// Why no node can know that its data is current, although all are connected.

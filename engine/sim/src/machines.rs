@@ -6,6 +6,7 @@ use crate::drive::Drive;
 use crate::history::stamp;
 use crate::link::Parcel;
 use crate::node::{PendingIo, Request, RequestKind};
+use crate::plan::Outage;
 use crate::world::{FrontOp, MS, What, World, end_of, node_id, pair};
 use palisade_core::io::{AdminId, BlockId, BlockOp, Command, Input};
 use palisade_core::tables::refusal::Refusal;
@@ -66,6 +67,9 @@ impl World {
 
     /// Attaches the backing device. Returns the command's number, 0 when it could not be issued.
     pub fn attach(&mut self, n: usize, vnr: VolumeNr) -> u64 {
+        if self.outage == Some(Outage::Disks(n)) {
+            return 0;
+        }
         let node = &mut self.nodes[n];
         if !node.diskful() || node.drive(vnr).attached || node.ios.values().any(|(v, _)| *v == vnr) {
             return 0;
@@ -205,7 +209,7 @@ impl World {
 
     /// Like [`Self::restart`]; without `disks` they are late, and have to be attached afterwards.
     pub fn boot(&mut self, n: usize, disks: bool) {
-        if self.nodes[n].core.is_some() {
+        if self.nodes[n].core.is_some() || self.outage == Some(Outage::Node(n)) {
             return;
         }
         for m in (0..self.nodes.len()).filter(|m| *m != n) {

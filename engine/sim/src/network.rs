@@ -1,6 +1,7 @@
 //! What links do: establishing, carrying packets, cutting, breaking.
 
 use crate::link::{Parcel, Session, Wired, stream_index};
+use crate::plan::Outage;
 use crate::world::{MS, US, What, World, end_of, node_id, pair};
 use anyhow::{Context, Result, bail};
 use bytes::{Bytes, BytesMut};
@@ -217,6 +218,7 @@ impl World {
 
     /// Cuts (or mends) one direction.
     pub fn set_cut(&mut self, from: usize, to: usize, cut: bool) {
+        let cut = cut || matches!(self.outage, Some(Outage::Link(a, b)) if pair(a, b) == pair(from, to));
         let direction = end_of(from, to);
         let key = pair(from, to);
         let kill = self.steady || self.rng.chance(50);

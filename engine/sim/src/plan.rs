@@ -50,8 +50,8 @@ pub enum Op {
     Crash(usize),
     /// Power loss of all nodes at once.
     CrashAll,
-    /// Power loss, and the node stays down until the others have had to work without it.
-    Outage(usize),
+    /// A fault that no step repairs. It lasts until the other nodes have had to recover in spite of it.
+    Outage(Outage),
     /// The process dies.
     Kill(usize),
     /// A dead node starts.
@@ -98,6 +98,28 @@ pub enum Op {
     OpenReader(usize),
     /// It exits as soon as its reads have returned.
     CloseReader(usize),
+}
+
+/// See [`Op::Outage`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Outage {
+    /// Power loss.
+    Node(usize),
+    /// Both directions lose everything.
+    Link(usize, usize),
+    /// The node's disks are detached by force, and are missing after a restart.
+    Disks(usize),
+}
+
+impl Outage {
+    /// The nodes of which one may be left out.
+    #[must_use]
+    pub fn nodes(self) -> [usize; 2] {
+        match self {
+            Self::Node(n) | Self::Disks(n) => [n, n],
+            Self::Link(a, b) => [a, b],
+        }
+    }
 }
 
 /// What happens to a disk.

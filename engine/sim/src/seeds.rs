@@ -10,7 +10,7 @@ use crate::drive::Failing;
 use crate::exceptions::{Excuse, Known, Tally};
 use crate::handlers::Cluster;
 use crate::node::{Node, NodeConfig, VOLUME};
-use crate::plan::{DiskOp, Op, Plan, Step};
+use crate::plan::{DiskOp, Op, Outage, Plan, Step};
 use crate::world::{FrontOp, MS, SECOND, World};
 use clients::Load;
 use palisade_core::config::{Fencing, QuorumOption};
@@ -114,8 +114,6 @@ struct Run<'a> {
     demoting: Option<usize>,
     /// The last Primary, if it was stopped as one.
     stopped: Option<usize>,
-    /// See [`Op::Outage`].
-    absent: Option<usize>,
     administrator: bool,
     loads: Vec<Load>,
     /// When the manager and the readers act next.
@@ -170,7 +168,6 @@ impl<'a> Run<'a> {
             eligible,
             demoting: None,
             stopped: None,
-            absent: None,
             administrator: false,
             loads: Vec::new(),
             tick: 0,
@@ -417,12 +414,8 @@ impl Run<'_> {
                     self.stop(n, true);
                 }
             }
-            Op::Outage(n) => {
-                self.absent = Some(n);
-                self.stop(n, true);
-            }
+            Op::Outage(outage) => self.begin_outage(outage),
             Op::Kill(n) => self.stop(n, false),
-            Op::Restart(n) | Op::RestartWithoutDisks(n) if self.absent == Some(n) => {}
             Op::Restart(n) => w.restart(n),
             Op::RestartWithoutDisks(n) => w.boot(n, false),
             Op::Disk(n, volume, op) => self.disk_step(n, VolumeNr(volume), op),
@@ -735,6 +728,7 @@ impl Run<'_> {
                     | Op::Resize(..)
                     | Op::Disk(..)
                     | Op::RestartWithoutDisks(_)
+                    | Op::Outage(Outage::Disks(_))
             )
         };
         let kernels = self.plan.drbd84 || self.plan.nodes.iter().any(|n| n.kernel);
@@ -756,7 +750,6 @@ fn target(op: Op) -> usize {
         | Op::Demote(n)
         | Op::Isolate(n)
         | Op::Crash(n)
-        | Op::Outage(n)
         | Op::Kill(n)
         | Op::Restart(n)
         | Op::Detach(n, _)
@@ -784,6 +777,7 @@ fn target(op: Op) -> usize {
         | Op::OpenReader(n)
         | Op::CloseReader(n)
         | Op::Verify(n, _) => n,
+        Op::Outage(outage) => outage.nodes()[0],
         Op::Load { .. } | Op::Write(_) | Op::HealAll | Op::CrashAll | Op::Grow(..) => 0,
     }
 }

@@ -6,6 +6,7 @@ use crate::handlers::{Call, Cluster};
 use crate::history::History;
 use crate::link::{Held, Link, Parcel, Session};
 use crate::node::{Node, NodeConfig, PendingIo, VOLUME};
+use crate::plan::Outage;
 use crate::rng::Rng;
 
 use palisade_core::RuleSet;
@@ -135,6 +136,8 @@ pub struct World {
     pub reads_excused: Option<Excuse>,
     /// Why two Primaries may complete writes in turns from here on.
     pub writers_excused: Option<Excuse>,
+    /// The fault that cannot be repaired yet.
+    pub outage: Option<Outage>,
     /// By node and line: since when it is counted, and how often it was logged.
     pub(crate) repeated: HashMap<(usize, String), (u64, u32)>,
     /// By all nodes together.
@@ -220,6 +223,7 @@ impl World {
             writer: (0, 0),
             reads_excused: None,
             writers_excused: None,
+            outage: None,
             repeated: HashMap::new(),
             lines_logged: 0,
             due: Vec::new(),

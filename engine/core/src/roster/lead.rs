@@ -105,14 +105,13 @@ impl Core {
         let promised = self.present(&self.st, v).iter().filter_map(|n| self.voter_of(n, v).promised()).max();
         let highest = promised.unwrap_or_default().max(newest.version.term);
         let term = self.leadership(v).map(|lead| lead.term);
-        // A new term is the only way to withdraw a proposal, because an absent node may have recorded it.
-        let outbid = term.is_none_or(|term| term < highest) || self.proposal_is_stuck(v);
-        if !primary && term.is_some() && (outbid || self.steward_is_done(v, newest)) {
+        let needs_term = term.is_none_or(|term| term < highest) || self.term_is_stuck(v, newest);
+        if !primary && term.is_some() && (needs_term || self.steward_is_done(v, newest)) {
             self.update_agreement(v, |a| a.lead = None);
             return self.roster_due(v);
         }
         let wanted = primary || term.is_none() && self.steward_is_due(v, newest);
-        if wanted && outbid && self.could_be_elected(v, newest) {
+        if wanted && needs_term && self.could_be_elected(v, newest) {
             let promotion = term.filter(|_| used).map_or_else(|| self.rng.next_u64(), |term| term.promotion);
             self.stand(v, promotion, highest.max(term.unwrap_or_default()).round);
         }
@@ -120,6 +119,16 @@ impl Core {
         self.elect(v, newest);
         self.tend_holders(v);
         self.tend_targets(v);
+    }
+
+    /// The term rests on a roster that at most absent nodes have recorded. A new term can do without that roster.
+    fn term_is_stuck(&self, v: VolumeNr, newest: Roster) -> bool {
+        match self.leadership(v).map(|lead| lead.office) {
+            Some(Office::Candidate(candidate)) => {
+                candidate.newest().is_some_and(|seen| seen.version > newest.version)
+            }
+            _ => self.proposal_is_stuck(v),
+        }
     }
 
     /// The present voters cannot decide this owner's proposal.

@@ -1,7 +1,7 @@
 //! The family of the clusters that people run: protocol C, protected by quorum or fencing, under a manager that promotes
 //! whenever it can. Faults overlap, and each is repaired some time later.
 
-use super::{Damage, DiskOp, NAMES, Op, Plan, Step};
+use super::{Damage, DiskOp, NAMES, Op, Outage, Plan, Step};
 use crate::bypass::Bypass;
 use crate::node::NodeConfig;
 use crate::rng::Rng;
@@ -79,7 +79,7 @@ impl Plan {
             let spread = [5 * MS, SECOND][rng.below(2) as usize];
             let near = faults.get(rng.below(faults.len() as u64) as usize).unwrap_or(&end);
             let at = near.saturating_sub(spread) + rng.below(2 * spread);
-            plan.steps.push(Step { at, op: Op::Outage(rng.below(plan.nodes.len() as u64) as usize) });
+            plan.steps.push(Step { at, op: Op::Outage(outage(&mut rng, &plan.nodes)) });
         }
         plan.steps.sort_by_key(|step| step.at);
         plan
@@ -201,12 +201,22 @@ fn steps(rng: &mut Rng, nodes: &[NodeConfig]) -> Vec<Step> {
     steps
 }
 
-/// A fault, and what repairs it.
-fn fault(rng: &mut Rng, nodes: &[NodeConfig]) -> Vec<Op> {
+/// Two different nodes, and one of them that has a disk.
+fn victims(rng: &mut Rng, nodes: &[NodeConfig]) -> (usize, usize, usize) {
     let count = nodes.len() as u64;
     let a = rng.below(count) as usize;
     let b = (a + 1 + rng.below(count - 1) as usize) % nodes.len();
-    let replica = if nodes[a].sectors > 0 { a } else { b };
+    (a, b, if nodes[a].sectors > 0 { a } else { b })
+}
+
+fn outage(rng: &mut Rng, nodes: &[NodeConfig]) -> Outage {
+    let (a, b, replica) = victims(rng, nodes);
+    [Outage::Node(a), Outage::Link(a, b), Outage::Disks(replica)][rng.below(3) as usize]
+}
+
+/// A fault, and what repairs it.
+fn fault(rng: &mut Rng, nodes: &[NodeConfig]) -> Vec<Op> {
+    let (a, b, replica) = victims(rng, nodes);
     let volume = rng.below(nodes[a].volumes.into()) as u16;
     let disk = |op| Op::Disk(replica, volume, op);
     let failure = |op| vec![disk(op), disk(DiskOp::Repair), disk(DiskOp::Attach)];

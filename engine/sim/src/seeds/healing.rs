@@ -86,10 +86,6 @@ impl Run<'_> {
         }
     }
 
-    pub(super) fn repairable(&self) -> Vec<usize> {
-        (0..self.count()).filter(|n| self.absent != Some(*n)).collect()
-    }
-
     /// Ends the faults of links and disks, and starts the nodes.
     pub(super) fn repair(&mut self) {
         self.heal_links();
@@ -98,7 +94,7 @@ impl Run<'_> {
         }
         // A disk that the cluster has outgrown needs more room before it can be attached again.
         let largest = self.w.nodes.iter().map(|n| n.config.sectors).max().unwrap_or(0);
-        for n in self.repairable() {
+        for n in 0..self.count() {
             self.w.nodes[n].drives.iter_mut().for_each(|drive| drive.failing = Failing::default());
             self.w.nodes[n].metadata_slow = 0;
             self.w.nodes[n].grow(largest);

@@ -1,35 +1,49 @@
-//! A node is still down after every other fault has ended. A majority with a holder has to work without it.
+//! One fault lasts after all others have ended. A majority with a holder has to recover in spite of it.
 
 use super::Run;
+use crate::plan::{DiskOp, Op, Outage};
 use crate::world::{FrontOp, SECOND};
+use palisade_core::Core;
 use palisade_core::status::{DeviceStatus, RosterState};
 use palisade_wire::enums::DiskState;
 
-/// Longest time until the other nodes are usable and UpToDate.
+/// Longest time until the unaffected nodes are usable and UpToDate.
 const RECOVERY_NS: u64 = 120 * SECOND;
 
 impl Run<'_> {
-    pub(super) fn outlast_outage(&mut self) {
-        if self.absent.is_some() && self.w.is_guaranteed() && !self.failed() {
-            self.w.say(|| "### repair the other nodes".to_owned());
-            self.repair();
-            if self.w.volumes().all(|v| self.w.has_majority_and_holder(v)) {
-                self.await_recovery();
-            }
+    pub(super) fn begin_outage(&mut self, outage: Outage) {
+        self.w.outage = Some(outage);
+        match outage {
+            Outage::Node(n) => self.step(Op::Crash(n)),
+            Outage::Link(a, b) => self.step(Op::Cut(a, b)),
+            Outage::Disks(n) => self.w.volumes().for_each(|v| self.disk_step(n, v, DiskOp::ForceDetach)),
         }
-        self.absent = None;
     }
 
-    fn await_recovery(&mut self) {
+    pub(super) fn outlast_outage(&mut self) {
+        if let Some(outage) = self.w.outage.filter(|_| self.w.is_guaranteed() && self.w.failure.is_none()) {
+            self.w.say(|| "### repair everything else".to_owned());
+            self.repair();
+            if self.w.can_recover_from(outage) {
+                self.await_recovery(outage);
+            }
+        }
+        self.w.outage = None;
+    }
+
+    fn await_recovery(&mut self, outage: Outage) {
         let end = self.w.now + RECOVERY_NS;
         while !self.failed() {
             self.resume_everything();
             self.w.run_for(2 * SECOND);
             self.close_readers();
             self.demote_replaced_primaries();
-            self.demote_primaries_without_their_writes();
+            self.demote_primaries_without_data(outage);
             self.promote_managed();
-            if self.others_are_up_to_date() && self.completes_writes() {
+            // Each volume has its own roster, so their holders may end up on opposite sides of a link.
+            let may_split = matches!(outage, Outage::Link(..)) && self.w.volumes().count() > 1;
+            let is_split = may_split && !self.w.can_recover_from(outage);
+            if is_split || self.others_are_up_to_date(outage) && self.completes_writes() {
                 return;
             }
             if self.w.now >= end {
@@ -39,19 +53,28 @@ impl Run<'_> {
         }
     }
 
-    /// Pacemaker does that because they have no quorum.
-    fn demote_primaries_without_their_writes(&mut self) {
-        let waits =
+    /// Pacemaker demotes every Primary that lacks quorum or data. Here, only one that has a reason may lack them.
+    fn demote_primaries_without_data(&mut self, outage: Outage) {
+        let awaits_unflushed =
             |d: &DeviceStatus| matches!(d.roster, Some(RosterState::InForce(view)) if view.awaits_unflushed);
         for n in self.w.primaries() {
-            if self.w.core(n).is_some_and(|c| c.status().devices.iter().any(waits)) {
+            let is_cut_off = |c: &Core| {
+                matches!(outage, Outage::Link(a, b) if a == n || b == n)
+                    && !self.w.volumes().all(|v| c.state().quorum(v) && c.state().data_accessible(v))
+            };
+            if self
+                .w
+                .core(n)
+                .is_some_and(|c| is_cut_off(c) || c.status().devices.iter().any(awaits_unflushed))
+            {
                 self.give_up(n);
             }
         }
     }
 
-    fn others_are_up_to_date(&self) -> bool {
-        let mut replicas = self.repairable().into_iter().map(|n| &self.w.nodes[n]).filter(|n| n.diskful());
+    fn others_are_up_to_date(&self, outage: Outage) -> bool {
+        let others = (0..self.count()).filter(|n| !outage.nodes().contains(n));
+        let mut replicas = others.map(|n| &self.w.nodes[n]).filter(|n| n.diskful());
         replicas.all(|node| self.w.volumes().all(|v| node.disk(v) == DiskState::UpToDate))
     }
 
