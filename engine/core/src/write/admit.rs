@@ -69,13 +69,15 @@ impl Core {
                 self.finish_block(v, w.id, r.clone());
             }
             if *r == BlockResult::IoError {
-                // Prepared but not submitted: nothing of them left this node.
-                let ready: Vec<u64> =
-                    self.devs.get_mut(&v).map(|d| d.ready.drain(..).collect()).unwrap_or_default();
-                for id in ready {
-                    self.abandon(id);
-                }
+                self.abandon_ready(v);
             }
+        }
+    }
+
+    /// Fails the writes that are prepared but not submitted: nothing of them left this node.
+    fn abandon_ready(&mut self, v: VolumeNr) {
+        for id in self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.ready)).unwrap_or_default() {
+            self.abandon(id);
         }
     }
 
@@ -134,6 +136,10 @@ impl Core {
     pub(crate) fn kick(&mut self, v: VolumeNr) {
         if self.io_must_fail() && self.is_primary() || self.has_reader(v) && self.reader_lacks_vote(v) {
             self.fail_waiting(&BlockResult::IoError);
+        }
+        if !self.is_primary() {
+            // They were still waiting for the activity log at the demotion.
+            self.abandon_ready(v);
         }
         if self.st.suspended() || !self.st.data_accessible(v) {
             let prepared = self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.ready)).unwrap_or_default();
