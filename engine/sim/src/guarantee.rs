@@ -144,7 +144,7 @@ impl World {
     /// What a Secondary has read is on every holder's stable storage, unless a Primary has written since the read was issued.
     pub(crate) fn check_read_is_final(&mut self, n: usize, req: &Request, stamps: &[u64]) {
         let v = req.vnr;
-        if self.nodes[n].front_end || self.nodes[n].era != req.era {
+        if req.on_primary || self.nodes[n].era != req.era {
             return;
         }
         let Some(roster) = self.newest_roster(v) else { return };

@@ -254,7 +254,7 @@ impl World {
     /// Issues a front-end request. Returns its number.
     pub fn request(&mut self, n: usize, vnr: VolumeNr, op: FrontOp) -> u64 {
         self.next += 1;
-        let (id, era) = (self.next, self.nodes[n].era);
+        let (id, era, on_primary) = (self.next, self.nodes[n].era, self.nodes[n].front_end);
         let history = &mut self.histories[usize::from(vnr.0)];
         let (kind, sector, count, op) = match op {
             FrontOp::Read { sector, count } => {
@@ -278,7 +278,9 @@ impl World {
             }
             FrontOp::Flush => (RequestKind::Flush, 0, 0, BlockOp::Flush),
         };
-        self.nodes[n].requests.insert(id, Request { kind, vnr, sector, count, issued: self.now, era });
+        self.nodes[n]
+            .requests
+            .insert(id, Request { kind, vnr, sector, count, issued: self.now, era, on_primary });
         if !self.bypasses(n, id, vnr, &op) {
             self.input(n, Input::Block { id: BlockId(id), vnr, op });
         }

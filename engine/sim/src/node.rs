@@ -137,6 +137,8 @@ pub struct Request {
     pub issued: u64,
     /// The term of office as Primary in which it was issued.
     pub era: u64,
+    /// That term had not ended yet.
+    pub on_primary: bool,
 }
 
 /// A reader's use of a volume. Times are in nanoseconds.

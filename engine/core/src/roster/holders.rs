@@ -36,15 +36,9 @@ impl Core {
 
     /// The node may lack a write from now on.
     pub(crate) fn lose(&mut self, n: NodeId, v: VolumeNr) {
-        let unflushed = match n == self.me {
-            true => self.agreement(v).is_some_and(|a| a.written > a.flushed),
-            false => self.writes.of(v).any(|r| r.completed && r.is_unconfirmed(n)),
-        };
+        self.note_unflushed(n, v);
         self.update_lead(v, |lead| {
-            let incarnation = lead.incarnations.remove(&n);
-            if let Some(incarnation) = incarnation.filter(|_| unflushed && lead.current().has(n)) {
-                lead.exposed.insert(n, incarnation);
-            }
+            lead.incarnations.remove(&n);
             (lead.admitting, lead.targets, lead.survey) =
                 (lead.admitting.without(n), lead.targets.without(n), None);
             let source = lead.source.take_if(|source| *source == n).is_some();
@@ -57,6 +51,21 @@ impl Core {
             }
         });
         self.roster_due(v);
+    }
+
+    /// The node is about to cease to be current. See [`super::Lead::exposed`].
+    fn note_unflushed(&mut self, n: NodeId, v: VolumeNr) {
+        let unflushed = match n == self.me {
+            true => self.agreement(v).is_some_and(|a| a.written > a.flushed),
+            false => self.writes.of(v).any(|r| r.completed && r.is_unconfirmed(n)),
+        };
+        self.update_lead(v, |lead| {
+            if let Some(incarnation) =
+                lead.incarnations.get(&n).filter(|_| unflushed && lead.current().has(n))
+            {
+                lead.exposed.insert(n, *incarnation);
+            }
+        });
     }
 
     // ----- changes of the roster -----
@@ -74,6 +83,8 @@ impl Core {
         let applies =
             change(&mut owner).is_ok() && (!proposes(&owner) || owner.can_decide(reachable, self.fenced(v)));
         if applies {
+            // A holder that is removed stays one if the proposal is never decided.
+            before.current().and(owner.current().not()).iter().for_each(|n| self.note_unflushed(n, v));
             self.update_lead(v, |lead| lead.office = Office::Owner(owner));
         }
         applies

@@ -1,6 +1,6 @@
 //! One fault lasts after all others have ended. A majority with a holder has to recover in spite of it.
 
-use super::Run;
+use super::{Run, SLOW_METADATA_NS};
 use crate::plan::{DiskOp, Op, Outage};
 use crate::world::{FrontOp, SECOND};
 use palisade_core::Core;
@@ -23,7 +23,12 @@ impl Run<'_> {
     pub(super) fn outlast_outage(&mut self) {
         if let Some(outage) = self.w.outage.filter(|_| self.w.is_guaranteed() && self.w.failure.is_none()) {
             self.w.say(|| "### repair everything else".to_owned());
+            let is_slow = self.w.nodes.iter().any(|node| node.metadata_slow > 0);
             self.repair();
+            if is_slow {
+                // A record that is still being written may remove a holder.
+                self.w.run_for(SLOW_METADATA_NS);
+            }
             if self.w.can_recover_from(outage) {
                 self.await_recovery(outage);
             }
