@@ -17,6 +17,8 @@ use std::time::Duration;
 const STEWARD_DELAY: Duration = Duration::from_millis(100);
 /// The same after the loss of a Primary, which may still run and return. A reader does not wait for it.
 const PRIMARY_RETURN: Duration = Duration::from_secs(30);
+/// How much longer a holder waits for each one with a lower ID, which may not reach the node that needs repair.
+const STEWARD_TURN: Duration = Duration::from_secs(10);
 const REPLACED: &str = "another node has taken over the volume in the meantime";
 
 #[derive(Clone, Copy, Debug)]
@@ -251,9 +253,9 @@ impl Core {
 
     fn steward_is_due(&mut self, v: VolumeNr, newest: Roster) -> bool {
         let busy = |n| self.flags_of(n, v).intersects(ReportFlags::LEADS | ReportFlags::SEES_PRIMARY);
-        let due = self.usable_holders(v, newest).iter().next() == Some(self.me)
-            && !self.present(&self.st, v).iter().any(busy)
-            && self.needs_repair(v, newest);
+        let rank = self.usable_holders(v, newest).iter().position(|n| n == self.me);
+        let due =
+            rank.is_some() && !self.present(&self.st, v).iter().any(busy) && self.needs_repair(v, newest);
         let away = self.lost_primary.as_ref().is_some_and(|lost| !self.st.connected(lost.node))
             && !self.a_read_waits(v);
         let now = self.now;
@@ -261,9 +263,9 @@ impl Core {
             a.needs_steward = due.then(|| a.needs_steward.unwrap_or(now));
             a.needs_steward
         });
-        since
-            .flatten()
-            .is_some_and(|since| self.has_come(v, since + if away { PRIMARY_RETURN } else { STEWARD_DELAY }))
+        let delay =
+            if away { PRIMARY_RETURN } else { STEWARD_DELAY } + STEWARD_TURN * rank.unwrap_or(0) as u32;
+        since.flatten().is_some_and(|since| self.has_come(v, since + delay))
     }
 
     fn steward_is_done(&self, v: VolumeNr, newest: Roster) -> bool {
