@@ -51,6 +51,10 @@ impl Diagnosis<'_> {
             return Vec::new();
         }
         match (peer.waits_for.as_deref(), peer.connection_state) {
+            (Some("peer-demotion"), ConnectionState::Connected) => {
+                let text = format!("{who} is Primary, but cannot reach any UpToDate disk.");
+                vec![problem(Level::Weak, &about, &format!("{who} has no data"), text, self.explain_on(peer))]
+            }
             (Some("peer-demotion"), _) => {
                 let text = format!(
                     "{who} was cut off as Primary. Stop everything that uses the resource on that node and \
@@ -132,7 +136,24 @@ impl Diagnosis<'_> {
             let text = format!("Volume {}: {}.{then}", device.volume, progress(peer, device));
             return Some(problem(Level::Busy, &about, &progress_short(peer, device), text, Vec::new()));
         }
+        // Any other local disk is reported itself.
+        if device.peer_disk_state == DiskState::Outdated
+            && (own.client || own.disk_state == DiskState::UpToDate)
+        {
+            let text = format!("Volume {} is Outdated on {who}.", device.volume);
+            return Some(problem(
+                Level::Weak,
+                &about,
+                &format!("{who} is Outdated"),
+                text,
+                self.explain_on(peer),
+            ));
+        }
         self.difference(peer, device)
+    }
+
+    fn explain_on(&self, peer: &ConnectionStatus) -> Vec<String> {
+        vec![format!("{}# palisade explain {}", peer.name, self.0.name)]
     }
 
     /// What a verify has found. A reconnect copies the Primary's blocks, good or bad, so it is advised without a condition

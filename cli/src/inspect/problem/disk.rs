@@ -92,6 +92,11 @@ impl Diagnosis<'_> {
                         "palisade drbdadm invalidate {about}   # only if that did not help: discards data \
                          that only this disk has"
                     ));
+                } else {
+                    remedy.push(format!(
+                        "palisade drbdadm primary --force {name}   # only if that did not help, and this \
+                         replica has the newest data"
+                    ));
                 }
                 Some(problem(Level::Weak, &about, "disk not UpToDate", text, remedy))
             }

@@ -126,7 +126,11 @@ impl<'r> Volume<'_, 'r> {
         let command = |id, verb| {
             format!("{}palisade drbdadm {verb} --force {}   # only {when}", self.on(id), resource.name)
         };
-        let promote = command(newest, "primary") + ": discards writes that this replica is missing";
+        let cost = match self.roster.newest {
+            Some(_) => ": discards writes that this replica is missing",
+            None => ": this disk is new or incomplete, so restore a backup afterwards",
+        };
+        let promote = command(newest, "primary") + cost;
         primaries.map(|(id, _)| command(id, "secondary")).chain([promote]).collect()
     }
 
@@ -362,6 +366,20 @@ mod tests {
         assert!(found.text.contains("returns with them: carol."), "{found:?}");
         let [_, demote] = &found.remedy[..] else { unreachable!() };
         assert!(demote.starts_with("palisade drbdadm secondary --force r0"), "{found:?}");
+    }
+
+    #[test]
+    fn forcing_a_new_disk_calls_for_a_backup() {
+        let roster = RosterStatus { holders: vec![0], ..RosterStatus::default() };
+        let [found] = &problems(["Inconsistent"; 2], true, roster)[..] else { unreachable!() };
+        assert!(found.remedy[0].ends_with("restore a backup afterwards"), "{found:?}");
+    }
+
+    #[test]
+    fn a_connected_replica_that_stays_outdated_is_reported() {
+        let roster = RosterStatus { holders: vec![0], usable: vec![0], ..RosterStatus::default() };
+        let [found] = &problems(["UpToDate", "Outdated"], true, roster)[..] else { unreachable!() };
+        assert_eq!(found.text, "Volume 0 is Outdated on bob.");
     }
 
     #[test]

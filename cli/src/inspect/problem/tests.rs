@@ -188,6 +188,12 @@ fn each_problem_names_what_ends_it() {
             &["bob# palisade drbdadm secondary r0"],
         ),
         (
+            |r| r.connections[0].waits_for = Some("peer-demotion".into()),
+            Level::Weak,
+            "bob is Primary, but cannot reach any UpToDate disk",
+            &["bob# palisade explain r0"],
+        ),
+        (
             |r| {
                 (r.role, r.devices[0].disk_state) = (Role::Secondary, DiskState::Outdated);
                 r.connections[0].connection_state = ConnectionState::Connecting;
