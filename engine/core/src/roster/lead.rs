@@ -253,11 +253,12 @@ impl Core {
 
     fn steward_is_due(&mut self, v: VolumeNr, newest: Roster) -> bool {
         let busy = |n| self.flags_of(n, v).intersects(ReportFlags::LEADS | ReportFlags::SEES_PRIMARY);
-        let rank = self.usable_holders(v, newest).iter().position(|n| n == self.me);
-        let due =
-            rank.is_some() && !self.present(&self.st, v).iter().any(busy) && self.needs_repair(v, newest);
         let away = self.lost_primary.as_ref().is_some_and(|lost| !self.st.connected(lost.node))
             && !self.a_read_waits(v);
+        let rank = self.usable_holders(v, newest).iter().position(|n| n == self.me);
+        let due = rank.is_some_and(|rank| rank == 0 || !away)
+            && !self.present(&self.st, v).iter().any(busy)
+            && self.needs_repair(v, newest);
         let now = self.now;
         let since = self.update_agreement(v, |a| {
             a.needs_steward = due.then(|| a.needs_steward.unwrap_or(now));
