@@ -46,7 +46,7 @@ fn a_problem_does_not_date_from_the_start_of_a_client() {
 #[test]
 fn each_problem_names_what_ends_it() {
     type Case = (fn(&mut ResourceStatus), Level, &'static str, &'static [&'static str]);
-    let cases: [Case; 27] = [
+    let cases: [Case; 28] = [
         (
             |r| r.connections[0].peer_devices[0].replication_state = palisade_control::ReplicationState::Off,
             Level::Weak,
