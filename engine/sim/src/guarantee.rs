@@ -204,8 +204,12 @@ impl World {
                 votes = votes.with(node_id(n));
             }
             let holders = self.nodes_whose_drive(v, Drive::can_hold).without(node_id(n));
-            let running = self.nodes.iter().filter(|node| node.core.is_some());
-            let newest = running.filter_map(|node| node.drive(v).recorded_roster()).reduce(Roster::newer);
+            let reachable = |m: usize| match outage {
+                Outage::Node(down) if down == m => None,
+                Outage::Disks(diskless) if diskless == m => self.nodes[m].drive(v).vote?.voter().roster(),
+                _ => self.nodes[m].drive(v).recorded_roster(),
+            };
+            let newest = (0..self.nodes.len()).filter_map(reachable).reduce(Roster::newer);
             newest.is_some_and(|roster| {
                 votes.and(roster.voters).len() * 2 > roster.voters.len()
                     && !holders.and(roster.holders).is_empty()
