@@ -11,6 +11,7 @@
 
 use crate::core::{Core, IoTag, Todo};
 use crate::resync::Ending;
+use crate::state::is_verify;
 use crate::twopc::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
@@ -155,6 +156,10 @@ impl Core {
         }
         for n in self.peers_at(v, |repl| repl == ReplState::SyncTarget).iter() {
             self.todo(Todo::CheckResyncEnd(n, v));
+        }
+        // A verify can take hours, and the resync cannot start beside it.
+        if let Some((source, _)) = order.filter(|(source, _)| is_verify(self.st.repl(*source, v))) {
+            self.force("roster", |s| s.set_repl(source, v, ReplState::Established));
         }
         let Some((source, _)) = order.filter(|(source, _)| self.is_to_resync_from(*source, v)) else {
             return;

@@ -47,6 +47,8 @@ pub(crate) struct Verify {
 /// A verify on either side. Positions are sectors.
 #[derive(Clone, Debug)]
 struct Run {
+    /// This side asks.
+    asks: bool,
     since: Time,
     start: u64,
     /// Behind the last one.
@@ -70,8 +72,9 @@ struct Run {
 }
 
 impl Run {
-    fn new(now: Time, range: Range<u64>, pace: Pace) -> Self {
+    fn new(now: Time, asks: bool, range: Range<u64>, pace: Pace) -> Self {
         Self {
+            asks,
             since: now,
             start: range.start,
             end: range.end,
@@ -186,7 +189,7 @@ impl Core {
             0..size
         };
         let start = range.start;
-        verify.running = Some(Run::new(now, range, pace));
+        verify.running = Some(Run::new(now, asks, range, pace));
         if asks {
             self.info((n, v), format!("Starting Online Verify from sector {start}"));
         }
@@ -199,7 +202,9 @@ impl Core {
         let expected = self.st.disk(v).min(self.st.pdsk(n, v)) < DiskState::UpToDate;
         let Some(p) = self.pds.get_mut(&(n, v)) else { return };
         let Some(run) = p.verify.running.take() else { return };
-        let complete = run.blocks.is_empty() && self.st.connected(n);
+        // The side that answers is not told where the verify is to stop.
+        let is_at_end = run.position >= run.end || !run.asks && !expected;
+        let complete = is_at_end && run.blocks.is_empty() && self.st.connected(n);
         p.verify.last = Some(VerifyEnd { at: self.now, complete, found: run.found });
         let reached = run.reached();
         p.verify.next = if reached < size { reached } else { 0 };

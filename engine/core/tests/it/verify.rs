@@ -230,6 +230,20 @@ fn a_verify_ends_with_the_link_the_disk_or_when_the_peer_becomes_inconsistent() 
     c.assert_heals();
 }
 
+#[test]
+fn a_verify_that_ends_between_two_questions_is_not_complete() {
+    let mut c = filled(3);
+    set_rate(&mut c, Some(RateConfig { plan_ahead: 0, resync_rate: 100, ..RateConfig::default() }));
+    c.ok(0, verify(1, None, None));
+    c.advance(SECOND);
+    c.ok(1, Command::Invalidate { vnr: V, from: Some(id(2)), reset_bitmap: true });
+    ends(&mut c);
+    for node in &c.nodes[..2] {
+        let last = node.core.status().connections[0].peer_devices[0].last_verify;
+        assert!(!last.unwrap().complete);
+    }
+}
+
 /// A third node, equal to both by its own bitmap, says that an area is in sync everywhere: it has not seen the
 /// difference.
 #[test]
