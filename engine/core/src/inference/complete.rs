@@ -3,6 +3,7 @@
 
 use super::equal::EqualBits;
 use crate::core::Core;
+use crate::device::Device;
 use crate::disk_event::DiskEvent;
 use crate::inference::told::PeerUuids;
 use crate::rule::Rule;
@@ -31,10 +32,10 @@ impl Core {
 
     fn is_newest_of_all(&self, v: VolumeNr) -> bool {
         let mut replicas = self.replicas_elsewhere().peekable();
-        // New metadata has no checksum yet, so one damaged flag can make a new disk Outdated.
-        let is_empty = |own: &UuidSet| is_just_created(own.current);
         (self.is_primary() || self.none_is_served(self.st.primary_peers(), v))
-            && !self.uuid_set(v).is_some_and(|own| is_empty(&own) || self.replaced_a_newer(&own))
+            // New metadata has no checksum yet, so one damaged flag can make a new disk Outdated.
+            && !self.devs.get(&v).is_some_and(Device::is_blank)
+            && !self.uuid_set(v).is_some_and(|own| self.replaced_a_newer(&own))
             && !self.knows_a_stranger(v)
             && replicas.peek().is_some()
             && replicas.all(|n| self.is_no_newer(n, v))
