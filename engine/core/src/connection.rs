@@ -264,6 +264,8 @@ pub(crate) struct Link {
     pub owes_ping_ack: bool,
     pub features_deadline: Option<Time>,
     pub tx_dagtag: Option<u64>,
+    /// The highest position in the peer's stream that it was told to be awaited here.
+    pub awaited_dagtag: u64,
     pub reads_served: BTreeMap<u64, (u64, u32, u64)>,
     /// Bytes received and not yet written or answered.
     pub buffered: u64,

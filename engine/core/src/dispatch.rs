@@ -73,6 +73,9 @@ impl Core {
             Packet::ConfirmStable(c) => self.got_confirm_stable(n, &c),
             Packet::PeerAck(a) => self.got_peer_ack(n, NodeMask(a.mask), a.dagtag),
             Packet::Dagtag(d) => self.got_dagtag(n, d.dagtag),
+            Packet::PeerDagtag(d) if c.link.roster && d.node_id == u32::from(self.me.get()) => {
+                self.got_awaited_position(d.dagtag);
+            }
             Packet::PeerDagtag(d) => self.got_peer_dagtag(n, d.node_id, d.dagtag),
             Packet::FlushRequests(f) => self.got_flush_requests(n, f.flush_sequence),
             Packet::FlushForward(f) => self.got_flush_forward(n, f.flush_sequence, f.initiator_node_id),

@@ -7,13 +7,14 @@
 //! only when it has got as far. So resync data is never older than what it replaces.
 //!
 //! This file has the state of a resync on either side, and passes its packets on. Each step has its own file, in the
-//! order `exchange`, `start`, `target` and `source`, `finish`.
+//! order `exchange`, `start`, `target` and `source`, `finish`. `position` has the wait for the Primary's stream.
 
 mod checksum;
 pub(crate) mod exchange;
 mod finish;
 mod granularity;
 mod pace;
+mod position;
 mod source;
 mod start;
 mod target;

@@ -10,10 +10,9 @@ use crate::core::{Core, IoTag, Todo};
 use crate::intervals::{Holder, overlap};
 use crate::io::{IoError, Stream};
 use crate::rule::Rule;
-use crate::twopc::Transaction;
 use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, VolumeNr, sectors};
 use bytes::Bytes;
-use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
+use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{BlockAck, BlockReq, DagtagReq, Data, DpFlags, Packet, UuidFlags};
 use std::ops::Range;
 
@@ -63,18 +62,6 @@ impl Core {
                 .insert(id, SourceRequest { asked: *r, phase: SourcePhase::Waiting, digest, data, thin });
         }
         self.serve_waiting(v);
-    }
-
-    /// This node has not received the Primary's stream up to that position, and will.
-    pub(crate) fn behind(&self, node: NodeId, dagtag: u64) -> bool {
-        // A node that connects as Primary or is promoted commits first, and writes before its verdict arrives here.
-        let announced = |t: &Transaction| t.initiator == node && t.wanted.role() == Some(Role::Primary);
-        let writes =
-            self.st.peer_role(node) == Role::Primary || self.transaction.as_ref().is_some_and(announced);
-        dagtag != 0
-            && node != self.me
-            && writes
-            && self.conns.get(&node).is_some_and(|c| c.received.dagtag < dagtag)
     }
 
     /// Something is being written in the range, or was received and will be.
@@ -144,6 +131,13 @@ impl Core {
 
     /// Reads for requests whose conditions are met.
     pub(crate) fn serve_waiting(&mut self, v: VolumeNr) {
+        let requests =
+            self.pds.iter().filter(|((_, pv), _)| *pv == v).flat_map(|(_, p)| p.link.source.values());
+        let positions =
+            requests.filter_map(|r| Some((NodeId::from_u32(r.asked.dagtag_node_id)?, r.asked.dagtag)));
+        if let Some((node, dagtag)) = positions.filter(|(node, dagtag)| self.behind(*node, *dagtag)).max() {
+            self.announce_wait(node, dagtag);
+        }
         let is_ready = |r: &SourceRequest| self.waits_for_writes(r) && !self.being_written(v, &r.range());
         let mut ready = Vec::new();
         for ((n, pv), p) in &self.pds {

@@ -165,26 +165,6 @@ impl Core {
         }
     }
 
-    /// The position in the Primary's stream that a source has to reach first (`spec/wire-protocol.md` §10.4).
-    pub(crate) fn position(&self) -> (NodeId, u64) {
-        if self.is_primary() {
-            return (self.me, self.transfer_log.dagtag());
-        }
-        let primary = self.st.primary_peers().iter().next();
-        primary
-            .and_then(|p| self.conns.get(&p).map(|c| (p, c.received.dagtag)))
-            .or_else(|| self.position_of_lost_primary())
-            .or_else(|| NodeId::new(0).map(|z| (z, 0)))
-            .unwrap_or((self.me, 0))
-    }
-
-    /// A Primary that this node has lost may still write to the source, which may not have all that this disk has.
-    fn position_of_lost_primary(&self) -> Option<(NodeId, u64)> {
-        let has_roster = self.devs.values().any(|d| d.agreement.is_in_force());
-        let lost = self.lost_primary.as_ref().filter(|lost| has_roster && !self.st.connected(lost.node))?;
-        Some((lost.node, lost.dagtag))
-    }
-
     /// The next run of dirty blocks from the cursor on: at most so many sectors but one block at least, and not across
     /// a multiple of `border` sectors.
     fn next_dirty(&mut self, n: NodeId, v: VolumeNr, largest: u64, border: u64) -> Option<(u64, u64)> {

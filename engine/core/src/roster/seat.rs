@@ -174,7 +174,7 @@ impl Core {
     // ----- reports -----
 
     /// The peers that understand reports, and have been told of the volumes.
-    pub(super) fn listeners(&self) -> NodeMask {
+    pub(crate) fn listeners(&self) -> NodeMask {
         let told = |n: NodeId, params_sent: bool| params_sent || self.st.connected(n);
         let listening =
             self.conns.values().filter(|c| c.link.roster && told(c.peer, c.link.handshake.params_sent));

@@ -205,6 +205,7 @@ impl Core {
         let (id, sectors, len, written) = (b.id, b.sectors, b.bytes(), b.written);
         let must_answer = b.theirs.is_none() && self.speaks_84(n);
         let being_written = self.being_written(v, &(sector..sector + sectors));
+        self.announce_wait(node, dagtag);
         if self.behind(node, dagtag) || must_answer && being_written || self.answer_yields(n, v) {
             return;
         }

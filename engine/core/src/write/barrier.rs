@@ -35,8 +35,8 @@ impl Core {
     }
 
     /// A peer that does not get every write would not learn how far the stream is. As source of a resync it would wait
-    /// for the position that its target has named (`resync/source.rs`).
-    fn tell_own_position(&mut self, n: NodeId) {
+    /// for the position that its target has named (`resync/position.rs`).
+    pub(crate) fn tell_own_position(&mut self, n: NodeId) {
         let Some(c) = self.conns.get_mut(&n) else { return };
         let dagtag = self.transfer_log.dagtag();
         if c.link.tx_dagtag.is_some_and(|told| told != dagtag) {

@@ -46,6 +46,16 @@ impl TransferLog {
         self.dagtag
     }
 
+    /// Continues the stream past a position that it has not reached. Returns whether it has moved. It goes past, because equal
+    /// positions stand for equal data. It ignores the upper half of the range, so that later writes cannot overflow.
+    pub fn skip_past(&mut self, dagtag: u64) -> bool {
+        let skips = self.dagtag < dagtag && dagtag < u64::MAX / 2;
+        if skips {
+            self.dagtag = dagtag + 1;
+        }
+        skips
+    }
+
     /// Of the oldest write whose peer-ack is not decided.
     pub fn oldest(&self) -> Option<u64> {
         self.entries.front().map(|e| e.dagtag)
