@@ -114,6 +114,31 @@ fn a_dead_server_with_twenty_volumes_is_replaced_under_load() {
 }
 
 #[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn a_replacement_does_not_succeed_without_quorum() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    create(&lab, "alice", "web", "--on alice,bob --tiebreaker charlie");
+    succeeds(&lab, "alice", "echo kept | dd of=/dev/drbd100 conv=fsync status=none");
+    healthy(&lab, "alice");
+    lab.power_cut("charlie").unwrap();
+
+    // The firewall keeps dave from being admitted as a voter before bob dies.
+    let firewall = "nft add table inet f; nft add chain inet f i '{ type filter hook input priority 0; }'; \
+                    nft add rule inet f i tcp dport 7700-7999 drop; nft add rule inet f i tcp sport 7700-7999 drop";
+    succeeds(&lab, "dave", firewall);
+    let replace = "palisade node replace charlie dave";
+    fails(&lab, "alice", replace, &["is a firewall blocking"]);
+    lab.power_cut("bob").unwrap();
+    succeeds(&lab, "dave", "nft delete table inet f");
+    fails(&lab, "alice", replace, &["'web' is unavailable without bob"]);
+
+    succeeds(&lab, "alice", "palisade drbdadm primary --force web");
+    succeeds(&lab, "alice", replace);
+    assert_eq!(succeeds(&lab, "alice", "head -c 4 /dev/drbd100"), "kept");
+}
+
+#[test]
 fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
     let _turn = Turn::take().unwrap();
     let lab = servers();

@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | [`plan`] | the checks, and what the new node gets; changes nothing |
 //! | [`progress`] | waits for the resyncs |
-//! | [`votes`] | whether the volume keeps quorum when a running node leaves |
+//! | [`votes`] | whether the volume has quorum after a node has joined, and keeps it when a running node leaves |
 
 mod plan;
 mod progress;
@@ -98,6 +98,7 @@ pub fn complete(plans: &[Plan]) -> Result<()> {
         let layout = edit::read(view.name(), &edit::apply(view.name(), &view.text, &join.edits)?)?;
         wait_joined(view, &layout, &join.host).map_err(|why| roll_back(view, join, why))?;
     }
+    joins().try_for_each(|(view, _)| votes::wait_quorum(view))?;
     let replicas = joins().filter(|(_, join)| join.has_disk);
     let replicas = replicas.map(|(view, join)| Ok((view.nodes.get(&join.host)?, view.name())));
     progress::wait_synced(Errors::try_collect(replicas)?)?;

@@ -1,4 +1,4 @@
-//! Keeps a running node in its volume while the others need its vote.
+//! Checks that a volume has quorum after a node has joined, and keeps a running node in it while the others need its vote.
 //!
 //! The engines retire a voter only after it has left the configuration, and that decision needs a majority of the voters that
 //! still include it. Without one, the volume would stop.
@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Error, Result, anyhow};
+use anyhow::{Error, Result, anyhow, bail};
 use palisade_control::ResourceStatus;
 use palisade_os::Deadline;
 use palisade_roster::{NodeId, NodeMask, Roster};
@@ -18,6 +18,26 @@ use crate::manage::volume::{POLL_INTERVAL, is_connected, state};
 
 /// How long the voters may take to change. Without a Primary, they first wait for a lost one to return.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Waits until a current replica has quorum. Another node may have failed, and a new one cannot vote before a majority admits it.
+pub fn wait_quorum(view: &View) -> Result<()> {
+    let (name, deadline) = (view.name(), Deadline::after(ADMISSION_TIMEOUT));
+    loop {
+        let view = view.again()?;
+        let Err(why) = view.current_replica(&[]) else { return Ok(()) };
+        if deadline.is_over() {
+            let missing = missing(&view);
+            if missing.is_empty() {
+                bail!("{why}, then repeat the command");
+            }
+            bail!(
+                "'{name}' is unavailable without {}; bring it back, or if it is permanently lost, force a replica as 'palisade explain {name}' shows; then repeat the command",
+                listed(missing)
+            );
+        }
+        deadline.sleep(POLL_INTERVAL);
+    }
+}
 
 /// Predicts [`wait_dispensable`] before anything changes. `added` is the new node, with whether it gets a disk.
 pub fn check_planned(view: &View, leaver: &str, added: Option<(&str, bool)>) -> Result<()> {
@@ -76,9 +96,13 @@ fn can_go_on(roster: Roster, votes: NodeMask) -> bool {
     roster.decided && roster.is_quorum(votes, None) && !roster.holders.and(votes).is_empty()
 }
 
+/// The members that no engine is connected to.
+fn missing(view: &View) -> Vec<&String> {
+    view.layout.members.iter().map(|member| &member.host).filter(|host| !view.is_seen(host)).collect()
+}
+
 fn refusal(view: &View, leaver: &str) -> Error {
-    let missing: Vec<&String> =
-        view.layout.members.iter().map(|member| &member.host).filter(|host| !view.is_seen(host)).collect();
+    let missing = missing(view);
     let why = format!("'{}' would lose quorum without {leaver}", view.name());
     if missing.is_empty() {
         return anyhow!("{why}; see 'palisade explain {}', then repeat the command", view.name());
