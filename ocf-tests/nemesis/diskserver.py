@@ -66,7 +66,8 @@ def main() -> None:
     except EOFError:
         pass
     except OSError as error:
-        if error.errno != errno.ENODEV:  # the loop device has released the file
+        # The loop device has released the file. A read that is under way at that moment is aborted.
+        if error.errno not in (errno.ENODEV, errno.ECONNABORTED):
             raise
 
 
