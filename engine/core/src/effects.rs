@@ -51,6 +51,9 @@ impl Core {
         let unconfirmed = self.note_lost_peers(old);
         self.links_change(old);
         self.note_disks_of_peers(old);
+        for n in old.primary_peers().and(self.st.primary_peers().not()).iter() {
+            self.vnrs().into_iter().for_each(|v| self.withdraw_inferred_marks(n, v));
+        }
         self.note_lost_data(old);
         self.count_in_unproven();
         self.fencing_effects(old);

@@ -382,7 +382,7 @@ pub enum Rule {
     /// A target is not done before its source has begun. What is written in between arrives as notes only.
     TargetWaitsForSourceToBegin,
     /// What differs between two current replicas of a Primary is marked towards the Primary as well. Its copy is the
-    /// right one, and both get it at the next connect.
+    /// right one, and both get it at the next connect. The marks are withdrawn when it is demoted.
     DifferenceMarkedForPrimary,
     /// No verify begins while two nodes compare how far they got in a lost Primary's stream, or while this disk is
     /// resynced. It would end at once on one side only, or mark what is about to be resynced.

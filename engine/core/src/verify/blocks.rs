@@ -358,6 +358,7 @@ impl Core {
             bitmap.set_out_of_sync(slot, range.clone());
             let touched = bitmap.bits_touching(range.clone());
             blocks = touched.end - touched.start;
+            self.update_peer_device(n, v, |p| p.verify.inferred = 0);
             self.mark_towards_primary(n, v, &range);
             self.write_bitmap(v);
         }
@@ -390,7 +391,10 @@ impl Core {
         for m in primaries.iter().filter(has_it).collect::<Vec<_>>() {
             let Some((bitmap, slot)) = self.bitmap_slot(m, v) else { continue };
             let marked = bitmap.set_out_of_sync(slot, range.clone());
-            self.update_peer_device(m, v, |p| p.verify.found += marked);
+            self.update_peer_device(m, v, |p| {
+                p.verify.found += marked;
+                p.verify.inferred += marked;
+            });
         }
     }
 

@@ -23,8 +23,8 @@ use crate::tables::refusal::{ConfigError, Refusal};
 use crate::twopc::Change;
 use crate::types::{NodeId, Time, VolumeNr};
 use blocks::Block;
-use palisade_wire::Packet;
 use palisade_wire::enums::{DiskState, ReplState};
+use palisade_wire::{Packet, UuidFlags};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -40,6 +40,8 @@ pub(crate) struct Verify {
     stop: Option<u64>,
     /// Blocks found different and not resynced since.
     found: u64,
+    /// Those of them that were marked only because this peer was Primary, by a verify with another peer.
+    inferred: u64,
     running: Option<Run>,
     pub(crate) last: Option<VerifyEnd>,
 }
@@ -103,7 +105,7 @@ impl Run {
 
 impl Verify {
     pub(crate) fn forget_found(&mut self) {
-        self.found = 0;
+        (self.found, self.inferred) = (0, 0);
     }
 
     pub fn status(&self, now: Time) -> Option<VerifyStatus> {
@@ -273,6 +275,20 @@ impl Core {
         for ((n, v), p) in &mut self.pds {
             let l = self.devs.get(v).and_then(|d| d.ldev.as_ref());
             p.verify.found = p.verify.found.min(l.map_or(0, |l| l.bits_towards(*n)));
+            p.verify.inferred = p.verify.inferred.min(p.verify.found);
+        }
+    }
+
+    /// A peer has become Secondary. Marks for a Primary ask for its blocks, but between Secondaries they would send this
+    /// node's, which may be the damaged ones.
+    pub(crate) fn withdraw_inferred_marks(&mut self, n: NodeId, v: VolumeNr) {
+        let inferred = self.pds.get(&(n, v)).map_or(0, |p| p.verify.inferred);
+        let are_current =
+            self.st.disk(v) == DiskState::UpToDate && self.st.rests_beside(n, v, DiskState::UpToDate);
+        if inferred > 0 && inferred == self.bits_towards(n, v) && are_current {
+            self.update_peer_device(n, v, |p| p.verify.forget_found());
+            self.clear_slot(n, v);
+            self.send_uuids(n, v, UuidFlags::empty(), 0);
         }
     }
 
