@@ -175,10 +175,11 @@ impl Diagnosis<'_> {
             .replicas(volume)
             .filter(|(other, replica)| other.name != *who && is_comparable(replica))
             .collect();
-        // Two Secondaries that differ also mark the blocks for their Primary, which says nothing about its disk.
+        // Two Secondaries that differ also mark the blocks for their Primary, which says nothing about its disk. The marks
+        // outlast a Primary that fails.
+        let has_found = self.0.connections.iter().any(|peer| self.verify_found_difference(peer, volume));
         let is_inferred = |peer: &ConnectionStatus| {
-            peer.peer_role == Role::Primary
-                && self.0.history.is_some()
+            (peer.peer_role == Role::Primary && self.0.history.is_some() || has_found)
                 && !self.verify_found_difference(peer, volume)
         };
         let agrees = |(other, replica): &(&ConnectionStatus, &PeerDeviceStatus)| {
@@ -232,8 +233,8 @@ impl Diagnosis<'_> {
             (text, vec![here])
         } else {
             let text = format!(
-                "{found} The log lists the blocks; check which replica is correct. Reconnecting overwrites \
-                 one replica with the other, correct or not: the Primary wins, or else the lower node-id."
+                "{found} The log lists the blocks; check which replica is correct. Reconnecting may overwrite \
+                 one replica with the other, correct or not."
             );
             (text, vec![there, here])
         };
@@ -266,7 +267,7 @@ impl Diagnosis<'_> {
     }
 
     fn last_verify(&self, peer: &ConnectionStatus, volume: u16) -> Option<&Verified> {
-        self.0.history.as_ref()?.peers.get(&peer.peer_node_id)?.verified.get(&volume)
+        self.0.history.as_ref()?.last_verify(peer.peer_node_id, volume)
     }
 
     /// A resync that does not go on.

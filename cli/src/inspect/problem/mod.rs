@@ -77,7 +77,7 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
         found.extend(resource.connections.iter().flat_map(|peer| diagnosis.connection(peer)));
         found.extend(resource.devices.iter().filter_map(|device| diagnosis.disk(device)));
     }
-    found.iter_mut().for_each(|problem| problem.since = began(resource, &problem.about));
+    found.iter_mut().for_each(|problem| problem.since = began(resource, problem));
     // Not before: the age of a disk's state is not the age of these.
     if blocked.is_empty() {
         found.extend(diagnosis.abstentions());
@@ -93,13 +93,14 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
     found
 }
 
-/// When the state began that a problem is about. One of the whole resource began when its first peer was lost.
-fn began(resource: &ResourceStatus, about: &str) -> Option<u64> {
+/// When the state began that a problem is about. One of the whole resource began when its first peer was lost, but
+/// quorum lasted until the last one was.
+fn began(resource: &ResourceStatus, problem: &Problem) -> Option<u64> {
     let history = resource.history.as_ref()?;
     let away = |peer: &ConnectionStatus| {
         history.peers.get(&peer.peer_node_id).filter(|known| !known.together).map(|known| known.since)
     };
-    match about.strip_prefix(&resource.name)?.split_at_checked(1) {
+    match problem.about.strip_prefix(&resource.name)?.split_at_checked(1) {
         Some((":", name)) => away(resource.connections.iter().find(|peer| peer.name == name)?),
         Some(("/", volume)) => {
             // The disk of a client never changes its state.
@@ -107,6 +108,7 @@ fn began(resource: &ResourceStatus, about: &str) -> Option<u64> {
             history.disks.get(&device.volume).map(|(_, since)| *since)
         }
         _ if resource.suspended_user => None,
+        _ if problem.short == NO_QUORUM => resource.connections.iter().filter_map(away).max(),
         _ => resource.connections.iter().filter_map(away).min(),
     }
 }
@@ -139,6 +141,9 @@ pub fn of_tiebreaker(resource: &ResourceStatus) -> Vec<Problem> {
     .chain(Diagnosis(resource).abstentions())
     .collect()
 }
+
+/// The summary of a resource or volume without quorum.
+const NO_QUORUM: &str = "no quorum";
 
 /// The summary of [`interrupted`].
 pub const INTERRUPTED: &str = "command interrupted";

@@ -181,7 +181,7 @@ impl Diagnosis<'_> {
                 )
             }
         };
-        Some(problem(Level::Bad, name, "no quorum", text, remedy))
+        Some(problem(Level::Bad, name, super::NO_QUORUM, text, remedy))
     }
 
     /// A Primary that can neither read nor write.

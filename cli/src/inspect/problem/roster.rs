@@ -221,7 +221,7 @@ impl<'r> Volume<'_, 'r> {
         let mut remedy = self.diagnosis.meet(&away);
         remedy.extend(self.reattach(&self.roster.abstaining));
         remedy.extend(self.force("if no other node can come back"));
-        Some(self.bad("no quorum", format!("No quorum: {abstentions}.{missing}"), remedy))
+        Some(self.bad(super::NO_QUORUM, format!("No quorum: {abstentions}.{missing}"), remedy))
     }
 
     fn needs_fence(&self) -> Option<Problem> {

@@ -32,6 +32,21 @@ fn the_engine_remembers_when_a_problem_began() {
 }
 
 #[test]
+fn quorum_is_missing_since_the_last_peer_was_lost() {
+    let found = told(|r| {
+        r.connections[0].connection_state = ConnectionState::Connecting;
+        r.connections.push(ConnectionStatus {
+            name: "charlie".into(),
+            peer_node_id: 2,
+            ..r.connections[0].clone()
+        });
+        r.devices[0].quorum = false;
+        r.history = serde_json::from_str(r#"{"peers": {"1": {"since": 7}, "2": {"since": 50}}}"#).unwrap();
+    });
+    assert_eq!((found[0].short.as_str(), found[0].since), ("no quorum", Some(50)));
+}
+
+#[test]
 fn a_problem_does_not_date_from_the_start_of_a_client() {
     let found = told(|r| {
         (r.devices[0].client, r.devices[0].disk_state) = (true, DiskState::Diskless);
@@ -378,30 +393,31 @@ fn a_reconnect_is_advised_only_if_a_third_replica_confirms_the_primary() {
 }
 
 #[test]
-fn a_secondary_is_outvoted_only_by_a_verify_with_its_primary() {
-    let texts = |primary_differed: u64| {
+fn a_secondary_is_outvoted_only_by_a_verify_with_every_peer() {
+    let texts = |peer_role: Role, charlie_differed: u64| {
         let found = told(|r| {
             r.role = Role::Secondary;
             r.connections[0].peer_devices[0].out_of_sync = 4;
-            let (name, peer_role) = ("charlie".into(), Role::Primary);
             r.connections.push(ConnectionStatus {
-                name,
+                name: "charlie".into(),
                 peer_node_id: 2,
                 peer_role,
                 ..r.connections[0].clone()
             });
             let verified = |differed| serde_json::json!({"verified": {"0": {"at": 7, "complete": true, "differed": differed}}});
-            let peers = serde_json::json!({"1": verified(4), "2": verified(primary_differed)});
+            let peers = serde_json::json!({"1": verified(4), "2": verified(charlie_differed)});
             r.history = serde_json::from_value(serde_json::json!({ "peers": peers })).unwrap();
         });
         found.into_iter().map(|problem| problem.text).collect::<Vec<_>>().join("\n")
     };
-    assert!(texts(4).contains("the local disk is probably the bad one"));
-    let text = texts(0);
-    assert!(
-        text.contains("out of sync with bob") && !text.contains("charlie") && !text.contains("probably"),
-        "{text}"
-    );
+    for role in [Role::Primary, Role::Secondary] {
+        assert!(texts(role, 4).contains("the local disk is probably the bad one"));
+        let text = texts(role, 0);
+        assert!(
+            text.contains("out of sync with bob") && !text.contains("charlie") && !text.contains("probably"),
+            "{text}"
+        );
+    }
 }
 
 #[test]
