@@ -75,6 +75,7 @@ fn no_command_destroys_what_is_in_its_way() {
     snapshot(&site);
     relocate(&site);
     undecided(&site);
+    unresolved_verify(&site);
     small_tiebreaker(&site);
     delete(&site);
     containers(&site);
@@ -282,6 +283,18 @@ fn undecided(site: &PoolServers) {
     assert!(site.volume("remove-replica odd bob --force").contains("/var/lib/volumes/odd was kept"));
     assert_eq!(site.run("bob", "head -c 4 /var/lib/volumes/odd"), "good");
     site.volume("delete odd --yes");
+}
+
+fn unresolved_verify(site: &PoolServers) {
+    site.volume("create pair --size 8M --on alice,bob");
+    site.volume("set pair verify-alg=crc32c");
+    site.run("alice", "echo bad | dd of=/var/lib/volumes/pair bs=4k seek=10 conv=notrunc,fsync status=none");
+    site.run("alice", "palisade drbdadm verify pair");
+    until("the verify", || {
+        shell(&site.0, "alice", "palisade explain pair").out.contains("Online verify found")
+    });
+    site.refused("volume grow pair 12M", "a verify found that 'pair' differs");
+    site.volume("delete pair --yes");
 }
 
 fn small_tiebreaker(site: &PoolServers) {
