@@ -166,6 +166,16 @@ mod tests {
     }
 
     #[test]
+    fn the_stream_skips_only_forward_and_not_to_a_position_that_could_overflow() {
+        let mut log = log(2);
+        assert!(!log.skip_past(16));
+        assert!(log.skip_past(100));
+        assert!(!log.skip_past(u64::MAX));
+        assert!(!log.skip_past(u64::MAX / 2));
+        assert_eq!(log.append(8), 109);
+    }
+
+    #[test]
     fn who_is_gone_hears_nothing() {
         let mut log = log(2);
         log.settled(8, AB, B.mask());
