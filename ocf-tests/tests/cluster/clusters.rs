@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{booted, fails, interrupt, servers, shows, some_servers, succeeds};
+use crate::servers::{
+    add_firewall, booted, fails, interrupt, remove_firewall, servers, shows, some_servers, succeeds,
+};
 use palisade_ocf_tests::{Lab, Turn};
 
 const CREATE: &str = "palisade cluster create alice bob charlie";
@@ -24,9 +26,8 @@ fn a_cluster_is_created_changed_and_destroyed() {
     let resource = r#"cibadmin -C -o resources -X '<primitive id="mine" class="ocf" provider="pacemaker" type="Dummy"/>'"#;
     succeeds(&lab, "bob", &format!("{theirs}; {resource}; systemctl start corosync"));
     succeeds(&lab, "alice", "mv /usr/sbin/pacemakerd /root/");
-    let firewall = "nft add table inet f; nft add chain inet f i '{ type filter hook input priority 0; }'; \
-                    nft add rule inet f i udp dport 5405 drop";
-    succeeds(&lab, "charlie", &format!("{firewall}; mv /root/.ssh/id_ed25519 /root/key"));
+    add_firewall(&lab, "charlie", &["udp dport 5405"]);
+    succeeds(&lab, "charlie", "mv /root/.ssh/id_ed25519 /root/key");
     let reasons = [
         "nobody: ssh:",
         "alice: missing packages: pacemaker",
@@ -38,7 +39,8 @@ fn a_cluster_is_created_changed_and_destroyed() {
     assert_eq!(succeeds(&lab, "bob", "cat /etc/corosync/corosync.conf"), PLACEHOLDER);
     succeeds(&lab, "alice", "mv /root/pacemakerd /usr/sbin/; test ! -e /etc/corosync/authkey");
     succeeds(&lab, "bob", theirs);
-    succeeds(&lab, "charlie", "nft delete table inet f; mv /root/key /root/.ssh/id_ed25519");
+    remove_firewall(&lab, "charlie");
+    succeeds(&lab, "charlie", "mv /root/key /root/.ssh/id_ed25519");
     fails(&lab, "alice", "palisade cluster create alice bob", &["--fence-devices", "add a third node"]);
 
     let create = format!("{CREATE} --network 10.43.70.0/24 --network 10.43.71.0/24");

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{booted, fails, shell, shows, some_servers, succeeds};
+use crate::servers::{add_firewall, booted, fails, remove_firewall, shell, shows, some_servers, succeeds};
 use palisade_ocf_tests::{Lab, Turn};
 
 const CLIENT: &str = "export PGHOST=10.43.70.100 PGUSER=postgres PGPASSWORD=secret PGCONNECT_TIMEOUT=2";
@@ -65,19 +65,9 @@ fn a_fenced_node_completes_no_write_and_rejoins_by_itself() {
     shows(&lab, "charlie", "palisade service list", &format!("running  {survivor}"));
     assert_eq!(shell(&lab, "charlie", &format!("fence_palisade -o status -n {frozen}")).code, Some(2));
     assert!(shell(&lab, survivor, "palisade explain db").out.contains("was fenced by fence_palisade"));
-    succeeds(
-        &lab,
-        "charlie",
-        "nft add table inet f; nft add chain inet f i '{ type filter hook input priority 0; }'",
-    );
-    succeeds(
-        &lab,
-        survivor,
-        "nft add table inet f; nft add chain inet f i '{ type filter hook input priority 0; }'",
-    );
     let address = if frozen == "alice" { "10.43.70.11" } else { "10.43.70.12" };
     for node in ["charlie", survivor] {
-        succeeds(&lab, node, &format!("nft add rule inet f i ip saddr {address} udp dport 5405 drop"));
+        add_firewall(&lab, node, &[&format!("ip saddr {address} udp dport 5405")]);
         // It outlasts a new `connect`, although the replication network works.
         assert!(shell(&lab, node, "palisade drbdadm adjust db").err.contains("it is fenced"));
     }
@@ -92,7 +82,7 @@ fn a_fenced_node_completes_no_write_and_rejoins_by_itself() {
 
     succeeds(&lab, &frozen, "pkill -CONT pacemaker-execd");
     for node in ["charlie", survivor] {
-        succeeds(&lab, node, "nft delete table inet f");
+        remove_firewall(&lab, node);
     }
     rejoined(&lab, &frozen);
     // It rejoins with outdated state, so Pacemaker may restart the service.

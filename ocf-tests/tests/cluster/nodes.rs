@@ -3,7 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    Load, NODES, fails, healthy, interrupt, power_on, servers, shell, shows, some_servers, succeeds,
+    Load, NODES, add_firewall, fails, healthy, interrupt, power_on, remove_firewall, servers, shell, shows,
+    some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -124,13 +125,11 @@ fn a_replacement_does_not_succeed_without_quorum() {
     lab.power_cut("charlie").unwrap();
 
     // The firewall keeps dave from being admitted as a voter before bob dies.
-    let firewall = "nft add table inet f; nft add chain inet f i '{ type filter hook input priority 0; }'; \
-                    nft add rule inet f i tcp dport 7700-7999 drop; nft add rule inet f i tcp sport 7700-7999 drop";
-    succeeds(&lab, "dave", firewall);
+    add_firewall(&lab, "dave", &["tcp dport 7700-7999", "tcp sport 7700-7999"]);
     let replace = "palisade node replace charlie dave";
     fails(&lab, "alice", replace, &["is a firewall blocking"]);
     lab.power_cut("bob").unwrap();
-    succeeds(&lab, "dave", "nft delete table inet f");
+    remove_firewall(&lab, "dave");
     fails(&lab, "alice", replace, &["'web' is unavailable without bob"]);
 
     succeeds(&lab, "alice", "palisade drbdadm primary --force web");

@@ -33,6 +33,22 @@ pub fn succeeds(lab: &Lab, node: &str, line: &str) -> String {
     ran.out
 }
 
+/// Drops the incoming packets that match one of these nftables expressions, until [`remove_firewall`].
+pub fn add_firewall(lab: &Lab, node: &str, matches: &[&str]) {
+    succeeds(
+        lab,
+        node,
+        "nft add table inet f; nft add chain inet f i '{ type filter hook input priority 0; }'",
+    );
+    for expression in matches {
+        succeeds(lab, node, &format!("nft add rule inet f i {expression} drop"));
+    }
+}
+
+pub fn remove_firewall(lab: &Lab, node: &str) {
+    succeeds(lab, node, "nft delete table inet f");
+}
+
 /// Runs a line that has to fail with all these reasons.
 #[track_caller]
 pub fn fails(lab: &Lab, node: &str, line: &str, reasons: &[&str]) {
