@@ -36,6 +36,8 @@ pub struct LoadedConfig {
     pub plans: Vec<Plan>,
     /// What is odd, and wrong for nobody.
     pub notices: Vec<String>,
+    /// A file has a resource, for any host.
+    has_resources: bool,
 }
 
 impl ConfigSource {
@@ -54,7 +56,11 @@ impl ConfigSource {
             wrong.extend(loaded.too_many());
             wrong.extend(loaded.same_addresses());
         }
-        if wrong.is_empty() && loaded.plans.is_empty() {
+        // `palisade volume` adds the first resource to the usual file, and removes the last one, while the service runs.
+        let awaits_volumes = self.path.is_none() && !loaded.has_resources;
+        if wrong.is_empty() && awaits_volumes {
+            loaded.notices.push("No resources are configured, so there is nothing to vote for.".to_owned());
+        } else if wrong.is_empty() && loaded.plans.is_empty() {
             wrong.push(format!(
                 "No resource has a section for this host, '{}'. Add 'on {} {{ ... disk none; }}' to each \
                  resource that needs its vote, or use --host to specify its name in the configuration.",
@@ -141,6 +147,7 @@ fn one_file(
     };
     let telling = config.notices.iter().filter(|n| !matches!(n, Notice::NoIncludeMatch { .. }));
     loaded.notices.extend(telling.map(ToString::to_string));
+    loaded.has_resources |= !config.resources().is_empty();
     for resource in config.resources().iter().filter(|resource| !resource.is_ignored(host)) {
         match plan(resource, cluster, host) {
             Ok((plan, idle)) => {
