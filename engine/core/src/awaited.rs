@@ -81,6 +81,7 @@ impl Core {
             self.note_newer();
         }
         self.forget_what_verify_found();
+        self.store_what_verify_found();
         let changed: Vec<_> = self
             .pds
             .iter()

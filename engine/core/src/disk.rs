@@ -203,6 +203,7 @@ impl Core {
     /// What the metadata says of the peers.
     fn recall_peers(&mut self, v: VolumeNr, l: &Ldev) {
         for n in self.peers() {
+            self.update_peer_device(n, v, |p| p.verify.restore_found(l.sealed_verify_marks(n)));
             let outdated = l.sb.peers[n.idx()].flags.contains(PeerFlags::OUTDATED);
             if outdated
                 && !self.st.connected(n)

@@ -149,6 +149,8 @@ pub struct PeerDeviceStatus {
     pub verify: Option<VerifyStatus>,
     /// How the last one ended that this core has seen.
     pub last_verify: Option<VerifyEnd>,
+    /// Blocks that a verify has marked are still out of sync.
+    pub has_verify_marks: bool,
     /// Bitmap UUID towards the peer.
     pub bitmap_uuid: u64,
     /// Current UUID that the peer showed last; 0 before that.
@@ -362,6 +364,7 @@ impl Core {
                     resync_equal_kib: p.resync_equal_sectors / 2,
                     verify: p.verify.status(self.now),
                     last_verify: p.verify.last,
+                    has_verify_marks: self.verify_found(n, v) > 0,
                     bitmap_uuid: l.map_or(0, |l| l.sb.peers[n.idx()].bitmap_uuid),
                     peer_uuid: p.told.of_disk().map_or(0, |u| u.set.current),
                     stable: p.told.of_disk().is_some_and(|u| u.flags.contains(UuidFlags::STABLE)),

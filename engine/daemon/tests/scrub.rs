@@ -121,6 +121,45 @@ fn damage_that_was_copied_does_not_outvote_the_good_copy() {
 }
 
 #[test]
+fn what_a_verify_found_survives_restarts_until_a_scrub_repairs_it() {
+    let net = vec![("verify-alg", "crc32c"), ("socket-check-timeout", "1")];
+    let mut cluster = filled(&Setup { quorum: "majority", net, ..setup(3) });
+    cluster.nodes.iter_mut().for_each(Node::await_guarantee);
+    cluster.nodes[0].flip(MIB);
+    let await_marks = |cluster: &mut Cluster, kib: u64| {
+        for (n, peer) in [(0, 1), (0, 2), (1, 0), (2, 0)] {
+            until("the marks", || {
+                let pd = cluster.nodes[n].connection(peer).peer_devices.remove(0);
+                let states = (pd.replication_state.as_str(), pd.peer_disk_state.as_str());
+                (states == ("Established", "UpToDate") && pd.out_of_sync == kib).then_some(())
+            });
+        }
+    };
+    for peer_node_id in [1, 2] {
+        cluster.nodes[0].ok(Command::Verify {
+            peer_node_id,
+            volume: 0,
+            start_sector: None,
+            stop_sector: None,
+        });
+    }
+    await_marks(&mut cluster, 4);
+    demote(&mut cluster.nodes[0]);
+
+    for n in [0, 1] {
+        cluster.nodes[n].down();
+        assert_eq!(cluster.nodes[2].status().obstacles.verify_differences, [0]);
+        cluster.nodes[n].apply_al();
+        cluster.up(n);
+        await_marks(&mut cluster, 4);
+    }
+    assert_eq!(found(&cluster.nodes[2].scrub()), (vec![(0, 1)], vec![]));
+    await_marks(&mut cluster, 0);
+    assert!(cluster.nodes.iter_mut().all(|node| node.status().obstacles.verify_differences.is_empty()));
+    assert!(all_have(&cluster, &content()));
+}
+
+#[test]
 fn the_records_repair_either_of_two_disks() {
     let net = vec![("data-integrity-alg", "crc32c"), ("socket-check-timeout", "1")];
     let mut cluster = filled(&Setup { clients: &[2], quorum: "majority", net, ..setup(3) });

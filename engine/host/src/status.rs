@@ -47,10 +47,15 @@ pub fn resource(name: &str, node_id: i32, status: &core::Status) -> ResourceStat
         history: None,
         obstacles: Box::new(Obstacles {
             rosters: status.devices.iter().filter_map(roster).collect(),
+            verify_differences: status.connections.iter().filter_map(verify_difference).collect(),
             ..Obstacles::default()
         }),
         drbd8: None,
     }
+}
+
+fn verify_difference(c: &core::ConnectionStatus) -> Option<i32> {
+    c.peer_devices.iter().any(|p| p.has_verify_marks).then(|| c.peer.get().into())
 }
 
 fn roster(d: &core::DeviceStatus) -> Option<(u16, RosterStatus)> {

@@ -12,6 +12,8 @@
 //! | 16 | 4 | mask of the slots that are covered |
 //! | 20 | 120 × 4 | checksums of the parts; 0 for an open one |
 //! | 500 | 4 | CRC-32C of DRBD's part of the superblock, followed by the above |
+//! | 504 | 4 | mask of the slots whose bits were all set by an online verify |
+//! | 508 | 4 | CRC-32C as before, up to here; the mask is ignored if it does not match |
 //!
 //! Slots without a peer are not covered. They change with every first write to a block, and no resync under a roster uses them.
 
@@ -32,11 +34,13 @@ pub struct Seal {
     sectors: u64,
     slots: u32,
     sums: [u32; PARTS],
+    /// A statement about the bitmap with exactly these sums, so any change of them clears it.
+    verify_slots: u32,
 }
 
 impl Default for Seal {
     fn default() -> Self {
-        Self { sectors: 0, slots: 0, sums: [OPEN; PARTS] }
+        Self { sectors: 0, slots: 0, sums: [OPEN; PARTS], verify_slots: 0 }
     }
 }
 
@@ -61,6 +65,23 @@ impl Seal {
         self.sums.contains(&OPEN)
     }
 
+    /// Whether an online verify has set all bits of a slot. Such bits do not say which side has the right data.
+    pub fn has_only_verify_marks(&self, slot: usize) -> bool {
+        self.verify_slots & self.covered(slot) != 0
+    }
+
+    /// Records that, unless a part is open. Returns whether the seal has changed.
+    pub fn set_only_verify_marks(&mut self, slot: usize) -> bool {
+        let added = if self.is_open() { 0 } else { self.covered(slot) & !self.verify_slots };
+        self.verify_slots |= added;
+        added != 0
+    }
+
+    /// The mask of a slot, or 0 if it is not covered.
+    fn covered(&self, slot: usize) -> u32 {
+        if slot < 32 { self.slots & 1 << slot } else { 0 }
+    }
+
     /// Marks what the open parts cover, in every slot. Returns the number of bits that they cover in one.
     pub fn mark_open(&self, bitmap: &mut Bitmap) -> u64 {
         let mut covered = 0;
@@ -79,7 +100,7 @@ impl Seal {
         let before = self.sums;
         for (part, sum) in before.into_iter().enumerate().filter(|(_, sum)| *sum != OPEN) {
             if is_written(bitmap.blocks_of_bits(self.bits(part, bitmap))) && self.sum(part, bitmap) != sum {
-                self.sums[part] = OPEN;
+                (self.sums[part], self.verify_slots) = (OPEN, 0);
             }
         }
         self.sums != before
@@ -102,8 +123,9 @@ impl Seal {
     /// Recomputes the parts that are not open.
     pub(crate) fn update(&mut self, bitmap: &Bitmap) {
         for part in 0..PARTS {
-            if self.sums[part] != OPEN {
-                self.sums[part] = self.sum(part, bitmap);
+            let sum = if self.sums[part] == OPEN { OPEN } else { self.sum(part, bitmap) };
+            if sum != self.sums[part] {
+                (self.sums[part], self.verify_slots) = (sum, 0);
             }
         }
     }
@@ -119,7 +141,7 @@ impl Seal {
     /// Words without bits add nothing, so an empty slot need not be read.
     fn sum(&self, part: usize, bitmap: &Bitmap) -> u32 {
         let bits = self.bits(part, bitmap);
-        let covered = |slot: &usize| self.slots >> slot & 1 == 1 && bitmap.weight(*slot) > 0;
+        let covered = |slot: &usize| self.covered(*slot) != 0 && bitmap.weight(*slot) > 0;
         let mut sum = 0_u64;
         for slot in (0..bitmap.slots()).filter(covered) {
             for (index, word) in bitmap.words_in(slot, bits.clone()).filter(|(_, word)| *word != 0) {
@@ -136,6 +158,10 @@ impl Seal {
         self.slots.encode(&mut bytes);
         self.sums.encode(&mut bytes);
         crc(block, &bytes).encode(&mut bytes);
+        if self.verify_slots != 0 {
+            self.verify_slots.encode(&mut bytes);
+            crc(block, &bytes).encode(&mut bytes);
+        }
         put(block, AT, &bytes);
     }
 
@@ -145,8 +171,13 @@ impl Seal {
         let mut rest = bytes.strip_prefix(MAGIC)?;
         let (sectors, slots) = (u64::decode(&mut rest)?, u32::decode(&mut rest)?);
         let sums = Encoded::decode(&mut rest)?;
-        let expected = crc(block, bytes.get(..bytes.len() - rest.len())?);
-        (u32::decode(&mut rest)? == expected).then_some(Self { sectors, slots, sums })
+        let check = |rest: &mut &[u8]| {
+            let expected = crc(block, bytes.get(..bytes.len() - rest.len())?);
+            (u32::decode(rest)? == expected).then_some(())
+        };
+        check(&mut rest)?;
+        let verify_slots = u32::decode(&mut rest).filter(|_| check(&mut rest).is_some()).unwrap_or(0);
+        Some(Self { sectors, slots, sums, verify_slots })
     }
 }
 
@@ -218,6 +249,29 @@ mod tests {
             assert_eq!(Seal::read(&damaged), None, "{at:#x}");
         }
         assert_eq!(doubted(&Superblock { seal: None, ..superblock }, &bitmap), BITS);
+    }
+
+    #[test]
+    fn verify_marks_are_known_only_while_the_bitmap_and_the_seal_are_unchanged() {
+        let (mut superblock, mut bitmap) = sealed();
+        let mut seal = superblock.seal.unwrap();
+        assert!(seal.set_only_verify_marks(0) && !seal.set_only_verify_marks(0));
+        assert!(!seal.set_only_verify_marks(1) && !Seal::default().set_only_verify_marks(0));
+        superblock.seal = Some(seal);
+        let block = superblock.encode();
+        assert!(Seal::read(&block).unwrap().has_only_verify_marks(0));
+        for at in AT + 504..AT + 512 {
+            let mut damaged = block;
+            damaged[at] ^= 2;
+            assert!(!Seal::read(&damaged).unwrap().has_only_verify_marks(0), "{at:#x}");
+        }
+
+        seal.update(&bitmap);
+        assert!(seal.has_only_verify_marks(0));
+        bitmap.set_range(0, 0..1);
+        seal.update(&bitmap);
+        assert!(!seal.has_only_verify_marks(0));
+        assert!(!Seal::verified(&superblock, &bitmap).has_only_verify_marks(0));
     }
 
     #[test]

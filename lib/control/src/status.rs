@@ -62,7 +62,7 @@ pub struct ResourceStatus {
     pub drbd8: Option<char>,
 }
 
-/// Causes of a failed attach or promotion that no state shows.
+/// Causes of a failed or refused operation that no state shows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Obstacles {
@@ -76,6 +76,8 @@ pub struct Obstacles {
     pub rosters: BTreeMap<u16, RosterStatus>,
     /// Node ids of the peers that the engine has declined to connect to, because they are [fenced](crate::fenced).
     pub fenced: Vec<i32>,
+    /// Node ids of the peers towards which a verify has marked blocks that are still out of sync.
+    pub verify_differences: Vec<i32>,
 }
 
 /// What a volume's roster says of the nodes. The numbers are node ids, this node's included.

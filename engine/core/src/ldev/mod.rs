@@ -168,6 +168,22 @@ impl Ldev {
         self.bitmap.dirty_count() == 0 && self.bitmap_changes.are_stored()
     }
 
+    /// A verify has set all bits towards a node. The seal can say so only of the bitmap on disk, so nothing happens while that
+    /// differs. Returns whether the seal has to be written.
+    pub fn seal_verify_marks(&mut self, n: NodeId) -> bool {
+        let is_settled = self.sb.vote.is_some() && self.bitmap_is_stored() && !self.jobs.are_running();
+        let changed = is_settled && self.slot(n).is_some_and(|slot| self.seal.set_only_verify_marks(slot));
+        self.seal_is_stored &= !changed;
+        changed
+    }
+
+    /// The bits towards a node, if the seal shows that a verify has set them all; otherwise 0.
+    pub fn sealed_verify_marks(&self, n: NodeId) -> u64 {
+        let mut seal = self.seal;
+        let is_sealed = self.slot(n).is_some_and(|slot| seal.has_only_verify_marks(slot));
+        if is_sealed && !seal.open_changed(&self.bitmap, |_| true) { self.bits_towards(n) } else { 0 }
+    }
+
     /// The disk is about to be released. Tells whether something has to be written before.
     pub fn leaves_changes(&mut self) -> bool {
         if self.jobs.are_running() || self.jobs.failed {

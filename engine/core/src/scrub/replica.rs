@@ -140,12 +140,15 @@ impl Core {
                 (copy.packet.digest, copy.data) = (request.digest, data.clone());
                 self.digest_chunk(v, id, ScrubIo::RepairDigest, data);
             }
-            ScrubStep::Record | ScrubStep::Release => self.update_device(v, |d| {
-                if is_right && request.step == ScrubStep::Record {
+            ScrubStep::Record if is_right => {
+                let range = range_of(&copy.packet);
+                self.update_device(v, |d| {
                     d.scrub.records.set(d.size, chunk..chunk + 1, Record::of(request.digest));
-                }
-                d.scrub.copy = None;
-            }),
+                    d.scrub.copy = None;
+                });
+                self.clear_verify_marks(v, &range);
+            }
+            ScrubStep::Record | ScrubStep::Release => self.update_device(v, |d| d.scrub.copy = None),
             _ => self.decline(v, ScrubStep::NotReady),
         }
     }

@@ -105,7 +105,11 @@ impl Run {
 
 impl Verify {
     pub(crate) fn forget_found(&mut self) {
-        (self.found, self.inferred) = (0, 0);
+        self.restore_found(0);
+    }
+
+    pub(crate) fn restore_found(&mut self, blocks: u64) {
+        (self.found, self.inferred) = (blocks, 0);
     }
 
     pub fn status(&self, now: Time) -> Option<VerifyStatus> {
@@ -276,6 +280,30 @@ impl Core {
             let l = self.devs.get(v).and_then(|d| d.ldev.as_ref());
             p.verify.found = p.verify.found.min(l.map_or(0, |l| l.bits_towards(*n)));
             p.verify.inferred = p.verify.inferred.min(p.verify.found);
+        }
+    }
+
+    /// Without this, the marks would pass for a lost Primary's writes after a restart. The roster then copies them from any
+    /// holder, which may be the damaged one.
+    pub(crate) fn store_what_verify_found(&mut self) {
+        let found = self.pds.iter().filter(|(_, p)| p.verify.found > 0).map(|(key, _)| *key);
+        for (n, v) in found.collect::<Vec<_>>() {
+            if self.verify_found(n, v) == self.bits_towards(n, v)
+                && self.ldev(v).is_some_and(|l| l.seal_verify_marks(n))
+            {
+                self.meta_next(v);
+            }
+        }
+    }
+
+    /// A scrub has found these sectors equal on all replicas.
+    pub(crate) fn clear_verify_marks(&mut self, v: VolumeNr, sectors: &Range<u64>) {
+        for n in self.peers() {
+            if self.verify_found(n, v) > 0
+                && self.ldev(v).is_some_and(|l| l.set_in_sync(n, sectors.clone()) > 0)
+            {
+                self.write_bitmap(v);
+            }
         }
     }
 
