@@ -315,12 +315,15 @@ fn disks(cluster: &Cluster) {
     cluster.fix("alice", "The disk on bob has failed", "the disk is new");
     cluster.wait_healthy();
 
+    // Until a scrub has seen it, bob's new copy does not count towards a majority.
+    cluster.run("alice", "palisade scrub start r0 --wait");
     cluster.run("charlie", "palisade drbdadm down r0");
     cluster.run("charlie", "dd if=/dev/urandom of=/dev/vdb bs=4k seek=100 count=2 oflag=direct status=none");
     cluster.run("charlie", "palisade drbdadm up r0");
     cluster.wait_healthy();
     cluster.run("alice", "palisade drbdadm verify r0");
     cluster.fix("alice", "Online verify found", "");
+    cluster.fix("charlie", "A scrub that finds nothing clears this warning", "");
     cluster.wait_healthy();
 }
 

@@ -294,6 +294,12 @@ fn unresolved_verify(site: &PoolServers) {
         shell(&site.0, "alice", "palisade explain pair").out.contains("Online verify found")
     });
     site.refused("volume grow pair 12M", "a verify found that 'pair' differs");
+    for words in ["volume move pair bob dave", "node replace bob dave"] {
+        site.refused(words, "bob may have the only good copy; see 'palisade explain pair'");
+    }
+    site.refused("scrub start pair --wait", "undecided");
+    site.run("alice", "palisade scrub resolve pair --keep bob --yes");
+    until("the repair", || shell(&site.0, "alice", "palisade volume grow pair 12M").success);
     site.volume("delete pair --yes");
 }
 
@@ -341,6 +347,11 @@ fn new_volume_beside_small_tiebreaker(site: &PoolServers) {
     }
     site.run("charlie", "palisade-tiebreaker check");
     site.volume("delete renamed --yes");
+
+    site.volume("remove-replica web charlie");
+    site.run("charlie", "systemctl restart palisade-tiebreaker");
+    site.volume("add-replica web charlie --tiebreaker");
+    is_served_alone("web");
 
     site.run("charlie", "systemctl enable palisade-tiebreaker && systemctl stop palisade-tiebreaker");
     site.refused(&format!("volume create kept {THREE}"), "enabled but not running");

@@ -156,8 +156,8 @@ impl Diagnosis<'_> {
         vec![format!("{}# palisade explain {}", peer.name, self.0.name)]
     }
 
-    /// What a verify has found. A reconnect copies the Primary's blocks, good or bad, so it is advised without a condition
-    /// only where a third replica confirms them.
+    /// What a verify has found. A scrub is the safe repair. A reconnect copies the Primary's blocks, good or bad, so it is
+    /// advised without a condition only where a third replica confirms them.
     fn difference(&self, peer: &ConnectionStatus, device: &PeerDeviceStatus) -> Option<Problem> {
         let (name, who, volume) = (&self.0.name, &peer.name, device.volume);
         let is_comparable = |replica: &PeerDeviceStatus| {
@@ -221,7 +221,18 @@ impl Diagnosis<'_> {
         let here = overwrite("", self.0.role, "the local replica is the bad one");
         let there =
             overwrite(&format!("{who}# "), peer.peer_role, &format!("the replica on {who} is the bad one"));
-        let (text, remedy) = if is_confirmed && self.0.role == Role::Primary {
+        let scrub = self.0.device(volume)?.scrub.as_ref().filter(|scrub| scrub.obstacle.is_none());
+        if scrub.is_some_and(|scrub| scrub.progress.undecided_bytes() > 0) {
+            // That is reported as a problem of its own.
+            return None;
+        }
+        let (text, remedy) = if scrub.is_some() {
+            let text = format!(
+                "{found} A scrub determines which copy is right and repairs the others. Until then, \
+                 reconnecting or restarting a node may overwrite a good copy."
+            );
+            (text, vec![format!("palisade scrub start {name}/{volume} --wait")])
+        } else if is_confirmed && self.0.role == Role::Primary {
             let remedy = ["disconnect", "connect"].map(|verb| format!("palisade drbdadm {verb} {about}"));
             (format!("{found} Reconnect to resync those blocks from the Primary."), remedy.into())
         } else if is_outvoted {

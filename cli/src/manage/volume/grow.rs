@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail};
-use palisade_control::{ConnectionStatus, DeviceStatus, DiskState, ResourceStatus};
+use palisade_control::{DeviceStatus, DiskState};
 use palisade_os::human;
 
 use super::edit::{self, Edit};
@@ -77,7 +77,8 @@ pub fn run(args: &Args) -> Result<()> {
             human::size(first_space.volume_bytes)
         ));
     }
-    if let Some((node, peer)) = states.iter().find_map(|(node, state)| Some((node, differing_peer(state)?))) {
+    // The resync of the added space would copy the marked blocks too, in either direction.
+    if let Some((node, peer)) = view.verify_difference() {
         reasons.push(anyhow!(
             "{node}: a verify found that '{name}' differs on {peer}, and growing it could overwrite the good copy; see 'palisade explain {name}' there"
         ));
@@ -108,19 +109,6 @@ pub fn run(args: &Args) -> Result<()> {
     })?;
     println!("{name}: {}", human::size(bytes));
     grow_filesystem(nodes, name)
-}
-
-/// A current replica with blocks that a verify has marked. The resync of the added space would copy them too, in either direction.
-fn differing_peer(state: &ResourceStatus) -> Option<&str> {
-    let history = state.history.as_ref()?;
-    let differs = |peer: &&ConnectionStatus| {
-        peer.peer_devices.iter().any(|device| {
-            device.out_of_sync > 0
-                && device.peer_disk_state == DiskState::UpToDate
-                && history.last_verify(peer.peer_node_id, device.volume).is_some_and(|last| last.differed > 0)
-        })
-    };
-    state.connections.iter().find(differs).map(|peer| peer.name.as_str())
 }
 
 fn grow_filesystem(nodes: &Nodes, name: &str) -> Result<()> {

@@ -215,6 +215,15 @@ impl View {
         devices.filter_map(|device| device.scrub.as_ref()).any(|scrub| scrub.progress.undecided_bytes() > 0)
     }
 
+    /// Two replicas between which a verify has found a difference that is not resolved. The second one may be down.
+    pub fn verify_difference(&self) -> Option<(&str, &str)> {
+        self.states.iter().find_map(|(node, state)| {
+            let differing = &state.obstacles.verify_differences;
+            let peer = state.connections.iter().find(|peer| differing.contains(&peer.peer_node_id))?;
+            Some((node.as_str(), peer.name.as_str()))
+        })
+    }
+
     /// Fails if a command was interrupted on a member.
     pub fn check_finished(&self) -> Result<()> {
         self.check_not_half_written().and_then(|()| self.check_no_intent())

@@ -131,7 +131,7 @@ fn finish(plan: &Plan) -> Result<()> {
     let mut edits = Vec::from_iter(leaver.map(|host| Edit::RemoveMember(host.to_owned())));
     let is_up = leaver.is_some_and(|host| view.state(host).is_some());
     // Unless the copy on another node is known to be as good, this may be the last chance to get at the data.
-    let mut keeps_disk = !is_up || view.has_undecided_data();
+    let mut keeps_disk = !is_up || view.has_undecided_data() || view.verify_difference().is_some();
     if let Some(host) = leaver {
         keeps_disk |= !view.has_equal_copy(host)?;
         votes::wait_dispensable(&view, view.current_replica(&[host])?, host)?;

@@ -33,8 +33,8 @@ pub struct Request {
     pub newcomer: Option<Newcomer>,
     /// The node that leaves.
     pub leaver: Option<String>,
-    /// The volume may be left with one copy, an unreachable leaver is known not to write, and a scrub's undecided
-    /// differences need not be settled first.
+    /// The volume may be left with one copy, an unreachable leaver is known not to write, and differences between
+    /// the replicas need not be resolved first.
     pub force: bool,
     /// The command also moves services off the leaver, and adds the newcomer to the cluster.
     pub changes_cluster: bool,
@@ -136,9 +136,15 @@ impl Plan {
                 ));
             }
             let is_running_replica = view.layout.is_replica(host) && view.state(host).is_some();
-            if is_running_replica && view.has_undecided_data() && !request.force {
+            let details = match view.has_undecided_data() {
+                true => Some(format!("'palisade scrub show {name}'")),
+                false => {
+                    view.verify_difference().map(|(node, _)| format!("'palisade explain {name}' on {node}"))
+                }
+            };
+            if let Some(details) = details.filter(|_| is_running_replica && !request.force) {
                 reasons.push(anyhow!(
-                    "the replicas of '{name}' differ, and {host} may have the only good copy; see 'palisade scrub show {name}', or use --force, which keeps its disk"
+                    "the replicas of '{name}' differ, and {host} may have the only good copy; see {details}, or use --force, which keeps its disk"
                 ));
             }
             if view.has_volume(host) {
