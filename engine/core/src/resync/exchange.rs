@@ -130,6 +130,9 @@ impl Core {
                 if self.roster_in_force(v) && self.devs.get(&v).is_some_and(Device::is_blank) {
                     self.set_all_bits(v, None);
                 }
+                if self.roster_in_force(v) && is_target(self.st.repl(n, v)) {
+                    self.add_verify_marks(n, v);
+                }
                 OwnBitmap::Due
             }
         };
@@ -149,6 +152,20 @@ impl Core {
             };
         }
         self.mark_unacked(n, v);
+    }
+
+    /// The end of a resync from `source` clears the marks towards all peers, so it has to fetch what a verify with any of
+    /// them has found.
+    fn add_verify_marks(&mut self, source: NodeId, v: VolumeNr) {
+        for n in self.peers() {
+            if n != source
+                && self.verify_found(n, v) > 0
+                && let Some(l) = self.ldev(v)
+                && let Some((from, to)) = l.slot(n).zip(l.slot(source))
+            {
+                add_bits(&mut l.bitmap, from, to);
+            }
+        }
     }
 
     pub(crate) fn send_bitmap(&mut self, n: NodeId, v: VolumeNr) {
