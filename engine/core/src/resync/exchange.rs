@@ -152,18 +152,35 @@ impl Core {
             };
         }
         self.mark_unacked(n, v);
+        if is_target(self.st.repl(n, v)) {
+            self.share_marks(v);
+        }
+    }
+
+    /// The first resync that ends makes the disk whole, and ends the others. A source's bitmap has the writes since this disk's
+    /// generation. It lacks what `invalidate` has marked for another source, or what is marked for one of the same generation.
+    fn share_marks(&mut self, v: VolumeNr) {
+        let sources = self.peers_at(v, is_target);
+        let is_full = |n| self.pds.get(&(n, v)).is_some_and(|p| p.link.bitmap.own == OwnBitmap::Whole);
+        for n in sources.filter(|n| is_full(n) || self.equal_generation(n, v)).iter() {
+            sources.without(n).iter().for_each(|other| self.add_marks(v, n, other));
+        }
+    }
+
+    fn add_marks(&mut self, v: VolumeNr, from: NodeId, to: NodeId) {
+        if let Some(l) = self.ldev(v)
+            && let Some((from, to)) = l.slot(from).zip(l.slot(to))
+        {
+            add_bits(&mut l.bitmap, from, to);
+        }
     }
 
     /// The end of a resync from `source` clears the marks towards all peers, so it has to fetch what a verify with any of
     /// them has found.
     fn add_verify_marks(&mut self, source: NodeId, v: VolumeNr) {
         for n in self.peers() {
-            if n != source
-                && self.verify_found(n, v) > 0
-                && let Some(l) = self.ldev(v)
-                && let Some((from, to)) = l.slot(n).zip(l.slot(source))
-            {
-                add_bits(&mut l.bitmap, from, to);
+            if n != source && self.verify_found(n, v) > 0 {
+                self.add_marks(v, n, source);
             }
         }
     }
