@@ -90,6 +90,12 @@ impl Owner {
         !voters.and(old).and(new).is_empty()
     }
 
+    /// Whether the latest proposal lacks its first record. Until then, a new term can do without it.
+    #[must_use]
+    pub fn awaits_first_record(&self) -> bool {
+        !self.roster.decided && !self.may_record(self.recorded)
+    }
+
     /// Takes a voter's reply. A blank one calls for [`Self::admit`], one with a higher term for [`Self::renew`].
     pub fn handle(&mut self, from: NodeId, reply: &Voter) {
         let Some(record) = reply.0 else { return };

@@ -12,7 +12,7 @@ use crate::ldev::Changes;
 use crate::resync::exchange::add_bits;
 use crate::types::{NodeId, Time, VolumeNr};
 use palisade_metadata::{DeviceFlags, PeerSlot};
-use palisade_roster::{Ledger, Voter};
+use palisade_roster::{Ledger, Roster, Voter};
 use palisade_wire::enums::DiskState;
 use std::time::Duration;
 
@@ -174,6 +174,12 @@ impl Core {
         }
         self.open_vote(v, true, None);
         if let Some(mut ledger) = old.ledger {
+            // A proposal that counts on this disk, and that was not reported as stored, is lost with it, as in a crash.
+            let counts_on_disk = |roster: Roster| !roster.decided && roster.holders.has(self.me);
+            let (pending, stored) = (ledger.voter().roster(), old.stored.voter());
+            if pending.is_some_and(counts_on_disk) && stored.roster().is_some_and(|r| Some(r) != pending) {
+                ledger.set_voter(stored);
+            }
             ledger.seen[self.me.idx()] = old.disk_serial;
             self.vote_mut(v).into_iter().for_each(|vote| vote.stored = old.stored);
             self.store_ledger(v, Some(ledger));
