@@ -185,12 +185,6 @@ impl History {
         }
     }
 
-    /// The last verify of a volume with a peer.
-    #[must_use]
-    pub fn last_verify(&self, peer: i32, volume: u16) -> Option<&Verified> {
-        self.peers.get(&peer)?.verified.get(&volume)
-    }
-
     fn is_primary(&self) -> bool {
         self.primary.last().is_some_and(|term| term.until.is_none())
     }

@@ -278,7 +278,7 @@ impl Diagnosis<'_> {
     }
 
     fn last_verify(&self, peer: &ConnectionStatus, volume: u16) -> Option<&Verified> {
-        self.0.history.as_ref()?.last_verify(peer.peer_node_id, volume)
+        self.0.history.as_ref()?.peers.get(&peer.peer_node_id)?.verified.get(&volume)
     }
 
     /// A resync that does not go on.
