@@ -22,6 +22,7 @@ pub(crate) enum Condition {
     // A decision.
     OldHolderRecordsFirst,
     NewHolderRecordsFirst,
+    NewHolderHasDisk,
     CountOnlyRecords,
     CountVotesPerProposal,
     DecideByQuorum,

@@ -22,7 +22,7 @@
 //!    replaced disk is blank. A node has one ledger that counts: if it cannot reach that, it does not vote.
 //! 2. Execute a read, write, flush or resync request only if [`Voter::accepts`] its term, and finish the accepted ones before
 //!    replying to a higher term.
-//! 3. Call [`Owner::restarted`] before using a connection to a node that may have lost its cache or its record.
+//! 3. Call [`Owner::restarted`] before using a connection to a node that may have lost its cache, its disk or its record.
 //! 4. Copy a block in a resync only while every write to it has reached the source, and none is issued.
 
 mod bytes;

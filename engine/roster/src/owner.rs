@@ -72,10 +72,13 @@ impl Owner {
         self.roster
     }
 
-    /// What to send to a voter, if anything yet.
+    /// What to send to a voter, if anything yet. `has_disk` says whether a holder's disk is known to work.
     #[must_use]
-    pub fn request(&self, to: NodeId) -> Option<Request> {
+    pub fn request(&self, to: NodeId, has_disk: impl Fn(NodeId) -> bool) -> Option<Request> {
         let roster = self.roster;
+        if self.must_withdraw(has_disk) {
+            return None;
+        }
         if self.admitted.has(to) && Condition::AdmitOnlyIfDecided.met(roster.decided) {
             return Some(Request::Admit(roster));
         }
@@ -90,10 +93,13 @@ impl Owner {
         !voters.and(old).and(new).is_empty()
     }
 
-    /// Whether the latest proposal lacks its first record. Until then, a new term can do without it.
+    /// Whether the holders of the latest proposal have lost their disks before its first record. They may still vote, but that
+    /// record would give up the old holders for nothing. A new term can do without the proposal.
     #[must_use]
-    pub fn awaits_first_record(&self) -> bool {
-        !self.roster.decided && !self.may_record(self.recorded)
+    pub fn must_withdraw(&self, has_disk: impl Fn(NodeId) -> bool) -> bool {
+        !self.roster.decided
+            && !self.may_record(self.recorded)
+            && !Condition::NewHolderHasDisk.met(self.roster.holders.iter().any(has_disk))
     }
 
     /// Takes a voter's reply. A blank one calls for [`Self::admit`], one with a higher term for [`Self::renew`].

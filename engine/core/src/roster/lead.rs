@@ -137,14 +137,12 @@ impl Core {
     pub(super) fn proposal_is_stuck(&self, v: VolumeNr) -> bool {
         self.owner(v).is_some_and(|owner| {
             !owner.roster().decided && !owner.can_decide(self.votes(&self.st, v), self.fenced(v))
-                || self.has_outlived_its_holders(v, owner)
+                || owner.must_withdraw(|n| self.is_whole_holder(n, v, owner))
         })
     }
 
-    /// No holder of a proposal has a disk to continue with. One that votes from its state file could still be the first to
-    /// record it, and would give up the old holders for nothing.
-    fn has_outlived_its_holders(&self, v: VolumeNr, owner: Owner) -> bool {
-        owner.awaits_first_record() && self.whole_holders(&self.st, v, owner.roster()).is_empty()
+    fn is_whole_holder(&self, n: NodeId, v: VolumeNr, owner: Owner) -> bool {
+        self.whole_holders(&self.st, v, owner.roster()).has(n)
     }
 
     /// The users of a dead engine's device, and a promoted reader, may continue only if no other node has led since.
@@ -388,7 +386,7 @@ impl Core {
         let Some(lead) = self.leadership(v).filter(|_| incarnation != 0) else { return Default::default() };
         let request = match lead.office {
             Office::Candidate(candidate) => candidate.request(n),
-            Office::Owner(owner) => owner.request(n).filter(|_| !self.has_outlived_its_holders(v, owner)),
+            Office::Owner(owner) => owner.request(n, |holder| self.is_whole_holder(holder, v, owner)),
         };
         // With nothing new to ask, the last request stands.
         let last = self.seat(n, v).and_then(|seat| seat.sent).filter(|sent| sent.order.term == lead.term);

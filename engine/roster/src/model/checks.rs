@@ -122,7 +122,7 @@ impl<const NODES: usize, const PRIMARIES: usize> State<NODES, PRIMARIES> {
     fn exchange(&mut self, owner: &mut Owner, nodes: NodeMask) {
         for n in (0..3).flat_map(|_| nodes.iter()) {
             let voter = &mut self.nodes[n.idx()].voter;
-            if let Some(request) = owner.request(n) {
+            if let Some(request) = owner.request(n, |_| true) {
                 voter.handle(request);
                 owner.handle(n, voter);
             }

@@ -109,6 +109,9 @@ impl Cluster {
         let mut batches = Vec::new();
         let mut steps: Vec<Step> = ids(nodes).map(Step::Wipe).collect();
         steps.extend(ids(nodes).flat_map(|n| [Step::PowerCut(n), Step::Reboot(n)]));
+        if self.budget.detaches > 0 {
+            steps.extend(ids(nodes).flat_map(|n| [Step::Detach(n), Step::Attach(n)]));
+        }
         if self.focus == Focus::Data {
             batches.extend((1..1 << nodes).map(|voters| Batch::Decide(NodeMask(voters))));
         } else {
@@ -152,8 +155,10 @@ impl<const NODES: usize, const PRIMARIES: usize> World<NODES, PRIMARIES> {
             primaries: std::array::from_fn(|index| Primary::Candidate(Candidate::new(term(index)))),
             write: None,
             fenced: NodeMask::EMPTY,
+            detached: NodeMask::EMPTY,
             decided: first,
             interleaved: false,
+            stranded: false,
             budget,
         }
     }
@@ -193,6 +198,9 @@ impl<const NODES: usize, const PRIMARIES: usize> Model for World<NODES, PRIMARIE
             properties.push(Property::<Self>::always("a roster's holders were alive", |_, s| {
                 s.every_roster_has_reached_a_holder()
             }));
+        }
+        if matches!(self.cluster.removed, None | Some(Condition::NewHolderHasDisk)) {
+            properties.push(Property::<Self>::always("a roster's holders had a disk", |_, s| !s.stranded));
         }
         // Every other condition has to earn its place by safety.
         if self.cluster.removed.is_none() {

@@ -3,7 +3,7 @@
 //! The protocol does not look at data, so it is enough to follow one write to one block: if any write can be lost, the
 //! checker finds the run in which this one is.
 
-use crate::{Candidate, NodeId, NodeMask, Owner, Roster, Term, Voter};
+use crate::{Candidate, NodeId, NodeMask, Owner, Roster, Term, Version, Voter};
 
 /// Whether a disk has the write.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -55,10 +55,14 @@ pub struct State<const NODES: usize, const PRIMARIES: usize> {
     pub write: Option<Write>,
     /// The node that the cluster manager has fenced.
     pub fenced: NodeMask,
+    /// The nodes whose disks have failed. They continue to vote.
+    pub detached: NodeMask,
     /// The newest decided roster. Only the checks know it.
     pub decided: Roster,
     /// A Primary has continued after another one's roster was decided.
     pub interleaved: bool,
+    /// A roster got its first record when none of its holders had a disk.
+    pub stranded: bool,
     /// The faults and proposals that remain.
     pub budget: Budget,
 }
@@ -72,6 +76,8 @@ pub struct Budget {
     pub crashes: u8,
     /// Nodes that lose their record and their disk.
     pub wipes: u8,
+    /// Disks that fail under a running node. They may be attached again.
+    pub detaches: u8,
     /// Elections of a running Primary.
     pub renewals: u8,
 }
@@ -110,6 +116,11 @@ impl<const NODES: usize, const PRIMARIES: usize> State<NODES, PRIMARIES> {
         mask(ids(NODES).filter(|n| self.nodes[n.idx()].voter.accepts(term)))
     }
 
+    /// Whether a voter has this roster or a newer one.
+    pub fn is_recorded(&self, version: Version) -> bool {
+        self.nodes.iter().filter_map(|node| node.voter.roster()).any(|roster| roster.version >= version)
+    }
+
     pub fn disks(&self, selected: impl Fn(Block) -> bool) -> NodeMask {
         mask(ids(NODES).filter(|n| self.nodes[n.idx()].disk.is_some_and(&selected)))
     }
@@ -142,7 +153,7 @@ impl<const NODES: usize, const PRIMARIES: usize> State<NODES, PRIMARIES> {
     /// Visits every set of nodes outside of the voters' records.
     fn shared_masks(&mut self, mut visit: impl FnMut(&mut NodeMask)) {
         let mut all = |masks: &mut [&mut NodeMask]| masks.iter_mut().for_each(|mask| visit(mask));
-        all(&mut [&mut self.fenced, &mut self.decided.voters, &mut self.decided.holders]);
+        all(&mut [&mut self.fenced, &mut self.detached, &mut self.decided.voters, &mut self.decided.holders]);
         if let Some(write) = &mut self.write {
             all(&mut [&mut write.confirmed]);
         }

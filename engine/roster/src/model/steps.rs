@@ -22,6 +22,9 @@ pub enum Step {
     Reboot(NodeId),
     /// A node's disk is replaced, or its state file deleted.
     Wipe(NodeId),
+    /// A node's disk fails, and its cache is lost. The node keeps its record.
+    Detach(NodeId),
+    Attach(NodeId),
     Fence(NodeId),
     Unfence(NodeId),
 }
@@ -87,6 +90,18 @@ impl<const NODES: usize, const PRIMARIES: usize> State<NODES, PRIMARIES> {
                 spend(&mut self.budget.wipes)?;
                 let node = &mut self.nodes[n.idx()];
                 (node.voter, node.disk) = (Voter(None), node.disk.map(|_| Block::default()));
+                self.disconnect(n);
+            }
+            Step::Detach(n) => {
+                spend(&mut self.budget.detaches)?;
+                let block = self.nodes[n.idx()].disk.as_mut()?;
+                block.cached = block.stored;
+                self.detached = self.detached.with(n);
+                self.disconnect(n);
+            }
+            Step::Attach(n) => {
+                require(self.detached.has(n))?;
+                self.detached = self.detached.without(n);
                 self.disconnect(n);
             }
             Step::Fence(n) => {
@@ -173,10 +188,15 @@ impl<const NODES: usize, const PRIMARIES: usize> State<NODES, PRIMARIES> {
         match operation {
             Operation::Ask(n) | Operation::AskUnanswered(n) => {
                 require(connected.has(n))?;
-                let voter = &mut self.nodes[n.idx()].voter;
-                voter.handle(owner.request(n)?);
+                // An owner learns of a failed disk when it reconnects.
+                let request = owner.request(n, |holder| !self.detached.and(connected).has(holder))?;
+                let roster = owner.roster();
+                let is_stranding =
+                    self.detached.contains(roster.holders) && !self.is_recorded(roster.version);
+                self.nodes[n.idx()].voter.handle(request);
+                self.stranded |= is_stranding && self.is_recorded(roster.version);
                 if operation == Operation::Ask(n) {
-                    owner.handle(n, voter);
+                    owner.handle(n, &self.nodes[n.idx()].voter);
                 }
             }
             Operation::DecideByFence => owner.decide(fenced),
@@ -186,7 +206,10 @@ impl<const NODES: usize, const PRIMARIES: usize> State<NODES, PRIMARIES> {
                 owner.admit(n).ok()?;
             }
             Operation::ToggleVoter(n) => owner.set_voter(n, !owner.roster().voters.has(n)).ok()?,
-            _ => self.change_data(owner, connected.and(self.accepting(owner.term())), operation)?,
+            _ => {
+                let obeying = connected.and(self.accepting(owner.term())).and(self.detached.not());
+                self.change_data(owner, obeying, operation)?;
+            }
         }
         Some(())
     }

@@ -31,6 +31,10 @@ impl Cluster {
         Self { budget: Budget { wipes, ..self.budget }, ..self }
     }
 
+    fn failed_disk(self) -> Self {
+        Self { budget: Budget { detaches: 1, ..self.budget }, ..self }
+    }
+
     fn renewal(self) -> Self {
         Self { budget: Budget { renewals: 1, ..self.budget }, ..self }
     }
@@ -67,6 +71,7 @@ worlds! {
     three_replicas: <3, 2> cluster(1).disks(3);
     three_primaries: <3, 3> cluster(0);
     a_lost_record: <3, 2> cluster(1).wipes(1);
+    a_failed_disk: <3, 2> cluster(1).failed_disk();
     a_lost_cache: <3, 2> cluster(1).crashes(1).focus(Focus::Data);
     a_lost_cache_among_three_replicas: <3, 2> cluster(0).disks(3).crashes(1).focus(Focus::Data);
     a_renewed_term: <3, 2> cluster(0).renewal();
@@ -125,6 +130,7 @@ fn counterexample(condition: Condition) -> Option<String> {
         | C::ReadMajorityHasHolder => search(cluster(1)),
         C::AgreeOnlyIfDecided | C::AgreeOnlyByAllHolders => search(cluster(1).focus(Focus::Both)),
         C::OldHolderRecordsFirst => search(cluster(2)),
+        C::NewHolderHasDisk => search(cluster(1).failed_disk()),
         C::ElectAloneOnlyIfDecided | C::DecideAloneOnlyIfDecided => {
             explore::<3, 3>(without(cluster(0))).counterexample
         }
