@@ -31,6 +31,10 @@ pub enum Rule {
     /// An Inconsistent disk asks a new source for everything that it has marked for any peer. What an interrupted resync
     /// left open is in the slot of its former source.
     IncompleteAsksForAllMarks,
+    /// A target asks each of its sources for what `invalidate` has marked for another, and for what is marked for one of its own
+    /// generation. The first resync that ends makes the disk UpToDate and ends the others, and a source's bitmap has only the
+    /// writes since the target's generation.
+    SourcesShareMarks,
     /// The word of a peer that an area is in sync clears no bits while this node has bits for that peer there. The peer
     /// does not know what another source has written here.
     InSyncNotBesideOwnBits,
@@ -466,6 +470,7 @@ pub(crate) fn of_kernels() -> RuleSet {
         Rule::ResyncBetweenEquals,
         Rule::TargetKeepsOwnBits,
         Rule::IncompleteAsksForAllMarks,
+        Rule::SourcesShareMarks,
         Rule::InSyncNotBesideOwnBits,
         Rule::InSyncNotForUnseenPrimary,
         Rule::InSyncNotForAbsentAfterCrash,

@@ -157,13 +157,14 @@ impl Core {
         }
     }
 
-    /// The first resync that ends makes the disk whole, and ends the others. A source's bitmap has the writes since this disk's
-    /// generation. It lacks what `invalidate` has marked for another source, or what is marked for one of the same generation.
     fn share_marks(&mut self, v: VolumeNr) {
         let sources = self.peers_at(v, is_target);
         let is_full = |n| self.pds.get(&(n, v)).is_some_and(|p| p.link.bitmap.own == OwnBitmap::Whole);
-        for n in sources.filter(|n| is_full(n) || self.equal_generation(n, v)).iter() {
-            sources.without(n).iter().for_each(|other| self.add_marks(v, n, other));
+        let shared = sources.filter(|n| is_full(n) || self.equal_generation(n, v));
+        if sources.len() > 1 && !shared.is_empty() && self.follows(Rule::SourcesShareMarks) {
+            for n in shared.iter() {
+                sources.without(n).iter().for_each(|other| self.add_marks(v, n, other));
+            }
         }
     }
 
