@@ -230,6 +230,10 @@ impl Run<'_> {
             let joined = self.w.core(keep).is_some_and(|c| n == keep || c.state().connected(id(n)));
             if !joined {
                 self.demote(n);
+                // A Primary refuses to discard its data.
+                if self.w.primaries().contains(&n) {
+                    self.w.run_for(SECOND);
+                }
             }
             for m in (0..self.count()).filter(|m| given_up.contains(&(n, *m)) || given_up.contains(&(*m, n)))
             {
