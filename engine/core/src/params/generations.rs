@@ -302,9 +302,10 @@ impl Core {
         let diskful = |n: NodeId| self.conns.get(&n).is_none_or(|c| c.diskful);
         let has_unmarked = |n: NodeId, p: &PdStates| {
             let unmarked = |u: &PeerUuids, m: NodeId| m != n && u.set.slot(m.get()) == 0 && diskful(m);
+            // A peer that attaches its disk reports its state before its identifiers.
             p.pdsk == DiskState::UpToDate
                 && self.st.connected(n)
-                && self.told(n, v).is_some_and(|u| NodeId::all().any(|m| unmarked(u, m)))
+                && self.told(n, v).is_none_or(|u| NodeId::all().any(|m| unmarked(u, m)))
         };
         let absent_and_current = |n: NodeId, p: &PdStates| {
             let current = |u: &PeerUuids| {
