@@ -209,11 +209,16 @@ impl World {
                 Outage::Disks(diskless) if diskless == m => self.nodes[m].drive(v).vote?.voter().roster(),
                 _ => self.nodes[m].drive(v).recorded_roster(),
             };
-            let newest = (0..self.nodes.len()).filter_map(reachable).reduce(Roster::newer);
-            newest.is_some_and(|roster| {
+            let suffices = |roster: Roster| {
                 votes.and(roster.voters).len() * 2 > roster.voters.len()
                     && !holders.and(roster.holders).is_empty()
-            })
+            };
+            let all = || 0..self.nodes.len();
+            let newest = all().filter_map(reachable).reduce(Roster::newer);
+            // A proposal that is recorded only beyond a cut link adds no holder on this side.
+            let on_this_side = all().filter(|m| *m != n).filter_map(reachable).reduce(Roster::newer);
+            newest.is_some_and(suffices)
+                && (!matches!(outage, Outage::Link(..)) || on_this_side.is_some_and(suffices))
         };
         outage.nodes().into_iter().any(|n| self.volumes().all(|v| suffice_without(n, v)))
     }
