@@ -3,6 +3,9 @@
 
 use std::process::Command;
 
+use palisade_metadata::{Kind, image};
+use palisade_roster::Ledger;
+
 use super::common::{MIB, Workdir, difference, plain, recorded};
 
 const V09: [&str; 5] = ["--force", "-", "v09", "md.img", "internal"];
@@ -252,6 +255,19 @@ fn a_very_verbose_dump_shows_the_log() {
         let (ours, theirs) = (log(&place.run(&words).1), log(&place.packaged(&words).1));
         assert!(ours == theirs, "{case}: {}", difference(&theirs, &ours));
     }
+}
+
+#[test]
+fn invalidate_keeps_the_roster() {
+    let place = Workdir::with_image(64 * MIB);
+    assert_eq!(place.run(&v09("create-md 2")).0, 0);
+    let disk = std::fs::File::options().read(true).write(true).open(place.path("md.img")).unwrap();
+    let read = || image::read_superblock(&disk, Kind::Internal, None).unwrap();
+    let (mut superblock, layout, _) = read();
+    superblock.vote = Some(Ledger { serial: 7, ..Ledger::default() });
+    image::write_superblock(&disk, &layout, &superblock).unwrap();
+    assert_eq!(place.run(&v09("invalidate")).0, 0);
+    assert_eq!(read().0.vote, superblock.vote);
 }
 
 #[test]

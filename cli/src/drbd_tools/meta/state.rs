@@ -101,7 +101,8 @@ pub fn invalidate(job: &mut Job) -> Result<i32, Failure> {
             }
         }
     }
-    job.store_overriding_roster(&layout, &superblock)?;
+    // The roster stays: it never overrules an Inconsistent disk, and without it a stale peer could take over.
+    job.store(&layout, &superblock)?;
     Ok(0)
 }
 
