@@ -149,6 +149,14 @@ impl Diagnosis<'_> {
                 self.explain_on(peer),
             ));
         }
+        if device.peer_disk_state == DiskState::Inconsistent && own.disk_state == DiskState::UpToDate {
+            let text = format!(
+                "Volume {} is Inconsistent on {who}, which is not being resynced from this node.",
+                device.volume
+            );
+            let short = format!("{who} is Inconsistent");
+            return Some(problem(Level::Busy, &about, &short, text, self.explain_on(peer)));
+        }
         self.difference(peer, device)
     }
 

@@ -19,6 +19,12 @@ fn a_healthy_resource_has_no_problem() {
 }
 
 #[test]
+fn a_peer_that_resyncs_from_another_node_is_reported() {
+    let found = told(|r| r.connections[0].peer_devices[0].peer_disk_state = DiskState::Inconsistent);
+    assert_eq!(Vec::from_iter(found.iter().map(|problem| problem.short.as_str())), ["bob is Inconsistent"]);
+}
+
+#[test]
 fn the_engine_remembers_when_a_problem_began() {
     let lost = |r: &mut ResourceStatus| {
         r.connections[0].connection_state = ConnectionState::Connecting;
