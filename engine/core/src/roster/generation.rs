@@ -1,8 +1,8 @@
 //! Keeps the generation identifiers true while the roster decides, for the day when it no longer does.
 
 use crate::core::{Core, Todo};
-use crate::tables::uuid::{NewCurrent, is_generation, is_just_created, same};
-use crate::types::{NODES_MAX, VolumeNr};
+use crate::tables::uuid::{NewCurrent, UuidSet, is_generation, is_just_created, same};
+use crate::types::{NODES_MAX, NodeId, VolumeNr};
 use palisade_roster::{Roster, Version};
 use palisade_wire::enums::DiskState;
 
@@ -48,15 +48,33 @@ impl Core {
 
     /// This disk is about to be made current by a force that has dissolved the roster. Replicas that were holders for longer
     /// get its data by the bitmaps. Without their generation in its slots, that would look like a split brain.
+    /// For an Inconsistent one, see [`Self::disclaim_generation`].
     pub(crate) fn supersede_holders(&mut self, v: VolumeNr) {
         let Some(mut set) = self.uuid_set(v).filter(|_| self.roster_was_just_dissolved(v)) else { return };
-        for n in self.st.connected_mask().iter().filter(|n| self.has_disk(&self.st, *n, v)) {
+        let is_whole =
+            |n: &NodeId| self.has_disk(&self.st, *n, v) && self.st.pdsk(*n, v) > DiskState::Inconsistent;
+        for n in self.st.connected_mask().iter().filter(is_whole) {
             let theirs = self.their_generation(n, v);
             if is_generation(theirs) && !is_just_created(theirs) && !set.knows(theirs) {
                 set.replace_slot(self.me.get(), n.get(), theirs, self.transfer_log.dagtag());
             }
         }
         self.store_uuids(v, &set);
+    }
+
+    /// A peer dissolves the roster while no data is accessible, and may be about to force its own. An Inconsistent disk becomes
+    /// blank if it names a generation that the peer lacks: an absent holder may have that one too. The resync would make the
+    /// forced data its successor, and that holder would be overwritten without a split brain.
+    pub(super) fn disclaim_generation(&mut self, n: NodeId, v: VolumeNr) {
+        let is_unknown = self
+            .uuid_set(v)
+            .zip(self.told(n, v))
+            .is_some_and(|(own, theirs)| !is_just_created(own.current) && !theirs.set.knows(own.current));
+        if is_unknown && self.st.disk(v) == DiskState::Inconsistent && !self.st.data_accessible(v) {
+            self.store_uuids(v, &UuidSet::default());
+            self.set_all_bits(v, None);
+            self.send_uuids_to_all(v, None, false);
+        }
     }
 
     /// A node that uses or votes on data that it does not have names the generation of that data.

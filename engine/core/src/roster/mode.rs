@@ -156,6 +156,9 @@ impl Core {
             mode if has(ReportFlags::OFF)
                 && (connects || mode == Mode::Unknown || has(ReportFlags::DISSOLVES)) =>
             {
+                if mode == Mode::InForce && !connects {
+                    self.disclaim_generation(n, v);
+                }
                 self.dissolve_roster(v, "a peer is running without a roster");
             }
             Mode::Unknown | Mode::Founding { .. } | Mode::InForce => {}
