@@ -149,7 +149,10 @@ impl Diagnosis<'_> {
                 self.explain_on(peer),
             ));
         }
-        if device.peer_disk_state == DiskState::Inconsistent && own.disk_state == DiskState::UpToDate {
+        if device.peer_disk_state == DiskState::Inconsistent
+            && device.replication_state == ReplicationState::Established
+            && own.disk_state == DiskState::UpToDate
+        {
             let text = format!(
                 "Volume {} is Inconsistent on {who}, which is not being resynced from this node.",
                 device.volume
