@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use palisade_metadata::{Kind, image};
+use palisade_metadata::{Kind, UUID_JUST_CREATED, image};
 use palisade_roster::Ledger;
 
 use super::common::{MIB, Workdir, difference, plain, recorded};
@@ -258,16 +258,22 @@ fn a_very_verbose_dump_shows_the_log() {
 }
 
 #[test]
-fn invalidate_keeps_the_roster() {
+fn invalidate_under_a_roster_keeps_the_vote_and_drops_the_generation() {
     let place = Workdir::with_image(64 * MIB);
     assert_eq!(place.run(&v09("create-md 2")).0, 0);
     let disk = std::fs::File::options().read(true).write(true).open(place.path("md.img")).unwrap();
     let read = || image::read_superblock(&disk, Kind::Internal, None).unwrap();
     let (mut superblock, layout, _) = read();
-    superblock.vote = Some(Ledger { serial: 7, ..Ledger::default() });
-    image::write_superblock(&disk, &layout, &superblock).unwrap();
-    assert_eq!(place.run(&v09("invalidate")).0, 0);
-    assert_eq!(read().0.vote, superblock.vote);
+    (superblock.current_uuid, superblock.history[0], superblock.peers[1].bitmap_uuid) = (0x30, 0x10, 0x20);
+    let vote = Some(Ledger { serial: 7, ..Ledger::default() });
+    for (vote, generations) in [(None, (0x30, 0x10, 0x20)), (vote, (UUID_JUST_CREATED, 0, 0))] {
+        superblock.vote = vote;
+        image::write_superblock(&disk, &layout, &superblock).unwrap();
+        assert_eq!(place.run(&v09("invalidate")).0, 0);
+        let after = read().0;
+        assert_eq!(after.vote, vote);
+        assert_eq!((after.current_uuid, after.history[0], after.peers[1].bitmap_uuid), generations);
+    }
 }
 
 #[test]

@@ -415,8 +415,10 @@ impl Core {
             None => {
                 let invalid = DiskEvent::Judged(DiskState::Inconsistent);
                 let done = self.request_change("invalidate", |s| s.disk_event(v, invalid));
-                if done.is_ok() {
-                    self.set_all_bits(v, None);
+                match done {
+                    Ok(()) if self.roster_in_force(v) => self.forget_generations(v),
+                    Ok(()) => self.set_all_bits(v, None),
+                    Err(_) => {}
                 }
                 Some(done)
             }

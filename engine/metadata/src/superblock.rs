@@ -194,6 +194,15 @@ impl Superblock {
         sb
     }
 
+    /// Resets the generation identifiers to those of new metadata.
+    pub fn forget_generations(&mut self) {
+        self.current_uuid = UUID_JUST_CREATED;
+        self.history.fill(0);
+        for peer in &mut self.peers {
+            (peer.bitmap_uuid, peer.bitmap_dagtag) = (0, 0);
+        }
+    }
+
     /// Takes over geometry, sizes and offsets of `layout`.
     pub fn set_layout(&mut self, layout: &Layout) {
         self.md_size_sectors = layout.md_size_sectors;

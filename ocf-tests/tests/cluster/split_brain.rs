@@ -86,6 +86,45 @@ fn one_side_gives_way_and_keeps_a_copy() {
 }
 
 #[test]
+fn an_invalidated_replica_does_not_expose_an_absent_holder() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    let adm = |node: &str, verb: &str| must(&lab, node, &format!("palisade drbdadm {verb} web"));
+    let explained = |node: &str| shell(&lab, node, "palisade explain web").out;
+    let write = "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=1 oflag=direct,sync";
+    must(&lab, "alice", "palisade volume create web --size 32M --on alice,bob,charlie");
+    until("the guarantee", || {
+        ["alice", "bob", "charlie"].iter().all(|node| explained(node).contains("has the guarantee"))
+    });
+
+    // bob misses a write, and does not learn that it was removed.
+    adm("alice", "primary");
+    lab.partition(&["bob", "|", "alice,charlie"]).unwrap();
+    must(&lab, "alice", write);
+    adm("bob", "down");
+    lab.power_cut("alice").unwrap();
+    lab.order("heal", &[]).unwrap();
+    for verb in ["down", "invalidate", "up"] {
+        adm("charlie", verb);
+    }
+    adm("bob", "up");
+    until("bob's removal", || adm("bob", "dstate").starts_with("Outdated"));
+    assert!(!shell(&lab, "bob", "palisade drbdadm primary web").success);
+
+    // charlie connects only after the forced promotion.
+    adm("charlie", "down");
+    adm("bob", "primary --force");
+    adm("charlie", "up");
+    until("the resync", || adm("charlie", "dstate").starts_with("UpToDate"));
+    must(&lab, "bob", write);
+
+    lab.order("start", &["alice"]).unwrap();
+    let given_up = || shell(&lab, "alice", "palisade drbdadm cstate web").out.matches("StandAlone").count();
+    until("the split brain with both", || given_up() == 2);
+    assert!(explained("alice").contains("Split brain"), "{}", explained("alice"));
+}
+
+#[test]
 fn the_losing_node_reconnects_to_the_whole_kept_side() {
     let _turn = Turn::take().unwrap();
     let lab = servers();

@@ -101,7 +101,11 @@ pub fn invalidate(job: &mut Job) -> Result<i32, Failure> {
             }
         }
     }
-    // The roster stays: it never overrules an Inconsistent disk, and without it a stale peer could take over.
+    // The record stays, or a stale peer could take over. The generation goes: an absent holder may share it, and would be
+    // overwritten by whatever data fills this disk.
+    if superblock.vote.is_some() {
+        superblock.forget_generations();
+    }
     job.store(&layout, &superblock)?;
     Ok(0)
 }

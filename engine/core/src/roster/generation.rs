@@ -1,7 +1,7 @@
 //! Keeps the generation identifiers true while the roster decides, for the day when it no longer does.
 
 use crate::core::{Core, Todo};
-use crate::tables::uuid::{NewCurrent, UuidSet, is_generation, is_just_created, same};
+use crate::tables::uuid::{NewCurrent, is_generation, is_just_created, same};
 use crate::types::{NODES_MAX, NodeId, VolumeNr};
 use palisade_roster::{Roster, Version};
 use palisade_wire::enums::DiskState;
@@ -62,18 +62,23 @@ impl Core {
         self.store_uuids(v, &set);
     }
 
-    /// A peer dissolves the roster while no data is accessible, and may be about to force its own. An Inconsistent disk becomes
-    /// blank if it names a generation that the peer lacks: an absent holder may have that one too. The resync would make the
-    /// forced data its successor, and that holder would be overwritten without a split brain.
+    /// Makes an Inconsistent disk blank. An absent holder may share its generation. A resync from a forced replica would make
+    /// the forced data the successor of that generation, and the holder would be overwritten without a split brain.
+    pub(crate) fn forget_generations(&mut self, v: VolumeNr) {
+        self.update_disk(v, |l| l.sb.forget_generations());
+        self.set_all_bits(v, None);
+        self.send_uuids_to_all(v, None, false);
+    }
+
+    /// A peer dissolves the roster while no data is accessible, and may be about to force its own. A disk that an I/O error or
+    /// an interrupted resync has left Inconsistent must not pass on a generation that the peer lacks.
     pub(super) fn disclaim_generation(&mut self, n: NodeId, v: VolumeNr) {
         let is_unknown = self
             .uuid_set(v)
             .zip(self.told(n, v))
             .is_some_and(|(own, theirs)| !is_just_created(own.current) && !theirs.set.knows(own.current));
         if is_unknown && self.st.disk(v) == DiskState::Inconsistent && !self.st.data_accessible(v) {
-            self.store_uuids(v, &UuidSet::default());
-            self.set_all_bits(v, None);
-            self.send_uuids_to_all(v, None, false);
+            self.forget_generations(v);
         }
     }
 
