@@ -3,8 +3,8 @@
 
 use std::process::Command;
 
-use palisade_metadata::{Kind, UUID_JUST_CREATED, image};
-use palisade_roster::Ledger;
+use palisade_metadata::{DeviceFlags, Kind, UUID_JUST_CREATED, image};
+use palisade_roster::{Ledger, NodeMask, Roster, Voter};
 
 use super::common::{MIB, Workdir, difference, plain, recorded};
 
@@ -273,6 +273,30 @@ fn invalidate_under_a_roster_keeps_the_vote_and_drops_the_generation() {
         let after = read().0;
         assert_eq!(after.vote, vote);
         assert_eq!((after.current_uuid, after.history[0], after.peers[1].bitmap_uuid), generations);
+    }
+}
+
+#[test]
+fn the_only_holder_is_invalidated_only_after_a_confirmation() {
+    let place = Workdir::with_image(64 * MIB);
+    assert_eq!(place.run(&v09("create-md 2")).0, 0);
+    let disk = std::fs::File::options().read(true).write(true).open(place.path("md.img")).unwrap();
+    let read = || image::read_superblock(&disk, Kind::Internal, None).unwrap();
+    let (mut superblock, layout, _) = read();
+    superblock.node_id = 1;
+    superblock.flags.insert(DeviceFlags::CONSISTENT);
+    let unforced = &v09("invalidate")[1..];
+    for (holders, command, is_done) in
+        [(0b011, unforced, true), (0b010, unforced, false), (0b010, &v09("invalidate")[..], true)]
+    {
+        let mut ledger = Ledger { serial: 7, ..Ledger::default() };
+        ledger.set_voter(Voter::new(Roster::first(NodeMask(0b111), NodeMask(holders))));
+        superblock.vote = Some(ledger);
+        image::write_superblock(&disk, &layout, &superblock).unwrap();
+        let (code, _, err) = place.run(command);
+        assert_eq!(code == 0, is_done, "{err}");
+        assert_eq!(read().0.flags.contains(DeviceFlags::CONSISTENT), !is_done);
+        assert_eq!(err.contains("only replica that has every write"), holders == 0b010, "{err}");
     }
 }
 

@@ -412,6 +412,10 @@ impl Core {
                 self.ask_cluster(id, Change::Resync { peer, vnr: v, to }, false)
             }
             None if !reset || from.is_some() => Some(Err(Refusal::NeedConnection.into())),
+            None if self.is_only_holder(v) => {
+                let info = vec!["This is the only replica that has every write.".to_owned()];
+                Some(Err(AdminError { info, ..Refusal::NoUpToDateData.into() }))
+            }
             None => {
                 let invalid = DiskEvent::Judged(DiskState::Inconsistent);
                 let done = self.request_change("invalidate", |s| s.disk_event(v, invalid));

@@ -47,18 +47,22 @@ fn identify(volume: &VolumeView, exec: &Exec<'_>, resource: &str) -> Result<(), 
     Ok(())
 }
 
-/// Runs `first`; if that fails, `second`. A dry run shows both.
+/// Runs `first`; if that fails, `second`. A dry run shows both. `notice` follows the error of `first` if `second` succeeds.
 fn or_else(
     exec: &Exec<'_>,
     resource: &str,
     first: &Invocation,
     second: Option<&Invocation>,
     final_codes: &[i32],
+    notice: Option<&str>,
 ) -> i32 {
     let code = exec.run_quietly(resource, first);
     let Some(second) = second else { return code };
     if exec.dry_run() || (code != 0 && !final_codes.contains(&code)) {
         let fallback = exec.run(resource, second);
+        if let Some(notice) = notice.filter(|_| fallback == 0 && !exec.dry_run()) {
+            eprintln!("{notice}");
+        }
         return if fallback != 0 && code == EXIT_LOWER { code } else { fallback };
     }
     code
@@ -72,7 +76,9 @@ pub fn invalidate(target: &Target, exec: &Exec<'_>, request: &Request) -> Result
     let first = Invocation::setup(["invalidate", &volume.minor.to_string()]).with(from).with(others);
     let second = lines::drbdmeta(volume, "invalidate").with(forced);
     let codes = [EXIT_REFUSED, EXIT_NEEDED];
-    Ok(or_else(exec, &target.view.resource, &first, Some(&second), &codes))
+    let resource = &target.view.resource;
+    let notice = format!("{resource}/{}: the disk is not attached; it was invalidated offline", volume.vnr);
+    Ok(or_else(exec, resource, &first, Some(&second), &codes, Some(&notice)))
 }
 
 pub fn outdate(target: &Target, exec: &Exec<'_>, _: &Request) -> Result<i32, Failure> {
@@ -80,14 +86,14 @@ pub fn outdate(target: &Target, exec: &Exec<'_>, _: &Request) -> Result<i32, Fai
     let first = Invocation::setup(["outdate", &volume.minor.to_string()]);
     // Only the configuration says where the metadata are.
     let second = volume.meta_disk.as_ref().map(|_| lines::drbdmeta(volume, "outdate"));
-    Ok(or_else(exec, &target.view.resource, &first, second.as_ref(), &[EXIT_NEEDED]))
+    Ok(or_else(exec, &target.view.resource, &first, second.as_ref(), &[EXIT_NEEDED], None))
 }
 
 pub fn dstate(target: &Target, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {
     let Some(volume) = &target.volume else { return Ok(0) };
     let first = Invocation::setup(["dstate", &volume.minor.to_string()]);
     let second = volume.disk.as_ref().map(|_| lines::drbdmeta(volume, "dstate").with(request.extra.clone()));
-    Ok(or_else(exec, &target.view.resource, &first, second.as_ref(), &[]))
+    Ok(or_else(exec, &target.view.resource, &first, second.as_ref(), &[], None))
 }
 
 /// `show-gi` and `get-gi`.
@@ -95,7 +101,7 @@ pub fn generation(target: &Target, exec: &Exec<'_>, request: &Request) -> Result
     let (Some(volume), Some(peer)) = (&target.volume, &target.peer) else { return Ok(0) };
     let first = lines::peer_device(&request.verb, &target.view, peer, volume.vnr);
     let second = lines::drbdmeta_node(volume, peer.node_id, &request.verb).with(request.extra.clone());
-    Ok(or_else(exec, &target.view.resource, &first, Some(&second), &[]))
+    Ok(or_else(exec, &target.view.resource, &first, Some(&second), &[], None))
 }
 
 pub fn forget_peer(target: &Target, exec: &Exec<'_>, request: &Request) -> Result<i32, Failure> {

@@ -3,7 +3,8 @@
 
 use palisade_metadata::al::Outcome;
 use palisade_metadata::image::{self, ImageError};
-use palisade_metadata::{ApplyError, DeviceFlags, PeerFlags, Version, gi as show};
+use palisade_metadata::{ApplyError, DeviceFlags, PeerFlags, Superblock, Version, gi as show};
+use palisade_roster::NodeId;
 
 use super::job::bitmap_bytes_of;
 use super::{EXIT_ARGUMENT, EXIT_FAILED, Job, NO_METADATA, gi};
@@ -88,7 +89,14 @@ pub fn outdate(job: &mut Job) -> Result<i32, Failure> {
 }
 
 pub fn invalidate(job: &mut Job) -> Result<i32, Failure> {
+    const ONLY_HOLDER: &str = "This is the only replica that has every write.";
     let (mut superblock, layout) = job.superblock("")?;
+    if is_only_holder(&superblock)
+        && !job.question.ask(&[ONLY_HOLDER], "Do you really want to invalidate it?")
+    {
+        print("Operation cancelled.\n");
+        return Ok(EXIT_FAILED);
+    }
     superblock.flags.remove(DeviceFlags::CONSISTENT);
     superblock.flags.remove(DeviceFlags::WAS_UP_TO_DATE);
     match superblock.version {
@@ -108,6 +116,13 @@ pub fn invalidate(job: &mut Job) -> Result<i32, Failure> {
     }
     job.store(&layout, &superblock)?;
     Ok(0)
+}
+
+fn is_only_holder(superblock: &Superblock) -> bool {
+    let own = u8::try_from(superblock.node_id).ok().and_then(NodeId::new);
+    let roster = superblock.vote.and_then(|ledger| ledger.voter().roster());
+    superblock.flags.contains(DeviceFlags::CONSISTENT)
+        && roster.zip(own).is_some_and(|(roster, own)| roster.holders == own.mask())
 }
 
 pub fn dstate(job: &mut Job) -> Result<i32, Failure> {

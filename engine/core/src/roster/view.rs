@@ -99,6 +99,13 @@ impl Core {
         self.known_rosters(v).reduce(Roster::newer)
     }
 
+    /// Whether this disk is the only one that has every write.
+    pub(crate) fn is_only_holder(&self, v: VolumeNr) -> bool {
+        self.roster_judges(v)
+            && self.st.disk(v) > DiskState::Inconsistent
+            && self.newest_roster(v).is_some_and(|roster| roster.holders == self.me.mask())
+    }
+
     pub(super) fn note_decided(&mut self, v: VolumeNr) {
         let decided = self.known_rosters(v).filter(|roster| roster.decided).reduce(Roster::newer);
         let before = self.update_agreement(v, |a| std::mem::replace(&mut a.decided, decided)).flatten();

@@ -131,9 +131,15 @@ impl Core {
         if let Change::Promote { up_to_date, outdate_peers } = op.change
             && (up_to_date == Some(FORCED) || outdate_peers || op.force && self.peer_without_vote().is_some())
             && self.fence_is_a_vote()
+            && self.has_data_to_force()
         {
             self.dissolve_rosters(crate::admin::OVERRIDDEN);
         }
+    }
+
+    /// Otherwise even a forced promotion is refused, and must leave the roster in force.
+    fn has_data_to_force(&self) -> bool {
+        self.devs.keys().all(|v| self.st.disk(*v) >= DiskState::Inconsistent || self.st.data_accessible(*v))
     }
 
     /// Writes of a lost link are still on their way to the disk: nothing new may overtake them, neither a
@@ -268,7 +274,8 @@ impl Core {
         let forced = up_to_date == Some(FORCED);
         let lacks =
             |v: &VolumeNr| self.roster_in_force(*v) && !(self.st.quorum(*v) && self.st.data_accessible(*v));
-        let overrides = op.force && matches!(r, Refusal::NoQuorum | Refusal::NoUpToDateData);
+        let overrides =
+            op.force && matches!(r, Refusal::NoQuorum | Refusal::NoUpToDateData) && self.has_data_to_force();
         for v in self.vnrs().into_iter().filter(|v| overrides && lacks(v)).collect::<Vec<_>>() {
             self.dissolve_roster(v, crate::admin::OVERRIDDEN);
         }
