@@ -344,7 +344,7 @@ impl Core {
         let c = self.conns.get_mut(&n).ok_or_else(unknown_peer)?;
         c.discard_my_data = discard;
         c.tentative = tentative;
-        c.spoke_9 = false;
+        (c.spoke_9, c.unrelated) = (false, false);
         self.force("connect", |s| s.set_cstate(n, ConnState::Unconnected));
         self.reconnect(n);
         Ok(())

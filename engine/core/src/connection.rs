@@ -303,6 +303,8 @@ pub(crate) struct Connection {
     pub link: Link,
     pub discard_my_data: bool,
     pub tentative: bool,
+    /// The last attempt to connect has found unrelated data.
+    pub unrelated: bool,
     /// `Connect` was asked of the caller and neither a link came nor `CloseLink` was asked.
     pub dialing: bool,
     pub apv: u32,

@@ -100,6 +100,10 @@ pub struct ConnectionStatus {
     pub cstate: ConnState,
     /// What a connection waits for whose peer is there.
     pub waits_for: Option<WaitsFor>,
+    /// The connection was refused because the two disks have unrelated data.
+    pub unrelated: bool,
+    /// This node is waiting to connect with `--discard-my-data`.
+    pub discard_pending: bool,
     /// Peer's role.
     pub peer_role: Role,
     /// Agreed protocol version, 0 when there is no link.
@@ -376,6 +380,8 @@ impl Core {
             name: c.name.clone(),
             cstate: states.cstate(n),
             waits_for: self.waits_for(c, states),
+            unrelated: c.unrelated && states.cstate(n) == ConnState::StandAlone,
+            discard_pending: c.discard_my_data && !states.connected(n),
             peer_role: states.peer_role(n),
             apv: if c.link.is_up() { c.apv } else { 0 },
             ap_in_flight_kib: ap / 1024,

@@ -75,9 +75,8 @@ impl Engine {
             split_brain_at_attach: splits.map(|(vnr, peer)| (vnr.0, peer.get().into())).collect(),
             readers: if self.readers_block_peers(status) { self.readers() } else { BTreeMap::new() },
             promotion_declined_by: declined.map(|(peer, _)| peer.get().into()),
-            rosters: status.obstacles.rosters.clone(),
-            verify_differences: status.obstacles.verify_differences.clone(),
             fenced: self.failures.fenced.iter().map(|id| i32::from(*id)).collect(),
+            ..*status.obstacles.clone()
         }
     }
 

@@ -32,6 +32,9 @@ pub fn connection_state(state: wire::ConnState) -> ConnectionState {
 #[must_use]
 pub fn resource(name: &str, node_id: i32, status: &core::Status) -> ResourceStatus {
     let state = &status.state;
+    let peers = |matches: fn(&core::ConnectionStatus) -> bool| {
+        status.connections.iter().filter(|c| matches(c)).map(|c| c.peer.get().into()).collect()
+    };
     ResourceStatus {
         name: name.to_owned(),
         node_id,
@@ -47,15 +50,13 @@ pub fn resource(name: &str, node_id: i32, status: &core::Status) -> ResourceStat
         history: None,
         obstacles: Box::new(Obstacles {
             rosters: status.devices.iter().filter_map(roster).collect(),
-            verify_differences: status.connections.iter().filter_map(verify_difference).collect(),
+            verify_differences: peers(|c| c.peer_devices.iter().any(|p| p.has_verify_marks)),
+            unrelated: peers(|c| c.unrelated),
+            discard_pending: peers(|c| c.discard_pending),
             ..Obstacles::default()
         }),
         drbd8: None,
     }
-}
-
-fn verify_difference(c: &core::ConnectionStatus) -> Option<i32> {
-    c.peer_devices.iter().any(|p| p.has_verify_marks).then(|| c.peer.get().into())
 }
 
 fn roster(d: &core::DeviceStatus) -> Option<(u16, RosterStatus)> {

@@ -78,6 +78,10 @@ pub struct Obstacles {
     pub fenced: Vec<i32>,
     /// Node ids of the peers towards which a verify has marked blocks that are still out of sync.
     pub verify_differences: Vec<i32>,
+    /// Node ids of the peers whose connection was refused because their data is unrelated.
+    pub unrelated: Vec<i32>,
+    /// Node ids of the peers that this node is waiting to connect to with `--discard-my-data`.
+    pub discard_pending: Vec<i32>,
 }
 
 /// What a volume's roster says of the nodes. The numbers are node ids, this node's included.

@@ -1,8 +1,8 @@
 //! Problems with one peer: its connection, its replicas, resyncs and verify results.
 
 use palisade_control::{
-    ConnectionState, ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState, Role,
-    Verified,
+    ConnectionState, ConnectionStatus, DeviceStatus, DiskState, Obstacles, PeerDeviceStatus,
+    ReplicationState, Role, Verified,
 };
 use palisade_os::human;
 
@@ -17,7 +17,9 @@ impl Diagnosis<'_> {
         let is_split = || is_given_up(peer) && self.split_brain().is_some();
         let is_split_at_attach =
             self.0.obstacles.split_brain_at_attach.values().any(|id| *id == peer.peer_node_id);
-        waits || !is_connected(peer) && (all_are() || is_split() || is_split_at_attach)
+        let Obstacles { unrelated, discard_pending, .. } = &*self.0.obstacles;
+        let is_named = unrelated.iter().chain(discard_pending).any(|id| *id == peer.peer_node_id);
+        waits || is_named || !is_connected(peer) && (all_are() || is_split() || is_split_at_attach)
     }
 
     pub(super) fn connection(&self, peer: &ConnectionStatus) -> Vec<Problem> {
@@ -217,7 +219,13 @@ impl Diagnosis<'_> {
                 Vec::new(),
             ));
         }
-        let found = format!("Online verify found {size} of volume {volume} out of sync with {who}.");
+        // Only an engine has a history, and knows whether a verify has set the marks.
+        let found =
+            if self.0.history.is_none() || has_found || !self.0.obstacles.verify_differences.is_empty() {
+                format!("Online verify found {size} of volume {volume} out of sync with {who}.")
+            } else {
+                format!("{size} of volume {volume} is marked as out of sync with {who}.")
+            };
         // A Primary refuses `invalidate`.
         let overwrite = |on: &str, role: Role, condition: &str| {
             let demote = if role == Role::Primary {

@@ -65,7 +65,13 @@ impl Problem {
 #[must_use]
 pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
     let diagnosis = Diagnosis(resource);
-    let causes = [diagnosis.by_hand(), diagnosis.fencing(), diagnosis.split_brain()];
+    let causes = [
+        diagnosis.by_hand(),
+        diagnosis.fencing(),
+        diagnosis.split_brain(),
+        diagnosis.unrelated_data(),
+        diagnosis.pending_discard(),
+    ];
     let mut found: Vec<Problem> = causes.into_iter().flatten().collect();
     let blocked = diagnosis.blocked_by_roster();
     if blocked.is_empty() {

@@ -60,6 +60,51 @@ impl Diagnosis<'_> {
         Some(problem(Level::Bad, &about, &short, text, remedy.collect()))
     }
 
+    /// `--discard-my-data` does not help: the nodes refuse each other before they look at it.
+    pub(super) fn unrelated_data(&self) -> Option<Problem> {
+        let name = &self.0.name;
+        let unrelated = self.peers(|peer| self.0.obstacles.unrelated.contains(&peer.peer_node_id));
+        let who = &unrelated.first()?.name;
+        let text = format!(
+            "The data on {} is unrelated to this node's: one side was initialized again, or has the disk of \
+             another volume. Choose the side to discard. If several nodes have its data, stop the resource on all \
+             of them first.",
+            names(&unrelated)
+        );
+        let discard =
+            ["down", "create-md", "up"].map(|verb| format!("palisade drbdadm {verb} {name}")).join(" && ");
+        let mut remedy = vec![format!("{discard}   # only to discard the data on this node")];
+        remedy.extend(
+            unrelated
+                .iter()
+                .map(|peer| format!("{0}# {discard}   # only to discard the data on {0}", peer.name)),
+        );
+        remedy.extend(self.meet(&unrelated));
+        Some(problem(Level::Bad, &format!("{name}:{who}"), &format!("unrelated data on {who}"), text, remedy))
+    }
+
+    /// Any command that reconnects the peer would complete the discard.
+    pub(super) fn pending_discard(&self) -> Option<Problem> {
+        let name = &self.0.name;
+        let pending = self.peers(|peer| self.0.obstacles.discard_pending.contains(&peer.peer_node_id));
+        let about = format!("{name}:{}", pending.first()?.name);
+        let text = format!(
+            "This node is connecting with --discard-my-data. It discards its diverging changes as soon as one \
+             of these peers connects: {}.",
+            names(&pending)
+        );
+        let complete = pending
+            .iter()
+            .map(|peer| format!("{}# palisade drbdadm adjust {name}   # only to discard them", peer.name));
+        let cancel = pending.iter().map(|peer| {
+            format!(
+                "palisade drbdadm disconnect {0} && palisade drbdadm connect {0}   # only to keep them",
+                format_args!("{name}:{}", peer.name)
+            )
+        });
+        Some(problem(Level::Bad, &about, "about to discard changes", text, complete.chain(cancel).collect()))
+    }
+
     /// The protocol does not carry the peer's reason.
     pub(super) fn declined_promotion(&self) -> Option<Problem> {
         let (name, who) = (&self.0.name, &self.peer(self.0.obstacles.promotion_declined_by?)?.name);

@@ -25,6 +25,32 @@ fn a_peer_that_resyncs_from_another_node_is_reported() {
 }
 
 #[test]
+fn unrelated_data_and_a_pending_discard_replace_the_advice_to_reconnect() {
+    let unrelated = told(|r| {
+        r.connections[0].connection_state = ConnectionState::StandAlone;
+        r.obstacles.unrelated = vec![1];
+    });
+    let pending = told(|r| {
+        (r.role, r.connections[0].connection_state) = (Role::Secondary, ConnectionState::Connecting);
+        r.obstacles.discard_pending = vec![1];
+    });
+    for (found, short) in [(unrelated, "unrelated data on bob"), (pending, "about to discard changes")] {
+        let [found] = &found[..] else { panic!("{found:?}") };
+        assert_eq!(found.short, short);
+        assert!(found.remedy[..2].iter().all(|command| command.contains("# only to ")), "{found:?}");
+    }
+}
+
+#[test]
+fn marks_are_not_attributed_to_a_verify_that_never_ran() {
+    let found = told(|r| {
+        r.connections[0].peer_devices[0].out_of_sync = 16;
+        r.history = serde_json::from_str(r#"{"peers": {}}"#).unwrap();
+    });
+    assert!(found[0].text.starts_with("16 KiB of volume 0 is marked as out of sync with bob."), "{found:?}");
+}
+
+#[test]
 fn the_engine_remembers_when_a_problem_began() {
     let lost = |r: &mut ResourceStatus| {
         r.connections[0].connection_state = ConnectionState::Connecting;

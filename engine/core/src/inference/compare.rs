@@ -10,6 +10,7 @@ use crate::state::Options;
 use crate::tables::compare::{Compare, Side, by_bitmaps};
 use crate::tables::quorum::QuorumOption;
 use crate::tables::split_brain::{self, Action, LostPrimary, Negotiation, Phase, Policies, negotiate};
+use crate::tables::strategy::Strategy;
 use crate::tables::uuid::{UuidSet, same};
 use crate::types::{NodeId, VolumeNr};
 use palisade_metadata::DeviceFlags;
@@ -65,6 +66,9 @@ impl Core {
     fn note_negotiated(&mut self, n: NodeId, v: VolumeNr, shown: &Shown, out: &split_brain::Outcome) {
         let Shown { mine, flags, bits, theirs: u } = shown;
         self.update_peer_device(n, v, |p| p.awaits_survivor = out.awaited);
+        if out.verdict.strategy == Strategy::UnrelatedData && !self.st.connected(n) {
+            self.update_connection(n, |c| c.unrelated = true);
+        }
         if out.verdict.strategy.is_source() {
             self.fills_a_replacement(v, u);
         }
