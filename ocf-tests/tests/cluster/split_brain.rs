@@ -86,12 +86,13 @@ fn one_side_gives_way_and_keeps_a_copy() {
 }
 
 #[test]
-fn an_invalidated_replica_does_not_expose_an_absent_holder() {
+fn a_lost_holder_survives_an_invalidate_and_a_forced_promotion() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
     let adm = |node: &str, verb: &str| must(&lab, node, &format!("palisade drbdadm {verb} web"));
     let explained = |node: &str| shell(&lab, node, "palisade explain web").out;
     let write = "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=1 oflag=direct,sync";
+    let read = "dd if=/dev/drbd100 bs=1M count=1 iflag=direct | sha256sum";
     must(&lab, "alice", "palisade volume create web --size 32M --on alice,bob,charlie");
     until("the guarantee", || {
         ["alice", "bob", "charlie"].iter().all(|node| explained(node).contains("has the guarantee"))
@@ -101,6 +102,7 @@ fn an_invalidated_replica_does_not_expose_an_absent_holder() {
     adm("alice", "primary");
     lab.partition(&["bob", "|", "alice,charlie"]).unwrap();
     must(&lab, "alice", write);
+    let kept = must(&lab, "alice", read);
     adm("bob", "down");
     lab.power_cut("alice").unwrap();
     lab.order("heal", &[]).unwrap();
@@ -118,10 +120,23 @@ fn an_invalidated_replica_does_not_expose_an_absent_holder() {
     until("the resync", || adm("charlie", "dstate").starts_with("UpToDate"));
     must(&lab, "bob", write);
 
+    // alice meets only charlie.
+    must(&lab, "bob", "palisade drbdadm disconnect web:alice");
     lab.order("start", &["alice"]).unwrap();
-    let given_up = || shell(&lab, "alice", "palisade drbdadm cstate web").out.matches("StandAlone").count();
-    until("the split brain with both", || given_up() == 2);
-    assert!(explained("alice").contains("Split brain"), "{}", explained("alice"));
+    until("the split brain", || explained("alice").contains("Split brain"));
+
+    // The administrator begins to discard the wrong side.
+    must(&lab, "alice", "palisade drbdadm connect --discard-my-data web:charlie");
+    assert!(explained("alice").contains("discards its diverging changes"), "{}", explained("alice"));
+
+    // bob has found no split brain, but is the Primary of the losing side.
+    let resolve = "palisade split-brain resolve web --keep alice --yes";
+    let is_open = "until palisade drbdadm status web | grep -q open:yes; do sleep 0.1; done";
+    let refused = shell(&lab, "bob", &format!("exec 3</dev/drbd100; {is_open}; {resolve}"));
+    assert!(!refused.success && refused.err.contains("bob: /dev/drbd100 is in use"), "{}", refused.err);
+    until("the end of its use", || adm("bob", "status").contains("open:no"));
+    must(&lab, "alice", resolve);
+    until("the kept data on bob", || shell(&lab, "bob", read).out == kept);
 }
 
 #[test]

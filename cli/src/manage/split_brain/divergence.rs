@@ -83,7 +83,7 @@ impl Sides {
                 }
             }
             // Of a node that tells nothing itself, this one may know that it is divided from it.
-            let is_silent = |name: &str| !self.reports.iter().any(|(node, _)| hostnames_equal(node, name));
+            let is_silent = |name: &str| self.report(name).is_none();
             let lost = one.state.connections.iter().filter(|peer| peer.split_brain && is_silent(&peer.name));
             found.extend(lost.map(|peer| {
                 let unknown = SideChanges { node: peer.name.clone(), ..SideChanges::default() };
@@ -102,6 +102,17 @@ impl Sides {
         format!(
             "{name}: no split brain detected, but nodes detect one only when they connect; see 'palisade explain {name}'"
         )
+    }
+
+    /// `None` if the node did not report.
+    pub fn report(&self, name: &str) -> Option<&Side> {
+        self.reports.iter().find(|(node, _)| hostnames_equal(node, name)).map(|(_, side)| side)
+    }
+
+    /// Whether `node` reports a connection to `peer`.
+    pub fn are_connected(&self, node: &str, peer: &str) -> bool {
+        let connection = self.report(node).and_then(|side| side.towards(peer));
+        connection.is_some_and(|connection| connection.connection_state == ConnectionState::Connected)
     }
 
     pub fn is_merging(&self) -> bool {

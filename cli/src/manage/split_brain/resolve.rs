@@ -1,10 +1,11 @@
 //! `palisade split-brain resolve`.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
 use anyhow::{Result, anyhow, bail};
 use palisade_conf::hostnames_equal;
-use palisade_control::{ConnectionState, DiskState};
+use palisade_control::{ConnectionState, ConnectionStatus, DiskState, Role};
 
 use super::divergence::{Divergence, SideChanges, Sides, hosts};
 use super::{merge, recovery, show};
@@ -51,32 +52,56 @@ pub fn run(args: &Args) -> Result<()> {
             ))
         );
     }
-    check(&sides, &divergences, args)?;
+    let losers: Vec<String> =
+        divergences.iter().map(|divergence| roles(divergence, keep).1.node.clone()).collect();
+    let followers = followers(&sides, &losers, keep);
+    check(&sides, &divergences, &followers, args)?;
     if !args.yes {
         divergences.iter_mut().for_each(|divergence| show::find_files(&sides, name, divergence));
-        confirm(name, keep, &divergences)?;
+        confirm(name, keep, &divergences, &followers)?;
+    }
+    for follower in followers.iter().filter(|follower| follower.peer_role == Role::Primary) {
+        sides.node(&follower.name)?.request::<()>(&Task::Demote { name: name.clone() })?;
     }
     let label = recovery::label("given-up");
     for divergence in &divergences {
         discard_my_data(&sides, divergence, args, &label)?;
     }
-    let losers: Vec<&str> =
-        divergences.iter().map(|divergence| roles(divergence, keep).1.node.as_str()).collect();
-    others.iter().try_for_each(|divergence| rejoin(&sides, divergence, &losers, args))
+    others.iter().try_for_each(|divergence| rejoin(&sides, divergence, &losers, args))?;
+    for ConnectionStatus { name: node, .. } in followers.into_iter().filter(|follower| has_disk(follower)) {
+        println!(
+            "{node}: resyncs from the other losing nodes. When it is UpToDate, run 'drbdadm adjust {name}' on {node} \
+             and on {keep}."
+        );
+    }
+    Ok(())
+}
+
+/// The nodes on the losing side that have found no split brain with `keep`, because they have not reached it or their data
+/// is unrelated. They get the kept data through the losers, which a Primary among them would prevent.
+fn followers<'s>(sides: &'s Sides, losers: &[String], keep: &str) -> Vec<&'s ConnectionStatus> {
+    let peers =
+        losers.iter().filter_map(|loser| sides.report(loser)).flat_map(|side| &side.state.connections);
+    let follows = |peer: &&ConnectionStatus| {
+        peer.connection_state == ConnectionState::Connected
+            && !losers.iter().any(|loser| hostnames_equal(loser, &peer.name))
+            && !hostnames_equal(keep, &peer.name)
+            && !sides.are_connected(keep, &peer.name)
+    };
+    let by_id: BTreeMap<_, _> = peers.filter(follows).map(|peer| (peer.peer_node_id, peer)).collect();
+    by_id.into_values().collect()
+}
+
+fn has_disk(peer: &ConnectionStatus) -> bool {
+    peer.peer_devices.iter().any(|device| device.peer_disk_state != DiskState::Diskless)
 }
 
 /// A losing node also has a split brain with the other nodes of the kept side, and possibly with other losing nodes.
-fn rejoin(sides: &Sides, divergence: &Divergence, losers: &[&str], args: &Args) -> Result<()> {
-    let kept = sides.reports.iter().find(|(node, _)| hostnames_equal(node, &args.keep));
-    let follows = |node: &str| {
-        let connection = kept.and_then(|(_, side)| side.towards(node));
-        losers.contains(&node) || connection.is_some_and(|c| c.connection_state == ConnectionState::Connected)
-    };
+fn rejoin(sides: &Sides, divergence: &Divergence, losers: &[String], args: &Args) -> Result<()> {
+    let loses = |node: &str| losers.iter().any(|loser| loser == node);
+    let follows = |node: &str| loses(node) || sides.are_connected(&args.keep, node);
     let [one, other] = divergence.sides.each_ref().map(|side| side.node.as_str());
-    match [(one, other), (other, one)]
-        .into_iter()
-        .find(|(loser, peer)| losers.contains(loser) && follows(peer))
-    {
+    match [(one, other), (other, one)].into_iter().find(|(loser, peer)| loses(loser) && follows(peer)) {
         Some((loser, peer)) => recovery::take_data(sides.node(loser)?, sides.node(peer)?, &args.name),
         None => Ok(()),
     }
@@ -89,14 +114,22 @@ fn roles<'d>(divergence: &'d Divergence, keep: &str) -> (&'d SideChanges, &'d Si
 }
 
 /// All that stands in the way, before anything is changed.
-fn check(sides: &Sides, divergences: &[Divergence], args: &Args) -> Result<()> {
+fn check(
+    sides: &Sides,
+    divergences: &[Divergence],
+    followers: &[&ConnectionStatus],
+    args: &Args,
+) -> Result<()> {
     let mut reasons = Errors::default();
+    for ConnectionStatus { name: node, .. } in followers {
+        let used = sides.report(node).into_iter().flat_map(|side| &side.used);
+        reasons.extend(used.map(|used| anyhow!("{node}: {used}")));
+    }
     for divergence in divergences {
         let loser = &roles(divergence, &args.keep).1.node;
-        let Some((_, side)) = sides.reports.iter().find(|(node, _)| node == loser) else { continue };
+        let Some(side) = sides.report(loser) else { continue };
         let keeper = &roles(divergence, &args.keep).0.node;
-        let kept =
-            sides.reports.iter().filter(|(node, _)| node == keeper).flat_map(|(_, side)| &side.state.devices);
+        let kept = sides.report(keeper).into_iter().flat_map(|side| &side.state.devices);
         for device in kept.filter(|device| device.disk_state == DiskState::Diskless && !device.client) {
             reasons.push(anyhow!(
                 "{keeper}: the disk of volume {} is not attached, so its data cannot be kept; attach it \
@@ -118,7 +151,12 @@ fn check(sides: &Sides, divergences: &[Divergence], args: &Args) -> Result<()> {
 }
 
 /// Names what will be lost, and wants the names of those that give way typed.
-fn confirm(name: &str, keep: &str, divergences: &[Divergence]) -> Result<()> {
+fn confirm(
+    name: &str,
+    keep: &str,
+    divergences: &[Divergence],
+    followers: &[&ConnectionStatus],
+) -> Result<()> {
     let refused = |why: &str| Err(anyhow!("{why}; nothing was changed"));
     if !std::io::stdin().is_terminal() {
         return refused(
@@ -130,6 +168,10 @@ fn confirm(name: &str, keep: &str, divergences: &[Divergence]) -> Result<()> {
         let (keeper, loser) = roles(divergence, keep);
         eprint!("{name}: these changes will be discarded:\n{}", show::side(loser, &keeper.node));
         losers.push(loser.node.as_str());
+    }
+    for ConnectionStatus { name: node, .. } in followers.iter().filter(|follower| has_disk(follower)) {
+        eprintln!("{node} is connected to that side, and loses the same changes.");
+        losers.push(node);
     }
     let losers = losers.join(" ");
     eprint!("Type '{losers}' to discard these changes: ");
@@ -144,6 +186,10 @@ fn discard_my_data(sides: &Sides, divergence: &Divergence, args: &Args, label: &
     let (name, (keeper, loser)) = (&args.name, roles(divergence, &args.keep));
     let (here, there) = (sides.node(&keeper.node)?, sides.node(&loser.node)?);
     there.request::<()>(&Task::Demote { name: name.clone() })?;
+    // Two nodes that both discard their data refuse each other.
+    if sides.report(&keeper.node).is_some_and(|side| !side.state.obstacles.discard_pending.is_empty()) {
+        here.request::<()>(&Task::Reconnect { name: name.clone(), peer: loser.node.clone() })?;
+    }
     let changes = [keeper, loser].iter().flat_map(|side| &side.volumes).map(|volume| volume.bytes).sum();
     recovery::save_copy(there, name, label, changes, args.no_copy)?;
     recovery::take_data(there, here, name)

@@ -177,13 +177,16 @@ pub fn discard_my_data(name: &str, peer: &str) -> Result<()> {
     tool::drbdadm(&["connect", "--discard-my-data", &connection]).map(drop)
 }
 
-/// Connects to a peer again, if the connection was given up.
+/// Connects to a peer again if the connection was given up. Cancels a pending `--discard-my-data`.
 pub fn reconnect(name: &str, peer: &str) -> Result<()> {
     let state = state(name)?;
     let connection = state.connections.iter().find(|c| palisade_conf::hostnames_equal(&c.name, peer));
-    match connection.map(|connection| connection.connection_state) {
-        None => Err(anyhow!("'{name}' has no connection to {peer}")),
-        Some(ConnectionState::StandAlone) => tool::drbdadm(&["connect", &format!("{name}:{peer}")]).map(drop),
-        Some(_) => Ok(()),
+    let connection = connection.with_context(|| format!("'{name}' has no connection to {peer}"))?;
+    let target = format!("{name}:{peer}");
+    if state.obstacles.discard_pending.contains(&connection.peer_node_id) {
+        tool::drbdadm(&["disconnect", &target])?;
+    } else if connection.connection_state != ConnectionState::StandAlone {
+        return Ok(());
     }
+    tool::drbdadm(&["connect", &target]).map(drop)
 }
