@@ -119,24 +119,40 @@ fn a_lost_holder_survives_an_invalidate_and_a_forced_promotion() {
     adm("charlie", "up");
     until("the resync", || adm("charlie", "dstate").starts_with("UpToDate"));
     must(&lab, "bob", write);
+    let discarded = must(&lab, "bob", read);
 
     // alice meets only charlie.
     must(&lab, "bob", "palisade drbdadm disconnect web:alice");
     lab.order("start", &["alice"]).unwrap();
     until("the split brain", || explained("alice").contains("Split brain"));
 
+    // Without the node to keep, nothing is demoted.
+    let resolve = "palisade split-brain resolve web --keep alice --yes";
+    until("the split brain on charlie", || explained("charlie").contains("Split brain"));
+    adm("alice", "down");
+    let refused = shell(&lab, "bob", resolve);
+    assert!(!refused.success && refused.err.contains("nothing was changed"), "{}", refused.err);
+    assert_eq!(adm("bob", "role").trim(), "Primary");
+    adm("alice", "up");
+
     // The administrator begins to discard the wrong side.
+    must(&lab, "alice", "palisade drbdadm disconnect web:charlie");
     must(&lab, "alice", "palisade drbdadm connect --discard-my-data web:charlie");
     assert!(explained("alice").contains("discards its diverging changes"), "{}", explained("alice"));
 
     // bob has found no split brain, but is the Primary of the losing side.
-    let resolve = "palisade split-brain resolve web --keep alice --yes";
-    let is_open = "until palisade drbdadm status web | grep -q open:yes; do sleep 0.1; done";
+    let is_open =
+        "timeout 60 sh -c 'until palisade drbdadm status web | grep -q open:yes; do sleep 0.1; done'";
     let refused = shell(&lab, "bob", &format!("exec 3</dev/drbd100; {is_open}; {resolve}"));
     assert!(!refused.success && refused.err.contains("bob: /dev/drbd100 is in use"), "{}", refused.err);
     until("the end of its use", || adm("bob", "status").contains("open:no"));
-    must(&lab, "alice", resolve);
+    let said = must(&lab, "alice", resolve);
     until("the kept data on bob", || shell(&lab, "bob", read).out == kept);
+    for node in ["bob", "charlie"] {
+        let prefix = format!("{node}# ls -lL ");
+        let copy = said.lines().find_map(|line| line.trim().strip_prefix(&prefix)).expect(&said);
+        assert_eq!(must(&lab, node, &format!("head -c 1M {copy} | sha256sum")), discarded, "{node}");
+    }
 }
 
 #[test]

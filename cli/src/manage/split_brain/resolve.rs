@@ -8,6 +8,7 @@ use palisade_conf::hostnames_equal;
 use palisade_control::{ConnectionState, ConnectionStatus, DiskState, Role};
 
 use super::divergence::{Divergence, SideChanges, Sides, hosts};
+use super::side::Side;
 use super::{merge, recovery, show};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
@@ -52,26 +53,33 @@ pub fn run(args: &Args) -> Result<()> {
             ))
         );
     }
-    let losers: Vec<String> =
-        divergences.iter().map(|divergence| roles(divergence, keep).1.node.clone()).collect();
+    let loser = |divergence: &Divergence| roles(divergence, keep).1.node.clone();
+    let losers: Vec<String> = divergences.iter().map(loser).collect();
+    // A losing node that is down must not keep the others from rejoining.
+    divergences.retain(|divergence| sides.report(&loser(divergence)).is_some());
+    if divergences.is_empty() || sides.report(keep).is_none() {
+        bail!(sides.errors.and(anyhow!("{name}: both sides must answer; nothing was changed")));
+    }
     let followers = followers(&sides, &losers, keep);
     check(&sides, &divergences, &followers, args)?;
     if !args.yes {
         divergences.iter_mut().for_each(|divergence| show::find_files(&sides, name, divergence));
         confirm(name, keep, &divergences, &followers)?;
     }
-    for follower in followers.iter().filter(|follower| follower.peer_role == Role::Primary) {
-        sides.node(&follower.name)?.request::<()>(&Task::Demote { name: name.clone() })?;
-    }
-    let label = recovery::label("given-up");
-    for divergence in &divergences {
-        discard_my_data(&sides, divergence, args, &label)?;
-    }
+    prepare(&sides, &divergences, &followers, args)?;
+    divergences.iter().try_for_each(|divergence| discard_my_data(&sides, divergence, args))?;
     others.iter().try_for_each(|divergence| rejoin(&sides, divergence, &losers, args))?;
     for ConnectionStatus { name: node, .. } in followers.into_iter().filter(|follower| has_disk(follower)) {
         println!(
             "{node}: resyncs from the other losing nodes. When it is UpToDate, run 'drbdadm adjust {name}' on {node} \
              and on {keep}."
+        );
+    }
+    if let Some(silent) = losers.iter().find(|loser| sides.report(loser).is_none()) {
+        bail!(
+            sides.errors.and(anyhow!(
+                "{name}: {silent} is still in a split brain; repeat this command when it answers"
+            ))
         );
     }
     Ok(())
@@ -98,7 +106,7 @@ fn has_disk(peer: &ConnectionStatus) -> bool {
 
 /// A losing node also has a split brain with the other nodes of the kept side, and possibly with other losing nodes.
 fn rejoin(sides: &Sides, divergence: &Divergence, losers: &[String], args: &Args) -> Result<()> {
-    let loses = |node: &str| losers.iter().any(|loser| loser == node);
+    let loses = |node: &str| losers.iter().any(|loser| loser == node) && sides.report(node).is_some();
     let follows = |node: &str| loses(node) || sides.are_connected(&args.keep, node);
     let [one, other] = divergence.sides.each_ref().map(|side| side.node.as_str());
     match [(one, other), (other, one)].into_iter().find(|(loser, peer)| loses(loser) && follows(peer)) {
@@ -121,9 +129,19 @@ fn check(
     args: &Args,
 ) -> Result<()> {
     let mut reasons = Errors::default();
-    for ConnectionStatus { name: node, .. } in followers {
-        let used = sides.report(node).into_iter().flat_map(|side| &side.used);
-        reasons.extend(used.map(|used| anyhow!("{node}: {used}")));
+    for follower in followers {
+        let node = &follower.name;
+        match sides.report(node) {
+            Some(side) => reasons.extend(obstacles(node, side, args)),
+            None if follower.peer_role == Role::Primary => reasons.push(anyhow!(
+                "{node}: is the Primary of the losing side and does not answer; demote it there"
+            )),
+            None if has_disk(follower) && !args.no_copy => reasons.push(anyhow!(
+                "{node}: is on the losing side and does not answer, so no copy of its data can be saved; use \
+                 --no-copy to continue without one"
+            )),
+            None => {}
+        }
     }
     for divergence in divergences {
         let loser = &roles(divergence, &args.keep).1.node;
@@ -142,12 +160,15 @@ fn check(
                 "{keeper}: its disk is Inconsistent, so its data cannot be kept; use --keep {loser}"
             ));
         }
-        reasons.extend(side.used.iter().map(|used| anyhow!("{loser}: {used}")));
-        if !args.no_copy {
-            reasons.extend(recovery::copy_obstacles(loser, side));
-        }
+        reasons.extend(obstacles(loser, side, args));
     }
     reasons.check()
+}
+
+/// Why a node cannot discard its data now.
+fn obstacles(node: &str, side: &Side, args: &Args) -> impl Iterator<Item = anyhow::Error> {
+    let used = side.used.iter().map(move |used| anyhow!("{node}: {used}"));
+    used.chain(recovery::copy_obstacles(node, side).filter(|_| !args.no_copy))
 }
 
 /// Names what will be lost, and wants the names of those that give way typed.
@@ -181,16 +202,38 @@ fn confirm(
     if answer.trim() == losers { Ok(()) } else { refused("confirmation did not match") }
 }
 
+/// Demotes the losing side and saves its copies. They all come first, because the kept data spreads from one losing node to
+/// the next.
+fn prepare(
+    sides: &Sides,
+    divergences: &[Divergence],
+    followers: &[&ConnectionStatus],
+    args: &Args,
+) -> Result<()> {
+    let losers = divergences.iter().map(|divergence| &roles(divergence, &args.keep).1.node);
+    let primaries = followers.iter().filter(|peer| peer.peer_role == Role::Primary).map(|peer| &peer.name);
+    for node in losers.clone().chain(primaries) {
+        sides.node(node)?.request::<()>(&Task::Demote { name: args.name.clone() })?;
+    }
+    let changes = |divergence: &Divergence| -> u64 {
+        divergence.sides.iter().flat_map(|side| &side.volumes).map(|volume| volume.bytes).sum()
+    };
+    let changes = divergences.iter().map(changes).max().unwrap_or(0);
+    let replicas = followers.iter().filter(|peer| has_disk(peer)).map(|peer| &peer.name);
+    let label = recovery::label("given-up");
+    for node in losers.chain(replicas).filter(|node| sides.report(node).is_some()) {
+        recovery::save_copy(sides.node(node)?, &args.name, &label, changes, args.no_copy)?;
+    }
+    Ok(())
+}
+
 /// One node takes the data of the other.
-fn discard_my_data(sides: &Sides, divergence: &Divergence, args: &Args, label: &str) -> Result<()> {
+fn discard_my_data(sides: &Sides, divergence: &Divergence, args: &Args) -> Result<()> {
     let (name, (keeper, loser)) = (&args.name, roles(divergence, &args.keep));
     let (here, there) = (sides.node(&keeper.node)?, sides.node(&loser.node)?);
-    there.request::<()>(&Task::Demote { name: name.clone() })?;
     // Two nodes that both discard their data refuse each other.
     if sides.report(&keeper.node).is_some_and(|side| !side.state.obstacles.discard_pending.is_empty()) {
         here.request::<()>(&Task::Reconnect { name: name.clone(), peer: loser.node.clone() })?;
     }
-    let changes = [keeper, loser].iter().flat_map(|side| &side.volumes).map(|volume| volume.bytes).sum();
-    recovery::save_copy(there, name, label, changes, args.no_copy)?;
     recovery::take_data(there, here, name)
 }
