@@ -755,6 +755,20 @@ fn adjust_never_drops_all_connections_at_once() {
 }
 
 #[test]
+fn the_present_state_of_all_resources_comes_from_the_state_files() {
+    let site = Fixture::new();
+    site.up();
+    let asked = site.ok("drbdsetup events2 --now");
+    let limit = std::time::Duration::from_secs(30);
+    let mut status = palisade_control::Client::statuses(&site.path("run"), &["r0".into()], limit).unwrap();
+    // A difference from the engine shows which of the two was read.
+    status[0].role = palisade_control::Role::Primary;
+    let _file = palisade_control::StateAtRest::show(&site.path("run/r0.sock"), &status[0]).unwrap();
+    assert_eq!(site.ok("drbdsetup events2 --now"), asked.replace("role:Secondary", "role:Primary"));
+    assert_eq!(site.ok("drbdsetup events2 --now r0"), asked);
+}
+
+#[test]
 fn events_are_polled_and_udev_is_answered() {
     use std::io::Write;
     let site = Fixture::new();

@@ -105,7 +105,8 @@ impl Drop for StateAtRest {
 }
 
 /// What the engines of some resources show, and the names of those that have to be asked.
-pub(crate) fn shown<'a>(folder: &Path, resources: &'a [String]) -> (Vec<ResourceStatus>, Vec<&'a str>) {
+#[must_use]
+pub fn states_at_rest<'a>(folder: &Path, resources: &'a [String]) -> (Vec<ResourceStatus>, Vec<&'a str>) {
     let mut buffer = vec![0; BYTES_MAX];
     let mut all = (Vec::with_capacity(resources.len()), Vec::new());
     for resource in resources {
@@ -144,7 +145,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("my.res.sock");
         let names = ["my.res".to_owned()];
-        let seen = || shown(dir.path(), &names).0.pop();
+        let seen = || states_at_rest(dir.path(), &names).0.pop();
         assert_eq!(seen(), None);
         let now = unix_seconds();
         for (at, counts) in [(now, true), (now - 60, false), (now + 60, false)] {
@@ -171,7 +172,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("a.sock");
         let names = ["a".to_owned()];
-        let seen = || shown(dir.path(), &names).0.pop();
+        let seen = || states_at_rest(dir.path(), &names).0.pop();
         let now = unix_seconds();
         let kept = StateAtRest::show_at(now - 60, &socket, &status("a")).unwrap();
         assert_eq!(seen(), None);
@@ -192,7 +193,7 @@ mod tests {
         for (name_bytes, shown_is_read) in [(BYTES_MAX / 2, true), (BYTES_MAX, false)] {
             long.connections[0].name = "b".repeat(name_bytes);
             let _file = StateAtRest::show(&dir.path().join("a.sock"), &long).unwrap();
-            assert_eq!(shown(dir.path(), &names).1.is_empty(), shown_is_read);
+            assert_eq!(states_at_rest(dir.path(), &names).1.is_empty(), shown_is_read);
         }
     }
 
@@ -201,12 +202,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let names = ["a".to_owned()];
         let shown = StateAtRest::show(&dir.path().join("a.sock"), &status("a")).unwrap();
-        assert_eq!(super::shown(dir.path(), &names), (vec![status("a")], vec![]));
+        assert_eq!(super::states_at_rest(dir.path(), &names), (vec![status("a")], vec![]));
         let text = std::fs::read_to_string(&shown.path).unwrap();
         for (old, new) in [("\"protocol\":1", "\"protocol\":2"), ("\"a\"", "\"b\""), ("}}", "}")] {
             assert!(text.contains(old));
             std::fs::write(&shown.path, text.replace(old, new)).unwrap();
-            assert_eq!(super::shown(dir.path(), &names), (vec![], vec!["a"]));
+            assert_eq!(super::states_at_rest(dir.path(), &names), (vec![], vec!["a"]));
         }
     }
 }

@@ -135,7 +135,7 @@ impl Client {
         limit: Duration,
     ) -> Result<Vec<ResourceStatus>, ClientError> {
         let greeting = greeting();
-        let (mut all, busy) = at_rest::shown(folder, resources);
+        let (mut all, busy) = at_rest::states_at_rest(folder, resources);
         for some in busy.chunks(TOGETHER_MAX) {
             let deadline = Instant::now() + limit;
             let mut asked = Vec::with_capacity(some.len());

@@ -41,7 +41,7 @@ mod view;
 pub use palisade_conf::text;
 
 pub use address::{AddressError, AddressFamily, Endpoint};
-pub use at_rest::{SHOWN_MAX, StateAtRest};
+pub use at_rest::{SHOWN_MAX, StateAtRest, states_at_rest};
 pub use backend::{Backend, BackendError, all_status, ask_peers, bundled_status, status_for_handler};
 pub use client::{Client, ClientError, EventStream, running_resources};
 pub use command::{Command, InvalidMetaIndex, MetaIndex, PLAIN_LINK};

@@ -17,7 +17,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use palisade_control::render::{EventPrinter, colored};
 use palisade_control::{
     Action, Client, ClientError, Event, EventBatch, EventStream, NESTED_ENV, diff, make_runtime_dir,
-    running_resources, runtime_dir,
+    running_resources, runtime_dir, states_at_rest,
 };
 use palisade_os::Deadline;
 use palisade_os::clock::unix_micros;
@@ -65,6 +65,7 @@ pub fn events2(c: &Call<'_>) -> Result<i32, Failure> {
         timestamps: c.is_set("timestamps"),
         color,
         polled,
+        once: c.is_set("now") && !polled,
         wanted,
         streams: BTreeMap::new(),
         fresh: BTreeSet::new(),
@@ -122,6 +123,8 @@ struct Follower {
     color: bool,
     /// Standard input asks for the present state.
     polled: bool,
+    /// Only the present state is printed.
+    once: bool,
     wanted: Option<String>,
     streams: BTreeMap<String, EventStream>,
     /// Streams that were not read since their first batch.
@@ -155,9 +158,18 @@ impl Follower {
             kernel.present_state(&mut out)?;
         }
         let names = super::running_resources()?;
+        // As in `status`, a query of all resources wakes no engine that is at rest.
+        let unasked = if self.once && self.wanted.is_none() { &names[..] } else { &[] };
+        let (at_rest, _) = states_at_rest(&runtime_dir(), unasked);
+        let mut at_rest = at_rest.iter().peekable();
         let mut now = unix_micros();
         for name in names {
             if !self.wants(&name) {
+                continue;
+            }
+            if let Some(status) = at_rest.next_if(|status| status.name == name) {
+                let batch = EventBatch { time_us: now, events: diff(None, Some(status), true) };
+                self.batch(&batch, None, &mut out);
                 continue;
             }
             let Ok((stream, first)) = subscribe(&name, QUERY_TIMEOUT) else { continue };
