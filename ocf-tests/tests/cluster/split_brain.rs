@@ -156,6 +156,48 @@ fn a_lost_holder_survives_an_invalidate_and_a_forced_promotion() {
 }
 
 #[test]
+fn a_loser_that_is_connected_to_both_sides_discards_its_data_too() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    let adm = |node: &str, verb: &str| must(&lab, node, &format!("palisade drbdadm {verb} web"));
+    let explained = |node: &str| shell(&lab, node, "palisade explain web").out;
+    let guaranteed =
+        || ["alice", "bob", "charlie"].iter().all(|n| explained(n).contains("has the guarantee"));
+    let write = "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=1 oflag=direct,sync";
+    let read = "dd if=/dev/drbd100 bs=1M count=1 iflag=direct | sha256sum";
+    must(&lab, "alice", "palisade volume create web --size 32M --on alice,bob,charlie");
+    until("the guarantee", guaranteed);
+
+    // Only bob has the last write.
+    adm("bob", "primary");
+    lab.partition(&["alice", "|", "bob,charlie"]).unwrap();
+    until("the cut", || explained("alice").contains("No quorum"));
+    must(&lab, "bob", write);
+    adm("alice", "primary --force");
+    must(&lab, "alice", write);
+    adm("charlie", "detach");
+    must(&lab, "bob", write);
+    let kept = must(&lab, "bob", read);
+    adm("bob", "down");
+    adm("charlie", "attach");
+
+    // charlie takes alice's data. Beside that Primary, it ignores its split brain with bob.
+    lab.order("heal", &[]).unwrap();
+    until("the first split brain", || explained("alice").contains("Split brain"));
+    must(&lab, "alice", "palisade split-brain resolve web --keep alice --yes");
+    until("the resync", || adm("charlie", "dstate").starts_with("UpToDate"));
+    adm("bob", "up");
+    until("the second split brain", || explained("bob").contains("Split brain"));
+    until("bob's connection to charlie", || adm("bob", "cstate").contains("Connected"));
+
+    let said = must(&lab, "bob", "palisade split-brain resolve web --keep bob --yes");
+    assert!(said.contains("charlie: saved a copy"), "{said}");
+    until("a promotion", || shell(&lab, "alice", "palisade drbdadm primary web").success);
+    assert_eq!(must(&lab, "alice", read), kept);
+    until("the guarantee", guaranteed);
+}
+
+#[test]
 fn the_losing_node_reconnects_to_the_whole_kept_side() {
     let _turn = Turn::take().unwrap();
     let lab = servers();

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, ensure};
 use palisade_conf::{Config, FileSource, HostKind, hostnames_equal};
-use palisade_control::{ConnectionState, ConnectionStatus, DiskState, Term};
+use palisade_control::{
+    ConnectionState, ConnectionStatus, DiskState, PeerDeviceStatus, ReplicationState, Term,
+};
 use serde::Serialize;
 
 use super::side::{Run, Side};
@@ -113,6 +115,19 @@ impl Sides {
     pub fn are_connected(&self, node: &str, peer: &str) -> bool {
         let connection = self.report(node).and_then(|side| side.towards(peer));
         connection.is_some_and(|connection| connection.connection_state == ConnectionState::Connected)
+    }
+
+    /// Whether the two are connected, and equal or resyncing. Diverged nodes can stay connected, with blocks that are marked
+    /// and not resynced, while one of them has a Primary as its neighbour.
+    pub fn are_replicating(&self, one: &str, other: &str) -> bool {
+        let is_stalled = |device: &PeerDeviceStatus| {
+            device.replication_state == ReplicationState::Established
+                && device.peer_disk_state != DiskState::Diskless
+                && device.out_of_sync > 0
+        };
+        let views = [(one, other), (other, one)].map(|(node, peer)| self.report(node)?.towards(peer));
+        self.are_connected(one, other)
+            && !views.into_iter().flatten().flat_map(|view| &view.peer_devices).any(is_stalled)
     }
 
     pub fn is_merging(&self) -> bool {

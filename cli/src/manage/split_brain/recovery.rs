@@ -65,6 +65,13 @@ pub fn take_data(loser: &Node, keeper: &Node, name: &str) -> Result<()> {
         let side: Side = loser.request(&Task::SplitBrainInfo { name: name.to_owned() })?;
         match side.towards(&keeper.name).map(|peer| peer.connection_state) {
             Some(ConnectionState::Connected) => break,
+            _ if side.is_unrelated_to(&keeper.name) => {
+                bail!(
+                    "the data on {} is unrelated to that on {}; see 'palisade explain {name}'",
+                    loser.name,
+                    keeper.name
+                );
+            }
             _ if !deadline.is_over() => deadline.sleep(POLL_INTERVAL),
             state => {
                 let state = state.map_or_else(String::new, |state| format!(" ({state})"));

@@ -68,13 +68,20 @@ pub fn run(args: &Args) -> Result<()> {
     }
     prepare(&sides, &divergences, &followers, args)?;
     divergences.iter().try_for_each(|divergence| discard_my_data(&sides, divergence, args))?;
-    others.iter().try_for_each(|divergence| rejoin(&sides, divergence, &losers, args))?;
+    let mut rejoined = losers.clone();
     for ConnectionStatus { name: node, .. } in followers.into_iter().filter(|follower| has_disk(follower)) {
-        println!(
-            "{node}: resyncs from the other losing nodes. When it is UpToDate, run 'drbdadm adjust {name}' on {node} \
-             and on {keep}."
-        );
+        // Left UpToDate, it would serve the discarded data, and a promotion would spread that to the kept node.
+        if sides.report(node).is_some_and(|side| !side.is_unrelated_to(keep)) {
+            recovery::take_data(sides.node(node)?, sides.node(keep)?, name)?;
+            rejoined.push(node.clone());
+        } else {
+            println!(
+                "{node}: still has the discarded data. Do not promote any node until it has resynced; see 'palisade \
+                 explain {name}' on {node}."
+            );
+        }
     }
+    others.iter().try_for_each(|divergence| rejoin(&sides, divergence, &rejoined, args))?;
     if let Some(silent) = losers.iter().find(|loser| sides.report(loser).is_none()) {
         bail!(
             sides.errors.and(anyhow!(
@@ -82,11 +89,12 @@ pub fn run(args: &Args) -> Result<()> {
             ))
         );
     }
+    sides.errors.warn();
     Ok(())
 }
 
-/// The nodes on the losing side that have found no split brain with `keep`, because they have not reached it or their data
-/// is unrelated. They get the kept data through the losers, which a Primary among them would prevent.
+/// The nodes on the losing side that have reported no split brain with `keep`: they have not reached it, their side still has a
+/// Primary, or their data is unrelated.
 fn followers<'s>(sides: &'s Sides, losers: &[String], keep: &str) -> Vec<&'s ConnectionStatus> {
     let peers =
         losers.iter().filter_map(|loser| sides.report(loser)).flat_map(|side| &side.state.connections);
@@ -94,7 +102,7 @@ fn followers<'s>(sides: &'s Sides, losers: &[String], keep: &str) -> Vec<&'s Con
         peer.connection_state == ConnectionState::Connected
             && !losers.iter().any(|loser| hostnames_equal(loser, &peer.name))
             && !hostnames_equal(keep, &peer.name)
-            && !sides.are_connected(keep, &peer.name)
+            && !sides.are_replicating(keep, &peer.name)
     };
     let by_id: BTreeMap<_, _> = peers.filter(follows).map(|peer| (peer.peer_node_id, peer)).collect();
     by_id.into_values().collect()

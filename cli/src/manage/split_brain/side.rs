@@ -56,6 +56,11 @@ pub struct ChangedRuns {
 }
 
 impl Side {
+    /// Whether it has refused that node's data as unrelated.
+    pub fn is_unrelated_to(&self, node: &str) -> bool {
+        self.towards(node).is_some_and(|peer| self.state.obstacles.unrelated.contains(&peer.peer_node_id))
+    }
+
     /// Its connection to the node with a name.
     pub fn towards(&self, node: &str) -> Option<&ConnectionStatus> {
         self.state.connections.iter().find(|peer| palisade_conf::hostnames_equal(&peer.name, node))
