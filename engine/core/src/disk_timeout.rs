@@ -1,7 +1,7 @@
 //! Giving up on a disk that does not answer: after `disk-timeout`, or once it has failed or was detached by force
 //! (`spec/state-machine.md` §13.1).
 
-use crate::core::Core;
+use crate::core::{Core, IoTag};
 use crate::io::{IoError, IoId};
 use crate::types::{Time, VolumeNr};
 use palisade_wire::enums::DiskState;
@@ -35,10 +35,11 @@ impl Core {
         self.pinned_reads.insert(id.0);
     }
 
-    /// The pending requests of a volume that can be aborted, oldest first, with the time of their submission.
+    /// The pending requests of a volume that can be aborted, oldest first, with the time of their submission. A write
+    /// of the state file cannot: it does not go to this disk, and it could later replace the vote that was stored after it.
     fn abortable(&self, v: VolumeNr) -> impl Iterator<Item = (u64, Time)> {
         let ios = self.ios.iter().filter(move |(id, io)| io.vnr == v && !self.pinned_reads.contains(id));
-        ios.map(|(id, io)| (*id, io.since))
+        ios.filter(|(_, io)| io.tag != IoTag::Vote).map(|(id, io)| (*id, io.since))
     }
 
     /// When the oldest request that can be aborted times out.
@@ -99,7 +100,7 @@ impl Core {
 mod tests {
     use super::*;
     use crate::config::{CoreConfig, ResourceConfig};
-    use crate::core::{Io, IoTag};
+    use crate::core::Io;
     use crate::types::NodeId;
 
     #[test]
