@@ -64,5 +64,5 @@ pub use palisade_roster::{Ledger, Roster, Voter};
 pub use params::DeviceLimits;
 pub use read_grant::ReadGrant;
 pub use resync::exchange::WHOLE_DISK;
-pub use roster::{DISSOLVED, RESTORED};
+pub use roster::{DISSOLVED, RESTORED, STORE_RETRY};
 pub use rule::{Rule, RuleSet};

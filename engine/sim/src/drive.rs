@@ -59,6 +59,8 @@ pub struct Drive {
     pub newer: Option<Newer>,
     /// The state file.
     pub vote: Option<Ledger>,
+    /// Its last write has failed, and a running core will retry it.
+    pub vote_failed: bool,
     /// A copy of the devices and the state file, to be restored later.
     pub copy: Option<Box<Drive>>,
     /// It was restored, and a record below this serial is from the copy.
@@ -80,6 +82,7 @@ impl Drive {
             hot: None,
             layout: None,
             failing: Failing::default(),
+            vote_failed: false,
             flush_failed: false,
             size: 0,
             noted: bytes as u64,

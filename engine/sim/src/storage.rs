@@ -126,9 +126,12 @@ impl World {
                 Err(IoError)
             }
             PendingIo::Meta { .. } if drive.failing.metadata => Err(IoError),
-            PendingIo::Vote(_) if drive.failing.file => Err(IoError),
+            PendingIo::Vote(_) if drive.failing.file => {
+                drive.vote_failed = true;
+                Err(IoError)
+            }
             PendingIo::Vote(ledger) => {
-                drive.vote = ledger;
+                (drive.vote, drive.vote_failed) = (ledger, false);
                 Ok(Bytes::new())
             }
             PendingIo::Read { sector, len } => {

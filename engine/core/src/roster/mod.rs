@@ -44,6 +44,7 @@ pub use mode::{DISSOLVED, RosterState};
 pub(crate) use refill::Closing;
 pub(crate) use requests::Completion;
 pub(crate) use seat::Seat;
+pub use store::STORE_RETRY;
 pub use view::RosterView;
 pub use witness::RESTORED;
 

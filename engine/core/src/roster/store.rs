@@ -17,7 +17,7 @@ use palisade_wire::enums::DiskState;
 use std::time::Duration;
 
 /// Until a state file that could not be written is tried again.
-const STORE_RETRY: Duration = Duration::from_secs(5);
+pub const STORE_RETRY: Duration = Duration::from_secs(5);
 
 /// A volume's entry in the file that the caller writes.
 #[derive(Clone, Copy, Debug, Default)]

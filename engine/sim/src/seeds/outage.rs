@@ -4,6 +4,7 @@ use super::{Run, SLOW_METADATA_NS};
 use crate::plan::{DiskOp, Op, Outage};
 use crate::world::{FrontOp, SECOND};
 use palisade_core::Core;
+use palisade_core::STORE_RETRY;
 use palisade_core::status::{DeviceStatus, RosterState};
 use palisade_wire::enums::DiskState;
 
@@ -24,10 +25,14 @@ impl Run<'_> {
         if let Some(outage) = self.w.outage.filter(|_| self.w.is_guaranteed() && self.w.failure.is_none()) {
             self.w.say(|| "### repair everything else".to_owned());
             let is_slow = self.w.nodes.iter().any(|node| node.metadata_slow > 0);
+            let retries = self.w.nodes.iter().flat_map(|node| &node.drives).any(|drive| drive.vote_failed);
             self.repair();
+            // A record that is still being written, or whose write is retried, may remove a holder.
             if is_slow {
-                // A record that is still being written may remove a holder.
                 self.w.run_for(SLOW_METADATA_NS);
+            }
+            if retries {
+                self.w.run_for(STORE_RETRY.as_secs() * SECOND + SECOND);
             }
             if self.w.can_recover_from(outage) {
                 self.await_recovery(outage);
