@@ -72,16 +72,22 @@ impl Core {
 
     /// Whether a read may start that arrived when the next id was `arrival`: no other node can have flushed newer data by then.
     /// If that is not known, the voters are asked.
-    pub(crate) fn read_is_safe(&mut self, v: VolumeNr, arrival: u64) -> bool {
+    ///
+    /// `unsafe_read` is the arrival of a read that was refused in the same state. A later read is not safe either, which
+    /// spares a long queue the check.
+    pub(crate) fn read_is_safe(&mut self, v: VolumeNr, arrival: u64, unsafe_read: &mut Option<u64>) -> bool {
         if !self.roster_decides(v) {
             return self.roster_admits(v);
         }
-        let safe = if self.is_primary() {
+        let safe = if unsafe_read.is_some_and(|earlier| earlier <= arrival) {
+            false
+        } else if self.is_primary() {
             self.voters_are_loyal(v, arrival)
         } else {
             self.secondary_may_read(v, arrival)
         };
         if !safe {
+            unsafe_read.get_or_insert(arrival);
             self.request_confirmation(v, arrival);
         }
         safe

@@ -156,13 +156,14 @@ impl Core {
             self.submit(id);
         }
         let mut blocked: Vec<(u64, u64)> = Vec::new();
+        let mut unsafe_read = None;
         let mut i = 0;
         while let Some(w) = self.devs.get(&v).and_then(|d| d.waiting.get(i)) {
             let (sector, len) = w.op.range();
             let end = sector + len / SECTOR;
             let writes = !matches!(w.op, BlockOp::Flush | BlockOp::Read { .. });
             let overtakes = !blocked.iter().any(|(s, e)| sector < *e && *s < end);
-            if overtakes && self.start(v, i) {
+            if overtakes && self.start(v, i, &mut unsafe_read) {
                 continue;
             }
             if writes {
@@ -176,8 +177,8 @@ impl Core {
         }
     }
 
-    /// Tries to start the i-th waiting request; true if it left the queue.
-    fn start(&mut self, v: VolumeNr, i: usize) -> bool {
+    /// Tries to start the i-th waiting request; true if it left the queue. See [`Self::read_is_safe`] for `unsafe_read`.
+    fn start(&mut self, v: VolumeNr, i: usize, unsafe_read: &mut Option<u64>) -> bool {
         let Some(w) = self.devs.get(&v).and_then(|d| d.waiting.get(i)) else { return false };
         let (sector, len) = w.op.range();
         let (id, len, arrival) = (w.id, len as u32, w.arrival);
@@ -185,11 +186,12 @@ impl Core {
         // Without data the request fails below, whatever the roster says.
         if self.st.data_accessible(v) {
             let reads = matches!(op, BlockOp::Read { .. });
-            if !if reads { self.read_is_safe(v, arrival) } else { self.roster_admits(v) } {
+            if !if reads { self.read_is_safe(v, arrival, unsafe_read) } else { self.roster_admits(v) } {
                 return false;
             }
             self.note_use(v);
         }
+        *unsafe_read = None;
         let payload = match op {
             BlockOp::Flush => {
                 self.take_waiting(v, i);
