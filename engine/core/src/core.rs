@@ -79,6 +79,13 @@ pub(crate) enum IoTag {
     Vote,
 }
 
+impl IoTag {
+    /// The state file is not on the volume's disk, so a slow write of it says nothing about that disk.
+    pub(crate) fn is_on_disk(self) -> bool {
+        self != Self::Vote
+    }
+}
+
 /// Work that follows from a state change and is done after it (`spec/state-machine.md` §5.2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Todo {
@@ -445,8 +452,13 @@ impl Core {
     pub(crate) fn io(&mut self, vnr: VolumeNr, tag: IoTag) -> IoId {
         let id = self.id();
         self.ios.insert(id, Io { vnr, tag, since: self.now });
-        self.update_device(vnr, |d| d.disk_ios += 1);
+        self.update_device(vnr, |d| d.disk_ios += u32::from(tag.is_on_disk()));
         IoId(id)
+    }
+
+    /// The pending requests to the disk of a volume, oldest first.
+    pub(crate) fn disk_requests(&self, v: VolumeNr) -> impl Iterator<Item = (u64, &Io)> {
+        self.ios.iter().filter(move |(_, io)| io.vnr == v && io.tag.is_on_disk()).map(|(id, io)| (*id, io))
     }
 
     pub(crate) fn read_disk(&mut self, vnr: VolumeNr, tag: IoTag, sector: u64, len: u32) {

@@ -1,7 +1,7 @@
 //! Giving up on a disk that does not answer: after `disk-timeout`, or once it has failed or was detached by force
 //! (`spec/state-machine.md` §13.1).
 
-use crate::core::{Core, IoTag};
+use crate::core::Core;
 use crate::io::{IoError, IoId};
 use crate::types::{Time, VolumeNr};
 use palisade_wire::enums::DiskState;
@@ -18,8 +18,7 @@ impl Core {
     #[must_use]
     pub fn oldest_disk_request(&self, v: VolumeNr) -> Option<Time> {
         self.devs.get(&v).filter(|d| d.disk_ios > 0)?;
-        // Ids grow with time.
-        self.ios.values().find(|io| io.vnr == v).map(|io| io.since)
+        self.disk_requests(v).next().map(|(_, io)| io.since)
     }
 
     /// The `disk-timeout` of a volume; zero if it has none.
@@ -35,11 +34,9 @@ impl Core {
         self.pinned_reads.insert(id.0);
     }
 
-    /// The pending requests of a volume that can be aborted, oldest first, with the time of their submission. A write
-    /// of the state file cannot: it does not go to this disk, and it could later replace the vote that was stored after it.
+    /// The pending requests of a volume that can be aborted, oldest first, with the time of their submission.
     fn abortable(&self, v: VolumeNr) -> impl Iterator<Item = (u64, Time)> {
-        let ios = self.ios.iter().filter(move |(id, io)| io.vnr == v && !self.pinned_reads.contains(id));
-        ios.filter(|(_, io)| io.tag != IoTag::Vote).map(|(id, io)| (*id, io.since))
+        self.disk_requests(v).filter(|(id, _)| !self.pinned_reads.contains(id)).map(|(id, io)| (id, io.since))
     }
 
     /// When the oldest request that can be aborted times out.
@@ -100,14 +97,30 @@ impl Core {
 mod tests {
     use super::*;
     use crate::config::{CoreConfig, ResourceConfig};
-    use crate::core::Io;
+    use crate::core::{Io, IoTag};
+    use crate::io::{AdminId, Command, Input};
     use crate::types::NodeId;
+
+    fn core() -> Core {
+        let (node_id, resource) = (NodeId::new(0).unwrap(), ResourceConfig::default());
+        Core::new(CoreConfig { name: "r".into(), node_id, resource, seed: [0; 32] })
+    }
+
+    #[test]
+    fn a_failed_disk_is_released_while_the_state_file_hangs() {
+        let (mut core, vnr) = (core(), VolumeNr(0));
+        core.handle(Time(1), Input::Admin(AdminId(1), Command::NewVolume { vnr, minor: 0 }));
+        core.io(vnr, IoTag::Vote);
+        assert_eq!(core.oldest_disk_request(vnr), None);
+
+        core.st.devs.get_mut(&vnr).unwrap().disk = DiskState::Failed;
+        core.disk_gone(vnr);
+        assert_eq!(core.st.disk(vnr), DiskState::Diskless);
+    }
 
     #[test]
     fn a_pinned_read_is_never_aborted() {
-        let (node_id, resource) = (NodeId::new(0).unwrap(), ResourceConfig::default());
-        let mut core = Core::new(CoreConfig { name: "r".into(), node_id, resource, seed: [0; 32] });
-        let vnr = VolumeNr(0);
+        let (mut core, vnr) = (core(), VolumeNr(0));
         for id in [1, 2] {
             core.ios.insert(id, Io { vnr, tag: IoTag::AppRead(id), since: Time(id) });
         }

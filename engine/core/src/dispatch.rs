@@ -208,7 +208,7 @@ impl Core {
     pub(crate) fn io_done(&mut self, id: IoId, result: Result<Bytes, IoError>) {
         // A disk that was given up may answer late.
         let Some(Io { vnr: v, tag, .. }) = self.ios.remove(&id.0) else { return };
-        self.update_device(v, |d| d.disk_ios = d.disk_ios.saturating_sub(1));
+        self.update_device(v, |d| d.disk_ios = d.disk_ios.saturating_sub(tag.is_on_disk().into()));
         match tag {
             IoTag::Meta => self.meta_done(v, result.is_ok()),
             IoTag::Vote => self.vote_file_written(v, result.is_ok()),

@@ -153,7 +153,7 @@ impl Core {
 
     /// Whether the own disk has more requests to answer than a peer.
     fn is_busier_than(&self, v: VolumeNr, n: NodeId) -> bool {
-        let here = self.ios.values().filter(|io| io.vnr == v).count();
+        let here = self.disk_requests(v).count();
         let writes = self.pds.get(&(n, v)).map_or(0, |p| p.link.pending as usize);
         let reads = self.conns.get(&n).map_or(0, |c| c.reads.len());
         here > writes + reads
