@@ -220,3 +220,35 @@ fn the_losing_node_reconnects_to_the_whole_kept_side() {
     must(&lab, "bob", "palisade split-brain resolve web --keep bob --yes");
     until("the guarantee", guaranteed);
 }
+
+#[test]
+fn resolve_fails_while_a_neighbour_of_the_loser_keeps_the_discarded_data() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    let adm = |node: &str, verb: &str| must(&lab, node, &format!("palisade drbdadm {verb} web"));
+    let explained = |node: &str| shell(&lab, node, "palisade explain web").out;
+    let write = "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=1 oflag=direct,sync";
+    must(&lab, "alice", "palisade volume create web --size 32M --on alice,bob,charlie");
+    until("the guarantee", || {
+        ["alice", "bob", "charlie"].iter().all(|node| explained(node).contains("has the guarantee"))
+    });
+
+    adm("alice", "disconnect");
+    until("the majority's write", || shell(&lab, "bob", write).success);
+    adm("alice", "primary --force");
+    must(&lab, "alice", write);
+    until("bob's demotion", || adm("bob", "role").trim() == "Secondary");
+    must(&lab, "alice", "palisade drbdadm connect web:bob");
+    until("the split brain", || explained("alice").contains("Split brain"));
+
+    // charlie replicates bob's data, but cannot be told to discard it.
+    must(&lab, "charlie", "mv /root/.ssh/authorized_keys /root/.ssh/disabled");
+    let resolve = "palisade split-brain resolve web --keep alice --yes";
+    let refused = shell(&lab, "alice", resolve);
+    assert!(!refused.success && refused.err.contains("charlie: is on the losing side"), "{}", refused.err);
+    assert!(explained("alice").contains("Split brain"));
+
+    let ran = shell(&lab, "alice", &format!("{resolve} --no-copy"));
+    assert!(ran.out.contains("bob: connected to alice"), "{}{}", ran.out, ran.err);
+    assert!(!ran.success && ran.err.contains("charlie may still have the discarded data"), "{}", ran.err);
+}

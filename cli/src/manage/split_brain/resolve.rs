@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use palisade_conf::hostnames_equal;
 use palisade_control::{ConnectionState, ConnectionStatus, DiskState, Role};
 
@@ -32,6 +32,21 @@ pub struct Args {
     no_copy: bool,
 }
 
+/// A node on the losing side.
+struct Loser<'s> {
+    node: String,
+    /// How its losing neighbour sees it, if it has reported no split brain with the kept node itself.
+    follower: Option<&'s ConnectionStatus>,
+}
+
+impl Loser<'_> {
+    fn has_disk(&self) -> bool {
+        self.follower.is_none_or(|peer| {
+            peer.peer_devices.iter().any(|device| device.peer_disk_state != DiskState::Diskless)
+        })
+    }
+}
+
 pub fn run(args: &Args) -> Result<()> {
     let (name, keep) = (&args.name, &args.keep);
     let sides = Sides::collect(name, "resolve")?;
@@ -53,71 +68,59 @@ pub fn run(args: &Args) -> Result<()> {
             ))
         );
     }
-    let loser = |divergence: &Divergence| roles(divergence, keep).1.node.clone();
-    let losers: Vec<String> = divergences.iter().map(loser).collect();
+    let losers = losers(&sides, &divergences, keep);
     // A losing node that is down must not keep the others from rejoining.
-    divergences.retain(|divergence| sides.report(&loser(divergence)).is_some());
+    divergences.retain(|divergence| sides.report(&roles(divergence, keep).1.node).is_some());
     if divergences.is_empty() || sides.report(keep).is_none() {
         bail!(sides.errors.and(anyhow!("{name}: both sides must answer; nothing was changed")));
     }
-    let followers = followers(&sides, &losers, keep);
-    check(&sides, &divergences, &followers, args)?;
+    check(&sides, &divergences, &losers, args)?;
     if !args.yes {
         divergences.iter_mut().for_each(|divergence| show::find_files(&sides, name, divergence));
-        confirm(name, keep, &divergences, &followers)?;
+        confirm(name, keep, &divergences, &losers)?;
     }
-    prepare(&sides, &divergences, &followers, args)?;
-    divergences.iter().try_for_each(|divergence| discard_my_data(&sides, divergence, args))?;
-    let mut rejoined = losers.clone();
-    for ConnectionStatus { name: node, .. } in followers.into_iter().filter(|follower| has_disk(follower)) {
-        // Left UpToDate, it would serve the discarded data, and a promotion would spread that to the kept node.
-        if sides.report(node).is_some_and(|side| !side.is_unrelated_to(keep)) {
-            recovery::take_data(sides.node(node)?, sides.node(keep)?, name)?;
-            rejoined.push(node.clone());
-        } else {
-            println!(
-                "{node}: still has the discarded data. Do not promote any node until it has resynced; see 'palisade \
-                 explain {name}' on {node}."
-            );
+    prepare(&sides, &divergences, &losers, args)?;
+
+    // One node's failure must not leave the others with the discarded data.
+    let (mut rejoined, mut failures) = (Vec::new(), Vec::new());
+    for loser in losers.iter().filter(|loser| loser.has_disk()) {
+        match discard(&sides, loser, args) {
+            Ok(()) => rejoined.push(loser.node.as_str()),
+            Err(why) => failures.push(why),
         }
     }
-    others.iter().try_for_each(|divergence| rejoin(&sides, divergence, &rejoined, args))?;
-    if let Some(silent) = losers.iter().find(|loser| sides.report(loser).is_none()) {
-        bail!(
-            sides.errors.and(anyhow!(
-                "{name}: {silent} is still in a split brain; repeat this command when it answers"
-            ))
-        );
+    failures.extend(others.iter().filter_map(|divergence| rejoin(&sides, divergence, &rejoined, args).err()));
+    if !failures.is_empty() {
+        bail!(failures.into_iter().fold(sides.errors, Errors::and));
     }
     sides.errors.warn();
     Ok(())
 }
 
-/// The nodes on the losing side that have reported no split brain with `keep`: they have not reached it, their side still has a
-/// Primary, or their data is unrelated.
-fn followers<'s>(sides: &'s Sides, losers: &[String], keep: &str) -> Vec<&'s ConnectionStatus> {
+/// The nodes that have a split brain with `keep`, followed by their neighbours that have reported none: those have not reached
+/// `keep`, their side still has a Primary, or their data is unrelated.
+fn losers<'s>(sides: &'s Sides, divergences: &[Divergence], keep: &str) -> Vec<Loser<'s>> {
+    let divided = divergences.iter().map(|divergence| &roles(divergence, keep).1.node);
     let peers =
-        losers.iter().filter_map(|loser| sides.report(loser)).flat_map(|side| &side.state.connections);
+        divided.clone().filter_map(|node| sides.report(node)).flat_map(|side| &side.state.connections);
     let follows = |peer: &&ConnectionStatus| {
         peer.connection_state == ConnectionState::Connected
-            && !losers.iter().any(|loser| hostnames_equal(loser, &peer.name))
+            && !divided.clone().any(|node| hostnames_equal(node, &peer.name))
             && !hostnames_equal(keep, &peer.name)
             && !sides.are_replicating(keep, &peer.name)
     };
-    let by_id: BTreeMap<_, _> = peers.filter(follows).map(|peer| (peer.peer_node_id, peer)).collect();
-    by_id.into_values().collect()
-}
-
-fn has_disk(peer: &ConnectionStatus) -> bool {
-    peer.peer_devices.iter().any(|device| device.peer_disk_state != DiskState::Diskless)
+    let followers: BTreeMap<_, _> = peers.filter(follows).map(|peer| (peer.peer_node_id, peer)).collect();
+    let followers =
+        followers.into_values().map(|peer| Loser { node: peer.name.clone(), follower: Some(peer) });
+    divided.map(|node| Loser { node: node.clone(), follower: None }).chain(followers).collect()
 }
 
 /// A losing node also has a split brain with the other nodes of the kept side, and possibly with other losing nodes.
-fn rejoin(sides: &Sides, divergence: &Divergence, losers: &[String], args: &Args) -> Result<()> {
-    let loses = |node: &str| losers.iter().any(|loser| loser == node) && sides.report(node).is_some();
-    let follows = |node: &str| loses(node) || sides.are_connected(&args.keep, node);
+fn rejoin(sides: &Sides, divergence: &Divergence, rejoined: &[&str], args: &Args) -> Result<()> {
+    let is_kept = |node: &str| rejoined.contains(&node) || sides.are_replicating(&args.keep, node);
     let [one, other] = divergence.sides.each_ref().map(|side| side.node.as_str());
-    match [(one, other), (other, one)].into_iter().find(|(loser, peer)| loses(loser) && follows(peer)) {
+    let mut pairs = [(one, other), (other, one)].into_iter();
+    match pairs.find(|(loser, peer)| rejoined.contains(loser) && is_kept(peer)) {
         Some((loser, peer)) => recovery::take_data(sides.node(loser)?, sides.node(peer)?, &args.name),
         None => Ok(()),
     }
@@ -130,45 +133,33 @@ fn roles<'d>(divergence: &'d Divergence, keep: &str) -> (&'d SideChanges, &'d Si
 }
 
 /// All that stands in the way, before anything is changed.
-fn check(
-    sides: &Sides,
-    divergences: &[Divergence],
-    followers: &[&ConnectionStatus],
-    args: &Args,
-) -> Result<()> {
-    let mut reasons = Errors::default();
-    for follower in followers {
-        let node = &follower.name;
-        match sides.report(node) {
-            Some(side) => reasons.extend(obstacles(node, side, args)),
-            None if follower.peer_role == Role::Primary => reasons.push(anyhow!(
+fn check(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: &Args) -> Result<()> {
+    let (keep, mut reasons) = (&args.keep, Errors::default());
+    let kept = sides.report(keep).into_iter().flat_map(|side| &side.state.devices);
+    for device in kept.filter(|device| device.disk_state == DiskState::Diskless && !device.client) {
+        reasons.push(anyhow!(
+            "{keep}: the disk of volume {} is not attached, so its data cannot be kept; attach it \
+             while the nodes are disconnected",
+            device.volume
+        ));
+    }
+    let usable = divergences.iter().filter_map(Divergence::only_usable);
+    for SideChanges { node, .. } in usable.filter(|side| !hostnames_equal(&side.node, keep)) {
+        reasons
+            .push(anyhow!("{keep}: its disk is Inconsistent, so its data cannot be kept; use --keep {node}"));
+    }
+    for loser @ Loser { node, follower } in losers {
+        match (sides.report(node), follower) {
+            (Some(side), _) => reasons.extend(obstacles(node, side, args)),
+            (None, Some(peer)) if peer.peer_role == Role::Primary => reasons.push(anyhow!(
                 "{node}: is the Primary of the losing side and does not answer; demote it there"
             )),
-            None if has_disk(follower) && !args.no_copy => reasons.push(anyhow!(
+            (None, Some(_)) if loser.has_disk() && !args.no_copy => reasons.push(anyhow!(
                 "{node}: is on the losing side and does not answer, so no copy of its data can be saved; use \
                  --no-copy to continue without one"
             )),
-            None => {}
+            (None, _) => {}
         }
-    }
-    for divergence in divergences {
-        let loser = &roles(divergence, &args.keep).1.node;
-        let Some(side) = sides.report(loser) else { continue };
-        let keeper = &roles(divergence, &args.keep).0.node;
-        let kept = sides.report(keeper).into_iter().flat_map(|side| &side.state.devices);
-        for device in kept.filter(|device| device.disk_state == DiskState::Diskless && !device.client) {
-            reasons.push(anyhow!(
-                "{keeper}: the disk of volume {} is not attached, so its data cannot be kept; attach it \
-                 while the nodes are disconnected",
-                device.volume
-            ));
-        }
-        if divergence.only_usable().is_some_and(|usable| usable.node == *loser) {
-            reasons.push(anyhow!(
-                "{keeper}: its disk is Inconsistent, so its data cannot be kept; use --keep {loser}"
-            ));
-        }
-        reasons.extend(obstacles(loser, side, args));
     }
     reasons.check()
 }
@@ -180,68 +171,66 @@ fn obstacles(node: &str, side: &Side, args: &Args) -> impl Iterator<Item = anyho
 }
 
 /// Names what will be lost, and wants the names of those that give way typed.
-fn confirm(
-    name: &str,
-    keep: &str,
-    divergences: &[Divergence],
-    followers: &[&ConnectionStatus],
-) -> Result<()> {
+fn confirm(name: &str, keep: &str, divergences: &[Divergence], losers: &[Loser<'_>]) -> Result<()> {
     let refused = |why: &str| Err(anyhow!("{why}; nothing was changed"));
     if !std::io::stdin().is_terminal() {
         return refused(
             "cannot ask for confirmation: standard input is not a terminal (use --yes in scripts)",
         );
     }
-    let mut losers = Vec::new();
+    let mut names = Vec::new();
     for divergence in divergences {
         let (keeper, loser) = roles(divergence, keep);
         eprint!("{name}: these changes will be discarded:\n{}", show::side(loser, &keeper.node));
-        losers.push(loser.node.as_str());
+        names.push(loser.node.as_str());
     }
-    for ConnectionStatus { name: node, .. } in followers.iter().filter(|follower| has_disk(follower)) {
+    for Loser { node, .. } in losers.iter().filter(|loser| loser.follower.is_some() && loser.has_disk()) {
         eprintln!("{node} is connected to that side, and loses the same changes.");
-        losers.push(node);
+        names.push(node);
     }
-    let losers = losers.join(" ");
-    eprint!("Type '{losers}' to discard these changes: ");
+    let names = names.join(" ");
+    eprint!("Type '{names}' to discard these changes: ");
     let _ = std::io::stderr().flush();
     let mut answer = String::new();
     let _ = std::io::stdin().lock().read_line(&mut answer);
-    if answer.trim() == losers { Ok(()) } else { refused("confirmation did not match") }
+    if answer.trim() == names { Ok(()) } else { refused("confirmation did not match") }
 }
 
 /// Demotes the losing side and saves its copies. They all come first, because the kept data spreads from one losing node to
 /// the next.
-fn prepare(
-    sides: &Sides,
-    divergences: &[Divergence],
-    followers: &[&ConnectionStatus],
-    args: &Args,
-) -> Result<()> {
-    let losers = divergences.iter().map(|divergence| &roles(divergence, &args.keep).1.node);
-    let primaries = followers.iter().filter(|peer| peer.peer_role == Role::Primary).map(|peer| &peer.name);
-    for node in losers.clone().chain(primaries) {
-        sides.node(node)?.request::<()>(&Task::Demote { name: args.name.clone() })?;
+fn prepare(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: &Args) -> Result<()> {
+    let answering = losers.iter().filter(|loser| sides.report(&loser.node).is_some());
+    for loser in answering.clone() {
+        sides.node(&loser.node)?.request::<()>(&Task::Demote { name: args.name.clone() })?;
     }
     let changes = |divergence: &Divergence| -> u64 {
         divergence.sides.iter().flat_map(|side| &side.volumes).map(|volume| volume.bytes).sum()
     };
     let changes = divergences.iter().map(changes).max().unwrap_or(0);
-    let replicas = followers.iter().filter(|peer| has_disk(peer)).map(|peer| &peer.name);
     let label = recovery::label("given-up");
-    for node in losers.chain(replicas).filter(|node| sides.report(node).is_some()) {
-        recovery::save_copy(sides.node(node)?, &args.name, &label, changes, args.no_copy)?;
+    for loser in answering.filter(|loser| loser.has_disk()) {
+        recovery::save_copy(sides.node(&loser.node)?, &args.name, &label, changes, args.no_copy)?;
     }
     Ok(())
 }
 
-/// One node takes the data of the other.
-fn discard_my_data(sides: &Sides, divergence: &Divergence, args: &Args) -> Result<()> {
-    let (name, (keeper, loser)) = (&args.name, roles(divergence, &args.keep));
-    let (here, there) = (sides.node(&keeper.node)?, sides.node(&loser.node)?);
-    // Two nodes that both discard their data refuse each other.
-    if sides.report(&keeper.node).is_some_and(|side| !side.state.obstacles.discard_pending.is_empty()) {
-        here.request::<()>(&Task::Reconnect { name: name.clone(), peer: loser.node.clone() })?;
-    }
-    recovery::take_data(there, here, name)
+/// Makes a losing node take the kept data.
+fn discard(sides: &Sides, loser: &Loser<'_>, args: &Args) -> Result<()> {
+    let (name, keep, node) = (&args.name, &args.keep, &loser.node);
+    let take_data = || {
+        let side = sides.report(node).context("it does not answer")?;
+        ensure!(!side.is_unrelated_to(keep), "its data is unrelated to that on {keep}");
+        // Two nodes that both discard their data refuse each other.
+        if sides.report(keep).is_some_and(|side| !side.state.obstacles.discard_pending.is_empty()) {
+            sides.node(keep)?.request::<()>(&Task::Reconnect { name: name.clone(), peer: node.clone() })?;
+        }
+        recovery::take_data(sides.node(node)?, sides.node(keep)?, name)
+    };
+    take_data().with_context(|| match loser.follower {
+        // Left UpToDate, it serves the discarded data, and a promotion spreads that to the kept node.
+        Some(_) => format!(
+            "{name}: {node} may still have the discarded data; do not promote any node until it has resynced"
+        ),
+        None => format!("{name}: {node} is still in a split brain; repeat this command when it is reachable"),
+    })
 }
