@@ -81,14 +81,15 @@ impl World {
         }
         self.dirty = false;
         let keys: Vec<_> = self.links.keys().copied().collect();
-        let asks = keys.iter().any(|(a, b)| self.asks_for_its_primary(*a, *b));
-        self.asking_since = asks.then(|| self.asking_since.unwrap_or(self.now));
+        let asking = keys.iter().filter(|(a, b)| self.asks_for_its_primary(*a, *b));
+        self.asking_since =
+            asking.map(|pair| (*pair, self.asking_since.get(pair).copied().unwrap_or(self.now))).collect();
         let volumes = self.volumes();
         for (v, (a, b)) in volumes.flat_map(|v| keys.iter().map(move |pair| (v, *pair))) {
             if !self.sees_equal(a, b, v) || !self.sees_equal(b, a, v) {
                 continue;
             }
-            if self.asks_for_its_primary(a, b) && self.asking_since.is_some_and(|t| self.now < t + ASKS_MAX) {
+            if self.asking_since.get(&(a, b)).is_some_and(|t| self.now < t + ASKS_MAX) {
                 self.dirty = true;
                 continue;
             }

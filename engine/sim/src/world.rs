@@ -146,8 +146,8 @@ pub struct World {
     pub due: Vec<usize>,
     /// Something changed since the replicas were compared last.
     pub dirty: bool,
-    /// Since when some node asks for a Primary that it has lost.
-    pub asking_since: Option<u64>,
+    /// For each pair: since when one node asks the other for a Primary that it has lost.
+    pub asking_since: BTreeMap<(usize, usize), u64>,
     /// A disk was changed behind the engine's back: replicas may differ until a scenario says that they must not.
     pub damaged: bool,
     /// Front-end requests that failed, by number; the value is always `false`.
@@ -228,7 +228,7 @@ impl World {
             lines_logged: 0,
             due: Vec::new(),
             dirty: false,
-            asking_since: None,
+            asking_since: BTreeMap::new(),
             results: BTreeMap::new(),
             drbd84: false,
             cluster: None,
