@@ -9,6 +9,34 @@ fn must(lab: &Lab, node: &str, line: &str) -> String {
     lab.must_on(node, &["sh", "-c", line]).unwrap()
 }
 
+const DISABLE_SSH: &str = "mv /root/.ssh/authorized_keys /root/.ssh/disabled";
+
+fn assert_fails(lab: &Lab, node: &str, line: &str, why: &str) {
+    let ran = shell(lab, node, line);
+    assert!(!ran.success && ran.err.contains(why), "{line}: {}{}", ran.out, ran.err);
+}
+
+/// Creates `web`, and lets alice diverge from bob and charlie. alice stays disconnected, and no node is Primary.
+fn diverge(lab: &Lab, layout: &str) {
+    let adm = |verb: &str| must(lab, "alice", &format!("palisade drbdadm {verb} web"));
+    let write = "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=1 oflag=direct,sync";
+    must(lab, "alice", &format!("palisade volume create web --size 32M {layout}"));
+    for node in ["alice", "bob", "charlie"] {
+        until("the guarantee", || shell(lab, node, "palisade explain web").out.contains("has the guarantee"));
+    }
+    adm("disconnect");
+    until("the majority's write", || shell(lab, "bob", write).success);
+    adm("primary --force");
+    must(lab, "alice", write);
+    adm("secondary");
+    until("bob's demotion", || must(lab, "bob", "palisade drbdadm role web").trim() == "Secondary");
+}
+
+fn await_split_brain(lab: &Lab, node: &str, peer: &str) {
+    let line = format!("palisade drbdadm cstate web:{peer}");
+    until("the split brain", || must(lab, node, &line).trim() == "StandAlone");
+}
+
 #[test]
 fn one_side_gives_way_and_keeps_a_copy() {
     let _turn = Turn::take().unwrap();
@@ -41,10 +69,7 @@ fn one_side_gives_way_and_keeps_a_copy() {
         assert!(shown.contains(part), "'{part}' is not in\n{shown}");
     }
     let resolve = "palisade split-brain resolve web --keep alice";
-    let refused = |line: &str, why: &str| {
-        let ran = shell(&lab, "alice", line);
-        assert!(!ran.success && ran.err.contains(why), "{line}: {}{}", ran.out, ran.err);
-    };
+    let refused = |line: &str, why: &str| assert_fails(&lab, "alice", line, why);
     refused(&format!("{resolve} --yes"), "bob: /dev/drbd100 is mounted at /mnt; run 'umount /mnt'");
     must(&lab, "bob", "umount /mnt");
     until("the end of its use", || shell(&lab, "bob", "palisade drbdadm status web").out.contains("open:no"));
@@ -225,30 +250,82 @@ fn the_losing_node_reconnects_to_the_whole_kept_side() {
 fn resolve_fails_while_a_neighbour_of_the_loser_keeps_the_discarded_data() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    let adm = |node: &str, verb: &str| must(&lab, node, &format!("palisade drbdadm {verb} web"));
-    let explained = |node: &str| shell(&lab, node, "palisade explain web").out;
-    let write = "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=1 oflag=direct,sync";
-    must(&lab, "alice", "palisade volume create web --size 32M --on alice,bob,charlie");
-    until("the guarantee", || {
-        ["alice", "bob", "charlie"].iter().all(|node| explained(node).contains("has the guarantee"))
-    });
-
-    adm("alice", "disconnect");
-    until("the majority's write", || shell(&lab, "bob", write).success);
-    adm("alice", "primary --force");
-    must(&lab, "alice", write);
-    until("bob's demotion", || adm("bob", "role").trim() == "Secondary");
+    diverge(&lab, "--on alice,bob,charlie");
     must(&lab, "alice", "palisade drbdadm connect web:bob");
-    until("the split brain", || explained("alice").contains("Split brain"));
+    await_split_brain(&lab, "alice", "bob");
 
     // charlie replicates bob's data, but cannot be told to discard it.
-    must(&lab, "charlie", "mv /root/.ssh/authorized_keys /root/.ssh/disabled");
+    must(&lab, "charlie", DISABLE_SSH);
     let resolve = "palisade split-brain resolve web --keep alice --yes";
-    let refused = shell(&lab, "alice", resolve);
-    assert!(!refused.success && refused.err.contains("charlie: is on the losing side"), "{}", refused.err);
-    assert!(explained("alice").contains("Split brain"));
+    assert_fails(&lab, "alice", resolve, "charlie: is on the losing side");
+    assert!(shell(&lab, "alice", "palisade explain web").out.contains("Split brain"));
 
     let ran = shell(&lab, "alice", &format!("{resolve} --no-copy"));
     assert!(ran.out.contains("bob: connected to alice"), "{}{}", ran.out, ran.err);
     assert!(!ran.success && ran.err.contains("charlie may still have the discarded data"), "{}", ran.err);
+}
+
+#[test]
+fn resolve_refuses_a_losing_side_that_it_cannot_stop_or_copy() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    diverge(&lab, "--on alice,bob,charlie");
+    must(&lab, "alice", "palisade drbdadm connect web");
+    await_split_brain(&lab, "alice", "bob");
+    await_split_brain(&lab, "alice", "charlie");
+    let resolve = "palisade split-brain resolve web --keep alice --yes";
+
+    must(&lab, "bob", "palisade drbdadm detach web");
+    assert_fails(
+        &lab,
+        "alice",
+        resolve,
+        "bob: cannot save a copy of its data: the disk of volume 0 is not attached",
+    );
+
+    until("a promotion", || shell(&lab, "charlie", "palisade drbdadm primary web").success);
+    must(&lab, "charlie", DISABLE_SSH);
+    assert_fails(
+        &lab,
+        "alice",
+        &format!("{resolve} --no-copy"),
+        "charlie: is the Primary of the losing side",
+    );
+}
+
+#[test]
+fn a_diskless_primary_loses_with_the_side_that_it_uses() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    diverge(&lab, "--on alice,bob --tiebreaker charlie");
+    must(&lab, "alice", "palisade drbdadm connect web");
+    await_split_brain(&lab, "alice", "bob");
+    until("the tiebreaker", || {
+        must(&lab, "alice", "palisade drbdadm cstate web:charlie").trim() == "Connected"
+    });
+    until("a promotion", || shell(&lab, "charlie", "palisade drbdadm primary web").success);
+
+    must(&lab, "charlie", DISABLE_SSH);
+    let resolve = "palisade split-brain resolve web --keep alice --yes";
+    assert_fails(&lab, "alice", resolve, "charlie: is the Primary of the losing side");
+}
+
+#[test]
+fn a_repeated_resolve_reconnects_a_node_of_the_kept_side_that_was_down() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    diverge(&lab, "--on alice,bob,charlie");
+    must(&lab, "alice", "palisade drbdadm connect web");
+    await_split_brain(&lab, "alice", "bob");
+    await_split_brain(&lab, "alice", "charlie");
+    let resolve = "palisade split-brain resolve web --keep bob --yes";
+
+    must(&lab, "charlie", "palisade drbdadm down web");
+    must(&lab, "bob", resolve);
+    must(&lab, "charlie", "palisade drbdadm up web");
+    until("charlie's return", || {
+        must(&lab, "bob", "palisade drbdadm status web").matches("peer-disk:UpToDate").count() == 2
+    });
+    must(&lab, "bob", resolve);
+    until("the guarantee", || shell(&lab, "alice", "palisade explain web").out.contains("has the guarantee"));
 }

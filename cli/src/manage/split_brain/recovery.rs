@@ -56,7 +56,7 @@ pub fn save_copy(node: &Node, name: &str, label: &str, changes: u64, is_optional
     }
 }
 
-/// Connects `loser` to `keeper` with `--discard-my-data`, and waits for the connection.
+/// Connects `loser` to `keeper` with `--discard-my-data`, and waits for the connection. A timeout cancels the discard.
 pub fn take_data(loser: &Node, keeper: &Node, name: &str) -> Result<()> {
     loser.request::<()>(&Task::DiscardMyData { name: name.to_owned(), peer: keeper.name.clone() })?;
     keeper.request::<()>(&Task::Reconnect { name: name.to_owned(), peer: loser.name.clone() })?;
@@ -74,6 +74,8 @@ pub fn take_data(loser: &Node, keeper: &Node, name: &str) -> Result<()> {
             }
             _ if !deadline.is_over() => deadline.sleep(POLL_INTERVAL),
             state => {
+                // Left pending, the discard would also take later writes, which are in no copy.
+                loser.request::<()>(&Task::Reconnect { name: name.to_owned(), peer: keeper.name.clone() })?;
                 let state = state.map_or_else(String::new, |state| format!(" ({state})"));
                 let why =
                     format!("timed out waiting for {} to connect to {}{state}", loser.name, keeper.name);

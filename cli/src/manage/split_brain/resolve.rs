@@ -35,15 +35,15 @@ pub struct Args {
 /// A node on the losing side.
 struct Loser<'s> {
     node: String,
-    /// How its losing neighbour sees it, if it has reported no split brain with the kept node itself.
-    follower: Option<&'s ConnectionStatus>,
+    /// It has reported no split brain with the kept node, but replicates a node that has.
+    is_follower: bool,
+    /// How a connected losing node sees it.
+    seen: Option<&'s ConnectionStatus>,
 }
 
 impl Loser<'_> {
     fn has_disk(&self) -> bool {
-        self.follower.is_none_or(|peer| {
-            peer.peer_devices.iter().any(|device| device.peer_disk_state != DiskState::Diskless)
-        })
+        !self.is_follower || self.seen.is_some_and(has_disk)
     }
 }
 
@@ -61,6 +61,10 @@ pub fn run(args: &Args) -> Result<()> {
         let nodes = Vec::from_iter(hosts(name)?);
         if !nodes.iter().any(|node| hostnames_equal(node, keep)) {
             bail!("{name}: unknown node '{keep}'; the nodes are: {}", nodes.join(", "));
+        }
+        if reconnect_resolved(&sides, &others, args)? {
+            sides.errors.warn();
+            return Ok(());
         }
         bail!(
             sides.errors.and(anyhow!(
@@ -97,22 +101,55 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// The nodes that have a split brain with `keep`, followed by their neighbours that have reported none: those have not reached
-/// `keep`, their side still has a Primary, or their data is unrelated.
+/// The nodes that have a split brain with `keep`, and then their followers: those have not reached `keep`, their side still has
+/// a Primary, or their data is unrelated.
 fn losers<'s>(sides: &'s Sides, divergences: &[Divergence], keep: &str) -> Vec<Loser<'s>> {
     let divided = divergences.iter().map(|divergence| &roles(divergence, keep).1.node);
-    let peers =
-        divided.clone().filter_map(|node| sides.report(node)).flat_map(|side| &side.state.connections);
-    let follows = |peer: &&ConnectionStatus| {
-        peer.connection_state == ConnectionState::Connected
-            && !divided.clone().any(|node| hostnames_equal(node, &peer.name))
+    let neighbours = divided.clone().filter_map(|node| sides.report(node)).flat_map(|side| {
+        let peers = side.state.connections.iter();
+        peers.filter(|peer| peer.connection_state == ConnectionState::Connected).map(move |peer| (side, peer))
+    });
+    let follows = |(side, peer): &(&Side, &ConnectionStatus)| {
+        // A diskless Primary can be connected to both sides, and uses the one that is UpToDate.
+        let uses_it = peer.peer_role == Role::Primary
+            && !has_disk(peer)
+            && side.state.devices.iter().any(|device| device.disk_state == DiskState::UpToDate);
+        !divided.clone().any(|node| hostnames_equal(node, &peer.name))
             && !hostnames_equal(keep, &peer.name)
-            && !sides.are_replicating(keep, &peer.name)
+            && (uses_it || !sides.are_replicating(keep, &peer.name))
     };
-    let followers: BTreeMap<_, _> = peers.filter(follows).map(|peer| (peer.peer_node_id, peer)).collect();
-    let followers =
-        followers.into_values().map(|peer| Loser { node: peer.name.clone(), follower: Some(peer) });
-    divided.map(|node| Loser { node: node.clone(), follower: None }).chain(followers).collect()
+    let followers: BTreeMap<_, _> =
+        neighbours.clone().filter(follows).map(|(_, peer)| (&peer.name, peer)).collect();
+    let loser = |node: &String, is_follower| {
+        let seen = neighbours.clone().map(|(_, peer)| peer).find(|peer| hostnames_equal(&peer.name, node));
+        Loser { node: node.clone(), is_follower, seen }
+    };
+    divided
+        .clone()
+        .map(|node| loser(node, false))
+        .chain(followers.into_keys().map(|node| loser(node, true)))
+        .collect()
+}
+
+fn has_disk(peer: &ConnectionStatus) -> bool {
+    peer.peer_devices.iter().any(|device| device.peer_disk_state != DiskState::Diskless)
+}
+
+/// Two nodes that both replicate the kept node still report their split brain if one of them was down while it was resolved.
+/// Returns whether there were any.
+fn reconnect_resolved(sides: &Sides, divergences: &[Divergence], args: &Args) -> Result<bool> {
+    let pairs = divergences.iter().map(|divergence| divergence.sides.each_ref().map(|side| &side.node));
+    let resolved: Vec<_> =
+        pairs.filter(|pair| pair.iter().all(|node| sides.are_replicating(&args.keep, node))).collect();
+    for [one, other] in &resolved {
+        for (node, peer) in [(one, other), (other, one)] {
+            sides
+                .node(node)?
+                .request::<()>(&Task::Reconnect { name: args.name.clone(), peer: (*peer).clone() })?;
+        }
+        println!("{one}: reconnecting to {other}; both already replicate {}.", args.keep);
+    }
+    Ok(!resolved.is_empty())
 }
 
 /// A losing node also has a split brain with the other nodes of the kept side, and possibly with other losing nodes.
@@ -148,8 +185,8 @@ fn check(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: 
         reasons
             .push(anyhow!("{keep}: its disk is Inconsistent, so its data cannot be kept; use --keep {node}"));
     }
-    for loser @ Loser { node, follower } in losers {
-        match (sides.report(node), follower) {
+    for loser @ Loser { node, seen, .. } in losers {
+        match (sides.report(node), seen) {
             (Some(side), _) => reasons.extend(obstacles(node, side, args)),
             (None, Some(peer)) if peer.peer_role == Role::Primary => reasons.push(anyhow!(
                 "{node}: is the Primary of the losing side and does not answer; demote it there"
@@ -184,7 +221,7 @@ fn confirm(name: &str, keep: &str, divergences: &[Divergence], losers: &[Loser<'
         eprint!("{name}: these changes will be discarded:\n{}", show::side(loser, &keeper.node));
         names.push(loser.node.as_str());
     }
-    for Loser { node, .. } in losers.iter().filter(|loser| loser.follower.is_some() && loser.has_disk()) {
+    for Loser { node, .. } in losers.iter().filter(|loser| loser.is_follower && loser.has_disk()) {
         eprintln!("{node} is connected to that side, and loses the same changes.");
         names.push(node);
     }
@@ -226,11 +263,13 @@ fn discard(sides: &Sides, loser: &Loser<'_>, args: &Args) -> Result<()> {
         }
         recovery::take_data(sides.node(node)?, sides.node(keep)?, name)
     };
-    take_data().with_context(|| match loser.follower {
+    take_data().with_context(|| match loser.is_follower {
         // Left UpToDate, it serves the discarded data, and a promotion spreads that to the kept node.
-        Some(_) => format!(
+        true => format!(
             "{name}: {node} may still have the discarded data; do not promote any node until it has resynced"
         ),
-        None => format!("{name}: {node} is still in a split brain; repeat this command when it is reachable"),
+        false => {
+            format!("{name}: {node} is still in a split brain; repeat this command when it is reachable")
+        }
     })
 }

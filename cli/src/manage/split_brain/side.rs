@@ -139,13 +139,12 @@ pub fn sysfs(device: &Path) -> Option<PathBuf> {
     Some(format!("/sys/dev/block/{}:{}", major(number), minor(number)).into())
 }
 
-/// The disks of a resource here.
+/// The disks of a resource here. A detached disk is an error: it may have data that no other node has.
 fn disks(state: &ResourceStatus) -> impl Iterator<Item = Result<Disk>> {
-    state
-        .devices
-        .iter()
-        .filter_map(|device| device.backing_dev.as_ref())
-        .map(|disk| Disk::at(Path::new(disk)))
+    state.devices.iter().filter(|device| !device.client).map(|device| match &device.backing_dev {
+        Some(disk) => Disk::at(Path::new(disk)),
+        None => Err(anyhow!("the disk of volume {} is not attached", device.volume)),
+    })
 }
 
 /// The files at places of a volume.
