@@ -80,7 +80,8 @@ pub(crate) enum IoTag {
 }
 
 impl IoTag {
-    /// The state file is not on the volume's disk, so a slow write of it says nothing about that disk.
+    /// The state file is not on the volume's disk, so a slow write of it says nothing about that disk. It must not be
+    /// aborted with the disk's requests either: it could later replace the vote that was stored after it.
     pub(crate) fn is_on_disk(self) -> bool {
         self != Self::Vote
     }

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{servers, shell, until};
+use crate::servers::{fails, servers, shell, until};
 use palisade_ocf_tests::{Lab, Turn};
 
 fn must(lab: &Lab, node: &str, line: &str) -> String {
@@ -10,11 +10,6 @@ fn must(lab: &Lab, node: &str, line: &str) -> String {
 }
 
 const DISABLE_SSH: &str = "mv /root/.ssh/authorized_keys /root/.ssh/disabled";
-
-fn assert_fails(lab: &Lab, node: &str, line: &str, why: &str) {
-    let ran = shell(lab, node, line);
-    assert!(!ran.success && ran.err.contains(why), "{line}: {}{}", ran.out, ran.err);
-}
 
 /// Creates `web`, and lets alice diverge from bob and charlie. alice stays disconnected, and no node is Primary.
 fn diverge(lab: &Lab, layout: &str) {
@@ -69,7 +64,7 @@ fn one_side_gives_way_and_keeps_a_copy() {
         assert!(shown.contains(part), "'{part}' is not in\n{shown}");
     }
     let resolve = "palisade split-brain resolve web --keep alice";
-    let refused = |line: &str, why: &str| assert_fails(&lab, "alice", line, why);
+    let refused = |line: &str, why: &str| fails(&lab, "alice", line, &[why]);
     refused(&format!("{resolve} --yes"), "bob: /dev/drbd100 is mounted at /mnt; run 'umount /mnt'");
     must(&lab, "bob", "umount /mnt");
     until("the end of its use", || shell(&lab, "bob", "palisade drbdadm status web").out.contains("open:no"));
@@ -257,7 +252,7 @@ fn resolve_fails_while_a_neighbour_of_the_loser_keeps_the_discarded_data() {
     // charlie replicates bob's data, but cannot be told to discard it.
     must(&lab, "charlie", DISABLE_SSH);
     let resolve = "palisade split-brain resolve web --keep alice --yes";
-    assert_fails(&lab, "alice", resolve, "charlie: is on the losing side");
+    fails(&lab, "alice", resolve, &["charlie: is on the losing side"]);
     assert!(shell(&lab, "alice", "palisade explain web").out.contains("Split brain"));
 
     let ran = shell(&lab, "alice", &format!("{resolve} --no-copy"));
@@ -276,21 +271,16 @@ fn resolve_refuses_a_losing_side_that_it_cannot_stop_or_copy() {
     let resolve = "palisade split-brain resolve web --keep alice --yes";
 
     must(&lab, "bob", "palisade drbdadm detach web");
-    assert_fails(
+    fails(
         &lab,
         "alice",
         resolve,
-        "bob: cannot save a copy of its data: the disk of volume 0 is not attached",
+        &["bob: cannot save a copy of its data: the disk of volume 0 is not attached"],
     );
 
     until("a promotion", || shell(&lab, "charlie", "palisade drbdadm primary web").success);
     must(&lab, "charlie", DISABLE_SSH);
-    assert_fails(
-        &lab,
-        "alice",
-        &format!("{resolve} --no-copy"),
-        "charlie: is the Primary of the losing side",
-    );
+    fails(&lab, "alice", &format!("{resolve} --no-copy"), &["charlie: is the Primary of the losing side"]);
 }
 
 #[test]
@@ -307,7 +297,7 @@ fn a_diskless_primary_loses_with_the_side_that_it_uses() {
 
     must(&lab, "charlie", DISABLE_SSH);
     let resolve = "palisade split-brain resolve web --keep alice --yes";
-    assert_fails(&lab, "alice", resolve, "charlie: is the Primary of the losing side");
+    fails(&lab, "alice", resolve, &["charlie: is the Primary of the losing side"]);
 }
 
 #[test]
