@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command as Process, Output};
+use std::process::{Command as Process, Output, Stdio};
 use std::time::{Duration, Instant};
 use support::{Cluster, Setup, until};
 
@@ -266,7 +266,8 @@ fn a_reader_that_missed_a_primary_gets_errors_until_it_closes() {
     assert_eq!(until("a read", || first_block(&path).ok()), [7; 4096]);
 }
 
-/// Both have read when the first writes. One wins, and the other hears why.
+/// One wins, and the other logs why. The winner stays mounted until the other has given up: a mount that starts
+/// slightly later waits for the Primary to go, and would succeed after it.
 #[test]
 fn of_two_nodes_that_mount_at_once_one_wins() {
     let mut cluster = patient_cluster(921);
@@ -277,13 +278,18 @@ fn of_two_nodes_that_mount_at_once_one_wins() {
         let mounts = cluster.nodes.iter().map(|node| {
             let at = node.dir.join("at");
             std::fs::create_dir_all(&at).unwrap();
-            let script = r#"mount "$1" "$2" && sleep 3 && umount "$2""#;
-            let call = ["--mount", "sh", "-c", script, "visit"];
-            Process::new("unshare").args(call).args([&device(node), &at]).spawn().unwrap()
+            let script = r#"mount "$1" "$2" && echo && cat && umount "$2""#;
+            let mut mount = Process::new("unshare");
+            mount.args(["--mount", "sh", "-c", script, "visit"]).args([&device(node), &at]);
+            mount.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
         });
-        let mounts: Vec<_> = mounts.collect();
-        let won =
-            mounts.into_iter().filter_map(|mut mount| mount.wait().unwrap().success().then_some(())).count();
+        let mut mounts: Vec<_> = mounts.collect();
+        let outputs = mounts.iter_mut().map(|mount| mount.stdout.as_mut().unwrap());
+        let mounted: Vec<_> = outputs.map(|output| output.read_exact(&mut [0]).is_ok()).collect();
+        // `wait` closes the standard input, which ends `cat`.
+        let unmounted: Vec<_> = mounts.iter_mut().map(|mount| mount.wait().unwrap().success()).collect();
+        assert_eq!(unmounted, mounted, "round {round}");
+        let won = mounted.iter().filter(|mounted| **mounted).count();
         assert!(won <= 1, "round {round}");
         wins += won;
         let why = "another node has the device open";
