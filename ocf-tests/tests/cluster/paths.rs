@@ -135,12 +135,17 @@ fn balanced_paths_carry_data_together_and_each_of_them_can_go() {
     let pair = Pair::up("load-balance-paths yes;");
     let both = || pair.carriers().len() == 2;
     pair.until("both paths", both);
+    // Each node sends on the path that it completed first. Only a path that joins later is idle in both directions.
+    let idle = "ring";
+    pair.must("alice", "palisade drbdadm disconnect r0");
+    pair.cut(idle);
+    pair.must("alice", "palisade drbdadm connect r0");
+    pair.until("the connection over one path", || pair.is_whole());
+    pair.heal(idle);
+    pair.until("the second path", both);
     let events = pair.must("alice", "palisade drbdsetup events2 --now r0");
     assert_eq!(events.matches("exists path").count(), 2, "{events}");
     assert_eq!(events.matches("established:yes").count(), 2, "{events}");
-    // The path that came last has nothing to carry yet. Without it the connection goes on.
-    let last = pair.must("alice", "grep -o 'the path 10.43.7[01]' /var/log/syslog | tail -n 1");
-    let idle = if last.trim().ends_with("71") { "repl" } else { "ring" };
     let connects = || pair.must("alice", "grep -c 'Handshake to peer' /var/log/syslog");
     let before = connects();
     pair.cut(idle);
