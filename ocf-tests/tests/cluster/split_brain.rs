@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{fails, servers, shell, until};
+use crate::servers::{add_firewall, fails, remove_firewall, servers, shell, shows, until};
 use palisade_ocf_tests::{Lab, Turn};
 
 fn must(lab: &Lab, node: &str, line: &str) -> String {
@@ -281,6 +281,33 @@ fn resolve_refuses_a_losing_side_that_it_cannot_stop_or_copy() {
     until("a promotion", || shell(&lab, "charlie", "palisade drbdadm primary web").success);
     must(&lab, "charlie", DISABLE_SSH);
     fails(&lab, "alice", &format!("{resolve} --no-copy"), &["charlie: is the Primary of the losing side"]);
+}
+
+#[test]
+fn an_interrupted_resolve_cancels_its_discard() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    diverge(&lab, "--on alice,bob,charlie");
+    must(&lab, "alice", "palisade drbdadm connect web");
+    await_split_brain(&lab, "alice", "bob");
+    await_split_brain(&lab, "alice", "charlie");
+
+    add_firewall(&lab, "alice", &["tcp dport 7700-7999", "tcp sport 7700-7999"]);
+    let resolve = "echo $$ >/tmp/pid; exec palisade split-brain resolve web --keep bob --yes";
+    let mut running = lab.begin("bob", &["sh", "-c", resolve]).unwrap();
+    let is_pending =
+        || shell(&lab, "alice", "palisade explain web").out.contains("is connecting with --discard");
+    until("the pending discard", is_pending);
+    must(&lab, "bob", "kill -KILL $(cat /tmp/pid)");
+    running.wait().unwrap();
+    until("the end of the session", || !shell(&lab, "alice", "pgrep -f '[v]olume serve'").success);
+    assert!(!is_pending());
+
+    remove_firewall(&lab, "alice");
+    must(&lab, "bob", "palisade drbdadm adjust web");
+    await_split_brain(&lab, "alice", "bob");
+    must(&lab, "bob", "palisade split-brain resolve web --keep bob --yes");
+    shows(&lab, "alice", "palisade explain web", "has the guarantee");
 }
 
 #[test]

@@ -271,7 +271,7 @@ pub enum Task {
         /// Bytes that will be overwritten.
         changes: u64,
     },
-    /// Connects to a peer with `--discard-my-data`. Answer: `()`.
+    /// Connects to a peer with `--discard-my-data`, which the end of the session cancels. Answer: `()`.
     #[serde(rename = "GiveUp")]
     DiscardMyData {
         /// The resource.

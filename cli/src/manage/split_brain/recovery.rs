@@ -74,12 +74,13 @@ pub fn take_data(loser: &Node, keeper: &Node, name: &str) -> Result<()> {
             }
             _ if !deadline.is_over() => deadline.sleep(POLL_INTERVAL),
             state => {
-                // Left pending, the discard would also take later writes, which are in no copy.
-                loser.request::<()>(&Task::Reconnect { name: name.to_owned(), peer: keeper.name.clone() })?;
+                // The end of the session cancels it too, but other nodes may take minutes until then.
+                let cancel = Task::Reconnect { name: name.to_owned(), peer: keeper.name.clone() };
+                let errors = Errors::from_iter(loser.request::<()>(&cancel).err());
                 let state = state.map_or_else(String::new, |state| format!(" ({state})"));
                 let why =
                     format!("timed out waiting for {} to connect to {}{state}", loser.name, keeper.name);
-                bail!("{why}; see 'palisade explain {name}'");
+                bail!(errors.and(anyhow!("{why}; see 'palisade explain {name}'")));
             }
         }
     }

@@ -181,11 +181,25 @@ pub fn discard_my_data(name: &str, peer: &str) -> Result<()> {
     tool::drbdadm(&["connect", "--discard-my-data", &connection]).map(drop)
 }
 
+/// Cancels [`discard_my_data`] unless the nodes have connected. Left pending, it would also discard later writes, which
+/// are in no copy.
+pub fn cancel_discard(name: &str, peer: &str) -> Result<()> {
+    // A kernel does not report whether a discard is pending.
+    match connection(&state(name)?, peer)?.connection_state {
+        ConnectionState::Connected | ConnectionState::StandAlone => Ok(()),
+        _ => tool::cycle_connection(name, peer),
+    }
+}
+
+fn connection<'s>(state: &'s ResourceStatus, peer: &str) -> Result<&'s ConnectionStatus> {
+    let connection = state.connections.iter().find(|c| palisade_conf::hostnames_equal(&c.name, peer));
+    connection.with_context(|| format!("'{}' has no connection to {peer}", state.name))
+}
+
 /// Connects to a peer again if the connection was given up. Cancels a pending `--discard-my-data`.
 pub fn reconnect(name: &str, peer: &str) -> Result<()> {
     let state = state(name)?;
-    let connection = state.connections.iter().find(|c| palisade_conf::hostnames_equal(&c.name, peer));
-    let connection = connection.with_context(|| format!("'{name}' has no connection to {peer}"))?;
+    let connection = connection(&state, peer)?;
     let target = format!("{name}:{peer}");
     if state.obstacles.discard_pending.contains(&connection.peer_node_id) {
         tool::drbdadm(&["disconnect", &target])?;

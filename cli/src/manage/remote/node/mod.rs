@@ -2,7 +2,7 @@
 //!
 //! A session ends when its input ends, or when the node that asks has been silent for [`HEARTBEAT_TIMEOUT`]: it may have
 //! lost power. What holds up others (the lock, a frozen file system, suspended writes, a volume that is being restored or
-//! merged, a backup) ends with the session.
+//! merged, a backup) ends with the session, and so does a discard that has not taken effect.
 
 pub mod filesystem;
 pub mod holders;
@@ -79,6 +79,8 @@ struct Session {
     snapshots: Vec<Disk>,
     transfer: Option<Transfer>,
     merge: merge::local::Held,
+    /// Resource and peer.
+    discards: BTreeSet<(String, String)>,
     backup: Option<backup::job::Job>,
     listener: Option<TcpListener>,
     link_sockets: Vec<UdpSocket>,
@@ -175,6 +177,10 @@ impl Session {
             Task::CopyDisks { name, label, changes } => {
                 serde_json::to_value(side::copy(&name, &label, changes, &mut self.snapshots)?)
             }
+            Task::DiscardMyData { name, peer } => {
+                self.discards.insert((name.clone(), peer.clone()));
+                serde_json::to_value(side::discard_my_data(&name, &peer)?)
+            }
             Task::Merge { name, step } => return self.merge.execute(&name, step),
             Task::TlsKey { replace } => serde_json::to_value(tls::node_files::key(&replace)?),
             Task::TlsShow { name } => serde_json::to_value(tls::node_files::report(&name)),
@@ -214,10 +220,13 @@ impl Session {
         let hook = self.hook.take().into_iter().map(|hook| hook.thaw());
         let transfer = self.transfer.take().into_iter().map(Transfer::close);
         let merge = std::iter::once_with(|| self.merge.release());
+        let discards = std::mem::take(&mut self.discards).into_iter();
+        let cancelled = discards.map(|(name, peer)| side::cancel_discard(&name, &peer));
         resumed
             .chain(thawed)
             .chain(hook)
             .chain(transfer)
+            .chain(cancelled)
             .chain(merge)
             .collect::<Vec<_>>()
             .into_iter()

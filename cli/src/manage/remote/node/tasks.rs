@@ -73,13 +73,10 @@ pub fn execute(task: Task) -> Result<()> {
             let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag);
             tool::drbdadm(&["resize", &name].into_iter().chain(flags).collect::<Vec<_>>()).map(drop)
         }
-        Task::CycleConnection { name, peer } => ["disconnect", "connect"]
-            .into_iter()
-            .try_for_each(|verb| tool::drbdadm(&[verb, &format!("{name}:{peer}")]).map(drop)),
+        Task::CycleConnection { name, peer } => tool::cycle_connection(&name, &peer),
         Task::TlsCertificate { authority, certificate } => tls::node_files::install(&authority, &certificate),
         Task::CheckSnapshot { name, label } => check_snapshot(&name, &label),
         Task::Demote { name } => side::demote(&name),
-        Task::DiscardMyData { name, peer } => side::discard_my_data(&name, &peer),
         Task::Reconnect { name, peer } => side::reconnect(&name, &peer),
         Task::CheckFilesystem { name, kind, at } => filesystem::check(&name, &kind, at.as_deref()),
         Task::Format { name, kind, is_new } => filesystem::format(&name, &kind, is_new),

@@ -38,6 +38,12 @@ pub fn drbdadm(args: &[&str]) -> Result<String> {
     own("drbdadm", args)
 }
 
+/// Disconnects from a peer and connects again.
+pub fn cycle_connection(name: &str, peer: &str) -> Result<()> {
+    let connection = format!("{name}:{peer}");
+    ["disconnect", "connect"].into_iter().try_for_each(|verb| drbdadm(&[verb, &connection]).map(drop))
+}
+
 /// Makes this node Secondary. Retries while the device is open, because udev probes it after each promotion and write.
 pub fn demote(name: &str) -> Result<()> {
     let deadline = Deadline::after(UDEV_TIMEOUT);
