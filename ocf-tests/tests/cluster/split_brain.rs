@@ -11,6 +11,8 @@ fn must(lab: &Lab, node: &str, line: &str) -> String {
 
 const DISABLE_SSH: &str = "mv /root/.ssh/authorized_keys /root/.ssh/disabled";
 
+const REPLICATION: [&str; 2] = ["tcp dport 7700-7999", "tcp sport 7700-7999"];
+
 /// Creates `web`, and lets alice diverge from bob and charlie. alice stays disconnected, and no node is Primary.
 fn diverge(lab: &Lab, layout: &str) {
     let adm = |verb: &str| must(lab, "alice", &format!("palisade drbdadm {verb} web"));
@@ -25,6 +27,10 @@ fn diverge(lab: &Lab, layout: &str) {
     must(lab, "alice", write);
     adm("secondary");
     until("bob's demotion", || must(lab, "bob", "palisade drbdadm role web").trim() == "Secondary");
+}
+
+fn is_discarding(lab: &Lab, node: &str) -> bool {
+    shell(lab, node, "palisade explain web").out.contains("is connecting with --discard-my-data")
 }
 
 fn await_split_brain(lab: &Lab, node: &str, peer: &str) {
@@ -271,12 +277,9 @@ fn resolve_refuses_a_losing_side_that_it_cannot_stop_or_copy() {
     let resolve = "palisade split-brain resolve web --keep alice --yes";
 
     must(&lab, "bob", "palisade drbdadm detach web");
-    fails(
-        &lab,
-        "alice",
-        resolve,
-        &["bob: cannot save a copy of its data: the disk of volume 0 is not attached"],
-    );
+    for options in ["", "--no-copy"] {
+        fails(&lab, "alice", &format!("{resolve} {options}"), &["bob: the disk of volume 0 is not attached"]);
+    }
 
     until("a promotion", || shell(&lab, "charlie", "palisade drbdadm primary web").success);
     must(&lab, "charlie", DISABLE_SSH);
@@ -292,22 +295,47 @@ fn an_interrupted_resolve_cancels_its_discard() {
     await_split_brain(&lab, "alice", "bob");
     await_split_brain(&lab, "alice", "charlie");
 
-    add_firewall(&lab, "alice", &["tcp dport 7700-7999", "tcp sport 7700-7999"]);
+    add_firewall(&lab, "alice", &REPLICATION);
     let resolve = "echo $$ >/tmp/pid; exec palisade split-brain resolve web --keep bob --yes";
     let mut running = lab.begin("bob", &["sh", "-c", resolve]).unwrap();
-    let is_pending =
-        || shell(&lab, "alice", "palisade explain web").out.contains("is connecting with --discard");
-    until("the pending discard", is_pending);
+    until("the pending discard", || is_discarding(&lab, "alice"));
     must(&lab, "bob", "kill -KILL $(cat /tmp/pid)");
     running.wait().unwrap();
     until("the end of the session", || !shell(&lab, "alice", "pgrep -f '[v]olume serve'").success);
-    assert!(!is_pending());
+    assert!(!is_discarding(&lab, "alice"));
 
     remove_firewall(&lab, "alice");
     must(&lab, "bob", "palisade drbdadm adjust web");
     await_split_brain(&lab, "alice", "bob");
     must(&lab, "bob", "palisade split-brain resolve web --keep bob --yes");
     shows(&lab, "alice", "palisade explain web", "has the guarantee");
+}
+
+#[test]
+fn resolve_cancels_a_pending_discard_on_the_kept_side() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    diverge(&lab, "--on alice,bob,charlie");
+    must(&lab, "alice", "palisade drbdadm connect web");
+    await_split_brain(&lab, "alice", "bob");
+    await_split_brain(&lab, "alice", "charlie");
+    let checksum = |node| must(&lab, node, "head -c 1M /var/lib/volumes/web | sha256sum");
+    let kept = checksum("bob");
+    // charlie would take alice's data as soon as the link returns.
+    add_firewall(&lab, "alice", &REPLICATION);
+    must(&lab, "alice", "palisade drbdadm connect web:charlie");
+    must(&lab, "charlie", "palisade drbdadm disconnect web:alice");
+    must(&lab, "charlie", "palisade drbdadm connect --discard-my-data web:alice");
+    assert!(is_discarding(&lab, "charlie"));
+
+    let mut running =
+        lab.begin("bob", &["sh", "-c", "palisade split-brain resolve web --keep bob --yes"]).unwrap();
+    until("alice's discard", || is_discarding(&lab, "alice"));
+    assert!(!is_discarding(&lab, "charlie"));
+    remove_firewall(&lab, "alice");
+    assert!(running.wait().unwrap().success());
+    until("the resync", || checksum("alice") == kept);
+    assert_eq!([checksum("bob"), checksum("charlie")], [kept.as_str(); 2]);
 }
 
 #[test]

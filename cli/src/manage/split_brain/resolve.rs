@@ -83,6 +83,7 @@ pub fn run(args: &Args) -> Result<()> {
         divergences.iter_mut().for_each(|divergence| show::find_files(&sides, name, divergence));
         confirm(name, keep, &divergences, &losers)?;
     }
+    cancel_discards(&sides, name)?;
     prepare(&sides, &divergences, &losers, args)?;
 
     // One node's failure must not leave the others with the discarded data.
@@ -172,12 +173,10 @@ fn roles<'d>(divergence: &'d Divergence, keep: &str) -> (&'d SideChanges, &'d Si
 /// All that stands in the way, before anything is changed.
 fn check(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: &Args) -> Result<()> {
     let (keep, mut reasons) = (&args.keep, Errors::default());
-    let kept = sides.report(keep).into_iter().flat_map(|side| &side.state.devices);
-    for device in kept.filter(|device| device.disk_state == DiskState::Diskless && !device.client) {
+    if let Some(volume) = sides.report(keep).and_then(detached_volume) {
         reasons.push(anyhow!(
-            "{keep}: the disk of volume {} is not attached, so its data cannot be kept; attach it \
-             while the nodes are disconnected",
-            device.volume
+            "{keep}: the disk of volume {volume} is not attached, so its data cannot be kept; attach it \
+             while the nodes are disconnected"
         ));
     }
     let usable = divergences.iter().filter_map(Divergence::only_usable);
@@ -187,7 +186,14 @@ fn check(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: 
     }
     for loser @ Loser { node, seen, .. } in losers {
         match (sides.report(node), seen) {
-            (Some(side), _) => reasons.extend(obstacles(node, side, args)),
+            (Some(side), _) => match detached_volume(side).filter(|_| !loser.is_follower) {
+                // It would connect without a resync, and find the split brain again when it attaches.
+                Some(volume) => reasons.push(anyhow!(
+                    "{node}: the disk of volume {volume} is not attached, so its data cannot be discarded; \
+                     attach it while the nodes are disconnected, or take the resource down there"
+                )),
+                None => reasons.extend(obstacles(node, side, args)),
+            },
             (None, Some(peer)) if peer.peer_role == Role::Primary => reasons.push(anyhow!(
                 "{node}: is the Primary of the losing side and does not answer; demote it there"
             )),
@@ -199,6 +205,13 @@ fn check(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: 
         }
     }
     reasons.check()
+}
+
+fn detached_volume(side: &Side) -> Option<u16> {
+    let mut devices = side.state.devices.iter();
+    devices
+        .find(|device| device.disk_state == DiskState::Diskless && !device.client)
+        .map(|device| device.volume)
 }
 
 /// Why a node cannot discard its data now.
@@ -233,6 +246,18 @@ fn confirm(name: &str, keep: &str, divergences: &[Divergence], losers: &[Loser<'
     if answer.trim() == names { Ok(()) } else { refused("confirmation did not match") }
 }
 
+/// An earlier `connect --discard-my-data` on the kept side would replace the kept data with a loser's.
+fn cancel_discards(sides: &Sides, name: &str) -> Result<()> {
+    for (node, Side { state, .. }) in &sides.reports {
+        let peers = state.connections.iter();
+        for peer in peers.filter(|peer| state.obstacles.discard_pending.contains(&peer.peer_node_id)) {
+            let cancel = Task::Reconnect { name: name.to_owned(), peer: peer.name.clone() };
+            sides.node(node)?.request::<()>(&cancel)?;
+        }
+    }
+    Ok(())
+}
+
 /// Demotes the losing side and saves its copies. They all come first, because the kept data spreads from one losing node to
 /// the next.
 fn prepare(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: &Args) -> Result<()> {
@@ -257,10 +282,6 @@ fn discard(sides: &Sides, loser: &Loser<'_>, args: &Args) -> Result<()> {
     let take_data = || {
         let side = sides.report(node).context("it does not answer")?;
         ensure!(!side.is_unrelated_to(keep), "its data is unrelated to that on {keep}");
-        // Two nodes that both discard their data refuse each other.
-        if sides.report(keep).is_some_and(|side| !side.state.obstacles.discard_pending.is_empty()) {
-            sides.node(keep)?.request::<()>(&Task::Reconnect { name: name.clone(), peer: node.clone() })?;
-        }
         recovery::take_data(sides.node(node)?, sides.node(keep)?, name)
     };
     take_data().with_context(|| match loser.is_follower {
