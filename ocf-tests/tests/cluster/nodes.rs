@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    Load, NODES, add_firewall, fails, healthy, interrupt, power_on, remove_firewall, servers, shell, shows,
-    some_servers, succeeds,
+    Load, NODES, REPLICATION, add_firewall, fails, healthy, interrupt, power_on, remove_firewall, servers,
+    shell, shows, some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -125,7 +125,7 @@ fn a_replacement_does_not_succeed_without_quorum() {
     lab.power_cut("charlie").unwrap();
 
     // The firewall keeps dave from being admitted as a voter before bob dies.
-    add_firewall(&lab, "dave", &["tcp dport 7700-7999", "tcp sport 7700-7999"]);
+    add_firewall(&lab, "dave", &REPLICATION);
     let replace = "palisade node replace charlie dave";
     fails(&lab, "alice", replace, &["is a firewall blocking"]);
     lab.power_cut("bob").unwrap();

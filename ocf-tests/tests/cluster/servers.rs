@@ -33,6 +33,9 @@ pub fn succeeds(lab: &Lab, node: &str, line: &str) -> String {
     ran.out
 }
 
+/// The replication traffic, for [`add_firewall`].
+pub const REPLICATION: [&str; 2] = ["tcp dport 7700-7999", "tcp sport 7700-7999"];
+
 /// Drops the incoming packets that match one of these nftables expressions, until [`remove_firewall`].
 pub fn add_firewall(lab: &Lab, node: &str, matches: &[&str]) {
     succeeds(

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{add_firewall, fails, remove_firewall, servers, shell, shows, until};
+use crate::servers::{REPLICATION, add_firewall, fails, remove_firewall, servers, shell, shows, until};
 use palisade_ocf_tests::{Lab, Turn};
 
 fn must(lab: &Lab, node: &str, line: &str) -> String {
@@ -10,8 +10,6 @@ fn must(lab: &Lab, node: &str, line: &str) -> String {
 }
 
 const DISABLE_SSH: &str = "mv /root/.ssh/authorized_keys /root/.ssh/disabled";
-
-const REPLICATION: [&str; 2] = ["tcp dport 7700-7999", "tcp sport 7700-7999"];
 
 /// Creates `web`, and lets alice diverge from bob and charlie. alice stays disconnected, and no node is Primary.
 fn diverge(lab: &Lab, layout: &str) {
@@ -27,6 +25,14 @@ fn diverge(lab: &Lab, layout: &str) {
     must(lab, "alice", write);
     adm("secondary");
     until("bob's demotion", || must(lab, "bob", "palisade drbdadm role web").trim() == "Secondary");
+}
+
+/// As [`diverge`], and alice has found the split brain with both peers.
+fn split_three_replicas(lab: &Lab) {
+    diverge(lab, "--on alice,bob,charlie");
+    must(lab, "alice", "palisade drbdadm connect web");
+    await_split_brain(lab, "alice", "bob");
+    await_split_brain(lab, "alice", "charlie");
 }
 
 fn is_discarding(lab: &Lab, node: &str) -> bool {
@@ -270,10 +276,7 @@ fn resolve_fails_while_a_neighbour_of_the_loser_keeps_the_discarded_data() {
 fn resolve_refuses_a_losing_side_that_it_cannot_stop_or_copy() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    diverge(&lab, "--on alice,bob,charlie");
-    must(&lab, "alice", "palisade drbdadm connect web");
-    await_split_brain(&lab, "alice", "bob");
-    await_split_brain(&lab, "alice", "charlie");
+    split_three_replicas(&lab);
     let resolve = "palisade split-brain resolve web --keep alice --yes";
 
     must(&lab, "bob", "palisade drbdadm detach web");
@@ -290,10 +293,7 @@ fn resolve_refuses_a_losing_side_that_it_cannot_stop_or_copy() {
 fn an_interrupted_resolve_cancels_its_discard() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    diverge(&lab, "--on alice,bob,charlie");
-    must(&lab, "alice", "palisade drbdadm connect web");
-    await_split_brain(&lab, "alice", "bob");
-    await_split_brain(&lab, "alice", "charlie");
+    split_three_replicas(&lab);
 
     add_firewall(&lab, "alice", &REPLICATION);
     let resolve = "echo $$ >/tmp/pid; exec palisade split-brain resolve web --keep bob --yes";
@@ -315,10 +315,7 @@ fn an_interrupted_resolve_cancels_its_discard() {
 fn resolve_cancels_a_pending_discard_on_the_kept_side() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    diverge(&lab, "--on alice,bob,charlie");
-    must(&lab, "alice", "palisade drbdadm connect web");
-    await_split_brain(&lab, "alice", "bob");
-    await_split_brain(&lab, "alice", "charlie");
+    split_three_replicas(&lab);
     let checksum = |node| must(&lab, node, "head -c 1M /var/lib/volumes/web | sha256sum");
     let kept = checksum("bob");
     // charlie would take alice's data as soon as the link returns.
@@ -359,10 +356,7 @@ fn a_diskless_primary_loses_with_the_side_that_it_uses() {
 fn a_repeated_resolve_reconnects_a_node_of_the_kept_side_that_was_down() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    diverge(&lab, "--on alice,bob,charlie");
-    must(&lab, "alice", "palisade drbdadm connect web");
-    await_split_brain(&lab, "alice", "bob");
-    await_split_brain(&lab, "alice", "charlie");
+    split_three_replicas(&lab);
     let resolve = "palisade split-brain resolve web --keep bob --yes";
 
     must(&lab, "charlie", "palisade drbdadm down web");

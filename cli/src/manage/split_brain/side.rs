@@ -63,7 +63,7 @@ impl Side {
 
     /// Its connection to the node with a name.
     pub fn towards(&self, node: &str) -> Option<&ConnectionStatus> {
-        self.state.connections.iter().find(|peer| palisade_conf::hostnames_equal(&peer.name, node))
+        connection(&self.state, node).ok()
     }
 }
 
@@ -200,11 +200,11 @@ fn connection<'s>(state: &'s ResourceStatus, peer: &str) -> Result<&'s Connectio
 pub fn reconnect(name: &str, peer: &str) -> Result<()> {
     let state = state(name)?;
     let connection = connection(&state, peer)?;
-    let target = format!("{name}:{peer}");
     if state.obstacles.discard_pending.contains(&connection.peer_node_id) {
-        tool::drbdadm(&["disconnect", &target])?;
-    } else if connection.connection_state != ConnectionState::StandAlone {
-        return Ok(());
+        tool::cycle_connection(name, peer)
+    } else if connection.connection_state == ConnectionState::StandAlone {
+        tool::drbdadm(&["connect", &format!("{name}:{peer}")]).map(drop)
+    } else {
+        Ok(())
     }
-    tool::drbdadm(&["connect", &target]).map(drop)
 }
