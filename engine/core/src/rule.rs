@@ -1,7 +1,7 @@
 //! What this engine does beyond the specification, or where that leaves a choice: one [`Rule`] for each.
 //!
 //! Code that belongs to a rule asks [`Core::follows`]. The simulator can leave a rule out (`palisade-sim --without=RULE`).
-//! `engine/sim/tests/rules.rs` has for most of them something that goes wrong then, and lists the others. Peers see legal
+//! `engine/sim/tests/it/rules.rs` has for most of them something that goes wrong then, and lists the others. Peers see legal
 //! packets with any set of rules. What an administrator or a kernel peer notices stands in `docs/kernels.md`.
 
 use crate::core::Core;

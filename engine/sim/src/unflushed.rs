@@ -1,5 +1,5 @@
 //! When a completed write that no flush has covered may be lost: once no running, current replica has kept it, or a
-//! majority could continue without those that have. Until then it has to be read like any other (`tests/oracle.rs`).
+//! majority could continue without those that have. Until then it has to be read like any other (`tests/it/oracle.rs`).
 
 use crate::drive::Drive;
 use crate::history::{Stale, Version};

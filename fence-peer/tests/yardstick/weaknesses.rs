@@ -1,5 +1,5 @@
 //! The defects of drbd-utils' scripts, numbered, with one test each by cases of the yardstick. Those that need more
-//! than one call are in `tests/handler.rs` (11, 12b, 13, 14). Those of options and of other handlers are beside their
+//! than one call are in `tests/it/handler.rs` (11, 12b, 13, 14). Those of options and of other handlers are beside their
 //! code (15, 17, 18, 19). All tests have such names.
 
 use crate::{all, measure, ours};

@@ -14,7 +14,7 @@ use palisade_wire::{Data, DpFlags, ID_SYNCER, Packet, decode};
 use std::path::Path;
 use std::time::Duration;
 
-#[path = "../../../wire/tests/common/mod.rs"]
+#[path = "../../../wire/tests/it/common/mod.rs"]
 #[allow(dead_code)]
 mod common;
 

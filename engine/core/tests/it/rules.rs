@@ -1,5 +1,5 @@
 //! Rules that a test of this folder shows to be needed: it fails when the nodes leave the rule out. The others have a proof in
-//! the simulator (`engine/sim/tests/rules.rs`).
+//! the simulator (`engine/sim/tests/it/rules.rs`).
 
 use crate::harness::LEFT_OUT;
 use crate::regressions::order;
