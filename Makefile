@@ -25,7 +25,10 @@ export CARGO_TARGET_$(shell echo $(TRIPLE) | tr a-z- A-Z_)_LINKER ?= $(CPU)-linu
 EMULATOR := qemu-$(CPU)-static -L /usr/$(CPU)-linux-gnu
 endif
 RELEASE := $(CARGO_TARGET_DIR)/$(CROSS:%=%/)$(PROFILE_DIR)
-CARGO_BUILD := $(CARGO) build --profile $(PROFILE) --locked $(CROSS:%=--target %)
+VERSION := $(shell packaging/version)
+# Development builds leave it out, so that a commit recompiles nothing.
+WITH_VERSION := $(if $(filter dev,$(PROFILE)),,PALISADE_VERSION=$(VERSION))
+CARGO_BUILD := $(WITH_VERSION) $(CARGO) build --profile $(PROFILE) --locked $(CROSS:%=--target %)
 LICENCES := packaging/licences $(CROSS:%=--target %)
 CONTAINER_TOOL ?= podman
 IMAGE ?= localhost/palisade-tiebreaker
@@ -206,6 +209,7 @@ deb:  ## build the Debian packages in target/packages/deb
 	rm -rf $(PACKAGES)/deb
 	install -d $(PACKAGES)/deb/palisade
 	cp -r packaging/debian $(PACKAGES)/deb/palisade/
+	sed -i '1s/(.*)/($(VERSION))/' $(PACKAGES)/deb/palisade/debian/changelog
 	cd $(PACKAGES)/deb/palisade && PALISADE_SOURCES=$(CURDIR) dpkg-buildpackage -b -us -uc \
 		$(if $(CROSS),--host-arch $(ARCH) --no-check-builddeps) $(DEB_PROFILE:%=--build-profiles=%)
 	rm -rf $(PACKAGES)/deb/palisade
@@ -215,7 +219,7 @@ deb-tiebreaker:  ## build only the tiebreaker's Debian package; ARCH=arm64 cross
 
 # The program is static, so the image needs no base. --target keeps it apart from that of `make build`.
 image:  ## build a container image of the tiebreaker, and save it in target/packages/image
-	$(CARGO) rustc --profile $(PROFILE) --locked --target $(TRIPLE) -p palisade-tiebreaker --bin palisade-tiebreaker -- \
+	$(WITH_VERSION) $(CARGO) rustc --profile $(PROFILE) --locked --target $(TRIPLE) -p palisade-tiebreaker --bin palisade-tiebreaker -- \
 		-C target-feature=+crt-static -C strip=debuginfo
 	rm -rf $(PACKAGES)/image
 	install -d -m 755 $(addprefix $(PACKAGES)/image/,empty $(addprefix root/,etc/palisade run var/lib usr/sbin usr/share/doc))
@@ -230,7 +234,8 @@ image:  ## build a container image of the tiebreaker, and save it in target/pack
 rpm:  ## build the RPM packages in target/packages/rpm
 	$(if $(CROSS),$(error make rpm cannot cross-compile; run it on an $(ARCH) machine))
 	rm -rf $(PACKAGES)/rpm
-	rpmbuild -bb --build-in-place --nodeps --define '_topdir $(PACKAGES)/rpm' packaging/palisade.spec
+	rpmbuild -bb --build-in-place --nodeps --define '_topdir $(PACKAGES)/rpm' --define 'commit_version $(VERSION)' \
+		packaging/palisade.spec
 
 setup:  ## install the build, test and demo dependencies (Debian 12)
 	packaging/setup

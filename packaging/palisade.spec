@@ -5,7 +5,7 @@
 %global selinux_module /usr/share/selinux/packages/palisade-device.cil
 
 Name:           palisade
-Version:        0.1.0
+Version:        %{?commit_version}%{!?commit_version:0.2.0}
 Release:        1
 Summary:        Replicated block devices without a kernel module
 Group:          System Environment/Daemons
@@ -214,5 +214,8 @@ semodule -X 200 -i %{selinux_module} ||
 [ "$1" != 0 ] || semodule -X 200 -r palisade-device || :
 
 %changelog
+* Thu Dec 31 2026 Palisade maintainers <maintainers@palisade.example> - %{version}-1
+- See CHANGELOG.md for details.
+
 * Sun Dec 20 2026 Palisade maintainers <maintainers@palisade.example> - 0.1.0-1
 - Initial release. See CHANGELOG.md for details.

@@ -17,7 +17,7 @@ use crate::{EXIT_USAGE, generate, help};
 ///
 /// Palisade is compatible with DRBD's configuration, commands, disks and wire protocol, and needs no kernel module.
 #[derive(Debug, Parser)]
-#[command(name = "palisade", version, subcommand_required = true, arg_required_else_help = true)]
+#[command(name = "palisade", version = palisade_os::version!(), subcommand_required = true, arg_required_else_help = true)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

@@ -6,7 +6,7 @@ use clap::{Parser, Subcommand};
 #[command(
     name = "palisade-notify",
     bin_name = "palisade notify",
-    version,
+    version = palisade_os::version!(),
     about = "Test, inspect and deliver notifications from the replication handlers",
     after_help = "To run a handler, pass its name as the command: palisade-notify notify-split-brain.sh root"
 )]

@@ -75,7 +75,7 @@ fn parse(arguments: &[String]) -> Call {
             "{USAGE}\n\nRun the replication engine for RESOURCE. Normally started by drbdadm.\n\n  \
              --resume  take over the resource from an engine that was killed or replaced"
         )),
-        ["--version"] => Call::Print(format!("palisaded {}", env!("CARGO_PKG_VERSION"))),
+        ["--version"] => Call::Print(format!("palisaded {}", palisade_os::version!())),
         [replace::READS_RECORD, path] => Call::Read(path.into()),
         [GUARD_DEVICE, device] => device.parse().map_or(Call::Mistake, Call::Guard),
         [launcher::LAUNCHER_OF, engine] => engine.parse().map_or(Call::Mistake, Call::Launch),

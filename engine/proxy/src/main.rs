@@ -44,7 +44,7 @@ const CLIENT: &str = "drbd-proxy-ctl";
 
 /// Buffer, compress and encrypt replication over a WAN link, for Palisade and kernel DRBD.
 #[derive(Debug, Parser)]
-#[command(name = "palisade-proxy", version, disable_help_subcommand = true)]
+#[command(name = "palisade-proxy", version = palisade_os::version!(), disable_help_subcommand = true)]
 struct Arguments {
     /// Control socket of the running proxy
     #[arg(long, global = true, value_name = "PATH", default_value = control::SOCKET)]
@@ -85,7 +85,7 @@ fn main() -> ExitCode {
         Verb::Run { config } => run(&arguments.socket, config),
         Verb::Ctl { words } => match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
             ["-h" | "--help"] => say(&format!("usage: {CLIENT} [-c COMMAND]...\n\n{}", command::HELP)),
-            ["-V" | "--version"] => say(&format!("{CLIENT} {}\n", env!("CARGO_PKG_VERSION"))),
+            ["-V" | "--version"] => say(&format!("{CLIENT} {}\n", palisade_os::version!())),
             _ => control::ask(&arguments.socket, &commands(&words)),
         },
         Verb::Manual => manual(),

@@ -31,7 +31,7 @@ use std::process::ExitCode;
 
 /// Act as a diskless quorum tiebreaker for DRBD resources, so that either of two servers can continue alone.
 #[derive(Debug, Parser)]
-#[command(name = "palisade-tiebreaker", version)]
+#[command(name = "palisade-tiebreaker", version = palisade_os::version!())]
 struct Arguments {
     /// Configuration file, or a directory with one .conf file per cluster [default: /etc/drbd.conf]
     #[arg(long, short, global = true, value_name = "FILE")]

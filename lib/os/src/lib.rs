@@ -39,6 +39,16 @@ pub mod systemd;
 
 pub use deadline::Deadline;
 
+/// The version of this build: what `make` passes in `PALISADE_VERSION`, or the last release with `+dev`.
+///
+/// It is a macro so that a new version recompiles only the programs, and not every crate that depends on this one.
+#[macro_export]
+macro_rules! version {
+    () => {
+        option_env!("PALISADE_VERSION").unwrap_or(concat!(env!("CARGO_PKG_VERSION"), "+dev"))
+    };
+}
+
 /// The name of this host, as `uname -n` prints it.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "the one place")]

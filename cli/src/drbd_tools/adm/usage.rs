@@ -38,7 +38,7 @@ pub fn usage(verb: Option<&Verb>) -> String {
 }
 
 fn build_tag() -> String {
-    format!("{}{}", palisade_control::BUNDLED_TAG, env!("CARGO_PKG_VERSION"))
+    format!("{}{}", palisade_control::BUNDLED_TAG, palisade_os::version!())
 }
 
 /// What `/proc/drbd` says where a client is shown one (`palisade client`): the first lines of DRBD 9's.

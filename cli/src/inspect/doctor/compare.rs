@@ -124,7 +124,7 @@ fn send(to: &str, request: &Request) -> Result<Response> {
 
 fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let own = env!("CARGO_PKG_VERSION");
+    let own = palisade_os::version!();
     if answer.version != own {
         let text =
             format!("version mismatch: the peer has palisade {}, this node has {own}.", answer.version);
@@ -170,7 +170,7 @@ pub fn answer(request: impl Read, file: Option<&str>) -> Result<String, Failure>
         .ok_or_else(|| broken("/etc/drbd.conf not found on this node".to_owned()))?;
     let config = Config::load(&file, &FileSource).map_err(|e| broken(e.to_string()))?;
     let answer = Response {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: palisade_os::version!().to_owned(),
         time_ms: unix_millis(),
         resources: compared(&request, &config),
     };
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn a_clock_counts_as_off_only_beyond_the_time_of_the_question() {
         let answer = Response {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: palisade_os::version!().to_owned(),
             time_ms: 10_000,
             resources: BTreeMap::new(),
         };

@@ -183,7 +183,7 @@ pub fn report(timeout: Duration) -> Report {
     let joins = pending::all().into_iter().filter(|change| matches!(change.action, Action::Join(_)));
     peers.extend(joins.flat_map(|change| change.nodes));
     Report {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: palisade_os::version!().to_owned(),
         peers,
         pools: usage,
         pending: waiting(),

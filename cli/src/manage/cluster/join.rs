@@ -14,6 +14,7 @@ use super::{listed, on};
 use crate::manage::errors::Errors;
 use crate::manage::notice;
 use crate::manage::pacemaker::{self, OLDEST, Pacemaker};
+use crate::manage::remote::COMPATIBLE_VERSION;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::placement::{self, Network};
@@ -39,8 +40,7 @@ pub fn inspect(nodes: &Nodes, reasons: &mut Errors) -> Vec<Server> {
     let answers = nodes.survey::<Facts>(&Task::Cluster(local::Task::Inspect), reasons);
     let asked = asked..unix_millis();
     let server = |(name, facts): (String, Facts)| {
-        reasons
-            .ok(placement::node_errors(&name, &facts.node, env!("CARGO_PKG_VERSION"), asked.clone()).check());
+        reasons.ok(placement::node_errors(&name, &facts.node, COMPATIBLE_VERSION, asked.clone()).check());
         if !facts.missing_packages.is_empty() {
             reasons.push(anyhow!("{name}: missing packages: {}", facts.missing_packages.join(" ")));
         }

@@ -70,7 +70,7 @@ pub enum Action {
 /// Without options, it reads lines such as 'action=off' and 'plug=alice' from standard input, as Pacemaker sends them.
 /// The exit status is 0 on success and 1 on failure.
 #[derive(Debug, Parser)]
-#[command(name = NAME, version)]
+#[command(name = NAME, version = palisade_os::version!())]
 pub struct Request {
     /// Fencing action
     #[arg(short = 'o', long, default_value = "off", ignore_case = true)]

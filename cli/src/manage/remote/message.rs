@@ -388,7 +388,7 @@ pub struct DiskRequest {
 pub struct Facts {
     /// `uname -n`.
     pub host: String,
-    /// Of this program.
+    /// [`super::COMPATIBLE_VERSION`].
     pub version: String,
     /// Milliseconds since 1970.
     pub time_ms: u64,

@@ -13,3 +13,7 @@ pub mod message;
 pub mod node;
 pub mod nodes;
 pub mod pending;
+
+/// The version that nodes must share to create a volume or a cluster together. Release 0.2.0 reports 0.1.0 and refuses any
+/// other, so this changes only when such a node can no longer take part.
+pub const COMPATIBLE_VERSION: &str = "0.1.0";

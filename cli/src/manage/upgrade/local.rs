@@ -77,5 +77,5 @@ fn facts() -> Result<Facts> {
     };
     let daemons =
         DAEMONS.into_iter().filter(|_| tool::has_systemd()).filter(is_old).map(str::to_owned).collect();
-    Ok(Facts { version: env!("CARGO_PKG_VERSION").to_owned(), engines, daemons })
+    Ok(Facts { version: palisade_os::version!().to_owned(), engines, daemons })
 }

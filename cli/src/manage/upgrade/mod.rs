@@ -50,11 +50,11 @@ fn upgrade(args: &Args) -> Result<()> {
         let hint = || {
             anyhow!(
                 "{node}: has another version than this node ({}); install the same one",
-                env!("CARGO_PKG_VERSION")
+                palisade_os::version!()
             )
         };
         match facts {
-            Ok(facts) if facts.version == env!("CARGO_PKG_VERSION") => all.push((node, facts)),
+            Ok(facts) if facts.version == palisade_os::version!() => all.push((node, facts)),
             Err(why) if !why.to_string().contains("cannot parse the request") => reasons.push(why),
             _ => reasons.push(hint()),
         }
@@ -82,7 +82,7 @@ fn upgrade(args: &Args) -> Result<()> {
         })?;
         println!("{name}: upgraded");
     }
-    println!("All nodes run version {}.", env!("CARGO_PKG_VERSION"));
+    println!("All nodes run version {}.", palisade_os::version!());
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use super::placement::{self, Network};
 use super::size::parse;
 use super::{CONNECT_TIMEOUT, all_up_to_date, edit, lock_holder, notice, state, wait, wait_connected};
 use crate::manage::errors::Errors;
+use crate::manage::remote::COMPATIBLE_VERSION;
 use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
 use crate::manage::volume::layout::{Layout, Member, check_volume_name};
@@ -279,7 +280,7 @@ fn inspect_nodes(nodes: &Nodes, args: &Args, reasons: &mut Errors) -> Result<Vec
     let mut answers: Vec<(String, Facts)> = answers;
     answers.sort_by_key(|(name, _)| position(name));
     let asked = asked..unix_millis();
-    let version = env!("CARGO_PKG_VERSION");
+    let version = COMPATIBLE_VERSION;
     for (name, facts) in &answers {
         reasons.ok(placement::node_errors(name, facts, version, asked.clone()).check());
     }

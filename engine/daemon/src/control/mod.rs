@@ -255,7 +255,7 @@ impl Engine {
         if self.exit || self.successor.is_some() {
             return;
         }
-        let (resource, version) = (self.name.clone(), env!("CARGO_PKG_VERSION").to_owned());
+        let (resource, version) = (self.name.clone(), palisade_os::version!().to_owned());
         let Some(session) = self.control.sessions.get_mut(&id) else { return };
         match message {
             ClientMessage::Hello { protocol: PROTOCOL_VERSION, program } => {

@@ -17,6 +17,7 @@ use palisade_pacemaker::cib::Cib;
 
 use super::{holders, intent, tool};
 use crate::manage::cluster::corosync::Conf;
+use crate::manage::remote::COMPATIBLE_VERSION;
 use crate::manage::remote::message::{DiskRequest, Facts, PlannedDisk, for_wire};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::split_brain::merge;
@@ -53,7 +54,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
     let own_disk = members.filter(|member| is_local(&member.host)).find_map(|member| member.disk);
     Facts {
         host: palisade_os::hostname(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: COMPATIBLE_VERSION.to_owned(),
         time_ms: unix_millis(),
         addresses: networks().iter().map(|network| network.address).collect(),
         ssh_endpoints: std::env::var("SSH_CONNECTION").ok().and_then(|text| ssh_endpoints(&text)),

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::votes;
 use crate::manage::cluster::listed;
 use crate::manage::errors::Errors;
+use crate::manage::remote::COMPATIBLE_VERSION;
 use crate::manage::remote::message::{
     Change, DiskRequest, DiskSpace, Facts, IntentRecord, PlannedDisk, Task,
 };
@@ -391,7 +392,7 @@ fn inspect(view: &View, newcomer: &Newcomer, leaver: Option<&str>) -> Result<(Fa
     let task = Task::Inspect { name: view.name().to_owned(), disk: newcomer.has_disk.then_some(request) };
     let asked = unix_millis();
     let facts: Facts = view.nodes.get(host)?.request(&task)?;
-    let reasons = placement::node_errors(host, &facts, env!("CARGO_PKG_VERSION"), asked..unix_millis());
+    let reasons = placement::node_errors(host, &facts, COMPATIBLE_VERSION, asked..unix_millis());
     Ok((facts, reasons))
 }
 
