@@ -57,7 +57,7 @@
         <instance_attributes id="export_r0-parameters">
           <nvpair id="export_r0-parameters-directory" name="directory" value="/srv/data/export"/>
           <nvpair id="export_r0-parameters-clientspec" name="clientspec" value="10.0.0.0/24"/>
-          <nvpair id="export_r0-parameters-options" name="options" value="rw"/>
+          <nvpair id="export_r0-parameters-options" name="options" value="rw,sync"/>
           <nvpair id="export_r0-parameters-fsid" name="fsid" value="1"/>
         </instance_attributes>
         <operations>

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{fails, interrupt, power_on, shell, shows, some_servers, succeeds};
+use crate::servers::{fails, healthy, interrupt, power_on, shell, shows, some_servers, succeeds};
 use palisade_ocf_tests::cib::meaning;
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -143,6 +143,92 @@ fn a_service_is_created_whole_or_not_at_all() {
     succeeds(&lab, "alice", "palisade service delete app --delete-volume app");
     assert_nothing_is_left(&lab);
     assert_eq!(succeeds(&lab, "bob", "cat /srv/full/file"), "mine\n");
+}
+
+/// A `qemu-io` on charlie that stays connected, has no cache, and flushes only on request.
+struct BlockClient<'l> {
+    lab: &'l Lab,
+    name: &'l str,
+}
+
+impl<'l> BlockClient<'l> {
+    fn connect(lab: &'l Lab, name: &'l str, image: &str) -> Self {
+        let client = format!("qemu-io -t none {image} <>/root/{name}.in >>/root/{name}.out 2>&1");
+        succeeds(lab, "charlie", &format!("mkfifo /root/{name}.in && systemd-run sh -c '{client}'"));
+        shows(lab, "charlie", &format!("cat /root/{name}.out"), "qemu-io>");
+        Self { lab, name }
+    }
+
+    #[track_caller]
+    fn run(&self, command: &str) {
+        let Self { lab, name } = self;
+        let output = format!("cat /root/{name}.out");
+        succeeds(lab, "charlie", &format!(": >/root/{name}.out; echo '{command}' >/root/{name}.in"));
+        shows(lab, "charlie", &output, "qemu-io>");
+        let printed = succeeds(lab, "charlie", &output);
+        let is_done = command == "flush" || printed.contains("ops/sec");
+        assert!(is_done && !printed.contains("verification failed"), "{name}: {command}: {printed}");
+    }
+}
+
+#[test]
+fn block_exports_keep_writes_that_are_flushed_only_after_a_power_cut() {
+    let _turn = Turn::take().unwrap();
+    let lab = cluster();
+    on_replicas(&lab, "systemctl enable --now tgt");
+    // As on 4Kn disks. The clients write single 512-byte sectors.
+    let small = "--size 16M --on alice,bob";
+    succeeds(&lab, "alice", &format!("palisade volume create san {small} --tiebreaker charlie"));
+    on_replicas(&lab, "palisade drbdadm down san");
+    for node in NODES {
+        succeeds(
+            &lab,
+            node,
+            "sed -i '1i common { disk { block-size 4096; } }' /etc/drbd.conf; palisade drbdadm adjust san",
+        );
+    }
+    healthy(&lab, "alice");
+    succeeds(&lab, "alice", "palisade service create san --iscsi=tgt --ip 10.43.70.101");
+    succeeds(&lab, "alice", &format!("palisade service create disk --nbd {small} --ip 10.43.70.102"));
+    let twin = format!("palisade service create SAN --iscsi=tgt {small} --ip 10.43.70.103");
+    fails(&lab, "alice", &twin, &["already uses this iSCSI name"]);
+    succeeds(&lab, "alice", "palisade service move san alice && palisade service move disk alice");
+    assert_eq!(succeeds(&lab, "alice", "blockdev --getss /dev/drbd/by-res/san/0"), "4096\n");
+    let target = "tgtadm --mode target --op show";
+    succeeds(
+        &lab,
+        "alice",
+        &format!("{target} | grep 'flags: sync' && {target} | grep -E 'ID: [0-9a-f]{{16}}'"),
+    );
+
+    // As release 0.1.0 created it.
+    let added = "//nvpair[@name='tgt_bsoflags' or @name='scsi_id' or @name='scsi_sn']";
+    succeeds(
+        &lab,
+        "alice",
+        &format!("cibadmin --delete-all --force --xpath \"{added}\" && crm_resource --wait"),
+    );
+    shows(&lab, "charlie", "palisade status", "san: export can lose writes");
+    let nbd = "--image-opts driver=nbd,host=10.43.70.102,export=disk,reconnect-delay=300";
+    let clients = [
+        BlockClient::connect(&lab, "san", "-f raw iscsi://10.43.70.101/iqn.2001-04.com.example:san/1"),
+        BlockClient::connect(&lab, "disk", nbd),
+    ];
+    let on_clients = |command| clients.iter().for_each(|client| client.run(command));
+    on_clients("write -P 1 0 64k");
+    succeeds(
+        &lab,
+        "bob",
+        "palisade doctor --no-ssh | grep -o 'crm_resource .*' | sh -e && crm_resource --wait",
+    );
+    healthy(&lab, "charlie");
+    let example = succeeds(&lab, "bob", "palisade example iscsi-tgt --resource san --ip 10.43.70.101");
+    assert!(!example.contains("scsi_id"), "{example}");
+
+    on_clients("write -P 2 1M 512");
+    lab.power_cut("alice").unwrap();
+    ["flush", "read -P 1 0 64k", "read -P 2 1M 512"].into_iter().for_each(on_clients);
+    assert!(succeeds(&lab, "bob", target).contains("SCSI ID: lun_san"));
 }
 
 /// Creates a service, writes through it, moves it, and reads.

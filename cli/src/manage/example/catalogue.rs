@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::{Result, bail};
+use sha2::{Digest, Sha256};
 
 use super::cluster::{Action, Cluster, Constraint, Primitive, Resource, Role, Setting};
 use super::guest;
@@ -463,7 +464,7 @@ fn nfs(params: &Params) -> Result<Filled> {
     let export = Primitive::new(volume.id("export"), "ocf:heartbeat:exportfs")
         .with("directory", &exported)
         .with("clientspec", address.network())
-        .with("options", "rw")
+        .with("options", "rw,sync")
         .with("fsid", "1");
     let before = vec![
         not_at_boot("nfs-server"),
@@ -474,16 +475,29 @@ fn nfs(params: &Params) -> Result<Filled> {
 }
 
 /// The name of the iSCSI target.
-pub fn iqn(volume: &Volume) -> String {
+pub fn iqn(resource: &str) -> String {
     // RFC 3720 has no capital letters in such names.
-    format!("iqn.2001-04.com.example:{}", plain(&volume.resource).replace('_', "-").to_lowercase())
+    format!("iqn.2001-04.com.example:{}", plain(resource).replace('_', "-").to_lowercase())
+}
+
+/// The parameters of a logical unit from which tgt and LIO derive its WWID.
+pub const DISK_ID_PARAMETERS: [&str; 2] = ["scsi_id", "scsi_sn"];
+
+/// An initiator takes two disks with one WWID for two paths to one disk. The agent's defaults depend only on the name, so
+/// they repeat in other clusters, and tgt uses only their hexadecimal digits.
+fn disk_ids(params: &Params) -> Vec<(String, String)> {
+    params.loaded_disk_ids().unwrap_or_else(|| {
+        let digest = Sha256::digest(format!("{} {}", params.volume.resource, params.ip().ip));
+        let id = digest.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte));
+        DISK_ID_PARAMETERS.map(|name| (name.to_owned(), format!("{id:016x}"))).into()
+    })
 }
 
 fn iscsi(params: &Params, implementation: &str) -> Result<Filled> {
     let volume = &params.volume;
     let mut target = Primitive::new(volume.id("target"), "ocf:heartbeat:iSCSITarget")
         .with("implementation", implementation)
-        .with("iqn", iqn(volume));
+        .with("iqn", iqn(&volume.resource));
     if implementation == "tgt" {
         // tgt knows its targets by number. Without one not even a stop succeeds, and the node is fenced. It also refuses
         // every initiator that is not named.
@@ -494,11 +508,17 @@ fn iscsi(params: &Params, implementation: &str) -> Result<Filled> {
         // The agent creates no portal by default.
         target = target.with("portals", SocketAddr::new(params.ip().ip, 3260).to_string());
     }
-    let unit = Primitive::new(volume.id("lun"), "ocf:heartbeat:iSCSILogicalUnit")
+    let mut unit = Primitive::new(volume.id("lun"), "ocf:heartbeat:iSCSILogicalUnit")
         .with("implementation", implementation)
-        .with("target_iqn", iqn(volume))
+        .with("target_iqn", iqn(&volume.resource))
         .with("lun", "1")
         .with("path", &volume.device);
+    unit.parameters.extend(disk_ids(params));
+    if implementation == "tgt" {
+        // By default, tgt acknowledges a write that is only in this node's page cache. With `direct`, its 512-byte sectors
+        // would fail on a volume with larger blocks.
+        unit = unit.with("tgt_bsoflags", "sync");
+    }
     let mut filled = served(params, vec![target, unit, address(params)]);
     if implementation == "tgt" {
         filled.before.push("On every node: systemctl enable --now tgt".to_owned());

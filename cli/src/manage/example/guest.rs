@@ -34,7 +34,7 @@ pub fn iscsi(params: &Params) -> String {
       <source protocol='iscsi' name='{}/1'>
         <host name='{}' port='3260'/>
       </source>",
-        escape(iqn(&params.volume)),
+        escape(iqn(&params.volume.resource)),
         params.ip().ip
     )
 }

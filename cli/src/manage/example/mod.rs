@@ -115,7 +115,7 @@ fn list() -> String {
 
 fn example(name: &str, args: &Args) -> Result<i32> {
     let example = find(name)?;
-    let given = given(args)?;
+    let mut given = given(args)?;
     let roles = roles(args.pacemaker.as_deref())?;
     let volume = match &args.resource {
         Some(resource) => configured(resource, args.config_file.as_deref())?,
@@ -127,6 +127,7 @@ fn example(name: &str, args: &Args) -> Result<i32> {
     {
         bail!("{ip} is the address of {node}; the service needs a separate address");
     }
+    given.disk_ids = args.resource.as_ref().and_then(|_| loaded_disk_ids(&volume));
     let params = Params::new(volume, given, roles);
     let printed = printed(example, &params, args.format)?;
     if let Some(option) = params.unused() {
@@ -183,7 +184,16 @@ fn given(args: &Args) -> Result<Overrides> {
         ip: args.ip.as_deref().map(Address::parse).transpose()?,
         // The sample without --resource is the same on every host.
         postgresql: args.resource.as_ref().and_then(|_| postgresql_programs(Path::new("/usr"))),
+        disk_ids: None,
     })
+}
+
+/// Loading an example again must not change the WWID by which initiators know its disk.
+fn loaded_disk_ids(volume: &Volume) -> Option<Vec<(String, String)>> {
+    let cib = palisade_pacemaker::cib::Cib::parse(&super::pacemaker::stored_cib()?).ok()?;
+    let unit = cib.resource(&volume.id("lun"))?;
+    let loaded = |name: &str| Some((name.to_owned(), cib.parameter(unit, name)?.to_owned()));
+    Some(catalogue::DISK_ID_PARAMETERS.into_iter().filter_map(loaded).collect())
 }
 
 /// The directory of the newest installed `pg_ctl`: Debian has one for each major release, others use `/usr/bin`.

@@ -27,6 +27,8 @@ pub struct Overrides {
     pub unit: Option<String>,
     /// The directory of `pg_ctl` on this node, if PostgreSQL is installed.
     pub postgresql: Option<String>,
+    /// The identifiers of the volume's iSCSI disk, if the cluster has one already. Empty if it uses the agent's defaults.
+    pub disk_ids: Option<Vec<(String, String)>>,
 }
 
 /// The parameters of one example. It remembers which of the options the example asked for, so that the others are
@@ -58,6 +60,11 @@ impl Params {
     /// The directory of PostgreSQL's programs; Debian 12's if none is installed.
     pub fn postgresql(&self) -> &str {
         self.given.postgresql.as_deref().unwrap_or("/usr/lib/postgresql/15/bin")
+    }
+
+    /// See [`Overrides::disk_ids`].
+    pub fn loaded_disk_ids(&self) -> Option<Vec<(String, String)>> {
+        self.given.disk_ids.clone()
     }
 
     /// Where the file system is mounted.

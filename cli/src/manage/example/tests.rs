@@ -108,6 +108,7 @@ fn names_of_the_reader_replace_all_others() {
             }
             let given = Overrides {
                 postgresql: None,
+                disk_ids: None,
                 unit: None,
                 mount: Some("/srv/a \"b\" `c`".to_owned()),
                 fstype: Some("xfs".to_owned()),
@@ -173,4 +174,15 @@ fn the_newest_installed_postgresql_is_used() {
         std::fs::write(directory.join("pg_ctl"), "").unwrap();
         assert_eq!(super::postgresql_programs(usr.path()).as_deref(), directory.to_str());
     }
+}
+
+/// Initiators know a disk by it, so no release may compute it differently.
+#[test]
+fn the_id_of_an_iscsi_disk_is_a_hash_of_its_name_and_address() {
+    let example = find("iscsi-lio").unwrap();
+    let given = Overrides { ip: Some(Address::parse("192.0.2.9/28").unwrap()), ..Overrides::default() };
+    // printf 'r0 192.0.2.9' | sha256sum
+    assert!(
+        text(example, Format::Crmsh, sample(example).unwrap(), given).contains("scsi_sn=81afa0d74dce4491")
+    );
 }

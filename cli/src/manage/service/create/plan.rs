@@ -14,7 +14,7 @@ use crate::manage::errors::Errors;
 use crate::manage::example::cluster::Cluster;
 use crate::manage::example::params::{self, Address, Overrides, Params};
 use crate::manage::example::volume::Volume;
-use crate::manage::example::{self, shell_word, xml};
+use crate::manage::example::{self, catalogue, shell_word, xml};
 use crate::manage::guard;
 use crate::manage::pacemaker::{self, Pacemaker, Tool, primitives};
 use crate::manage::remote::message::{Facts, Task};
@@ -368,6 +368,11 @@ fn check_neighbours(cib: &Cib, question: &Question, replicas: &[String]) -> Resu
             {
                 "this mount point"
             }
+            ("ocf", "iSCSITarget", Kind::Lio | Kind::Tgt)
+                if is_near && parameter("iqn") == Some(&catalogue::iqn(&question.name)) =>
+            {
+                "this iSCSI name, which ignores case and has '-' for '_' and '+'"
+            }
             ("ocf", "nfsserver", Kind::Nfs) if is_near => "the NFS server of these nodes",
             ("systemd" | "service", unit, Kind::Unit(own))
                 if is_near && unit.trim_end_matches(".service") == own =>
@@ -420,7 +425,7 @@ fn token_ms(pacemaker: Pacemaker<'_>) -> Result<u32> {
 fn configuration(volume: Volume, question: &Question, postgresql: Option<String>) -> Result<Cluster> {
     let (mount, fstype) = question.filesystem.clone().unzip();
     let unit = if let Kind::Unit(unit) = &question.kind { Some(unit.clone()) } else { None };
-    let given = Overrides { mount, fstype, ip: question.address, unit, postgresql };
+    let given = Overrides { mount, fstype, ip: question.address, unit, postgresql, disk_ids: None };
     question.kind.configuration(&Params::new(volume, given, pacemaker::roles()))
 }
 
