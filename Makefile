@@ -62,7 +62,7 @@ CATCH_UP_LINK := $(ROOT)/lib/systemd/system/multi-user.target.wants/palisade-cat
 # Once more beside the agent and the handlers, which may be installed without the engine.
 AGENT_PAGES := fencing.md notify.md snapshot.md
 FIREWALL_SERVICES := $(notdir $(wildcard packaging/firewalld/*))
-UDEV_RULES := $(addprefix lib/udev/rules.d/,60-palisade.rules 61-palisade-contents.rules)
+UDEV_RULES := $(addprefix lib/udev/rules.d/,60-palisade.rules 61-palisade-contents.rules 99-palisade-scheduler.rules)
 
 # One program under the names of its handlers, and in compat/ once more for the compatibility package.
 handlers = for name in $(2); do \

@@ -38,6 +38,8 @@ pub(crate) enum Notification<A> {
     Released,
     /// The data path ended.
     Gone(String),
+    /// The device of a data path that ended for this reason is disconnected.
+    Disconnected(String),
     /// The kernel gives the device of a dead engine, or not.
     Reclaimed(Result<(), DeviceError>),
     /// The data path runs, or not.
@@ -59,6 +61,8 @@ pub(crate) struct Work<R> {
 /// The running data path between a kernel device and the engine.
 pub(crate) trait Carrier: Send + Sized + 'static {
     const KIND: BackendKind;
+    /// When the data path ends, the requests in flight wait until the device is [abandoned](Attachment::abandon).
+    const HANGS_WHEN_LOST: bool = false;
     type Attachment: Attachment;
 
     /// Starts the data path; its thread gives requests to `reader`. May wait, but not for the engine.
@@ -179,15 +183,25 @@ impl<C: Carrier> Carried<C> {
         self.sender.send(Notification::Refused(event));
     }
 
-    /// Runs something that may wait for the device on a thread of its own, which holds no descriptor
-    /// that the device needs (see [`sys::isolate_descriptors`]).
+    /// Starts a job, which excludes others until it has finished.
     fn run<R: 'static>(
         &mut self,
         job: Job,
         work: Work<R>,
-        note: impl Fn(Result<R, DeviceError>) -> Notification<C::Attachment> + Copy + Send + 'static,
+        note: impl Fn(Result<R, DeviceError>) -> Notification<C::Attachment> + Clone + Send + 'static,
     ) {
-        let sender = self.sender.clone();
+        self.job = Some(job);
+        self.spawn(work, note);
+    }
+
+    /// Runs something that may wait for the device on a thread of its own, which holds no descriptor
+    /// that the device needs (see [`sys::isolate_descriptors`]).
+    fn spawn<R: 'static>(
+        &self,
+        work: Work<R>,
+        note: impl Fn(Result<R, DeviceError>) -> Notification<C::Attachment> + Clone + Send + 'static,
+    ) {
+        let (sender, finished) = (self.sender.clone(), note.clone());
         let Work { mut keep, run } = work;
         keep.push(sender.event_fd().as_raw_fd());
         let fail = system("preparing a thread for the device", "raise the process's resource limits");
@@ -196,9 +210,8 @@ impl<C: Carrier> Carried<C> {
                 Ok(()) => run(),
                 Err(error) => Err(fail(error)),
             };
-            sender.send(note(result));
+            sender.send(finished(result));
         });
-        self.job = Some(job);
         if let Err(error) = spawned {
             let fail = system("starting a thread for the device", "raise the process's resource limits");
             self.sender.send(note(Err(fail(error))));
@@ -345,6 +358,7 @@ impl<C: Carrier> Carried<C> {
             Notification::Released if self.attachment.as_ref().is_some_and(Attachment::is_bound) => None,
             Notification::Released => self.on_lost("the kernel released the device".into()),
             Notification::Gone(reason) => self.on_lost(reason),
+            Notification::Disconnected(reason) => Some(DeviceEvent::Lost(reason)),
         }
     }
 
@@ -367,9 +381,23 @@ impl<C: Carrier> Carried<C> {
             return None;
         }
         attachment.node().remove();
-        self.attachment = None;
+        let attachment = self.attachment.take()?;
         self.stop();
-        Some(DeviceEvent::Lost(reason))
+        if !C::HANGS_WHEN_LOST {
+            return Some(DeviceEvent::Lost(reason));
+        }
+        // Not a job, because a running one may be waiting for those requests. The event comes afterwards, so that this
+        // cannot hit the device that replaces the lost one.
+        let work = Work { keep: Vec::new(), run: Box::new(move || attachment.abandon()) };
+        self.spawn(work, move |result| {
+            Notification::Disconnected(match result {
+                Ok(()) => {
+                    format!("lost the device ({reason}); its users get I/O errors until they reopen it")
+                }
+                Err(error) => format!("lost the device ({reason}), and its users may hang: {error}"),
+            })
+        });
+        None
     }
 }
 

@@ -44,6 +44,7 @@ pub use carried::open_device;
 pub use device::{
     BackendKind, DeviceError, DeviceEvent, DeviceExport, DeviceParams, NodeOwner, RingCommand, Usage, User,
 };
+pub use kernel_nbd::{NbdFault, nbd_faults};
 pub use node::{check_unused, link_node};
 pub use orphan::{Orphan, orphan_patience};
 pub use reserved::{is_node_free, reserve_node, unreserve_node};

@@ -335,6 +335,11 @@ pub(crate) fn refresh_attributes(directory: RawFd, name: &CStr) -> io::Result<u6
     Ok(buf.stx_size)
 }
 
+/// Selects the I/O scheduler `none`. It waits for the requests in flight.
+pub(crate) fn disable_scheduler(dev: DevNumber) -> io::Result<()> {
+    std::fs::write(format!("/sys/dev/block/{dev}/queue/scheduler"), "none")
+}
+
 /// A connected pair of stream sockets.
 pub(crate) fn socket_pair() -> io::Result<(OwnedFd, OwnedFd)> {
     // With the default of about 200 KiB, the two sides take several turns for each large request.

@@ -4,13 +4,14 @@ use palisade_conf::view::HostView;
 use palisade_control::ResourceStatus;
 
 use super::report::Finding;
-use crate::inspect::host::{boot, exports, links, pools};
+use crate::inspect::host::{boot, devices, exports, links, pools};
 
 pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
     let running: Vec<&ResourceStatus> = running.iter().collect();
     let areas = [
         ("pool", pools::problems(&pools::usage(&pools::disks(views)), &running)),
         ("boot", boot::problems(views, &running)),
+        ("device", devices::problems(&running)),
         ("export", exports::problems(views)),
         ("flapping", links::flapping(&running)),
         ("port-in-use", links::ports_in_use(views, &running)),

@@ -5,12 +5,14 @@
 //! | --- | --- |
 //! | [`pools`] | a pool that is full, or soon will be; a missing backing disk |
 //! | [`boot`] | a resource that nothing starts at boot; a boot that waits |
+//! | [`devices`] | an nbd device that is lost, or has an I/O scheduler |
 //! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID |
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
 //! | [`pacemaker`] | a resource that Pacemaker keeps down or frozen |
 //! | [`schedules`] | a snapshot or a backup that has failed, or is overdue |
 
 pub mod boot;
+pub mod devices;
 pub mod exports;
 pub mod links;
 pub mod pacemaker;

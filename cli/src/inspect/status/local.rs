@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::drbd_tools::adm::this_host;
 use crate::engines::old;
 use crate::inspect::engines::{Answer, Engines, of_kernel};
-use crate::inspect::host::{self, boot, exports, links, pools, schedules};
+use crate::inspect::host::{self, boot, devices, exports, links, pools, schedules};
 use crate::inspect::problem::{self, Problem};
 use crate::manage::backup::record;
 use crate::manage::cluster::{corosync::Conf, settings};
@@ -156,6 +156,7 @@ pub fn report(timeout: Duration) -> Report {
         pools::problems(&usage, &running),
         missing_disks,
         boot::problems(&views, &running),
+        devices::problems(&running),
         exports::problems(&views),
         links::flapping(&running),
         schedules::of_snapshots(),

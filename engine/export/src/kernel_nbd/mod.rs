@@ -5,6 +5,7 @@
 //! dies the socket goes with it, and the kernel fails all I/O. It could be told to wait for another socket
 //! (`dead_conn_timeout`, `NBD_CMD_RECONFIGURE`); that is not done, see [`DeviceExport::clean_up`].
 
+mod health;
 mod netlink;
 mod pump;
 
@@ -15,12 +16,15 @@ use crate::node::{Node, system, warn_of_users};
 use crate::owner::{Label, Owner, owner_of, tag};
 use crate::sys::{self, DevNumber};
 use crate::{BackendKind, BufferPool, DeviceError, DeviceParams, Reply};
+pub use health::{NbdFault, nbd_faults};
 use netlink::{Connect, NbdControl};
 use pump::Pump;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::Duration;
 
 /// Whether this kernel has an NBD client that we may command.
 pub(crate) fn is_available() -> bool {
@@ -43,6 +47,7 @@ pub(crate) struct Nbd {
 
 impl Carrier for Nbd {
     const KIND: BackendKind = BackendKind::KernelNbd;
+    const HANGS_WHEN_LOST: bool = true;
     type Attachment = Attachment;
 
     fn start(
@@ -171,6 +176,7 @@ impl Attachment {
                 );
             }
         };
+        disable_scheduler(dev);
         match Node::create(params, dev) {
             Ok(node) => Ok(Self { number, tag, scratch: params.dev_dir.clone(), node }),
             Err(error) => undo(error, &mut control),
@@ -220,6 +226,34 @@ impl carried::Attachment for Attachment {
     }
 }
 
+/// Prevents [`NbdFault::Scheduler`]. The kernel first waits for the requests in flight, and the engine may hold a probe of
+/// udev's until the device is attached. It is safe to continue then, because new requests wait for the change.
+fn disable_scheduler(dev: DevNumber) {
+    const TIMEOUT: Duration = Duration::from_millis(500);
+    let disable = move || {
+        if let Err(error) = sys::disable_scheduler(dev) {
+            tracing::warn!(%dev, %error,
+                "Cannot disable the I/O scheduler of the NBD device; before Linux 6.14, a writer that receives \
+                 signals can break it. Is /sys read-only?");
+        }
+    };
+    let (running, finished) = mpsc::channel::<()>();
+    let spawned = std::thread::Builder::new().name("nbd-scheduler".into()).spawn(move || {
+        disable();
+        drop(running);
+    });
+    if spawned.is_err() {
+        disable();
+    }
+    let _ = finished.recv_timeout(TIMEOUT);
+}
+
+/// The N of each nbdN.
+fn numbers() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/sys/block").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix("nbd")?.parse().ok())
+}
+
 fn device_number(number: u32) -> io::Result<DevNumber> {
     let text = fs::read_to_string(format!("/sys/block/nbd{number}/dev"))?;
     DevNumber::parse(&text).ok_or_else(|| io::Error::other("malformed device number"))
@@ -237,9 +271,7 @@ fn backend(number: u32) -> Option<String> {
 /// Disconnects what a dead engine left with this label.
 fn clean_up(control: &mut NbdControl, label: Label) {
     let minor = label.minor;
-    for entry in fs::read_dir("/sys/block").into_iter().flatten().flatten() {
-        let number = entry.file_name().to_str().and_then(|name| name.strip_prefix("nbd")?.parse().ok());
-        let Some(number) = number else { continue };
+    for number in numbers() {
         let owner = backend(number).and_then(|backend| owner_of(&backend, label));
         if owner.is_some_and(Owner::is_dead) && is_connected(number) {
             match control.disconnect(number) {

@@ -306,7 +306,10 @@ impl Attachment {
         match made {
             Ok(node) => {
                 announce(&node, params.minor);
-                unschedule(&node);
+                // The disk below has a scheduler of its own, and one more takes time.
+                if let Err(error) = sys::disable_scheduler(node.dev) {
+                    tracing::debug!(%error, "Cannot disable the device's I/O scheduler.");
+                }
                 Ok(Self { device, scratch: params.dev_dir.clone(), node })
             }
             Err(error) => {
@@ -361,13 +364,6 @@ fn announce(node: &Node, minor: u32) {
     let event = format!("change {ANY_UUID} PALISADE=drbd{minor}");
     if let Err(error) = fs::write(format!("/sys/dev/block/{}/uevent", node.dev), event) {
         tracing::debug!(%error, "Cannot send a uevent for the device.");
-    }
-}
-
-/// Has the kernel hand requests over as they come. The disk below has a scheduler of its own, and one more takes time.
-fn unschedule(node: &Node) {
-    if let Err(error) = fs::write(format!("/sys/dev/block/{}/queue/scheduler", node.dev), "none") {
-        tracing::debug!(%error, "Cannot disable the device's I/O scheduler.");
     }
 }
 

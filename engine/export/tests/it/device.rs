@@ -4,7 +4,7 @@
 
 use crate::support::{Engine, MemDisk, Mounted, eventually, exists, minor, run, scratch, suite, try_run};
 use palisade_export::{BackendKind, BufferPool, DeviceError, DeviceParams, User};
-use palisade_export::{open_device, reserve_node, unreserve_node};
+use palisade_export::{NbdFault, nbd_faults, open_device, reserve_node, unreserve_node};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
@@ -409,6 +409,51 @@ fn what_is_not_ours_stays() {
     assert!(!engine.lost().is_empty());
     assert!(!exists(&params.node()));
     engine.attach(&params).unwrap();
+    engine.detach(false).unwrap();
+}
+
+/// Shuts down every socket of this process, as the kernel does with that of an nbd device after a protocol error.
+fn shut_down_sockets() {
+    for entry in fs::read_dir("/proc/self/fd").unwrap() {
+        let fd = entry.unwrap().file_name().to_str().unwrap().parse().unwrap();
+        #[allow(unsafe_code)]
+        // SAFETY: no pointers; the call fails for a descriptor that is not a socket.
+        unsafe {
+            libc::shutdown(fd, libc::SHUT_RDWR)
+        };
+    }
+}
+
+#[test]
+#[ignore = "needs the kernel's nbd and --test-threads 1: part of ocf-tests/vmlab/test-front-ends"]
+fn nbd_has_no_scheduler_and_fails_its_requests_when_it_is_lost() {
+    let (disk, dir) = (MemDisk::new(SIZE), scratch());
+    let params = params(dir.path(), 40);
+    let faults = || nbd_faults(std::slice::from_ref(&params));
+    let engine = engine(&disk);
+    engine.attach(&params).unwrap();
+    eventually("the scheduler none", || faults().is_empty());
+    let in_sys = Path::new("/sys/block").join(&carriers(params.minor)[0]);
+    fs::write(in_sys.join("queue/scheduler"), "mq-deadline").unwrap();
+    assert!(matches!(faults()[..], [(_, NbdFault::Scheduler { .. })]));
+
+    let mut user = Command::new("sleep").arg("600").stdin(direct(&params.node())).spawn().unwrap();
+    engine.frozen.store(true, Ordering::Relaxed);
+    let output = format!("of={}", text(&params.node()));
+    let mut writer =
+        Command::new("dd").args(["if=/dev/zero", &output, "count=1", "oflag=direct"]).spawn().unwrap();
+    eventually("the write", || fs::read_to_string(in_sys.join("inflight")).unwrap().ends_with(" 1\n"));
+    shut_down_sockets();
+    engine.lost();
+    eventually("the exit of the writer", || writer.try_wait().unwrap().is_some());
+    assert!(!writer.wait().unwrap().success());
+
+    engine.frozen.store(false, Ordering::Relaxed);
+    engine.attach(&params).unwrap();
+    assert!(matches!(faults()[..], [(_, NbdFault::Lost { .. })]), "{:?}", faults());
+    user.kill().unwrap();
+    user.wait().unwrap();
+    eventually("the release of the lost device", || faults().is_empty());
     engine.detach(false).unwrap();
 }
 
