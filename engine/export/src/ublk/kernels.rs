@@ -30,17 +30,18 @@ fn judge(release: &str, contained: bool) -> Option<String> {
 fn crashes(release: &str) -> bool {
     match version(release) {
         [6, 18, 4 | 5] => true,
-        // Ubuntu took over the fault, but not at once what mends it. The number of its build does not tell that.
-        [6, 17, 0] => is_ubuntu(release),
+        // Ubuntu backported the bug, and fixed it in build 41. Its cloud kernels count from 1000, each in its own way.
+        [6, 17, 0] => build(release).is_some_and(|(number, _)| !(41..1000).contains(&number)),
+        // Proxmox builds these from Ubuntu's 24 to 38.
+        [6, 17, 13] => matches!(build(release), Some((4..=13, "pve"))),
         _ => false,
     }
 }
 
-/// `VERSION-BUILD-FLAVOUR`, such as `6.17.0-1015-azure`.
-fn is_ubuntu(release: &str) -> bool {
+/// The build and the flavour of a release such as `6.17.0-1015-azure` or `6.17.13-4-bpo12-pve`.
+fn build(release: &str) -> Option<(u32, &str)> {
     let mut parts = release.split('-').skip(1);
-    let build = parts.next().is_some_and(|part| part.parse::<u32>().is_ok());
-    build && parts.next().is_some_and(|flavour| flavour.starts_with(|c: char| c.is_ascii_lowercase()))
+    Some((parts.next()?.parse().ok()?, parts.last()?))
 }
 
 fn version(release: &str) -> [u32; 3] {
@@ -54,8 +55,17 @@ mod tests {
 
     #[test]
     fn kernels_that_crash_are_left_alone() {
-        let crashing =
-            ["6.18.4", "6.18.5-200.fc43.x86_64", "6.18.4-arch1-1", "6.17.0-1015-azure", "6.17.0-1017-aws"];
+        let crashing = [
+            "6.18.4",
+            "6.18.5-200.fc43.x86_64",
+            "6.18.4-arch1-1",
+            "6.17.0-1015-azure",
+            "6.17.0-1017-aws",
+            "6.17.0-40-generic",
+            "6.17.0-35-generic-64k",
+            "6.17.13-4-pve",
+            "6.17.13-13-pve",
+        ];
         for release in crashing {
             let why = judge(release, false).unwrap_or_default();
             assert!(why.contains(release) && why.contains("6.18.6"), "{release}: {why}");
@@ -66,6 +76,9 @@ mod tests {
             "6.18.44-fc",
             "6.18.40",
             "6.17.4",
+            "6.17.0-41-generic",
+            "6.17.13-3-pve",
+            "6.17.13-14-pve",
             "6.17.0-63.fc43.x86_64",
             "6.8.0-1052-azure",
         ];
