@@ -1,7 +1,7 @@
 //! The storage plug-in for Proxmox VE: its calls, and disks that it makes on three nodes.
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{LOOP_DEVICES, NODES, fails, healthy, power_on, shows, succeeds};
+use crate::servers::{LOOP_DEVICES, NODES, fails, healthy, power_on, shows, some_servers, succeeds};
 use crate::volume_snapshots::pools;
 use palisade_ocf_tests::{Lab, Turn, run, staged, top};
 
@@ -132,4 +132,36 @@ fn a_rename_replaces_nothing_and_survives_a_power_cut() {
     succeeds(&lab, "bob", "mount /dev/drbd/by-res/www/0 /mnt && grep kept /mnt/file && umount /mnt");
     healthy(&lab, "alice");
     assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes; ls /etc/drbd.d"), "www\nwww.res\n");
+}
+
+#[test]
+fn the_corosync_of_proxmox_is_neither_used_nor_changed() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    let members =
+        NODES[..3].iter().map(|node| format!("node {{\nring0_addr: {node}\n}}\n")).collect::<Vec<_>>();
+    let conf =
+        format!("totem {{\ncluster_name: pve\n}}\nquorum {{\n}}\nnodelist {{\n{}}}\n", members.concat());
+    for node in &NODES[..3] {
+        lab.write(node, "/etc/corosync/corosync.conf", &conf).unwrap();
+    }
+    // Each node shows in another way that the file is not Pacemaker's.
+    succeeds(&lab, "alice", "mkdir /etc/pve && cp /etc/corosync/corosync.conf /etc/pve");
+    succeeds(&lab, "bob", "ln -s true /usr/bin/pmxcfs");
+    succeeds(&lab, "charlie", "rm /usr/sbin/pacemakerd");
+    let owners =
+        ["alice: /etc/corosync/corosync.conf belongs to Proxmox VE", "bob: /etc/corosync", "other software"];
+    fails(&lab, "alice", "palisade cluster create alice bob charlie", &owners);
+    for command in ["add dave", "remove bob", "destroy pve --yes", "destroy pve --yes --local --force"] {
+        fails(&lab, "alice", &format!("palisade cluster {command}"), &["belongs to Proxmox VE"]);
+    }
+
+    succeeds(&lab, "alice", "palisade volume create disk --size 1M --on alice,bob");
+    healthy(&lab, "alice");
+    for command in ["upgrade", "node replace bob charlie", "node add bob", "node remove bob"] {
+        succeeds(&lab, "alice", &format!("palisade {command}"));
+    }
+    for node in &NODES[..3] {
+        assert_eq!(succeeds(&lab, node, "! pidof corosync && cat /etc/corosync/corosync.conf"), conf);
+    }
 }

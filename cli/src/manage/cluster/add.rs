@@ -47,6 +47,7 @@ pub struct Plan {
 }
 
 pub fn run(args: &Args) -> Result<()> {
+    Conf::check_ours()?;
     let members = Conf::installed()?.node_names().into_iter().chain([args.node.clone()]).collect();
     let (nodes, reasons) = Nodes::reach(&members, &lock_holder(&format!("cluster add {}", args.node)));
     Plan::new(&nodes, args, None, reasons)?.execute()

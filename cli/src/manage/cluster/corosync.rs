@@ -6,10 +6,17 @@ use std::net::IpAddr;
 use std::ops::Range;
 
 use anyhow::{Context, Result, bail};
+use palisade_os::{file, program};
 
 use crate::manage::remote::node::tool;
 
 pub const FILE: &str = "/etc/corosync/corosync.conf";
+
+/// Proxmox VE copies this file over [`FILE`].
+const PROXMOX_FILE: &str = "/etc/pve/corosync.conf";
+
+/// How a file from [`Conf::new`] begins.
+const HEADER: &str = "# Created by 'palisade cluster create'.";
 
 /// The UDP port of link 0. Each further link has the next one.
 const FIRST_PORT: u16 = 5405;
@@ -46,7 +53,7 @@ impl Conf {
     /// The file of a new cluster. Each node has one address for each link.
     pub fn new(name: &str, token_ms: u32, nodes: &[(String, Vec<IpAddr>)]) -> Result<Self> {
         let empty = Self::parse(&format!(
-            "# Created by 'palisade cluster create'. pcs, crmsh and you may change it; keep it the same on every node.
+            "{HEADER} pcs, crmsh and you may change it; keep it the same on every node.
 totem {{
     version: 2
     cluster_name: {name}
@@ -80,10 +87,36 @@ nodelist {{
         Self::parse(&text)
     }
 
-    /// The nodes of this node's cluster; empty if it is in none.
+    /// The nodes of this node's Pacemaker cluster; empty if it is in none. Other software uses Corosync too.
     pub fn member_names() -> BTreeSet<String> {
-        let conf = Self::installed().ok().filter(|conf| !conf.is_placeholder());
+        let has_pacemaker = |conf: &Self| {
+            conf.other_owner().is_none()
+                || ["is-enabled", "is-active"].iter().any(|state| tool::unit_is(state, "pacemaker"))
+        };
+        let conf = Self::installed().ok().filter(|conf| !conf.is_placeholder()).filter(has_pacemaker);
         conf.map(|conf| conf.node_names()).unwrap_or_default()
+    }
+
+    /// The software that this node's Corosync belongs to, unless that is Pacemaker.
+    fn other_owner(&self) -> Option<&'static str> {
+        let is_ours =
+            self.is_placeholder() || self.lines.first().is_some_and(|line| line.starts_with(HEADER));
+        // /etc/pve is empty while pmxcfs is stopped.
+        if file::exists(PROXMOX_FILE.as_ref()) || !is_ours && program::find("pmxcfs").is_ok() {
+            return Some("Proxmox VE");
+        }
+        (!is_ours && program::find("pacemakerd").is_err())
+            .then_some("other software (Pacemaker is not installed)")
+    }
+
+    /// Fails if this node's Corosync must not be configured, started or stopped.
+    pub fn check_ours() -> Result<()> {
+        if let Some(owner) = Self::installed().ok().and_then(|conf| conf.other_owner()) {
+            bail!(
+                "{FILE} belongs to {owner}; refusing to change this cluster. 'palisade volume' works without one"
+            );
+        }
+        Ok(())
     }
 
     /// Fails if this is no longer the file of this node, as after waiting for the lock of another command.

@@ -35,6 +35,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<()> {
+    Conf::check_ours()?;
     let (name, conf) = (&args.name, Conf::installed()?);
     if conf.name() != name {
         bail!("this node is in cluster '{}', not '{name}'", conf.name());

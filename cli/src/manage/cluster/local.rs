@@ -100,6 +100,18 @@ pub struct Facts {
 
 /// `sockets` are those of [`Task::Listen`], which last as long as the session.
 pub fn execute(task: Task, sockets: &mut Vec<UdpSocket>) -> Result<Value> {
+    // Every command begins with `Inspect`, so it fails before it has changed any node.
+    if !matches!(
+        task,
+        Task::Listen(_)
+            | Task::Send(_)
+            | Task::Receive(_)
+            | Task::CheckSsh(_)
+            | Task::CheckWatchdog(_)
+            | Task::CheckDevice { .. }
+    ) {
+        corosync::Conf::check_ours()?;
+    }
     match task {
         Task::Inspect => return Ok(serde_json::to_value(facts()?)?),
         Task::Receive(senders) => {

@@ -31,6 +31,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<()> {
+    Conf::check_ours()?;
     let (old, conf) = (&args.node, Conf::installed()?);
     let names = conf.node_names().into_iter().chain([old.clone()]).collect();
     let (nodes, absent) = Nodes::available(&names, &lock_holder(&format!("cluster remove {old}")))?;
@@ -39,6 +40,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// Fails if a node could not leave the cluster, even after it has left all volumes. `joining` nodes will be added first.
 pub fn check(absent: &Absent, old: &str, joining: usize) -> Result<()> {
+    Conf::check_ours()?;
     if is_local(old) {
         bail!("a node cannot remove itself; run the command on another node");
     }
