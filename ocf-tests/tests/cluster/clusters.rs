@@ -145,7 +145,9 @@ fn sbd_resets_a_node_that_has_lost_quorum() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(3);
     fails(&lab, "alice", &format!("{CREATE} --watchdog"), &["bob: /dev/watchdog does not exist"]);
+    succeeds(&lab, "bob", "echo SBD_WATCHDOG_TIMEOUT=12 >>/etc/default/sbd");
     assert!(succeeds(&lab, "alice", &format!("{CREATE} --watchdog=/dev/null")).contains("fenced by sbd"));
+    assert_eq!(succeeds(&lab, "bob", "crm_attribute -n stonith-watchdog-timeout -Gq"), "24s\n");
     succeeds(&lab, "alice", "palisade service create disk --nbd --size 32M --on alice,bob --ip 10.43.70.100");
     succeeds(&lab, "alice", "palisade service move disk alice");
     lab.partition(&["alice"]).unwrap();

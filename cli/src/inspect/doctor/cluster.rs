@@ -8,6 +8,8 @@ use palisade_control::ResourceStatus;
 
 use super::configuration::Setup;
 use super::report::Finding;
+use crate::inspect::host;
+use crate::manage::cluster::{local, watchdog};
 
 /// Where agents are, if `OCF_ROOT` does not name another place.
 const OCF_ROOT: &str = "/usr/lib/ocf";
@@ -15,6 +17,7 @@ const AGENTS: [&str; 2] = ["resource.d/palisade/drbd", "resource.d/linbit/drbd"]
 
 /// Skips the resources in `voted`: `palisade-tiebreaker` needs no agent and fences nobody.
 pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>) {
+    findings.extend(watchdog_wait());
     let needs_engine = |view: &&HostView| voted.iter().all(|status| status.name != view.resource);
     let views: Vec<&HostView> = setup.views.iter().filter(needs_engine).collect();
     if views.is_empty() {
@@ -29,6 +32,12 @@ pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>
             findings.extend(fencing(&view.resource, &setup.file));
         }
     }
+}
+
+fn watchdog_wait() -> Option<Finding> {
+    let timeout_s = local::watchdog_timeout_s()?;
+    let why = watchdog::check_wait(&host::cib()?, timeout_s).err()?;
+    Some(Finding::warning("fencing", "", format!("{why}.")))
 }
 
 fn agent() -> Finding {

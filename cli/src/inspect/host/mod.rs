@@ -23,6 +23,6 @@ use palisade_pacemaker::cib::Cib;
 
 use crate::manage::pacemaker::stored_cib;
 
-fn cib() -> Option<Cib> {
+pub fn cib() -> Option<Cib> {
     Cib::parse(&stored_cib()?).ok()
 }

@@ -9,7 +9,7 @@ use palisade_pacemaker::cib::Cib;
 use super::corosync::Conf;
 use super::fencing::{self, Devices, Method};
 use super::join::{self, Server};
-use super::{local, on, remove};
+use super::{local, on, remove, watchdog};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{Pacemaker, Tool, is_fence_device, primitives};
 use crate::manage::remote::node::inventory;
@@ -90,6 +90,9 @@ impl Plan {
                 )),
                 _ => {}
             }
+        }
+        if let Some(timeout_s) = newcomer.facts.watchdog_timeout_s {
+            reasons.ok(watchdog::check_wait(&cib, timeout_s).with_context(|| new.clone()));
         }
         let method = reasons.ok(fencing_for(args, &cib, own, pacemaker)).flatten();
         if let Some(method) = &method {

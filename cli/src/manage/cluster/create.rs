@@ -10,7 +10,7 @@ use palisade_pacemaker::cib::Cib;
 use super::corosync::Conf;
 use super::fencing::{self, Devices, Method};
 use super::join::{self, LINKS_MAX, Server};
-use super::{listed, local, on};
+use super::{listed, local, on, watchdog};
 use crate::manage::errors::Errors;
 use crate::manage::example::cluster::Cluster;
 use crate::manage::pacemaker::{Pacemaker, is_fence_device, primitives};
@@ -96,7 +96,9 @@ pub fn run(args: &Args) -> Result<()> {
     finish_first_start(pacemaker)?;
     if let Some(method) = &method {
         notice(&format!("setting up fencing with {}", method.describe()));
-        pacemaker.load(&method.configuration(&members))?;
+        let timeouts = servers.iter().filter_map(|server| server.facts.watchdog_timeout_s);
+        pacemaker
+            .load(&method.configuration(&members, timeouts.fold(watchdog::DEFAULT_TIMEOUT_S, u32::max)))?;
     }
     let cib = pacemaker.cib()?;
     wait_for_devices(pacemaker, &cib)?;

@@ -8,7 +8,7 @@ use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use serde::Deserialize;
 
-use super::local;
+use super::{local, watchdog};
 use crate::manage::errors::Errors;
 use crate::manage::example::catalogue;
 use crate::manage::example::cluster::{Cluster, Constraint, Primitive, Resource};
@@ -18,9 +18,6 @@ use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
-
-/// Twice the default of `SBD_WATCHDOG_TIMEOUT`, as sbd(8) advises. Pacemaker refuses to start with less than that.
-const WATCHDOG_TIMEOUT: &str = "10s";
 
 /// Why two nodes need a device, and what to do instead.
 pub const TWO_NODES: &str = "two nodes cannot tell a dead peer from a broken link, so they need a device that powers \
@@ -196,15 +193,16 @@ impl Method {
         }
     }
 
-    pub fn configuration(&self, members: &BTreeSet<String>) -> Cluster {
+    /// `watchdog_timeout_s` is the longest of all members.
+    pub fn configuration(&self, members: &BTreeSet<String>, watchdog_timeout_s: u32) -> Cluster {
         match self {
             Self::Palisade => catalogue::fence_palisade(),
             Self::Devices(devices) => {
                 devices.configuration(members.first().filter(|_| members.len() == 2).map(|first| &**first))
             }
             Self::Watchdog(_) => {
-                let properties =
-                    [("stonith-enabled", "true"), ("stonith-watchdog-timeout", WATCHDOG_TIMEOUT)];
+                let wait = format!("{}s", watchdog::wait_s(watchdog_timeout_s));
+                let properties = [("stonith-enabled", "true"), ("stonith-watchdog-timeout", &wait)];
                 Cluster {
                     properties: properties.map(|(name, value)| (name, value.to_owned())).into(),
                     ..Cluster::default()

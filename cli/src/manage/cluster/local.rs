@@ -17,7 +17,7 @@ use palisade_pacemaker::cib::xml::Element;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::corosync;
+use super::{corosync, watchdog};
 use crate::manage::pacemaker::{self, CIB_FILE};
 use crate::manage::remote::message;
 use crate::manage::remote::node::{inventory, tool};
@@ -96,6 +96,9 @@ pub struct Facts {
     pub is_running: bool,
     /// The device of sbd, if that is enabled.
     pub watchdog: Option<String>,
+    /// If sbd is installed.
+    #[serde(default)]
+    pub watchdog_timeout_s: Option<u32>,
 }
 
 /// `sockets` are those of [`Task::Listen`], which last as long as the session.
@@ -177,9 +180,9 @@ fn facts() -> Result<Facts> {
         cib: pacemaker::stored_cib(),
         is_running: tool::run("corosync-cfgtool", &["-s"]).is_ok(),
         watchdog: sbd_file().filter(|_| tool::unit_is("is-enabled", "sbd")).map(|(_, text)| {
-            let value = text.lines().rev().find_map(|line| line.strip_prefix("SBD_WATCHDOG_DEV="));
-            value.unwrap_or("/dev/watchdog").trim().trim_matches(['"', '\'']).to_owned()
+            watchdog::setting(&text, "SBD_WATCHDOG_DEV").unwrap_or("/dev/watchdog").to_owned()
         }),
+        watchdog_timeout_s: watchdog_timeout_s(),
     })
 }
 
@@ -221,6 +224,11 @@ fn check_device(agent: &str, options: &[(String, String)]) -> Result<()> {
 
 fn sbd_file() -> Option<(&'static Path, String)> {
     SBD_FILES.into_iter().find_map(|path| Some((Path::new(path), fs::read_to_string(path).ok()?)))
+}
+
+/// The timeout of this node's watchdog, if sbd is installed.
+pub fn watchdog_timeout_s() -> Option<u32> {
+    sbd_file().map(|(_, text)| watchdog::timeout_s(&text))
 }
 
 fn check_watchdog(device: &str) -> Result<()> {

@@ -12,6 +12,7 @@ mod join;
 pub mod local;
 pub mod remove;
 pub mod settings;
+pub mod watchdog;
 
 use anyhow::Result;
 use palisade_pacemaker::cib::Cib;
