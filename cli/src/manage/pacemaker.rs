@@ -22,6 +22,9 @@ pub const OLDEST: (u32, u32) = (2, 1);
 /// Pacemaker's copy of the configuration, which is there while it is stopped too.
 pub const CIB_FILE: &str = "/var/lib/pacemaker/cib/cib.xml";
 
+/// The packages with the agents `ocf:heartbeat:*`, for messages.
+pub const AGENT_PACKAGES: &str = "resource-agents (on Ubuntu: resource-agents-base resource-agents-extra)";
+
 /// Largest CIB that is read.
 pub const CIB_BYTES_MAX: usize = 64 << 20;
 

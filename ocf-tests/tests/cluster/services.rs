@@ -47,7 +47,11 @@ fn a_service_is_created_whole_or_not_at_all() {
     fails(&lab, "alice", &format!("palisade service create app {bad}"), &reasons);
     succeeds(&lab, "bob", "usermod -u 4711 postgres");
     let db = format!("palisade service create db --postgresql {NEW} --ip 192.0.2.1");
-    fails(&lab, "alice", &db, &["user postgres is", "4711", "192.0.2.1 is not in any of its networks"]);
+    succeeds(&lab, "bob", "mv /usr/lib/ocf/resource.d/heartbeat/pgsql /root");
+    let reasons =
+        ["user postgres is", "4711", "192.0.2.1 is not in any of its networks", "heartbeat: pgsql; install"];
+    fails(&lab, "alice", &db, &reasons);
+    succeeds(&lab, "bob", "mv /root/pgsql /usr/lib/ocf/resource.d/heartbeat");
     assert_nothing_is_left(&lab);
 
     for node in ["alice", "bob"] {

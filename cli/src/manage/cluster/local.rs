@@ -39,7 +39,7 @@ const REQUIRED: [(&str, &str); 5] = [
     ("corosync", "corosync"),
     ("pacemakerd", "pacemaker"),
     ("cibadmin", "pacemaker-cli-utils"),
-    ("/usr/lib/ocf/resource.d/heartbeat/Filesystem", "resource-agents"),
+    ("/usr/lib/ocf/resource.d/heartbeat/Filesystem", pacemaker::AGENT_PACKAGES),
     ("/usr/lib/ocf/resource.d/palisade/drbd", "palisade-agents"),
 ];
 

@@ -62,6 +62,19 @@ impl Kind {
         matches!(self, Self::Unit(_) | Self::Postgresql | Self::Mariadb | Self::Nfs)
     }
 
+    /// The agents `ocf:heartbeat:*` of its server.
+    pub fn agents(&self) -> &'static [&'static str] {
+        match self {
+            Self::Unit(_) => &[],
+            Self::Postgresql => &["pgsql"],
+            Self::Mariadb => &["mysql"],
+            Self::Nfs => &["nfsserver", "exportfs"],
+            Self::Lio | Self::Tgt => &["iSCSITarget", "iSCSILogicalUnit"],
+            Self::Nbd => &["anything"],
+            Self::Guest(_) => &["VirtualDomain"],
+        }
+    }
+
     /// The user who owns its files.
     pub fn user(&self) -> Option<&'static str> {
         match self {

@@ -18,6 +18,7 @@ use super::kind::{self, Kind};
 use crate::manage::errors::Errors;
 use crate::manage::example::params::Address;
 use crate::manage::example::{self, catalogue};
+use crate::manage::pacemaker::AGENT_PACKAGES;
 use crate::manage::remote::node::intent::Store;
 use crate::manage::remote::node::{filesystem, inventory, tool};
 
@@ -29,6 +30,8 @@ const DISCARD_PORT: u16 = 9;
 
 /// The definitions of guests as [`install`] has written them.
 const GUESTS: Store = Store("/var/lib/palisade/guests");
+
+const AGENTS: &str = "/usr/lib/ocf/resource.d/heartbeat";
 
 const NFSDCLD_FILE: &str = "/etc/systemd/system/nfsdcld.service.d/palisade.conf";
 
@@ -72,6 +75,7 @@ pub fn inspect(question: &Question) -> Findings {
     } else {
         problems.push(anyhow!("missing packages: {}", missing.join(" ")));
     }
+    problems.ok(check_agents(question));
     if let Some((at, fstype)) = &question.filesystem {
         problems.ok(filesystem::check(name, fstype, Some(at)));
     }
@@ -110,12 +114,22 @@ fn programs(kind: &Kind) -> &'static [(&'static str, &'static str)] {
         Kind::Nfs => &[("exportfs", "nfs-kernel-server")],
         Kind::Lio => &[("targetcli", "targetcli-fb")],
         Kind::Tgt => &[("tgtadm", "tgt")],
-        Kind::Nbd => &[
-            ("/usr/bin/qemu-nbd", "qemu-utils"),
-            ("/usr/lib/ocf/resource.d/heartbeat/anything", "resource-agents"),
-        ],
+        Kind::Nbd => &[("/usr/bin/qemu-nbd", "qemu-utils")],
         Kind::Guest(_) => &[("virsh", "libvirt-daemon-system")],
     }
+}
+
+/// Distributions split the agents into several packages, or omit some.
+fn check_agents(Question { kind, filesystem, address, .. }: &Question) -> Result<()> {
+    let shared = [filesystem.as_ref().map(|_| "Filesystem"), address.map(|_| "IPaddr2")];
+    let needed = shared.into_iter().flatten().chain(kind.agents().iter().copied());
+    let missing: Vec<&str> = needed.filter(|agent| !Path::new(AGENTS).join(agent).exists()).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let hint =
+        if missing.contains(&"anything") { ". RHEL does not ship 'anything'; use --iscsi there" } else { "" };
+    bail!("missing resource agents in {AGENTS}: {}; install {AGENT_PACKAGES}{hint}", missing.join(", "))
 }
 
 fn check_kind(name: &str, kind: &Kind) -> Result<()> {
