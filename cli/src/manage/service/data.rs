@@ -11,7 +11,7 @@ use palisade_os::file::{self, failed};
 use serde::{Deserialize, Serialize};
 
 use super::kind::Kind;
-use super::requirements;
+use super::{requirements, selinux};
 use crate::manage::example::params::Address;
 use crate::manage::remote::node::{filesystem, tasks, tool};
 
@@ -53,7 +53,8 @@ pub fn prepare(preparation: &Preparation) -> Result<()> {
         tool::drbdadm(&["primary", name])?;
         filesystem::format(name, fstype, *is_new)?;
         filesystem::mount(name, &root.to_string_lossy())?;
-        fill(&root, preparation)
+        fill(&root, preparation)?;
+        selinux::label_data(&root, &preparation.kind)
     };
     let done = work();
     let released = release(name).and_then(|()| tool::demote(name));

@@ -15,6 +15,7 @@ use palisade_os::{file, program};
 use serde::{Deserialize, Serialize};
 
 use super::kind::{self, Kind};
+use super::selinux;
 use crate::manage::errors::Errors;
 use crate::manage::example::params::Address;
 use crate::manage::example::{self, catalogue};
@@ -276,7 +277,7 @@ pub fn install(Question { name, kind, .. }: &Question) -> Result<bool> {
             file::replace(NFSDCLD_FILE.as_ref(), text, file::PUBLIC)?;
             tool::run("systemctl", &["daemon-reload"])?;
         }
-        _ => {}
+        _ => selinux::install_socket_directory(name, kind)?,
     }
     Ok(false)
 }
