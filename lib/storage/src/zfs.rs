@@ -12,6 +12,8 @@ use crate::{Result, Space, StorageError};
 pub const VOLUMES: &str = "/dev/zvol";
 /// Most links that are followed if only the number of a device is known.
 const LINKS_MAX: usize = 100_000;
+/// Hides the partitions of a guest from the host.
+const NO_PARTITIONS: &str = "volmode=dev";
 const UDEV_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -91,9 +93,18 @@ impl Zfs {
         self.run(&["set", &format!("{property}={value}"), name]).map(drop)
     }
 
+    /// Whether a volume directly below a dataset has no reserved space.
+    pub fn has_sparse_volume(&self, dataset: &str) -> Result<bool> {
+        let reserved =
+            self.lines(&["list", "-Hp", "-t", "volume", "-d", "1", "-o", "refreservation", dataset])?;
+        Ok(reserved.iter().any(|bytes| matches!(&**bytes, "0" | "none")))
+    }
+
     /// Creates a volume that has the property from the start. Call [`wait_for_device`] before opening it.
+    ///
+    /// It is sparse: with a reservation, a snapshot needs as much free space as the volume has data.
     pub fn create_volume(&self, name: &str, bytes: u64, property: Option<(&str, &str)>) -> Result<()> {
-        self.create(&["create", "-V", &bytes.to_string()], property, &[name])
+        self.create(&["create", "-s", "-o", NO_PARTITIONS, "-V", &bytes.to_string()], property, &[name])
     }
 
     /// Creates snapshots in one pool atomically. They have the property from the start.
@@ -103,7 +114,7 @@ impl Zfs {
 
     /// Creates a read-only volume with the data of a snapshot. It has the property from the start.
     pub fn create_clone(&self, snapshot: &str, name: &str, property: (&str, &str)) -> Result<()> {
-        self.create(&["clone", "-o", "readonly=on"], Some(property), &[snapshot, name])
+        self.create(&["clone", "-o", "readonly=on", "-o", NO_PARTITIONS], Some(property), &[snapshot, name])
     }
 
     /// Destroys one snapshot, and nothing else.

@@ -80,9 +80,17 @@ impl Pool {
         })
     }
 
-    /// Whether a disk occupies only what was written to it.
+    /// Whether a new disk occupies only what was written to it.
     pub fn is_thin(&self) -> bool {
-        matches!(self, Self::Lvm { thin: Some(_), .. } | Self::Files { .. })
+        !matches!(self, Self::Lvm { thin: None, .. })
+    }
+
+    /// Whether writes to its existing disks can fill it. A zvol of an earlier release has its space reserved.
+    fn can_fill_up(&self) -> bool {
+        match self {
+            Self::Zfs { dataset } => zfs().is_ok_and(|zfs| zfs.has_sparse_volume(dataset).unwrap_or(true)),
+            _ => self.is_thin(),
+        }
     }
 
     /// Whether new disks read as zeroes, so that two of them are equal.
@@ -168,7 +176,13 @@ impl Disk {
                 lvm()?.space(group, Some(&self.name)).ok().map(|space| space.total.saturating_sub(space.free))
             }
             Pool::Files { .. } => Some(files::allocated(&self.path())?),
-            Pool::Lvm { .. } | Pool::Zfs { .. } => None,
+            Pool::Zfs { .. } => {
+                // Before compression, which another pool may lack.
+                let [reserved, data] =
+                    zfs()?.numbers(&self.full_name(), ["refreservation", "logicalreferenced"])?;
+                (reserved == 0).then_some(data)
+            }
+            Pool::Lvm { .. } => None,
         })
     }
 

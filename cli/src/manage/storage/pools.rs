@@ -115,7 +115,7 @@ impl Usage {
     }
 }
 
-/// The usage of this node's pools, and of the directories that have disks. `disks` are resources with a disk of theirs.
+/// The usage of this node's pools, and of the directories and datasets that have disks. `disks` are resources with a disk of theirs.
 pub fn usage(disks: &[(String, PathBuf)]) -> Result<Vec<Usage>> {
     let mut pools = configured()?;
     // Asking LVM is slow, so only a node with a block device does.
@@ -123,8 +123,8 @@ pub fn usage(disks: &[(String, PathBuf)]) -> Result<Vec<Usage>> {
         let known: Vec<Pool> = pools.values().cloned().collect();
         pools.extend(found().into_iter().filter(|(_, pool)| !known.contains(pool)));
     }
-    for directory in disks.iter().filter(|(_, path)| path.is_file()).filter_map(|(_, path)| path.parent()) {
-        let pool = Pool::Files { directory: directory.to_owned() };
+    let unlisted = disks.iter().filter(|(_, path)| path.is_file() || path.starts_with(zfs::VOLUMES));
+    for Disk { pool, .. } in unlisted.filter_map(|(_, path)| Disk::at(path).ok()) {
         if !pools.values().any(|known| *known == pool) {
             pools.insert(pool.to_string(), pool);
         }
@@ -140,7 +140,7 @@ pub fn usage(disks: &[(String, PathBuf)]) -> Result<Vec<Usage>> {
             name,
             size: space.total,
             free: space.free,
-            thin: pool.is_thin(),
+            thin: pool.can_fill_up(),
             metadata_percent: space.metadata_percent,
             volumes,
         })
