@@ -25,6 +25,13 @@ const SNAPSHOT_BYTES_MIN: u64 = 16 << 20;
 const CLAIM_TAG: &str = "palisade.volume";
 const CLAIM_PROPERTY: &str = "palisade:volume";
 
+/// What the name of a logical volume must not start with, and must not contain; see lvm(8).
+const LVM_PREFIXES: [&str; 2] = ["snapshot", "pvmove"];
+const LVM_INFIXES: [&str; 17] = [
+    "_cdata", "_cmeta", "_corig", "_cpool", "_cvol", "_imeta", "_iorig", "_mimage", "_mlog", "_pmspare",
+    "_rimage", "_rmeta", "_tdata", "_tmeta", "_vdata", "_vorigin", "_wcorig",
+];
+
 /// Each command has its own timeout, so there is no overall deadline.
 fn lvm() -> Result<Lvm> {
     Lvm::find(Deadline::after(DURATION_MAX))?.context("LVM is not installed")
@@ -137,6 +144,26 @@ impl Disk {
                 Err(why.context(format!("{shown} is not a logical volume, a zvol or a regular file")))
             }
         }
+    }
+
+    /// Fails if its pool does not allow its name.
+    pub fn check_name(&self) -> Result<()> {
+        let name = &self.name;
+        match self.pool {
+            Pool::Lvm { .. } => {
+                let prefix = LVM_PREFIXES.iter().find(|prefix| name.starts_with(**prefix));
+                if let Some(part) = prefix.or_else(|| LVM_INFIXES.iter().find(|infix| name.contains(**infix)))
+                {
+                    bail!("invalid name '{name}': LVM reserves '{part}'; choose another name");
+                }
+            }
+            Pool::Zfs { .. } => ensure!(
+                !name.contains('+'),
+                "invalid name '{name}': ZFS does not allow '+'; choose another name"
+            ),
+            Pool::Files { .. } => {}
+        }
+        Ok(())
     }
 
     /// The path for `drbd.conf`.
@@ -340,5 +367,26 @@ impl Disk {
         }
         let whole = self.bytes()?.unwrap_or(0) + SNAPSHOT_BYTES_MIN;
         Ok(whole.clamp(needed, free) >> 20 << 10)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_pool_has_its_own_invalid_names() {
+        let pools = [
+            Pool::Lvm { group: "vg0".to_owned(), thin: None },
+            Pool::Zfs { dataset: "tank".to_owned() },
+            Pool::Files { directory: "/srv".into() },
+        ];
+        let allowed =
+            |name: &str| pools.clone().map(|pool| Disk { pool, name: name.to_owned() }.check_name().is_ok());
+        assert_eq!(allowed("my-snapshot_data"), [true; 3]);
+        assert_eq!(allowed("c++"), [true, false, true]);
+        for name in ["snapshots", "pvmove0", "web_tmeta1"] {
+            assert_eq!(allowed(name), [false, true, true], "{name}");
+        }
     }
 }

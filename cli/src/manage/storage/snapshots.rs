@@ -135,6 +135,7 @@ impl Disk {
         size: SnapshotSize,
     ) -> Result<String> {
         let (snapshot, text) = (self.snapshot_of(label), tag.map(|tag| tag.text(self.device_uuid())));
+        snapshot.check_name()?;
         match &self.pool {
             Pool::Lvm { thin, .. } => lvm()?.create_snapshot(&NewSnapshot {
                 origin: self.full_name(),

@@ -120,6 +120,7 @@ pub fn check_here(name: &str, new: &str) -> Result<Option<Disk>> {
             disk.path().display()
         );
         let target = disk.named(new);
+        target.check_name()?;
         let is_configured =
             !inventory::users(inventory::configuration()?.as_ref(), &target.path()).is_empty();
         ensure!(

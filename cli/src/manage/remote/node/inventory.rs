@@ -197,6 +197,7 @@ fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Resul
     })?;
     let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
     let disk = Disk { pool, name: name.to_owned() };
+    disk.check_name()?;
     let is_taken = disk.exists()? || users(config, &disk.path()).iter().any(|user| *user != name);
     Ok(PlannedDisk { disk, free, is_zeroed, is_taken })
 }
