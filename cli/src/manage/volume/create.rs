@@ -46,6 +46,9 @@ pub struct Args {
     /// Pool for the backing disks: a name from /etc/palisade/pools.toml, a volume group, VG/THINPOOL or a ZFS dataset
     #[arg(long)]
     pool: Option<String>,
+    /// Allow a size above the free space; every pool must be thin, and the volume reads as zeroes
+    #[arg(long)]
+    sparse: bool,
     /// Replication network, such as 10.0.1.0/24
     #[arg(long)]
     pub network: Option<Network>,
@@ -86,6 +89,7 @@ impl Args {
             on,
             tiebreaker,
             pool,
+            sparse: false,
             network: None,
             live_migration: false,
             mkfs: None,
@@ -200,6 +204,11 @@ pub fn plan(nodes: &Nodes, args: &Args, mut reasons: Errors) -> Result<Plan> {
         Some((node, begun)) => resumed(args, node, begun).and_then(|layout| {
             let mut conflicts = placement::taken_since(&facts);
             conflicts.ok(placement::check_same_volume(&layout, &facts));
+            let is_dirty =
+                |(_, facts): &(String, Facts)| matches!(&facts.disk, Some(Ok(disk)) if !disk.is_zeroed);
+            if args.sparse && facts.iter().any(is_dirty) {
+                conflicts.push(anyhow!("the interrupted command did not use --sparse; repeat it as it was"));
+            }
             conflicts.check()?;
             Ok(layout)
         }),
@@ -306,12 +315,13 @@ fn resumed(args: &Args, node: &str, begun: IntentRecord) -> Result<Layout> {
 fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
     let mut reasons = Errors::default();
     let mut disks = Vec::new();
+    let place = if args.sparse { placement::thin_disk } else { placement::disk };
     for (name, facts) in facts {
         if facts.volume.is_some() {
             reasons.push(anyhow!("{name}: resource '{}' already exists", args.name));
         }
         disks.push(if args.on.contains(name) {
-            reasons.ok(placement::disk(name, facts, args.size)).map(|planned| planned.disk.path())
+            reasons.ok(place(name, facts, args.size)).map(|planned| planned.disk.path())
         } else {
             None
         });

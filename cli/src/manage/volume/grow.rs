@@ -7,6 +7,7 @@ use palisade_control::{DeviceStatus, DiskState};
 use palisade_os::human;
 
 use super::edit::{self, Edit};
+use super::placement::thin_bytes;
 use super::size::parse;
 use super::view::View;
 use super::{all_connected, notice};
@@ -30,6 +31,9 @@ pub struct Args {
     /// New size, such as 20G
     #[arg(value_parser = parse)]
     size: u64,
+    /// Allow a size above the free space, if every disk is thin
+    #[arg(long)]
+    sparse: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -55,12 +59,14 @@ pub fn run(args: &Args) -> Result<()> {
     let spaces = nodes.chosen::<DiskSpace>(replicas, &Task::PoolSpace { name: name.clone() })?;
     let Some((first, first_space)) = spaces.first() else { bail!("no replica of '{name}' is reachable") };
     let need = disk_bytes(bytes);
-    let short = spaces.iter().filter(|(_, space)| need.saturating_sub(space.bytes) > space.free).map(
-        |(node, space)| {
-            let (free, more) = (human::size(space.free), human::size(need - space.bytes));
-            anyhow!("{node}: not enough space: pool {} has {free} free, {more} needed", space.pool)
-        },
-    );
+    let is_sparse =
+        args.sparse && spaces.iter().all(|(_, space)| space.allocated.is_some() && space.is_zeroed);
+    let more =
+        |space: &DiskSpace| if is_sparse { thin_bytes(bytes) } else { need.saturating_sub(space.bytes) };
+    let short = spaces.iter().filter(|(_, space)| more(space) > space.free).map(|(node, space)| {
+        let (free, more) = (human::size(space.free), human::size(more(space)));
+        anyhow!("{node}: not enough space: pool {} has {free} free, {more} needed", space.pool)
+    });
     let mut reasons: Errors = short.collect();
     // Pools have steps of their own: a volume without the option `size` may be a little larger than it was asked for.
     let is_exact = edit::has_option(name, &view.text, "size");

@@ -77,6 +77,23 @@ pub fn disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f PlannedD
     check_space(name, planned, disk_bytes(bytes)).map(|()| planned)
 }
 
+/// The free space that a thin disk needs at once: that of its metadata.
+pub fn thin_bytes(volume_bytes: u64) -> u64 {
+    disk_bytes(volume_bytes).saturating_sub(volume_bytes)
+}
+
+/// As [`disk`], but it may exceed the free space. A disk that is not zeroed would need an initial sync, which fills the others.
+pub fn thin_disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f PlannedDisk> {
+    let planned = untaken_disk(name, facts)?;
+    if !planned.disk.pool.is_thin() || !planned.is_zeroed {
+        bail!(
+            "{name}: pool {} cannot hold a sparse volume; use a thin pool that zeroes new blocks, ZFS or a directory",
+            planned.disk.pool
+        );
+    }
+    check_space(name, planned, thin_bytes(bytes)).map(|()| planned)
+}
+
 /// The planned disk, whether or not its pool has the space.
 pub fn untaken_disk<'f>(name: &str, facts: &'f Facts) -> Result<&'f PlannedDisk> {
     let named = |why: &str| anyhow!("{name}: {why}");
@@ -195,6 +212,23 @@ mod tests {
             restore: None,
             is_merging: false,
         }
+    }
+
+    #[test]
+    fn only_a_zeroed_thin_pool_can_be_overcommitted() {
+        let fits = |thin: Option<&str>, is_zeroed, bytes| {
+            let pool = Pool::Lvm { group: "vg0".to_owned(), thin: thin.map(str::to_owned) };
+            let planned = PlannedDisk {
+                disk: Disk { pool, name: "web".to_owned() },
+                free: 1 << 30,
+                is_zeroed,
+                is_taken: false,
+            };
+            thin_disk("alice", &Facts { disk: Some(Ok(planned)), ..facts("alice") }, bytes).is_ok()
+        };
+        assert!(fits(Some("thin"), true, 1 << 40));
+        assert!(!fits(Some("thin"), true, 1 << 50), "the metadata must fit");
+        assert!(!fits(Some("thin"), false, 1 << 20) && !fits(None, false, 1 << 20));
     }
 
     #[test]

@@ -9,6 +9,8 @@ use crate::manage::storage;
 /// List the storage pools on this node
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    /// Show only this pool; any value of 'palisade volume create --pool' is accepted
+    name: Option<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -25,7 +27,11 @@ struct Row {
 
 pub fn run(args: &Args) -> Result<()> {
     let mut rows = Vec::new();
-    for (name, pool) in storage::all()? {
+    let pools = match &args.name {
+        Some(name) => [(name.clone(), storage::choose(Some(name))?)].into(),
+        None => storage::all()?,
+    };
+    for (name, pool) in pools {
         let space = pool.space()?;
         rows.push(Row { name, place: pool.to_string(), free: space.free, size: space.total });
     }
