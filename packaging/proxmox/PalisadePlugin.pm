@@ -10,7 +10,7 @@ use strict;
 use warnings;
 
 use Digest::SHA ();
-use Fcntl       qw(O_RDONLY O_WRONLY SEEK_END SEEK_SET);
+use Fcntl       qw(LOCK_EX LOCK_NB O_RDONLY O_WRONLY SEEK_END SEEK_SET);
 use File::Path  ();
 use IO::Handle  ();
 use JSON::PP    ();
@@ -42,6 +42,9 @@ use constant BLOCK_BYTES => 4096;
 
 # Where `palisade volume snapshots attach` creates its links.
 my $SNAPSHOT_LINKS = '/dev/drbd/snapshots';
+
+# One file for each temporary copy of a snapshot, with the IDs of the processes that have activated it.
+my $COPY_USERS = '/run/palisade/proxmox';
 
 # Each node of the storage has the same volumes.
 push @PVE::Storage::Plugin::SHARED_STORAGE, type();
@@ -78,6 +81,11 @@ sub properties {
             type        => 'string',
             format      => 'dns-name',
         },
+        'palisade-network' => {
+            description => 'Network over which new disks replicate.',
+            type        => 'string',
+            format      => 'CIDR',
+        },
     };
 }
 
@@ -85,7 +93,9 @@ sub options {
     return {
         'palisade-replicas'   => {},
         'palisade-tiebreaker' => { optional => 1 },
-        # Storage of ZFS and Ceph has defined it.
+        'palisade-network'    => { optional => 1 },
+        # The ZFS storage defines these two.
+        sparse  => { optional => 1 },
         pool    => { optional => 1 },
         nodes   => { optional => 1 },
         content => { optional => 1 },
@@ -98,12 +108,15 @@ sub options {
 
 # --- The command
 
+# The services of Proxmox VE run with `perl -T`, and pass what the plug-in returns to other programs.
+sub _untainted { return ($_[0] =~ m/\A(.*)\z/s)[0] }
+
 # Runs `palisade volume`, and gives what it prints.
 sub _palisade {
     my ($command, $words, %settings) = @_;
 
-    # The services of Proxmox VE run with `perl -T`, which wants each word to be looked at. None reaches a shell.
-    my @words = map { m/\A(.*)\z/s } @$words;
+    # No word reaches a shell.
+    my @words = map { _untainted($_) } @$words;
 
     my ($printed, @reasons) = ('');
     my $succeeded = eval {
@@ -127,8 +140,13 @@ sub _palisade {
 sub _rows {
     my ($command, @words) = @_;
     my $text = _palisade($command, [@words, '--json'], timeout => READ_TIMEOUT) =~ s/\s+\z//r;
-    my $rows = eval { JSON::PP::decode_json($text) };
+    my $rows = eval { JSON::PP::decode_json(_untainted($text)) };
     die "palisade volume $command: expected a JSON array, got: $text\n" if ref $rows ne 'ARRAY';
+    for my $row (@$rows) {
+        my %numbers = %$row{qw(size free created)};
+        my ($invalid) = grep { ($numbers{$_} // 0) !~ m/\A[0-9]+\z/ } sort keys %numbers;
+        die "palisade volume $command: invalid $invalid '$numbers{$invalid}'\n" if $invalid;
+    }
     return $rows;
 }
 
@@ -162,8 +180,24 @@ sub _usable {
 # a volume that was made by hand is never taken for a disk of a guest.
 sub _name {
     my ($class, $storeid, $volname) = @_;
+    return _storage_id($storeid) . '.' . $class->_volname($volname);
+}
+
+sub _volid {
+    my ($class, $storeid, $volname) = @_;
+    return _storage_id($storeid) . ':' . $class->_volname($volname);
+}
+
+# This and the next one check and untaint their argument.
+sub _storage_id {
+    my ($storeid) = @_;
     my ($checked) = $storeid =~ m/\A([A-Za-z0-9][A-Za-z0-9_.-]*)\z/ or die "invalid storage ID '$storeid'\n";
-    return "$checked." . ($class->parse_volname($volname))[1];
+    return $checked;
+}
+
+sub _volname {
+    my ($class, $volname) = @_;
+    return ($class->parse_volname($volname))[1];
 }
 
 # This link belongs to the volume. Its /dev/drbdN may be that of another one later.
@@ -228,11 +262,17 @@ sub deactivate_storage { return 1 }
 sub status {
     my ($class, $storeid, $scfg, $cache) = @_;
 
+    # pvestatd calls this every few seconds.
+    eval { _delete_abandoned_copies(_storage_id($storeid), $cache); 1 } or warn $@;
+
     # A tiebreaker needs no pool.
     return (0, 0, 0, 1) if !_is_among(_nodes($scfg, 'palisade-replicas'));
     my $wanted = $scfg->{pool};
     my @all    = @{ _rows('pools') };
     my @pools  = defined $wanted ? grep { $_->{name} eq $wanted } @all : @all;
+
+    # The list omits nested datasets such as rpool/data, and volume groups that have a thin pool.
+    @pools = grep { $_->{name} eq $wanted } eval { @{ _rows('pools', $wanted) } } if !@pools && defined $wanted;
     if (@pools != 1) {
         my $found = join(', ', map { $_->{name} } @all) || 'none';
         die "storage '$storeid' needs 'pool' set to a pool on this node; 'palisade volume pools' shows: $found\n";
@@ -244,6 +284,7 @@ sub status {
 sub list_images {
     my ($class, $storeid, $scfg, $vmid, $vollist, $cache) = @_;
     my $rows = $cache->{palisade} //= _rows('list');
+    $storeid = _storage_id($storeid);
     my @images;
     for my $row (@$rows) {
         my ($volname, $owner) = $row->{name} =~ m/\A\Q$storeid\E\.((?:vm|base)-([0-9]+)-.+)\z/ or next;
@@ -268,12 +309,14 @@ sub alloc_image {
     push @words, '--on=' . join ',', _nodes($scfg, 'palisade-replicas');
     push @words, "--tiebreaker=$_" for _nodes($scfg, 'palisade-tiebreaker');
     push @words, "--pool=$scfg->{pool}" if defined $scfg->{pool};
+    push @words, "--network=$scfg->{'palisade-network'}" if defined $scfg->{'palisade-network'};
+    push @words, '--sparse' if $scfg->{sparse};
 
     # Containers do not move while they run, and two nodes that mount one file system at once destroy it.
     my $content = $scfg->{content} // { images => 1 };
     push @words, '--live-migration' if $content->{images};
     _palisade('create', \@words);
-    return $volname;
+    return $class->_volname($volname);
 }
 
 sub free_image {
@@ -307,7 +350,7 @@ sub volume_size_info {
 sub volume_resize {
     my ($class, $scfg, $storeid, $volname, $bytes, $is_running, $snapname) = @_;
     die "a snapshot cannot be resized\n" if length $snapname;
-    _palisade('grow', [$class->_name($storeid, $volname), POSIX::ceil($bytes / 1024) . 'K']);
+    _palisade('grow', [$class->_name($storeid, $volname), POSIX::ceil($bytes / 1024) . 'K', $scfg->{sparse} ? '--sparse' : ()]);
     return 1;
 }
 
@@ -338,6 +381,9 @@ sub volume_has_feature {
         rename   => { current => 1 },
         copy     => { current => 1, base => 1, snapshot => 1 },
     );
+
+    # Proxmox VE then skips zeroes when it fills a new disk. `create --sparse` has checked the pool of every replica.
+    $features{sparseinit} = { current => 1, base => 1 } if $scfg->{sparse};
     my $is_base = ($class->parse_volname($volname))[5];
     return $features{$feature}{ length $snapname ? 'snapshot' : $is_base ? 'base' : 'current' };
 }
@@ -349,7 +395,7 @@ sub _rename {
     my $name = $class->_name($storeid, $volname);
     _volume($name, DEMOTE_TIMEOUT, \&_is_unused);
     _palisade('rename', [$name, $class->_name($storeid, $new)]);
-    return $new;
+    return $class->_volname($new);
 }
 
 sub create_base {
@@ -366,7 +412,7 @@ sub rename_volume {
     my ($class, $scfg, $storeid, $volname, $vmid, $new) = @_;
     $new ||= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     $class->_check_owner($new, $vmid) if defined $vmid;
-    return "$storeid:" . $class->_rename($storeid, $volname, $new);
+    return $class->_volid($storeid, $class->_rename($storeid, $volname, $new));
 }
 
 # --- Snapshots
@@ -445,7 +491,7 @@ sub rename_snapshot {
 sub _delete_snapshot {
     my ($storeid, $name, $label) = @_;
     my $prefix = _copy_prefix($storeid, $name, $label);
-    _delete_copy($_, $name, $label) for grep { index($_, $prefix) == 0 } map { $_->{name} } @{ _rows('list') };
+    _delete_copy($_) for grep { index($_, $prefix) == 0 } map { $_->{name} } @{ _rows('list') };
     _palisade('snapshots', ['delete', $name, $label, '--yes']);
     return;
 }
@@ -461,11 +507,30 @@ sub _copy_prefix {
     return "$storeid.tmp-" . substr(Digest::SHA::sha256_hex("$name/$label"), 0, 16) . '-';
 }
 
-sub _own_copy {
-    my $name = _copy_prefix(@_) . substr Digest::SHA::sha256_hex((POSIX::uname())[1]), 0, 6;
+sub _copy_suffix { return substr Digest::SHA::sha256_hex((POSIX::uname())[1]), 0, 6 }
 
-    # For `perl -T`. _name has checked the storage ID.
-    return ($name =~ m/\A(.*)\z/s)[0];
+# _name has checked the storage ID.
+sub _own_copy { return _untainted(_copy_prefix(@_) . _copy_suffix()) }
+
+# Opens and locks the list of a copy's users. Returns nothing if it cannot be locked.
+sub _lock_users {
+    my ($copy, $mode) = @_;
+    File::Path::make_path($COPY_USERS);
+    open my $users, '+>>', "$COPY_USERS/$copy" or die "cannot open $COPY_USERS/$copy: $!\n";
+    flock $users, $mode or return;
+    seek $users, 0, SEEK_SET;
+    return $users;
+}
+
+# A full clone never deactivates its snapshot, and neither does a task that is killed.
+sub _delete_abandoned_copies {
+    my ($storeid, $cache) = @_;
+    my ($rows, $suffix) = ($cache->{palisade} //= _rows('list'), _copy_suffix());
+    for my $copy (grep { m/\A\Q$storeid\E\.tmp-[0-9a-f]{16}-$suffix\z/ } map { $_->{name} } @$rows) {
+        my $users = _lock_users($copy, LOCK_EX | LOCK_NB) or next;
+        _delete_copy($copy) if !grep { m/\A([0-9]+)$/ && -e "/proc/$1" } <$users>;
+    }
+    return;
 }
 
 sub _open_snapshot {
@@ -474,9 +539,11 @@ sub _open_snapshot {
 
     # The link is created last, so a copy without it may be incomplete.
     my ($copy, $link) = (_own_copy($storeid, $name, $label), _snapshot_path($name, $label));
+    my $users = _lock_users($copy, LOCK_EX) or die "cannot lock $COPY_USERS/$copy: $!\n";
+    _write($users, "$COPY_USERS/$copy", "$$\n");
     my $exists = _volume($copy, 0, sub { 1 });
     return if $exists && (readlink($link) // '') eq _device($copy);
-    _delete_copy($copy, $name, $label) if $exists;
+    _delete_copy($copy) if $exists;
     unlink $link;
     _palisade('snapshots', ['restore', $name, $label, "--as=$copy"]);
     File::Path::make_path("$SNAPSHOT_LINKS/$name");
@@ -487,7 +554,7 @@ sub _open_snapshot {
 sub _close_snapshot {
     my ($storeid, $name, $label) = @_;
     my $copy = _own_copy($storeid, $name, $label);
-    return _delete_copy($copy, $name, $label) if _volume($copy, 0, sub { 1 });
+    return _delete_copy($copy) if _volume($copy, 0, sub { 1 });
     my $target = readlink(_snapshot_path($name, $label)) // return;
     return _palisade('snapshots', ['detach', $name, $label]) if $target =~ m{\A/dev/loop};
 
@@ -496,12 +563,13 @@ sub _close_snapshot {
 }
 
 sub _delete_copy {
-    my ($copy, $name, $label) = @_;
+    my ($copy) = @_;
     _palisade('delete', [$copy, '--yes']);
-    my $link   = _snapshot_path($name, $label);
-    my $is_own = (readlink($link) // '') eq _device($copy);
-    unlink $link if $is_own;
-    rmdir "$SNAPSHOT_LINKS/$name";
+    for my $found (grep { (readlink($_) // '') eq _device($copy) } glob "$SNAPSHOT_LINKS/*/*") {
+        my $link = _untainted($found);
+        unlink $link;
+        rmdir $link =~ s{/[^/]+\z}{}r;
+    }
     return;
 }
 
@@ -569,7 +637,7 @@ sub volume_import {
         $disk->sync && close $disk or die "cannot write $path: $!\n";
         1;
     };
-    return "$storeid:$volname" if $succeeded;
+    return $class->_volid($storeid, $volname) if $succeeded;
     my $error = $@;
     eval { $class->free_image($storeid, $scfg, $volname, $is_base, 'raw'); 1 } or warn $@;
     die $error;

@@ -48,6 +48,14 @@ fn has_caught_up(lab: &Lab, node: &str, volume: &str, written: &str) {
 }
 
 #[test]
+fn a_sparse_storage_is_overcommitted_and_a_clone_leaves_no_copy() {
+    let _turn = Turn::take().unwrap();
+    let lab = proxmox_nodes();
+    part(&lab, "alice", "sparse");
+    part(&lab, "charlie", "abandoned_copy");
+}
+
+#[test]
 #[ignore = "takes minutes"]
 fn guests_have_snapshots_backups_templates_and_streams() {
     let _turn = Turn::take().unwrap();
