@@ -1,4 +1,4 @@
-// Runs programs through Cockpit. Arguments are always an array: no shell sees them.
+// Runs programs through Cockpit. Arguments are always an array: no shell parses them.
 
 /**
  * @typedef {object} Result
@@ -33,4 +33,15 @@ export function run(argv, { timeoutMs, onOutput } = {}) {
             failure => finish(failure.exit_status ?? null, failure.problem ?? null, failure.message ?? ""),
         );
     });
+}
+
+/**
+ * Wraps a command so that it finishes even if the page is closed. Cockpit then terminates its child and closes the pipes:
+ * setsid takes the signal, and tee the broken pipe.
+ * @param {string[]} argv
+ * @returns {string[]}
+ */
+export function detached(argv) {
+    const script = 'set -o pipefail; "$@" </dev/null 2>&1 | tee -p /dev/null';
+    return ["setsid", "--fork", "--wait", "bash", "--norc", "-c", script, "bash", ...argv];
 }

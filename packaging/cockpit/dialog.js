@@ -1,6 +1,6 @@
 // One action from its confirmation to its result. The dialog is outside <main>, so polls never touch it.
 
-import { run } from "./command.js";
+import { detached, run } from "./command.js";
 import { h, render } from "./dom.js";
 import { commandLine } from "./format.js";
 import { alert } from "./widgets.js";
@@ -70,7 +70,7 @@ export class Task {
             this.#output = output;
             this.#draw();
         };
-        const { exitStatus, output, error } = await run(this.#argv(), { onOutput });
+        const { exitStatus, output, error } = await run(detached(this.#argv()), { onOutput });
         this.#phase = exitStatus === 0 ? "done" : "failed";
         // A command that exits has printed its own reason; one that was killed or never started has not.
         this.#output = exitStatus === null || !output ? output + error : output;
@@ -118,6 +118,6 @@ export class Task {
         return alert(...PHASES[this.#phase],
             isRunning && h("progress", { "aria-label": "Running" }),
             this.#output && h("pre", { tabindex: 0 }, this.#output.trimEnd()),
-            isRunning && h("p", {}, "You can close this dialog. Logging out or reloading the page interrupts the command."));
+            isRunning && h("p", {}, "The command continues if you close this dialog or the page."));
     }
 }
