@@ -29,7 +29,10 @@ fn status_follows_a_volume_from_redundant_to_lost() {
         });
         assert_eq!(shell(&lab, node, "palisade status").code, Some(code));
     };
-    healthy(&lab, "charlie");
+    let version = healthy(&lab, "charlie")["nodes"][0]["version"].as_str().unwrap().to_owned();
+    assert!(version.starts_with(concat!(env!("CARGO_PKG_VERSION"), "+")), "{version}");
+    assert_eq!(succeeds(&lab, "alice", "palisade --version"), format!("palisade {version}\n"));
+    shows(&lab, "charlie", "palisade status | grep ^alice", &version);
     is("charlie", 0, json!(["ok", 2, []]));
 
     succeeds(&lab, "bob", "pkill -STOP palisaded");

@@ -241,3 +241,56 @@ for node in bob charlie; do ssh $node 'cat >/etc/drbd.conf' </etc/drbd.conf; don
     succeeds(&lab, "charlie", "grep '# ours' /etc/drbd.conf && grep dave /etc/drbd.conf");
     assert_eq!(succeeds(&lab, "dave", "head -c 4 /var/lib/volumes/r0"), "kept");
 }
+
+#[test]
+fn one_side_of_a_partition_does_not_delete_what_the_other_writes() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    volume(&lab, "create web --size 16M --on alice,bob,charlie --tiebreaker dave");
+    // Two nodes have no quorum that could stop the command.
+    for name in ["written", "idle"] {
+        volume(&lab, &format!("create {name} --size 16M --on alice,charlie"));
+    }
+    shows(&lab, "alice", "palisade explain web", "has the guarantee");
+    lab.partition(&["alice,bob", "charlie,dave"]).unwrap();
+    succeeds(&lab, "charlie", "printf 'Host alice bob\\nProxyCommand false\\n' >/root/.ssh/config");
+    shows(&lab, "charlie", "palisade drbdadm cstate all | grep -c Connected", "1");
+    for node in ["charlie", "dave"] {
+        shows(&lab, node, "palisade drbdadm status web", "quorum:no");
+    }
+    for command in ["delete web", "snapshots delete web daily"] {
+        fails(
+            &lab,
+            "charlie",
+            &format!("palisade volume {command} --yes"),
+            &["no quorum here", "alice, bob"],
+        );
+    }
+
+    succeeds(&lab, "charlie", "palisade volume delete written --yes && palisade volume delete idle --yes");
+    shows(&lab, "alice", "palisade drbdadm cstate written", "Connecting");
+    succeeds(&lab, "alice", "echo order | dd of=/dev/drbd101 conv=fsync");
+    // As at boot: nothing uses the copies, and only their metadata knows of the write.
+    shows(&lab, "alice", "palisade drbdadm down written idle && echo down", "down");
+    lab.order("heal", &[]).unwrap();
+    succeeds(&lab, "charlie", "rm /root/.ssh/config");
+    shows(&lab, "alice", "palisade node catch-up 2>&1", "'written' may have been written here");
+    assert_eq!(
+        succeeds(&lab, "alice", "cd /var/lib/volumes; ls; head -n 1 written"),
+        "web\nwritten\norder\n"
+    );
+    volume(&lab, "delete written --yes");
+    succeeds(&lab, "alice", "palisade node catch-up && test ! -e /var/lib/volumes/written");
+
+    // The way out, if the other half is lost.
+    ["alice", "bob"].into_iter().for_each(|node| lab.power_cut(node).unwrap());
+    succeeds(&lab, "charlie", "printf 'Host alice bob\\nProxyCommand false\\n' >/root/.ssh/config");
+    for node in ["charlie", "dave"] {
+        shows(&lab, node, "palisade drbdadm cstate web | grep -c Connected", "1");
+    }
+    succeeds(
+        &lab,
+        "charlie",
+        "palisade volume set web quorum=off --force && palisade volume delete web --yes",
+    );
+}

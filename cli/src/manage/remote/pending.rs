@@ -48,6 +48,8 @@ pub enum Action {
     Delete {
         volume: String,
         before: Vec<String>,
+        /// Those that the reachable replicas knew. A copy with another one is kept. Release 0.2.0 stores none.
+        generations: Option<BTreeSet<u64>>,
     },
     Rename(Rename),
     /// Adds a node to a volume. It is not delivered like the others: see [`crate::manage::volume::degraded`].

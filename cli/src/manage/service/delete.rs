@@ -115,7 +115,7 @@ fn view_without(nodes: &Nodes, absent: &Absent, name: &str, is_loaded: bool) -> 
         bail!(absent.iter().map(|(node, reason)| anyhow!("{node}: {reason}")).collect::<Errors>());
     };
     let view = View::of(nodes, absent, &layout)?;
-    view.check_may_change().map(|()| Some(view))
+    view.check_may_destroy().map(|()| Some(view))
 }
 
 /// Fails if a node has another volume of this name, or if anything but the service uses it.

@@ -81,7 +81,7 @@ pub fn run(args: &Args) -> Result<()> {
         }
         (_, Some((node, reason))) => bail!("{node}: {reason}"),
     };
-    view.iter().try_for_each(View::check_may_change)?;
+    view.iter().try_for_each(View::check_may_destroy)?;
     names.retain(|name| nodes.has(name));
     let mut facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: name.clone(), disk: None }))?;
     if noted.is_some() {

@@ -18,6 +18,7 @@ use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
 use crate::manage::guard;
 use crate::manage::remote::message::{Facts, Task};
+use crate::manage::remote::node::pending::Task as Step;
 use crate::manage::remote::nodes::{Absent, Nodes, is_local};
 use crate::manage::remote::pending::{self, Action, Update};
 
@@ -259,6 +260,23 @@ impl View {
         Ok(())
     }
 
+    /// As [`Self::check_may_change`], for a change that cannot be undone. Half of the nodes can keep quorum.
+    pub fn check_may_destroy(&self) -> Result<()> {
+        self.check_may_change()?;
+        let absent: Vec<&str> = self.absent().map(|member| member.host.as_str()).collect();
+        if absent.len() * 2 == self.layout.members.len()
+            && self.uses_quorum()
+            && !self.states.iter().any(|(_, state)| has_quorum(state))
+        {
+            bail!(
+                "'{0}' has no quorum here, and the unreachable nodes ({1}) may be using it; run the command on one of them. If they are lost for good, run 'palisade volume set {0} quorum=off --force' first",
+                self.name(),
+                absent.join(", ")
+            );
+        }
+        Ok(())
+    }
+
     /// Fails unless the resource is the same on all nodes, apart from comments and layout.
     pub fn check_agreed(&self) -> Result<()> {
         let (name, words) = (self.name(), edit::words(self.name(), &self.text)?);
@@ -351,7 +369,11 @@ impl View {
 
     pub fn postpone_deletion(&self) -> Result<()> {
         let (volume, before) = (self.name().to_owned(), edit::words(self.name(), &self.text)?);
-        self.postpone(&format!("delete {volume}"), Action::Delete { volume, before })
+        // A replica that cannot answer only makes the absent nodes more careful.
+        let task = Task::Pending(Step::Generations(volume.clone()));
+        let known = self.replicas().survey::<Vec<u64>>(&task, &mut Errors::default());
+        let generations = Some(known.into_iter().flat_map(|(_, uuids)| uuids).collect());
+        self.postpone(&format!("delete {volume}"), Action::Delete { volume, before, generations })
     }
 
     pub fn report_pending(&self) {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::intent::{self, Store};
-use super::{inventory, remove, tasks, tool};
+use super::{generations, inventory, remove, tasks, tool};
 use crate::manage::remote::message::Change;
 use crate::manage::remote::nodes::is_local;
 use crate::manage::remote::pending::{Action, Pending, Update};
@@ -41,11 +41,14 @@ pub enum Task {
     Skip(String),
     /// Connects to a peer if the connection is StandAlone.
     Reconnect { volume: String, peer: String },
+    /// Answer: the generations that the local copy of this volume knows.
+    Generations(String),
 }
 
 pub fn execute(task: Task) -> Result<Value> {
     match task {
         Task::List => return Ok(serde_json::to_value(all())?),
+        Task::Generations(volume) => return Ok(generations::read(&volume)?.into()),
         Task::Apply(change) => return Ok(apply_once(&change)?.into()),
         Task::Store(change) if change.nodes.is_empty() => remove(&change)?,
         Task::Store(change) => store(&change)?,
@@ -96,8 +99,10 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
     }
     let remark = match &change.action {
         Action::Update(update) => apply(update)?,
-        Action::Delete { volume, before } => {
-            checked_file(volume, &[before])?;
+        Action::Delete { volume, before, generations } => {
+            if let (Some(_), Some(known)) = (checked_file(volume, &[before])?, generations) {
+                generations::check_known(volume, known)?;
+            }
             forget_service_command(volume)?;
             leave(volume, false)?
         }

@@ -30,6 +30,7 @@ pub fn run(args: &Args) -> Result<()> {
         bail!("aborted; nothing was removed");
     }
     let view = View::lock(name, &[], &format!("snapshots delete {name}"))?;
+    view.check_may_destroy()?;
     if let Some(restore) = view.restore().filter(|restore| restore.is_from(name, label)) {
         return Err(restore.refusal());
     }
