@@ -317,7 +317,14 @@ impl Core {
                 && self.told(n, v).is_none_or(current)
         };
         let left_behind = |(n, p)| has_unmarked(n, p) || absent_and_current(n, p);
-        if !self.st.peers_of(v).any(left_behind) && !self.somebody_unseen(v) {
+        let knows_one_behind = |n: NodeId| {
+            let mut others = self.conns.keys().filter(|m| **m != n);
+            self.told(n, v).is_some_and(|u| others.any(|m| is_generation(u.set.slot(m.get()))))
+        };
+        // A disk that is not configured yet may have this generation too, if it was preset.
+        let may_be_shared =
+            self.devs.get(&v).is_some_and(|d| d.client) && !self.st.peers_with_data(v).any(knows_one_behind);
+        if !self.st.peers_of(v).any(left_behind) && !may_be_shared && !self.somebody_unseen(v) {
             return;
         }
         let uuid = self.rng.next_u64() | uuid::PRIMARY_BIT;
