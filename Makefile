@@ -63,6 +63,7 @@ CATCH_UP_LINK := $(ROOT)/lib/systemd/system/multi-user.target.wants/palisade-cat
 AGENT_PAGES := fencing.md notify.md snapshot.md
 FIREWALL_SERVICES := $(notdir $(wildcard packaging/firewalld/*))
 UDEV_RULES := $(addprefix lib/udev/rules.d/,60-palisade.rules 61-palisade-contents.rules 99-palisade-scheduler.rules)
+LINTERS := $(addprefix lint-,format shell python alerts docs dependencies)
 
 # One program under the names of its handlers, and in compat/ once more for the compatibility package.
 handlers = for name in $(2); do \
@@ -79,7 +80,7 @@ with_paths = sed 's|@SBINDIR@|$(PREFIX)/sbin|; s|@LIBDIR@|$(PREFIX)/lib/palisade
 
 .PHONY: help build build-tiebreaker install install-tiebreaker install-units install-firewall install-drbd-names \
 	install-linstor install-proxmox install-cockpit uninstall deb deb-tiebreaker rpm image setup demo demo-down \
-	test bench soak fmt lint lint-sources clean
+	stage check test bench soak fmt lint lint-sources lint-rust $(LINTERS) clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 22
@@ -246,6 +247,15 @@ demo: setup  ## run the demo: Pacemaker fails over a replicated volume (as root)
 demo-down:  ## remove everything the demo created
 	demo/demo down
 
+# Selecting a test gives the dependencies the features that they have in every other test, so they are built only once.
+stage:  ## install a development build in target/stage, for the labs
+	$(CARGO) build --locked --workspace --bins --test cluster
+	rm -rf $(CARGO_TARGET_DIR)/stage
+	$(MAKE) -o build install PROFILE=dev PREFIX=/usr DESTDIR=$(abspath $(CARGO_TARGET_DIR))/stage
+
+check:  ## lint and test what has changed since main, or since BASE
+	ocf-tests/check $(BASE)
+
 test: setup  ## run the regression tests (as root)
 	ocf-tests/test-all $(TEST_ARGS)
 
@@ -258,18 +268,29 @@ soak: setup  ## run the long tests; list them with `ocf-tests/soak --list`, sele
 fmt:  ## format the sources
 	$(CARGO) fmt --all
 
-lint: lint-sources  ## check formatting, clippy, scripts, Python, links, citations, licences and advisories
+lint: lint-sources lint-rust  ## check formatting, clippy, scripts, Python, links, citations, licences and advisories
+
+# Everything but clippy, which `make test` runs as part of its build.
+lint-sources: $(LINTERS)
+
+lint-rust: lint-format
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
-# `make test` has clippy look while it builds.
-lint-sources:
+lint-format:
 	$(CARGO) fmt --all --check
+
+lint-shell:
 	shellcheck $$(git ls-files | xargs awk 'FNR == 1 && /^#!\/bin\/(ba)?sh/ { print FILENAME }')
-	packaging/lint-python
+
+lint-python lint-dependencies:
+	packaging/$@
+
+lint-alerts:
 	cd packaging/prometheus && promtool test rules palisade.test.yml
+
+lint-docs:
 	packaging/pypi-tool lychee --offline --include-fragments --no-progress $$(git ls-files '*.md')
 	ocf-tests/check-citations
-	packaging/lint-dependencies
 
 clean:  ## remove build artifacts
 	$(CARGO) clean

@@ -9,7 +9,7 @@ pub mod cib;
 
 use std::ffi::OsStr;
 use std::fmt;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -176,17 +176,11 @@ pub fn staged() -> Result<PathBuf, Error> {
     }
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| top().join("target"), PathBuf::from);
     let directory = target.join("stage");
-    if directory.exists() {
-        fs::remove_dir_all(&directory).map_err(|source| Error::File { path: directory.clone(), source })?;
-    }
     must(&[
         "make".into(),
         "-C".into(),
         top().into_os_string(),
-        "install".into(),
-        format!("DESTDIR={}", directory.display()).into(),
-        "PREFIX=/usr".into(),
-        "PROFILE=dev".into(),
+        "stage".into(),
         format!("CARGO_TARGET_DIR={}", target.display()).into(),
     ])?;
     *built = Some(directory.clone());
