@@ -28,6 +28,8 @@ HOST_STATE = (
     "/etc/corosync/authkey", "/etc/corosync/uidgid.d/*", "/etc/pacemaker/authkey",
     "/etc/drbd.conf", "/etc/drbd.d", "/etc/palisade", "/var/lib/drbd", "/var/lib/palisade", "/var/lib/volumes",
     "/etc/ssh/ssh_host_*", "/etc/ssh/ssh_config.d/*", "/etc/ssh/sshd_config.d/*", "/root/.ssh",
+    # Every ssh login runs it, which can take longer than the command.
+    "/root/.bashrc",
 )
 
 # The default key exchange and a PAM session each cost more than the command that a test runs.

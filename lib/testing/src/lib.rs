@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::{self, Permissions};
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
@@ -43,7 +44,7 @@ impl Wait {
 
     /// Waits until `found` succeeds. A timeout reports its last error.
     #[track_caller]
-    pub fn until_ok<T>(self, what: &str, mut found: impl FnMut() -> Result<T, String>) -> T {
+    pub fn until_ok<T, E: Display>(self, what: &str, mut found: impl FnMut() -> Result<T, E>) -> T {
         let end = Instant::now() + self.timeout;
         loop {
             match found() {

@@ -70,11 +70,10 @@ pub fn fails(lab: &Lab, node: &str, line: &str, reasons: &[&str]) {
 pub fn shows(lab: &Lab, node: &str, line: &str, text: &str) {
     Wait::seconds(180).until_ok(&format!("'{text}' from '{line}' on {node}"), || {
         let ran = shell(lab, node, line);
-        if ran.out.contains(text) {
-            Ok(())
-        } else {
-            Err(ran.out + &ran.err + &shell(lab, node, "crm_mon -1rf").out)
-        }
+        // Only a timeout prints this, and crm_mon costs more than most lines.
+        let seen = format!("{}{}", ran.out, ran.err);
+        let report = std::fmt::from_fn(move |f| write!(f, "{seen}{}", shell(lab, node, "crm_mon -1rf").out));
+        ran.out.contains(text).then_some(()).ok_or(report)
     });
 }
 
