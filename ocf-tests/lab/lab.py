@@ -241,7 +241,8 @@ def spawn_supervisor(directory, log_path):
         os.set_inheritable(write_end, True)
         if os.fork() == 0:
             os.execve(sys.executable, [sys.executable, "-B", f"{HERE}/labd.py", directory,
-                                       str(write_end)], ENVIRONMENT)
+                                       str(write_end)],
+                      ENVIRONMENT | {"LAB_CGROUP": os.environ.get("LAB_CGROUP", "")})
         os._exit(0)
     os.close(write_end)
     os.wait()

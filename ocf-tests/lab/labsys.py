@@ -254,7 +254,7 @@ class Cgroup:
     """A cgroup for one node: version 2 when there is one, else the version 1 freezer."""
 
     def __init__(self, lab, node):
-        root = _find_cgroup2()
+        root = os.environ.get("LAB_CGROUP") or _find_cgroup2()
         self.v2 = root is not None
         self.parent = f"{root or '/sys/fs/cgroup/freezer'}/lab-{lab}"
         self.path = f"{self.parent}/{node}"

@@ -1,18 +1,6 @@
-//! The product's main promise, as `make demo` shows it.
+//! The guards of the demo. `ocf-tests/test-fresh` runs the demo itself.
 
-use palisade_ocf_tests::{Turn, must, run, staged, top};
-
-#[test]
-fn a_database_survives_its_server() {
-    let _turn = Turn::take().unwrap();
-    let stage = staged().unwrap().display().to_string();
-    let program = top().join("demo/demo").display().to_string();
-    // Other tests keep the processors busy.
-    let ran = run(&[program.as_str(), "run", "--token", "5000", "--stage", &stage], "").unwrap();
-    assert!(ran.success, "{}{}", ran.out, ran.err);
-    assert!(ran.out.contains("PASSED: no acknowledged commit lost"), "{}", ran.out);
-    must(&[program.as_str(), "down"]).unwrap();
-}
+use palisade_ocf_tests::{must, run, top};
 
 #[test]
 fn a_directory_of_the_user_is_not_removed() {

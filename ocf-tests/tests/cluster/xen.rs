@@ -71,7 +71,6 @@ fn assert_roles(lab: &Lab, expected: [&str; 2]) {
 }
 
 #[test]
-#[ignore = "takes half a minute"]
 fn a_disk_follows_its_guest() {
     let _turn = Turn::take().unwrap();
     let lab = hosts();
