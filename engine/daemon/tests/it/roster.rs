@@ -315,9 +315,10 @@ fn under_load(cluster: &mut Cluster, primary: usize, change: impl FnOnce(&mut Cl
 }
 
 #[test]
-#[ignore = "needs the engine of the last release in PALISADED_RELEASED; `make soak SOAK_ARGS=upgrade` builds it"]
+#[ignore = "needs the engine of a release in PALISADED_RELEASED; `make soak SOAK_ARGS=upgrade` builds it"]
 fn a_rolling_upgrade_and_downgrade_under_load() {
     let released = std::path::PathBuf::from(std::env::var_os("PALISADED_RELEASED").unwrap());
+    let release_has_roster = std::env::var("PALISADE_RELEASE").as_deref() != Ok("13b817ad");
     for clients in [&[2_u8][..], &[]] {
         let mut cluster = Cluster::prepare(&Setup { clients, ..setup() });
         for n in 0..3 {
@@ -326,18 +327,17 @@ fn a_rolling_upgrade_and_downgrade_under_load() {
         }
         cluster.skip_initial_sync();
         for program in [None, Some(released.clone()), None] {
+            let has_roster = program.is_none() || release_has_roster;
             let install =
                 |cluster: &mut Cluster, n| restart(cluster, n, |node| node.program.clone_from(&program));
             under_load(&mut cluster, 0, |cluster| [2, 1].into_iter().for_each(|n| install(cluster, n)));
             under_load(&mut cluster, 1, |cluster| {
                 install(cluster, 0);
-                if program.is_none() {
+                if has_roster {
                     cluster.nodes.iter_mut().for_each(Node::await_guarantee);
                 }
             });
-            assert!(
-                cluster.nodes[..2].iter().all(|node| node.superblock().vote.is_some() == program.is_none())
-            );
+            assert!(cluster.nodes[..2].iter().all(|node| node.superblock().vote.is_some() == has_roster));
         }
         cluster.down_equal();
     }
