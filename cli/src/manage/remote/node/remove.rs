@@ -63,6 +63,7 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
     let name = &record.layout.name;
     check_others(record, config.as_ref())?;
     intent::write(record)?;
+    tool::cancel_start(name)?;
     let runs = tool::state(name)?.is_some();
     if runs {
         tool::drbdsetup(&["down", name])?;

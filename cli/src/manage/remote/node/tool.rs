@@ -110,6 +110,17 @@ pub fn queue_job(verb: &str, name: &str) -> Result<()> {
     run("systemctl", &[verb, "--no-block", &units[0], &units[1]]).map(drop)
 }
 
+/// Cancels a start of the volume that is under way, such as one that has waited for its disk since the boot.
+pub fn cancel_start(name: &str) -> Result<()> {
+    let [unit, engine] =
+        ["palisade", "palisaded"].map(|unit| format!("{unit}@{}.service", systemd_escape(name)));
+    let state = || run("systemctl", &["show", "--property=ActiveState", "--value", &unit]);
+    if has_systemd() && state().is_ok_and(|state| state.trim() == "activating") {
+        run("systemctl", &["stop", &unit, &engine])?;
+    }
+    Ok(())
+}
+
 pub fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
