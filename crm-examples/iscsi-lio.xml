@@ -47,7 +47,6 @@
           <nvpair id="lun_r0-parameters-target_iqn" name="target_iqn" value="iqn.2001-04.com.example:r0"/>
           <nvpair id="lun_r0-parameters-lun" name="lun" value="1"/>
           <nvpair id="lun_r0-parameters-path" name="path" value="/dev/drbd0"/>
-          <nvpair id="lun_r0-parameters-scsi_id" name="scsi_id" value="5dfc772f092cc6cd"/>
           <nvpair id="lun_r0-parameters-scsi_sn" name="scsi_sn" value="5dfc772f092cc6cd"/>
         </instance_attributes>
         <operations>

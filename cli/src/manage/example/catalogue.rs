@@ -485,11 +485,14 @@ pub const DISK_ID_PARAMETERS: [&str; 2] = ["scsi_id", "scsi_sn"];
 
 /// An initiator takes two disks with one WWID for two paths to one disk. The agent's defaults depend only on the name, so
 /// they repeat in other clusters, and tgt uses only their hexadecimal digits.
-fn disk_ids(params: &Params) -> Vec<(String, String)> {
+fn disk_ids(params: &Params, implementation: &str) -> Vec<(String, String)> {
     params.loaded_disk_ids().unwrap_or_else(|| {
         let digest = Sha256::digest(format!("{} {}", params.volume.resource, params.ip().ip));
         let id = digest.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte));
-        DISK_ID_PARAMETERS.map(|name| (name.to_owned(), format!("{id:016x}"))).into()
+        // With LIO, the agent ignores `scsi_id` and logs a warning.
+        let names =
+            DISK_ID_PARAMETERS.into_iter().filter(|name| implementation == "tgt" || *name != "scsi_id");
+        names.map(|name| (name.to_owned(), format!("{id:016x}"))).collect()
     })
 }
 
@@ -513,7 +516,7 @@ fn iscsi(params: &Params, implementation: &str) -> Result<Filled> {
         .with("target_iqn", iqn(&volume.resource))
         .with("lun", "1")
         .with("path", &volume.device);
-    unit.parameters.extend(disk_ids(params));
+    unit.parameters.extend(disk_ids(params, implementation));
     if implementation == "tgt" {
         // By default, tgt acknowledges a write that is only in this node's page cache. With `direct`, its 512-byte sectors
         // would fail on a volume with larger blocks.
