@@ -454,7 +454,8 @@ fn nbd_has_no_scheduler_and_fails_its_requests_when_it_is_lost() {
     user.kill().unwrap();
     user.wait().unwrap();
     eventually("the release of the lost device", || faults().is_empty());
-    engine.detach(false).unwrap();
+    // udev may still be probing the new device.
+    engine.detach(true).unwrap();
 }
 
 /// Not a test: the engine that other tests kill. Asked by a file, it takes its device away and tells how often it has read
