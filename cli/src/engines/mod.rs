@@ -116,6 +116,7 @@ pub fn call(resource: &str, command: Command) -> Result<Reply, ClientError> {
         | Command::GetGi { .. }
         | Command::Differences { .. }
         | Command::ListViews
+        | Command::ScrubRecords { .. }
         | Command::TimeoutType { .. } => QUERY_TIMEOUT,
         _ => CHANGE_TIMEOUT,
     };

@@ -23,6 +23,7 @@ mod layout;
 pub mod newer;
 pub mod note;
 mod parse;
+pub mod scrub;
 mod seal;
 mod superblock;
 mod validate;

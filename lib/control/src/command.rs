@@ -322,6 +322,17 @@ pub enum Command {
     },
     /// Asks for [`Payload::Views`](crate::Payload::Views).
     ListViews,
+    /// Asks for [`Payload::ScrubRecords`](crate::Payload::ScrubRecords), as they were when a view was created.
+    ScrubRecords {
+        /// The name of the view.
+        view: String,
+        /// Volume number.
+        volume: u16,
+        /// The number of the first chunk.
+        first: u64,
+        /// The maximum number of chunks.
+        count: u16,
+    },
     /// Controls the scrubs of a volume, on all of its nodes.
     Scrub {
         /// The volume's minor.
@@ -381,6 +392,7 @@ impl Command {
                 | Self::Differences { .. }
                 | Self::TimeoutType { .. }
                 | Self::ListViews
+                | Self::ScrubRecords { .. }
         )
     }
 
@@ -423,6 +435,7 @@ impl Command {
             Self::DeleteView { .. } => "view delete",
             Self::DeleteCheckpoint { .. } => "view forget",
             Self::ListViews => "view list",
+            Self::ScrubRecords { .. } => "scrub records",
             Self::Scrub { .. } => "scrub",
             Self::Down => "down",
             Self::DelResource => "del-resource",

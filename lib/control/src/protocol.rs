@@ -147,6 +147,8 @@ pub enum Payload {
     View(ViewStatus),
     /// To [`Command::ListViews`].
     Views(ViewList),
+    /// To [`Command::ScrubRecords`]: one word for each chunk. Chunks after the last word have no record.
+    ScrubRecords(Vec<u64>),
 }
 
 /// A part of what two nodes do not have in common, in sectors.

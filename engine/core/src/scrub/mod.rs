@@ -13,7 +13,7 @@
 //! | --- | --- |
 //! | [`round`] | the coordinator's side |
 //! | [`replica`] | the side of each replica, the coordinator's own included |
-//! | [`verdict`] | which copy is right |
+//! | [`palisade_metadata::scrub`] | which copy is right |
 //! | [`records`] | the digests that earlier rounds have recorded |
 //! | [`rewrite`] | writes a repair to the local disk |
 //! | [`read_error`] | the same for a block that the application could not read |
@@ -23,7 +23,6 @@ mod records;
 mod replica;
 mod rewrite;
 mod round;
-mod verdict;
 
 pub use records::Records;
 
@@ -32,6 +31,7 @@ use crate::intervals::overlap;
 use crate::io::{IoError, IoId, Output, Stream};
 use crate::types::{BIO_SIZE_MAX, NodeId, NodeMask, SECTOR, Time, VolumeNr};
 use bytes::Bytes;
+use palisade_metadata::scrub::Record;
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{Packet, Scrub, ScrubStep};
 use std::collections::{BTreeMap, VecDeque};
@@ -206,6 +206,12 @@ impl Core {
         self.ios.get(&id.0).is_some_and(|io| matches!(io.tag, IoTag::Scrub { io: ScrubIo::Read, .. }))
     }
 
+    /// The records of a volume, as in [`Records::words`].
+    #[must_use]
+    pub fn scrub_records(&self, v: VolumeNr) -> &[u64] {
+        self.devs.get(&v).map_or(&[], |d| &d.scrub.records.words)
+    }
+
     /// Exchanges the records of a volume. Take them after [`Output::DropBacking`], and return them before the next attach
     /// only if nothing has written to the disk in between.
     pub fn swap_scrub_records(&mut self, v: VolumeNr, records: Records) -> Records {
@@ -296,7 +302,7 @@ impl Core {
         self.scrub_meets_write(v, range);
         if let Some(chunk) = self.scrub_chunk {
             let chunks = range.start / chunk..range.end.div_ceil(chunk);
-            self.update_device(v, |d| d.scrub.records.set(d.size, chunks, records::Record::COPIED));
+            self.update_device(v, |d| d.scrub.records.set(d.size, chunks, Record::COPIED));
         }
     }
 

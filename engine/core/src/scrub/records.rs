@@ -3,35 +3,8 @@
 //! Every write to a chunk replaces its record, in memory, before the write is submitted. So a digest that is still there is
 //! that of the right content.
 
+use palisade_metadata::scrub::Record;
 use std::ops::Range;
-
-/// A digest as it is compared between replicas.
-pub(super) type Digest = [u64; 2];
-
-/// What one node knows about a chunk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Record(pub u64);
-
-impl Record {
-    /// It was never found equal, or the records were lost.
-    pub const UNKNOWN: Self = Self(0);
-    /// It was written after it was found equal.
-    pub const WRITTEN: Self = Self(1);
-    /// A resync has written to it since. It repeats any damage of its source, so it is no second witness.
-    pub const COPIED: Self = Self(2);
-
-    pub fn of(digest: Digest) -> Self {
-        Self(digest[0].max(3))
-    }
-
-    pub fn is_digest(self) -> bool {
-        self != Self::UNKNOWN && !self.is_written()
-    }
-
-    pub fn is_written(self) -> bool {
-        self == Self::WRITTEN || self == Self::COPIED
-    }
-}
 
 /// The records of a disk: 8 MiB of memory for each TiB that was scrubbed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,10 +39,4 @@ impl Records {
                 .for_each(|word| *word = Record::WRITTEN.0);
         }
     }
-}
-
-/// The start of a SHA-256; `None` if it is too short to be one.
-pub(super) fn truncate(sha256: &[u8]) -> Option<Digest> {
-    let whole = u128::from_be_bytes(*sha256.first_chunk()?);
-    Some([(whole >> 64) as u64, whole as u64])
 }

@@ -2,7 +2,6 @@
 //!
 //! It does none of that once a write has touched the chunk, or while it sees another coordinator than the one that asks.
 
-use super::records::{Digest, Record, truncate};
 use super::rewrite::Cause;
 use super::{ScrubIo, range_of};
 use crate::auth::DigestAlg;
@@ -10,6 +9,7 @@ use crate::core::{Core, IoTag};
 use crate::io::{IoError, Output};
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
+use palisade_metadata::scrub::{Digest, Record, truncate};
 use palisade_wire::{Scrub, ScrubStep};
 
 /// The local copy of the chunk that is being compared.

@@ -1,13 +1,12 @@
 //! The coordinator's side of the comparison of one chunk: collects the digests, fetches the right copy, and sends it to the
 //! other replicas. It sends no repair once a write has touched the chunk.
 
-use super::records::{Digest, Record};
-use super::verdict::{Report, right_digest};
 use super::{Event, Outcome};
 use crate::core::Core;
 use crate::io::Output;
 use crate::types::{NodeId, NodeMask, SECTOR, VolumeNr};
 use bytes::Bytes;
+use palisade_metadata::scrub::{Digest, Record, Report, right_digest};
 use palisade_wire::{Scrub, ScrubStep};
 
 #[derive(Clone, Debug)]

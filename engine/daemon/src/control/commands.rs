@@ -185,6 +185,9 @@ impl Engine {
             Command::DeleteView { name, force } => self.delete_view(to, name, force),
             Command::DeleteCheckpoint { name } => self.delete_checkpoint(to, &name),
             Command::Scrub { minor, action } => self.scrub_command(to, minor, action),
+            Command::ScrubRecords { view, volume, first, count } => {
+                self.view_records(to, &view, volume, first, count)
+            }
             Command::ListViews => {
                 self.list_views(to);
                 Ok(())

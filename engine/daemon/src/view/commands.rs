@@ -16,6 +16,23 @@ impl Engine {
         self.reply(to, Reply::with(Payload::Views(list)));
     }
 
+    /// Replies with a part of a view's scrub records.
+    pub(crate) fn view_records(
+        &mut self,
+        to: ReplyTo,
+        name: &str,
+        vnr: u16,
+        first: u64,
+        count: u16,
+    ) -> Result<(), Refusal> {
+        let volume = self.views.find(name).and_then(|view| view.volumes.iter().find(|one| one.vnr.0 == vnr));
+        let volume =
+            volume.ok_or_else(|| refuse(format!("volume {vnr} has no view '{}'", name.escape_debug())))?;
+        let words = volume.scrub_records.iter().skip(first as usize).take(count.into()).copied().collect();
+        self.reply(to, Reply::with(Payload::ScrubRecords(words)));
+        Ok(())
+    }
+
     /// Carries out `view delete`.
     pub(crate) fn delete_view(&mut self, to: ReplyTo, name: String, force: bool) -> Result<(), Refusal> {
         self.check_views_idle()?;

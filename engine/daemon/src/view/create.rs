@@ -169,7 +169,9 @@ impl Engine {
         let server = Server::start(&socket, export, Arc::clone(&image), self.pool.clone())
             .map_err(|e| format!("cannot listen on {}: {e}; choose another name", socket.display()))?;
         let copier = Copier::new(self.id()).map_err(|e| format!("cannot create an event descriptor: {e}"))?;
-        Ok(Volume { vnr, image, copier, server, device: None })
+        let scrub_records =
+            self.core.as_ref().map(|core| core.scrub_records(vnr).to_vec()).unwrap_or_default();
+        Ok(Volume { vnr, image, scrub_records, copier, server, device: None })
     }
 
     /// Creates the devices of a new view, and replies. If that fails, the view and its checkpoint are removed.

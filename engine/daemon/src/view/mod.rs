@@ -55,6 +55,8 @@ struct View {
 struct Volume {
     vnr: VolumeNr,
     image: Arc<Image>,
+    /// A copy, because the live records describe later data.
+    scrub_records: Vec<u64>,
     copier: Copier,
     server: nbd::Server,
     device: Option<Arc<Device>>,

@@ -1,14 +1,48 @@
 //! Which content of a chunk is right. If the copies and the records contradict each other, none is.
+//!
+//! Scrubs, backups and restores of snapshots all decide by this rule.
 
-use super::records::{Digest, Record};
-use crate::types::NodeId;
+use palisade_roster::NodeId;
+
+/// A digest as it is compared between replicas.
+pub type Digest = [u64; 2];
+
+/// What one node knows about a chunk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Record(pub u64);
+
+impl Record {
+    /// It was never found equal, or the records were lost.
+    pub const UNKNOWN: Self = Self(0);
+    /// It was written after it was found equal.
+    pub const WRITTEN: Self = Self(1);
+    /// A resync has written to it since. It repeats any damage of its source, so it is no second witness.
+    pub const COPIED: Self = Self(2);
+
+    /// The record of this content.
+    pub fn of(digest: Digest) -> Self {
+        Self(digest[0].max(3))
+    }
+
+    /// Whether it names a content.
+    pub fn is_digest(self) -> bool {
+        self != Self::UNKNOWN && !self.is_written()
+    }
+
+    /// Whether the application or a resync has written to the chunk since.
+    pub fn is_written(self) -> bool {
+        self == Self::WRITTEN || self == Self::COPIED
+    }
+}
 
 /// What a replica has reported.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Report {
+pub struct Report {
+    /// The replica.
     pub node: NodeId,
     /// `None`: its disk failed the read.
     pub digest: Option<Digest>,
+    /// What it knew before the read.
     pub record: Record,
 }
 
@@ -26,8 +60,14 @@ impl std::fmt::Display for Report {
     }
 }
 
+/// The start of a SHA-256; `None` if it is too short to be one.
+pub fn truncate(sha256: &[u8]) -> Option<Digest> {
+    let whole = u128::from_be_bytes(*sha256.first_chunk()?);
+    Some([(whole >> 64) as u64, whole as u64])
+}
+
 /// The digest of the right content, which at least one replica has. `reports` are those of all replicas.
-pub(super) fn right_digest(reports: &[Report], trusted: Option<NodeId>, disputed: bool) -> Option<Digest> {
+pub fn right_digest(reports: &[Report], trusted: Option<NodeId>, disputed: bool) -> Option<Digest> {
     let readable = || reports.iter().filter_map(|report| report.digest);
     let recorded = || reports.iter().map(|report| report.record).filter(|record| record.is_digest());
     let fits_records = |digest: &Digest| recorded().all(|record| record == Record::of(*digest));
