@@ -221,8 +221,19 @@ impl Lab {
     /// # Errors
     /// Whatever `lab up` complains about.
     pub fn servers(nodes: usize, stage: &Path) -> Result<Self, Error> {
+        Self::servers_with(nodes, stage, &[])
+    }
+
+    /// The same, with more options for `lab up`.
+    ///
+    /// # Errors
+    /// Whatever `lab up` complains about.
+    pub fn servers_with(nodes: usize, stage: &Path, options: &[&str]) -> Result<Self, Error> {
         let (lab, nodes, stage) = (Self::named(), nodes.to_string(), stage.display().to_string());
-        lab.order("up", &["--servers", "-n", &nodes, "--stage", &stage, "--disk-size", "64M"])?;
+        lab.order(
+            "up",
+            &[&["--servers", "-n", &nodes, "--stage", &stage, "--disk-size", "64M"], options].concat(),
+        )?;
         Ok(lab)
     }
 

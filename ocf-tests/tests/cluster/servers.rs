@@ -89,6 +89,18 @@ pub fn interrupt(lab: &Lab, node: &str, command: &str, step: &str) {
     assert!(!running.wait().unwrap().success());
 }
 
+/// Damages one MiB of a file in the pool, as a disk would.
+pub fn rot(lab: &Lab, node: &str, file: &str, mib: u64) {
+    let at = mib * 256;
+    succeeds(
+        lab,
+        node,
+        &format!(
+            "dd if=/dev/urandom of=/var/lib/volumes/{file} bs=4k seek={at} count=1 conv=notrunc,nocreat oflag=direct"
+        ),
+    );
+}
+
 /// Waits until a node has booted.
 pub fn booted(lab: &Lab, node: &str) {
     lab.order("wait", &["--ssh", node]).unwrap();

@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    LOOP_DEVICES, NODES, SHORT_TIMEOUTS, fails, healthy, interrupt, power_on, shell, shows, some_servers,
-    succeeds, until,
+    LOOP_DEVICES, NODES, SHORT_TIMEOUTS, fails, healthy, interrupt, power_on, rot, shell, shows,
+    some_servers, succeeds, until,
 };
 use palisade_ocf_tests::{Lab, Turn};
 use serde_json::Value;
@@ -119,6 +119,32 @@ fn a_snapshot_is_taken_mounted_restored_and_deleted() {
     restore_in_place(&lab);
     untagged(&lab);
     delete(&lab);
+    damaged(&lab);
+}
+
+fn damaged(lab: &Lab) {
+    succeeds(
+        lab,
+        "alice",
+        "palisade volume create db --size 12M --on alice,bob,charlie && palisade volume snapshot db one",
+    );
+    let good = digest(lab, "bob", "db.one");
+    rot(lab, "alice", "db.one", 5);
+    let output = snapshots(lab, "alice", "restore db one --yes");
+    assert!(output.contains("alice: the snapshot is damaged in 1 MiB (at MiB 5)"), "{output}");
+    assert_eq!(digest(lab, "alice", "db"), good);
+    // Two copies have no majority.
+    succeeds(lab, "charlie", "rm /var/lib/volumes/db.one");
+    for how in ["--yes", "--as copy"] {
+        refused(
+            lab,
+            "alice",
+            &format!("restore db one {how}"),
+            "on alice and bob differ in 1 MiB (at MiB 5)",
+        );
+    }
+    assert!(snapshots(lab, "alice", "restore db one --yes --from bob").contains("not compared"));
+    assert_eq!(digest(lab, "alice", "db"), good);
 }
 
 fn take_with_hook(lab: &Lab) {

@@ -32,9 +32,13 @@ pub fn of_backup(name: &str, summary: &Summary) -> Option<Problem> {
     );
     let create = format!("palisade backup create {name}");
     let (short, text, remedy) = match (&summary.error, &summary.verify_error) {
+        _ if let Some(advice) = &summary.damage => (
+            "backup damaged",
+            format!("{}: {advice}. {last}", summary.repository),
+            vec![format!("palisade backup list {name}")],
+        ),
         (None, Some(why)) => {
-            let verify =
-                format!("palisade backup verify {name} --all   # after the repair; it clears this warning");
+            let verify = format!("palisade backup verify {name} --all   # a success clears this warning");
             (
                 "backup verify failed",
                 format!("The last verify of the backups has failed: {why}."),
@@ -47,6 +51,10 @@ pub fn of_backup(name: &str, summary: &Summary) -> Option<Problem> {
         _ if summary.is_overdue() => {
             let timer = "systemctl status 'palisade-backups*'".to_owned();
             ("backup overdue", format!("The schedule has missed a backup. {last}"), vec![timer, create])
+        }
+        _ if let Some(why) = &summary.retention_error => {
+            let journal = "journalctl -u 'palisade-backups*'".to_owned();
+            ("backup retention failed", format!("Expired backups cannot be deleted: {why}."), vec![journal])
         }
         _ => return None,
     };

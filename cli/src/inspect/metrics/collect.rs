@@ -151,9 +151,11 @@ fn backups(metrics: &mut Metrics, all: &[Public]) {
     let help = "Unix time of the data in the last good backup; 0 if there is none.";
     of.gauge("palisade_backup_last_success_timestamp_seconds", help, |b| b.last_success.unwrap_or(0) as f64);
     of.is("palisade_backup_failed", "Whether the last attempt to back up has failed.", |b| b.is_failing);
-    of.is("palisade_backup_verify_failed", "Whether the last verify of the backups has failed.", |b| {
-        b.is_damaged
-    });
+    of.is(
+        "palisade_backup_verify_failed",
+        "Whether a backup is damaged, or the last verify has failed.",
+        |b| b.is_damaged,
+    );
     let scheduled = all.iter().filter_map(|b| Some((vec![("name", b.volume.clone())], b.deadline? as f64)));
     let help = "Unix time after which the scheduled backup is overdue.";
     metrics.add(Kind::Gauge, "palisade_backup_deadline_timestamp_seconds", help, scheduled);

@@ -130,7 +130,8 @@ fn backups(volumes: &[Volume], limit: usize) -> Option<String> {
     let seconds = |seconds| human::duration(Duration::from_secs(seconds));
     let row = |(name, backup): &(&String, &record::Summary)| {
         let ago = |time: u64| format!("{} ago", seconds(unix_seconds().saturating_sub(time)));
-        let last = backup.last_success.map_or_else(|| "none".to_owned(), ago);
+        let note = if backup.proven { "" } else { ", unproven" };
+        let last = backup.last_success.map_or_else(|| "none".to_owned(), |time| ago(time) + note);
         [
             (*name).clone(),
             last,

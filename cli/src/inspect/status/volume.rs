@@ -429,7 +429,8 @@ impl Volume {
         let mut problems: Vec<NodeProblem> = problems.collect();
         // A node that was down has missed the later attempts.
         let backups = reports.iter().filter_map(|report| Some((own(report), report.backup.as_ref()?)));
-        let backup = backups.max_by_key(|(_, backup)| (backup.last_attempt, backup.last_verify));
+        let backup = backups
+            .max_by_key(|(_, backup)| (backup.last_attempt, backup.last_verify, backup.damage_revision));
         problems.extend(backup.and_then(|(node, backup)| {
             Some(NodeProblem { node: node.to_owned(), problem: schedules::of_backup(&name, backup)? })
         }));

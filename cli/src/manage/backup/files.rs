@@ -8,28 +8,37 @@ use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_os::child::{self, NO_TIMEOUT};
 use palisade_os::file::failed;
 use palisade_os::lock::{Lock, LockError};
+use rangemap::RangeSet;
 
+use super::catalog::Backup;
 use super::fuse::{Data, Mounted};
 use super::image::Image;
-use super::list::Backup;
 use super::pieces::{self, Pieces};
 use super::repository::Repository;
 use super::runtime_dir;
 use crate::manage::errors::Errors;
 use crate::manage::remote::node::{filesystem, tool};
+use crate::manage::volume::digest;
 use crate::progress::Progress;
 
 /// A loop device writes whole sectors.
 const SECTOR_BYTES: usize = 512;
 
-pub fn restore(repository: &Repository, backup: &Backup, paths: &[PathBuf], to: &Path) -> Result<()> {
+/// Returns the damaged bytes of the backup that were read.
+pub fn restore(
+    repository: &Repository,
+    backup: &Backup,
+    paths: &[PathBuf],
+    to: &Path,
+    allows_damage: bool,
+) -> Result<RangeSet<u64>> {
     let to = std::path::absolute(to).context("invalid --to")?;
     ensure!(is_empty(&to), "{} is not an empty directory; choose an empty or new one", to.display());
     let work = runtime_dir().join(".files");
@@ -44,27 +53,35 @@ pub fn restore(repository: &Repository, backup: &Backup, paths: &[PathBuf], to: 
     unmount(&root);
 
     let writes = tempfile::tempfile_in("/var/tmp").context("cannot create a file in /var/tmp")?;
-    let overlay = Overlay { image: Image::open(repository, backup)?, writes, sectors: BTreeMap::new() };
+    let overlay =
+        Overlay { image: Image::open(repository, backup, allows_damage)?, writes, sectors: BTreeMap::new() };
+    let overlay = Arc::new(Mutex::new(overlay));
     let whole = Pieces { bytes: backup.size, piece_bytes: backup.size.max(1) };
-    let mounted = Mounted::new(&image, whole, Vec::new(), Mutex::new(overlay))?;
+    let mounted = Mounted::new(&image, whole, Arc::clone(&overlay))?;
     mounted.state.release_reads();
     let progress = Progress::lasting(format!("{}: copying files", backup.volume));
     let copying = mount(&image.join(pieces::path(0)), &root).and_then(|()| start_copy(&root, paths, &to));
     // From here on, the mounts end with cp.
     unmount(&root);
-    let state = std::sync::Arc::clone(&mounted.state);
+    let state = Arc::clone(&mounted.state);
     drop(mounted);
     let copied = copying.and_then(|cp| Ok(cp.finish(NO_TIMEOUT)?.checked("cp")?));
     drop(progress);
     let mut reasons: Errors = state.failure.get().map(|why| anyhow!("{why}")).into_iter().collect();
-    reasons.ok(copied);
+    let damaged = overlay.lock().unwrap_or_else(PoisonError::into_inner).image.damaged.clone();
+    if reasons.ok(copied).is_none() && allows_damage && !damaged.is_empty() {
+        reasons.push(anyhow!(
+            "the backup is damaged in {}; restore it with --as, and repair its file system",
+            digest::describe(&damaged)
+        ));
+    }
     if !reasons.is_empty() && !is_empty(&to) {
         reasons.push(anyhow!("the files in {} are incomplete", to.display()));
     }
     reasons.check()?;
     tool::run_to_end("sync", &["-f", "--", &to.to_string_lossy()])?;
     println!("{}: copied from backup {} to {}", backup.volume, backup.id, to.display());
-    Ok(())
+    Ok(damaged)
 }
 
 /// Also true if it does not exist.
@@ -144,7 +161,7 @@ struct Overlay {
     sectors: BTreeMap<u64, u64>,
 }
 
-impl Data for Mutex<Overlay> {
+impl Data for Arc<Mutex<Overlay>> {
     fn read(&self, data: &mut [u8], at: u64) -> Result<()> {
         let mut overlay = self.lock().unwrap_or_else(PoisonError::into_inner);
         overlay.image.read_at(data, at)?;

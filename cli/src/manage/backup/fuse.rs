@@ -20,10 +20,10 @@ use fuser::{
     SessionACL, WriteFlags,
 };
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use palisade_metadata::scrub::Digest;
 use palisade_os::file::failed;
 
 use super::pieces::{self, PER_DIRECTORY, Pieces};
-use super::stamps::Moment;
 use crate::drbd_tools::client::served::attributes;
 
 /// Nothing but the data ever changes.
@@ -36,6 +36,12 @@ const FIRST_PIECE: u64 = 1 << 32;
 /// The data of the image.
 pub trait Data: Send + Sync + 'static {
     fn read(&self, data: &mut [u8], at: u64) -> Result<()>;
+
+    /// Shown as the times of the piece. Equal times then mean equal data, so restic may skip such a piece, whichever
+    /// backup it compares with.
+    fn digest(&self, _piece: u64) -> Digest {
+        Digest::default()
+    }
 
     fn write(&self, _data: &[u8], _at: u64) -> Result<()> {
         bail!("the image is read-only")
@@ -61,7 +67,7 @@ pub struct State {
 
 impl Mounted {
     /// The caller has a lock for `at`, so a mount that is found there was left by a process that was killed.
-    pub fn new(at: &Path, pieces: Pieces, stamps: Vec<Moment>, data: impl Data) -> Result<Self> {
+    pub fn new(at: &Path, pieces: Pieces, data: impl Data) -> Result<Self> {
         detach(at);
         DirBuilder::new().recursive(true).mode(0o700).create(at).map_err(failed("create", at))?;
         let device = File::options().read(true).write(true).open("/dev/fuse");
@@ -74,7 +80,7 @@ impl Mounted {
         let mounted = Self { at: at.to_owned(), state: Arc::clone(&state) };
         let mut config = Config::default();
         config.n_threads = Some(THREADS);
-        let files = Files { pieces, stamps, data, state };
+        let files = Files { pieces, data, state };
         let session = Session::from_fd(files, device.into(), SessionACL::Owner, config);
         let started = session.and_then(|session| std::thread::Builder::new().spawn(move || session.run()));
         started.map(|_| mounted).context("cannot start the FUSE server")
@@ -107,7 +113,6 @@ pub fn detach(at: &Path) {
 
 struct Files<D> {
     pieces: Pieces,
-    stamps: Vec<Moment>,
     data: D,
     state: Arc<State>,
 }
@@ -137,7 +142,7 @@ impl Node {
     }
 }
 
-impl<D> Files<D> {
+impl<D: Data> Files<D> {
     /// The numbers of a directory's entries, and what they are.
     fn children(&self, parent: INodeNo) -> (Range<u64>, fn(u64) -> Node) {
         let count = self.pieces.count();
@@ -155,10 +160,11 @@ impl<D> Files<D> {
             Node::Directory(n) => directory(n + 2),
             Node::Piece(n) => {
                 let Range { start, end } = self.pieces.range(n);
-                let stamp = self.stamps.get(n as usize).copied().unwrap_or_default();
-                let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(stamp);
+                // 60 bits each. That is a date before 2007, and so never one of an earlier release, which used the clock.
+                let [mtime, ctime] =
+                    self.data.digest(n).map(|half| SystemTime::UNIX_EPOCH + Duration::from_nanos(half >> 4));
                 let file = attributes(INodeNo(FIRST_PIECE + n), FileType::RegularFile, 0o600, end - start);
-                FileAttr { atime: time, mtime: time, ctime: time, ..file }
+                FileAttr { atime: mtime, mtime, ctime, ..file }
             }
         }
     }

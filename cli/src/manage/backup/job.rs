@@ -1,32 +1,40 @@
 //! One replica's part in a backup: a view and a checkpoint of the same moment. The view ends with the session.
 
+use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use palisade_control::{Command, NewView, Payload, ViewList};
-use palisade_export::nbd::{CONTEXT_DIRTY_BITMAP, Client};
+use palisade_metadata::scrub::Digest;
 use palisade_os::lock::{Lock, LockError};
 
+use super::ledger::{Known, Ledger, Moment};
+use super::proof::Verdict;
 use super::runtime_dir;
-use super::stamps::{Moment, Stamps};
-use super::upload::{Order, Progress, Source, Upload};
+use super::source::Source;
+use super::upload::{Order, Upload};
 use crate::manage::remote::node::intent::Store;
 use crate::manage::remote::node::tool;
 use crate::manage::view::call;
-use crate::manage::volume::volume_bytes;
+use crate::manage::volume::{digest, volume_bytes};
 
-const STAMPS: Store = Store("/var/lib/palisade/backups/stamps");
+/// A file of an earlier release has no digests, and counts as none: what it vouches for was never compared.
+const LEDGERS: Store = Store("/var/lib/palisade/backups/stamps");
 
 /// The view and the checkpoint are named by this and their moment.
 const PREFIX: &str = "palisade-backup-";
 
 pub struct Job {
-    source: Source,
+    pub source: Arc<Source>,
     moment: Moment,
-    bytes: u64,
-    /// The stored stamps, if the engine has their checkpoint.
-    previous: Option<Stamps>,
+    /// That of the previous backup, until the changes since then are marked in it.
+    ledger: Ledger,
+    /// The moment of the previous checkpoint.
+    previous: Option<Moment>,
+    /// Of the pieces that are decided.
+    digests: Vec<Digest>,
     upload: Option<Upload>,
     _lock: Lock,
 }
@@ -34,8 +42,8 @@ pub struct Job {
 impl Job {
     pub fn begin(name: String, moment: Moment, scratch: Option<PathBuf>) -> Result<Self> {
         let lock = take_lock(&name)?;
-        let stored: Option<Stamps> = STAMPS.read(&name).ok().flatten();
-        let has_checkpoint = remove_leftovers(&name, stored.as_ref().map(|stamps| stamps.moment))?;
+        let stored: Option<Ledger> = LEDGERS.read(&name).ok().flatten();
+        let has_checkpoint = remove_leftovers(&name, stored.as_ref().map(|ledger| ledger.moment))?;
         let previous = stored.filter(|_| has_checkpoint);
         let view = label(moment);
         let request = NewView {
@@ -45,7 +53,7 @@ impl Job {
             max_size: tool::state(&name)?.as_ref().map_or(0, volume_bytes).saturating_mul(2),
             device: false,
             checkpoint: Some(view.clone()),
-            since: previous.as_ref().map(|stamps| label(stamps.moment)),
+            since: previous.as_ref().map(|ledger| label(ledger.moment)),
         };
         // The engine names the option of 'palisade view'.
         let created = call(&name, Command::CreateView(request));
@@ -55,42 +63,69 @@ impl Job {
             bail!("{name}: unexpected reply from the engine");
         };
         let volume = status.volumes.first().context("the view has no volume")?;
-        let source = Source { name, view, socket: volume.socket.clone() };
-        let job = Self { source, moment, bytes: volume.size, previous, upload: None, _lock: lock };
+        let job = Self {
+            source: Arc::new(Source::new(name, view, volume)),
+            moment,
+            previous: previous.as_ref().map(|ledger| ledger.moment),
+            ledger: previous
+                .filter(|ledger| ledger.fits(volume.size))
+                .unwrap_or_else(|| Ledger::untracked(moment, volume.size)),
+            digests: Vec::new(),
+            upload: None,
+            _lock: lock,
+        };
         ensure!(status.volumes.len() == 1, "a resource with several volumes needs 'palisade view'");
         Ok(job)
     }
 
-    pub fn changes(&self) -> Result<Option<Stamps>> {
-        let Some(previous) = self.previous.as_ref().filter(|stamps| stamps.pieces.bytes == self.bytes) else {
-            return Ok(None);
-        };
-        let context = format!("{CONTEXT_DIRTY_BITMAP}{}", label(previous.moment));
-        let mut stamps = Stamps { moment: self.moment, ..previous.clone() };
-        Client::connect(&self.source.socket, Some(&context))
-            .and_then(|mut client| client.dirty(|bytes| stamps.mark(&bytes)))
-            .context("cannot read the changed blocks")?;
-        Ok(Some(stamps))
+    /// The ledger as of the view. [`Self::begin`] leaves this work for later, because the application waits for it.
+    fn ledger(&mut self) -> Result<&mut Ledger> {
+        if self.ledger.moment != self.moment {
+            self.source.changes(&label(self.ledger.moment), |bytes| self.ledger.mark_changed(&bytes))?;
+            self.ledger.moment = self.moment;
+        }
+        Ok(&mut self.ledger)
     }
 
-    /// Returns the job if it continues.
-    pub fn commit(mut self, stamps: Stamps, order: Option<Order>) -> Result<Option<Self>> {
-        let name = &self.source.name;
-        ensure!(
-            stamps.moment == self.moment && stamps.pieces.bytes == self.bytes,
-            "the replicas differ in size"
-        );
-        STAMPS.write(name, &stamps)?;
+    pub fn recall(&mut self, pieces: Range<u64>) -> Result<Vec<Known>> {
+        // A second comparison replaces an upload that cannot finish.
+        self.upload = None;
+        let (records, ledger) = (self.source.scrub_records(pieces.clone())?, self.ledger()?);
+        Ok(pieces.zip(records).map(|(piece, record)| ledger.recall(piece, record)).collect())
+    }
+
+    /// `None` for a piece that the disk cannot read.
+    pub fn digest(&self, pieces: &[u64]) -> Result<Vec<Option<Digest>>> {
+        let of =
+            |piece: &u64| Ok(self.source.read(self.source.pieces.range(*piece))?.as_deref().map(digest::of));
+        pieces.iter().map(of).collect()
+    }
+
+    pub fn enter(&mut self, first: u64, verdicts: &[Verdict], is_alone: bool) -> Result<()> {
+        self.digests.truncate(first as usize);
+        self.digests.extend(verdicts.iter().map(|verdict| verdict.digest));
+        let ledger = self.ledger()?;
+        verdicts.iter().zip(first..).try_for_each(|(verdict, piece)| ledger.enter(piece, *verdict, is_alone))
+    }
+
+    pub fn save_ledger(&mut self) -> Result<()> {
+        let name = self.source.name.clone();
+        ensure!(self.digests.len() as u64 == self.source.pieces.count(), "the replicas differ in size");
+        LEDGERS.write(&name, self.ledger()?)?;
         if let Some(previous) = self.previous.take() {
             // Otherwise the next backup removes it.
-            let _ = call(name, Command::DeleteCheckpoint { name: label(previous.moment) });
+            let _ = call(&name, Command::DeleteCheckpoint { name: label(previous) });
         }
-        self.upload = order.map(|order| Upload::start(self.source.clone(), stamps, order)).transpose()?;
-        Ok(self.upload.is_some().then_some(self))
+        Ok(())
     }
 
-    pub fn wait(&mut self) -> Result<Progress> {
-        self.upload.as_mut().context("this node uploads nothing")?.wait()
+    pub fn start_upload(&mut self, order: Order) -> Result<()> {
+        self.upload = Some(Upload::start(&self.source, self.moment, self.digests.clone(), order)?);
+        Ok(())
+    }
+
+    pub fn upload(&mut self) -> Result<&mut Upload> {
+        self.upload.as_mut().context("this node uploads nothing")
     }
 }
 
@@ -105,13 +140,13 @@ pub fn is_running(name: &str) -> bool {
     matches!(Lock::take(&lock_path(name), Duration::ZERO), Err(LockError::Held { .. }))
 }
 
-/// Removes the stamps and the checkpoint of a volume. Its next backup reads everything.
+/// Removes the ledger and the checkpoint of a volume. Its next backup reads everything.
 pub fn stop_tracking(name: &str) -> Result<()> {
-    if STAMPS.has(name) && !is_running(name) {
+    if LEDGERS.has(name) && !is_running(name) {
         // An engine that is down keeps the checkpoint until the next backup.
         let _ = remove_leftovers(name, None);
     }
-    STAMPS.remove(name)
+    LEDGERS.remove(name)
 }
 
 fn lock_path(name: &str) -> PathBuf {

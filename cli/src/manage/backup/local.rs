@@ -1,41 +1,114 @@
 //! The part of `palisade backup` that runs on each node.
 
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 
 use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use palisade_control::{Command, ScrubAction};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, to_value};
 
+use super::damage::{self, Damage};
+use super::identity::{self, Ids};
 use super::job::{self, Job};
+use super::ledger::Moment;
+use super::mount::Mount;
+use super::proof::Verdict;
 use super::record::{self, Record};
 use super::repository::Repository;
 use super::settings::{self, Settings};
-use super::stamps::{Moment, Stamps};
-use super::{restic, upload};
+use super::{repair, restic, upload};
 use crate::manage::remote::message;
 use crate::manage::remote::node::filesystem;
+use crate::manage::view::call;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Task {
     /// Answer: the [`State`] of a volume.
-    Inspect { name: String },
-    /// Answer: the ID of the repository.
-    Open { repository: Repository, may_create: bool },
+    Inspect {
+        name: String,
+    },
+    /// Checks that backups can be read here. Answer: the ID of the repository.
+    Open {
+        repository: Repository,
+        may_create: bool,
+    },
     /// Fails if a directory is on the volume itself, or has to exist and does not.
-    CheckDirectory { name: String, path: PathBuf, must_exist: bool },
+    CheckDirectory {
+        name: String,
+        path: PathBuf,
+        must_exist: bool,
+    },
+    /// Adds to the identity of a volume.
+    Identify {
+        name: String,
+        ids: Ids,
+    },
     /// Creates a view and a checkpoint.
-    Begin { name: String, moment: Moment, scratch: Option<PathBuf> },
-    /// Answer: the [`Stamps`] of that moment, unless this node has lost track of the changes.
-    Changes,
-    /// Stores the stamps. The view stays only for an upload.
-    Commit { stamps: Stamps, upload: Option<upload::Order> },
+    CreateView {
+        name: String,
+        moment: Moment,
+        scratch: Option<PathBuf>,
+    },
+    /// Answer: what is [`super::ledger::Known`] about each piece.
+    Recall {
+        pieces: Range<u64>,
+    },
+    /// Answer: the digest of each piece, if the disk can read it.
+    Digest {
+        pieces: Vec<u64>,
+    },
+    /// Adds to the ledger.
+    Enter {
+        first: u64,
+        verdicts: Vec<Verdict>,
+        is_alone: bool,
+    },
+    SaveLedger,
+    Upload(upload::Order),
     /// Waits a moment for the upload. Answer: its [`upload::Progress`].
     Wait,
+    /// Answer: these [`Bytes`] of the view.
+    Read {
+        bytes: Range<u64>,
+    },
+    /// A part of the piece that the upload needs.
+    Supply(Bytes),
+    /// Stops the upload, and deletes the view.
+    DeleteView,
+    StartScrub {
+        name: String,
+        minor: u32,
+    },
+    /// Adopts the copy if it is newer. Answer: this node's [`Damage`].
+    Damage {
+        repository_id: String,
+        damage: Damage,
+    },
+    /// Starts [`repair::repair`].
+    Repair {
+        repository: Repository,
+    },
+    /// Starts [`repair::assess`], also for this backup.
+    Assess {
+        repository: Repository,
+        id: String,
+    },
+    /// Waits a moment for one of those. Answer: whether it has finished.
+    AwaitRepair,
     /// Adds to the node's record.
-    Record { name: String, record: Record },
+    Record {
+        name: String,
+        record: Record,
+    },
     /// Deletes the expired backups. Answer: their IDs.
-    Expire { name: String, prune: bool },
+    Expire {
+        name: String,
+        prune: bool,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,6 +116,34 @@ pub struct State {
     pub settings: Option<(Settings, Record)>,
     /// The node is reading the volume for a backup.
     pub is_running: bool,
+    /// `None` from an earlier release, which cannot compare its view.
+    pub ids: Option<Ids>,
+}
+
+/// Data in a task or an answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Bytes(pub Vec<u8>);
+
+/// What a session holds.
+#[derive(Default)]
+pub struct Held {
+    job: Option<Job>,
+    repair: Option<Receiver<Result<()>>>,
+}
+
+impl From<Bytes> for String {
+    fn from(Bytes(data): Bytes) -> Self {
+        BASE64_STANDARD.encode(data)
+    }
+}
+
+impl TryFrom<String> for Bytes {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        BASE64_STANDARD.decode(text).map(Self)
+    }
 }
 
 impl From<Task> for message::Task {
@@ -51,36 +152,84 @@ impl From<Task> for message::Task {
     }
 }
 
-/// `job` belongs to the session.
-pub fn execute(task: Task, job: &mut Option<Job>) -> Result<Value> {
-    const NO_JOB: &str = "no backup has begun";
-    Ok(match task {
-        Task::Inspect { name } => {
-            let settings = settings::read(&name)?.map(|settings| (settings.clone(), record::read(&settings)));
-            serde_json::to_value(State { settings, is_running: job::is_running(&name) })
+impl Held {
+    pub fn execute(&mut self, task: Task) -> Result<Value> {
+        Ok(match task {
+            Task::Inspect { name } => {
+                let settings =
+                    settings::read(&name)?.map(|settings| (settings.clone(), record::read(&settings)));
+                to_value(State {
+                    settings,
+                    is_running: job::is_running(&name),
+                    ids: Some(identity::read(&name)),
+                })
+            }
+            Task::Open { repository, may_create } => {
+                let id = restic::open(&repository, may_create)?;
+                Mount::open(&repository).context("backups could not be restored on this node")?;
+                to_value(id)
+            }
+            Task::CheckDirectory { name, path, must_exist } => {
+                to_value(check_directory(&name, &path, must_exist)?)
+            }
+            Task::Identify { name, ids } => to_value(identity::add(&name, &ids)?),
+            Task::CreateView { name, moment, scratch } => {
+                self.job = Some(Job::begin(name, moment, scratch)?);
+                Ok(Value::Null)
+            }
+            Task::Recall { pieces } => to_value(self.job()?.recall(pieces)?),
+            Task::Digest { pieces } => to_value(self.job()?.digest(&pieces)?),
+            Task::Enter { first, verdicts, is_alone } => {
+                to_value(self.job()?.enter(first, &verdicts, is_alone)?)
+            }
+            Task::SaveLedger => to_value(self.job()?.save_ledger()?),
+            Task::Upload(order) => to_value(self.job()?.start_upload(order)?),
+            Task::Wait => to_value(self.job()?.upload()?.wait()?),
+            Task::Read { bytes } => {
+                to_value(Bytes(self.job()?.source.read(bytes)?.context("cannot read the disk")?))
+            }
+            Task::Supply(Bytes(part)) => to_value(self.job()?.upload()?.supply(&part)?),
+            Task::DeleteView => {
+                self.job = None;
+                Ok(Value::Null)
+            }
+            Task::StartScrub { name, minor } => {
+                to_value(call(&name, Command::Scrub { minor, action: ScrubAction::Start }).map(drop)?)
+            }
+            Task::Damage { repository_id, damage } => {
+                damage::merge(&repository_id, damage)?;
+                to_value(damage::read(&repository_id))
+            }
+            Task::Repair { repository } => to_value(self.start(move || repair::repair(&repository))?),
+            Task::Assess { repository, id } => {
+                to_value(self.start(move || repair::assess(&repository, |backup| backup.id == id).map(drop))?)
+            }
+            Task::AwaitRepair => to_value(self.await_repair()?),
+            Task::Record { name, record } => to_value(record::update(&name, record)?),
+            Task::Expire { name, prune } => to_value(super::forget::expire(&name, prune)?),
+        }?)
+    }
+
+    fn job(&mut self) -> Result<&mut Job> {
+        self.job.as_mut().context("no backup has begun")
+    }
+
+    /// On a thread, so that the session can end meanwhile. Its restic ends with the process.
+    fn start(&mut self, work: impl FnOnce() -> Result<()> + Send + 'static) -> Result<()> {
+        let (sender, result) = mpsc::channel();
+        self.repair = Some(result);
+        std::thread::Builder::new()
+            .spawn(move || sender.send(work()))
+            .map(drop)
+            .context("cannot start a thread")
+    }
+
+    fn await_repair(&self) -> Result<bool> {
+        match self.repair.as_ref().context("no repair has begun")?.recv_timeout(upload::STEP_DURATION) {
+            Err(RecvTimeoutError::Timeout) => Ok(false),
+            result => result?.map(|()| true),
         }
-        Task::Open { repository, may_create } => serde_json::to_value(restic::open(&repository, may_create)?),
-        Task::CheckDirectory { name, path, must_exist } => {
-            serde_json::to_value(check_directory(&name, &path, must_exist)?)
-        }
-        Task::Begin { name, moment, scratch } => {
-            *job = Some(Job::begin(name, moment, scratch)?);
-            Ok(Value::Null)
-        }
-        Task::Changes => serde_json::to_value(job.as_ref().context(NO_JOB)?.changes()?),
-        Task::Commit { stamps, upload } => {
-            *job = job.take().context(NO_JOB)?.commit(stamps, upload)?;
-            Ok(Value::Null)
-        }
-        Task::Wait => {
-            let mut running = job.take().context(NO_JOB)?;
-            let progress = running.wait()?;
-            *job = matches!(progress, upload::Progress::At { .. }).then_some(running);
-            serde_json::to_value(progress)
-        }
-        Task::Record { name, record } => serde_json::to_value(record::update(&name, record)?),
-        Task::Expire { name, prune } => serde_json::to_value(super::forget::expire(&name, prune)?),
-    }?)
+    }
 }
 
 fn check_directory(name: &str, path: &Path, must_exist: bool) -> Result<()> {
@@ -101,5 +250,6 @@ fn check_directory(name: &str, path: &Path, must_exist: bool) -> Result<()> {
 pub fn forget(name: &str) -> Result<()> {
     settings::store(name, None)?;
     job::stop_tracking(name)?;
+    identity::remove(name)?;
     record::remove(name)
 }

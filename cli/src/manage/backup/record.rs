@@ -4,6 +4,8 @@ use anyhow::Result;
 use palisade_os::clock::unix_seconds;
 use serde::{Deserialize, Serialize};
 
+use super::catalog::{Backup, State};
+use super::damage;
 use super::settings::{self, Settings};
 use crate::manage::remote::node::intent::Store;
 
@@ -14,6 +16,9 @@ const PUBLIC: Store = Store("/var/lib/palisade/backups/metrics");
 /// A backup is overdue after two intervals and this.
 const GRACE_SECONDS: u64 = 600;
 
+/// Retention often finds a shared repository locked, so it is a problem only if it has not freed space for this long.
+const RETENTION_GRACE_SECONDS: u64 = 2 * 86_400;
+
 /// Times are in seconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -22,7 +27,10 @@ pub struct Record {
     pub success: Option<Success>,
     /// The last one that failed, however long ago.
     pub failure: Option<Failure>,
-    pub verification: Option<Verification>,
+    /// The last `palisade backup verify` that could open the repository.
+    pub verification: Option<Outcome>,
+    /// The last attempt to delete expired backups.
+    pub retention: Option<Outcome>,
     /// The time of the last backup that the schedule has created.
     pub scheduled: u64,
     pub pruned: u64,
@@ -35,6 +43,8 @@ pub struct Success {
     pub revision: u32,
     /// Of the data in the newest backup; `None` if all were deleted.
     pub time: Option<u64>,
+    #[serde(default)]
+    pub is_proven: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,9 +55,8 @@ pub struct Failure {
     pub error: String,
 }
 
-/// The last `palisade backup verify` that could open the repository.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Verification {
+pub struct Outcome {
     pub ended_ms: u64,
     pub error: Option<String>,
 }
@@ -61,14 +70,24 @@ pub struct Summary {
     pub interval: Option<u64>,
     /// The time of the data in the last good backup.
     pub last_success: Option<u64>,
+    /// All data of that backup is known to have been compared.
+    #[serde(default)]
+    pub proven: bool,
     /// When the last attempt ended.
     pub last_attempt: Option<u64>,
     /// Why it failed.
     pub error: Option<String>,
     /// When the last verify ended.
     pub last_verify: Option<u64>,
-    /// Why it failed.
+    /// Why it failed, or else `damage`.
     pub verify_error: Option<String>,
+    /// What is damaged, and what to do.
+    pub damage: Option<String>,
+    /// A node that was down may have an older one.
+    #[serde(default)]
+    pub damage_revision: u64,
+    /// Why expired backups have not been deleted for days.
+    pub retention_error: Option<String>,
     /// When the next good backup has to exist, if there is a schedule.
     pub deadline: Option<u64>,
 }
@@ -88,33 +107,31 @@ impl Record {
         Self { repository_id: settings.repository_id.clone(), ..Self::default() }
     }
 
-    /// Takes what is newer in another copy for the same repository. A time in the future would never be replaced.
+    /// Takes what is newer in another copy for the same repository.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
         if other.repository_id != self.repository_id {
             return self;
         }
-        let is_past = |seconds: u64| seconds <= unix_seconds() + GRACE_SECONDS;
-        let later = |times: [u64; 2]| times.into_iter().filter(|time| is_past(*time)).max().unwrap_or(0);
+        let later =
+            |times: [u64; 2]| newest(times.map(Some), |seconds| seconds.saturating_mul(1000)).unwrap_or(0);
         Self {
-            success: [self.success, other.success]
-                .into_iter()
-                .flatten()
-                .filter(|one| is_past(one.ended_ms / 1000))
-                .max(),
-            failure: [self.failure, other.failure]
-                .into_iter()
-                .flatten()
-                .filter(|one| is_past(one.ended_ms / 1000))
-                .max(),
-            verification: [self.verification, other.verification]
-                .into_iter()
-                .flatten()
-                .filter(|one| is_past(one.ended_ms / 1000))
-                .max(),
+            success: newest([self.success, other.success], |one| one.ended_ms),
+            failure: newest([self.failure, other.failure], |one| one.ended_ms),
+            verification: newest([self.verification, other.verification], |one| one.ended_ms),
+            retention: newest([self.retention, other.retention], |one| one.ended_ms),
             scheduled: later([self.scheduled, other.scheduled]),
             pruned: later([self.pruned, other.pruned]),
             repository_id: self.repository_id,
+        }
+    }
+
+    /// Replaces a last success that is gone with the newest backup that is left.
+    pub fn revise(&mut self, newest: Option<&Backup>) {
+        if let Some(success) = &mut self.success {
+            success.revision = success.revision.saturating_add(1);
+            success.time = newest.map(|backup| backup.time_ms / 1000);
+            success.is_proven = newest.is_some_and(|backup| backup.initial_state == State::Good);
         }
     }
 
@@ -127,7 +144,12 @@ impl Record {
 
     pub fn summary(&self, settings: &Settings) -> Summary {
         let interval = settings.schedule.as_ref().map(|rules| rules.every_seconds);
-        let last_success = self.success.as_ref().and_then(|good| good.time);
+        let known = damage::read(&settings.repository_id);
+        let last_success =
+            self.success.as_ref().and_then(|good| known.last_sound(&settings.volume, good.time?));
+        let damage = known.advice(&settings.volume);
+        let error_of = |last: &Option<Outcome>| last.as_ref().and_then(|last| last.error.clone());
+        let unpruned = unix_seconds().saturating_sub(self.pruned.max(settings.since));
         let ended_ms = self
             .failing()
             .map(|failure| failure.ended_ms)
@@ -137,10 +159,15 @@ impl Record {
             repository: settings.repository.location.clone(),
             interval,
             last_success,
+            proven: self.success.as_ref().is_some_and(|good| good.is_proven && good.time == last_success),
             last_attempt: ended_ms.map(|ms| ms / 1000),
             error: self.failing().map(|failure| failure.error.clone()),
             last_verify: self.verification.as_ref().map(|last| last.ended_ms / 1000),
-            verify_error: self.verification.as_ref().and_then(|last| last.error.clone()),
+            verify_error: error_of(&self.verification).or_else(|| damage.clone()),
+            damage,
+            damage_revision: known.revision,
+            retention_error: error_of(&self.retention)
+                .filter(|_| interval.is_some() && unpruned > RETENTION_GRACE_SECONDS),
             deadline: interval.map(|interval| {
                 start.saturating_add(interval.saturating_mul(2)).saturating_add(GRACE_SECONDS)
             }),
@@ -152,6 +179,11 @@ impl Summary {
     pub fn is_overdue(&self) -> bool {
         self.deadline.is_some_and(|deadline| deadline < unix_seconds())
     }
+}
+
+/// Ignores a time in the future, which would never be replaced.
+fn newest<T: Ord>(copies: [Option<T>; 2], time_ms: impl Fn(&T) -> u64) -> Option<T> {
+    copies.into_iter().flatten().filter(|one| time_ms(one) / 1000 <= unix_seconds() + GRACE_SECONDS).max()
 }
 
 /// This node's copy. One that is damaged is as good as none.

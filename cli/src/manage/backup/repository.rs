@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail, ensure};
 use palisade_conf::text::read_text;
 use palisade_os::file::failed;
 use serde::{Deserialize, Serialize};
 
-use super::settings;
+use super::{restic, settings};
 use crate::manage::volume::layout::check_name;
 
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -51,11 +52,13 @@ impl Options {
             return Ok(None);
         };
         let environment = self.env_file.as_deref().map(|path| read(path, parse_environment));
-        Ok(Some(Repository {
+        let repository = Repository {
             location: parse_location(location)?,
             password: read(password, parse_password)?,
             environment: environment.transpose()?.unwrap_or_default(),
-        }))
+        };
+        repository.check_keys(palisade_os::file::exists(Path::new("/root/.aws/credentials")))?;
+        Ok(Some(repository))
     }
 
     /// That repository, or else the one that this node uses for a volume.
@@ -66,6 +69,48 @@ impl Options {
 }
 
 impl Repository {
+    /// Its ID, as the settings have it or else as restic reports it.
+    pub fn id(&self) -> Result<String> {
+        // Each call of restic takes half a second to derive the key.
+        static BY_LOCATION: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+        let mut known = BY_LOCATION.lock().unwrap_or_else(PoisonError::into_inner);
+        let stored = || {
+            let mut here =
+                settings::all().into_iter().filter(|settings| settings.is_on(&palisade_os::hostname()));
+            here.find(|settings| settings.repository.location == self.location)
+                .map(|settings| settings.repository_id)
+        };
+        let id = known
+            .get(&self.location)
+            .cloned()
+            .or_else(stored)
+            .map_or_else(|| restic::open(self, false), Ok)?;
+        known.insert(self.location.clone(), id.clone());
+        Ok(id)
+    }
+
+    /// Without keys, restic would ask the metadata service of a cloud for them.
+    fn check_keys(&self, has_credentials_file: bool) -> Result<()> {
+        const SOURCES: [&[&str]; 6] = [
+            &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+            &["AWS_ACCESS_KEY", "AWS_SECRET_KEY"],
+            &["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"],
+            &["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"],
+            &["AWS_SHARED_CREDENTIALS_FILE"],
+            &["AWS_WEB_IDENTITY_TOKEN_FILE"],
+        ];
+        let value = |name: &str| self.environment.get(name).map_or("", String::as_str);
+        let has_keys = has_credentials_file
+            || SOURCES.iter().any(|names| names.iter().all(|name| !value(name).is_empty()));
+        ensure!(
+            !self.location.starts_with("s3:") || has_keys || value("AWS_EC2_METADATA_DISABLED") == "false",
+            "{} needs keys; add --env-file with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or with \
+             AWS_EC2_METADATA_DISABLED=false to use the role of this instance",
+            self.location
+        );
+        Ok(())
+    }
+
     pub fn directory(&self) -> Option<&Path> {
         Some(Path::new(&self.location)).filter(|path| path.is_absolute())
     }
@@ -160,6 +205,20 @@ mod tests {
         assert!(parse_location("relative").unwrap().starts_with('/'));
         for text in ["", "a\nb", "me@host:/srv", "https://host/bucket", "rest:https://me:secret@host/"] {
             assert!(!parse_location(text).unwrap_err().to_string().contains("secret"));
+        }
+    }
+
+    #[test]
+    fn s3_needs_both_keys_or_the_choice_of_a_role() {
+        let is_accepted = |location: &str, text: &str| {
+            let (location, environment) = (location.to_owned(), parse_environment(text).unwrap());
+            Repository { location, password: String::new(), environment }.check_keys(false).is_ok()
+        };
+        for text in ["", "AWS_ACCESS_KEY_ID=a", "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY="] {
+            assert!(!is_accepted("s3:host/bucket", text) && is_accepted("/srv", text), "{text}");
+        }
+        for text in ["AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b", "AWS_EC2_METADATA_DISABLED=false"] {
+            assert!(is_accepted("s3:host/bucket", text), "{text}");
         }
     }
 

@@ -3,17 +3,19 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow};
+use rangemap::RangeSet;
 
-use super::list::{self, Backup, LATEST};
+use super::catalog::Backup;
+use super::image::print_damage;
 use super::repository::{self, Repository};
-use super::settings::{self, Settings};
-use super::{files, lock_holder, record};
+use super::survey::Peers;
+use super::{Finished, files, lock_holder, settings, warn_of_state};
 use crate::manage::errors::Errors;
 use crate::manage::notice;
 use crate::manage::remote::nodes::{Nodes, is_local};
-use crate::manage::volume::load_layout;
 use crate::manage::volume::restore::{self, Check, Kind, NEW_VOLUME, Options, Request, Source, new_volume};
+use crate::manage::volume::{digest, load_layout};
 
 /// Restore a backup: in place, as a new volume, or single files
 ///
@@ -33,31 +35,65 @@ pub struct Args {
     /// Empty or new directory for the files
     #[arg(long, value_name = "DIRECTORY", requires = "file", conflicts_with_all = NEW_VOLUME, conflicts_with_all = ["abandon", "yes"])]
     to: Option<PathBuf>,
+    /// Continue past damage in the backup, list the damaged ranges, and exit with status 3
+    #[arg(long, conflicts_with = "abandon")]
+    allow_damage: bool,
     #[command(flatten)]
     repository: repository::Options,
 }
 
-pub fn run(args: &Args) -> Result<()> {
+pub fn run(args: &Args) -> Result<Finished> {
     let (name, options, holder) = (&args.name, &args.options, lock_holder("restore", &args.name));
     let request = Request { name, kind: Kind::Backup, label: &args.id, typed: &args.id, options };
     if options.abandon {
-        return restore::abandon(&request, &restore::confirm(&request, &holder)?);
+        return restore::abandon(&request, &restore::confirm(&request, &holder)?).map(|()| Finished::Fully);
     }
     let repository = args.repository.or_of(name)?;
-    let backup = list::find(&list::all(&repository, Some(name))?, name, &args.id)?;
+    let peers = Peers::of(name, &repository, &options.on)?;
+    let catalog = peers.catalog(&repository)?;
+    let backup = peers.owner.find(&catalog, &args.id)?;
     notice(&format!("{name}: found {}", backup.describe()));
-    if let Some(to) = &args.to {
-        return files::restore(&repository, &backup, &args.file, to);
+    let finished = warn_of_state(backup);
+    let result = match &args.to {
+        Some(to) => files::restore(&repository, backup, &args.file, to, args.allow_damage),
+        None => restore_volume(args, &Request { label: &backup.id, ..request }, &repository, backup),
+    };
+    peers.share_damage();
+    let damaged = result?;
+    if damaged.is_empty() {
+        return Ok(finished);
     }
-    let request = Request { label: &backup.id, ..request };
+    print_damage(name, &damaged);
+    let is_in_place = args.to.is_none() && options.new.is_none();
+    notice(&format!(
+        "warning: backup {} is damaged in {}, where {}; check the data before you use it",
+        backup.id,
+        digest::describe(&damaged),
+        if is_in_place { "the volume is unchanged" } else { "it was read as zeroes" }
+    ));
+    if args.to.is_some() {
+        notice(
+            "To find the affected files, restore them without --allow-damage, which fails for each and names it.",
+        );
+    }
+    Ok(Finished::WithDamage)
+}
+
+/// Returns the bytes that are damaged in the backup.
+fn restore_volume(
+    args: &Args,
+    request: &Request<'_>,
+    repository: &Repository,
+    backup: &Backup,
+) -> Result<RangeSet<u64>> {
+    let (name, options, holder) = (&args.name, &args.options, lock_holder("restore", &args.name));
     let original = load_layout(name);
     let Some(new) = &options.new else {
         let hint = || anyhow!("to create it from the backup, add --as {name} --on NODE,NODE");
         original.map_err(|why| Errors::from(why).and(hint()))?;
-        check_latest_is_own(args, &backup)?;
-        let view = restore::confirm(&request, &holder)?;
+        let view = restore::confirm(request, &holder)?;
         let hosts = view.replicas().names();
-        return restore::in_place(&request, &view, |check| source(args, &repository, &backup, &hosts, check));
+        return restore::in_place(request, &view, |check| source(args, repository, backup, &hosts, check));
     };
     let original = original.ok();
     let hosts = new_volume::hosts(options, new, original.as_ref())?;
@@ -66,22 +102,8 @@ pub fn run(args: &Args) -> Result<()> {
             || options.on.is_empty() && original.iter().any(|layout| layout.is_replica(host))
     };
     let replicas = hosts.iter().filter(|host| is_replica(host)).cloned().collect();
-    let source = source(args, &repository, &backup, &replicas, &|_| Ok(()))?;
-    new_volume::run(&request, new, original.as_ref(), &Nodes::connect(&hosts, &holder)?, &source)
-}
-
-/// The repository may have backups of an earlier volume with the same name.
-fn check_latest_is_own(args: &Args, backup: &Backup) -> Result<()> {
-    let settings = settings::read(&args.name)?.filter(|_| args.id == LATEST && !args.repository.is_given());
-    let is_older = |settings: &Settings| {
-        backup.time_ms / 1000 < settings.since && record::read(settings).success.is_none()
-    };
-    ensure!(
-        !settings.as_ref().is_some_and(is_older),
-        "it is older than the backup settings, and may be of an earlier volume '{}'; to restore it anyway, name its ID",
-        args.name
-    );
-    Ok(())
+    let source = source(args, repository, backup, &replicas, &|_| Ok(()))?;
+    new_volume::run(request, new, original.as_ref(), &Nodes::connect(&hosts, &holder)?, &source)
 }
 
 /// Chooses the one of `hosts` that downloads: this node if possible.
@@ -113,6 +135,7 @@ fn source(
                 bytes: backup.size,
                 is_size_known: true,
                 backup: source,
+                allows_damage: args.allow_damage,
             });
         }
     }

@@ -9,12 +9,13 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use palisade_os::clock::{unix_millis, unix_seconds};
 
-use super::create::{Attempt, describe};
+use super::attempt::Attempt;
+use super::create::describe;
 use super::local::Task;
-use super::lock_holder;
-use super::record::{self, Record};
+use super::record::{self, Outcome, Record};
 use super::settings::{self, Settings};
-use super::survey::{Survey, publish};
+use super::survey::{Survey, publish, share_damage};
+use super::{Finished, lock_holder};
 use crate::manage::errors::Errors;
 use crate::manage::notice;
 use crate::manage::remote::node::tool;
@@ -42,7 +43,7 @@ pub struct Args {
 }
 
 /// One schedule that fails does not stop the others.
-pub fn run(args: &Args) -> Result<()> {
+pub fn run(args: &Args) -> Result<Finished> {
     let mut due = settings::all();
     due.retain(|settings| {
         args.repository_id.as_ref().is_none_or(|id| settings.repository_id.starts_with(id))
@@ -52,12 +53,12 @@ pub fn run(args: &Args) -> Result<()> {
         let unit = |settings: &Settings| format!("palisade-backups@{:.8}.service", settings.repository_id);
         let start = |unit: String| tool::run("systemctl", &["start", "--no-block", "--", &unit]);
         return Errors::try_collect(BTreeSet::from_iter(due.iter().map(unit)).into_iter().map(start))
-            .map(drop);
+            .map(|_| Finished::Fully);
     }
     Errors::try_collect(
         due.iter().map(|settings| run_one(&settings.volume).with_context(|| settings.volume.clone())),
     )
-    .map(drop)
+    .map(|all| all.into_iter().fold(Finished::Fully, Ord::max))
 }
 
 /// A backup that was created by hand in this period does not count: retention would never run.
@@ -71,33 +72,42 @@ fn is_due(settings: &Settings, record: &Record) -> bool {
     })
 }
 
-fn run_one(name: &str) -> Result<()> {
+fn run_one(name: &str) -> Result<Finished> {
     let start = Instant::now();
     if !tool::state(name)?.as_ref().is_some_and(is_up_to_date) {
-        return Ok(());
+        return Ok(Finished::Fully);
     }
     // Taking the locks also delivers what this node missed while it was down.
     let view = View::lock_as(name, &[], &lock_holder("run", name))?;
-    let Survey { stored: Some(stored), running: None } = Survey::of(&view) else { return Ok(()) };
-    let (settings, known) = &stored;
+    let survey = Survey::of(&view);
+    let Survey { stored: Some((settings, known)), running: None, .. } = &survey else {
+        return Ok(Finished::Fully);
+    };
     if !is_due(settings, known) {
-        return record::update(name, known.clone());
+        return record::update(name, known.clone()).map(|()| Finished::Fully);
     }
     let schedule = settings.schedule.as_ref().map(|rules| rules.id.clone());
-    let created =
-        Attempt { view: &view, stored: Some(&stored), other: None, schedule, is_full: false }.run()?;
+    let (created, finished) =
+        Attempt { view: &view, survey: &survey, other: None, schedule, is_full: false }.run()?;
     print(&describe(&created, start));
 
     let prune = unix_seconds().saturating_sub(known.pruned) >= PRUNE_INTERVAL_SECONDS;
     let task = Task::Expire { name: name.to_owned(), prune };
-    match view.nodes.get(&created.backup.node)?.request::<Vec<String>>(&task.into()) {
-        Ok(deleted) => {
-            deleted.iter().for_each(|id| println!("{name}: deleted backup {id}"));
-            if prune {
-                publish(&view, Record { pruned: unix_seconds(), ..Record::new(settings) });
-            }
-        }
-        Err(why) => notice(&format!("warning: {name}: the expired backups stay until the next run: {why:#}")),
-    }
-    Ok(())
+    let result = view.nodes.get(&created.backup.node)?.request::<Vec<String>>(&task.into());
+    result.iter().flatten().for_each(|id| println!("{name}: deleted backup {id}"));
+    let error = result.err().map(|why| format!("{why:#}"));
+    error
+        .iter()
+        .for_each(|why| notice(&format!("warning: {name}: retention continues in the next run: {why}")));
+    let pruned = if prune && error.is_none() { unix_seconds() } else { known.pruned };
+    publish(
+        &view,
+        Record {
+            pruned,
+            retention: Some(Outcome { ended_ms: unix_millis(), error }),
+            ..Record::new(settings)
+        },
+    );
+    share_damage(&view.replicas(), &settings.repository_id);
+    Ok(finished)
 }

@@ -66,6 +66,11 @@ pub fn all() -> Vec<Settings> {
     SETTINGS.all()
 }
 
+/// The settings of a volume, if `repository` is its configured one.
+pub fn using(name: &str, repository: &Repository) -> Option<Settings> {
+    read(name).ok().flatten().filter(|settings| settings.repository.location == repository.location)
+}
+
 pub fn missing(name: &str) -> Error {
     anyhow!(
         "this node has no backup settings for '{name}'; run the command on a replica after 'palisade backup setup', or add --repository and --password-file"

@@ -8,7 +8,7 @@ use palisade_os::clock::unix_seconds;
 
 use super::local::Task;
 use super::settings::Settings;
-use super::survey::{Survey, publish};
+use super::survey::{Survey, publish, share_damage};
 use super::{lock_holder, repository};
 use crate::manage::errors::Errors;
 use crate::manage::remote::nodes::is_local;
@@ -167,7 +167,12 @@ fn open_everywhere(view: &View, settings: &Settings, may_create: bool) -> Result
 
 /// Gives a new replica the settings of its volume.
 pub fn extend_to(view: &View, host: &str) -> Result<()> {
-    let Some((settings, record)) = Survey::of(view).stored else { return Ok(()) };
+    let Survey { stored, ids, .. } = Survey::of(view);
+    // Otherwise it gets them with the next backup.
+    view.replicas()
+        .survey::<()>(&Task::Identify { name: view.name().to_owned(), ids }.into(), &mut Errors::default());
+    let Some((settings, record)) = stored else { return Ok(()) };
+    share_damage(&view.replicas(), &settings.repository_id);
     if settings.is_on(host) {
         notice(&format!(
             "{host}: needs restic, and access to {}, to run backups",

@@ -1,27 +1,27 @@
 //! Has restic back up a view. It never leaves a backup that lacks a piece.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, PoisonError};
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use palisade_control::{Command, Payload};
-use palisade_export::nbd::Client;
-use palisade_os::child::Running;
+use anyhow::{Context, Result, bail, ensure};
+use palisade_metadata::scrub::Digest;
+use palisade_os::child::{Output, Running};
 use palisade_os::{Deadline, human};
 use serde::{Deserialize, Serialize};
 
-use super::fuse::{Data, Mounted};
-use super::list::{Backup, HOST};
-use super::pieces::Pieces;
+use super::catalog::{Backup, Catalog, HOST, State, short_id};
+use super::fuse::Mounted;
+use super::ledger::Moment;
+use super::locks::{self, Claim};
 use super::repository::Repository;
 use super::restic::{self, Purpose};
 use super::runtime_dir;
-use super::stamps::Stamps;
-use crate::manage::view::call;
+use super::source::{Checked, Source, Wanted};
 
-const STEP_DURATION: Duration = Duration::from_millis(500);
+pub const STEP_DURATION: Duration = Duration::from_millis(100);
 
 /// How long to wait for a restic that has the repository for itself, as `prune` does.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
@@ -35,6 +35,8 @@ pub struct Order {
     pub repository: Repository,
     /// The ID of the schedule that asks for it.
     pub schedule: Option<String>,
+    pub volume_id: String,
+    pub state: State,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,6 +45,11 @@ pub enum Progress {
     At {
         position: u64,
         warning: Option<String>,
+    },
+    /// This node's copy of a piece is wrong. restic waits for [`Upload::supply`].
+    Needs {
+        piece: u64,
+        digest: Digest,
     },
     Done(Created),
 }
@@ -57,15 +64,6 @@ pub struct Created {
     pub added: u64,
 }
 
-/// The view that is read.
-#[derive(Clone)]
-pub struct Source {
-    /// Of the volume.
-    pub name: String,
-    pub view: String,
-    pub socket: PathBuf,
-}
-
 /// Dropping it stops restic.
 pub struct Upload {
     repository: Repository,
@@ -73,7 +71,15 @@ pub struct Upload {
     backup: Backup,
     /// `None` while it waits for the repository's lock.
     restic: Option<Running>,
+    /// `None` once restic has removed its lock.
+    claim: Option<Claim>,
+    /// Why it waits.
+    locked: Option<String>,
+    source: Arc<Source>,
     mounted: Mounted,
+    requests: Receiver<Wanted>,
+    /// With the data that has arrived.
+    wanted: Option<(Wanted, Vec<u8>)>,
     lock_deadline: Deadline,
     retry: Deadline,
     /// The bytes that were read, and until when that may stay so.
@@ -92,22 +98,28 @@ struct Summary {
 }
 
 impl Upload {
-    pub fn start(source: Source, stamps: Stamps, Order { repository, schedule }: Order) -> Result<Self> {
+    pub fn start(source: &Arc<Source>, moment: Moment, digests: Vec<Digest>, order: Order) -> Result<Self> {
         let backup = Backup {
-            id: String::new(),
             volume: source.name.clone(),
-            time_ms: stamps.moment / 1_000_000,
-            size: stamps.pieces.bytes,
+            volume_id: Some(order.volume_id),
+            time_ms: moment / 1_000_000,
+            size: source.pieces.bytes,
             node: palisade_os::hostname(),
-            schedule,
+            schedule: order.schedule,
+            state: order.state,
+            ..Backup::default()
         };
-        let at = parent(&source.name).join(&source.name);
-        let reader = Reader { source, idle: Mutex::default() };
+        let (data, requests) = Checked::new(Arc::clone(source), digests);
         Ok(Self {
-            repository,
+            repository: order.repository,
             backup,
             restic: None,
-            mounted: Mounted::new(&at, stamps.pieces, stamps.stamps, reader)?,
+            claim: None,
+            locked: None,
+            source: Arc::clone(source),
+            mounted: Mounted::new(&parent(&source.name).join(&source.name), source.pieces, data)?,
+            requests,
+            wanted: None,
             lock_deadline: Deadline::after(LOCK_TIMEOUT),
             retry: Deadline::after(Duration::ZERO),
             stall: (0, Deadline::after(STALL_TIMEOUT)),
@@ -120,57 +132,100 @@ impl Upload {
             self.retry.sleep(restic::LOCK_RETRY_INTERVAL);
             self.restic = Some(self.spawn()?);
         }
+        if let Ok(wanted @ Wanted { piece, digest, .. }) = self.requests.try_recv() {
+            self.wanted = Some((wanted, Vec::new()));
+            return Ok(Progress::Needs { piece, digest });
+        }
         let finished = self.restic.take_if(|restic| restic.has_finished(STEP_DURATION));
-        let state = &self.mounted.state;
-        if let Some(why) = state.failure.get() {
+        if let Some(why) = self.mounted.state.failure.get() {
             bail!("{why}");
         }
-        let (read, position) = (state.bytes_read.load(Relaxed), state.position.load(Relaxed));
-        let retried =
-            self.restic.as_ref().map(Running::stderr).filter(|stderr| stderr.contains(restic::RETRYING));
-        let warning = retried.map(|stderr| restic::failure(&self.repository, &stderr).to_string());
-        let progress = Progress::At { position, warning };
-        let Some(finished) = finished else {
-            if read != self.stall.0 {
-                self.stall = (read, Deadline::after(STALL_TIMEOUT));
+        if let Some(output) = finished.map(|restic| restic.finish(Duration::ZERO)).transpose()? {
+            if !restic::is_locked(&output) || self.lock_deadline.is_over() {
+                return self.finish(&output).map(Progress::Done);
             }
-            let location = &self.repository.location;
-            ensure!(
-                !self.stall.1.is_over(),
-                "{location} has accepted nothing for {}",
-                human::duration(STALL_TIMEOUT)
-            );
-            return Ok(progress);
-        };
-        let output = finished.finish(Duration::ZERO)?;
-        if restic::is_locked(&output) && !self.lock_deadline.is_over() {
-            restic::unlock_stale(&self.repository, CLEANUP_TIMEOUT);
+            self.claim.take().into_iter().for_each(Claim::release);
+            locks::remove_abandoned(&self.repository)?;
+            self.locked = Some(format!(
+                "{} is locked by another restic; waiting up to {}",
+                self.repository.location,
+                human::duration(LOCK_TIMEOUT)
+            ));
             self.retry = Deadline::after(restic::LOCK_RETRY_INTERVAL);
-            return Ok(progress);
         }
+        self.progress()
+    }
+
+    /// Accepts the next part of the piece that is needed.
+    pub fn supply(&mut self, part: &[u8]) -> Result<()> {
+        let (wanted, data) = self.wanted.as_mut().context("no piece is needed")?;
+        let range = self.source.pieces.range(wanted.piece);
+        data.extend_from_slice(part);
+        if let Some((wanted, data)) =
+            self.wanted.take_if(|(_, data)| data.len() as u64 >= range.end - range.start)
+        {
+            // If the read is gone, so is restic.
+            let _ = wanted.reply.send(data);
+        }
+        Ok(())
+    }
+
+    /// Fails if restic will not finish.
+    fn progress(&mut self) -> Result<Progress> {
+        let (state, stderr) =
+            (&self.mounted.state, self.restic.as_ref().map(Running::stderr).unwrap_or_default());
+        let failure = || restic::failure(&self.repository, &stderr);
+        ensure!(!restic::is_saving_in_vain(&stderr), failure());
+        let read = state.bytes_read.load(Relaxed);
+        if read != self.stall.0 {
+            self.stall = (read, Deadline::after(STALL_TIMEOUT));
+        }
+        ensure!(
+            !self.stall.1.is_over(),
+            "{} has accepted nothing for {}",
+            self.repository.location,
+            human::duration(STALL_TIMEOUT)
+        );
+        let retried = stderr.contains(restic::RETRYING).then(|| failure().to_string());
+        Ok(Progress::At { position: state.position.load(Relaxed), warning: retried.or(self.locked.take()) })
+    }
+
+    fn finish(&mut self, output: &Output) -> Result<Created> {
         let summary = output.stdout.lines().rev().find_map(|line| serde_json::from_str::<Summary>(line).ok());
-        let Some(summary) = summary else { return Err(restic::failure(&self.repository, &output.stderr)) };
-        let backup = self.backup.clone().with_id(&summary.snapshot_id);
+        let summary = summary.ok_or_else(|| restic::failure(&self.repository, &output.stderr))?;
+        self.claim.take().into_iter().for_each(Claim::release);
+        let backup = Backup { id: short_id(&summary.snapshot_id), ..self.backup.clone() };
         // Not by its exit status, which also reports pieces that it has stored again because the repository had lost them.
         let files = [summary.files_new, summary.files_changed, summary.files_unmodified]
             .into_iter()
             .fold(0, u64::saturating_add);
-        if files != Pieces::of(backup.size).count() || summary.total_bytes_processed != backup.size {
+        if files != self.source.pieces.count() || summary.total_bytes_processed != backup.size {
+            super::damage::update(&self.repository, |damage| damage.enter(&backup, false))?;
             let incomplete = || format!("backup {} is incomplete; delete it", backup.id);
             restic::forget(&self.repository, &[&backup.id], CLEANUP_TIMEOUT).with_context(incomplete)?;
             bail!("restic has not read the whole volume: {}", output.stderr_line());
         }
-        Ok(Progress::Done(Created { backup, read, added: summary.data_added }))
+        Ok(Created { backup, read: self.source.bytes_read(), added: summary.data_added })
     }
 
-    /// The host and the path are the same on all nodes, so restic compares with the volume's last backup from any of them.
-    fn spawn(&self) -> Result<Running> {
-        let Backup { volume, time_ms, .. } = &self.backup;
+    fn spawn(&mut self) -> Result<Running> {
+        let catalog = Catalog::read(&self.repository)?;
+        let earlier = catalog.named(&self.backup.volume);
+        self.backup.sequence =
+            Some(earlier.last().and_then(|last| last.sequence).unwrap_or(0).saturating_add(1));
+        let Backup { volume, volume_id, time_ms, .. } = &self.backup;
         let time = jiff::Timestamp::from_millisecond(time_ms.cast_signed()).context("the clock is wrong")?;
         let (time, tags) = (time.strftime("%Y-%m-%d %H:%M:%S").to_string(), self.backup.tags());
-        let args =
-            ["backup", "--json", "--quiet", "--host", HOST, "--time", &time, "--tag", &tags, "--", volume];
-        Ok(restic::command(&self.repository, Purpose::Upload, &args)?.current_dir(&parent(volume)).start()?)
+        let mut args = vec!["backup", "--json", "--quiet", "--host", HOST, "--time", &time, "--tag", &tags];
+        // restic itself would choose by name and date.
+        match earlier.iter().rfind(|backup| backup.volume_id == *volume_id && backup.state < State::Unchecked)
+        {
+            Some(previous) => args.extend(["--parent", &previous.id]),
+            None => args.push("--force"),
+        }
+        args.extend(["--", volume]);
+        let purpose = Purpose::Upload(self.claim.insert(Claim::new()?));
+        Ok(restic::command(&self.repository, purpose, &args)?.current_dir(&parent(volume)).start()?)
     }
 }
 
@@ -178,9 +233,13 @@ impl Drop for Upload {
     fn drop(&mut self) {
         if let Some(mut restic) = self.restic.take() {
             restic.kill();
+            // It cannot exit while a read waits.
+            (self.wanted, self.requests) = (None, std::sync::mpsc::channel().1);
             self.mounted.state.release_reads();
             restic.has_finished(CLEANUP_TIMEOUT);
-            restic::unlock_stale(&self.repository, CLEANUP_TIMEOUT);
+        }
+        if self.claim.take().is_some() {
+            let _ = locks::remove_abandoned(&self.repository);
         }
     }
 }
@@ -188,42 +247,4 @@ impl Drop for Upload {
 /// Of the mount point, which has the name of the volume.
 fn parent(name: &str) -> PathBuf {
     runtime_dir().join(name).join("pieces")
-}
-
-/// Reads the view, with a connection for each read that is in progress.
-struct Reader {
-    source: Source,
-    idle: Mutex<Vec<Client>>,
-}
-
-impl Data for Reader {
-    fn read(&self, data: &mut [u8], at: u64) -> Result<()> {
-        let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let client = idle().pop();
-        let read =
-            client.map_or_else(|| Client::connect(&self.source.socket, None), Ok).and_then(|mut client| {
-                client.read_at(data, at)?;
-                idle().push(client);
-                Ok(())
-            });
-        read.map_err(|error| {
-            anyhow!("cannot read '{}' at byte {at}: {}", self.source.name, self.cause(&error))
-        })
-    }
-}
-
-impl Reader {
-    /// The engine knows more than an error number can say.
-    fn cause(&self, error: &std::io::Error) -> String {
-        let Ok(Payload::Views(list)) = call(&self.source.name, Command::ListViews) else {
-            return "the volume has gone down on this node".to_owned();
-        };
-        match list.views.into_iter().find(|view| view.name == self.source.view) {
-            None => "its view was deleted".to_owned(),
-            Some(view) => match view.volumes.into_iter().find_map(|volume| volume.failure) {
-                Some(why) => format!("its view has failed: {why}"),
-                None => error.to_string(),
-            },
-        }
-    }
 }

@@ -1,24 +1,26 @@
 //! `palisade backup verify`.
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use palisade_os::clock::unix_millis;
 use palisade_os::human;
 
-use super::forget::LOCK_TIMEOUT;
-use super::image::Image;
-use super::list::{self, Backup, LATEST};
-use super::record::Verification;
+use super::catalog::{Backup, Catalog, State};
+use super::image::{Image, print_damage};
+use super::latest::LATEST;
+use super::record::Outcome;
 use super::repository::{self, Repository};
-use super::restic;
-use super::survey::amend;
+use super::survey::{Peers, amend};
+use super::{Finished, damage, repair, restic, warn_of_state};
 use crate::manage::errors::Errors;
+use crate::manage::volume::digest;
 use crate::progress::{Counter, Progress};
 
 const CHUNK_BYTES: u64 = 1 << 20;
 
 /// Check that a backup can be restored
 ///
-/// Downloads the backup as a restore would, and checks every hash. 'palisade status' warns after a verify has failed.
+/// Downloads the backup as a restore would, and checks every hash. A damaged backup is listed as such, 'palisade status'
+/// warns, and the next backup repairs the repository.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
@@ -33,51 +35,65 @@ pub struct Args {
     repository: repository::Options,
 }
 
-pub fn run(args: &Args) -> Result<()> {
+pub fn run(args: &Args) -> Result<Finished> {
     let (name, repository) = (&args.name, args.repository.or_of(&args.name)?);
-    let backups = list::all(&repository, Some(name))?;
-    let backup = list::find(&backups, name, &args.id)?;
-    let result = if args.all { check_all(&repository, &backups) } else { read(&repository, &backup) };
+    let peers = Peers::of(name, &repository, &[])?;
+    let catalog = peers.catalog(&repository)?;
+    let is_whole = args.all && !(catalog.named(name).is_empty() && catalog.unreadable.is_empty());
+    let backup = (!is_whole).then(|| peers.owner.find(&catalog, &args.id)).transpose()?;
+    let result = backup.map_or_else(
+        || check_all(&repository, name, &catalog.unreadable),
+        |backup| read(&repository, backup),
+    );
+    let advice = peers.share_damage().advice(name);
     // Another restic that is in the way says nothing about the backups.
     if result.as_ref().is_err_and(|why| why.to_string().contains(restic::LOCKED)) {
         return result;
     }
-    let error = result.as_ref().err().map(|why| format!("{why:#}"));
+    // Damage has its own record, which a repair clears.
+    let error = result.as_ref().err().filter(|_| advice.is_none()).map(|why| format!("{why:#}"));
     amend(name, &repository, "verify", |record| {
-        record.verification = Some(Verification { ended_ms: unix_millis(), error });
+        record.verification = Some(Outcome { ended_ms: unix_millis(), error });
     });
-    result.map_err(|why| {
-        Errors::from(why).and(anyhow!("see 'A damaged repository' in /usr/share/doc/palisade/backup.md"))
-    })?;
-    if args.all {
-        println!(
-            "{name}: the repository is intact, and every backup is complete ({} checked)",
-            backups.len()
-        );
-    } else {
-        println!("{name}: {} is intact ({})", backup.describe(), human::size(backup.size));
-    }
-    Ok(())
+    result.map_err(|why| Errors::from_iter([why].into_iter().chain(advice.map(anyhow::Error::msg))).into())
 }
 
-fn read(repository: &Repository, backup: &Backup) -> Result<()> {
-    let mut image = Image::open(repository, backup)?;
-    let counter = Counter::start(format!("{}: verifying", backup.volume), backup.size);
+fn read(repository: &Repository, backup: &Backup) -> Result<Finished> {
+    let (name, mut image) = (&backup.volume, Image::open(repository, backup, true)?);
+    let counter = Counter::start(format!("{name}: verifying"), backup.size);
     let mut chunk = vec![0; CHUNK_BYTES as usize];
     for at in (0..backup.size).step_by(CHUNK_BYTES as usize) {
         image.read_at(&mut chunk[..CHUNK_BYTES.min(backup.size - at) as usize], at)?;
         counter.set(at);
     }
-    Ok(())
+    drop(counter);
+    if !image.damaged.is_empty() {
+        print_damage(name, &image.damaged);
+        return Err(anyhow!("{} is damaged in {}", backup.describe(), digest::describe(&image.damaged)));
+    }
+    if backup.state >= State::Unchecked {
+        damage::update(repository, |damage| damage.enter(backup, true))?;
+        // It may be the last good one now.
+        Catalog::read(repository)?;
+    }
+    let result = if backup.initial_state.is_sound() { "intact" } else { "readable" };
+    println!("{name}: {} is {result} ({})", backup.describe(), human::size(backup.size));
+    Ok(warn_of_state(backup))
 }
 
-fn check_all(repository: &Repository, backups: &[Backup]) -> Result<()> {
-    let _progress = Progress::lasting(format!("checking {}", repository.location));
-    let output = restic::exclusively(repository, &["check", "--read-data", "--quiet"], LOCK_TIMEOUT)?;
-    let mut reasons: Errors =
-        (!output.success()).then(|| restic::failure(repository, &output.stderr)).into_iter().collect();
-    for backup in backups {
-        reasons.ok(Image::open(repository, backup).and_then(|mut image| image.check_complete()));
+fn check_all(repository: &Repository, name: &str, unreadable: &[String]) -> Result<Finished> {
+    let progress = Progress::lasting(format!("checking {}", repository.location));
+    let mut reasons: Errors = repair::check(repository)?.into_iter().collect();
+    let catalog = repair::assess(repository, |backup| backup.volume == name)?;
+    drop(progress);
+    let damaged = catalog.backups.iter().filter(|backup| backup.state == State::Damaged);
+    reasons.extend(damaged.map(|backup| anyhow!("{}: {} is damaged", backup.volume, backup.describe())));
+    reasons.check()?;
+    ensure!(unreadable.is_empty(), "{}", unreadable.join("; "));
+    let named = catalog.named(name);
+    println!("{name}: the repository is intact, and every backup is complete ({} checked)", named.len());
+    for backup in named.iter().filter(|backup| !backup.state.is_sound()) {
+        warn_of_state(backup);
     }
-    reasons.check()
+    Ok(Finished::Fully)
 }

@@ -195,6 +195,8 @@ pub enum Task {
     },
     /// A step of `palisade volume snapshots`.
     Snapshots(snapshot::local::Task),
+    /// Answer: the digest of each chunk in these bytes of the backing disk.
+    DigestDisk { name: String, bytes: std::ops::Range<u64> },
     /// A step of `palisade backup`.
     Backups(backup::local::Task),
     /// Keeps the node from serving a volume that is being restored. Answer: `()`.

@@ -4,12 +4,13 @@
 //! no data. After a signal or a power cut the same command resumes from those records.
 //!
 //! Each subcommand has a file of its name. [`view`] reads a volume from the nodes that are up, and [`members`] changes which
-//! nodes it has. Snapshots and backups share [`moment`] and [`restore`].
+//! nodes it has. Snapshots and backups share [`moment`], [`digest`] and [`restore`].
 
 mod add_replica;
 pub mod create;
 pub mod degraded;
 pub mod delete;
+pub mod digest;
 pub mod edit;
 pub mod grow;
 pub mod interrupted;

@@ -82,7 +82,7 @@ struct Session {
     merge: merge::local::Held,
     /// Resource and peer.
     discards: BTreeSet<(String, String)>,
-    backup: Option<backup::job::Job>,
+    backup: backup::local::Held,
     listener: Option<TcpListener>,
     link_sockets: Vec<UdpSocket>,
     has_stored_pending: bool,
@@ -140,7 +140,10 @@ impl Session {
             Task::PoolSpace { name } => serde_json::to_value(tasks::disk_space(&name)?),
             Task::ReadConfig { name } => serde_json::to_value(tasks::file(&name)?),
             Task::Snapshots(task) => return snapshot::local::execute(task),
-            Task::Backups(task) => return backup::local::execute(task, &mut self.backup),
+            Task::Backups(task) => return self.backup.execute(task),
+            Task::DigestDisk { name, bytes } => {
+                serde_json::to_value(restore::replicas::digests(&name, bytes)?)
+            }
             Task::SetGuard(restore) => serde_json::to_value(restore::record::set(&restore)?),
             Task::Transfer(step) => serde_json::to_value(transfer::execute(step, &mut self.transfer)?),
             Task::Unlock => {

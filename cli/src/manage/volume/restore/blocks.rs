@@ -13,6 +13,7 @@ use std::os::unix::fs::FileExt;
 
 use anyhow::{Context, Result, ensure};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use rangemap::RangeSet;
 
 use super::transfer::Position;
 use crate::manage::backup::image::Image;
@@ -33,6 +34,11 @@ pub trait Original {
     fn read(&mut self, data: &mut [u8], at: u64) -> Result<()>;
 
     fn drop_cache(&self) {}
+
+    /// The bytes that [`Self::read`] has replaced with zeroes.
+    fn damaged(&self) -> Option<&RangeSet<u64>> {
+        None
+    }
 }
 
 impl Original for File {
@@ -48,6 +54,10 @@ impl Original for File {
 impl Original for Image {
     fn read(&mut self, data: &mut [u8], at: u64) -> Result<()> {
         self.read_at(data, at)
+    }
+
+    fn damaged(&self) -> Option<&RangeSet<u64>> {
+        Some(&self.damaged)
     }
 }
 
@@ -66,6 +76,9 @@ pub struct Blocks {
     /// The next chunk of the second pass; `None` until the markers are written.
     next: Option<usize>,
     written: u64,
+    /// Where the source is damaged, the volume keeps its data, which may be the only copy.
+    keeps_data: bool,
+    rewritten: RangeSet<u64>,
 }
 
 impl Blocks {
@@ -84,7 +97,14 @@ impl Blocks {
             differing: 0,
             next: None,
             written: 0,
+            keeps_data: true,
+            rewritten: RangeSet::new(),
         })
+    }
+
+    /// Has these bytes written even if they do not differ.
+    pub fn rewriting(self, rewritten: RangeSet<u64>) -> Self {
+        Self { rewritten, ..self }
     }
 
     pub fn compare_next(&mut self) -> Result<Position> {
@@ -94,29 +114,30 @@ impl Blocks {
                 self.differing += self.read_source(&end)?.len() as u64;
             }
         } else {
-            let differs = self.read_source(&chunk)? != self.read_volume(&chunk)?;
+            let differs = self.read_source(&chunk)? != self.read_volume(&chunk)? || self.must_rewrite(&chunk);
             self.differs.push(differs);
             self.differing += if differs { chunk.end - chunk.start } else { 0 };
             if chunk.end.is_multiple_of(FLUSH_INTERVAL_BYTES) {
                 self.drop_caches();
             }
         }
-        Ok(Position { done: chunk.end, differing: self.differing, is_finished: chunk.is_empty() })
+        Ok(self.position(chunk.end, chunk.is_empty()))
     }
 
-    /// Instead of the first pass.
+    /// Instead of the first pass, for a new volume.
     pub fn skip_comparison(&mut self) -> Position {
         self.differs = vec![true; length(&self.body).div_ceil(CHUNK_BYTES as usize)];
         self.differing = self.bytes;
-        Position { done: self.bytes, differing: self.differing, is_finished: true }
+        self.keeps_data = false;
+        self.position(self.bytes, true)
     }
 
     /// Each phase is on disk before the next begins.
     pub fn write_next(&mut self) -> Result<Position> {
         ensure!(self.chunk(self.differs.len()).is_empty(), "the comparison is not finished");
-        let position = Position { done: self.written, differing: self.differing, is_finished: false };
+        let position = self.position(self.written, false);
         let Some(next) = self.next else {
-            for end in &self.ends {
+            for end in self.ends.iter().filter(|end| self.kept(end).is_empty()) {
                 let marker: Vec<u8> = MARKER.iter().copied().cycle().take(length(end)).collect();
                 self.write(end.start, &marker)?;
             }
@@ -137,7 +158,23 @@ impl Blocks {
             self.flush()?;
             self.restore(end)?;
         }
-        self.flush().map(|()| Position { is_finished: true, ..position })
+        let damaged = self.source.damaged().cloned().unwrap_or_default();
+        self.flush().map(|()| Position { is_finished: true, damaged, ..position })
+    }
+
+    fn position(&self, done: u64, is_finished: bool) -> Position {
+        Position { done, differing: self.differing, is_finished, damaged: RangeSet::new() }
+    }
+
+    fn must_rewrite(&self, range: &Range<u64>) -> bool {
+        self.rewritten.overlaps(range) && self.kept(range).is_empty()
+    }
+
+    /// The parts of a range in which the volume keeps its data.
+    fn kept(&self, range: &Range<u64>) -> Vec<Range<u64>> {
+        let damaged = self.source.damaged().filter(|_| self.keeps_data);
+        let overlapping = damaged.into_iter().flat_map(|damaged| damaged.overlapping(range));
+        overlapping.map(|part| part.start.max(range.start)..part.end.min(range.end)).collect()
     }
 
     /// Empty after the last one.
@@ -149,8 +186,12 @@ impl Blocks {
     /// Writes each run of differing blocks.
     fn restore(&mut self, range: &Range<u64>) -> Result<()> {
         let (wanted, found) = (self.read_source(range)?, self.read_volume(range)?);
-        let differs: Vec<bool> =
-            wanted.chunks(BLOCK_BYTES).zip(found.chunks(BLOCK_BYTES)).map(|(a, b)| a != b).collect();
+        let is_forced = self.must_rewrite(range);
+        let differs: Vec<bool> = wanted
+            .chunks(BLOCK_BYTES)
+            .zip(found.chunks(BLOCK_BYTES))
+            .map(|(a, b)| a != b || is_forced)
+            .collect();
         let mut start = 0;
         for run in differs.chunk_by(|a, b| a == b) {
             let end = wanted.len().min(start + run.len() * BLOCK_BYTES);
@@ -166,7 +207,12 @@ impl Blocks {
     fn read_source(&mut self, range: &Range<u64>) -> Result<Vec<u8>> {
         let mut data = vec![0; length(range)];
         let within = length(&(range.start..range.end.min(self.bytes)));
-        self.source.read(&mut data[..within], range.start).map(|()| data)
+        self.source.read(&mut data[..within], range.start)?;
+        for part in self.kept(range) {
+            data[length(&(range.start..part.start))..][..length(&part)]
+                .copy_from_slice(&self.read_volume(&part)?);
+        }
+        Ok(data)
     }
 
     fn read_volume(&self, range: &Range<u64>) -> Result<Vec<u8>> {
@@ -265,6 +311,26 @@ mod tests {
         assert!(restore(&snapshot, &volume, 16 * MIB, 100));
         assert!(contents(&volume) == contents(&snapshot));
         assert!(volume.metadata().unwrap().blocks() * 512 < 2 * MARKER_BYTES + CHUNK_BYTES / 2);
+    }
+
+    #[test]
+    fn the_volume_keeps_its_data_where_the_source_is_damaged() {
+        struct Damaged(RangeSet<u64>);
+        impl Original for Damaged {
+            fn read(&mut self, data: &mut [u8], at: u64) -> Result<()> {
+                data.fill(u8::from(!self.0.contains(&at)));
+                Ok(())
+            }
+
+            fn damaged(&self) -> Option<&RangeSet<u64>> {
+                Some(&self.0)
+            }
+        }
+        let (volume, source) = (file(&vec![2; 4 * MIB]), Damaged([0..1 << 20, 2 << 20..3 << 20].into()));
+        let mut blocks = Blocks::new(Box::new(source), volume.try_clone().unwrap(), 4 << 20).unwrap();
+        while !blocks.compare_next().unwrap().is_finished {}
+        while !blocks.write_next().unwrap().is_finished {}
+        assert!(contents(&volume) == [2, 1, 2, 1].map(|byte| vec![byte; MIB]).concat());
     }
 
     #[test]

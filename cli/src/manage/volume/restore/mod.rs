@@ -6,7 +6,7 @@
 //!
 //! | step | after an interruption here |
 //! | --- | --- |
-//! | 1. [`transfer`] opens both sides, and [`blocks`] compares the whole source with the volume | nothing has changed |
+//! | 1. the [`replicas`] compare their disks, [`transfer`] opens both sides, and [`blocks`] compares the whole source with the volume | nothing has changed |
 //! | 2. [`record`] and [`cluster`] keep every node from serving the volume | it is unavailable |
 //! | 3. [`blocks`] replaces both ends of the volume with a marker, writes what differs, and then the ends | it is unavailable |
 //! | 4. the guards are lifted | it is restored |
@@ -17,6 +17,7 @@ mod blocks;
 mod cluster;
 pub mod new_volume;
 pub mod record;
+pub mod replicas;
 pub mod transfer;
 
 use std::collections::BTreeSet;
@@ -24,9 +25,10 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_control::{ResourceStatus, Role};
 use palisade_os::human;
+use rangemap::RangeSet;
 use serde::{Deserialize, Serialize};
 
-use crate::manage::backup::list::Backup;
+use crate::manage::backup::catalog::Backup;
 use crate::manage::backup::repository::Repository;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Facts, Task};
@@ -40,6 +42,7 @@ use crate::manage::volume::{
 };
 use crate::manage::{confirmed, notice};
 use crate::progress::Counter;
+pub use blocks::Original;
 use record::Restore;
 use transfer::{Position, Step};
 
@@ -107,6 +110,8 @@ pub struct Source {
     pub is_size_known: bool,
     /// `None` for the node's snapshot.
     pub backup: Option<Box<(Repository, Backup)>>,
+    /// The restore continues past damage in the backup.
+    pub allows_damage: bool,
 }
 
 /// Fails for a node that cannot do the restore.
@@ -150,11 +155,12 @@ pub fn confirm(request: &Request<'_>, holder: &str) -> Result<View> {
     View::lock_as(name, &[], holder)
 }
 
+/// Returns the bytes that are damaged in the source.
 pub fn in_place(
     request: &Request<'_>,
     view: &View,
     choose: impl FnOnce(Check<'_>) -> Result<Source>,
-) -> Result<()> {
+) -> Result<RangeSet<u64>> {
     let Request { name, kind, .. } = *request;
     view.check_no_intent()?;
     view.check_may_change()?;
@@ -178,14 +184,14 @@ pub fn in_place(
         human::size(size)
     );
     let source = Source { bytes: source.bytes.min(size), ..source };
-    overwrite(view, &record, &source, false)?;
+    let damaged = overwrite(view, &record, &source, false)?;
     if source.bytes < size {
         notice(&format!(
             "The volume has grown since the {kind}. To grow its file system again, mount it and run 'palisade volume grow {name} {}M'.",
             size as f64 / f64::from(1 << 20)
         ));
     }
-    Ok(())
+    Ok(damaged)
 }
 
 pub fn abandon(request: &Request<'_>, view: &View) -> Result<()> {
@@ -227,13 +233,19 @@ fn release(view: &View, record: &Restore) -> Result<Option<String>> {
 }
 
 /// Gives a volume that is not in use the data of the source. One that `is_new` has nothing to lose.
-fn overwrite(view: &View, record: &Restore, source: &Source, is_new: bool) -> Result<()> {
+fn overwrite(view: &View, record: &Restore, source: &Source, is_new: bool) -> Result<RangeSet<u64>> {
     let (name, node) = (view.name(), view.nodes.get(&source.node)?);
     let Restore { origin, kind, label, .. } = record;
     let unfinished = |why| anyhow::Error::from(Errors::from(why).and(record.refusal()));
     let failed = |why| if view.restore().is_some() { unfinished(why) } else { why };
     let users = record.is_in_cluster.then(|| cluster::Users::find(node, name)).transpose().map_err(failed)?;
-    let open = Step::Open { restore: record.clone(), bytes: source.bytes, backup: source.backup.clone() };
+    let open = Step::Open {
+        restore: record.clone(),
+        bytes: source.bytes,
+        backup: source.backup.clone(),
+        allows_damage: source.allows_damage,
+        rewritten: if is_new { RangeSet::new() } else { replicas::differences(view, source.bytes) },
+    };
     step(node, open).map_err(failed)?;
     let differing = if is_new {
         step(node, Step::SkipCompare).map(|all| all.differing)
@@ -245,20 +257,20 @@ fn overwrite(view: &View, record: &Restore, source: &Source, is_new: bool) -> Re
         record::set_everywhere(&view.nodes, &view.layout.hosts(), record)?;
         users.iter().try_for_each(cluster::Users::ban)?;
         notice(&format!("{}: restoring {}", node.name, human::size(differing)));
-        advance(node, &Step::Write, format!("{name}: restoring"), differing)?;
+        let Position { damaged, .. } = advance(node, &Step::Write, format!("{name}: restoring"), differing)?;
         wait_replicated(node, name)?;
         step(node, Step::Close)?;
         // A replica that has dropped out has half of it, and without quorum nothing else would keep it from serving that.
         all_connected(name, &view.again()?.replica_states())?;
-        users.iter().try_for_each(cluster::Users::unban)
+        users.iter().try_for_each(cluster::Users::unban).map(|()| damaged)
     };
-    finish().map_err(unfinished)?;
+    let damaged = finish().map_err(unfinished)?;
     record::lift_everywhere(view, record)?;
     println!("{name}: restored from {kind} '{label}' of '{origin}' on {}", node.name);
     for member in view.layout.replicas().filter(|member| view.state(&member.host).is_none()) {
         notice(&format!("{}: gets the restored data by a resync when it returns", member.host));
     }
-    Ok(())
+    Ok(damaged)
 }
 
 /// Reads the source and the volume. Returns how many bytes are in chunks that differ.

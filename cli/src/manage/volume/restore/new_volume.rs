@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail, ensure};
+use rangemap::RangeSet;
 
 use super::{Options, Request, Source, overwrite, record, release};
 use crate::manage::errors::Errors;
@@ -23,14 +24,14 @@ pub fn hosts(options: &Options, new: &str, original: Option<&Layout>) -> Result<
     wanted.errors().check().map(|()| wanted.nodes())
 }
 
-/// `nodes` are the locked [`hosts`].
+/// `nodes` are the locked [`hosts`]. Returns the bytes that are damaged in the source.
 pub fn run(
     request: &Request<'_>,
     new: &str,
     original: Option<&Layout>,
     nodes: &Nodes,
     source: &Source,
-) -> Result<()> {
+) -> Result<RangeSet<u64>> {
     let Request { name, label, options, .. } = *request;
     let hosts = hosts(options, new, original)?;
     let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: new.to_owned(), disk: None }))?;
@@ -61,9 +62,9 @@ pub fn run(
     let view = View::of(nodes, &Absent::new(), &layout)?;
     release(&view, &record)?;
     let hint = || anyhow!("to give up, run 'palisade volume delete {new}'");
-    overwrite(&view, &record, source, true).map_err(|why| Errors::from(why).and(hint()))?;
+    let damaged = overwrite(&view, &record, source, true).map_err(|why| Errors::from(why).and(hint()))?;
     println!("{new}: /dev/drbd{} on each node", layout.minor);
-    Ok(())
+    Ok(damaged)
 }
 
 /// The arguments of `palisade volume create` for the new volume.

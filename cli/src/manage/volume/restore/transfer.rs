@@ -10,16 +10,18 @@ use anyhow::{Context, Result, anyhow};
 use palisade_control::Command;
 use palisade_os::Deadline;
 use palisade_os::file::failed;
+use rangemap::RangeSet;
 use serde::{Deserialize, Serialize};
 
 use super::blocks::{Blocks, MARKER_BYTES, Original};
 use super::record::Restore;
 use crate::drbd_tools::setup;
+use crate::manage::backup::catalog::Backup;
 use crate::manage::backup::image::Image;
-use crate::manage::backup::list::Backup;
 use crate::manage::backup::repository::Repository;
 use crate::manage::remote::node::{filesystem, tool};
 use crate::manage::storage::Disk;
+use crate::manage::volume::digest;
 use crate::manage::volume::snapshot::local;
 
 const STEP_DURATION: Duration = Duration::from_millis(500);
@@ -31,6 +33,11 @@ pub enum Step {
         restore: Restore,
         bytes: u64,
         backup: Option<Box<(Repository, Backup)>>,
+        #[serde(default)]
+        allows_damage: bool,
+        /// Written even where this node has the right data.
+        #[serde(default)]
+        rewritten: RangeSet<u64>,
     },
     /// Continues to find what differs. It changes nothing.
     Compare,
@@ -42,13 +49,16 @@ pub enum Step {
 }
 
 /// The answer to each step.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Position {
     /// Bytes that this pass has dealt with.
     pub done: u64,
     /// Bytes in the chunks that were found to differ.
     pub differing: u64,
     pub is_finished: bool,
+    /// After the last write: the bytes that are damaged in the source.
+    #[serde(default)]
+    pub damaged: RangeSet<u64>,
 }
 
 pub struct Transfer {
@@ -61,15 +71,15 @@ pub struct Transfer {
 
 pub fn execute(step: Step, transfer: &mut Option<Transfer>) -> Result<Position> {
     let pass: fn(&mut Blocks) -> Result<Position> = match step {
-        Step::Open { restore, bytes, backup } => {
+        Step::Open { restore, bytes, backup, allows_damage, rewritten } => {
             // From here on the session undoes whatever was done.
             let transfer =
                 transfer.insert(Transfer { restore, origin: None, is_promoted: false, blocks: None });
             let source: Box<dyn Original> = match backup.as_deref() {
-                Some((repository, backup)) => Box::new(Image::open(repository, backup)?),
-                None => Box::new(transfer.open_snapshot(bytes)?),
+                Some((repository, backup)) => Box::new(Image::open(repository, backup, allows_damage)?),
+                None => Box::new(transfer.open_snapshot(bytes, digest::total_bytes(&rewritten))?),
             };
-            return transfer.open_volume(source, bytes).map(|()| Position::default());
+            return transfer.open_volume(source, bytes, rewritten).map(|()| Position::default());
         }
         Step::Close => return transfer.take().map_or(Ok(()), Transfer::close).map(|()| Position::default()),
         Step::Compare => Blocks::compare_next,
@@ -87,19 +97,19 @@ pub fn execute(step: Step, transfer: &mut Option<Transfer>) -> Result<Position> 
 }
 
 impl Transfer {
-    fn open_snapshot(&mut self, bytes: u64) -> Result<File> {
+    fn open_snapshot(&mut self, bytes: u64, rewritten_bytes: u64) -> Result<File> {
         let Restore { volume, origin, label, .. } = &self.restore;
         let disk = self.origin.insert(local::find_valid(origin, label)?.0);
         if volume == origin {
             // A thick snapshot already holds every block that differs. What it lacks are the markers and the metadata, of
             // which the bitmap is less than 1/1024 of the volume. If it overflowed, both states would be lost.
-            disk.reserve_in_snapshot(label, 4 * MARKER_BYTES + bytes / 1024)?;
+            disk.reserve_in_snapshot(label, 4 * MARKER_BYTES + bytes / 1024 + rewritten_bytes)?;
         }
         let path = disk.open_snapshot(label)?;
         Ok(File::open(&path).map_err(failed("open", &path))?)
     }
 
-    fn open_volume(&mut self, source: Box<dyn Original>, bytes: u64) -> Result<()> {
+    fn open_volume(&mut self, source: Box<dyn Original>, bytes: u64, rewritten: RangeSet<u64>) -> Result<()> {
         let Restore { volume, is_in_cluster, .. } = &self.restore;
         if !is_in_cluster {
             // Not through drbdsetup's command line, which refuses while the guard is set.
@@ -113,7 +123,7 @@ impl Transfer {
         // A device that is open exclusively cannot be mounted.
         let open = || File::options().read(true).write(true).custom_flags(nix::libc::O_EXCL).open(&device);
         let target = tool::retry_while_opening(|| Ok(open().map_err(failed("open", &device))?))?;
-        self.blocks = Some(Blocks::new(source, target, bytes)?);
+        self.blocks = Some(Blocks::new(source, target, bytes)?.rewriting(rewritten));
         Ok(())
     }
 

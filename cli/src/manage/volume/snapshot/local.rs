@@ -1,5 +1,6 @@
 //! The part of `palisade volume snapshots` that runs on each node.
 
+use std::ops::Range;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::schedule::{self, Schedule};
-use super::{attach, mount, not_found, source};
+use super::{attach, compare, mount, not_found, source};
 use crate::manage::remote::message;
 use crate::manage::remote::node::{inventory, tasks};
 use crate::manage::storage::snapshots::{Snapshot, Tag};
@@ -51,6 +52,12 @@ pub enum Task {
         name: String,
         label: String,
     },
+    /// Answer: the digest of each chunk in these bytes of a snapshot.
+    Digest {
+        name: String,
+        label: String,
+        bytes: Range<u64>,
+    },
     /// Answer: the [`Schedule`] of a volume, if any.
     ReadSchedule {
         name: String,
@@ -83,6 +90,7 @@ pub fn execute(task: Task) -> Result<Value> {
         Task::Attach { name, label } => serde_json::to_value(attach::attach_here(&name, &label)?),
         Task::Detach { name, label } => serde_json::to_value(attach::detach_here(&name, &label)?),
         Task::Probe { name, label } => serde_json::to_value(source::probe(&name, &label)?),
+        Task::Digest { name, label, bytes } => serde_json::to_value(compare::digests(&name, &label, bytes)?),
         Task::ReadSchedule { name } => serde_json::to_value(schedule::read(&name)?),
     }?)
 }

@@ -14,6 +14,7 @@
 //! [`crate::manage::storage::snapshots`] has what differs between LVM, ZFS and files.
 
 mod attach;
+mod compare;
 mod delete;
 pub mod hook;
 mod list;

@@ -17,7 +17,7 @@ pub struct Args {
     snapshot: Named,
     #[command(flatten)]
     options: Options,
-    /// Read the snapshot on this node; needed only if the replicas' snapshots may differ
+    /// Read the snapshot on this node, and do not compare it with those of the other replicas
     #[arg(long, value_name = "NODE", conflicts_with = "abandon")]
     from: Option<String>,
 }
@@ -34,6 +34,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let copies = copies(&view, label)?;
     restore::in_place(&request, &view, |check| source::choose(&view, copies, args.from.as_deref(), check))
+        .map(drop)
 }
 
 fn as_new(args: &Args, request: &Request<'_>, new: &str) -> Result<()> {
@@ -48,4 +49,5 @@ fn as_new(args: &Args, request: &Request<'_>, new: &str) -> Result<()> {
         Ok(())
     })?;
     new_volume::run(request, new, Some(&original), &view.nodes.only(|host| hosts.contains(host)), &source)
+        .map(drop)
 }

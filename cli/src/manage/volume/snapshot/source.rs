@@ -7,11 +7,12 @@ use std::fs::File;
 use std::io::{Seek, SeekFrom};
 use std::path::Path;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_metadata::{DeviceFlags, Kind, SECTOR_SIZE, image};
 use palisade_os::file::failed;
 use serde::{Deserialize, Serialize};
 
+use super::compare;
 use crate::manage::errors::Errors;
 use crate::manage::remote::node::inventory;
 use crate::manage::storage::snapshots::Snapshot;
@@ -52,6 +53,7 @@ pub fn choose(
 ) -> Result<Source> {
     let mut reasons = Errors::default();
     let mut probed = Vec::new();
+    let label = copies.first().map(|(_, copy)| copy.label.clone()).unwrap_or_default();
     for (node, copy) in copies.into_iter().filter(|(node, _)| from.is_none_or(|from| from == node)) {
         let task = Task::Probe { name: view.name().to_owned(), label: copy.label };
         probed.extend(reasons.ok(view.nodes.get(&node)?.request(&task.into())).map(|found| (node, found)));
@@ -62,16 +64,29 @@ pub fn choose(
             view.name()
         );
     }
-    for (node, contents) in trusted(&probed, from.is_some(), &mut reasons)? {
-        match check(node) {
-            Ok(()) => {
-                let is_size_known = contents.data != Data::Unknown;
-                return Ok(Source { node: node.clone(), bytes: contents.bytes, is_size_known, backup: None });
-            }
-            Err(why) => reasons.push(why.context(format!("cannot restore from {node}"))),
-        }
-    }
-    Err(reasons.into())
+    let mut usable = trusted(&probed, from.is_some(), &mut reasons)?;
+    let witnesses = view.nodes.only(|host| usable.iter().any(|(node, _)| node == host));
+    usable.retain(|(node, _)| {
+        reasons.ok(check(node).with_context(|| format!("cannot restore from {node}"))).is_some()
+    });
+    let Some((_, first)) = usable.first() else { return Err(reasons.into()) };
+    let rejected = compare::rejected(&witnesses, view.name(), &label, first.bytes)?;
+    let Some((node, Contents { bytes, data })) =
+        usable.into_iter().find(|(node, _)| !rejected.contains_key(node))
+    else {
+        reasons.extend(rejected.into_values());
+        return Err(reasons
+            .and(anyhow!("--from NODE restores a node's snapshot without comparing it"))
+            .into());
+    };
+    Errors::from_iter(rejected.into_values()).warn();
+    Ok(Source {
+        node: node.clone(),
+        bytes: *bytes,
+        is_size_known: *data != Data::Unknown,
+        backup: None,
+        allows_damage: false,
+    })
 }
 
 /// The snapshots that have the point in time of their label. Why the others do not is added to `reasons`.
