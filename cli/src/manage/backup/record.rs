@@ -45,6 +45,8 @@ pub struct Success {
     pub time: Option<u64>,
     #[serde(default)]
     pub is_proven: bool,
+    /// The time of a later backup that has vanished from the repository.
+    pub lost: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

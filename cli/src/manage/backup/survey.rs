@@ -104,11 +104,16 @@ impl Peers {
         let (name, mut catalog) = (&self.owner.name, Catalog::read(repository)?);
         self.share_damage();
         let is_gone = |time: &u64| catalog.named(name).iter().all(|backup| backup.time_ms / 1000 < *time);
-        if let Some(time) = self.success.as_ref().and_then(|success| success.time).filter(is_gone) {
-            let error = format!("the backup of {} is no longer in the repository", local_time(time));
-            catalog.unreadable.push(error.clone());
+        let Some(success) = &self.success else { return Ok(catalog) };
+        let Some(time) = success.time.filter(is_gone).or(success.lost.filter(is_gone)) else {
+            return Ok(catalog);
+        };
+        let error = format!("the backup of {} is no longer in the repository", local_time(time));
+        catalog.unreadable.push(error.clone());
+        if success.time == Some(time) {
             amend(name, repository, "list", |record| {
-                if record.success == self.success {
+                if let Some(current) = record.success.as_mut().filter(|current| *current == success) {
+                    current.lost = Some(time);
                     record.revise(self.owner.last_sound(&catalog));
                     record.failure = Some(Failure { ended_ms: unix_millis(), node: None, error });
                 }

@@ -73,7 +73,9 @@ fn damage_is_listed_skipped_and_repaired() {
     shows(lab, "charlie", "palisade status", "backup damaged");
 
     succeeds(lab, "charlie", "rm /srv/backups/snapshots/*");
-    refused(lab, "bob", "restore web latest --yes", "is no longer in the repository");
+    for node in ["bob", "alice"] {
+        refused(lab, node, "restore web latest --yes", "is no longer in the repository");
+    }
     let summary = summary(lab);
     assert!(
         summary["last-success"].is_null() && summary["damage"].is_null() && summary["error"].is_string(),

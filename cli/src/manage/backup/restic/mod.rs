@@ -98,10 +98,11 @@ pub fn command(repository: &Repository, purpose: Purpose<'_>, args: &[&str]) -> 
     }
     // Replication on this node comes first.
     words.extend(["nice", "-n", "19", "restic"]);
+    words.extend(args);
     words.extend(matches!(purpose, Purpose::Read).then_some("--no-lock"));
     let defaults = [("HOME", "/root"), ("RESTIC_CACHE_DIR", CACHE)];
     // As the leader of a process group, setsid would fork.
-    let command = child::Command::new("setsid", words.iter().chain(args)).in_foreground();
+    let command = child::Command::new("setsid", words).in_foreground();
     Ok(command.clean_env().envs(defaults).envs(repository.variables()).envs([("TZ", "UTC")]))
 }
 
