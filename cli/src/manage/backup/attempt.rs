@@ -76,7 +76,7 @@ impl Attempt<'_> {
                     Some(error) => record.failure = Some(Failure { ended_ms, node: reader, error }),
                     None => {
                         record.success =
-                            Some(Success { ended_ms, revision: 0, time: Some(time), is_proven, lost: None })
+                            Some(Success { ended_ms, revision: 0, time: Some(time), is_proven, lost: None });
                     }
                 }
                 if self.schedule.is_some() {

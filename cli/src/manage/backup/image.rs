@@ -12,6 +12,7 @@ use super::damage;
 use super::mount::{Mount, Outcome, Part, Pending};
 use super::pieces::Pieces;
 use super::repository::Repository;
+use crate::manage::errors::Errors;
 
 /// The unit of reading, unless the pieces are smaller. Both are powers of two.
 const BLOCK_BYTES: u64 = 4 << 20;
@@ -86,7 +87,9 @@ impl Image {
                 Outcome::Data(data) => return Ok(data),
                 Outcome::Damaged(range) => self.damaged.insert(range),
             }
-            damage::update(&self.repository, |damage| damage.discover(&self.backup))?;
+            // A full system disk must not prevent a restore.
+            Errors::from_iter(damage::update(&self.repository, |damage| damage.discover(&self.backup)).err())
+                .warn();
         }
         ensure!(
             self.allows_damage,

@@ -137,7 +137,8 @@ impl Drop for Job {
 }
 
 pub fn is_running(name: &str) -> bool {
-    matches!(Lock::take(&lock_path(name), Duration::ZERO), Err(LockError::Held { .. }))
+    let path = lock_path(name);
+    path.exists() && matches!(Lock::take(&path, Duration::ZERO), Err(LockError::Held { .. }))
 }
 
 /// Removes the ledger and the checkpoint of a volume. Its next backup reads everything.

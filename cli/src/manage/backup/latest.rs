@@ -102,9 +102,12 @@ impl Owner {
         };
         let may_be_later =
             |backup: &&Backup| backup.sequence.is_none() && backup.time_ms > last.time_ms.min(now_ms);
-        if candidates.iter().any(may_be_later) {
-            let why = "a backup of an earlier release has the latest date, but may not be the last one";
-            return Err(self.refusal(why, &candidates));
+        // One from a node that has left the volume may be its own too.
+        let rivals = if last.sequence.is_some() { &candidates } else { named };
+        if rivals.iter().any(may_be_later) {
+            let why =
+                "a backup of an earlier release has the latest date, but may not be this volume's last one";
+            return Err(self.refusal(why, rivals));
         }
         Ok(last)
     }
@@ -144,7 +147,8 @@ mod tests {
         let owner = Owner { ids, hosts, is_configured: true, since_ms: 2, ..Owner::default() };
         let (own, other) = (Some("own"), Some("other"));
         assert_eq!(latest(&owner, &[(own, "alice", 900), (own, "gone", 5), (other, "alice", 6)]), Some(5));
-        assert_eq!(latest(&owner, &[(None, "alice", 3), (None, "dave", 4), (other, "dave", 5)]), Some(3));
+        assert_eq!(latest(&owner, &[(None, "dave", 2), (None, "alice", 3), (other, "dave", 5)]), Some(3));
+        assert_eq!(latest(&owner, &[(None, "alice", 3), (None, "gone", 4)]), None);
         assert_eq!(latest(&owner, &[(None, "alice", 3), (own, "alice", 4)]), Some(4));
         assert_eq!(latest(&owner, &[(None, "alice", 1), (other, "alice", 6)]), None);
         assert_eq!(latest(&owner, &[(None, "alice", 3), (None, "alice", 900)]), None);

@@ -18,6 +18,7 @@ use super::settings::{self, Settings};
 use crate::manage::errors::Errors;
 use crate::manage::notice;
 use crate::manage::remote::nodes::Nodes;
+use crate::manage::volume::layout::Layout;
 use crate::manage::volume::load_layout;
 use crate::manage::volume::view::View;
 use crate::output::local_time;
@@ -70,11 +71,7 @@ impl Peers {
     /// Asks the replicas of volume `name` and of the other volumes in the repository, and `more`, for news of damage.
     pub fn of(name: &str, repository: &Repository, more: &[String]) -> Result<Self> {
         let replicas = |name: &str| -> BTreeSet<String> {
-            load_layout(name)
-                .iter()
-                .flat_map(|layout| layout.replicas())
-                .map(|member| member.host.clone())
-                .collect()
+            load_layout(name).iter().flat_map(Layout::replicas).map(|member| member.host.clone()).collect()
         };
         let (repository_id, own) = (repository.id()?, replicas(name));
         let users = settings::all().into_iter().filter(|settings| settings.repository_id == repository_id);

@@ -38,7 +38,7 @@ pub struct Rules {
     /// It is in the tags of what the schedule creates, and stays the same when the schedule is changed.
     pub id: String,
     pub every_seconds: u64,
-    retention: Retention,
+    pub retention: Retention,
 }
 
 impl Options {

@@ -20,7 +20,7 @@ fn prune_during_a_read(lab: &Lab) {
     scramble(lab, "alice", 24, 4);
     create(lab, "alice", "web");
     lab.order("link", &["bob", "--rate", "4mbit"]).unwrap();
-    let verify =
+    let mut verify =
         lab.begin("bob", &["sh", "-c", "palisade backup verify web 2>&1 & echo $! >/tmp/pid; wait"]).unwrap();
     // It has a piece open, so restic has loaded the index.
     shows(lab, "bob", "ls -l /proc/$(cat /tmp/pid)/fd", "/web/0000/");
@@ -28,8 +28,8 @@ fn prune_during_a_read(lab: &Lab) {
     lab.order("link", &["bob", "--reset"]).unwrap();
     backup(lab, "alice", &format!("forget web {old} --yes"));
     succeeds(lab, "bob", "kill -CONT $(cat /tmp/pid)");
-    let output = String::from_utf8(verify.wait_with_output().unwrap().stdout).unwrap();
-    assert!(output.contains("is intact"), "{output}");
+    let output = std::io::read_to_string(verify.stdout.take().unwrap()).unwrap();
+    assert!(verify.wait().unwrap().success() && output.contains("is intact"), "{output}");
 }
 
 /// Beside its own lock, alice finds one with its host name and the ID of no process, as a container would create.

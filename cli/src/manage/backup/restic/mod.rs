@@ -90,10 +90,10 @@ pub fn command(repository: &Repository, purpose: Purpose<'_>, args: &[&str]) -> 
     match purpose {
         Purpose::Read => {}
         Purpose::Change(claim) | Purpose::Upload(claim) => {
-            words.extend(["unshare", "--uts", "sh", "-c", SET_HOST, &claim.host])
+            words.extend(["unshare", "--uts", "sh", "-c", SET_HOST, &claim.host]);
         }
         Purpose::Unlock(host) => {
-            words.extend(["unshare", "--uts", "--pid", "--kill-child", "sh", "-c", SET_HOST, host])
+            words.extend(["unshare", "--uts", "--pid", "--kill-child", "sh", "-c", SET_HOST, host]);
         }
     }
     // Replication on this node comes first.
