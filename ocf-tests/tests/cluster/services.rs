@@ -205,7 +205,7 @@ fn block_exports_keep_writes_that_are_flushed_only_after_a_power_cut() {
         &format!("{target} | grep 'flags: sync' && {target} | grep -E 'ID: [0-9a-f]{{16}}'"),
     );
 
-    // As release 0.1.0 created it.
+    // As release 0.2 created it.
     let added = "//nvpair[@name='tgt_bsoflags' or @name='scsi_id' or @name='scsi_sn']";
     succeeds(
         &lab,
