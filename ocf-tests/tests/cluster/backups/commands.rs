@@ -94,7 +94,7 @@ fn restore_volumes(lab: &Lab, id: &str) {
     assert_eq!([on_disk(lab, "alice", "web", 32), on_disk(lab, "bob", "web", 32)], [wanted.clone(), wanted]);
 }
 
-/// The repository also has somebody else's snapshot, and a backup of another volume.
+/// The repository also has another user's snapshot, and a backup of another volume.
 fn schedule_and_forget(lab: &Lab, first: &str) {
     succeeds(lab, "charlie", &format!("{RESTIC} backup --host palisade --tag palisade /etc/hostname"));
     let foreign = succeeds(
