@@ -7,7 +7,7 @@ use palisade_control::{Command, MetaIndex, Options, Reply, ScrubAction, ScrubPro
 use palisade_metadata::image::create_md;
 use palisade_metadata::{Geometry, Kind, Layout, Superblock, Version};
 use std::fs::{self, File};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{TryRecvError, channel};
 
 const LEN: usize = 6 << 20;
 
@@ -224,11 +224,13 @@ fn repairs_among_writes_lose_none_of_them() {
         // The workload stays in the first 4 MiB, and a writer in the first block of the fifth, whose other blocks rot.
         workload.content.truncate(4 << 20);
         let (primary, others) = cluster.nodes.split_first_mut().unwrap();
-        let done = AtomicBool::new(false);
         let last = std::thread::scope(|scope| {
-            let writer = scope.spawn(|| {
+            // A panic drops the sender too, and so stops the writer.
+            let (scrubbing, stop) = channel::<()>();
+            let (primary, workload) = (&*primary, &mut workload);
+            let writer = scope.spawn(move || {
                 let (mut nbd, mut count) = (primary.nbd(), 0_u64);
-                while !done.load(Ordering::Relaxed) && count < 20_000 {
+                while stop.try_recv() == Err(TryRecvError::Empty) {
                     count += 1;
                     nbd.write(4 * MIB, &count.to_be_bytes().repeat(512)).unwrap();
                     workload.run(primary, 1 + count as usize % 8);
@@ -238,14 +240,14 @@ fn repairs_among_writes_lose_none_of_them() {
                 count
             });
             for round in 0..2 {
-                let bad = if round == 0 { &*primary } else { &others[0] };
+                let bad = if round == 0 { primary } else { &others[0] };
                 [4 * MIB + 8192 + round, 5 * MIB].into_iter().for_each(|position| bad.flip(position));
                 let progress = others[1].scrub();
                 assert!(progress.repaired.contains_key(&(round as u8)), "{progress:?}");
                 assert!(progress.undecided.iter().all(|position| *position == 4 * MIB), "{progress:?}");
                 assert!(!progress.repaired.contains_key(&2), "{progress:?}");
             }
-            done.store(true, Ordering::Relaxed);
+            drop(scrubbing);
             writer.join().unwrap()
         });
         cluster.nodes[0].scrub();

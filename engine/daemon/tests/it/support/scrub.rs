@@ -1,9 +1,14 @@
 //! Scrubs of a node's only volume, and damage for them to find.
 
-use super::{Cluster, Node, until};
+use super::{Cluster, LIMIT, Node, until};
 use palisade_control::{Command, ScrubAction, ScrubProgress, ScrubStatus};
+use palisade_testing::Wait;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+/// A busy chunk gets 8 attempts, each with a pause of up to 5 s.
+const PAUSES_MAX: Duration = Duration::from_secs(40);
 
 impl Node {
     pub fn scrub_status(&mut self) -> ScrubStatus {
@@ -19,10 +24,17 @@ impl Node {
         self.ok(self.scrub_command(action));
     }
 
+    /// Only each chunk has a timeout: a scrub yields to writes, so the load decides how long all of it takes.
     pub fn await_scrub(&mut self) -> ScrubProgress {
-        until("the end of the scrub", || {
-            Some(self.scrub_status().progress).filter(|p| p.running.is_none() && p.resolving.is_none())
-        })
+        let mut progress = self.scrub_status().progress;
+        let position =
+            |p: &ScrubProgress| p.resolving.as_ref().or(p.running.as_ref()).map(|pass| pass.position);
+        while let before @ Some(_) = position(&progress) {
+            progress = Wait::every_ms(LIMIT + PAUSES_MAX, 20).until_some("progress of the scrub", || {
+                Some(self.scrub_status().progress).filter(|now| position(now) != before)
+            });
+        }
+        progress
     }
 
     pub fn scrub(&mut self) -> ScrubProgress {
