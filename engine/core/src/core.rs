@@ -303,7 +303,7 @@ impl Core {
                 self.admin(id, command);
             }
             Input::Block { id, vnr, op } => self.block_request(id, vnr, op),
-            Input::Openers { vnr, rw, ro } => self.openers(vnr, rw, ro),
+            Input::Openers { vnr, rw, ro, only_probes } => self.openers(vnr, rw, ro, only_probes),
             Input::LinkUp { peer, resolve_conflicts } => self.link_up(peer, resolve_conflicts),
             Input::LinkDown { peer, why } => self.link_down(peer, why),
             Input::Packet { peer, stream, volume, packet, digest, data } => {
@@ -609,10 +609,11 @@ impl Core {
         self.force(tag, |_| {});
     }
 
-    fn openers(&mut self, vnr: VolumeNr, rw: u32, ro: u32) {
+    fn openers(&mut self, vnr: VolumeNr, rw: u32, ro: u32, only_probes: bool) {
         if let Some(d) = self.devs.get_mut(&vnr) {
             d.openers_rw = rw;
             d.openers_ro = ro;
+            d.only_probes = only_probes;
         }
         if ro == 0 {
             self.end_reading(vnr);

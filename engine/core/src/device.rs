@@ -67,6 +67,8 @@ pub(crate) struct Device {
     pub unproven: Vec<Unproven>,
     pub openers_rw: u32,
     pub openers_ro: u32,
+    /// See [`crate::Input::Openers`].
+    pub only_probes: bool,
     /// A new current UUID must be created before the next write.
     pub new_uuid_needed: bool,
     /// The pings that show, once they are answered, that the peers can hear of it: by node, the number of the ping.

@@ -207,6 +207,8 @@ pub enum Input {
         rw: u32,
         /// Open read-only.
         ro: u32,
+        /// The readers may all be probes like udev's, which close the device without being asked.
+        only_probes: bool,
     },
     /// Both sockets to the peer are up; answers [`Output::Connect`].
     LinkUp {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use palisade_os::Deadline;
 
 /// How long a detach waits for udev to let go of a device it is looking at.
-const UDEV_TIMEOUT: Duration = Duration::from_secs(2);
+const UDEV_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Directories below `/dev/drbd` that are searched for links.
 const LINK_DEPTH_MAX: u32 = 4;
@@ -87,7 +87,11 @@ impl Node {
     #[expect(clippy::disallowed_methods, reason = "a device node has no contents to write")]
     pub fn make(&self) -> Result<(), DeviceError> {
         let fail = |what: &Path, error| {
-            system(format!("creating {}", what.display()), "check that the directory is writable")(error)
+            let hint = match io::Error::kind(&error) {
+                io::ErrorKind::AlreadyExists => "something else has that name; move it away",
+                _ => "check that the directory is writable",
+            };
+            system(format!("creating {}", what.display()), hint)(error)
         };
         let mut temporary = self.path.clone().into_os_string();
         temporary.push(".new");
@@ -341,6 +345,9 @@ pub fn link_node(node: &Path, link: &Path) -> io::Result<()> {
         }
     }
     let _ = fs::create_dir_all(parent);
+    let mut numbered = Vec::new();
+    find_links(link, node, 0, &mut numbered);
+    numbered.iter().try_for_each(fs::remove_file)?;
     let _ = fs::remove_dir(link);
     symlink(node, link)
 }
@@ -434,4 +441,23 @@ pub(crate) fn is_kernel_drbd(dev: DevNumber) -> bool {
 
 fn is_udev(user: &User) -> bool {
     matches!(user, User::Open { process, .. } if process.contains("udev"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plain_link_replaces_the_numbered_one_and_nothing_else() {
+        let dir = tempfile::tempdir().unwrap();
+        let (node, plain) = (dir.path().join("drbd0"), dir.path().join("r0"));
+        link_node(&node, &plain.join("0")).unwrap();
+        link_node(&node, &plain).unwrap();
+        assert_eq!(fs::read_link(&plain).unwrap(), node);
+
+        link_node(&node, &plain.join("0")).unwrap();
+        symlink("other", plain.join("1")).unwrap();
+        link_node(&node, &plain).unwrap_err();
+        assert!(plain.join("1").is_symlink());
+    }
 }

@@ -232,7 +232,7 @@ impl World {
         self.nodes[n].reader = false;
         self.nodes[n].readings.clear();
         for vnr in self.volumes() {
-            self.input(n, Input::Openers { vnr, rw, ro: 0 });
+            self.input(n, Input::Openers { vnr, rw, ro: 0, only_probes: false });
         }
     }
 
@@ -246,7 +246,7 @@ impl World {
         }
         self.nodes[n].reader = true;
         for vnr in self.volumes() {
-            self.input(n, Input::Openers { vnr, rw: 0, ro: 1 });
+            self.input(n, Input::Openers { vnr, rw: 0, ro: 1, only_probes: false });
         }
         Ok(())
     }

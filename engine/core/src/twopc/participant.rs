@@ -14,13 +14,19 @@ use crate::tables::refusal::Refusal;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 use palisade_wire::{StateWord, TwopcBody, TwopcFlags, TwopcReply, TwopcRequest};
+use std::time::Duration;
+
+/// How long a promotion waits for a probe. Every demotion causes one, which takes seconds on an overloaded node.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Core {
     /// Whether a peer that wants to be Primary is to try again: udev, for one, reads a device for a moment only
     /// (`spec/state-machine.md` §6.4).
     fn reader_may_go(&mut self) -> bool {
         let first = *self.reader_refused.get_or_insert(self.now);
-        self.now.since(first) < self.cfg.resource.auto_promote_timeout
+        let waited = self.now.since(first);
+        let only_probes = self.devs.values().all(|d| d.openers_ro == 0 || d.only_probes);
+        waited < self.cfg.resource.auto_promote_timeout || only_probes && waited < PROBE_TIMEOUT
     }
 
     /// A P_TWOPC_PREPARE or P_TWOPC_PREP_RSZ (`spec/state-machine.md` §6.4, §7.9).

@@ -436,13 +436,13 @@ impl Cluster {
 
     /// So many have the device open for writing.
     pub fn openers(&mut self, i: usize, rw: u32) {
-        self.inbox.push_back((i, Input::Openers { vnr: V, rw, ro: 0 }));
+        self.inbox.push_back((i, Input::Openers { vnr: V, rw, ro: 0, only_probes: false }));
         self.settle();
     }
 
     /// So many have the device open to read.
     pub fn readers(&mut self, i: usize, ro: u32) {
-        self.inbox.push_back((i, Input::Openers { vnr: V, rw: 0, ro }));
+        self.inbox.push_back((i, Input::Openers { vnr: V, rw: 0, ro, only_probes: false }));
         self.settle();
     }
 

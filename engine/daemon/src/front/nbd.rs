@@ -206,7 +206,7 @@ impl Engine {
     pub(crate) fn report_openers(&mut self, vnr: VolumeNr, more: u32) {
         let rw = self.nbd_openers(vnr).saturating_add(more);
         let ro = u32::from(self.front.nodes.get(&vnr).is_some_and(|node| node.reads));
-        self.inbox.push_back(Input::Openers { vnr, rw, ro });
+        self.inbox.push_back(Input::Openers { vnr, rw, ro, only_probes: self.may_be_probed(vnr) });
         self.status_changed = true;
     }
 

@@ -201,11 +201,15 @@ impl Engine {
 
     /// The users of a device changed, or it was looked at again.
     pub(crate) fn device_used(&mut self, vnr: VolumeNr, usage: Usage) {
+        let was_probed = self.may_be_probed(vnr);
         let Some(node) = self.front.nodes.get_mut(&vnr) else { return };
         let writer = usage.users.iter().find(|user| user.writes()).map(ToString::to_string);
         let unused = usage.users.is_empty();
         if !node.used(usage) {
             return;
+        }
+        if node.reads && !unused && self.may_be_probed(vnr) != was_probed {
+            self.openers_changed(vnr);
         }
         self.status_changed = true;
         if unused {
@@ -472,6 +476,12 @@ impl Engine {
     fn only_looked_at(&self, vnr: VolumeNr) -> bool {
         let users = self.front.nodes.get(&vnr).and_then(|node| node.users.as_ref());
         users.is_some_and(|users| !users.is_empty() && users.iter().all(|user| self.is_probe(vnr, user)))
+    }
+
+    /// Whether no user is known to be more than a probe. `/proc` does not show the kernel's scan for partitions.
+    pub(super) fn may_be_probed(&self, vnr: VolumeNr) -> bool {
+        let users = self.front.nodes.get(&vnr).and_then(|node| node.users.as_ref());
+        users.into_iter().flatten().all(|user| *user == User::Unknown || self.is_probe(vnr, user))
     }
 
     /// Whether a user opened the device read-only under the kernel's name for it, as udev and others do with every device.

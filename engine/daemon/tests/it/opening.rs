@@ -74,12 +74,13 @@ fn write_first_block(cluster: &mut Cluster, n: usize, byte: u8) {
     until("the demotion", || (role(cluster, n) == "Secondary").then_some(()));
 }
 
-/// Reads a device under another name, as udev and `blkid` do.
-fn probe(device: &Path) -> std::io::Result<[u8; 4096]> {
+/// Reads a device under another name, as udev and `blkid` do, and returns it still open.
+fn probe(device: &Path) -> std::io::Result<File> {
     let directory = tempfile::tempdir_in("/dev").unwrap();
     let alias = directory.path().join("alias");
     ok("cp", &[Path::new("-a"), device, &alias]);
-    first_block(&alias)
+    let file = File::open(&alias)?;
+    file.read_exact_at(&mut [0; 4096], 0).map(|()| file)
 }
 
 fn role(cluster: &mut Cluster, n: usize) -> String {
@@ -220,6 +221,21 @@ fn a_read_that_follows_a_probe_waits_for_the_primary_to_go() {
     probe(&second).unwrap_err();
     drop(writer);
     first_block(&second).unwrap();
+}
+
+#[test]
+fn a_promotion_waits_for_a_probe_beyond_the_auto_promote_timeout() {
+    let mut cluster = cluster_with(&Setup { device: true, minor: 887, ..Setup::default() }, 0);
+    let probed = until("a probe", || probe(&device(&cluster.nodes[1])).ok());
+    let (log, node) = (cluster.nodes[0].dir.join("log"), &mut cluster.nodes[0]);
+    std::thread::scope(|scope| {
+        let promotion = scope.spawn(|| node.ok(palisade_control::Command::Primary { force: false }));
+        let attempts = || std::fs::read_to_string(&log).unwrap().matches(" Promote {").count();
+        until("some attempts", || (promotion.is_finished() || attempts() > 3).then_some(()));
+        assert!(!promotion.is_finished());
+        drop(probed);
+    });
+    assert_eq!(role(&mut cluster, 0), "Primary");
 }
 
 #[test]
