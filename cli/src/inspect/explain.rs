@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::guarantee::{self, Missing};
-use crate::inspect::host::{self, boot, devices, exports, links, pools};
+use crate::inspect::host::{self, boot, devices, exports, links, pools, schedules};
 use crate::inspect::problem::{self, Level, Problem};
 
 /// An engine answers at once, unless it hangs or the machine is very busy.
@@ -156,8 +156,13 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
 /// Adds to the problems of each resource what causes them on this host, or follows from them.
 fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     let states: Vec<&ResourceStatus> = explained.iter().filter_map(|one| one.state.as_ref()).collect();
-    let found =
-        [pools::missing_disks(&pools::disks(views)), devices::problems(&states), exports::problems(views)];
+    let found = [
+        pools::missing_disks(&pools::disks(views)),
+        devices::problems(&states),
+        exports::problems(views),
+        schedules::of_snapshots(),
+        schedules::of_backups(&states),
+    ];
     for problem in found.into_iter().flatten() {
         if let Some(one) = explained.iter_mut().find(|one| problem.is_about(&one.name)) {
             one.problems.push(problem);

@@ -19,7 +19,10 @@ pub fn look(
 ) {
     findings.extend(crate::commands::interrupted_commands().into_iter().map(finding));
     findings.extend(
-        host::schedules::of_snapshots().into_iter().chain(host::schedules::of_backups()).map(finding),
+        host::schedules::of_snapshots()
+            .into_iter()
+            .chain(host::schedules::of_backups(&Vec::from_iter(running)))
+            .map(finding),
     );
     let pacemaker = host::pacemaker::Configuration::load();
     for view in views {

@@ -1,7 +1,10 @@
-//! Snapshots and backups that do not get made.
+//! Snapshots and backups that fail, and damage that a backup has found.
+
+use palisade_control::ResourceStatus;
 
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::backup::record::{self, Summary};
+use crate::manage::backup::record::{self, DiskDamage, Summary};
+use crate::manage::cluster::listed;
 use crate::manage::volume::snapshot::schedule;
 use crate::output::local_time;
 
@@ -21,8 +24,36 @@ pub fn of_snapshots() -> Vec<Problem> {
 }
 
 /// As far as this node knows.
-pub fn of_backups() -> Vec<Problem> {
-    record::summaries().iter().filter_map(|(name, summary)| of_backup(name, summary)).collect()
+pub fn of_backups(running: &[&ResourceStatus]) -> Vec<Problem> {
+    let of = |(name, summary): (String, Summary)| {
+        let states = running.iter().copied().filter(|state| state.name == name);
+        [
+            summary.disk_damage.as_ref().and_then(|found| damaged_disk(&name, found, states)),
+            of_backup(&name, &summary),
+        ]
+    };
+    record::summaries().into_iter().flat_map(of).flatten().collect()
+}
+
+/// A scrub lacks the digests of the backups, so this stays as a hint for as long as the scrub cannot decide.
+pub fn damaged_disk<'s>(
+    name: &str,
+    found: &DiskDamage,
+    states: impl Iterator<Item = &'s ResourceStatus>,
+) -> Option<Problem> {
+    let devices = states.flat_map(|state| &state.devices);
+    let mut scrubs = devices.filter_map(|device| Some(&device.scrub.as_ref()?.progress));
+    let remedy = match scrubs.find(|scrub| scrub.last.as_ref().is_some_and(|pass| pass.started >= found.time))
+    {
+        None => format!("palisade scrub start {name} --wait   # needs all replicas"),
+        Some(scrub) if found.offsets.iter().any(|at| scrub.undecided.contains(at)) => {
+            format!("palisade scrub show {name}")
+        }
+        Some(_) => return None,
+    };
+    let nodes = if found.nodes.is_empty() { "an unknown replica".to_owned() } else { listed(&found.nodes) };
+    let text = format!("The backup of {} found wrong data {}.", local_time(found.time), found.places);
+    Some(problem(Level::Weak, name, &format!("backup found damage on {nodes}"), text, vec![remedy]))
 }
 
 pub fn of_backup(name: &str, summary: &Summary) -> Option<Problem> {

@@ -434,6 +434,12 @@ impl Volume {
         problems.extend(backup.and_then(|(node, backup)| {
             Some(NodeProblem { node: node.to_owned(), problem: schedules::of_backup(&name, backup)? })
         }));
+        problems.extend(backup.and_then(|(node, backup)| {
+            let found = backup.disk_damage.as_ref()?;
+            let problem = schedules::damaged_disk(&name, found, evidence.running().map(|(_, state)| state))?;
+            // The name of the reporting node would blame a good disk.
+            Some(NodeProblem { node: found.nodes.first().map_or(node, String::as_str).to_owned(), problem })
+        }));
         problems.sort_by_key(|one| std::cmp::Reverse(one.problem.level));
         let sizes = evidence.running().map(|(_, state)| {
             state.devices.iter().filter_map(|device| device.statistics).map(|one| one.size * 1024).sum()

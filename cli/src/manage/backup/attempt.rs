@@ -10,7 +10,7 @@ use super::catalog::State;
 use super::ledger::Moment;
 use super::local::Task;
 use super::proof::{Findings, Witnesses};
-use super::record::{Failure, Success};
+use super::record::{Failure, Record, Success};
 use super::repository::Repository;
 use super::survey::{Survey, publish, share_damage};
 use super::upload::{Created, Order, Progress};
@@ -53,21 +53,26 @@ impl Attempt<'_> {
             volume_id,
             state: State::Good,
         };
-        let mut reader = None;
+        let (start, mut reader, mut disk_damage) = (unix_seconds(), None, None);
         let result = self.begin(&order).and_then(|mut witnesses| {
             reader = Some(witnesses.reader.to_owned());
-            self.store(&mut witnesses, &order)
+            let stored = self.store(&mut witnesses, &order);
+            disk_damage = witnesses.has_new_damage().then(|| witnesses.findings.disk_damage(start));
+            stored
         });
-        if configured == Some(repository) {
-            self.record(&result, reader);
+        if let Some((settings, mut record)) = self.survey.stored.clone() {
+            record.disk_damage = disk_damage.or(record.disk_damage);
+            if settings.repository == *repository {
+                self.enter(&mut record, &result, reader);
+            }
+            publish(self.view, record);
         }
         let Stored { created, flaw } = result?;
         flaw.iter().for_each(|why| notice(&format!("warning: {why}")));
         Ok((created, flaw.map_or(Finished::Fully, |_| Finished::WithDamage)))
     }
 
-    fn record(&self, result: &Result<Stored>, reader: Option<String>) {
-        let Some((_, mut record)) = self.survey.stored.clone() else { return };
+    fn enter(&self, record: &mut Record, result: &Result<Stored>, reader: Option<String>) {
         let ended_ms = unix_millis();
         match result {
             Ok(Stored { created: Created { backup, .. }, flaw }) => {
@@ -85,7 +90,6 @@ impl Attempt<'_> {
             }
             Err(why) => record.failure = Some(Failure { ended_ms, node: reader, error: format!("{why:#}") }),
         }
-        publish(self.view, record);
     }
 
     /// The replicas that may upload, the best first.
@@ -220,7 +224,7 @@ impl Attempt<'_> {
 
     /// Prints what the comparison has found. A scrub then repairs the disks, or shows the damage in `status`.
     fn report(&self, witnesses: &Witnesses<'_>) {
-        let (view, name, Findings { unproven, undecided, wrong }) =
+        let (view, name, Findings { unproven, wrong, .. }) =
             (self.view, self.view.name(), &witnesses.findings);
         if !unproven.is_empty() {
             notice(&format!(
@@ -234,8 +238,7 @@ impl Attempt<'_> {
                 digest::describe(ranges)
             ));
         }
-        let mut ranges = wrong.values().chain([undecided]).flat_map(rangemap::RangeSet::iter);
-        if ranges.all(|range| witnesses.disputed.overlaps(range)) {
+        if !witnesses.has_new_damage() {
             return;
         }
         let mut devices = view.states.iter().flat_map(|(_, state)| &state.devices);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Backup, State};
 use super::record::{self, Record};
 use super::repository::Repository;
-use super::{restic, runtime_dir, settings};
+use super::{identity, restic, runtime_dir, settings};
 use crate::manage::remote::node::intent::Store;
 
 /// By the ID of the repository. It outlives the volumes, as their backups do.
@@ -34,7 +34,7 @@ pub struct Damage {
     damaged: BTreeMap<String, (String, u64)>,
     /// The IDs of the snapshots whose own files are corrupt. restic cannot delete those, nor prune while they exist.
     pub snapshots: BTreeSet<String>,
-    /// By volume name: the time of the last sound backup.
+    /// The time of the last sound backup, by volume ID. Backups of release 0.2 have none, and go by the name.
     last_sound: BTreeMap<String, u64>,
 }
 
@@ -97,7 +97,25 @@ impl Damage {
     /// Corrects the time of a volume's last successful backup, if that is in doubt.
     pub fn last_sound(&self, name: &str, time: u64) -> Option<u64> {
         let is_damaged = self.damaged.values().any(|(volume, at)| volume == name && *at == time);
-        if self.stage.is_some() || is_damaged { self.last_sound.get(name).copied() } else { Some(time) }
+        if self.stage.is_none() && !is_damaged {
+            return Some(time);
+        }
+        let own = identity::read(name).iter().filter_map(|id| self.last_sound.get(id)).max();
+        own.or(self.last_sound.get(name)).copied()
+    }
+
+    /// Applies a change. Only a finding moves the revision up to the clock: it has to prevail even on a node that has missed
+    /// the earlier ones, and good news from such a node must not.
+    fn revise(&mut self, now_ms: u64, change: impl FnOnce(&mut Self)) {
+        let before = self.clone();
+        change(self);
+        let is_finding = self.stage != before.stage
+            && matches!(self.stage, Some(Stage::Found | Stage::Checked(_)))
+            || self.damaged.keys().any(|id| !before.damaged.contains_key(id))
+            || !self.snapshots.is_subset(&before.snapshots);
+        if *self != before {
+            self.revision = self.revision.saturating_add(1).max(if is_finding { now_ms } else { 0 });
+        }
     }
 
     /// What is wrong with the backups of a volume, and what to do.
@@ -141,14 +159,7 @@ pub fn read(repository_id: &str) -> Damage {
 
 /// Changes this node's copy. [`super::survey::share_damage`] passes it on.
 pub fn update(repository: &Repository, change: impl FnOnce(&mut Damage)) -> Result<()> {
-    edit(&repository.id()?, |damage| {
-        let before = damage.clone();
-        change(damage);
-        if *damage != before {
-            // It follows the clock, so that a finding on a node that has missed the earlier ones still prevails.
-            damage.revision = damage.revision.saturating_add(1).max(unix_millis());
-        }
-    })
+    edit(&repository.id()?, |damage| damage.revise(unix_millis(), change))
 }
 
 /// Adopts another node's copy if it is newer.
@@ -174,7 +185,8 @@ pub fn apply(repository: &Repository, backups: &mut [Backup], unreadable: &[Stri
         }
         let is_needed = damage.stage.is_some() || !damage.damaged.is_empty();
         let sound = backups.iter().filter(|backup| is_needed && backup.state.is_sound());
-        damage.last_sound = sound.map(|backup| (backup.volume.clone(), backup.time_ms / 1000)).collect();
+        let owner = |backup: &Backup| backup.volume_id.as_ref().unwrap_or(&backup.volume).clone();
+        damage.last_sound = sound.map(|backup| (owner(backup), backup.time_ms / 1000)).collect();
     })
 }
 
@@ -195,6 +207,18 @@ fn edit(repository_id: &str, change: impl FnOnce(&mut Damage)) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_has_missed_a_finding_cannot_clear_it() {
+        let mut current = Damage::default();
+        current.revise(1000, Damage::suspect);
+        let mut stale = current.clone();
+        current.revise(2000, |damage| damage.discover(&Backup::default()));
+        stale.revise(3000, |damage| damage.begin(None));
+        assert!(stale.revision < current.revision);
+        stale.revise(4000, Damage::suspect);
+        assert!(stale.revision > current.revision);
+    }
 
     #[test]
     fn a_lost_backup_concerns_every_volume_in_its_repository() {

@@ -63,7 +63,7 @@ impl Owner {
         let (name, named) = (&self.name, catalog.named(&self.name));
         ensure!(
             id != LATEST || catalog.unreadable.is_empty(),
-            "the latest backup may be one that restic cannot read ({}); name an ID from 'palisade backup list {name}'",
+            "the latest backup may be missing or unreadable ({}); name an ID from 'palisade backup list {name}'",
             catalog.unreadable.join("; ")
         );
         let found = if id == LATEST && !named.is_empty() {

@@ -18,6 +18,7 @@ use super::catalog::State;
 use super::ledger::{Entry, Known};
 use super::local::{Bytes, Task};
 use super::pieces::Pieces;
+use super::record::DiskDamage;
 use crate::manage::notice;
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::digest;
@@ -63,7 +64,7 @@ pub struct Witnesses<'v> {
     pub reader: &'v str,
     pub pieces: Pieces,
     /// The bytes that a scrub has left undecided.
-    pub disputed: RangeSet<u64>,
+    disputed: RangeSet<u64>,
     /// The scrub's list of them is incomplete.
     has_unlisted: bool,
     pub findings: Findings,
@@ -73,6 +74,21 @@ pub struct Witnesses<'v> {
 type Answers<T> = BTreeMap<String, Vec<T>>;
 
 impl Findings {
+    pub fn disk_damage(&self, time: u64) -> DiskDamage {
+        const OFFSETS_MAX: usize = 64;
+        let known = self.wrong.iter().map(|(node, ranges)| (node.as_str(), ranges));
+        let places =
+            known.chain([("an unknown replica", &self.undecided)]).filter(|(_, ranges)| !ranges.is_empty());
+        let places = places.map(|(node, ranges)| format!("on {node} in {}", digest::describe(ranges)));
+        let offsets = self.wrong.values().flat_map(RangeSet::iter).map(|range| range.start);
+        DiskDamage {
+            time,
+            nodes: self.wrong.keys().cloned().collect(),
+            places: Vec::from_iter(places).join(", and "),
+            offsets: offsets.take(OFFSETS_MAX).collect(),
+        }
+    }
+
     pub fn state(&self) -> State {
         match (self.undecided.is_empty(), self.unproven.is_empty()) {
             (false, _) => State::Undecided,
@@ -117,6 +133,12 @@ impl<'v> Witnesses<'v> {
             self.ask::<()>(Task::Enter { first, verdicts, is_alone: self.nodes.0.len() == 1 })?;
         }
         self.ask::<()>(Task::SaveLedger).map(drop)
+    }
+
+    /// Whether it has found damage that no scrub has reported.
+    pub fn has_new_damage(&self) -> bool {
+        let Findings { undecided, wrong, .. } = &self.findings;
+        wrong.values().chain([undecided]).flat_map(RangeSet::iter).any(|range| !self.disputed.overlaps(range))
     }
 
     fn decide(&mut self, batch: Range<u64>, is_full: bool, counter: &Counter) -> Result<Vec<Verdict>> {

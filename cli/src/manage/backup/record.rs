@@ -31,6 +31,8 @@ pub struct Record {
     pub verification: Option<Outcome>,
     /// The last attempt to delete expired backups.
     pub retention: Option<Outcome>,
+    /// From the last backup that has found a damaged disk.
+    pub disk_damage: Option<DiskDamage>,
     /// The time of the last backup that the schedule has created.
     pub scheduled: u64,
     pub pruned: u64,
@@ -63,6 +65,19 @@ pub struct Outcome {
     pub error: Option<String>,
 }
 
+/// Wrong data on a replica.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DiskDamage {
+    /// The start of the backup that has found it.
+    pub time: u64,
+    /// Those whose copy is known to be wrong.
+    pub nodes: Vec<String>,
+    /// As in `on bob in 1 MiB (at MiB 3)`.
+    pub places: String,
+    /// Where the first ranges begin for which it knows the node, in bytes.
+    pub offsets: Vec<u64>,
+}
+
 /// What `palisade status` shows. It has no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -90,6 +105,8 @@ pub struct Summary {
     pub damage_revision: u64,
     /// Why expired backups have not been deleted for days.
     pub retention_error: Option<String>,
+    /// A scrub may have repaired it since.
+    pub disk_damage: Option<DiskDamage>,
     /// When the next good backup has to exist, if there is a schedule.
     pub deadline: Option<u64>,
 }
@@ -122,6 +139,7 @@ impl Record {
             failure: newest([self.failure, other.failure], |one| one.ended_ms),
             verification: newest([self.verification, other.verification], |one| one.ended_ms),
             retention: newest([self.retention, other.retention], |one| one.ended_ms),
+            disk_damage: newest([self.disk_damage, other.disk_damage], |one| one.time.saturating_mul(1000)),
             scheduled: later([self.scheduled, other.scheduled]),
             pruned: later([self.pruned, other.pruned]),
             repository_id: self.repository_id,
@@ -170,6 +188,7 @@ impl Record {
             damage_revision: known.revision,
             retention_error: error_of(&self.retention)
                 .filter(|_| interval.is_some() && unpruned > RETENTION_GRACE_SECONDS),
+            disk_damage: self.disk_damage.clone(),
             deadline: interval.map(|interval| {
                 start.saturating_add(interval.saturating_mul(2)).saturating_add(GRACE_SECONDS)
             }),

@@ -80,7 +80,11 @@ impl Peers {
         let (nodes, mut ignored) = Nodes::unlocked(&hosts, CONNECT_TIMEOUT);
         let states = nodes.survey::<State>(&Task::Inspect { name: name.to_owned() }.into(), &mut ignored);
         let nodes = nodes.only(|host| states.iter().any(|(node, _)| node == host));
-        let records = states.iter().filter_map(|(_, state)| Some(state.settings.clone()?.1));
+        let stored = states.iter().filter_map(|(_, state)| state.settings.clone());
+        // A copy of the repository has the same ID, and may be older.
+        let records = stored.filter_map(|(settings, record)| {
+            (settings.repository.location == repository.location).then_some(record)
+        });
         let empty = Record { repository_id: repository_id.clone(), ..Record::default() };
         let success = records.fold(empty, Record::merge).success;
         let mut ids = identity::read(name);
@@ -100,7 +104,10 @@ impl Peers {
     pub fn catalog(&self, repository: &Repository) -> Result<Catalog> {
         let (name, mut catalog) = (&self.owner.name, Catalog::read(repository)?);
         self.share_damage();
-        let is_gone = |time: &u64| catalog.named(name).iter().all(|backup| backup.time_ms / 1000 < *time);
+        let mut own = catalog.named(name);
+        own.retain(|backup| backup.volume_id.is_none() || !self.owner.is_namesake(backup));
+        // Not by the latest date, which may be that of a wrong clock.
+        let is_gone = |time: &u64| own.iter().all(|backup| backup.time_ms / 1000 != *time);
         let Some(success) = &self.success else { return Ok(catalog) };
         let Some(time) = success.time.filter(is_gone).or(success.lost.filter(is_gone)) else {
             return Ok(catalog);

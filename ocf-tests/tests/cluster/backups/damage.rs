@@ -4,8 +4,9 @@ use super::*;
 
 const LARGEST_PACK: &str = "$(ls -S /srv/backups/data/*/* | head -n 1)";
 
-/// Creates a backup of zeroes, and two that share their data. Returns the checksum of those.
+/// Creates somebody else's snapshot, a backup of zeroes, and two that share their data. Returns the checksum of those.
 fn three_backups(lab: &Lab) -> String {
+    succeeds(lab, "charlie", &format!("{RESTIC} backup --tag foreign /etc/passwd"));
     succeeds(lab, "alice", "dd if=/dev/zero of=/dev/drbd100 bs=1M count=4 conv=fsync,nocreat");
     create(lab, "alice", "web");
     scramble(lab, "alice", 1, 3);
@@ -23,6 +24,7 @@ fn is_healed(lab: &Lab, wanted: &str) {
     assert_eq!(create(lab, "alice", "web").state, "good");
     assert!(listed(lab, "bob", "state").iter().all(|state| state == "good"));
     assert_eq!([stored(lab, &ids(lab, "bob")[1]), stored(lab, "latest")], [wanted; 2]);
+    succeeds(lab, "charlie", &format!("{RESTIC} dump --tag foreign latest /etc/passwd | cmp /etc/passwd"));
     healthy(lab, "charlie");
 }
 
@@ -68,7 +70,7 @@ fn damage_is_listed_skipped_and_repaired() {
     // The last backup drops out of restic's list.
     corrupt(lab, &format!("$(ls /srv/backups/snapshots/{}*)", ids(lab, "bob").last().unwrap()));
     succeeds(lab, "bob", "rm -r /var/cache/palisade");
-    refused(lab, "bob", "restore web latest --yes", "may be one that restic cannot read");
+    refused(lab, "bob", "restore web latest --yes", "may be missing or unreadable");
     assert!(backup(lab, "alice", "create web 2>&1").contains("some snapshots are corrupt; move snapshots/"));
     shows(lab, "charlie", "palisade status", "backup damaged");
 

@@ -16,11 +16,14 @@ fn a_backup_has_the_right_data_or_says_that_it_may_not() {
     run("palisade drbdadm primary web && palisade scrub schedule web off && palisade scrub start web --wait");
 
     // Neither disk has all of it, and the scrub's digests decide.
-    let written = disk("alice");
+    let (written, scrubbed) = (disk("alice"), run("date +%s"));
+    until("a later second than the scrub's", || run("date +%s") != scrubbed);
     rot(lab, "alice", "web", 1);
     rot(lab, "bob", "web", 2);
     is_good(create(lab, "alice", "web"), &written);
+    shows(lab, "charlie", "palisade status", "backup found damage on alice, bob");
     run("palisade scrub start web --wait");
+    assert!(!shell(lab, "charlie", "palisade status").out.contains("backup found"));
 
     // Only the last backup's digests know, and an empty repository needs the unchanged pieces too.
     scramble(lab, "alice", 1, 2);
@@ -32,6 +35,8 @@ fn a_backup_has_the_right_data_or_says_that_it_may_not() {
 
     // The administrator prefers the damaged copy, and the node that is overwritten loses its checkpoint.
     fails(lab, "alice", "palisade scrub start web --wait", &["undecided"]);
+    shows(lab, "alice", "palisade explain web", "wrong data on bob");
+    shows(lab, "alice", "palisade status", "bob: web: backup found damage on bob");
     run(
         "palisade scrub resolve web --keep bob --yes && palisade drbdadm secondary web && palisade upgrade-engine web",
     );

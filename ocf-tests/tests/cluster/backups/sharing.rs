@@ -92,6 +92,11 @@ fn namesake(lab: &Lab) {
     succeeds(lab, "charlie", &format!("{RESTIC} backup --host palisade --tag {tags} /etc/hostname"));
     assert!(backup(lab, "bob", "verify web").contains(&own));
     assert_eq!(backup(lab, "bob", "list web").matches("of another volume").count(), 2);
+    let created = succeeds(lab, "alice", "date +%s");
+    until("a later second", || succeeds(lab, "alice", "date +%s") != created);
+    let lost = create(lab, "alice", "web").id;
+    succeeds(lab, "charlie", &format!("{RESTIC} forget {lost}"));
+    refused(lab, "bob", "verify web", "is no longer in the repository");
     succeeds(lab, "alice", "palisade volume delete web --yes");
     refused(
         lab,
