@@ -47,11 +47,13 @@ impl Wait {
     pub fn until_ok<T, E: Display>(self, what: &str, mut found: impl FnMut() -> Result<T, E>) -> T {
         let end = Instant::now() + self.timeout;
         loop {
+            let began = Instant::now();
             match found() {
                 Ok(found) => return found,
                 Err(seen) => assert!(Instant::now() < end, "timed out waiting for: {what}\n{seen}"),
             }
-            std::thread::sleep(self.interval);
+            // An expensive poll would take the CPU from what it waits for.
+            std::thread::sleep(began.elapsed().clamp(self.interval, self.interval * 4));
         }
     }
 }
