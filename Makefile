@@ -106,6 +106,7 @@ install: build install-units install-firewall  ## install under $(DESTDIR)$(PREF
 	$(call handlers,palisade-snapshot,$(SNAPSHOT_HANDLERS))
 	for name in $(OCF_AGENTS); do \
 		ln -sfn ../../../palisade/palisade-agents $(ROOT)/lib/ocf/resource.d/palisade/$$name || exit 1; done
+	install -m 755 -t $(ROOT)/lib/ocf/resource.d/palisade agents/scripts/iSCSITarget
 	install -D -m 644 -t $(SHARE)/doc/palisade packaging/notify.toml $(wildcard docs/*.md docs/*.svg docs/*.png)
 	install -D -m 644 -t $(SHARE)/doc/palisade-agents packaging/notify.toml $(addprefix docs/,$(AGENT_PAGES))
 	$(LICENCES) palisade palisaded > $(SHARE)/doc/palisade/licences.txt

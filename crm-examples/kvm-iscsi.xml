@@ -29,7 +29,7 @@
       </primitive>
     </clone>
     <group id="service_r0">
-      <primitive id="target_r0" class="ocf" provider="heartbeat" type="iSCSITarget">
+      <primitive id="target_r0" class="ocf" provider="palisade" type="iSCSITarget">
         <instance_attributes id="target_r0-parameters">
           <nvpair id="target_r0-parameters-implementation" name="implementation" value="tgt"/>
           <nvpair id="target_r0-parameters-iqn" name="iqn" value="iqn.2001-04.com.example:r0"/>

@@ -42,7 +42,7 @@
       <primitive id="nbd_r0" class="ocf" provider="heartbeat" type="anything">
         <instance_attributes id="nbd_r0-parameters">
           <nvpair id="nbd_r0-parameters-binfile" name="binfile" value="/usr/bin/qemu-nbd"/>
-          <nvpair id="nbd_r0-parameters-cmdline_options" name="cmdline_options" value="--persistent --shared=0 --format=raw --cache=none --bind=10.0.0.100 --export-name=r0 /dev/drbd0"/>
+          <nvpair id="nbd_r0-parameters-cmdline_options" name="cmdline_options" value="--persistent --shared=0 --format=raw --cache=directsync --bind=10.0.0.100 --export-name=r0 /dev/drbd0"/>
         </instance_attributes>
         <operations>
           <op id="nbd_r0-start-0s" name="start" interval="0s" timeout="20s"/>

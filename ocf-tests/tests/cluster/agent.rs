@@ -49,7 +49,7 @@ fn cluster_shells_describe_the_agent() {
     let pcs = lab.must_on("alice", &["pcs", "resource", "describe", "ocf:palisade:drbd"]).unwrap();
     assert!(pcs.contains("drbd_resource (required)") && pcs.contains("promote:"), "{pcs}");
     let list = lab.must_on("alice", &["crm_resource", "--list-agents", "ocf:palisade"]).unwrap();
-    assert_eq!(list.split_whitespace().collect::<Vec<_>>(), ["drbd", "drbd-attr"]);
+    assert_eq!(list.split_whitespace().collect::<Vec<_>>(), ["drbd", "drbd-attr", "iSCSITarget"]);
 }
 
 #[test]

@@ -210,6 +210,11 @@ fn block_exports_keep_writes_that_are_flushed_only_after_a_power_cut() {
     succeeds(
         &lab,
         "alice",
+        r#"cibadmin --modify --xml-text '<primitive id="target_san" provider="heartbeat"/>'"#,
+    );
+    succeeds(
+        &lab,
+        "alice",
         &format!("cibadmin --delete-all --force --xpath \"{added}\" && crm_resource --wait"),
     );
     shows(&lab, "charlie", "palisade status", "san: export can lose writes");
@@ -223,7 +228,7 @@ fn block_exports_keep_writes_that_are_flushed_only_after_a_power_cut() {
     succeeds(
         &lab,
         "bob",
-        "palisade doctor --no-ssh | grep -o 'crm_resource .*' | sh -e && crm_resource --wait",
+        "palisade doctor --no-ssh | grep -oE '(crm_resource|cibadmin) .*' | sh -e && crm_resource --wait",
     );
     healthy(&lab, "charlie");
     let example = succeeds(&lab, "bob", "palisade example iscsi-tgt --resource san --ip 10.43.70.101");
@@ -233,6 +238,13 @@ fn block_exports_keep_writes_that_are_flushed_only_after_a_power_cut() {
     lab.power_cut("alice").unwrap();
     ["flush", "read -P 1 0 64k", "read -P 2 1M 512"].into_iter().for_each(on_clients);
     assert!(succeeds(&lab, "bob", target).contains("SCSI ID: lun_san"));
+
+    // The address of the other service stays, so this client keeps logging in.
+    BlockClient::connect(&lab, "stray", "-f raw iscsi://10.43.70.102/iqn.2001-04.com.example:san/1");
+    succeeds(&lab, "bob", "palisade service stop san");
+    assert_eq!(succeeds(&lab, "bob", target), "");
+    succeeds(&lab, "bob", "systemctl stop tgt");
+    shows(&lab, "bob", "palisade explain san", "target_san cannot start on this node");
 }
 
 /// Creates a service, writes through it, moves it, and reads.

@@ -1,4 +1,4 @@
-//! Exports and guests whose settings in Pacemaker can lose data. It only prints the fix, because that restarts them.
+//! Exports and guests whose settings in Pacemaker can lose data or a node. It only prints the fix, because that restarts them.
 
 use std::path::Path;
 
@@ -9,13 +9,13 @@ use palisade_pacemaker::cib::xml::Element;
 use crate::inspect::problem::{Level, Problem, problem};
 use crate::manage::example::{shell_word, volume};
 use crate::manage::pacemaker::primitives;
+use crate::manage::remote::node::tool;
 
 /// The length to which the agent cuts its default `scsi_id`, the ID of the resource.
 const DEFAULT_SCSI_ID_BYTES: usize = 24;
 
-/// The options with which qemu-nbd passes each write to the device before it replies.
-const NBD_WRITE_THROUGH: [&str; 5] =
-    ["--cache=none", "--cache=directsync", "--cache=writethrough", "--nocache", "-n"];
+/// The options with which qemu-nbd flushes each write before it replies.
+const NBD_WRITE_THROUGH: [&str; 2] = ["--cache=directsync", "--cache=writethrough"];
 
 /// Only the nodes with a disk report them, because only those run the exports.
 pub fn problems(views: &[HostView]) -> Vec<Problem> {
@@ -35,7 +35,7 @@ fn of_resource(cib: &Cib, name: &str, devices: &[&str]) -> Vec<Problem> {
         group.is_some_and(|group| group.named("primitive").any(|member| member.id() == primitive.id()))
             || cib.parameter(primitive, "path").is_some_and(is_device)
     };
-    let checks = [write_cache, shared_wwid, ignored_flushes];
+    let checks = [write_cache, shared_wwid, blockable_stop, stopped_tgtd, ignored_flushes];
     primitives(cib)
         .filter(uses_it)
         .flat_map(|one| checks.map(|check| check(cib, name, one)))
@@ -46,7 +46,7 @@ fn of_resource(cib: &Cib, name: &str, devices: &[&str]) -> Vec<Problem> {
 fn write_cache(cib: &Cib, name: &str, export: &Element) -> Option<Problem> {
     let (id, (parameter, value)) = (export.id()?, missing_write_through(cib, export)?);
     let text = format!(
-        "{id} acknowledges writes that are only in the Primary's memory. A failover loses them, and the client gets no \
+        "{id} acknowledges writes that are only in a volatile cache. A power cut can lose them, and the client gets no \
          error. The fix restarts the export; clients wait as during a move."
     );
     let remedy = vec![set_parameter(id, parameter, &shell_word(&value))];
@@ -72,8 +72,10 @@ fn missing_write_through(cib: &Cib, export: &Element) -> Option<(&'static str, S
         }
         "anything" if parameter("binfile").ends_with("qemu-nbd") => {
             let options = parameter("cmdline_options").replace("--cache ", "--cache=");
-            let others = options.split(' ').filter(|word| !word.starts_with("--cache="));
-            let fixed: Vec<&str> = std::iter::once("--cache=none").chain(others).collect();
+            let others = options
+                .split(' ')
+                .filter(|word| !word.starts_with("--cache=") && !["--nocache", "-n"].contains(word));
+            let fixed: Vec<&str> = std::iter::once("--cache=directsync").chain(others).collect();
             let is_cached = !options.split(' ').any(|word| NBD_WRITE_THROUGH.contains(&word));
             is_cached.then(|| ("cmdline_options", fixed.join(" ")))
         }
@@ -81,11 +83,40 @@ fn missing_write_through(cib: &Cib, export: &Element) -> Option<(&'static str, S
     }
 }
 
-/// Without the parameter, the agent prefers tgt to LIO.
+fn blockable_stop(cib: &Cib, name: &str, target: &Element) -> Option<Problem> {
+    let is_packaged =
+        target.get("type") == Some("iSCSITarget") && target.get("provider") == Some("heartbeat");
+    let id = target.id().filter(|_| is_packaged && uses_tgt(cib, target))?;
+    let text = format!(
+        "{id} cannot stop while an initiator is logged in through another address of the node, and Pacemaker then fences \
+         the node. Upgrade all nodes before the fix. It restarts the export; clients wait as during a move."
+    );
+    let remedy =
+        vec![format!(r#"cibadmin --modify --xml-text '<primitive id="{id}" provider="palisade"/>'"#)];
+    Some(problem(Level::Weak, name, "an initiator can block a move", text, remedy))
+}
+
+fn stopped_tgtd(cib: &Cib, name: &str, target: &Element) -> Option<Problem> {
+    let id = target.id().filter(|_| target.get("type") == Some("iSCSITarget") && uses_tgt(cib, target))?;
+    let why = tool::run("tgtadm", &["--mode", "system", "--op", "show"]).err()?;
+    let text = format!("{id} cannot start on this node: {why:#}.");
+    Some(problem(
+        Level::Weak,
+        name,
+        "tgtd is not running",
+        text,
+        vec!["systemctl enable --now tgt".to_owned()],
+    ))
+}
+
 fn is_tgt_unit(cib: &Cib, primitive: &Element) -> bool {
+    primitive.get("type") == Some("iSCSILogicalUnit") && uses_tgt(cib, primitive)
+}
+
+/// Without the parameter, the agents prefer tgt to LIO.
+fn uses_tgt(cib: &Cib, primitive: &Element) -> bool {
     let is_installed = || palisade_os::program::find("tgtadm").is_ok();
-    primitive.get("type") == Some("iSCSILogicalUnit")
-        && cib.parameter(primitive, "implementation").map_or_else(is_installed, |name| name == "tgt")
+    cib.parameter(primitive, "implementation").map_or_else(is_installed, |name| name == "tgt")
 }
 
 /// The part of a WWID that tgt derives from `scsi_id`: it reads that as a hexadecimal number, with 0 for other characters.
@@ -163,8 +194,9 @@ mod tests {
             (lun, ("implementation", "tgt"), "tgt_bsoflags", "", "sync"),
             (lun, ("implementation", "lio-t"), "liot_bstype", "fileio", "block"),
             ("exportfs", ("fsid", "1"), "options", "rw,async", "rw,sync"),
-            ("anything", qemu, "cmdline_options", "-t --cache unsafe /d", "--cache=none -t /d"),
-            ("anything", qemu, "cmdline_options", "/d", "--cache=none /d"),
+            ("anything", qemu, "cmdline_options", "-t --cache unsafe /d", "--cache=directsync -t /d"),
+            ("anything", qemu, "cmdline_options", "/d", "--cache=directsync /d"),
+            ("anything", qemu, "cmdline_options", "-n /d", "--cache=directsync /d"),
         ] {
             let export = |value| vec![primitive("x", agent, &[fixed, ("path", "/dev/vg/lv"), (name, value)])];
             assert_eq!(remedies("service_r0", export(bad)), [set_parameter("x", name, &shell_word(good))]);
@@ -195,7 +227,7 @@ mod tests {
         std::fs::write(&file, domain).unwrap();
         let guest = primitive("vm", "VirtualDomain", &[("config", file.path().to_str().unwrap())]);
         let command = remedies("service_r0", vec![guest.clone()]).remove(0);
-        crate::manage::remote::node::tool::run("sh", &["-c", &command]).unwrap();
+        tool::run("sh", &["-c", &command]).unwrap();
         assert_eq!(remedies("service_r0", vec![guest]), [""; 0]);
     }
 }

@@ -498,7 +498,8 @@ fn disk_ids(params: &Params, implementation: &str) -> Vec<(String, String)> {
 
 fn iscsi(params: &Params, implementation: &str) -> Result<Filled> {
     let volume = &params.volume;
-    let mut target = Primitive::new(volume.id("target"), "ocf:heartbeat:iSCSITarget")
+    let provider = if implementation == "tgt" { "palisade" } else { "heartbeat" };
+    let mut target = Primitive::new(volume.id("target"), format!("ocf:{provider}:iSCSITarget"))
         .with("implementation", implementation)
         .with("iqn", iqn(&volume.resource));
     if implementation == "tgt" {
@@ -535,7 +536,7 @@ fn nbd(params: &Params) -> Result<Filled> {
     let volume = &params.volume;
     // The agent gives this line to a shell.
     let options = format!(
-        "--persistent --shared=0 --format=raw --cache=none --bind={} --export-name={} {}",
+        "--persistent --shared=0 --format=raw --cache=directsync --bind={} --export-name={} {}",
         params.ip().ip,
         shell_word(&volume.resource),
         shell_word(&volume.device)

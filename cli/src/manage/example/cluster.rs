@@ -122,6 +122,7 @@ const OPERATIONS: &[(&str, &[Operation])] = &[
     ("ocf:heartbeat:exportfs", &[once("start", 40), once("stop", 120), monitor(30, 60)]),
     ("ocf:heartbeat:iSCSILogicalUnit", &[once("start", 180), once("stop", 180), monitor(30, 60)]),
     ("ocf:heartbeat:iSCSITarget", &[once("start", 180), once("stop", 180), monitor(30, 60)]),
+    ("ocf:palisade:iSCSITarget", &[once("start", 180), once("stop", 180), monitor(30, 60)]),
     ("ocf:heartbeat:mysql", &[once("start", 120), once("stop", 120), monitor(20, 30)]),
     ("ocf:heartbeat:nfsserver", &[once("start", 120), once("stop", 120), monitor(30, 60)]),
     ("ocf:heartbeat:nginx", &[once("start", 40), once("stop", 60), monitor(10, 30)]),

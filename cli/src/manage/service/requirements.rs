@@ -33,6 +33,7 @@ const DISCARD_PORT: u16 = 9;
 const GUESTS: Store = Store("/var/lib/palisade/guests");
 
 const AGENTS: &str = "/usr/lib/ocf/resource.d/heartbeat";
+const TARGET_AGENT: &str = "/usr/lib/ocf/resource.d/palisade/iSCSITarget";
 
 const NFSDCLD_FILE: &str = "/etc/systemd/system/nfsdcld.service.d/palisade.conf";
 
@@ -56,6 +57,9 @@ pub struct Findings {
     pub release: Option<String>,
     /// The prefix length of the network that has the address.
     pub prefix: Option<u8>,
+    /// It has [`TARGET_AGENT`]. Release 0.2 neither has it nor reports that as a problem.
+    #[serde(default)]
+    pub has_target_agent: bool,
 }
 
 pub fn inspect(question: &Question) -> Findings {
@@ -87,7 +91,7 @@ pub fn inspect(question: &Question) -> Findings {
             .filter(|_| matches!(kind, Kind::Postgresql | Kind::Mariadb | Kind::Nbd));
         problems.extend(port.and_then(|port| check_port(SocketAddr::new(address.ip, port)).err()));
     }
-    Findings { problems: problems.messages(), ..found }
+    Findings { problems: problems.messages(), has_target_agent: Path::new(TARGET_AGENT).exists(), ..found }
 }
 
 /// Why two nodes could not run the service on the same files.

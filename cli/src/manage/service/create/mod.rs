@@ -243,7 +243,11 @@ fn report(plan: &Plan, node: &str) {
             "Mount it:  mount -t nfs {host}:{} /mnt",
             example::shell_word(&format!("{mount}/export"))
         ),
-        Kind::Lio | Kind::Tgt => println!("Log in:  iscsiadm -m discovery -t sendtargets -p {host} --login"),
+        // A discovery would also find the other targets of tgt, at an address that does not move with them.
+        Kind::Lio | Kind::Tgt => println!(
+            "Log in:  iscsiadm -m node {target} -o new && iscsiadm -m node {target} --login",
+            target = format_args!("-T {} -p {host}", catalogue::iqn(name))
+        ),
         Kind::Nbd => println!("Connect:  nbd://{host}/{name}"),
         Kind::Unit(_) | Kind::Guest(_) => println!("Its address is {ip}."),
     }

@@ -405,6 +405,11 @@ fn inspect_replicas(
     let Some((first, own)) = answers.first() else { return Findings::default() };
     for (node, theirs) in &answers {
         reasons.extend(requirements::mismatches(&question.kind, (first, own), (node, theirs)));
+        if question.kind == Kind::Tgt && !theirs.has_target_agent {
+            reasons.push(anyhow!(
+                "{node}: missing resource agent ocf:palisade:iSCSITarget; upgrade Palisade there"
+            ));
+        }
     }
     // Only a node with that network can ask it.
     if let (Some(address), Some(_), Ok(node)) = (question.address, own.prefix, nodes.get(first)) {
