@@ -17,7 +17,7 @@ mod engines;
 pub mod explain;
 pub mod fence;
 mod guarantee;
-mod host;
+pub mod host;
 pub mod lint;
 pub mod metrics;
 pub mod problem;

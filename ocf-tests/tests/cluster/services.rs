@@ -205,6 +205,11 @@ fn block_exports_keep_writes_that_are_flushed_only_after_a_power_cut() {
         &format!("{target} | grep 'flags: sync' && {target} | grep -E 'ID: [0-9a-f]{{16}}'"),
     );
 
+    succeeds(&lab, "bob", "systemctl stop tgt");
+    shows(&lab, "charlie", "palisade status", "bob: san: tgtd is not running");
+    succeeds(&lab, "charlie", "! palisade status | grep '^san .*any node'");
+    succeeds(&lab, "bob", "systemctl start tgt");
+
     // As release 0.2 created it.
     let added = "//nvpair[@name='tgt_bsoflags' or @name='scsi_id' or @name='scsi_sn']";
     succeeds(
@@ -243,8 +248,6 @@ fn block_exports_keep_writes_that_are_flushed_only_after_a_power_cut() {
     BlockClient::connect(&lab, "stray", "-f raw iscsi://10.43.70.102/iqn.2001-04.com.example:san/1");
     succeeds(&lab, "bob", "palisade service stop san");
     assert_eq!(succeeds(&lab, "bob", target), "");
-    succeeds(&lab, "bob", "systemctl stop tgt");
-    shows(&lab, "bob", "palisade explain san", "target_san cannot start on this node");
 }
 
 /// Creates a service, writes through it, moves it, and reads.

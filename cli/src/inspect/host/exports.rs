@@ -17,6 +17,9 @@ const DEFAULT_SCSI_ID_BYTES: usize = 24;
 /// The options with which qemu-nbd flushes each write before it replies.
 const NBD_WRITE_THROUGH: [&str; 2] = ["--cache=directsync", "--cache=writethrough"];
 
+/// The [`Problem::short`] of a node that cannot take over a tgt service.
+pub const NO_TGTD: &str = "tgtd is not running";
+
 /// Only the nodes with a disk report them, because only those run the exports.
 pub fn problems(views: &[HostView]) -> Vec<Problem> {
     let Some(cib) = super::cib() else { return Vec::new() };
@@ -98,15 +101,9 @@ fn blockable_stop(cib: &Cib, name: &str, target: &Element) -> Option<Problem> {
 
 fn stopped_tgtd(cib: &Cib, name: &str, target: &Element) -> Option<Problem> {
     let id = target.id().filter(|_| target.get("type") == Some("iSCSITarget") && uses_tgt(cib, target))?;
-    let why = tool::run("tgtadm", &["--mode", "system", "--op", "show"]).err()?;
-    let text = format!("{id} cannot start on this node: {why:#}.");
-    Some(problem(
-        Level::Weak,
-        name,
-        "tgtd is not running",
-        text,
-        vec!["systemctl enable --now tgt".to_owned()],
-    ))
+    tool::run("tgtadm", &["--mode", "system", "--op", "show"]).err()?;
+    let text = format!("{id} cannot start on this node, because {NO_TGTD}.");
+    Some(problem(Level::Weak, name, NO_TGTD, text, vec!["systemctl enable --now tgt".to_owned()]))
 }
 
 fn is_tgt_unit(cib: &Cib, primitive: &Element) -> bool {

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::Health;
 use super::local::{Cluster, Host, Report, Resource};
-use crate::inspect::host::schedules;
+use crate::inspect::host::{exports, schedules};
 use crate::inspect::problem::{Level, Problem};
 use crate::inspect::scrub::Summary;
 use crate::manage::backup::record;
@@ -415,10 +415,15 @@ impl Volume {
             }
             Some(_) => State::Ok,
         };
+        let lacks_tgtd = |host: &Host| {
+            let mut problems =
+                reports.iter().filter(|report| own(report) == host.name).flat_map(|report| &report.problems);
+            problems.any(|problem| problem.short == exports::NO_TGTD)
+        };
+        let ready: Vec<&Host> = current.iter().copied().filter(|host| !lacks_tgtd(host)).collect();
         let is_needed = |lost: &&&Host| {
             let survives = leader.is_some_and(|leader| evidence.survives(leader, lost));
-            !survives
-                || cluster.is_some_and(|cluster| !service_survives(cluster, &name, &lost.name, &current))
+            !survives || cluster.is_some_and(|cluster| !service_survives(cluster, &name, &lost.name, &ready))
         };
         let problems = reports.iter().flat_map(|report| {
             report

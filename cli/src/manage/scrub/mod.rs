@@ -11,8 +11,10 @@ use palisade_control::{
 };
 use palisade_os::human;
 
+use super::backup::record;
 use super::{confirmed, engine_reply, exit_status, notice};
 use crate::engines;
+use crate::inspect::host::schedules::damaged_disk;
 use crate::inspect::scrub::node_name;
 use crate::output::print;
 
@@ -112,6 +114,12 @@ fn scrubs(state: &ResourceStatus) -> impl Iterator<Item = (&DeviceStatus, &Scrub
     state.devices.iter().filter_map(|device| Some((device, device.scrub.as_deref()?)))
 }
 
+/// What a backup knows about damage that is not repaired yet. Its digests can tell more than those of a scrub.
+fn backup_finding(state: &ResourceStatus) -> Option<String> {
+    let (_, summary) = record::summaries().into_iter().find(|(name, _)| *name == state.name)?;
+    Some(damaged_disk(&state.name, &summary.disk_damage?, std::iter::once(state))?.text)
+}
+
 fn send(state: &ResourceStatus, action: ScrubAction) -> Result<()> {
     let mut minors = state.devices.iter().map(|device| device.minor);
     minors.try_for_each(|minor| call(&state.name, Request::Scrub { minor, action }).map(drop))
@@ -193,6 +201,9 @@ fn resolve(target: &str, keep: &str, yes: bool) -> Result<()> {
     state.devices.retain(|device| undecided(device) > 0);
     if state.devices.is_empty() {
         bail!("{target}: no difference is undecided; see 'palisade scrub show {target}'");
+    }
+    if let Some(finding) = backup_finding(&state) {
+        notice(&finding);
     }
     if !yes {
         let size = human::size(state.devices.iter().map(undecided).sum());

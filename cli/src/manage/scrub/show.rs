@@ -9,7 +9,7 @@ use palisade_control::{DeviceStatus, ResourceStatus, SCRUB_CHUNK, ScrubStatus, r
 use palisade_os::human;
 use serde::Serialize;
 
-use super::{scrubs, select};
+use super::{backup_finding, scrubs, select};
 use crate::engines::systemd_escape;
 use crate::inspect::scrub::Summary;
 use crate::inspect::status::text::moment;
@@ -52,7 +52,10 @@ pub fn run(target: Option<&str>, json: bool) -> Result<()> {
 }
 
 pub fn text(state: &ResourceStatus) -> String {
-    entries(state).map(|entry| entry.text()).collect()
+    entries(state)
+        .map(|entry| entry.text())
+        .chain(backup_finding(state).map(|text| format!("  {text}\n")))
+        .collect()
 }
 
 fn entries(state: &ResourceStatus) -> impl Iterator<Item = Entry> {

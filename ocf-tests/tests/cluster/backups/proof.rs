@@ -36,6 +36,8 @@ fn a_backup_has_the_right_data_or_says_that_it_may_not() {
     // The administrator prefers the damaged copy, and the node that is overwritten loses its checkpoint.
     fails(lab, "alice", "palisade scrub start web --wait", &["undecided"]);
     shows(lab, "alice", "palisade explain web", "wrong data on bob");
+    shows(lab, "alice", "palisade scrub show web", "wrong data on bob");
+    fails(lab, "alice", "palisade scrub resolve web --keep bob", &["wrong data on bob", "not confirmed"]);
     shows(lab, "alice", "palisade status", "bob: web: backup found damage on bob");
     run(
         "palisade scrub resolve web --keep bob --yes && palisade drbdadm secondary web && palisade upgrade-engine web",
