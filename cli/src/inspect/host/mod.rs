@@ -6,10 +6,10 @@
 //! | [`pools`] | a pool that is full, or soon will be; a missing backing disk |
 //! | [`boot`] | a resource that nothing starts at boot; a boot that waits |
 //! | [`devices`] | an nbd device that is lost, or has an I/O scheduler |
-//! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID |
+//! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID; tgt that cannot start or stop |
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
 //! | [`pacemaker`] | a resource that Pacemaker keeps down or frozen |
-//! | [`schedules`] | a snapshot or a backup that has failed, or is overdue |
+//! | [`schedules`] | a snapshot or a backup that has failed, or is overdue; a damaged disk that a backup has found |
 
 pub mod boot;
 pub mod devices;
