@@ -4,7 +4,7 @@ use super::*;
 
 const LARGEST_PACK: &str = "$(ls -S /srv/backups/data/*/* | head -n 1)";
 
-/// Creates somebody else's snapshot, a backup of zeroes, and two that share their data. Returns the checksum of those.
+/// Creates a foreign snapshot, a backup of zeroes, and two that share their data. Returns the checksum of those.
 fn three_backups(lab: &Lab) -> String {
     succeeds(lab, "charlie", &format!("{RESTIC} backup --tag foreign /etc/passwd"));
     succeeds(lab, "alice", "dd if=/dev/zero of=/dev/drbd100 bs=1M count=4 conv=fsync,nocreat");
