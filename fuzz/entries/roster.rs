@@ -6,7 +6,7 @@ use palisade_metadata::vote_file::VoteFile;
 use palisade_roster::{Encoded, Ledger, NodeMask, Request, Roster, Term, Voter};
 use std::io::Write;
 
-const MAGIC: &[u8] = b"PalVote2";
+const MAGIC: &[u8] = b"PalVote3";
 
 /// The bytes as a ledger that is followed by requests, and as the records of a state file.
 pub fn roster(input: &[u8]) {
@@ -62,6 +62,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
     vec![
         [&encoded(&Ledger::default())[..], &requests].concat(),
         [&voting[..], &requests].concat(),
-        [&b"\0\0\0\x02r0\0\0\0\0"[..], &voting].concat(),
+        [&b"\0\0\0\x02r0\0\0\0\0"[..], &voting, &[0; Ledger::ANNEX_LEN]].concat(),
     ]
 }

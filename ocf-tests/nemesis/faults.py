@@ -133,6 +133,14 @@ class Faults:
                 disk.grow(4 * MIB, aim.rng)
         self._command(aim.replica, "resize", "", 0)
 
+    def outdate(self, aim: Aim) -> None:
+        self._command(aim.replica, "outdate", "", 0)
+
+    def invalidate(self, aim: Aim) -> None:
+        """Runs on the source, because `invalidate` on an isolated node could discard the last copy."""
+        peer = aim.rng.choice([node for node in self._layout.replicas if node != aim.replica])
+        self._command(aim.replica, "invalidate-remote", f":{peer}", 0)
+
     def verify(self, aim: Aim) -> None:
         peer = aim.rng.choice([node for node in self._layout.replicas if node != aim.replica])
         self._command(aim.replica, "verify", f":{peer}", 0)

@@ -11,7 +11,7 @@ WRITER = "writer"
 # How often each fault is drawn; faults.py has one method for each.
 WEIGHTS = {"power": 4, "blackout": 1, "kill": 3, "freeze": 2, "isolate": 2, "cut": 3, "oneway": 2, "disconnect": 2,
            "detach": 2, "down": 2, "demote": 1.5, "promote": 0.5, "resize": 0.7, "verify": 1, "stall": 1, "eio": 1,
-           "late": 1}
+           "late": 1, "outdate": 0.7, "invalidate": 0.7}
 
 
 @dataclass(frozen=True)
@@ -70,8 +70,9 @@ def create(seed: int, layout: Layout, seconds: float, kinds: list[str] | None = 
     size, chunk_count = rng.choice([(40 * MIB, 24)] * 7 + [(400 * MIB, 160)])
     # The last MiB holds the metadata.
     chunks = sorted(rng.sample(range(0, (size - MIB) // blocks.SIZE, blocks.CHUNK), chunk_count))
-    # A resize dissolves the roster.
-    steps = [step for step in _schedule(seed, layout, seconds, kinds) if not (roster and step.kind == "resize")]
+    # Without the roster, these two override what protects the data.
+    steps = [step for step in _schedule(seed, layout, seconds, kinds)
+             if roster or step.kind not in ("outdate", "invalidate")]
     return Plan(seed, layout, seconds, size, chunks, quorum=not layout.fencing, suspend_io=rng.random() < 0.25,
                 short_timeouts=rng.random() < 0.67, steps=steps, roster=roster)
 

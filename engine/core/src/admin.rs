@@ -126,7 +126,7 @@ impl Core {
         None
     }
 
-    fn is_demoting(&self) -> bool {
+    pub(crate) fn is_demoting(&self) -> bool {
         self.operations.iter().any(|o| matches!(o.change, Change::Demote { .. }))
     }
 
@@ -392,7 +392,11 @@ impl Core {
             return Ok(());
         }
         let outdate = |s: &mut State| s.disk_event(v, DiskEvent::Judged(DiskState::Outdated));
-        self.override_roster(v, |core| core.would(Options::default(), outdate))?;
+        self.without_roster(v, |core| core.would(Options::default(), outdate))?;
+        if self.roster_takes_commands(v) && !self.conns.is_empty() {
+            return self.resign(v);
+        }
+        self.dissolve_roster(v, OVERRIDDEN);
         self.request_change("outdate", outdate)
     }
 
@@ -412,10 +416,7 @@ impl Core {
                 self.ask_cluster(id, Change::Resync { peer, vnr: v, to }, false)
             }
             None if !reset || from.is_some() => Some(Err(Refusal::NeedConnection.into())),
-            None if self.is_only_holder(v) => {
-                let info = vec!["This is the only replica that has every write.".to_owned()];
-                Some(Err(AdminError { info, ..Refusal::NoUpToDateData.into() }))
-            }
+            None if self.is_only_holder(v) => Some(Err(crate::roster::only_holder())),
             None => {
                 let invalid = DiskEvent::Judged(DiskState::Inconsistent);
                 let done = self.request_change("invalidate", |s| s.disk_event(v, invalid));
@@ -449,7 +450,6 @@ impl Core {
         if !reset || !self.is_primary() {
             return Some(Err(Refusal::NeedConnection.into()));
         }
-        self.dissolve_roster(v, OVERRIDDEN);
         self.set_all_bits(v, Some(n));
         self.need_generation(v);
         Some(Ok(()))

@@ -248,6 +248,8 @@ pub(crate) struct Link {
     pub phase: Phase,
     /// Both sides have offered the roster.
     pub roster: bool,
+    /// Their orders and reports have an annex.
+    pub annex: bool,
     /// Both sides have offered scrubs.
     pub scrub: bool,
     /// What the peer has to sign.

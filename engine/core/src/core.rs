@@ -153,6 +153,8 @@ pub struct Core {
     pub(crate) features: Features,
     /// See [`Core::with_roster`].
     pub(crate) offers_roster: bool,
+    /// See [`Core::without_leases`].
+    pub(crate) uses_leases: bool,
     /// Sectors of a chunk; see [`Core::with_scrub`].
     pub(crate) scrub_chunk: Option<u64>,
     /// Some volume's roster waits for a write to be settled.
@@ -234,6 +236,7 @@ impl Core {
             plays_kernel: false,
             features: crate::link::FEATURES,
             offers_roster: false,
+            uses_leases: true,
             scrub_chunk: None,
             roster_awaits_log: false,
             expects_takeover: false,

@@ -108,6 +108,8 @@ pub(crate) struct Device {
     /// Sectors read and written for the application, resyncs and verifies: counters of the status.
     pub read_sectors: u64,
     pub written_sectors: u64,
+    /// Those that this node has written as a Primary.
+    pub own_written_sectors: u64,
     /// What the disk moved for the application, here or on a peer: not for a resync or verify.
     pub application_sectors: u64,
     /// When the application here last started a read.
@@ -119,6 +121,9 @@ pub(crate) struct Device {
     /// Requests of the front end not yet completed.
     pub app_pending: u32,
     pub agreement: crate::roster::Agreement,
+    pub guest: crate::roster::Guest,
+    /// The requests of guests that are in progress here, by their [`BlockId`].
+    pub hosted: BTreeMap<u64, (NodeId, palisade_wire::Forward)>,
     pub scrub: crate::scrub::Scrubber,
 }
 

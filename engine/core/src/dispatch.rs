@@ -10,7 +10,7 @@ use crate::twopc;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use bytes::Bytes;
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
-use palisade_wire::{BlockAck, DpFlags, Packet};
+use palisade_wire::{BlockAck, DpFlags, Packet, RosterAnnex};
 
 /// What follows the fixed part of a packet.
 #[derive(Clone, Default)]
@@ -106,6 +106,8 @@ impl Core {
                     | Packet::RosterOrder(_)
                     | Packet::RosterReport(_)
                     | Packet::RosterWitness(_)
+                    | Packet::AnnexedOrder(_)
+                    | Packet::AnnexedReport(_)
             );
             if !config {
                 self.drop_link(n, ConnState::ProtocolError, "packet for an unknown volume");
@@ -120,8 +122,10 @@ impl Core {
             Packet::Uuids110(u) => self.got_uuids(n, v, &u),
             Packet::CurrentUuid(u) => self.got_current_uuid(n, v, &u),
             Packet::State(w) => self.got_state(n, v, w),
-            Packet::RosterOrder(order) => self.got_order(n, v, &order),
-            Packet::RosterReport(report) => self.got_report(n, v, &report),
+            Packet::RosterOrder(order) => self.got_order(n, v, &order, &RosterAnnex::default()),
+            Packet::AnnexedOrder(order) => self.got_order(n, v, &order.0, &order.1),
+            Packet::RosterReport(report) => self.got_report(n, v, &report, &RosterAnnex::default()),
+            Packet::AnnexedReport(report) => self.got_report(n, v, &report.0, &report.1),
             Packet::RosterWitness(witness) => self.got_witness(n, v, witness),
             Packet::Bitmap => self.got_plain_bitmap(n, v, &tail.data),
             Packet::CompressedBitmap(c) => self.got_compressed_bitmap(n, v, c.encoding, &tail.data),
@@ -153,6 +157,12 @@ impl Core {
             Packet::DataReply(d) => {
                 if self.digest_ok(n, &digest, &data) {
                     self.got_read_reply(n, &d, data);
+                }
+            }
+            Packet::Forward(head) => self.got_forward(n, v, head, Bytes::new()),
+            Packet::ForwardData(head) => {
+                if self.digest_ok(n, &digest, &data) {
+                    self.got_forward(n, v, head, data);
                 }
             }
             Packet::NegDreply(a) => self.got_read_refusal(n, a.block_id),

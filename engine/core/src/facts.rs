@@ -54,7 +54,8 @@ impl Core {
         });
         match self.roster_quorum(s, v) {
             Some(have) => {
-                Quorum { have, real: have, explanation: counted.explanation.filter(|_| !have), ..counted }
+                let explanation = if have { None } else { self.missing_votes(s, v).or(counted.explanation) };
+                Quorum { have, real: have, explanation, ..counted }
             }
             None => counted,
         }
@@ -102,6 +103,7 @@ impl Core {
                         || self.st.repl(*n, *v) == ReplState::SyncSource
                             && self.attached(*v).is_some_and(|l| l.bits_towards(*n) == 0))
                         && self.follows(Rule::LostWholePeerIsUnknown),
+                    grows_holder: self.grows_holder(*n, *v),
                     unaware_of_removal: self.is_unaware_of_removal(*n, *v),
                     left_as_primary: p.left.is_some_and(|l| l.primary)
                         && self.follows(Rule::PromotionFencesLostPrimary),

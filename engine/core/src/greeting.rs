@@ -161,7 +161,7 @@ impl Core {
         let mut conn_flags = ConnFlags::empty();
         conn_flags.set(ConnFlags::DISCARD_MY_DATA, c.discard_my_data);
         conn_flags.set(ConnFlags::DRY_RUN, c.tentative);
-        conn_flags.set(ConnFlags::ROSTER, self.offers_roster && c.alike);
+        conn_flags.set(ConnFlags::ROSTER | ConnFlags::ROSTER_ANNEX, self.offers_roster && c.alike);
         conn_flags.set(ConnFlags::SCRUB, self.scrub_chunk.is_some() && c.alike);
         Some(Protocol {
             protocol: c.net.protocol,
@@ -230,6 +230,7 @@ impl Core {
         c.link.features_deadline = None;
         c.link.scrub = (mine.conn_flags & p.conn_flags).contains(ConnFlags::SCRUB);
         c.link.roster = (mine.conn_flags & p.conn_flags).contains(ConnFlags::ROSTER);
+        c.link.annex = (mine.conn_flags & p.conn_flags).contains(ConnFlags::ROSTER_ANNEX);
         if c.link.roster {
             self.use_digests(n);
         } else {
@@ -251,6 +252,7 @@ impl Core {
         c.net.after_sb_1pri = p.after_sb_1p.mirrored();
         c.net.after_sb_2pri = p.after_sb_2p.mirrored();
         c.net.two_primaries = p.two_primaries;
+        self.rosters_due();
         self.use_integrity(n, true, &p.integrity_alg);
     }
 

@@ -95,7 +95,7 @@ impl Core {
         let io = self.ios.get(&id.0)?;
         let IoTag::AppRead(read) = io.tag else { return None };
         let patient = self.devs.get(&io.vnr)?.cfg.timeout.is_zero();
-        patient.then_some(self.reads.get(&read)?.block)
+        Some(self.reads.get(&read)?.block).filter(|block| patient && !crate::roster::is_of_guest(*block))
     }
 
     /// Finds somebody to read from.

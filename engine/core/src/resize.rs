@@ -6,7 +6,6 @@
 //! Data in use never shrinks, unless the administrator named the size and nobody has the device open.
 
 use crate::core::{AdminError, AfterHandler, Core};
-use crate::disk_event::DiskEvent;
 use crate::io::{AdminId, Measured, Output, Resize};
 use crate::ldev::relayout::{Due, layout_for};
 use crate::rule::Rule;
@@ -392,6 +391,7 @@ impl Core {
             .devs
             .get(&v)
             .is_some_and(|d| d.ldev.is_some() && !d.is_blank() && ![0, size].contains(&d.size))
+            && !self.roster_takes_commands(v)
         {
             self.dissolve_roster(v, "the volume is being resized");
         }
@@ -436,6 +436,7 @@ impl Core {
             self.emit(Output::DeviceSize { vnr: v, size: bytes });
         }
         if before != size {
+            self.roster_due(v);
             self.info(v, format!("size = {} KB", bytes / 1024));
             self.event(crate::io::Event::Device(v));
         }
@@ -452,6 +453,10 @@ impl Core {
         }
         for n in self.current_peers(v).iter() {
             let source = match (primaries.has(self.me), primaries.has(n)) {
+                _ if self.roster_in_force(v) => match self.source_of_growth(n, v) {
+                    Some(source) => source == self.me,
+                    None => continue,
+                },
                 (true, true) => self.me < n,
                 (true, false) => true,
                 (false, true) => false,
@@ -489,14 +494,11 @@ impl Core {
             return;
         }
         if source {
-            return self.force("resize", |s| {
-                s.set_repl(n, v, ReplState::SyncSource);
-                s.peer_disk_event(n, v, DiskEvent::LosesBlocks);
-            });
+            return self.force("resize", |s| s.set_repl(n, v, ReplState::SyncSource));
         }
         // While the handler ran the cluster may have gone on from this disk, without the peer that was to be the
         // source.
-        if self.st.pdsk(n, v) < self.st.disk(v) || self.older_generation(n, v) {
+        if self.st.pdsk(n, v) < self.st.disk(v) || self.older_generation(n, v) && !self.roster_in_force(v) {
             let why = "the sync source for the area added by the resize now has older data; reconnecting";
             return self.drop_link(n, ConnState::NetworkFailure, why);
         }
@@ -515,10 +517,13 @@ impl Core {
     /// The source has to begin a new generation if it goes on alone. A kernel does not: it takes this disk for
     /// Inconsistent.
     pub(crate) fn lacks_only_what_was_added(&self, n: NodeId, v: VolumeNr) -> bool {
-        let target = self.pds.get(&(n, v)).and_then(|p| p.link.target.as_ref());
         self.conns.get(&n).is_some_and(|c| c.alike)
-            && target.is_some_and(|t| t.whole_up_to > 0)
+            && self.gets_what_was_added(n, v)
             && self.follows(Rule::LacksOnlyGrowth)
+    }
+
+    pub(crate) fn gets_what_was_added(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.pds.get(&(n, v)).and_then(|p| p.link.target.as_ref()).is_some_and(|t| t.whole_up_to > 0)
     }
 
     /// The peer gets what a resize added. If it is lost, its disk counts as before, whatever it is taken for here.

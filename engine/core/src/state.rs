@@ -330,6 +330,8 @@ pub(crate) struct PdFacts {
     /// The peer is taken for Inconsistent, and may be promoted when it is lost: it lacks only what a resize added, or has
     /// got the last block of its resync and not said so yet.
     pub may_be_whole: bool,
+    /// A resync with the peer copies only added space to a holder, and leaves the disk states as they are.
+    pub grows_holder: bool,
     /// The peer is Outdated by the roster, and has not reported that it knows.
     pub unaware_of_removal: bool,
     /// The peer was lost as a Primary, and nobody has fenced it since.
@@ -357,6 +359,12 @@ pub(crate) struct Facts<'a> {
     pub unknown_fencing_peers: Map<VolumeNr, bool>,
     /// Volumes that never had data or were just added.
     pub new_volumes: BTreeSet<VolumeNr>,
+}
+
+impl Facts<'_> {
+    fn grows_holder(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.pd.get(&(n, v)).is_some_and(|x| x.grows_holder)
+    }
 }
 
 /// How a change is done (`spec/state-machine.md` §2).
@@ -418,12 +426,13 @@ pub(crate) fn sanitize(old: &State, new: &mut State, f: &Facts<'_>) {
             disk => disk,
         };
         // 4.4: no resync without disks; the best that the own disk and the peer's can be.
-        for (_, p) in new.peers_of_mut(v) {
+        for (n, p) in new.peers_of_mut(v) {
             if disk.min(p.pdsk) <= D::Failed {
                 p.repl = p.repl.min(R::Established);
             }
             let (own_best, peer_best) = match p.repl {
                 R::Off | R::Established => continue,
+                _ if f.grows_holder(n, v) => continue,
                 R::WFBitMapT | R::StartingSyncT | R::WFSyncUUID | R::Behind => (D::Outdated, D::UpToDate),
                 R::SyncTarget | R::PausedSyncT => (D::Inconsistent, D::UpToDate),
                 R::WFBitMapS | R::StartingSyncS | R::PausedSyncS | R::Ahead => (D::UpToDate, D::Consistent),
@@ -536,7 +545,7 @@ fn select_sync_target(old: &State, new: &mut State, f: &Facts<'_>, v: VolumeNr) 
             (R::SyncSource | R::PausedSyncS, false) => R::SyncSource,
             (other, _) => other,
         };
-        if p.repl == R::SyncSource {
+        if p.repl == R::SyncSource && !f.grows_holder(n, v) {
             p.disk_event(DiskEvent::Judged(DiskState::Inconsistent));
         }
     }

@@ -247,7 +247,8 @@ impl Engine {
                 self.vanished(goal);
             }
             (_, Stage::Handlers { until }) => {
-                if self.handlers.is_idle() || *until <= self.now() {
+                // An exit would reset the sockets, and a peer would miss the end of the disconnect.
+                if self.handlers.is_idle() && !self.net.has_closing_links() || *until <= self.now() {
                     self.exit = true;
                     self.finish(Reply::done());
                 }

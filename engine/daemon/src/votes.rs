@@ -1,6 +1,6 @@
 //! Keeps the roster's records of volumes without a working disk in a file.
 
-use crate::core_api::{Command, Input, IoError, IoId, VolumeNr};
+use crate::core_api::{Command, Core, Input, IoError, IoId, VolumeNr};
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
 use bytes::Bytes;
@@ -10,8 +10,8 @@ use palisade_metadata::vote_file::{self, VoteFile};
 use std::io;
 
 impl Engine {
-    /// Opens the file if the settings enable the roster for this resource, and removes it otherwise.
-    pub(crate) fn open_votes(&mut self) -> Result<(), Refusal> {
+    /// Gives a new core the roster and opens the file, if the settings enable that. Otherwise removes the file.
+    pub(crate) fn set_up_roster(&mut self, core: Core) -> Result<Core, Refusal> {
         let invalid = |why: String| Refusal::new(code::INVALID_REQUEST).with_info(why);
         let settings = Settings::load().map_err(|e| invalid(e.to_string()))?;
         let path = vote_file::path_of(&self.name);
@@ -19,7 +19,7 @@ impl Engine {
             if let Err(e) = vote_file::remove(&path) {
                 tracing::warn!("{}: cannot remove {}: {e}", self.name, path.display());
             }
-            return Ok(());
+            return Ok(core);
         }
         let (file, error) = VoteFile::open(path);
         if let Some(e) = error {
@@ -27,7 +27,8 @@ impl Engine {
             tracing::warn!("{name}: cannot read {path}: {e}; this node does not vote until it is readmitted");
         }
         self.votes = Some(file);
-        Ok(())
+        let core = core.with_roster();
+        Ok(if settings.has_read_leases(&self.name) { core } else { core.without_leases() })
     }
 
     /// Gives the core what the file has of a new volume.

@@ -69,6 +69,7 @@ fn roster(d: &core::DeviceStatus) -> Option<(u16, RosterStatus)> {
         restored: ids(view.restored),
         unwritable: ids(view.unwritable),
         unconfigured: ids(view.unconfigured),
+        diverged: ids(view.diverged),
         newest: view.newest.map(|n| n.get().into()),
         deposed: view.deposed,
         awaits_unflushed: view.awaits_unflushed,

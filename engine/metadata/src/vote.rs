@@ -9,6 +9,8 @@
 //! | 8 | 8 | device UUID |
 //! | 16 | 196 | the ledger ([`Encoded`]) |
 //! | 212 | 4 | CRC-32C of the above |
+//! | 216 | 256 | the ledger's annex |
+//! | 472 | 4 | CRC-32C of the annex, continued from the first. Version 0.2 writes zeroes from 216 on |
 //!
 //! The record is not tied to the current UUID. That is in another sector, so a torn write would void the record.
 //!
@@ -21,13 +23,18 @@ const COPIES: [usize; 2] = [0xc00, 0xe00];
 const MAGIC: &[u8; 8] = b"PalVote2";
 const DISSOLVED: &[u8; 8] = b"PalGone1";
 const CHECKED: usize = MAGIC.len() + u64::LEN + Ledger::LEN;
-const LEN: usize = CHECKED + u32::LEN;
+const LEN: usize = CHECKED + u32::LEN + Ledger::ANNEX_LEN + u32::LEN;
 
 pub(crate) fn write(block: &mut Block, ledger: &Ledger, device_uuid: u64) {
     let mut bytes = MAGIC.to_vec();
     device_uuid.encode(&mut bytes);
     ledger.encode(&mut bytes);
-    crc32c::crc32c(&bytes).encode(&mut bytes);
+    let crc = crc32c::crc32c(&bytes);
+    crc.encode(&mut bytes);
+    let mut annex = Vec::new();
+    ledger.encode_annex(&mut annex);
+    crc32c::crc32c_append(crc, &annex).encode(&mut annex);
+    bytes.append(&mut annex);
     for at in COPIES {
         put(block, at, &bytes);
     }
@@ -51,24 +58,29 @@ pub(crate) fn is_dissolved(block: &Block) -> bool {
 }
 
 fn decode(bytes: &[u8], device_uuid: u64) -> Option<Ledger> {
-    let (checked, mut crc) = bytes.split_at_checked(CHECKED)?;
-    let mut fields = checked.strip_prefix(MAGIC)?;
-    let valid = u32::decode(&mut crc)? == crc32c::crc32c(checked) && u64::decode(&mut fields)? == device_uuid;
-    Ledger::decode(&mut fields).filter(|_| valid)
+    let (checked, mut rest) = bytes.split_at_checked(CHECKED)?;
+    let (mut fields, crc) = (checked.strip_prefix(MAGIC)?, crc32c::crc32c(checked));
+    let valid = u32::decode(&mut rest)? == crc && u64::decode(&mut fields)? == device_uuid;
+    let ledger = Ledger::decode(&mut fields).filter(|_| valid)?;
+    if rest.iter().all(|byte| *byte == 0) {
+        return Some(ledger);
+    }
+    let crc = crc32c::crc32c_append(crc, rest.get(..Ledger::ANNEX_LEN)?);
+    ledger.decode_annex(&mut rest).filter(|_| u32::decode(&mut rest) == Some(crc))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::BLOCK_SIZE;
-    use palisade_roster::{NodeMask, Request, Roster, Term, Voter};
+    use palisade_roster::{Ancestry, NodeMask, Request, Roster, Term, Voter};
 
     const DEVICE: u64 = 0x1234;
 
     fn ledger(round: u64) -> Ledger {
         let mut voter = Voter::new(Roster::first(NodeMask(7), NodeMask(3)));
         voter.handle(Request::Promise { term: Term { round, promotion: 1 }, seen: None });
-        Ledger { voter, serial: round as u32, ..Ledger::default() }
+        Ledger { voter, serial: round as u32, ancestry: Some(Ancestry::new(round)), ..Ledger::default() }
     }
 
     fn block(ledger: &Ledger) -> Block {
@@ -90,6 +102,15 @@ mod tests {
         write_dissolved(&mut dissolved);
         assert!(is_dissolved(&dissolved));
         assert_eq!(read(&dissolved, DEVICE), None);
+    }
+
+    #[test]
+    fn a_record_without_an_annex_is_valid() {
+        let mut released = block(&ledger(1));
+        for at in COPIES {
+            released[at + 216..at + 512].fill(0);
+        }
+        assert_eq!(read(&released, DEVICE), Some(Ledger { ancestry: None, ..ledger(1) }));
     }
 
     #[test]

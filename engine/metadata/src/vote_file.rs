@@ -6,7 +6,7 @@
 //! | bytes | field |
 //! | --- | --- |
 //! | 8 | magic |
-//! | for each volume: 4, n, 4, 196 | length of the resource's name, the name, the volume number, the ledger ([`Encoded`]) |
+//! | for each volume: 4, n, 4, 196, 256 | length of the resource's name, the name, the volume number, the ledger ([`Encoded`]), its annex |
 //! | 4 | CRC-32C of the above |
 
 use crate::note;
@@ -17,9 +17,11 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-const MAGIC: &[u8; 8] = b"PalVote2";
+const MAGIC: &[u8; 8] = b"PalVote3";
+/// The files of version 0.2, whose ledgers have no annex.
+const MAGIC_WITHOUT_ANNEX: &[u8; 8] = b"PalVote2";
 /// Enough for 100,000 volumes.
-const FILE_BYTES_MAX: u64 = 32 << 20;
+const FILE_BYTES_MAX: u64 = 64 << 20;
 
 type Votes = BTreeMap<(String, u32), Ledger>;
 
@@ -158,6 +160,7 @@ fn encode(votes: &Votes) -> Vec<u8> {
         bytes.extend(resource.as_bytes());
         volume.encode(&mut bytes);
         ledger.encode(&mut bytes);
+        ledger.encode_annex(&mut bytes);
     }
     crc32c::crc32c(&bytes).encode(&mut bytes);
     bytes
@@ -165,13 +168,19 @@ fn encode(votes: &Votes) -> Vec<u8> {
 
 fn decode(bytes: &[u8]) -> Option<Votes> {
     let (checked, crc) = bytes.split_last_chunk()?;
-    let mut rest =
-        checked.strip_prefix(MAGIC).filter(|_| u32::from_be_bytes(*crc) == crc32c::crc32c(checked))?;
+    let (magic, mut rest) = checked.split_first_chunk()?;
+    if ![MAGIC, MAGIC_WITHOUT_ANNEX].contains(&magic) || u32::from_be_bytes(*crc) != crc32c::crc32c(checked) {
+        return None;
+    }
     let mut votes = Votes::new();
     while !rest.is_empty() {
         let length = u32::decode(&mut rest)? as usize;
         let resource = str::from_utf8(rest.split_off(..length)?).ok()?.to_owned();
-        votes.insert((resource, u32::decode(&mut rest)?), Ledger::decode(&mut rest)?);
+        let (volume, ledger) = (u32::decode(&mut rest)?, Ledger::decode(&mut rest)?);
+        votes.insert(
+            (resource, volume),
+            if magic == MAGIC { ledger.decode_annex(&mut rest)? } else { ledger },
+        );
     }
     Some(votes)
 }
@@ -183,6 +192,14 @@ mod tests {
 
     fn ledger(holders: u64) -> Ledger {
         Ledger { voter: Voter::new(Roster::first(NodeMask(7), NodeMask(holders))), ..Ledger::default() }
+    }
+
+    #[test]
+    fn a_file_without_annexes_is_read() {
+        let mut bytes = b"PalVote2\0\0\0\x02r0\0\0\0\x05".to_vec();
+        ledger(3).encode(&mut bytes);
+        crc32c::crc32c(&bytes).encode(&mut bytes);
+        assert_eq!(decode(&bytes), Some(Votes::from([(("r0".to_owned(), 5), ledger(3))])));
     }
 
     #[test]

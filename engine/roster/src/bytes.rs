@@ -6,7 +6,11 @@
 //! | roster | 44 | lineage (8), term, number (8), voters (4), holders (4), decided (4); all zero for none |
 //! | voter | 60 | promised term, roster; all zero for a blank voter |
 //! | ledger | 196 | voter, serial (4), restored (4), seen (32 × 4) |
+//! | step | 8 | term, number |
+//! | ancestry | 252 | origin (8), confirmed step, its holders (4), written step, 14 × (term, first, last, holders); all zero for none |
+//! | a ledger's annex | 256 | resigned (4), ancestry |
 
+use crate::ancestry::{Ancestry, SPANS, Span, Step};
 use crate::ledger::Ledger;
 use crate::nodes::{NODES_MAX, NodeMask};
 use crate::roster::{Roster, Term, Version};
@@ -161,7 +165,67 @@ impl Encoded for Ledger {
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let (voter, serial, restored) = (Voter::decode(bytes)?, u32::decode(bytes)?, bool::decode(bytes)?);
-        Some(Self { voter, serial, restored, seen: Encoded::decode(bytes)? })
+        Some(Self { voter, serial, restored, seen: Encoded::decode(bytes)?, ..Self::default() })
+    }
+}
+
+/// The fields that version 0.2 lacks are encoded separately, so that it can read the others.
+impl Ledger {
+    /// The length of the annex.
+    pub const ANNEX_LEN: usize = bool::LEN + <Option<Ancestry>>::LEN;
+
+    /// Appends the annex.
+    pub fn encode_annex(&self, out: &mut Vec<u8>) {
+        self.resigned.encode(out);
+        self.ancestry.encode(out);
+    }
+
+    /// This ledger with the annex from the front of `bytes`.
+    pub fn decode_annex(self, bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self { resigned: bool::decode(bytes)?, ancestry: Encoded::decode(bytes)?, ..self })
+    }
+}
+
+impl Encoded for Step {
+    const LEN: usize = 2 * u32::LEN;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        [self.term, self.number].encode(out);
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        Encoded::decode(bytes).map(|[term, number]: [u32; 2]| Self { term, number })
+    }
+}
+
+impl Encoded for Option<Ancestry> {
+    const LEN: usize = u64::LEN + 2 * Step::LEN + NodeMask::LEN + SPANS * 4 * u32::LEN;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        let Some(ancestry) = self else { return out.extend([0; Self::LEN]) };
+        ancestry.origin.encode(out);
+        ancestry.confirmed.encode(out);
+        ancestry.confirmed_holders.encode(out);
+        ancestry.written.encode(out);
+        for span in ancestry.spans {
+            [span.term, span.first, span.last].encode(out);
+            span.holders.encode(out);
+        }
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let bytes = &mut bytes.split_off(..Self::LEN)?;
+        let origin = u64::decode(bytes)?;
+        if origin == 0 {
+            return bytes.iter().all(|byte| *byte == 0).then_some(None);
+        }
+        let (confirmed, confirmed_holders) = (Step::decode(bytes)?, NodeMask::decode(bytes)?);
+        let (written, mut spans) = (Step::decode(bytes)?, [Span::default(); SPANS]);
+        for span in &mut spans {
+            let [term, first, last] = Encoded::decode(bytes)?;
+            *span = Span { term, first, last, holders: NodeMask::decode(bytes)? };
+        }
+        Some(Some(Ancestry { origin, spans, confirmed, confirmed_holders, written }))
     }
 }
 
@@ -191,12 +255,30 @@ mod tests {
         assert_eq!(encoded(Voter(None)), [0; Voter::LEN]);
         assert_eq!(Voter::decode(&mut &[0; Voter::LEN][..]), Some(Voter(None)));
 
-        let ledger = Ledger { voter, serial: 2, restored: true, seen: [3; NODES_MAX] };
+        let ledger = Ledger { voter, serial: 2, restored: true, seen: [3; NODES_MAX], ..Ledger::default() };
         let rest = [2, 1].into_iter().chain([3; NODES_MAX]).flat_map(u32::to_be_bytes);
         let (bytes, mut out): (Vec<u8>, _) = (bytes.into_iter().chain(rest).collect(), Vec::new());
         ledger.encode(&mut out);
         assert_eq!((&out, out.len()), (&bytes, Ledger::LEN));
         assert_eq!(Ledger::decode(&mut &bytes[..]), Some(ledger));
+    }
+
+    #[test]
+    fn the_format_of_the_annex_is_fixed() {
+        let mut ancestry = Ancestry {
+            confirmed: Step { term: 3, number: 4 },
+            confirmed_holders: NodeMask(5),
+            written: Step { term: 6, number: 7 },
+            ..Ancestry::new(2)
+        };
+        ancestry.spans[0] = Span { term: 8, first: 9, last: 10, holders: NodeMask(11) };
+        let ledger = Ledger { resigned: true, ancestry: Some(ancestry), ..Ledger::default() };
+        let words = [1, 0].into_iter().chain(2..=11).chain([0; 52]);
+        let (bytes, mut out): (Vec<u8>, _) = (words.flat_map(u32::to_be_bytes).collect(), Vec::new());
+        ledger.encode_annex(&mut out);
+        assert_eq!((&out, out.len()), (&bytes, Ledger::ANNEX_LEN));
+        assert_eq!(Ledger::default().decode_annex(&mut &bytes[..]), Some(ledger));
+        assert_eq!(ledger.decode_annex(&mut &[0; Ledger::ANNEX_LEN][..]), Some(Ledger::default()));
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub struct Candidate {
     pub(crate) promised: NodeMask,
     /// The newest roster among theirs.
     pub(crate) newest: Option<Roster>,
-    /// It is a Primary that has users.
+    /// It is a Primary that has users, or a steward.
     pub(crate) renews: bool,
 }
 
@@ -37,8 +37,7 @@ impl Candidate {
         Self { term, promised: NodeMask::EMPTY, newest: None, renews: false }
     }
 
-    /// Starts an election for a Primary that has users. It succeeds only if no other Primary has proposed a roster since
-    /// this promotion's.
+    /// Starts an election that continues a tenure. It succeeds only if no other Primary has proposed a roster since.
     #[must_use]
     pub fn renewing(term: Term) -> Self {
         Self { renews: true, ..Self::new(term) }
@@ -88,7 +87,7 @@ impl Candidate {
         if !Condition::ElectByQuorum.met(unanimous || newest.is_majority(self.promised, fenced)) {
             return Err(NotElected::NoQuorum);
         }
-        let own = newest.version.term.promotion == self.term.promotion;
+        let own = newest.version.term.same_tenure(self.term);
         if self.renews && !Condition::RenewOnlyOwnRoster.met(own) {
             return Err(NotElected::Deposed);
         }

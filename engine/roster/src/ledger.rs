@@ -4,6 +4,7 @@
 //! that it has seen from each other node. One that is shown a higher serial than its own becomes a blank voter, which the
 //! agreement handles like any lost record.
 
+use crate::ancestry::Ancestry;
 use crate::nodes::{NODES_MAX, NodeId};
 use crate::voter::Voter;
 
@@ -19,6 +20,10 @@ pub struct Ledger {
     pub seen: [u32; NODES_MAX],
     /// A witness has seen a higher serial, and the node has not been readmitted since.
     pub restored: bool,
+    /// An administrator has outdated this holder's disk, and no roster has removed it yet.
+    pub resigned: bool,
+    /// What the recorded roster descends from. `None` if an engine that keeps none has proposed or stored it.
+    pub ancestry: Option<Ancestry>,
 }
 
 impl Ledger {

@@ -11,6 +11,8 @@
 //! | [`Candidate`] | a node that is being promoted: collects promises for a new term, and with them the newest roster |
 //! | [`Owner`] | the Primary of a term: decides rosters, and says when a request may complete |
 //!
+//! A voter that was restored from an older copy breaks the agreement. [`Ledger`] and [`Ancestry`] reveal that.
+//!
 //! A Secondary has no term, so it reads only when [the holders agree](Roster::holders_agree).
 //!
 //! Nothing here does I/O or reads a clock. Requests follow from the state and are idempotent, so the caller may send one at
@@ -25,6 +27,7 @@
 //! 3. Call [`Owner::restarted`] before using a connection to a node that may have lost its cache, its disk or its record.
 //! 4. Copy a block in a resync only while every write to it has reached the source, and none is issued.
 
+mod ancestry;
 mod bytes;
 mod candidate;
 mod condition;
@@ -36,6 +39,7 @@ mod owner;
 mod roster;
 mod voter;
 
+pub use ancestry::{Ancestry, Branch, Fork, Step};
 pub use bytes::Encoded;
 pub use candidate::{Candidate, NotElected};
 pub use ledger::Ledger;

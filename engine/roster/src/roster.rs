@@ -13,6 +13,30 @@ pub struct Term {
     pub promotion: u64,
 }
 
+/// The bits of [`Term::promotion`] that name the last Primary. The others tell its stewards apart.
+const TENURE: u64 = (1 << 40) - 1;
+
+impl Term {
+    /// The promotion of a new Primary.
+    #[must_use]
+    pub fn new_promotion(random: u64) -> u64 {
+        random & TENURE
+    }
+
+    /// The promotion of a node that leads after this term without writing.
+    #[must_use]
+    pub fn steward_promotion(self, steward: NodeId, random: u64) -> u64 {
+        let own = (random >> 46) << 6 | u64::from(steward.get()) << 1 | 1;
+        own << TENURE.count_ones() | self.promotion & TENURE
+    }
+
+    /// Whether no Primary was promoted between the two terms.
+    #[must_use]
+    pub fn same_tenure(self, other: Self) -> bool {
+        (self.promotion ^ other.promotion) & TENURE == 0
+    }
+}
+
 /// Orders all rosters of a volume.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Version {

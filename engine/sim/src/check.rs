@@ -119,7 +119,8 @@ impl World {
         if x == y {
             return None;
         }
-        let s = x.iter().zip(y).position(|(p, q)| p != q)?;
+        let used = self.nodes[a].drive(v).size.max(self.nodes[b].drive(v).size) as usize / 512;
+        let s = x.iter().zip(y).take(used).position(|(p, q)| p != q)?;
         let count = x.iter().zip(y).filter(|(p, q)| p != q).count();
         Some(format!(
             "sector {s} of volume {v} is {} on {} and {} on {} ({count} sectors differ)",

@@ -91,7 +91,8 @@ impl Runner {
         names.iter().map(|n| self.index(n)).collect()
     }
 
-    fn world(&mut self) -> &mut World {
+    /// The cluster. Its configuration is fixed from here on.
+    pub fn world(&mut self) -> &mut World {
         let trace = self.trace;
         let configs = &self.configs;
         self.world.get_or_insert_with(|| {
@@ -138,15 +139,19 @@ impl Runner {
             }
             "internal" => self.configure(args, |c| c.internal = true),
             "roster" => self.configure(args, |c| c.roster = true),
+            "no-leases" => self.configure(args, |c| c.leases = false),
             "bypass" => self.configure(args, |c| c.bypass = Bypass::WhileGranted),
             "bypass-ignores-expiry" => self.configure(args, |c| c.bypass = Bypass::IgnoresExpiry),
             "bypass-ignores-revocation" => self.configure(args, |c| c.bypass = Bypass::IgnoresLateRevocation),
             "kernel" => self.configure(args, |c| c.kernel = true),
-            "grow" => {
+            "grow" | "grow-unzeroed" => {
                 let (size, names) = args.split_last().context("to which size?")?;
                 let sectors = bytes(size)? / 512;
                 for n in self.several(names)? {
-                    self.world().nodes[n].grow(sectors);
+                    match *verb {
+                        "grow" => self.world().nodes[n].grow(sectors),
+                        _ => self.world().grow_unzeroed(n, sectors),
+                    }
                 }
                 quiet()
             }
@@ -236,6 +241,23 @@ impl Runner {
             "lose-record" => {
                 let n = self.index(args.first().context("which node?")?)?;
                 self.world().lose_record(n, VOLUME);
+                quiet()
+            }
+            "snapshot" => {
+                let n = self.index(args.first().context("which node?")?)?;
+                self.world().copy_drive(n, VOLUME);
+                quiet()
+            }
+            "restore" => {
+                let n = self.index(args.first().context("which node?")?)?;
+                let drive = self.world().nodes[n].drive_mut(VOLUME);
+                let copy = drive.copy.take().context("the node has no snapshot")?;
+                drive.restore(*copy);
+                quiet()
+            }
+            "no-roster" => {
+                let n = self.index(args.first().context("which node?")?)?;
+                self.world().nodes[n].config.roster = false;
                 quiet()
             }
             "set-current-uuid" => self.set_current_uuid(args),

@@ -94,6 +94,11 @@ impl Drive {
         }
     }
 
+    /// Rolls the devices and the state file of a node that is down back to a copy.
+    pub fn restore(&mut self, copy: Self) {
+        *self = Self { attached: false, hot: None, failing: self.failing, ..copy };
+    }
+
     /// Whether a sector has this content.
     #[must_use]
     pub fn has(&self, sector: u64, stamp: u64) -> bool {
@@ -278,6 +283,21 @@ impl Drive {
             self.hot = Some(hot);
         }
         self.hot.get_or_insert_with(BTreeSet::new)
+    }
+
+    /// Whether the bitmap on disk marks a sector for a peer, or does not reach it yet.
+    #[must_use]
+    pub fn is_marked(&self, sector: u64) -> bool {
+        let (kind, sectors) = self.kind();
+        let read = |meta| {
+            image::read_metadata(meta, kind, sectors, Extent::Exact)
+                .or_else(|_| image::read_moved(meta, self.noted, Extent::Exact))
+        };
+        self.meta.as_ref().and_then(|meta| read(meta).ok()).is_some_and(|md| {
+            let mut slots = md.superblock.peers.iter().filter_map(palisade_metadata::PeerSlot::slot);
+            sector >= md.superblock.effective_size_sectors
+                || slots.any(|slot| md.bitmap.count(slot, md.bitmap.bits_touching(sector..sector + 1)) > 0)
+        })
     }
 
     /// The superblock on disk says that there is no activity log: everything is resynced after a crash.

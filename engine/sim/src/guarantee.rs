@@ -12,7 +12,7 @@ use palisade_core::io::Command;
 use palisade_core::state::State;
 use palisade_core::types::{NodeMask, VolumeNr};
 use palisade_core::{DISSOLVED, Ledger, Roster};
-use palisade_wire::enums::{ReplState, WireProtocol};
+use palisade_wire::enums::{DiskState, ReplState, WireProtocol};
 
 impl World {
     /// Whether the nodes will found a roster once they are equal.
@@ -45,17 +45,18 @@ impl World {
         self.rosters.is_some()
     }
 
+    /// Two Primaries may share the volume, and so may a Primary and a reader.
+    pub(crate) fn migrates(&self) -> bool {
+        self.nodes.iter().all(|n| n.config.roster && n.config.net.iter().all(|c| c.two_primaries))
+    }
+
     /// These commands may dissolve a roster.
     pub(crate) fn note_command(&mut self, command: &Command) {
         let overrides = matches!(
             command,
             Command::Promote { force: true }
                 | Command::Connect { discard_my_data: true, .. }
-                | Command::Outdate(_)
-                | Command::Invalidate { .. }
-                | Command::InvalidateRemote { .. }
                 | Command::NewCurrentUuid { .. }
-                | Command::Resize(_)
                 | Command::SetResource(_)
                 | Command::SetNet { .. }
         );
@@ -101,7 +102,7 @@ impl World {
     }
 
     /// Rolls a node that is down back to its snapshot, if that can be detected: the other nodes have recorded a later serial, and
-    /// the node needs one of their votes.
+    /// the node needs one of their votes. `tests/it/restores.rs` has the other cases, in which two histories are valid.
     pub(crate) fn restore_drive(&mut self, n: usize, v: VolumeNr) {
         let Some(copy) = self.nodes[n].drive_mut(v).copy.take() else { return };
         let Some(ledger) = copy.vote.or(copy.ledger()).filter(|_| copy.vote.is_none() || copy.meta.is_none())
@@ -116,8 +117,7 @@ impl World {
             self.check_holders(v);
             self.disk_discarded(n, v);
             let drive = self.nodes[n].drive_mut(v);
-            *drive =
-                Drive { attached: false, hot: None, restored_below: seen, failing: drive.failing, ..*copy };
+            drive.restore(Drive { restored_below: seen, ..*copy });
         }
     }
 
@@ -144,7 +144,7 @@ impl World {
     /// What a Secondary has read is on every holder's stable storage, unless a Primary has written since the read was issued.
     pub(crate) fn check_read_is_final(&mut self, n: usize, req: &Request, stamps: &[u64]) {
         let v = req.vnr;
-        if req.on_primary || self.nodes[n].era != req.era {
+        if req.on_primary || self.migrates() || self.nodes[n].era != req.era {
             return;
         }
         let Some(roster) = self.newest_roster(v) else { return };
@@ -164,7 +164,7 @@ impl World {
     /// A reader's cache is stale once another node has written, so none of its later reads and writes may succeed. That includes
     /// the first ones after its node is promoted.
     pub(crate) fn check_reader_continues(&mut self, n: usize, req: &Request) {
-        if !self.is_guaranteed() {
+        if !self.is_guaranteed() || self.migrates() {
             return;
         }
         let (v, now, node) = (req.vnr, self.now, &mut self.nodes[n]);
@@ -184,9 +184,12 @@ impl World {
         }
     }
 
-    /// No holder is overwritten.
+    /// No holder is overwritten. One that gets the space added by a resize stays UpToDate.
     pub(crate) fn check_targets(&mut self, n: usize, s: &State) {
-        let overwritten = s.pds.iter().filter(|(_, p)| p.repl == ReplState::SyncTarget);
+        let overwritten = s
+            .pds
+            .iter()
+            .filter(|((_, v), p)| p.repl == ReplState::SyncTarget && s.disk(*v) == DiskState::Inconsistent);
         for v in overwritten.map(|((_, v), _)| *v) {
             // Once every disk has been replaced, the volume is a new one.
             let is_recorded = !self.nodes_whose_drive(v, Drive::has_record).is_empty();

@@ -12,6 +12,9 @@ const NEVER: u64 = u64::MAX;
 /// A write of a dead node can still arrive elsewhere for so long, nanoseconds.
 const LATE_ARRIVAL_NS: u64 = 2_000_000_000;
 
+/// Plus the number of a node: what its disk had in added space. It may be read until that is written.
+pub const LEFTOVER: u64 = 0x7fff_ffff_ffff_ff00;
+
 /// The outcome of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fate {
@@ -242,6 +245,7 @@ impl History {
             return Verdict::Right;
         }
         let written = list.iter().filter(|v| v.stamp == stamp && v.issued <= done).map(|v| v.done).max();
+        let written = written.or((stamp & !0xff == LEFTOVER).then_some(INITIAL.done));
         let replaces = |v: &&Version| {
             v.fate == Fate::Completed && v.done < issued && written.is_some_and(|t| t < v.issued)
         };

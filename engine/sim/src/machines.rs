@@ -3,7 +3,7 @@
 use crate::bypass::Grants;
 use crate::disk::to_bytes;
 use crate::drive::Drive;
-use crate::history::stamp;
+use crate::history::{LEFTOVER, stamp};
 use crate::link::Parcel;
 use crate::node::{PendingIo, Request, RequestKind};
 use crate::plan::Outage;
@@ -96,12 +96,24 @@ impl World {
         let node = &mut self.nodes[n];
         let mut drive = Drive::new(&node.config);
         drive.data.damage(0, node.config.sectors);
+        let leftovers =
+            (0..).zip(&node.drive(vnr).data.current).filter(|(_, stamp)| **stamp == LEFTOVER + n as u64);
+        leftovers.for_each(|(sector, stamp)| drive.data.write(sector, &[*stamp], true));
         (drive.size, drive.vote) = (node.drive(vnr).size, node.drive(vnr).vote);
         let created = drive.create_md(node.config.max_peers);
         *node.drive_mut(vnr) = drive;
         if let Err(e) = created {
             self.fail(format!("create-md: {e}"));
         }
+    }
+
+    /// Extends the backing devices of a node with space that differs from that of every other node.
+    pub fn grow_unzeroed(&mut self, n: usize, sectors: u64) {
+        let node = &mut self.nodes[n];
+        let before = node.config.sectors;
+        node.grow(sectors);
+        let leftovers = vec![LEFTOVER + n as u64; (node.config.sectors - before) as usize];
+        node.drives.iter_mut().for_each(|drive| drive.data.write(before, &leftovers, true));
     }
 
     /// Starts connecting.

@@ -52,6 +52,8 @@ pub struct NodeConfig {
     pub kernel_18: bool,
     /// It offers the roster to its peers.
     pub roster: bool,
+    /// Its reads use leases.
+    pub leases: bool,
     /// It offers scrubs, and the run has some.
     pub scrub: bool,
     /// Whether its reads bypass the core.
@@ -79,6 +81,7 @@ impl NodeConfig {
             kernel: false,
             kernel_18: false,
             roster: false,
+            leases: true,
             scrub: false,
             bypass: Bypass::Never,
             without: RuleSet::empty(),
@@ -306,6 +309,7 @@ impl Node {
         let scrubs = self.config.scrub && !self.config.kernel;
         let core = if scrubs { core.with_scrub(crate::scrub::CHUNK) } else { core };
         match (self.config.kernel, self.config.kernel_18) {
+            (false, _) if self.config.roster && !self.config.leases => core.with_roster().without_leases(),
             (false, _) if self.config.roster => core.with_roster(),
             (false, _) => core,
             (true, false) => core.as_kernel(Features::V9_2_19),

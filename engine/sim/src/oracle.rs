@@ -65,6 +65,10 @@ impl World {
         }
         match (req.kind, r) {
             (RequestKind::Write { fua }, _) if ok => self.write_completed(n, id, &req, fua),
+            // It may be on its way to the other Primary.
+            (RequestKind::Write { .. }, _) if self.migrates() => {
+                self.histories[usize::from(req.vnr.0)].orphan(id, (req.sector, req.count), self.now);
+            }
             (RequestKind::Write { .. }, _) => {
                 self.histories[usize::from(req.vnr.0)].fail(id, (req.sector, req.count), self.now);
             }
@@ -95,7 +99,7 @@ impl World {
         if fua {
             self.check_holders(v);
         }
-        if excuse.is_none() {
+        if excuse.is_none() && !self.migrates() {
             self.check_one_writer(n, req);
         }
     }

@@ -3,6 +3,7 @@
 //! Every step carries what it needs, so that a step can be left out without changing the others.
 
 mod clusters;
+mod lifecycle;
 
 use crate::node::NodeConfig;
 use crate::rng::Rng;
@@ -21,6 +22,8 @@ pub enum Op {
     Promote(usize),
     /// It gives up the Primary role.
     Demote(usize),
+    /// A live migration ends: if this node is Primary, the others close the device and are demoted.
+    DemoteOthers(usize),
     /// Front ends of whoever is Primary issue requests.
     Load {
         /// Requests.
@@ -64,6 +67,8 @@ pub enum Op {
     Detach(usize, bool),
     /// Administrator's attach.
     Attach(usize),
+    /// `drbdadm outdate`.
+    Outdate(usize),
     /// Full resync towards this node.
     Invalidate(usize),
     /// Resync of that peer.
@@ -88,6 +93,8 @@ pub enum Op {
     Verify(usize, usize),
     /// The backing devices of these nodes (a mask) have so many sectors from now on.
     Grow(u32, u64),
+    /// The same on all nodes, with different leftovers in the added space, as on thick LVM.
+    GrowUnzeroed(u64),
     /// Use what there is room for; `true`: the administrator says that it is clean.
     Resize(usize, bool),
     /// Something happens to the disk of that node and volume. Unlike the steps above, it never spares the last copy.
@@ -184,6 +191,7 @@ impl Op {
             | Self::Kill(_)
             | Self::Disconnect(..)
             | Self::Detach(..)
+            | Self::Outdate(_)
             | Self::Invalidate(_)
             | Self::InvalidateRemote(..)
             | Self::FailDisk(_)
@@ -204,6 +212,8 @@ impl Op {
             | Self::ResumeSync(..)
             | Self::Verify(..)
             | Self::Grow(..)
+            | Self::GrowUnzeroed(_)
+            | Self::DemoteOthers(_)
             | Self::Resize(..)
             | Self::OtherVolumeFirst(_, false)
             | Self::OpenReader(_)
@@ -241,11 +251,13 @@ pub enum Family {
     Clusters,
     /// The clusters with a quorum, in which a roster is in force. No failure is a known one.
     Roster,
+    /// The same with live migrations, growth, `outdate` and `invalidate`.
+    Lifecycle,
 }
 
 impl Family {
     /// All there are.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Faults,
         Self::Fencing,
         Self::Resize,
@@ -254,6 +266,7 @@ impl Family {
         Self::Congestion,
         Self::Clusters,
         Self::Roster,
+        Self::Lifecycle,
     ];
 
     /// The plan of a seed.
@@ -268,6 +281,7 @@ impl Family {
             Self::Congestion => Plan::congestion(seed),
             Self::Clusters => Plan::clusters(seed),
             Self::Roster => Plan::roster(seed),
+            Self::Lifecycle => Plan::lifecycle(seed),
         }
     }
 
@@ -283,6 +297,7 @@ impl Family {
             Self::Congestion => " --congestion",
             Self::Clusters => " --clusters",
             Self::Roster => " --roster",
+            Self::Lifecycle => " --lifecycle",
         }
     }
 }

@@ -424,10 +424,15 @@ impl Run<'_> {
                 self.closing.insert(n);
             }
             Op::Grow(who, sectors) => {
-                // The next connection may resize the volume.
-                w.rosters = None;
                 for n in (0..w.nodes.len()).filter(|n| who >> n & 1 == 1) {
                     w.nodes[n].grow(sectors);
+                }
+            }
+            Op::GrowUnzeroed(sectors) => (0..w.nodes.len()).for_each(|n| w.grow_unzeroed(n, sectors)),
+            Op::DemoteOthers(n) => {
+                let primaries = w.primaries();
+                for m in primaries.iter().filter(|m| **m != n && primaries.contains(&n)) {
+                    self.step(Op::Demote(*m));
                 }
             }
             _ if w.nodes[target(op)].core.is_none() => {}
@@ -451,6 +456,9 @@ impl Run<'_> {
                 self.w.command(n, Command::Detach { vnr, force });
             }
             Op::Attach(n) => self.disk_step(n, vnr, DiskOp::Attach),
+            Op::Outdate(n) => {
+                w.command(n, Command::Outdate(vnr));
+            }
             Op::Invalidate(n) => {
                 w.command(n, Command::Invalidate { vnr, from: None, reset_bitmap: true });
             }
@@ -681,6 +689,10 @@ impl Run<'_> {
             self.w.fail(text);
             return;
         }
+        if self.w.primaries().len() > 1 {
+            self.step(Op::DemoteOthers(n));
+            self.until(60 * SECOND, "the last migration does not end", |w| w.primaries() == [n]);
+        }
         self.rejoin(n);
         if self.w.allows_roster() && !self.w.all_have_rosters() {
             self.w.fail("the healed cluster has no roster");
@@ -748,6 +760,8 @@ fn target(op: Op) -> usize {
     match op {
         Op::Promote(n)
         | Op::Demote(n)
+        | Op::DemoteOthers(n)
+        | Op::Outdate(n)
         | Op::Isolate(n)
         | Op::Crash(n)
         | Op::Kill(n)
@@ -778,7 +792,7 @@ fn target(op: Op) -> usize {
         | Op::CloseReader(n)
         | Op::Verify(n, _) => n,
         Op::Outage(outage) => outage.nodes()[0],
-        Op::Load { .. } | Op::Write(_) | Op::HealAll | Op::CrashAll | Op::Grow(..) => 0,
+        Op::Load { .. } | Op::Write(_) | Op::HealAll | Op::CrashAll | Op::Grow(..) | Op::GrowUnzeroed(_) => 0,
     }
 }
 

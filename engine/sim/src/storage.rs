@@ -7,7 +7,7 @@ use crate::world::{What, World};
 use bytes::Bytes;
 use palisade_core::io::{Input, IoError, IoId};
 use palisade_core::types::VolumeNr;
-use palisade_wire::enums::DiskState;
+use palisade_wire::enums::{DiskState, ReplState};
 
 /// Operations of one node in flight at most.
 const IOS_MAX: usize = 4_000;
@@ -73,16 +73,21 @@ impl World {
     }
 
     /// A write must not touch an extent that the journal on disk does not name, unless the disk is known to be
-    /// a mixture anyway, or the superblock there says that there is no journal.
+    /// a mixture anyway, the superblock there says that there is no journal, or a resync writes what the bitmap there marks.
     fn check_journal(&mut self, n: usize, vnr: VolumeNr, sector: u64, count: u64) {
         if self.nodes[n].disk(vnr) <= DiskState::Inconsistent || count == 0 {
             return;
         }
         let extents = (sector >> 13) as u32..=((sector + count - 1) >> 13) as u32;
+        let resyncs = self.core(n).is_some_and(|core| {
+            core.state()
+                .peers_of(vnr)
+                .any(|(_, p)| matches!(p.repl, ReplState::SyncTarget | ReplState::PausedSyncT))
+        });
         let drive = self.nodes[n].drive_mut(vnr);
         let hot = drive.hot_extents();
         let cold = extents.into_iter().find(|e| !hot.contains(e));
-        if let Some(cold) = cold.filter(|_| !drive.keeps_no_log()) {
+        if let Some(cold) = cold.filter(|_| !(drive.keeps_no_log() || resyncs && drive.is_marked(sector))) {
             let name = self.name(n).to_string();
             self.fail(format!(
                 "{name}: write to sector {sector} while extent {cold} is not in the activity log on disk"

@@ -605,6 +605,6 @@ pub enum FrontOp {
 /// A text of bounded length for traces. Payloads make it long, but an order or a report is needed whole.
 #[must_use]
 pub fn short(s: &str) -> String {
-    let most = if s.contains("Roster") { 900 } else { 300 };
+    let most = if s.contains("Roster") { 2400 } else { 300 };
     if s.len() <= most { s.to_string() } else { s.chars().take(most).collect::<String>() + "..." }
 }

@@ -99,6 +99,7 @@ fn chosen_for_peers(net: &NetConfig) -> Vec<String> {
         all.push(format!("on-congestion {}", name_of(&net.on_congestion, ON_CONGESTION)));
         all.push(format!("congestion-fill {}", net.congestion_fill));
     }
+    all.extend(net.two_primaries.then(|| "allow-two-primaries yes".to_owned()));
     all.extend(net.integrity_alg.map(|a| format!("data-integrity-alg {}", a.name())));
     all.extend(net.verify_alg.map(|a| format!("verify-alg {}", a.name())));
     all

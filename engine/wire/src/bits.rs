@@ -113,6 +113,8 @@ bitflags! {
         const ROSTER = 1 << 31;
         /// The same for P_SCRUB and P_SCRUB_DATA.
         const SCRUB = 1 << 30;
+        /// With `ROSTER`: orders and reports have an annex.
+        const ROSTER_ANNEX = 1 << 29;
         const _ = !0;
     }
 

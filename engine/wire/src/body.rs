@@ -129,6 +129,26 @@ macro_rules! enum_fields {
 }
 enum_fields!(crate::WireProtocol, crate::AfterSb);
 
+/// Makes a field of an enum whose `ALL` lists its variants by their numbers.
+macro_rules! numbered_field {
+    ($type:ty) => {
+        impl $crate::body::Field for $type {
+            const LEN: usize = 4;
+            fn get(
+                from: &mut $crate::body::Reader<'_>,
+                name: &'static str,
+            ) -> Result<Self, $crate::WireError> {
+                let number: u32 = from.field(name)?;
+                Self::ALL.get(number as usize).copied().ok_or_else(|| from.invalid(name, number.into()))
+            }
+            fn put(&self, out: &mut bytes::BytesMut) {
+                bytes::BufMut::put_u32(out, *self as u32);
+            }
+        }
+    };
+}
+pub(crate) use numbered_field;
+
 /// One byte, zero or not.
 impl Field for bool {
     const LEN: usize = 1;

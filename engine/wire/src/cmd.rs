@@ -12,8 +12,8 @@ use crate::packets::{
     Uuids, Uuids110, VerifyResult,
 };
 use crate::{
-    DecodeCtx, Features, RosterOrder, RosterReport, RosterWitness, Scrub, StateReply, StateWord, TwopcReply,
-    TwopcRequest, WireError,
+    Annexed, DecodeCtx, Features, Forward, RosterOrder, RosterReport, RosterWitness, Scrub, StateReply,
+    StateWord, TwopcReply, TwopcRequest, WireError,
 };
 
 /// One of the two TCP streams of a connection (§2).
@@ -355,6 +355,14 @@ packets! {
     0x7004 BarrierNegAck(BarrierAck), "P_BARRIER_NEG_ACK", Control, since(124), NONE, Nothing;
     /// Palisade's own: what a voter remembers of an absent node.
     0x7005 RosterWitness(RosterWitness), "P_ROSTER_WITNESS", Data, since(124), NONE, Nothing;
+    /// Palisade's own: replaces P_ROSTER_ORDER.
+    0x7006 AnnexedOrder(Annexed<RosterOrder>), "P_ANNEXED_ORDER", Control, since(124), NONE, Nothing;
+    /// Palisade's own: replaces P_ROSTER_REPORT.
+    0x7007 AnnexedReport(Annexed<RosterReport>), "P_ANNEXED_REPORT", Data, since(124), NONE, Nothing;
+    /// Palisade's own: a request for the owner of a volume, or its result.
+    0x7008 Forward(Forward), "P_FORWARD", Data, since(124), NONE, Nothing;
+    /// Palisade's own: the same with data.
+    0x7009 ForwardData(Forward), "P_FORWARD_DATA", Data, since(124), NONE, Block;
     /// First packet of a control stream.
     0xfff1 InitialMeta, "P_INITIAL_META", Control, ANY, NONE, Nothing;
     /// First packet of a data stream.

@@ -4,11 +4,11 @@
 
 #[cfg(doc)]
 use crate::ConnFlags;
-use crate::WireError;
-use crate::body::{Field, Reader, any, layout};
+use crate::body::{Body, Field, Reader, any, layout};
+use crate::{Cmd, DecodeCtx, WireError};
 use bitflags::bitflags;
 use bytes::BytesMut;
-use palisade_roster::{Encoded, NodeMask, Roster, Term, Voter};
+use palisade_roster::{Ancestry, Encoded, NodeMask, Roster, Term, Voter};
 
 bitflags! {
     /// What an order asks for. With neither `PROMISE` nor a roster it only asks for an answer.
@@ -57,6 +57,18 @@ bitflags! {
         const AT_REST = 16384;
         /// With `AT_REST`: the node sees that the holders of its record are at rest and equal.
         const HOLDERS_AGREE = 32768;
+        /// The ancestry in the annex is on the node's disk.
+        const ANCESTRY_STORED = 1 << 16;
+        /// If the rosters of the two nodes have diverged, the sender's yields.
+        const DISCARDS = 1 << 17;
+        /// An administrator has outdated the disk, so no term may start from it.
+        const RESIGNED = 1 << 18;
+        /// A command waits for an owner.
+        const NEEDS_OWNER = 1 << 19;
+        /// The node is the owner, and carries out P_FORWARD requests.
+        const HOSTS = 1 << 20;
+        /// The node is Primary and leads, and knows of no Primary that has led since its promotion.
+        const IN_OFFICE = 1 << 21;
     }
 }
 
@@ -76,7 +88,7 @@ macro_rules! encoded_fields {
         }
     )*};
 }
-encoded_fields!(NodeMask, Term, Option<Roster>, Voter);
+encoded_fields!(NodeMask, Term, Option<Roster>, Voter, Option<Ancestry>);
 
 layout! {
     /// P_ROSTER_ORDER.
@@ -95,7 +107,7 @@ layout! {
         roster: Option<Roster>,
         /// The holders that are equal.
         current: NodeMask,
-        /// The one node that the targets resync from.
+        /// To a target, the one node that it resyncs from. To a source, itself.
         source: NodeMask,
         /// The nodes that are to resync. A decided roster has removed them.
         targets: NodeMask,
@@ -151,5 +163,41 @@ layout! {
         node: u32,
         /// The highest serial that the sender has seen from it.
         serial: u32,
+    }
+}
+
+layout! {
+    /// What follows an order or a report if [`ConnFlags::ROSTER_ANNEX`] was agreed.
+    #[derive(Default)]
+    RosterAnnex: 272 bytes, pad 0, check any;
+    {
+        /// What the roster descends from.
+        ancestry: Option<Ancestry>,
+        /// In a report: the node that resyncs the sender, or else those that could.
+        sources: NodeMask,
+        /// Sectors. In a report, those of the volume; in an order, those in which the current holders are equal.
+        size: u64,
+        /// From a source to a target that no owner directs: it has no marks for the target, and no write in progress. The
+        /// number changes with every write. Else 0.
+        idle: u64,
+    }
+}
+
+/// P_ANNEXED_ORDER and P_ANNEXED_REPORT. They are boxed so that other packets stay small.
+pub type Annexed<T> = Box<(T, RosterAnnex)>;
+
+impl<T: Body> Body for Annexed<T> {
+    fn len_range(cmd: Cmd, ctx: &DecodeCtx) -> (usize, usize) {
+        let len = T::len_range(cmd, ctx).0 + RosterAnnex::len_range(cmd, ctx).0;
+        (len, len)
+    }
+
+    fn get(from: &mut Reader<'_>, ctx: &DecodeCtx) -> Result<Self, WireError> {
+        Ok(Self::new((T::get(from, ctx)?, RosterAnnex::get(from, ctx)?)))
+    }
+
+    fn put(&self, cmd: Cmd, ctx: &DecodeCtx, out: &mut BytesMut) -> Result<(), WireError> {
+        self.0.put(cmd, ctx, out)?;
+        self.1.put(cmd, ctx, out)
     }
 }

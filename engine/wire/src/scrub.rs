@@ -2,9 +2,7 @@
 
 #[cfg(doc)]
 use crate::ConnFlags;
-use crate::WireError;
-use crate::body::{Field, Reader, any, layout};
-use bytes::BytesMut;
+use crate::body::{any, layout, numbered_field};
 
 /// What a scrub packet means. `Content`, `Repair` and `Note` have data, and are sent as P_SCRUB_DATA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -55,16 +53,7 @@ impl ScrubStep {
     ];
 }
 
-impl Field for ScrubStep {
-    const LEN: usize = 4;
-    fn get(from: &mut Reader<'_>, name: &'static str) -> Result<Self, WireError> {
-        let number = u32::get(from, name)?;
-        Self::ALL.get(number as usize).copied().ok_or_else(|| from.invalid(name, number.into()))
-    }
-    fn put(&self, out: &mut BytesMut) {
-        (*self as u32).put(out);
-    }
-}
+numbered_field!(ScrubStep);
 
 layout! {
     /// P_SCRUB and P_SCRUB_DATA.

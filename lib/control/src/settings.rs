@@ -8,6 +8,7 @@
 //! engine = "kernel"         # for this one
 //! [resource.r1]
 //! roster = false            # also valid for every resource
+//! read-leases = false       # likewise
 //! ```
 //!
 //! Where it is silent, the kernel serves what its module knows and the bundled engine the rest.
@@ -46,6 +47,9 @@ pub struct Settings {
     /// The same for the roster.
     #[serde(default)]
     pub roster: Option<bool>,
+    /// The same for read leases.
+    #[serde(default, rename = "read-leases")]
+    pub read_leases: Option<bool>,
     /// Settings of single resources.
     #[serde(default)]
     pub resource: BTreeMap<String, ResourceSettings>,
@@ -61,6 +65,9 @@ pub struct ResourceSettings {
     /// Whether it uses the roster.
     #[serde(default)]
     pub roster: Option<bool>,
+    /// Whether its reads rely on leases, and so on the clock.
+    #[serde(default, rename = "read-leases")]
+    pub read_leases: Option<bool>,
 }
 
 /// Why the settings could not be read.
@@ -122,6 +129,12 @@ impl Settings {
     #[must_use]
     pub fn has_roster(&self, resource: &str) -> bool {
         self.resource.get(resource).and_then(|r| r.roster).or(self.roster).unwrap_or(true)
+    }
+
+    /// Whether read leases are enabled for a resource. They are by default.
+    #[must_use]
+    pub fn has_read_leases(&self, resource: &str) -> bool {
+        self.resource.get(resource).and_then(|r| r.read_leases).or(self.read_leases).unwrap_or(true)
     }
 }
 

@@ -100,6 +100,9 @@ pub struct RosterStatus {
     pub unwritable: Vec<i32>,
     /// The voters that are not in this node's configuration.
     pub unconfigured: Vec<i32>,
+    /// The peers whose roster has diverged from that of this node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diverged: Vec<i32>,
     /// The connected replica with the newest complete data.
     pub newest: Option<i32>,
     /// This Primary serves no I/O until it is demoted.

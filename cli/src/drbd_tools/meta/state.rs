@@ -13,6 +13,7 @@ use crate::output::{Failure, print};
 const EXIT_INCONSISTENT: i32 = 5;
 const EXIT_NO_LOG: i32 = 1;
 const EXIT_NO_UPDATE: i32 = 2;
+const ONLY_HOLDER: &str = "This is the only replica that has every write.";
 
 pub fn apply_al(job: &mut Job) -> Result<i32, Failure> {
     const KIB: u64 = 1024;
@@ -83,13 +84,16 @@ pub fn outdate(job: &mut Job) -> Result<i32, Failure> {
     if !superblock.flags.contains(DeviceFlags::CONSISTENT) {
         return Err(Failure::new(EXIT_INCONSISTENT, "Device is inconsistent."));
     }
+    if is_only_holder(&superblock) {
+        return Err(Failure::new(EXIT_FAILED, ONLY_HOLDER));
+    }
     superblock.flags.remove(DeviceFlags::WAS_UP_TO_DATE);
-    job.store_overriding_roster(&layout, &superblock)?;
+    superblock.vote.iter_mut().for_each(|ledger| ledger.resigned = true);
+    job.store(&layout, &superblock)?;
     Ok(0)
 }
 
 pub fn invalidate(job: &mut Job) -> Result<i32, Failure> {
-    const ONLY_HOLDER: &str = "This is the only replica that has every write.";
     let (mut superblock, layout) = job.superblock("")?;
     if is_only_holder(&superblock)
         && !job.question.ask(&[ONLY_HOLDER], "Do you really want to invalidate it?")

@@ -43,8 +43,9 @@ pub fn damaged_disk<'s>(
 ) -> Option<Problem> {
     let devices = states.flat_map(|state| &state.devices);
     let mut scrubs = devices.filter_map(|device| Some(&device.scrub.as_ref()?.progress));
-    let remedy = match scrubs.find(|scrub| scrub.last.as_ref().is_some_and(|pass| pass.started >= found.time))
-    {
+    // A pass does not record which chunks it has skipped.
+    let covers = |pass: &palisade_control::ScrubPass| pass.started >= found.time && pass.skipped == 0;
+    let remedy = match scrubs.find(|scrub| scrub.last.as_ref().is_some_and(covers)) {
         None => format!("palisade scrub start {name} --wait   # needs all replicas"),
         Some(scrub) if found.offsets.iter().any(|at| scrub.undecided.contains(at)) => {
             format!("palisade scrub show {name}")
@@ -90,4 +91,25 @@ pub fn of_backup(name: &str, summary: &Summary) -> Option<Problem> {
         _ => return None,
     };
     Some(problem(Level::Weak, name, short, text, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use palisade_control::{DeviceStatus, DiskState, Role, ScrubPass, ScrubStatus};
+
+    #[test]
+    fn only_a_later_scrub_of_every_chunk_clears_what_a_backup_has_found() {
+        let found = DiskDamage { time: 10, nodes: Vec::new(), places: String::new(), offsets: Vec::new() };
+        for (started, skipped, remains) in [(9, 0, true), (11, 1, true), (11, 0, false)] {
+            let mut scrub = ScrubStatus::default();
+            scrub.progress.last = Some(ScrubPass { started, skipped, ..ScrubPass::default() });
+            let mut state = ResourceStatus::new("web".to_owned(), 0, Role::Primary);
+            state.devices.push(DeviceStatus {
+                scrub: Some(Box::new(scrub)),
+                ..DeviceStatus::new(0, 100, DiskState::UpToDate)
+            });
+            assert_eq!(damaged_disk("web", &found, std::iter::once(&state)).is_some(), remains);
+        }
+    }
 }

@@ -69,6 +69,7 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
         diagnosis.by_hand(),
         diagnosis.fencing(),
         diagnosis.split_brain(),
+        diagnosis.forked_roster(),
         diagnosis.unrelated_data(),
         diagnosis.pending_discard(),
     ];

@@ -48,6 +48,21 @@ impl<'r> Diagnosis<'r> {
             .collect()
     }
 
+    /// The cause of a split brain under the guarantee. A node without a disk shows no other sign of it.
+    pub(super) fn forked_roster(&self) -> Option<Problem> {
+        let volume = self.with_rosters().find(|v| !v.away(&v.roster.diverged).is_empty())?;
+        let peers = volume.away(&volume.roster.diverged);
+        let text = format!(
+            "This node does not connect to {}, because each side has had a Primary without the other. A node was \
+             restored from an older copy and promoted while it could not reach its peers, or two nodes have fenced \
+             each other. Neither side's data has been overwritten.",
+            names(&peers)
+        );
+        let remedy =
+            format!("palisade split-brain show {}   # once the replicas can reach each other", self.0.name);
+        Some(volume.bad("history has forked", text, vec![remedy]))
+    }
+
     /// The connected nodes that do not vote.
     pub(super) fn abstentions(&self) -> Vec<Problem> {
         let each = |v: Volume<'_, '_>| {
@@ -282,6 +297,16 @@ mod tests {
             waits_for: Some("peer-data".to_owned()),
             ..resource.connections[0].clone()
         }
+    }
+
+    #[test]
+    fn a_fork_names_its_peer_and_its_cause() {
+        let roster =
+            RosterStatus { holders: vec![1], usable: vec![1], diverged: vec![2], ..RosterStatus::default() };
+        let mut resource = resource(["Diskless", "UpToDate"], true, roster);
+        resource.connections.push(unreachable_carol(&resource));
+        let text = crate::inspect::problem::of(&resource).remove(0).text;
+        assert!(text.contains("to carol") && text.contains("restored from an older copy"), "{text}");
     }
 
     #[test]

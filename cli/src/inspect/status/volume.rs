@@ -166,24 +166,48 @@ impl<'r> Evidence<'r> {
         from.id == to.id || self.is_linked(from, to) == Some(true)
     }
 
-    /// Whether a node has every write, by its own word and by that of `leader`.
-    fn is_current(&self, leader: &Host, host: &Host) -> bool {
+    /// Whether a node has every write to a volume, by its own word and by that of `leader`.
+    fn has_copy(&self, leader: &Host, host: &Host, volume: u16) -> bool {
+        let is_equal = |one: &palisade_control::PeerDeviceStatus| {
+            // In a resync with an UpToDate peer, the marks are what the leader lacks, or space that a resize has added.
+            let resyncs = matches!(
+                one.replication_state,
+                ReplicationState::SyncTarget
+                    | ReplicationState::PausedSyncT
+                    | ReplicationState::SyncSource
+                    | ReplicationState::PausedSyncS
+            );
+            one.volume == volume
+                && one.peer_disk_state == DiskState::UpToDate
+                && (one.out_of_sync == 0 || resyncs)
+        };
         let is_vouched_for = host.id == leader.id
-            || self.peer(leader, host).is_some_and(|peer| {
-                let is_equal = |one: &palisade_control::PeerDeviceStatus| {
-                    // The dirty bits of a resync target are blocks that it lacks itself.
-                    let is_source = matches!(
-                        one.replication_state,
-                        ReplicationState::SyncTarget | ReplicationState::PausedSyncT
-                    );
-                    one.peer_disk_state == DiskState::UpToDate && (one.out_of_sync == 0 || is_source)
-                };
-                !peer.peer_devices.is_empty() && peer.peer_devices.iter().all(is_equal)
-            });
+            || self.peer(leader, host).is_some_and(|peer| peer.peer_devices.iter().any(is_equal));
+        let says_so = |state: &ResourceStatus| {
+            state
+                .devices
+                .iter()
+                .any(|device| device.volume == volume && device.disk_state == DiskState::UpToDate)
+        };
         host.has_disk
             && self.reaches(leader, host)
             && is_vouched_for
-            && self.state(&host.name).is_none_or(is_up_to_date)
+            && self.state(&host.name).is_none_or(says_so)
+    }
+
+    fn volumes(&self, host: &Host) -> impl Iterator<Item = u16> {
+        self.state(&host.name).into_iter().flat_map(|state| &state.devices).map(|device| device.volume)
+    }
+
+    /// The same for all volumes.
+    fn is_current(&self, leader: &Host, host: &Host) -> bool {
+        self.volumes(leader).map(|volume| self.has_copy(leader, host, volume)).min() == Some(true)
+    }
+
+    /// Of the volume that has the fewest. No single node need have a copy of each.
+    fn current_copies(&self, leader: &Host) -> usize {
+        let count = |volume| self.hosts.iter().filter(|host| self.has_copy(leader, host, volume)).count();
+        self.volumes(leader).map(count).min().unwrap_or(0)
     }
 
     fn current(&self, leader: &Host) -> Vec<&'r Host> {
@@ -200,12 +224,12 @@ impl<'r> Evidence<'r> {
     /// The node whose view counts: the Primary, or else the one that reaches most copies. It can serve the volume.
     fn leader(&self) -> Option<&'r Host> {
         let candidates =
-            self.running().filter(|(host, state)| can_serve(state) && !self.current(host).is_empty());
+            self.running().filter(|(host, state)| can_serve(state) && self.current_copies(host) > 0);
         let rank = |(host, state): &(&Host, &ResourceStatus)| {
             // Without quorum, two disconnected copies are both UpToDate. The newer one has writes to send.
             let mut peers = state.connections.iter().flat_map(|peer| &peer.peer_devices);
             let is_ahead = peers.any(|device| device.out_of_sync > 0);
-            (state.role == Role::Primary, self.current(host).len(), is_ahead, host.has_disk)
+            (state.role == Role::Primary, self.current_copies(host), is_ahead, host.has_disk)
         };
         candidates.max_by_key(rank).map(|(host, _)| host)
     }
@@ -395,7 +419,7 @@ impl Volume {
             .filter(|host| {
                 evidence
                     .state(&host.name)
-                    .is_none_or(|state| can_serve(state) && !evidence.current(host).is_empty())
+                    .is_none_or(|state| can_serve(state) && evidence.current_copies(host) > 0)
             })
             .collect();
         let is_split =
@@ -457,7 +481,7 @@ impl Volume {
             },
             size: sizes.max().filter(|size| *size > 0),
             in_use_on: primaries.iter().map(|host| host.name.clone()).collect(),
-            current_copies: current.len(),
+            current_copies: leader.map_or(0, |leader| evidence.current_copies(leader)),
             since: leader.and_then(|leader| evidence.since(leader)),
             guaranteed: evidence.is_guaranteed(leader),
             cannot_lose: evidence.hosts.iter().filter(is_needed).map(|host| host.name.clone()).collect(),
@@ -608,6 +632,28 @@ mod tests {
             }
         });
         assert_eq!(needed, ["bob"]);
+    }
+
+    #[test]
+    fn the_last_copies_of_two_volumes_may_be_on_different_nodes() {
+        let (state, copies, _) = judged(&[0, 1, 2], |own, state| {
+            let disk = |id, volume: u16| {
+                if id == i32::from(volume) { DiskState::UpToDate } else { DiskState::Diskless }
+            };
+            state.devices =
+                [0, 1].map(|volume| DeviceStatus::new(volume, 100, disk(own as i32, volume))).into();
+            for peer in &mut state.connections {
+                let of = |volume| {
+                    PeerDeviceStatus::new(
+                        volume,
+                        ReplicationState::Established,
+                        disk(peer.peer_node_id, volume),
+                    )
+                };
+                peer.peer_devices = [0, 1].map(of).into();
+            }
+        });
+        assert_eq!((state, copies), (State::Degraded, 1));
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub struct SideChanges {
     pub primary: Vec<Term>,
     /// A disk is Inconsistent: the node has begun to discard its data, and the resync was interrupted.
     pub inconsistent: bool,
+    /// The rosters have forked. That may have happened before the nodes were last connected.
+    pub forked: bool,
     /// Empty if the node does not answer.
     pub volumes: Vec<VolumeChanges>,
 }
@@ -164,10 +166,16 @@ impl SideChanges {
     fn of(name: &str, side: &Side, peer: Option<&ConnectionStatus>) -> Self {
         let id = peer.map(|peer| peer.peer_node_id);
         let history = side.state.history.as_ref();
+        let forked = side
+            .state
+            .obstacles
+            .rosters
+            .values()
+            .any(|roster| id.is_some_and(|id| roster.diverged.contains(&id)));
         let since = id.and_then(|id| Some(history?.peers.get(&id)?.since));
         let terms = history.iter().flat_map(|history| &history.primary);
         let meanwhile =
-            |term: &&Term| term.until.is_none_or(|until| since.is_none_or(|since| until >= since));
+            |term: &&Term| forked || term.until.is_none_or(|until| since.is_none_or(|since| until >= since));
         // The engine has counted all changes, also those beyond the runs that a node tells.
         let out_of_sync = |volume| {
             let devices = peer.into_iter().flat_map(|peer| &peer.peer_devices);
@@ -177,6 +185,7 @@ impl SideChanges {
         Self {
             node: name.to_owned(),
             since,
+            forked,
             inconsistent: side
                 .state
                 .devices

@@ -105,6 +105,9 @@ pub fn side(side: &SideChanges, other: &str) -> String {
     if side.inconsistent {
         text += "    Its disk is Inconsistent, as after an interrupted resync.\n";
     }
+    if side.forked {
+        text += "    If a node was restored from an older copy, the changes are unknown, and all blocks count as changed.\n";
+    }
     if side.primary.is_empty() {
         text += "    No record of when it was Primary.\n";
     }
@@ -160,6 +163,7 @@ mod tests {
             since: Some(1_700_000_000),
             primary,
             inconsistent: false,
+            forked: false,
             volumes: vec![changed.clone()],
         };
         let lost = Term { from: 1_600_000_000, until: Some(1_700_000_100), lost: true };

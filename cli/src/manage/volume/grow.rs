@@ -101,9 +101,6 @@ pub fn run(args: &Args) -> Result<()> {
     if !absent.is_empty() {
         let update = view.update(vec![Edit::Size(bytes)])?;
         view.postpone(&format!("grow {name} to {}", human::size(bytes)), Action::Update(update))?;
-        if states.iter().any(|(_, state)| state.is_guaranteed()) {
-            notice("A resize suspends the guarantee until all nodes are connected and in sync again.");
-        }
     }
     // The files first: with the old size in them, the next adjust would shrink the volume again.
     nodes.each::<()>(|_| Some(Task::SetSize { name: name.clone(), bytes }))?;

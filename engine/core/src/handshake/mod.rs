@@ -66,7 +66,7 @@ impl Core {
             return Err(Veto::Retry);
         }
         if self.roster_in_force(v) {
-            return Ok(HandshakeResult::established());
+            return self.fork_veto(n, v).map_or(Ok(HandshakeResult::established()), Err);
         }
         if self.attached(v).is_none() || own < DiskState::Negotiating {
             return self.diskless_handshake(n, v, pdsk);

@@ -63,6 +63,7 @@ impl Core {
         }
         let source = matches!(before, ReplState::SyncSource | ReplState::PausedSyncS);
         let ended = source && said.repl == Some(ReplState::Established) && !not_begun;
+        let overwrites = source && !self.grows_holder(n, v);
         self.force("peer-state", |s| {
             if let Some(c) = s.conns.get_mut(&n) {
                 c.peer_role = role;
@@ -79,7 +80,7 @@ impl Core {
                 || before == ReplState::Behind && said.repl == Some(ReplState::Established)
             {
                 s.set_repl(n, v, ReplState::Established);
-            } else if source && real > DiskState::Inconsistent {
+            } else if overwrites && real > DiskState::Inconsistent {
                 // The peer sent this before it knew of the resync: a target is Inconsistent.
                 s.peer_disk_event(n, v, DiskEvent::LosesBlocks);
             }

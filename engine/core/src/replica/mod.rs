@@ -87,12 +87,13 @@ impl Core {
             && self.accepts_writes_of(n, v);
         let id = self.id();
         // Under a roster, a Primary does not write to its own disk while that waits for a resync.
-        let least = if self.roster_in_force(v) { DiskState::UpToDate } else { DiskState::Inconsistent };
+        let has_owner = self.roster_in_force(v);
+        let least = if has_owner { DiskState::UpToDate } else { DiskState::Inconsistent };
         let writer_lacks = self.st.pdsk(n, v) < least;
         let Some(c) = self.conns.get_mut(&n) else { return };
         // With protocol C, an engine completes a write or a flush only when this node has acknowledged it. The offer of a
         // roster shows that the peer is such an engine.
-        let waits = c.link.roster && c.net.protocol == WireProtocol::C && !c.net.two_primaries;
+        let waits = c.link.roster && c.net.protocol == WireProtocol::C && (has_owner || !c.net.two_primaries);
         let order = if waits { Order::ByWriter } else { Order::ByReplica };
         let may_begin = c.received.write(v, sector, len, block_id, usable.then_some(id), order);
         if !usable {

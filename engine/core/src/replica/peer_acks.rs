@@ -155,6 +155,7 @@ impl Core {
         if !self.inside(v, sector, len) {
             return self.drop_link(n, ConnState::ProtocolError, "P_OUT_OF_SYNC out of range");
         }
+        self.source_has_written(n, v);
         let newest = self.peer_writes.from(n).rfind(|(_, r)| r.vnr == v).map(|(id, _)| id);
         match newest {
             Some(after) => {

@@ -62,7 +62,14 @@ impl Core {
     }
 
     pub(crate) fn resync_ping_answered(&mut self, n: NodeId, v: VolumeNr) {
-        let Some(t) = self.target(n, v).filter(|t| t.ending == Ending::Ping) else { return };
+        if self.target(n, v).is_some_and(|t| t.ending == Ending::Ping) {
+            self.flush_resync(n, v);
+        }
+    }
+
+    /// The last step before the end.
+    pub(crate) fn flush_resync(&mut self, n: NodeId, v: VolumeNr) {
+        let Some(t) = self.target(n, v) else { return };
         t.ending = Ending::Flush;
         let serial = t.start_serial;
         self.flush_disk(v, IoTag::ResyncFlush { peer: n, serial });
@@ -76,7 +83,12 @@ impl Core {
         if !ok {
             self.disk_error(v, true);
         } else if self.st.repl(n, v) == ReplState::SyncTarget && !self.is_unfinished(n, v) {
-            if mark.is_some() != self.roster_in_force(v) {
+            if self.grows_holder(n, v) {
+                return self.end_growth(n, v);
+            }
+            if self.has_caught_up_with(n, v) {
+                self.end_catch_up(v);
+            } else if mark.is_some() != self.roster_in_force(v) {
                 // The roster was dissolved during the flush.
                 return self.todo(Todo::CheckResyncEnd(n, v));
             }
@@ -104,8 +116,10 @@ impl Core {
         // the source still sees.
         let stable_before = self.devs.get(&v).is_some_and(|d| d.stable_resync);
         let noted = self.has_only_notes(n, v);
-        let unstable =
-            (t.unstable && !stable_before || self.source_unstable(n, v) || noted) && !self.roster_in_force(v);
+        let unstable = match self.roster_in_force(v) {
+            true => self.has_caught_up_with(n, v),
+            false => t.unstable && !stable_before || self.source_unstable(n, v) || noted,
+        };
         let mut source_disk = self.st.pdsk(n, v);
         let mut older = NodeMask::EMPTY;
         if failed {
@@ -171,7 +185,7 @@ impl Core {
             return self.connect_anew(n, why);
         }
         let next_source = self.st.is_sync_target(v);
-        let compares = unstable && self.follows(Rule::CompareWhenSourceCaughtUp);
+        let compares = unstable && !self.roster_in_force(v) && self.follows(Rule::CompareWhenSourceCaughtUp);
         if compares && !noted && !next_source && !self.source_unstable(n, v) {
             self.compare_again(n, v);
         }

@@ -20,7 +20,8 @@ impl Core {
     /// Only the handler that may object is called.
     pub(crate) fn starting_sync(&mut self, n: NodeId, v: VolumeNr, target: bool) {
         // Other peers lack nothing because of that. Blocks that turn out to differ are marked for them when they arrive.
-        self.set_all_bits(v, Some(n));
+        // Under a roster, any holder may have to complete this resync.
+        self.set_all_bits(v, Some(n).filter(|_| !target || !self.roster_in_force(v)));
         let to = if target { ReplState::WFBitMapT } else { ReplState::WFBitMapS };
         self.update_peer_device(n, v, |p| p.link.handshake.preparation = Some(Preparation::Whole));
         self.force("start-sync", |s| s.set_repl(n, v, to));

@@ -1,7 +1,7 @@
 //! Of two nodes without a quorum, a successful `fence-peer` stands in for the peer's vote.
 //!
 //! That is safe if the fence is an arbiter: while it holds against one node, that node cannot fence the other. If the records show
-//! that it was none, the roster is dissolved, so that the generation identifiers report the split brain.
+//! that it was none, that is a split brain.
 
 use crate::config::QuorumOption;
 use crate::connection::Phase;
@@ -32,7 +32,7 @@ impl Core {
     pub(super) fn fenced(&self, v: VolumeNr) -> Option<NodeId> {
         let c = self.conns.values().next().filter(|_| self.fence_is_a_vote())?;
         let n = c.peer;
-        let blank = self.present(&self.st, v).has(n) && self.voter_of(n, v).0.is_none();
+        let blank = self.present(&self.st, v).has(n) && self.report_of(n, v).voter.0.is_none();
         (c.fence == Fence::Granted || blank && self.has_nothing_newer(n, v)).then_some(n)
     }
 
@@ -46,10 +46,13 @@ impl Core {
             && self.uuid_set(v).is_some_and(|own| own.knows(self.their_generation(n, v)))
     }
 
-    /// Dissolves the roster if both nodes have continued alone. A restored record is merely old.
+    /// Dissolves the roster if both nodes have continued alone, and no ancestry shows that. A restored record is merely old.
     pub(super) fn check_arbiter(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
-        let applies =
-            self.fence_is_a_vote() && self.roster_decides(v) && !self.is_older_than_seen(n, v, report);
+        let ancestries = [self.me, n].map(|m| self.ancestry_of(m, v));
+        let applies = !matches!(ancestries, [Some(own), Some(theirs)] if own.is_comparable(&theirs))
+            && self.fence_is_a_vote()
+            && self.roster_decides(v)
+            && !self.is_older_than_seen(n, v, report);
         let Some((own, theirs)) = self.stored_voter(v).roster().zip(report.voter.roster()) else { return };
         if applies && (own.is_bypassed(self.me, &theirs) || theirs.is_bypassed(n, &own)) {
             self.dissolve_roster(

@@ -5,15 +5,10 @@
 
 use super::lead::{Office, Survey};
 use crate::core::Core;
-use crate::twopc::{Change, Operation};
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::{Owner, Refused, Roster};
 use palisade_wire::ReportFlags;
-use palisade_wire::enums::{DiskState, Role};
-use std::time::Duration;
-
-/// How long a detach or a disconnect waits for the removal of the disk that leaves.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+use palisade_wire::enums::DiskState;
 
 impl Core {
     // ----- losses -----
@@ -41,8 +36,9 @@ impl Core {
             lead.incarnations.remove(&n);
             (lead.admitting, lead.targets, lead.survey) =
                 (lead.admitting.without(n), lead.targets.without(n), None);
-            let source = lead.source.take_if(|source| *source == n).is_some();
-            let aborted = if source { lead.rounds.keys().copied().collect() } else { NodeMask::EMPTY };
+            lead.source.take_if(|source| *source == n);
+            let aborted = lead.targets_of(n);
+            lead.sources.retain(|target, _| !aborted.with(n).has(*target));
             for m in aborted.with(n).iter() {
                 lead.rounds.remove(&m);
                 if let Office::Owner(owner) = &mut lead.office {
@@ -101,6 +97,7 @@ impl Core {
             self.tend_voters(v, reachable);
             self.make_holders_current(v, reachable);
             self.remove_holders(v, reachable);
+            self.tend_growth(v, reachable);
         }
     }
 
@@ -174,7 +171,7 @@ impl Core {
         let waiting =
             self.whole_holders(&self.st, v, owner.roster()).and(reachable).and(owner.current().not());
         let first = owner.current().iter().min_by_key(|n| *n != self.me);
-        self.update_lead(v, |lead| lead.source = lead.source.filter(|n| owner.current().has(*n)).or(first));
+        self.update_lead(v, |lead| lead.source = first);
         if waiting.is_empty() {
             self.update_lead(v, |lead| lead.survey = None);
             return;
@@ -186,8 +183,12 @@ impl Core {
             return;
         }
         let Some(source) = lead.source.or_else(|| self.best_holder(v, waiting)) else { return };
-        if !owner.current().has(source) && !self.propose(v, reachable, |owner| owner.resume(source)) {
-            return;
+        if !owner.current().has(source) {
+            if !self.propose(v, reachable, |owner| owner.resume(source)) {
+                return;
+            }
+            let size = self.size_of(source, v);
+            self.update_lead(v, |lead| lead.equal_size = size);
         }
         for n in waiting.without(source).iter() {
             if self.report_of(n, v).differs.has(source) || self.report_of(source, v).differs.has(n) {
@@ -209,7 +210,8 @@ impl Core {
     /// A holder that has kept its cache has unflushed writes that the others may lack. The own disk is faster than a peer's.
     fn best_holder(&self, v: VolumeNr, holders: NodeMask) -> Option<NodeId> {
         let usable = holders.iter().filter(|n| !self.has_lost_writes(*n, v));
-        usable.min_by_key(|n| (self.reports(*n, v, ReportFlags::CRASHED), *n != self.me))
+        let evicted = self.evicted(v);
+        usable.min_by_key(|n| (self.reports(*n, v, ReportFlags::CRASHED), evicted.has(*n), *n != self.me))
     }
 
     /// Removes the holders that requests would wait for, and those that are about to leave.
@@ -224,43 +226,14 @@ impl Core {
         let has_users = self.is_primary() || self.a_read_waits(v);
         let concerned = if has_users { owner.roster().holders } else { self.present(&self.st, v) };
         for n in owner.roster().holders.and(concerned).and(staying.not()).iter() {
-            if self.propose(v, reachable, |owner| owner.remove(n)) && owner.current().has(n) {
-                self.lose(n, v);
-            }
+            self.remove_holder(n, v, reachable);
         }
     }
 
-    // ----- leaving -----
-
-    /// The node whose disk this change takes away from the Primary.
-    fn leaver(&self, change: Change, v: VolumeNr) -> Option<NodeId> {
-        match change {
-            Change::Detach(detached) => (detached == v).then_some(self.me),
-            Change::Disconnect(n, _) if self.is_primary() => Some(n),
-            Change::Disconnect(n, _) => (self.st.peer_role(n) == Role::Primary).then_some(self.me),
-            _ => None,
+    pub(super) fn remove_holder(&mut self, n: NodeId, v: VolumeNr, reachable: NodeMask) {
+        let was_current = self.leadership(v).is_some_and(|lead| lead.current().has(n));
+        if self.propose(v, reachable, |owner| owner.remove(n)) && was_current {
+            self.lose(n, v);
         }
-    }
-
-    /// See [`palisade_wire::RosterReport::evict`]. A resync would meet an I/O error that was passed on again.
-    pub(super) fn leavers(&self, v: VolumeNr) -> NodeMask {
-        let failing = self.attached(v).is_some_and(|l| l.passed_on_error).then_some(self.me);
-        self.operations.iter().filter_map(|op| self.leaver(op.change, v)).chain(failing).collect()
-    }
-
-    pub(super) fn evicted(&self, v: VolumeNr) -> NodeMask {
-        self.present(&self.st, v).iter().fold(NodeMask::EMPTY, |all, n| all.or(self.report_of(n, v).evict))
-    }
-
-    /// A disk that leaves is removed from the holders first, while it still votes. The others then keep quorum without it.
-    pub(crate) fn awaits_removal(&self, op: &Operation) -> bool {
-        let awaits = |v: &VolumeNr| {
-            let decided = self.agreement(*v).and_then(|a| a.decided).filter(|_| self.roster_decides(*v));
-            let holds = |(n, roster): (NodeId, Roster)| roster.holders.has(n) && roster.holders.len() > 1;
-            self.leaver(op.change, *v).zip(decided).is_some_and(holds)
-        };
-        (self.is_primary() || !self.st.primary_peers().is_empty())
-            && self.now.since(op.started) < LEAVE_TIMEOUT
-            && self.devs.keys().any(awaits)
     }
 }

@@ -1,8 +1,9 @@
 //! Who leads a volume, and its election.
 //!
-//! A Primary always leads. Without one, a steward leads as long as a connected node needs repair. It does not lead otherwise:
-//! an election drops the holders that are absent, and deposes a Primary that is only cut off.
+//! A Primary leads, unless it is a guest. Without one, a steward leads as long as a connected node needs repair. It does not lead otherwise:
+//! an election drops the holders that are absent, and deposes a Primary that is cut off with unflushed writes.
 
+use super::ancestry::Steps;
 use super::refill::Round;
 use crate::config::NetConfig;
 use crate::core::Core;
@@ -10,13 +11,13 @@ use crate::state::Map;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_roster::{Candidate, NotElected, Owner, Request, Roster, Term};
 use palisade_wire::enums::DiskState;
-use palisade_wire::{OrderFlags, ReportFlags, RosterOrder};
+use palisade_wire::{OrderFlags, ReportFlags, RosterAnnex, RosterOrder};
 use std::time::Duration;
 
 /// How long repair has to be needed before a steward stands. Reports in flight or a promotion often make it unnecessary.
 const STEWARD_DELAY: Duration = Duration::from_millis(100);
 /// The same after the loss of a Primary, which may still run and return. A reader does not wait for it.
-const PRIMARY_RETURN: Duration = Duration::from_secs(30);
+pub(super) const PRIMARY_RETURN: Duration = Duration::from_secs(30);
 /// How much longer a holder waits for each one with a lower ID, which may not reach the node that needs repair.
 const STEWARD_TURN: Duration = Duration::from_secs(10);
 const REPLACED: &str = "another node has taken over the volume in the meantime";
@@ -41,15 +42,23 @@ pub(super) enum Survey {
 pub(super) struct Lead {
     pub term: Term,
     pub office: Office,
+    /// It has been Primary since it stood. Only then may the term have requests.
+    pub serves: bool,
+    /// `None` until it is elected.
+    pub steps: Option<Steps>,
     /// The incarnation in which each node has promised this term, or waits to be admitted.
     pub incarnations: Map<NodeId, u64>,
     /// Holders that had completed writes only in their cache when they ceased to be current, with that incarnation.
     pub exposed: Map<NodeId, u64>,
     pub admitting: NodeMask,
     pub survey: Option<Survey>,
-    /// The current holder that others are compared with and resynced from.
+    /// The current holder that others are compared with.
     pub source: Option<NodeId>,
+    /// The sectors in which the current holders are equal. The volume has more while it grows.
+    pub equal_size: u64,
     pub targets: NodeMask,
+    /// The current holder that each target resyncs from.
+    pub sources: Map<NodeId, NodeId>,
     /// The targets that get every write from some position on.
     pub rounds: Map<NodeId, Round>,
     /// The last number that a round was given.
@@ -62,6 +71,16 @@ impl Lead {
             Office::Owner(owner) => Some(owner),
             Office::Candidate(_) => None,
         }
+    }
+
+    pub fn targets_of(&self, source: NodeId) -> NodeMask {
+        self.sources.iter().filter(|(_, n)| **n == source).map(|(target, _)| *target).collect()
+    }
+
+    /// Whether another node has led since. A steward writes nothing, but it may have kept a disk that lacks unflushed writes.
+    fn is_replaced(&self, me: NodeId, newest: Term, used: bool) -> bool {
+        let is_unharmed = self.term.same_tenure(newest) && self.exposed.keys().all(|n| *n == me);
+        self.term.promotion != newest.promotion && if used { !is_unharmed } else { self.owner().is_some() }
     }
 
     pub fn current(&self) -> NodeMask {
@@ -85,42 +104,49 @@ impl Core {
     pub(super) fn lead(&mut self, v: VolumeNr) {
         self.note_losses(v);
         let Some(newest) = self.newest_roster(v) else { return };
+        let defers = self.tend_guest(v, newest);
         self.check_takeover(v, newest);
         self.check_rival(v, newest);
         let (primary, used) = (self.is_primary(), self.agreement(v).is_some_and(|a| a.used));
         if !primary {
             // Only a Primary owes its users the writes that no flush has covered.
             self.update_agreement(v, |a| a.written = 0);
-            self.update_lead(v, |lead| lead.exposed.clear());
+            self.update_lead(v, |lead| (lead.exposed, lead.serves) = (Map::new(), false));
         }
-        let replaced = |lead: &Lead| {
-            (used || lead.owner().is_some()) && lead.term.promotion != newest.version.term.promotion
-        };
-        if self.leadership(v).is_some_and(replaced) {
+        if self.leadership(v).is_some_and(|lead| lead.is_replaced(self.me, newest.version.term, used)) {
             self.step_down(v, REPLACED);
         } else if used && self.unflushed_writes_are_lost(v, newest) {
             self.step_down(v, "completed writes may have been lost from the last replica's write cache");
         }
-        if self.is_deposed(v) {
+        if self.is_deposed(v) || defers {
+            self.update_agreement(v, |a| a.lead = None);
             return;
         }
         let promised = self.present(&self.st, v).iter().filter_map(|n| self.voter_of(n, v).promised()).max();
         let highest = promised.unwrap_or_default().max(newest.version.term);
         let term = self.leadership(v).map(|lead| lead.term);
-        let needs_term = term.is_none_or(|term| term < highest) || self.term_is_stuck(v, newest);
+        let needs_term = term.is_none_or(|term| term < highest)
+            || self.term_is_stuck(v, newest)
+            || primary && self.leadership(v).is_some_and(|lead| !lead.serves);
         if !primary && term.is_some() && (needs_term || self.steward_is_done(v, newest)) {
             self.update_agreement(v, |a| a.lead = None);
             return self.roster_due(v);
         }
         let wanted = primary || term.is_none() && self.steward_is_due(v, newest);
         if wanted && needs_term && self.could_be_elected(v, newest) {
-            let promotion = term.filter(|_| used).map_or_else(|| self.rng.next_u64(), |term| term.promotion);
+            let promotion = match term {
+                Some(term) if used => term.promotion,
+                _ if primary => Term::new_promotion(self.rng.next_u64()),
+                _ => newest.version.term.steward_promotion(self.me, self.rng.next_u64()),
+            };
             self.stand(v, promotion, highest.max(term.unwrap_or_default()).round);
         }
         self.take_replies(v);
         self.elect(v, newest);
+        self.tend_ancestry(v);
         self.tend_holders(v);
         self.tend_targets(v);
+        self.tend_ancestry(v);
     }
 
     /// The term rests on a roster that at most absent nodes have recorded. A new term can do without that roster.
@@ -163,11 +189,11 @@ impl Core {
     /// and it would keep its own voters from connecting to them.
     fn check_rival(&mut self, v: VolumeNr, newest: Roster) {
         let serves_rival = |n| !self.st.connected(n) && self.reports(n, v, ReportFlags::SEES_PRIMARY);
-        let has_served = self.agreement(v).is_some_and(|a| a.used)
-            && self.leadership(v).is_some_and(|lead| lead.term.promotion == newest.version.term.promotion);
+        let has_served = self.agreement(v).is_some_and(|a| a.used) && self.is_in_office(self.me, v, newest);
         let is_replaced = self.is_primary()
             && !self.is_deposed(v)
             && !has_served
+            && !self.allows_guests()
             && newest.holders.without(self.me).iter().any(serves_rival)
             && self.usable_holders(v, newest).is_empty();
         if is_replaced {
@@ -183,11 +209,12 @@ impl Core {
         }
         let term = Term { round: above.saturating_add(1), promotion };
         let survey = Some(Survey::Settling(self.transfer_log.dagtag()));
+        let serves = self.is_primary();
         self.update_agreement(v, |a| {
             a.needs_steward = None;
             a.lead = Some(Lead {
                 term,
-                office: Office::Candidate(if a.used {
+                office: Office::Candidate(if a.used || !serves {
                     Candidate::renewing(term)
                 } else {
                     Candidate::new(term)
@@ -196,7 +223,11 @@ impl Core {
                 exposed: a.lead.take().map(|lead| lead.exposed).unwrap_or_default(),
                 admitting: NodeMask::EMPTY,
                 survey,
+                serves,
+                steps: None,
                 source: None,
+                equal_size: 0,
+                sources: Map::new(),
                 targets: NodeMask::EMPTY,
                 rounds: Map::new(),
                 round: 0,
@@ -207,7 +238,7 @@ impl Core {
     }
 
     /// Ends the leadership. A Primary that has users is deposed, and disconnects so that another node can be promoted.
-    fn step_down(&mut self, v: VolumeNr, why: &str) {
+    pub(super) fn step_down(&mut self, v: VolumeNr, why: &str) {
         let deposed = self.update_agreement(v, |a| {
             (a.lead, a.deposed) = (None, a.used);
             a.deposed
@@ -259,7 +290,8 @@ impl Core {
     fn steward_is_due(&mut self, v: VolumeNr, newest: Roster) -> bool {
         let busy = |n| self.flags_of(n, v).intersects(ReportFlags::LEADS | ReportFlags::SEES_PRIMARY);
         let away = self.lost_primary.as_ref().is_some_and(|lost| !self.st.connected(lost.node))
-            && !self.a_read_waits(v);
+            && !self.a_read_waits(v)
+            && !self.a_command_waits(v);
         let rank = self.usable_holders(v, newest).iter().position(|n| n == self.me);
         let due = rank.is_some_and(|rank| rank == 0 || !away)
             && !self.present(&self.st, v).iter().any(busy)
@@ -284,6 +316,7 @@ impl Core {
             |n| self.seat(n, v).is_some_and(|seat| seat.owes_since.is_none() && self.is_up_to_order(n, v));
         let finished = self.owner(v).is_some_and(|owner| owner.roster().decided)
             && !self.needs_repair(v, newest)
+            && !self.owes_step(v)
             && present.iter().all(idle);
         // An owner may be able to decide where no election could succeed: its own proposal is not decided yet.
         let can_continue = match self.owner(v) {
@@ -302,7 +335,7 @@ impl Core {
         sent.is_some_and(|sent| RosterOrder { serial: 0, ..sent.order } == self.order_for(n, v).1)
     }
 
-    /// A present node could vote or hold the data, and does not; or two holders differ; or a reader needs them to agree.
+    /// A present node could vote or hold the data, and does not; or two holders differ; or a reader or a command waits.
     fn needs_repair(&self, v: VolumeNr, newest: Roster) -> bool {
         let whole = self.whole_holders(&self.st, v, newest);
         let evicted = self.evicted(v);
@@ -314,6 +347,7 @@ impl Core {
                 || whole.has(n) && !self.report_of(n, v).differs.and(whole).is_empty()
         };
         !self.retired_voters(v, newest).is_empty()
+            || self.a_command_waits(v)
             || self.a_read_waits(v) && self.holders_need_steward(v, newest)
             || self.present(&self.st, v).iter().any(|n| self.incarnation(&self.st, n, v) != 0 && needs(n))
     }
@@ -360,6 +394,7 @@ impl Core {
         }
         match candidate.elect(self.fenced(v)) {
             Ok(owner) if !owner.roster().holders.and(usable).is_empty() => {
+                self.inherit_ancestry(v, candidate);
                 self.update_lead(v, |lead| lead.office = Office::Owner(owner));
                 self.update_agreement(v, |a| a.used |= a.continues.take().is_some());
             }
@@ -398,7 +433,8 @@ impl Core {
             Request::Admit(roster) => (OrderFlags::ADMIT, Some(roster)),
         };
         flags.set(OrderFlags::LEASE, self.agreement(v).is_some_and(|a| self.now < a.reads_until));
-        let closing = lead.rounds.iter().filter(|(_, round)| matches!(round, Round::Numbered(_)));
+        let source = lead.sources.get(&n).copied().unwrap_or(n);
+        let targets = lead.targets_of(source);
         let order = RosterOrder {
             serial: 0,
             incarnation,
@@ -406,16 +442,27 @@ impl Core {
             term: lead.term,
             roster,
             current: lead.current(),
-            source: lead.source.into_iter().collect(),
-            targets: lead.targets,
-            closing: closing.map(|(n, _)| *n).collect(),
+            source: source.mask().and(lead.current()),
+            targets,
+            closing: targets.filter(|n| matches!(lead.rounds.get(&n), Some(Round::Numbered(_)))),
             round: lead.round,
         };
         (Some(request), order)
     }
 
-    /// The holders that are present with a record and a whole disk.
+    pub(super) fn annex_of(&self, v: VolumeNr, order: &RosterOrder) -> RosterAnnex {
+        let Some(lead) = self.leadership(v).filter(|_| order.incarnation != 0) else {
+            return RosterAnnex::default();
+        };
+        let ancestry = lead.steps.filter(|_| order.roster.is_some()).map(|steps| steps.ancestry);
+        RosterAnnex { ancestry, size: lead.equal_size, ..RosterAnnex::default() }
+    }
+
+    /// The holders that are present with a record and a whole disk, and have not resigned.
     pub(super) fn whole_holders(&self, s: &crate::state::State, v: VolumeNr, roster: Roster) -> NodeMask {
-        roster.holders.and(self.votes(s, v)).filter(|n| self.disk_of(s, n, v) > DiskState::Inconsistent)
+        roster
+            .holders
+            .and(self.votes(s, v))
+            .filter(|n| self.disk_of(s, n, v) > DiskState::Inconsistent && !self.has_resigned(n, v))
     }
 }

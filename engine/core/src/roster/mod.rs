@@ -9,10 +9,15 @@
 //! | `vote` | a voter: obeys orders, and stores its record before it answers |
 //! | `store` | keeps that record on the disk or in a state file |
 //! | `witness` | detects a store that was restored from an older copy |
+//! | `ancestry`, `fork` | record what a roster descends from, and keep one that a restored node has elected from doing harm |
 //! | `lead` | a candidate: the Primary, or a *steward*, a Secondary that leads only while there is something to repair |
 //! | `holders` | an owner: admits voters, and decides which holders are current |
 //! | `fence` | lets a fence vote for one of two nodes |
 //! | `refill` | resyncs a node that is no holder, until it is one |
+//! | `catch_up` | resyncs a node that reaches a holder, but no owner |
+//! | `commands` | has a holder removed before it is detached, disconnected, outdated or invalidated |
+//! | `growth` | makes the holders equal in the space that a resize has added |
+//! | `guest`, `host` | forward the requests of a second Primary to the owner |
 //! | `requests` | holds back reads, writes and flushes that the roster does not allow |
 //! | `readers` | holds back a Secondary's reads until the holders agree, and fails them once the data has changed |
 //! | `view` | derives quorum and disk states |
@@ -25,9 +30,16 @@
 //! one of them**. Bits are cleared only by a resync between the two, or when an owner has both current. Where a
 //! disk's [`palisade_metadata::Seal`] does not vouch for its marks, it marks everything, and the resync compares digests.
 
+mod ancestry;
+mod catch_up;
+mod commands;
 mod fence;
+mod fork;
 mod generation;
+mod growth;
+mod guest;
 mod holders;
+mod host;
 mod lead;
 mod mode;
 mod readers;
@@ -39,7 +51,10 @@ mod view;
 mod vote;
 mod witness;
 
+pub(crate) use commands::only_holder;
 pub(crate) use fence::Fence;
+pub(crate) use guest::Guest;
+pub(crate) use host::is_of_guest;
 pub use mode::{DISSOLVED, RosterState};
 pub(crate) use refill::Closing;
 pub(crate) use requests::Completion;
@@ -49,7 +64,7 @@ pub use view::RosterView;
 pub use witness::RESTORED;
 
 use crate::core::{Core, Todo};
-use crate::types::{Time, VolumeNr};
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use lead::Lead;
 use mode::Mode;
 use palisade_roster::{Roster, Version};
@@ -70,6 +85,10 @@ pub(crate) struct Agreement {
     own: Seat,
     /// The newest decided roster that it has heard of. It stays true when the link that brought it is lost.
     decided: Option<Roster>,
+    /// The peers whose roster had diverged from this node's when they last met.
+    diverged: NodeMask,
+    /// The peer whose branch an administrator has chosen over this node's.
+    chosen: Option<NodeId>,
     lead: Option<Lead>,
     /// This Primary has started requests, so its users must never see another Primary's data.
     used: bool,
@@ -118,6 +137,12 @@ impl Core {
         Self { offers_roster: true, ..self }
     }
 
+    /// A core that asks the voters before every read, so that reads do not depend on its clock.
+    #[must_use]
+    pub fn without_leases(self) -> Self {
+        Self { uses_leases: false, ..self }
+    }
+
     /// The newest roster that this node knows of, if one is in force.
     #[must_use]
     pub fn roster(&self, v: VolumeNr) -> Option<Roster> {
@@ -157,9 +182,13 @@ impl Core {
         self.choose_mode(v);
         if self.roster_in_force(v) {
             self.obey_orders(v);
+            self.check_forks(v);
             self.note_decided(v);
+            self.tend_resignation(v);
         }
         if self.roster_decides(v) {
+            self.rejoin_after_fork(v);
+            self.note_invalidations(v);
             self.tend_serials(v);
             self.tend_reading(v);
             self.tend_reads(v);
@@ -168,6 +197,8 @@ impl Core {
             self.note_decided(v);
             self.tend_rest(v);
             self.expose_generation(v);
+            self.check_growth(v);
+            self.tend_catch_up(v);
             self.resync_as_ordered(v);
             self.send_orders(v);
             self.seek_fence(v);

@@ -12,13 +12,13 @@ use crate::connection::Connection;
 use crate::core::Core;
 use crate::device::Device;
 use crate::state::is_target;
-use crate::tables::refusal::Refusal;
 use crate::tables::uuid::same;
+use crate::twopc::Change;
 use crate::types::{NodeId, Time, VolumeNr};
 use palisade_metadata::Version;
-use palisade_roster::{Roster, Voter};
+use palisade_roster::{Ancestry, Roster, Term, Voter};
 use palisade_wire::enums::{DiskState, ReplState, WireProtocol};
-use palisade_wire::{ReportFlags, RosterReport};
+use palisade_wire::{ReportFlags, RosterAnnex, RosterReport};
 use std::time::Duration;
 
 /// Begins the log line that says why a roster was dissolved.
@@ -107,7 +107,7 @@ impl Core {
         self.agreement(v).map_or(Mode::Off, |a| a.mode)
     }
 
-    fn set_mode(&mut self, v: VolumeNr, mode: Mode) {
+    pub(super) fn set_mode(&mut self, v: VolumeNr, mode: Mode) {
         self.update_agreement(v, |a| a.mode = mode);
     }
 
@@ -187,7 +187,7 @@ impl Core {
             _ if !self.metadata_allows_roster(v) => self.dissolve_roster(v, "the metadata format is v08"),
             // The resource is still being configured, or is being taken down.
             Mode::InForce if self.conns.is_empty() && !self.is_primary() || self.down.is_some() => {}
-            _ if !self.options_allow_roster() => {
+            _ if !self.options_allow_roster() && self.may_apply_options(v) => {
                 self.dissolve_roster(v, "the configured options do not allow it");
             }
             Mode::Founding { .. } if !self.is_whole_for_roster(v) => {
@@ -210,11 +210,24 @@ impl Core {
         }
     }
 
-    /// One Primary, synchronous writes, and either a majority in which every node counts, or two replicas that wait for a fence.
+    /// Options that rule out the roster take effect when the replicas are equal, or when a Primary needs them. A node without
+    /// quorum would otherwise end the guarantee of the majority. It can do so only by being promoted with another `quorum`.
+    fn may_apply_options(&self, v: VolumeNr) -> bool {
+        let promotes = self.operations.iter().any(|op| matches!(op.change, Change::Promote { .. }));
+        let overrides = self.cfg.resource.quorum != QuorumOption::Majority;
+        let can_serve = self.st.quorum(v) && self.st.data_accessible(v);
+        self.conns.is_empty()
+            || !self.roster_decides(v)
+            || self.all_are_up_to_date(v)
+            || (self.is_primary() || promotes) && (can_serve || overrides)
+    }
+
+    /// One owner, synchronous writes, and either a majority in which every node counts, or two replicas that wait for a fence.
     fn options_allow_roster(&self) -> bool {
         let allows = |c: &Connection| {
             c.net.protocol == WireProtocol::C
-                && !c.net.two_primaries
+                // With fencing, two Primaries are those of a cluster file system, and each writes for itself.
+                && (!c.net.two_primaries || c.net.fencing == Fencing::DontCare)
                 && c.net.tiebreaker
                 && c.net.allow_remote_read
         };
@@ -273,6 +286,7 @@ impl Core {
             && self.agreement(v).is_some_and(|a| a.unready_until <= self.now)
             && self.vote_is_stored(v)
             && self.operations.is_empty()
+            && self.st.primary_peers().len() + u32::from(self.is_primary()) < 2
             && self.attached(v).is_none_or(|l| l.announced.is_none() && self.has_no_marks(v))
     }
 
@@ -297,7 +311,7 @@ impl Core {
         self.set_mode(v, if due { Mode::Draining } else { Mode::Off });
         if due && self.has_settled(self.transfer_log.dagtag()) {
             let mut roster = Roster { lineage: self.rng.next_u64(), ..Roster::first(voters, holders) };
-            roster.version.term.promotion = self.rng.next_u64();
+            roster.version.term.promotion = Term::new_promotion(self.rng.next_u64());
             self.found_roster(v, roster, true);
         }
     }
@@ -310,7 +324,7 @@ impl Core {
             d.unproven.clear();
             (d.agreement.mode, d.agreement.used) = (Mode::Founding { founder, since }, primary);
         });
-        self.store_vote(v, Voter::new(first));
+        self.store_vote(v, Voter::new(first), Some(Ancestry::new(first.lineage)));
         if primary {
             self.stand(v, first.version.term.promotion, first.version.term.round);
         }
@@ -350,23 +364,6 @@ impl Core {
         self.recalc("roster");
     }
 
-    /// Dissolves the roster for an administrator's command, unless `check` finds that the command would be refused anyway.
-    pub(crate) fn override_roster<T>(
-        &mut self,
-        v: VolumeNr,
-        check: impl FnOnce(&Self) -> Result<T, Refusal>,
-    ) -> Result<(), Refusal> {
-        if self.roster_in_force(v) {
-            let mode = self.mode(v);
-            self.set_mode(v, Mode::Off);
-            let allowed = check(self);
-            self.set_mode(v, mode);
-            allowed?;
-        }
-        self.dissolve_roster(v, crate::admin::OVERRIDDEN);
-        Ok(())
-    }
-
     pub(crate) fn dissolve_rosters(&mut self, why: &str) {
         self.vnrs().into_iter().for_each(|v| self.dissolve_roster(v, why));
     }
@@ -374,7 +371,7 @@ impl Core {
     fn announce_dissolution(&mut self, v: VolumeNr) {
         let flags = ReportFlags::OFF | ReportFlags::DISSOLVES;
         for n in self.listeners().iter() {
-            self.send_report(n, v, RosterReport { flags, ..RosterReport::default() });
+            self.send_report(n, v, RosterReport { flags, ..RosterReport::default() }, RosterAnnex::default());
         }
     }
 

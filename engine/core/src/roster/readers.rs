@@ -39,7 +39,8 @@ impl Core {
             && answered.contains(roster.holders.and(self.present(&self.st, v)))
             && self.data_is_final(v, roster)
             && !self.data_may_have_changed(v, roster);
-        if safe {
+        // Beside guests, a reader expects the data to change.
+        if safe && !self.allows_guests() {
             self.note_reading(v, roster);
         }
         safe
@@ -99,7 +100,7 @@ impl Core {
     #[must_use]
     pub fn read_needs_election(&self, v: VolumeNr) -> bool {
         let needs = |roster| self.holders_need_steward(v, roster) && !self.data_is_final(v, roster);
-        !self.is_primary() && self.roster(v).is_some_and(needs)
+        !self.is_primary() && self.st.primary_peers().is_empty() && self.roster(v).is_some_and(needs)
     }
 
     /// The holders agree. If this node cannot reach them all, a peer that does may say so.
@@ -113,6 +114,7 @@ impl Core {
     /// Notes whether a read waits for the holders, and fails it after `timeout`: a Primary may be writing to them.
     pub(super) fn tend_reads(&mut self, v: VolumeNr) {
         let waits = !self.is_primary()
+            && !self.st.primary_peers().iter().any(|n| self.reports(n, v, ReportFlags::HOSTS))
             && self.has_reader(v)
             && self.devs.get(&v).is_some_and(|d| !d.waiting.is_empty())
             && !self.newest_roster(v).is_some_and(|roster| self.data_is_final(v, roster));
@@ -160,7 +162,7 @@ impl Core {
         self.equal_holders(v, roster).filter(|n| self.reports(n, v, ReportFlags::AT_REST))
     }
 
-    fn has_recorded(&self, n: NodeId, v: VolumeNr, roster: Roster) -> bool {
+    pub(super) fn has_recorded(&self, n: NodeId, v: VolumeNr, roster: Roster) -> bool {
         self.voter_of(n, v).roster().is_some_and(|recorded| recorded.version == roster.version)
     }
 

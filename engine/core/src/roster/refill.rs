@@ -9,8 +9,7 @@
 //! 3. When the source has no bits left for the target, it reports that number as its *mark*, behind all of its notes.
 //! 4. The target flushes, ends the resync, and reports *filled*. The owner adds it, unless it has missed a write since step 2.
 
-use crate::core::{Core, IoTag, Todo};
-use crate::resync::Ending;
+use crate::core::{Core, Todo};
 use crate::state::is_verify;
 use crate::twopc::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
@@ -54,10 +53,25 @@ impl Core {
         });
         let dropped = lead.targets.and(targets.not());
         dropped.iter().for_each(|n| self.abort_round(n, v));
-        self.update_lead(v, |lead| lead.targets = targets);
-        for (n, source) in targets.iter().filter_map(|n| Some((n, source?))) {
+        self.update_lead(v, |lead| {
+            lead.targets = targets;
+            lead.sources.retain(|target, _| targets.has(*target));
+        });
+        for n in targets.iter() {
+            let Some(source) = self.source_for(n, v) else { continue };
+            if self.update_lead(v, |lead| lead.sources.insert(n, source)) != Some(Some(source)) {
+                self.abort_round(n, v);
+            }
             self.tend_round(n, v, source, reachable);
         }
+    }
+
+    /// A current holder that the target reaches; if possible, the one that it has.
+    fn source_for(&self, target: NodeId, v: VolumeNr) -> Option<NodeId> {
+        let lead = self.leadership(v)?;
+        let preferred = lead.sources.get(&target).copied().into_iter().chain(lead.source);
+        let candidates = preferred.chain(lead.current().iter()).filter(|n| lead.current().has(*n));
+        candidates.min_by_key(|n| !self.sources_of(target, v).has(*n))
     }
 
     fn tend_round(&mut self, n: NodeId, v: VolumeNr, source: NodeId, reachable: NodeMask) {
@@ -74,7 +88,7 @@ impl Core {
                 if self.propose(v, reachable, |owner| owner.resynced(n)) {
                     self.update_lead(v, |lead| {
                         lead.targets = lead.targets.without(n);
-                        (lead.rounds.remove(&n), lead.exposed.remove(&n))
+                        (lead.sources.remove(&n), lead.rounds.remove(&n), lead.exposed.remove(&n))
                     });
                 }
             }
@@ -135,14 +149,18 @@ impl Core {
     // ----- the target -----
 
     /// The order that makes this node a target, with its source.
-    fn resync_order(&self, v: VolumeNr) -> Option<(NodeId, RosterOrder)> {
+    pub(super) fn resync_order(&self, v: VolumeNr) -> Option<(NodeId, RosterOrder)> {
         let (_, order) = self.leader(v).filter(|(_, order)| order.targets.has(self.me))?;
         Some((order.source.iter().next()?, order))
     }
 
+    fn wanted_source(&self, v: VolumeNr) -> Option<NodeId> {
+        self.resync_order(v).map(|(source, _)| source).or_else(|| self.catch_up_source(v))
+    }
+
     /// Whether this node is to start a resync from that one.
     pub(crate) fn is_to_resync_from(&self, n: NodeId, v: VolumeNr) -> bool {
-        self.resync_order(v).is_some_and(|(source, _)| source == n)
+        self.wanted_source(v) == Some(n)
             && self.agreement(v).is_some_and(|a| a.filled == 0)
             && self.vote_is_stored(v)
             && self.st.rests_beside(n, v, DiskState::UpToDate)
@@ -161,7 +179,7 @@ impl Core {
         if let Some((source, _)) = order.filter(|(source, _)| is_verify(self.st.repl(*source, v))) {
             self.force("roster", |s| s.set_repl(source, v, ReplState::Established));
         }
-        let Some((source, _)) = order.filter(|(source, _)| self.is_to_resync_from(*source, v)) else {
+        let Some(source) = self.wanted_source(v).filter(|source| self.is_to_resync_from(*source, v)) else {
             return;
         };
         let change = Change::Resync { peer: source, vnr: v, to: ReplState::WFBitMapT };
@@ -184,6 +202,13 @@ impl Core {
         let order = self.resync_order(v).filter(|(source, _)| *source == n).map(|(_, order)| order);
         let report = self.report_of(n, v);
         let me = self.me;
+        if self.grows_holder(n, v) || self.has_caught_up_with(n, v) {
+            return self.flush_resync(n, v);
+        }
+        // The source has yet to say that it is idle.
+        if self.catch_up_source(v) == Some(n) && self.target(n, v).is_some_and(|t| !t.failed) {
+            return;
+        }
         let Some(t) = self.target(n, v) else { return };
         let Some(order) = order.filter(|_| !t.failed) else {
             // Nobody can confirm that the disk is whole. It keeps the blocks, so the next resync is short.
@@ -196,9 +221,8 @@ impl Core {
                 self.roster_due(v);
             }
             Closing::Drained if marked => {
-                (t.closing, t.ending) = (Closing::Flushing(report.mark), Ending::Flush);
-                let serial = t.start_serial;
-                self.flush_disk(v, IoTag::ResyncFlush { peer: n, serial });
+                t.closing = Closing::Flushing(report.mark);
+                self.flush_resync(n, v);
             }
             Closing::Drained | Closing::Flushing(_) => {}
         }

@@ -33,8 +33,18 @@ impl Core {
         match self.mode(v) {
             Mode::Unknown | Mode::Off => true,
             Mode::Draining | Mode::Founding { .. } => false,
-            Mode::InForce => self.owner(v).is_some_and(|owner| owner.is_serving()),
+            Mode::InForce => self.serving_owner(v).is_some(),
         }
+    }
+
+    fn serving_owner(&self, v: VolumeNr) -> Option<Owner> {
+        let owner = self.leadership(v).filter(|lead| lead.serves)?.owner()?;
+        (owner.is_serving() && self.has_named_generation(v, &owner)).then_some(owner)
+    }
+
+    /// The own disk gets its generation with the decision, and must not take a write under the previous one.
+    fn has_named_generation(&self, v: VolumeNr, owner: &Owner) -> bool {
+        !owner.current().has(self.me) || self.stored_voter(v).roster() == Some(owner.roster())
     }
 
     /// A request of this Primary starts.
@@ -45,7 +55,10 @@ impl Core {
 
     /// The nodes in `confirmed` have executed the request.
     pub(crate) fn completion(&self, v: VolumeNr, confirmed: NodeMask) -> Completion {
-        if self.owner(v).is_some_and(|owner| owner.may_complete(confirmed)) {
+        if self
+            .owner(v)
+            .is_some_and(|owner| owner.may_complete(confirmed) && self.has_named_generation(v, &owner))
+        {
             Completion::Done
         } else if self.io_must_fail() || !self.is_primary() || !self.st.data_accessible(v) && !self.frozen() {
             Completion::Fails
@@ -95,8 +108,10 @@ impl Core {
 
     fn voters_are_loyal(&mut self, v: VolumeNr, arrival: u64) -> bool {
         let (now, next_id) = (self.now, self.next_id);
-        self.update_agreement(v, |a| a.reads_until = now + READS_CONTINUE);
-        let Some(owner) = self.owner(v) else { return false };
+        if self.uses_leases {
+            self.update_agreement(v, |a| a.reads_until = now + READS_CONTINUE);
+        }
+        let Some(owner) = self.serving_owner(v) else { return false };
         let (mut loyal, mut renew) = (self.promised_voters(v).and(self.me.mask()), false);
         for (n, seat, sent) in self.answers_of_voters(v) {
             let age = now.since(sent.at);
@@ -129,7 +144,7 @@ impl Core {
 
     /// The holders, if this Primary serves requests and has done so in this term.
     pub(crate) fn serving_holders(&self, v: VolumeNr) -> Option<NodeMask> {
-        let owner = self.owner(v).filter(Owner::is_serving)?;
+        let owner = self.serving_owner(v)?;
         self.agreement(v)?.used.then(|| owner.current())
     }
 

@@ -1,11 +1,13 @@
 //! Orders go from a leader to the voters, and reports from every node to every other. Each is sent when it has changed.
 
+use super::catch_up::CatchUp;
+use super::fork::Ignored;
 use crate::core::Core;
-use crate::state::State;
+use crate::state::{State, is_target};
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
-use palisade_roster::{Request, Roster, Voter};
+use palisade_roster::{Branch, Request, Roster, Voter};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
-use palisade_wire::{Packet, ReportFlags, RosterOrder, RosterReport};
+use palisade_wire::{Packet, ReportFlags, RosterAnnex, RosterOrder, RosterReport};
 
 /// An order that this node has sent.
 #[derive(Clone, Copy, Debug)]
@@ -21,18 +23,24 @@ pub(super) struct Sent {
 pub(crate) struct Seat {
     /// The peer's last report, and the last one that it was sent.
     report: Option<RosterReport>,
-    told: Option<RosterReport>,
+    told: Option<(RosterReport, RosterAnnex)>,
+    /// The annex of the peer's report.
+    pub(super) annex: RosterAnnex,
+    pub(super) ignored: Option<Ignored>,
+    pub(super) catch_up: CatchUp,
     /// The absent nodes whose serial it was sent.
     pub(super) told_absent: NodeMask,
 
     /// The last order to the node, and the last one that it has answered.
     pub(super) sent: Option<Sent>,
     pub(super) confirmed: Option<Sent>,
+    /// The annex of the last order.
+    sent_annex: RosterAnnex,
     /// Since when it has owed an answer.
     pub(super) owes_since: Option<Time>,
 
     /// The node's last order, until it can be carried out.
-    pub(super) inbox: Option<RosterOrder>,
+    pub(super) inbox: Option<(RosterOrder, RosterAnnex)>,
     /// The order that this node obeys.
     pub(super) obeyed: Option<RosterOrder>,
     /// The serial of the last order that was carried out, and of the last one whose effect is stored.
@@ -42,11 +50,24 @@ pub(crate) struct Seat {
 
 impl Seat {
     pub(super) fn forget_orders(&mut self) {
-        *self = Self { report: self.report, told: self.told, ..Self::default() };
+        *self = Self { report: self.report, told: self.told, annex: self.annex, ..Self::default() };
     }
 
     pub(super) fn reported_roster(&self) -> Option<Roster> {
-        self.report.as_ref()?.voter.roster()
+        self.valid_report()?.voter.roster()
+    }
+
+    /// The last report, unless its record is on another branch.
+    fn valid_report(&self) -> Option<&RosterReport> {
+        self.report.as_ref().filter(|_| self.ignored.is_none())
+    }
+
+    pub(super) fn branch(&self, node: NodeId) -> Option<Branch> {
+        Some(Branch {
+            node,
+            version: self.report.as_ref()?.voter.roster()?.version,
+            ancestry: self.annex.ancestry?,
+        })
     }
 
     /// The node has answered up to this serial.
@@ -127,7 +148,9 @@ impl Core {
     pub(super) fn voter_of(&self, n: NodeId, v: VolumeNr) -> Voter {
         match n == self.me {
             true => self.stored_voter(v),
-            false => self.last_report(n, v).map(|report| report.voter).unwrap_or_default(),
+            false => {
+                self.seat(n, v).and_then(Seat::valid_report).map(|report| report.voter).unwrap_or_default()
+            }
         }
     }
 
@@ -152,7 +175,10 @@ impl Core {
         if n == self.me {
             return (self.own_incarnation(v), self.vote(v).is_some_and(|vote| vote.in_file));
         }
-        let report = self.last_report(n, v).filter(|report| !self.is_older_than_seen(n, v, report));
+        let report = self
+            .seat(n, v)
+            .and_then(Seat::valid_report)
+            .filter(|report| !self.is_older_than_seen(n, v, report));
         report.map_or((0, false), |report| (report.incarnation, report.flags.contains(ReportFlags::IN_FILE)))
     }
 
@@ -181,6 +207,32 @@ impl Core {
         listening.map(|c| c.peer).collect()
     }
 
+    /// The peers that run version 0.2.
+    pub(super) fn peers_without_annex(&self) -> NodeMask {
+        self.conns.values().filter(|c| c.link.roster && !c.link.annex).map(|c| c.peer).collect()
+    }
+
+    /// See [`RosterAnnex::sources`].
+    pub(super) fn sources_of(&self, n: NodeId, v: VolumeNr) -> NodeMask {
+        if n != self.me {
+            return self.seat(n, v).map_or(NodeMask::EMPTY, |seat| seat.annex.sources);
+        }
+        let running = self.peers_at(v, is_target);
+        if running.is_empty() { self.st.connected_mask() } else { running }
+    }
+
+    fn own_annex(&self, to: NodeId, v: VolumeNr) -> RosterAnnex {
+        if !self.roster_in_force(v) {
+            return RosterAnnex::default();
+        }
+        RosterAnnex {
+            ancestry: self.ancestry_of(self.me, v),
+            sources: self.sources_of(self.me, v),
+            size: self.size_of(self.me, v),
+            idle: self.idle_mark_for(to, v),
+        }
+    }
+
     fn own_flags(&self, v: VolumeNr) -> ReportFlags {
         let mut flags = self.mode_flags(v);
         let Some(a) = self.agreement(v).filter(|_| flags.contains(ReportFlags::IN_FORCE)) else {
@@ -202,6 +254,9 @@ impl Core {
         flags.set(ReportFlags::UNVERIFIED, self.attached(v).is_some_and(|l| l.unverified));
         flags.set(ReportFlags::DRAINED, self.is_drained(v));
         flags.set(ReportFlags::READ_WAITS, a.read_deadline.is_some());
+        flags.set(ReportFlags::ANCESTRY_STORED, self.ancestry_is_stored(v));
+        flags.set(ReportFlags::RESIGNED, self.has_resigned(self.me, v));
+        flags.set(ReportFlags::NEEDS_OWNER, self.command_needs_owner(v));
         if self.rest_of(self.me, v) != 0 && self.vote_is_stored(v) {
             let recorded = self.stored_voter(v).roster().map(|roster| roster.version);
             flags.insert(ReportFlags::AT_REST);
@@ -211,11 +266,19 @@ impl Core {
     }
 
     fn own_report(&self, to: NodeId, v: VolumeNr) -> RosterReport {
-        let flags = self.own_flags(v);
+        let mut flags = self.own_flags(v);
+        flags.set(ReportFlags::DISCARDS, self.discards_for(to));
         let Some(a) = self.agreement(v).filter(|_| flags.contains(ReportFlags::IN_FORCE)) else {
             let generation = if flags.contains(ReportFlags::READY) { self.my_generation(v) } else { 0 };
             return RosterReport { flags, generation, ..RosterReport::default() };
         };
+        if self.allows_guests() && to != self.me {
+            flags.set(ReportFlags::HOSTS, self.hosts(v));
+            flags.set(
+                ReportFlags::IN_OFFICE,
+                self.newest_roster(v).is_some_and(|r| self.is_in_office(self.me, v, r)),
+            );
+        }
         let configured = NodeMask(self.configured_mask());
         // What a verify has found is left to the administrator, who knows which side is right.
         let differs = |n| self.bits_towards(n, v) > self.verify_found(n, v);
@@ -237,16 +300,20 @@ impl Core {
         }
     }
 
-    pub(super) fn send_report(&mut self, n: NodeId, v: VolumeNr, report: RosterReport) {
-        self.update_seat(n, v, |seat| seat.told = Some(report));
-        self.send_data(n, Some(v), Packet::RosterReport(report));
+    pub(super) fn send_report(&mut self, n: NodeId, v: VolumeNr, report: RosterReport, annex: RosterAnnex) {
+        self.update_seat(n, v, |seat| seat.told = Some((report, annex)));
+        let packet = match self.peers_without_annex().has(n) {
+            true => Packet::RosterReport(report),
+            false => Packet::AnnexedReport(Box::new((report, annex))),
+        };
+        self.send_data(n, Some(v), packet);
     }
 
     pub(super) fn send_reports(&mut self, v: VolumeNr) {
         for n in self.listeners().iter() {
-            let report = self.own_report(n, v);
-            if self.seat(n, v).is_some_and(|seat| seat.told != Some(report)) {
-                self.send_report(n, v, report);
+            let (report, annex) = (self.own_report(n, v), self.own_annex(n, v));
+            if self.seat(n, v).is_some_and(|seat| seat.told != Some((report, annex))) {
+                self.send_report(n, v, report, annex);
             }
             self.send_serials_of_absent(n, v);
         }
@@ -258,7 +325,7 @@ impl Core {
             if self.fence_is_a_vote() && self.roster_in_force(v) {
                 self.update_connection(n, |c| c.fence = super::Fence::NotAsked);
             }
-            self.send_report(n, v, self.own_report(n, v));
+            self.send_report(n, v, self.own_report(n, v), self.own_annex(n, v));
             self.send_serials_of_absent(n, v);
         }
     }
@@ -275,7 +342,7 @@ impl Core {
         agreed
     }
 
-    pub(crate) fn got_report(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
+    pub(crate) fn got_report(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport, annex: &RosterAnnex) {
         if !self.has_agreed_to_roster(n) {
             return;
         }
@@ -283,9 +350,10 @@ impl Core {
         let is_first_record = self.seat(n, v).is_some_and(|seat| seat.reported_roster().is_none());
         self.update_seat(n, v, |seat| {
             seat.confirm(report.answers, now);
-            seat.report = Some(*report);
+            (seat.report, seat.annex) = (Some(*report), *annex);
         });
         self.mode_from_report(n, v, report);
+        self.check_forks(v);
         self.witness_report(n, v, report);
         // Orders can overtake later reports, which then look as if their sender had been bypassed.
         if is_first_record {
@@ -303,34 +371,39 @@ impl Core {
         for n in self.present(&self.st, v).iter() {
             let Some(seat) = self.seat(n, v) else { continue };
             let (request, order) = self.order_for(n, v);
+            let annex = self.annex_of(v, &order);
             let last = seat.sent.map(|sent| (sent.request, RosterOrder { serial: 0, ..sent.order }));
-            let changed = last.unwrap_or_default() != (request, order);
+            let changed = last.unwrap_or_default() != (request, order) || seat.sent_annex != annex;
             let unconfirmed =
                 seat.owes_since.is_none() && seat.sent.map_or(0, |s| s.order.serial) < confirm_from;
             if changed || unconfirmed {
                 let order = RosterOrder { serial: self.id(), ..order };
-                self.send_order(n, v, Sent { order, request, at: self.now });
+                self.send_order(n, v, Sent { order, request, at: self.now }, &annex);
             }
         }
     }
 
-    fn send_order(&mut self, n: NodeId, v: VolumeNr, sent: Sent) {
+    fn send_order(&mut self, n: NodeId, v: VolumeNr, sent: Sent, annex: &RosterAnnex) {
         self.update_seat(n, v, |seat| {
-            seat.sent = Some(sent);
+            (seat.sent, seat.sent_annex) = (Some(sent), *annex);
             seat.owes_since.get_or_insert(sent.at);
         });
         if n == self.me {
-            self.take_order(n, v, &sent.order);
+            self.take_order(n, v, &sent.order, annex);
         } else {
-            self.send_control(n, Some(v), Packet::RosterOrder(sent.order));
+            let packet = match self.peers_without_annex().has(n) {
+                true => Packet::RosterOrder(sent.order),
+                false => Packet::AnnexedOrder(Box::new((sent.order, *annex))),
+            };
+            self.send_control(n, Some(v), packet);
             // To set the timer for the answer.
             self.roster_due(v);
         }
     }
 
-    pub(crate) fn got_order(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder) {
+    pub(crate) fn got_order(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder, annex: &RosterAnnex) {
         if self.has_agreed_to_roster(n) {
-            self.take_order(n, v, order);
+            self.take_order(n, v, order, annex);
         }
     }
 

@@ -12,7 +12,7 @@ use crate::ldev::Changes;
 use crate::resync::exchange::add_bits;
 use crate::types::{NodeId, Time, VolumeNr};
 use palisade_metadata::{DeviceFlags, PeerSlot};
-use palisade_roster::{Ledger, Roster, Voter};
+use palisade_roster::{Ancestry, Ledger, Roster, Voter};
 use palisade_wire::enums::DiskState;
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) struct Vote {
     pub in_file: bool,
     /// `None` if there is no roster.
     pub ledger: Option<Ledger>,
-    /// What is on stable storage, and may be reported.
+    /// What may be reported. It is on stable storage, except for the latest steps of the ancestry.
     pub stored: Ledger,
     /// The change of the superblock or the file that has the ledger, and the last one that answers wait for.
     latest: u64,
@@ -158,7 +158,8 @@ impl Core {
             self.dissolve_roster(v, super::mode::OTHER_VOLUME);
         } else if on_disk.serial < in_file.serial {
             self.vote_mut(v).into_iter().for_each(|vote| vote.stored = stored);
-            self.store_ledger(v, Some(in_file));
+            // The disk may have been outdated while it was detached.
+            self.store_ledger(v, Some(Ledger { resigned: in_file.resigned || on_disk.resigned, ..in_file }));
         }
     }
 
@@ -179,6 +180,7 @@ impl Core {
             let (pending, stored) = (ledger.voter().roster(), old.stored.voter());
             if pending.is_some_and(counts_on_disk) && stored.roster().is_some_and(|r| Some(r) != pending) {
                 ledger.set_voter(stored);
+                ledger.ancestry = old.stored.ancestry;
             }
             ledger.seen[self.me.idx()] = old.disk_serial;
             self.vote_mut(v).into_iter().for_each(|vote| vote.stored = old.stored);
@@ -237,8 +239,8 @@ impl Core {
         }
     }
 
-    pub(super) fn store_vote(&mut self, v: VolumeNr, voter: Voter) {
-        let mut ledger = self.ledger(v).unwrap_or_default();
+    pub(super) fn store_vote(&mut self, v: VolumeNr, voter: Voter, ancestry: Option<Ancestry>) {
+        let mut ledger = Ledger { ancestry, ..self.ledger(v).unwrap_or_default() };
         ledger.set_voter(voter);
         self.store_ledger(v, Some(ledger));
     }
@@ -322,6 +324,11 @@ impl Core {
             file.changes.made += 1;
             self.write_state_file(v);
         }
+    }
+
+    /// See [`palisade_wire::ReportFlags::ANCESTRY_STORED`].
+    pub(super) fn ancestry_is_stored(&self, v: VolumeNr) -> bool {
+        self.vote(v).is_some_and(|vote| !vote.in_file && self.stored_change(v, vote) >= vote.latest)
     }
 
     pub(super) fn vote_is_stored(&self, v: VolumeNr) -> bool {

@@ -4,6 +4,7 @@
 use super::{Fence, Seat};
 use crate::core::Core;
 use crate::state::State;
+use crate::tables::quorum::Explanation;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Roster;
 use palisade_wire::ReportFlags;
@@ -24,6 +25,8 @@ pub struct RosterView {
     pub unwritable: NodeMask,
     /// The voters that are not in this node's configuration.
     pub unconfigured: NodeMask,
+    /// The peers whose roster has diverged from this node's.
+    pub diverged: NodeMask,
     /// The present node whose whole disk has the newest generation; of several, an UpToDate one.
     pub newest: Option<NodeId>,
     /// This Primary fails its I/O until it is demoted.
@@ -52,6 +55,7 @@ impl Core {
             restored: abstaining.filter(|n| self.reports(n, v, ReportFlags::RESTORED)),
             unwritable: abstaining.filter(|n| self.report_of(n, v).incarnation == 0),
             unconfigured: roster.map_or(NodeMask::EMPTY, |roster| roster.voters).and(configured.not()),
+            diverged: self.agreement(v).map_or(NodeMask::EMPTY, |a| a.diverged).and(configured),
             newest: newest.iter().min_by_key(|n| self.disk_of(s, *n, v) != DiskState::UpToDate),
             deposed: self.is_deposed(v),
             awaits_unflushed: roster.is_some_and(|roster| roster.is_quorum(votes, self.fenced(v)))
@@ -66,7 +70,11 @@ impl Core {
     }
 
     fn whole_disks(&self, s: &State, v: VolumeNr, nodes: NodeMask) -> NodeMask {
-        nodes.filter(|n| self.has_disk(s, n, v) && self.disk_of(s, n, v) > DiskState::Inconsistent)
+        nodes.filter(|n| {
+            self.has_disk(s, n, v)
+                && self.disk_of(s, n, v) > DiskState::Inconsistent
+                && !self.has_yielded(n, v)
+        })
     }
 
     /// Whether one of the `others` has a later generation of this node's data.
@@ -153,6 +161,13 @@ impl Core {
                     || s.primary_peers().iter().any(follows)
             }
         })
+    }
+
+    /// The count that explains a lack of quorum, if votes are what is lacking.
+    pub(crate) fn missing_votes(&self, s: &State, v: VolumeNr) -> Option<Explanation> {
+        let voters = self.newest_roster(v)?.voters;
+        let (visible, need) = (self.prospective_votes(s, v).and(voters).len(), voters.len() / 2 + 1);
+        (visible < need).then(|| Explanation::Visible { visible, voters: voters.len(), need })
     }
 
     /// An election counts only what the voters have recorded, not a roster that this node has merely heard of.

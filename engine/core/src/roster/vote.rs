@@ -5,7 +5,7 @@ use crate::inference::Crash;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Request;
 use palisade_wire::enums::{DiskState, Role};
-use palisade_wire::{OrderFlags, RosterOrder};
+use palisade_wire::{OrderFlags, RosterAnnex, RosterOrder};
 use std::time::Duration;
 
 /// How long a voter promises no other term after it has granted a lease. It may delay a failover by that much.
@@ -13,12 +13,13 @@ pub(super) const LEASE: Duration = Duration::from_millis(250);
 
 impl Core {
     /// An order has arrived.
-    pub(super) fn take_order(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder) {
-        self.update_seat(n, v, |seat| seat.inbox = Some(*order));
+    pub(super) fn take_order(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder, annex: &RosterAnnex) {
+        self.update_seat(n, v, |seat| seat.inbox = Some((*order, *annex)));
         self.roster_due(v);
         // Now, not when the order is carried out: a peer-ack that follows it may set bits that must stay.
         let applies = self.is_addressed(v, order) && self.voter(v).accepts(order.term);
-        if applies && order.current.has(self.me) && self.st.disk(v) > DiskState::Inconsistent {
+        let has_grown = (1..self.size_of(self.me, v)).contains(&annex.size);
+        if applies && !has_grown && order.current.has(self.me) && self.st.disk(v) > DiskState::Inconsistent {
             self.clear_bits_of_equals(v, order.current.without(self.me));
         }
     }
@@ -50,10 +51,11 @@ impl Core {
             if !self.answer_if_stored(v, nodes) {
                 return;
             }
-            if let Some(order) = self.seat(n, v).and_then(|seat| seat.inbox)
+            if let Some((order, annex)) = self.seat(n, v).and_then(|seat| seat.inbox)
+                && !self.is_foreign_order(n, v, &order, &annex)
                 && self.may_obey(n, v, &order)
             {
-                self.obey(n, v, &order);
+                self.obey(n, v, &order, &annex);
             }
         }
         self.answer_if_stored(v, nodes);
@@ -104,9 +106,7 @@ impl Core {
     /// Whether all writes have ended and it is known who lacks them, `except` for those of these nodes' present links. If not,
     /// the step runs again.
     pub(super) fn await_writes(&mut self, except: NodeMask, v: VolumeNr) -> bool {
-        let busy = self.peer_writes.of(v).any(|(_, r)| r.orphan || !except.has(r.peer))
-            || self.conns.values().any(|c| !except.has(c.peer) && c.received.unacked().any(|u| u.vnr == v))
-            || !except.has(self.me) && self.writes.of(v).any(|r| r.submitted);
+        let busy = self.has_unsettled_writes(except, v);
         if busy {
             // Rare and brief, so polling is cheaper than a check after every write.
             self.has_come(v, self.now + Duration::from_millis(2));
@@ -114,7 +114,13 @@ impl Core {
         !busy
     }
 
-    fn obey(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder) {
+    pub(super) fn has_unsettled_writes(&self, except: NodeMask, v: VolumeNr) -> bool {
+        self.peer_writes.of(v).any(|(_, r)| r.orphan || !except.has(r.peer))
+            || self.conns.values().any(|c| !except.has(c.peer) && c.received.unacked().any(|u| u.vnr == v))
+            || !except.has(self.me) && self.writes.of(v).any(|r| r.submitted)
+    }
+
+    fn obey(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder, annex: &RosterAnnex) {
         let request = match order.roster {
             _ if !self.is_addressed(v, order) => None,
             Some(roster) if order.flags.contains(OrderFlags::ADMIT) => Some(Request::Admit(roster)),
@@ -132,15 +138,22 @@ impl Core {
             (seat.inbox, seat.handled) = (None, order.serial);
             std::mem::replace(&mut seat.obeyed, obeyed)
         });
+        // An owner that is cut off may be the only one to record its proposal. A generation of its own would be a split brain.
         if let Some(roster) =
-            voter.roster().filter(|roster| before.roster().is_none_or(|b| b.version != roster.version))
+            voter.roster().filter(|r| Some(*r) != before.roster() && (n != self.me || r.decided))
         {
             self.adopt_generation(v, roster);
         }
+        let is_recorded =
+            obeyed.is_some() && order.roster.map(|r| r.version) == voter.roster().map(|r| r.version);
+        let ancestry =
+            if is_recorded { annex.ancestry } else { self.ledger(v).and_then(|ledger| ledger.ancestry) };
         // The first answer on a link also flushes what an earlier link has written.
         if voter != before || obeyed.is_some() && previous.flatten().is_none() {
             self.update_agreement(v, |a| a.witness.rolled_back = false);
-            self.store_vote(v, voter);
+            self.store_vote(v, voter, ancestry);
+        } else {
+            self.follow_ancestry(v, ancestry);
         }
         let lease = (Some(n), self.now + LEASE);
         if obeyed.is_some() && order.flags.contains(OrderFlags::LEASE) {

@@ -9,7 +9,7 @@ use palisade_wire::{Packet, ReportFlags, RosterReport, RosterWitness};
 use std::time::Duration;
 
 /// How often a disk that is being written advances its serial. A copy that lacks less than that is not detected.
-const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a state file is rewritten only for the serials of others.
 const FILE_INTERVAL: Duration = Duration::from_secs(60);
 /// Begins the log line of a node that finds itself restored.
@@ -47,9 +47,16 @@ impl Witness {
 }
 
 impl Core {
+    /// Serials of another branch say nothing about this one.
+    fn is_witness(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.roster_in_force(v)
+            && self.reports(n, v, ReportFlags::IN_FORCE)
+            && self.seat(n, v).is_some_and(|seat| seat.ignored.is_none())
+    }
+
     /// A peer has sent a report.
     pub(super) fn witness_report(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
-        if self.roster_in_force(v) && report.flags.contains(ReportFlags::IN_FORCE) {
+        if self.is_witness(n, v) {
             self.update_agreement(v, |a| {
                 a.witness.memory.witness(n, report.serial);
                 a.witness.own = a.witness.own.max(report.seen);
@@ -73,9 +80,7 @@ impl Core {
     }
 
     pub(crate) fn got_witness(&mut self, n: NodeId, v: VolumeNr, witness: RosterWitness) {
-        let counts = self.has_agreed_to_roster(n)
-            && self.roster_in_force(v)
-            && self.reports(n, v, ReportFlags::IN_FORCE);
+        let counts = self.has_agreed_to_roster(n) && self.is_witness(n, v);
         if let Some(m) = NodeId::from_u32(witness.node).filter(|m| counts && self.conns.contains_key(m)) {
             self.update_agreement(v, |a| a.witness.memory.witness(m, witness.serial));
             self.note_losses(v);
@@ -166,7 +171,8 @@ impl Core {
         if idle && !self.is_client(self.me, v) && present.contains(nodes) && nodes.iter().all(restored) {
             self.warn(v, "every replica was restored: the volume continues with the older data");
             self.update_agreement(v, |a| a.witness.rolled_back = true);
-            self.store_vote(v, ledger.voter);
+            // The volume gives up what it descended from.
+            self.store_vote(v, ledger.voter, None);
         }
     }
 

@@ -99,7 +99,7 @@ impl Core {
     }
 
     /// Whether the local states allow the change.
-    fn evaluate(&self, change: Change) -> Result<(), Refusal> {
+    pub(crate) fn evaluate(&self, change: Change) -> Result<(), Refusal> {
         if matches!(change, Change::Negotiate(v) if self.st.disk(v) != DiskState::Attaching) {
             // The disk has failed or was detached while the attach waited for the cluster.
             return Err(Refusal::IsDiskless);
@@ -143,11 +143,8 @@ impl Core {
             if op.admin.is_some() && !is_verify(to) && !self.may_be_source(peer, vnr, to) {
                 return self.conclude(op, Err(Refusal::NoUpToDateData));
             }
-            if op.admin.is_some()
-                && !is_verify(to)
-                && let Err(r) = self.override_roster(vnr, |core| core.evaluate(change))
-            {
-                return self.refused(op, r);
+            if let Err(r) = self.may_overwrite(&op, vnr) {
+                return self.conclude(op, Err(r));
             }
         }
         // Local evaluation. A connect is evaluated when the handshake is complete.
@@ -370,7 +367,10 @@ impl Core {
         {
             return Err(Refusal::InTransientState);
         }
-        if matches!(change, Change::Promote { .. } | Change::Connect(_)) {
+        // A guest that has lost its host must not keep the voters from connecting to either of them.
+        if matches!(change, Change::Promote { .. })
+            || matches!(change, Change::Connect(_)) && !self.has_one_owner()
+        {
             let reply = self.with_own_writes(t.reply, change);
             let conns = |f: &dyn Fn(&Connection) -> bool| {
                 self.conns.values().filter(|c| f(c)).fold(NodeMask::EMPTY, |m, c| m.with(c.peer)).0

@@ -75,7 +75,7 @@ impl Change {
         }
     }
 
-    fn vnr(self) -> Option<VolumeNr> {
+    pub(crate) fn vnr(self) -> Option<VolumeNr> {
         match self {
             Self::Negotiate(v) | Self::Detach(v) | Self::Resync { vnr: v, .. } => Some(v),
             Self::Resize(r) => Some(r.vnr),

@@ -121,8 +121,14 @@ impl Core {
             Change::Demote { force } => self.step_demote(op, force),
             Change::Connect(n) => self.step_connect(op, n),
             Change::Negotiate(_) if self.clears_outdated_flag(self.reachable()) => self.postpone(op, SOON),
-            _ if self.awaits_removal(&op) => self.postpone(op, SOON),
-            _ => self.attempt(op),
+            _ => match self.check_invalidation(&op) {
+                Err(refusal) => self.refused(op, refusal),
+                Ok(()) if self.awaits_owner(&op) => {
+                    self.rosters_due();
+                    self.postpone(op, SOON);
+                }
+                Ok(()) => self.attempt(op),
+            },
         }
     }
 

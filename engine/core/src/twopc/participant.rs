@@ -29,6 +29,12 @@ impl Core {
         waited < self.cfg.resource.auto_promote_timeout || only_probes && waited < PROBE_TIMEOUT
     }
 
+    /// Whether the present readers have kept a peer from becoming Primary.
+    #[must_use]
+    pub fn readers_block_a_peer(&self) -> bool {
+        self.reader_refused.is_some()
+    }
+
     /// A P_TWOPC_PREPARE or P_TWOPC_PREP_RSZ (`spec/state-machine.md` §6.4, §7.9).
     pub(crate) fn twopc_prepare(&mut self, from: NodeId, volume: Option<u16>, r: TwopcRequest) {
         let Some(initiator) = NodeId::new(r.initiator) else { return };
@@ -213,7 +219,8 @@ impl Core {
     /// A peer wants to be Primary, and this node is connected to another one. That one may have crashed and be back without
     /// its last writes, which this disk has: it is asked whether it is there.
     fn may_have_lost_a_primary(&mut self, t: &Transaction) -> bool {
-        if t.wanted.role() != Some(Role::Primary) {
+        // A roster's election finds that out.
+        if t.wanted.role() != Some(Role::Primary) || self.has_one_owner() {
             return false;
         }
         let mut silent = false;

@@ -6,12 +6,13 @@ use super::writes::Payload;
 use crate::core::Core;
 use crate::device::{Device, Waiting};
 use crate::io::{BlockId, BlockOp, BlockResult, Output};
+use crate::roster::is_of_guest;
 use crate::types::{BATCH_SIZE_MAX, BIO_SIZE_MAX, SECTOR, VolumeNr};
 
 impl Core {
     pub(crate) fn block_request(&mut self, id: BlockId, v: VolumeNr, op: BlockOp) {
         if let Some(refusal) = self.refuses(v, &op) {
-            return self.emit(Output::BlockDone(id, refusal));
+            return self.answer_block_request(v, id, refusal);
         }
         if let Some(d) = self.devs.get_mut(&v) {
             d.app_pending += 1;
@@ -41,7 +42,11 @@ impl Core {
 
     pub(crate) fn finish_block(&mut self, v: VolumeNr, id: BlockId, r: BlockResult) {
         self.update_device(v, |d| d.app_pending = d.app_pending.saturating_sub(1));
-        self.emit(Output::BlockDone(id, r));
+        self.answer_block_request(v, id, r);
+    }
+
+    fn answer_block_request(&mut self, v: VolumeNr, id: BlockId, r: BlockResult) {
+        if is_of_guest(id) { self.answer_guest(v, id, r) } else { self.emit(Output::BlockDone(id, r)) }
     }
 
     /// Answers suspend-io when everything that was in flight is complete, or withheld for another reason.
@@ -52,7 +57,8 @@ impl Core {
         let writes = self.writes.iter().any(|(_, r)| r.is_open());
         let reads = self.reads.values().any(|r| !r.parked);
         let flushes = !self.flushes.is_empty() && !self.frozen();
-        if self.st.susp_user && (writes || reads || flushes) {
+        let forwarded = self.devs.values().any(|d| !d.guest.is_idle());
+        if self.st.susp_user && (writes || reads || flushes || forwarded) {
             return;
         }
         for id in std::mem::take(&mut self.suspending) {
@@ -84,6 +90,7 @@ impl Core {
     /// A forced demotion or a changed policy: everything pending completes with an error.
     pub(crate) fn fail_all_requests(&mut self) {
         self.fail_waiting(&BlockResult::IoError);
+        self.vnrs().into_iter().for_each(|v| self.fail_forwarded(v));
         // Prepared, but nothing of them left this node: they must not be carried out after all.
         let prepared: Vec<u64> =
             self.devs.iter_mut().flat_map(|(_, d)| d.al_wait_app.drain(..).map(|x| x.1)).collect();
@@ -144,6 +151,7 @@ impl Core {
         if self.st.suspended() || !self.st.data_accessible(v) {
             let prepared = self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.ready)).unwrap_or_default();
             self.wait_again(v, prepared.into());
+            self.return_suspended_requests(v);
         }
         if self.st.suspended() || !(self.is_primary() || self.has_reader(v)) {
             return;
@@ -179,6 +187,9 @@ impl Core {
 
     /// Tries to start the i-th waiting request; true if it left the queue. See [`Self::read_is_safe`] for `unsafe_read`.
     fn start(&mut self, v: VolumeNr, i: usize, unsafe_read: &mut Option<u64>) -> bool {
+        if let Some(forwarded) = self.forward(v, i) {
+            return forwarded;
+        }
         let Some(w) = self.devs.get(&v).and_then(|d| d.waiting.get(i)) else { return false };
         let (sector, len) = w.op.range();
         let (id, len, arrival) = (w.id, len as u32, w.arrival);
@@ -189,7 +200,10 @@ impl Core {
             if !if reads { self.read_is_safe(v, arrival, unsafe_read) } else { self.roster_admits(v) } {
                 return false;
             }
-            self.note_use(v);
+            // A flush shows its user no data, and the kernel issues one when it sets up a loop device.
+            if op != BlockOp::Flush {
+                self.note_use(v);
+            }
         }
         *unsafe_read = None;
         let payload = match op {

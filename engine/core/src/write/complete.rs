@@ -184,6 +184,10 @@ impl Core {
     /// A peer was lost: its legs are lost, its blocks out of sync.
     pub(crate) fn writer_lost_peer(&mut self, n: NodeId) {
         self.transfer_log.link_lost(n);
+        for v in self.vnrs() {
+            self.guest_lost_peer(n, v);
+            self.host_lost_peer(n, v);
+        }
         let sent = self.conns.get_mut(&n).map(|c| std::mem::take(&mut c.sent_epochs)).unwrap_or_default();
         // Such a peer says nothing of a write before the end of its epoch.
         let silent = self.conns.get(&n).is_some_and(|c| c.net.protocol == WireProtocol::A);

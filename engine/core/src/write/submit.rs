@@ -190,6 +190,7 @@ impl Core {
                 l.mark_others(range.clone(), if local { have } else { NodeMask::EMPTY });
             }
             d.written_sectors += dagtag - before;
+            d.own_written_sectors += dagtag - before;
             d.application_sectors += dagtag - before;
         }
         let local_up_to_date = local.then_some(disk == DiskState::UpToDate);

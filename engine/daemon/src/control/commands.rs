@@ -440,10 +440,7 @@ impl Engine {
         let seed = palisade_os::random_bytes()
             .map_err(|e| refuse(code::NO_MEMORY, format!("Cannot create the resource: {e}.")))?;
         let config = CoreConfig { name: name.to_owned(), node_id: node(node_id)?, resource, seed };
-        self.open_votes()?;
-        let core = Core::new(config);
-        let core = core.with_scrub(palisade_core::scrub::CHUNK);
-        self.core = Some(if self.votes.is_some() { core.with_roster() } else { core });
+        self.core = Some(self.set_up_roster(Core::new(config).with_scrub(palisade_core::scrub::CHUNK))?);
         self.local.node_id = Some(node_id);
         let warnings = self.logged(options::lacking(Class::Resource, &Options::new(), &options));
         self.front.depth_max = Some(options::io_depth(&options));

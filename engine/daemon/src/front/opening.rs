@@ -341,7 +341,8 @@ impl Engine {
     /// Two nodes that mount at the same moment have both read, and each keeps the other from becoming Primary. The one
     /// with the lowest id goes on longest. Without all peers a promotion may take its time: somebody is being fenced.
     fn gives_way(&self, until: Time) -> Option<Time> {
-        let core = self.core.as_ref()?;
+        // Otherwise the promotion may only be waiting for udev on a peer.
+        let core = self.core.as_ref().filter(|core| core.readers_block_a_peer())?;
         let (state, patience) = (core.state(), core.resource_config().auto_promote_timeout);
         let lower = state.conns.keys().filter(|peer| **peer < core.node_id()).count() as u32;
         let alone = state.conns.keys().any(|peer| !state.connected(*peer));

@@ -134,6 +134,13 @@ impl Net {
     pub(crate) fn is_congested(&self) -> bool {
         self.links.values().any(|l| l.closing.is_none() && l.is_congested())
     }
+
+    /// Whether a peer has yet to read the last packets of a closed link, and to close its end.
+    pub(crate) fn has_closing_links(&self) -> bool {
+        self.links
+            .values()
+            .any(|l| l.closing.is_some() && !(l.ended(Stream::Data) && l.ended(Stream::Control)))
+    }
 }
 
 impl Engine {

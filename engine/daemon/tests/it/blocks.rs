@@ -105,7 +105,10 @@ fn a_peer_with_larger_blocks_changes_an_unused_device_and_is_merged_for_a_used_o
             until("a word about it", || cluster.nodes[0].log().contains("'block-size 512'").then_some(()));
             assert_eq!(run("blockdev", &["--getss", &device]), "512");
         } else {
-            until("larger blocks", || (run("blockdev", &["--getss", &device]) == "4096").then_some(()));
+            // blockdev would open the device, which is then in use.
+            let size =
+                format!("cat /sys/dev/block/$(stat -L -c %Hr:%Lr {device})/queue/logical_block_size || true");
+            until("larger blocks", || (run("sh", &["-c", &size]) == "4096").then_some(()));
         }
         cluster.in_sync();
         drop(user);

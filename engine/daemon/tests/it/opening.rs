@@ -238,6 +238,19 @@ fn a_promotion_waits_for_a_probe_beyond_the_auto_promote_timeout() {
     assert_eq!(role(&mut cluster, 0), "Primary");
 }
 
+/// A node with a higher ID gives way early to one that mounts at the same moment, but not to udev.
+#[test]
+fn a_writer_waits_for_a_probe_on_a_node_with_a_lower_id() {
+    let cluster = cluster_with(&Setup { device: true, minor: 857, ..Setup::default() }, 0);
+    let probed = until("a probe", || probe(&device(&cluster.nodes[0])).ok());
+    let mut writer = File::options().write(true).open(device(&cluster.nodes[1])).unwrap();
+    let write = std::thread::spawn(move || writer.write_all(&[1; 4096]).and_then(|()| writer.sync_all()));
+    let attempts = || cluster.nodes[1].log().matches(" Promote {").count();
+    until("some attempts", || (write.is_finished() || attempts() > 3).then_some(()));
+    drop(probed);
+    write.join().unwrap().unwrap();
+}
+
 #[test]
 fn a_reader_removes_an_absent_holder_and_a_probe_does_not() {
     let mut cluster = three_replicas(863);

@@ -172,6 +172,51 @@ fn nodes_that_have_fenced_each_other_report_a_split_brain() {
 }
 
 #[test]
+fn a_second_primary_writes_through_the_first_and_outlives_it() {
+    let mut setup = setup();
+    setup.net.push(("allow-two-primaries", "yes"));
+    let mut cluster = guaranteed(&setup);
+    cluster.nodes[0].promote_when_possible();
+    let mut source = cluster.nodes[0].nbd();
+    source.write(0, &vec![1; 1 << 20]).unwrap();
+    cluster.nodes[1].promote_when_possible();
+    let mut target = cluster.nodes[1].nbd();
+    assert_eq!(target.read(0, 1 << 20).unwrap(), vec![1; 1 << 20]);
+    target.write(0, &vec![2; 1 << 20]).unwrap();
+    assert_eq!(source.read(0, 1 << 20).unwrap(), vec![2; 1 << 20]);
+
+    cluster.nodes[0].kill();
+    target.write(BLOCK, &[3; BLOCK as usize]).unwrap();
+    assert_eq!(target.read(0, 1 << 12).unwrap(), [2; BLOCK as usize]);
+    await_roster(&cluster.nodes[1], 0b111, 0b010);
+}
+
+#[test]
+fn a_restored_holder_that_writes_alone_overwrites_nothing() {
+    let mut cluster = guaranteed(&setup());
+    cluster.nodes[1].down();
+    write(&mut cluster.nodes[0], 0, 1);
+    await_roster(&cluster.nodes[0], 0b111, 0b001);
+    cluster.nodes[0].down();
+    let copy = std::fs::read(&cluster.nodes[0].disk).unwrap();
+    (0..2).for_each(|n| start(&mut cluster, n));
+    await_roster(&cluster.nodes[0], 0b111, 0b011);
+    cluster.in_sync();
+    cluster.nodes[0].down();
+    write(&mut cluster.nodes[1], 0, 2);
+    cluster.nodes[1..].iter_mut().for_each(Node::down);
+
+    std::fs::write(&cluster.nodes[0].disk, copy).unwrap();
+    start(&mut cluster, 0);
+    // Its terms and its serial overtake those that the others remember.
+    (0..8).for_each(|_| write(&mut cluster.nodes[0], 0, 3));
+    start(&mut cluster, 1);
+    cluster.up(2);
+    await_log(&cluster.nodes[1], "Split-Brain detected");
+    assert_eq!([0, 1].map(|n| read(&mut cluster.nodes[n], 0)), [3, 2]);
+}
+
+#[test]
 fn a_lost_bit_costs_a_comparison_and_no_data() {
     let mut cluster = guaranteed(&setup());
     cluster.nodes[1].down();

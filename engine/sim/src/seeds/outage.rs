@@ -89,7 +89,16 @@ impl Run<'_> {
     }
 
     fn completes_writes(&mut self) -> bool {
-        let [n] = self.w.primaries()[..] else { return false };
+        let primaries = self.w.primaries();
+        if primaries.is_empty() || primaries.len() > 1 && !self.w.migrates() {
+            return false;
+        }
+        // A guest waits for the link to its host.
+        let are_apart = matches!(self.w.outage, Some(Outage::Link(a, b)) if primaries.contains(&a) && primaries.contains(&b));
+        primaries.into_iter().filter(|n| !self.completes_write(*n)).count() <= usize::from(are_apart)
+    }
+
+    fn completes_write(&mut self, n: usize) -> bool {
         let write = FrontOp::Write { sector: 0, count: 8, fua: true };
         if self.w.nodes[n].openers == 0 {
             self.w.openers(n, 1);

@@ -3,11 +3,14 @@
 
 mod bypass;
 mod faults;
+mod link_graphs;
 mod oracle;
 mod plans;
+mod restores;
 mod rules;
 mod scenarios;
 mod scrub;
 mod seeds;
 mod small_worlds;
+mod story;
 mod tiebreaker;

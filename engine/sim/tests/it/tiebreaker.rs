@@ -1,8 +1,7 @@
 //! Two servers and a tiebreaker lose each node and each link, one after the other, in every order: whoever can go on does,
 //! and whoever lacks a completed write does not.
 
-use palisade_core::RuleSet;
-use palisade_sim::commands::Runner;
+use crate::story::Story;
 use std::fmt;
 
 /// Losses in a row. A third one may still leave somebody with quorum, a fourth never does.
@@ -104,29 +103,8 @@ fn orders(length: usize) -> Vec<Vec<Loss>> {
     all
 }
 
-struct Run {
-    runner: Runner,
-    story: Vec<String>,
-}
-
-impl Run {
-    /// Carries out a command of scenarios; tells whether it was done.
-    fn does(&mut self, line: &str) -> bool {
-        let said = self.runner.command(line).unwrap_or_else(|e| panic!("{line}: {e}"));
-        self.story.push(format!("{line}: {said}"));
-        if let Some(failure) = self.runner.failure() {
-            self.fail(&failure);
-        }
-        said.is_empty()
-    }
-
-    fn fail(&self, why: &str) -> ! {
-        panic!("{why}\n{}\n{}", self.story.join("\n"), self.runner.status());
-    }
-}
-
 fn run(order: &[Loss]) {
-    let mut run = Run { runner: Runner::new(false, RuleSet::empty()), story: Vec::new() };
+    let mut run = Story::new();
     let begin = "nodes a b t\ndiskless t\noption all quorum majority\noption all on-no-quorum io-error\nup\n\
                  wait connected\nnew-current-uuid a clear-bitmap\nwait uptodate\npromote a\nwrite a 0 4k";
     for line in begin.lines() {

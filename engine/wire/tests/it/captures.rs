@@ -149,6 +149,10 @@ const NEVER_RECORDED: &[&str] = &[
     "P_SCRUB_DATA",
     "P_BARRIER_NEG_ACK",
     "P_ROSTER_WITNESS",
+    "P_ANNEXED_ORDER",
+    "P_ANNEXED_REPORT",
+    "P_FORWARD",
+    "P_FORWARD_DATA",
 ];
 
 /// Packets in all recordings; an independent dissector counts the same.

@@ -2,7 +2,7 @@
 //! what is encoded is decoded to the same.
 
 use bytes::{Bytes, BytesMut};
-use palisade_roster::{NodeMask, Roster, Term, Voter};
+use palisade_roster::{Ancestry, NodeMask, Roster, Term, Voter};
 use palisade_wire::*;
 use proptest::prelude::*;
 
@@ -286,35 +286,13 @@ fn sample(cmd: Cmd, ctx: &DecodeCtx, n: &mut Numbers) -> Packet {
         Cmd::EnableReplication => Packet::EnableReplication(enable(n)),
         Cmd::Scrub => Packet::Scrub(scrub(n)),
         Cmd::ScrubData => Packet::ScrubData(scrub(n)),
-        Cmd::RosterOrder => Packet::RosterOrder(RosterOrder {
-            serial: n.u64(),
-            incarnation: n.u64(),
-            flags: OrderFlags::from_bits_truncate(n.u32()),
-            term: Term { round: n.u64(), promotion: n.u64() },
-            roster: Some(roster(n)),
-            current: nodes(n),
-            source: nodes(n),
-            targets: nodes(n),
-            closing: nodes(n),
-            round: n.u64(),
-        }),
+        Cmd::RosterOrder => Packet::RosterOrder(order(n)),
         Cmd::RosterWitness => Packet::RosterWitness(RosterWitness { node: n.u32(), serial: n.u32() }),
-        Cmd::RosterReport => Packet::RosterReport(RosterReport {
-            flags: ReportFlags::from_bits_truncate(n.u32()),
-            voter: Voter::new(roster(n)),
-            incarnation: n.u64(),
-            answers: n.u64(),
-            differs: nodes(n),
-            evict: nodes(n),
-            configured: nodes(n),
-            removed: nodes(n),
-            serial: n.u32(),
-            seen: n.u32(),
-            generation: n.u64(),
-            mark: n.u64(),
-            filled: n.u64(),
-            rest: n.u64(),
-        }),
+        Cmd::RosterReport => Packet::RosterReport(report(n)),
+        Cmd::AnnexedOrder => Packet::AnnexedOrder(Box::new((order(n), annex(n)))),
+        Cmd::AnnexedReport => Packet::AnnexedReport(Box::new((report(n), annex(n)))),
+        Cmd::Forward => Packet::Forward(forward(n)),
+        Cmd::ForwardData => Packet::ForwardData(forward(n)),
         Cmd::InitialMeta => Packet::InitialMeta,
         Cmd::InitialData => Packet::InitialData,
         Cmd::ConnectionFeatures => Packet::ConnectionFeatures(ConnectionFeatures {
@@ -334,6 +312,51 @@ fn nodes(n: &mut Numbers) -> NodeMask {
 fn scrub(n: &mut Numbers) -> Scrub {
     let step = ScrubStep::ALL[n.below(ScrubStep::ALL.len() as u64) as usize];
     Scrub { step, len: n.u32(), sector: n.u64(), round: n.u64(), digest: [n.u64(), n.u64()], record: n.u64() }
+}
+
+fn order(n: &mut Numbers) -> RosterOrder {
+    RosterOrder {
+        serial: n.u64(),
+        incarnation: n.u64(),
+        flags: OrderFlags::from_bits_truncate(n.u32()),
+        term: Term { round: n.u64(), promotion: n.u64() },
+        roster: Some(roster(n)),
+        current: nodes(n),
+        source: nodes(n),
+        targets: nodes(n),
+        closing: nodes(n),
+        round: n.u64(),
+    }
+}
+
+fn report(n: &mut Numbers) -> RosterReport {
+    RosterReport {
+        flags: ReportFlags::from_bits_truncate(n.u32()),
+        voter: Voter::new(roster(n)),
+        incarnation: n.u64(),
+        answers: n.u64(),
+        differs: nodes(n),
+        evict: nodes(n),
+        configured: nodes(n),
+        removed: nodes(n),
+        serial: n.u32(),
+        seen: n.u32(),
+        generation: n.u64(),
+        mark: n.u64(),
+        filled: n.u64(),
+        rest: n.u64(),
+    }
+}
+
+fn annex(n: &mut Numbers) -> RosterAnnex {
+    let mut ancestry = Ancestry::new(n.u64());
+    ancestry.advance(Term { round: n.u64(), promotion: n.u64() }, nodes(n));
+    RosterAnnex { ancestry: Some(ancestry), sources: nodes(n), size: n.u64(), idle: n.u64() }
+}
+
+fn forward(n: &mut Numbers) -> Forward {
+    let kind = ForwardKind::ALL[n.below(ForwardKind::ALL.len() as u64) as usize];
+    Forward { kind, len: n.u32(), sector: n.u64(), id: n.u64() }
 }
 
 fn roster(n: &mut Numbers) -> Roster {

@@ -36,7 +36,7 @@ pub fn unconfirmed_fence(options: &OptionList, handlers: &OptionList) -> Option<
 }
 
 /// The first option that is in the way, and what to change.
-fn obstacle(seen: &ExpandedResource<'_>) -> Option<(&'static str, &'static str)> {
+pub(super) fn obstacle(seen: &ExpandedResource<'_>) -> Option<(&'static str, &'static str)> {
     let options = &seen.body.options;
     let net = |option, values| seen.net_is(option, values).is_some();
     let pair = seen.body.hosts.len() == 2 && seen.volumes().all(|(_, volume)| !volume.is_diskless());
@@ -56,9 +56,10 @@ fn obstacle(seen: &ExpandedResource<'_>) -> Option<(&'static str, &'static str)>
     let obstacles = [
         (net("protocol", &["A", "B", "a", "b"]), "protocol", "set 'protocol C;' in 'net'"),
         (
-            net("allow-two-primaries", &["yes"]),
+            net("allow-two-primaries", &["yes"])
+                && net("fencing", &["resource-only", "resource-and-stonith"]),
             "allow-two-primaries",
-            "enable 'allow-two-primaries' only while it is needed",
+            "for live migration, use 'quorum majority;' without 'fencing'",
         ),
         (!protected, "quorum", protection),
         (redundancy, "quorum-minimum-redundancy", "remove 'quorum-minimum-redundancy'"),

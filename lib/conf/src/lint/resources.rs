@@ -109,7 +109,10 @@ fn dual_primary(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
     if seen.net_is("allow-two-primaries", &["yes"]).is_none() {
         return;
     }
-    if seen.net_is("fencing", &["resource-and-stonith"]).is_none() {
+    // With the guarantee, the second Primary writes through the first.
+    if seen.net_is("fencing", &["resource-and-stonith"]).is_none()
+        && super::guarantee::obstacle(seen).is_some()
+    {
         let help = "set 'fencing resource-and-stonith;' in 'net', configure a fence-peer handler, and enable \
             STONITH in the cluster";
         let message = "two primaries are allowed without 'fencing resource-and-stonith'".to_owned();

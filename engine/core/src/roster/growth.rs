@@ -1,0 +1,67 @@
+//! A resize under the roster. The holders differ in the added space, but each has every write, so they stay holders.
+//!
+//! The owner copies that space to them from its own disk. The copy travels in order with its writes, so it never replaces one,
+//! and the target stays UpToDate. If the copy is interrupted, or the owner has no disk, the holders still differ. They are then
+//! removed and resynced like any others.
+
+use crate::core::{AfterHandler, Core};
+use crate::state::is_target;
+use crate::types::{NodeId, NodeMask, VolumeNr};
+use palisade_wire::enums::ReplState;
+
+impl Core {
+    /// The size of a node's volume in sectors; 0 if it does not report one.
+    pub(super) fn size_of(&self, n: NodeId, v: VolumeNr) -> u64 {
+        match n == self.me {
+            true => self.devs.get(&v).map_or(0, |d| d.size),
+            false => self.seat(n, v).map_or(0, |seat| seat.annex.size),
+        }
+    }
+
+    /// Which of this node and `n` copies the added space to the other, if one does.
+    pub(crate) fn source_of_growth(&self, n: NodeId, v: VolumeNr) -> Option<NodeId> {
+        let (leader, order) = self.leader(v)?;
+        let pair = n.mask().with(self.me);
+        (pair.has(leader) && order.current.contains(pair)).then_some(leader)
+    }
+
+    /// Whether the resync with `n` is such a copy.
+    pub(crate) fn grows_holder(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.roster_decides(v) && (self.gives_what_was_added(n, v) || self.gets_what_was_added(n, v))
+    }
+
+    /// The owner waits for the copies, and then lets the holders clear their marks for each other.
+    pub(super) fn tend_growth(&mut self, v: VolumeNr, reachable: NodeMask) {
+        let Some((lead, source)) = self.leadership(v).and_then(|lead| Some((lead, lead.source?))) else {
+            return;
+        };
+        let (current, size) = (lead.current(), self.size_of(source, v));
+        let is_behind = |n| (1..size).contains(&self.size_of(n, v));
+        if size > lead.equal_size {
+            let is_copying =
+                |n| source == self.me && self.pds.get(&(n, v)).is_some_and(|p| p.link.grown.is_some());
+            let waiting = current.filter(|n| is_behind(n) || is_copying(n));
+            let differing = current.and(self.report_of(source, v).differs).and(waiting.not());
+            differing.iter().for_each(|n| self.remove_holder(n, v, reachable));
+            if !waiting.or(differing).is_empty() {
+                return;
+            }
+        }
+        self.update_lead(v, |lead| lead.equal_size = size);
+    }
+
+    /// A source that no longer leads may lack writes that this holder has.
+    pub(super) fn check_growth(&mut self, v: VolumeNr) {
+        for n in self.peers_at(v, is_target).iter() {
+            if self.grows_holder(n, v) && self.source_of_growth(n, v) != Some(n) {
+                self.end_growth(n, v);
+            }
+        }
+    }
+
+    pub(crate) fn end_growth(&mut self, n: NodeId, v: VolumeNr) {
+        self.identifiers_first.insert(v);
+        self.force("resize", |s| s.set_repl(n, v, ReplState::Established));
+        self.call_handler("after-resync-target", Some(v), Some(n), AfterHandler::Nothing);
+    }
+}

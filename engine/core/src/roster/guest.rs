@@ -1,0 +1,179 @@
+//! A second Primary, as in a live migration. The volume keeps one owner, the *host*, and the other Primary is its *guest*: it
+//! forwards every request. So does a Secondary that is read beside a Primary.
+//!
+//! A forwarded write is on stable storage when it completes. A guest therefore owes its users nothing but the requests that are
+//! unanswered, and repeats those when it becomes the owner: after the host is demoted, or lost.
+
+use super::lead::PRIMARY_RETURN;
+use crate::core::{Core, Todo};
+use crate::device::Waiting;
+use crate::io::{BlockOp, BlockResult, Stream};
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use bytes::Bytes;
+use palisade_roster::Roster;
+use palisade_wire::enums::ConnState;
+use palisade_wire::{Forward, ForwardKind, Packet, ReportFlags};
+use std::collections::BTreeMap;
+
+/// Unanswered requests of one guest for one volume at most. It bounds the host's memory.
+pub(super) const FORWARDED_MAX: usize = 64;
+
+/// A node's state as a guest. It outlasts the roster, because requests do.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Guest {
+    /// The Primary that leads in this node's place.
+    host: Option<NodeId>,
+    /// The Primaries that have shared the volume with this one's users, and have been connected since.
+    partners: NodeMask,
+    /// The host was lost. Unless this node has a request, it leaves the volume to the host until then.
+    awaits_host: Option<Time>,
+    /// The unanswered requests, and where each was sent.
+    forwarded: BTreeMap<u64, (NodeId, Waiting)>,
+}
+
+impl Guest {
+    pub fn is_idle(&self) -> bool {
+        self.forwarded.is_empty()
+    }
+}
+
+impl Core {
+    /// Whether another node may use the volume beside a Primary.
+    pub(super) fn allows_guests(&self) -> bool {
+        self.conns.values().any(|c| c.net.two_primaries)
+    }
+
+    /// There may be two Primaries, but only one of them writes to the disks.
+    pub(crate) fn has_one_owner(&self) -> bool {
+        self.allows_guests() && self.vnrs_without_roster().is_empty()
+    }
+
+    /// See [`ReportFlags::IN_OFFICE`].
+    pub(super) fn is_in_office(&self, n: NodeId, v: VolumeNr, newest: Roster) -> bool {
+        let term = match n == self.me {
+            true => self.leadership(v).filter(|lead| lead.serves).map(|lead| lead.term),
+            false => self.voter_of(n, v).promised().filter(|_| self.reports(n, v, ReportFlags::IN_OFFICE)),
+        };
+        term.is_some_and(|term| term.same_tenure(newest.version.term))
+    }
+
+    /// Of two candidates, the one with the lower ID stands.
+    fn find_host(&self, v: VolumeNr, newest: Roster) -> Option<NodeId> {
+        let primaries = self.st.primary_peers().and(self.present(&self.st, v));
+        let stands_first = |n: &NodeId| {
+            self.reports(*n, v, ReportFlags::LEADS)
+                && self.st.pds.get(&(*n, v)).is_some_and(|p| p.peer_quorum)
+                && (*n < self.me || self.leadership(v).is_none())
+        };
+        let host = primaries.iter().find(|n| self.is_in_office(*n, v, newest));
+        host.or_else(|| primaries.iter().find(stands_first))
+            .filter(|_| self.allows_guests() && !self.is_in_office(self.me, v, newest))
+    }
+
+    /// Notes who the host is. Returns whether this node is to leave the lead to another.
+    pub(super) fn tend_guest(&mut self, v: VolumeNr, newest: Roster) -> bool {
+        let (host, connected, primary) =
+            (self.find_host(v, newest), self.st.connected_mask(), self.is_primary());
+        let partners = self.devs.get(&v).map_or(NodeMask::EMPTY, |d| d.guest.partners).and(connected);
+        let partner_leads = partners.iter().any(|n| self.is_in_office(n, v, newest));
+        let Some(d) = self.devs.get_mut(&v) else { return false };
+        if partner_leads {
+            d.agreement.continues = d.agreement.continues.map(|_| newest.version.term.promotion);
+        }
+        d.guest.partners = partners.filter(|_| primary);
+        // An election would depose a host that is only cut off, and with it the machine that is still running there.
+        let is_lost = std::mem::replace(&mut d.guest.host, host).is_some_and(|n| !connected.has(n));
+        let until = if is_lost { Some(self.now + PRIMARY_RETURN) } else { d.guest.awaits_host };
+        let until =
+            until.filter(|until| primary && host.is_none() && d.waiting.is_empty() && self.now < *until);
+        d.guest.awaits_host = until;
+        primary && host.is_some() || until.is_some_and(|until| !self.has_come(v, until))
+    }
+
+    /// Sends the i-th waiting request to the host. `None` if there is none; else whether the request has left the queue.
+    pub(crate) fn forward(&mut self, v: VolumeNr, i: usize) -> Option<bool> {
+        let guest = &self.devs.get(&v)?.guest;
+        let (host, is_full) = (guest.host, guest.forwarded.len() >= FORWARDED_MAX);
+        if guest.awaits_host.is_some() && self.roster_decides(v) {
+            self.roster_due(v);
+        }
+        let host = host.filter(|n| self.roster_decides(v) && self.st.connected(*n))?;
+        if is_full || !self.reports(host, v, ReportFlags::HOSTS) {
+            return Some(false);
+        }
+        let (id, promotion) = (self.id(), self.newest_roster(v)?.version.term.promotion);
+        let (primary, primaries) = (self.is_primary(), self.st.primary_peers());
+        let d = self.devs.get_mut(&v)?;
+        let request = d.waiting.remove(i)?;
+        if primary {
+            d.agreement.continues.get_or_insert(promotion);
+            d.guest.partners = d.guest.partners.or(primaries);
+        }
+        let (sector, len) = request.op.range();
+        let (kind, data) = match &request.op {
+            BlockOp::Read { .. } => (ForwardKind::Read, Bytes::new()),
+            BlockOp::Write { data, .. } => (ForwardKind::Write, data.clone()),
+            BlockOp::Discard { .. } => (ForwardKind::Discard, Bytes::new()),
+            BlockOp::WriteZeroes { unmap: false, .. } => (ForwardKind::Zero, Bytes::new()),
+            BlockOp::WriteZeroes { unmap: true, .. } => (ForwardKind::ZeroOrUnmap, Bytes::new()),
+            BlockOp::Flush => (ForwardKind::Flush, Bytes::new()),
+        };
+        d.guest.forwarded.insert(id, (host, request));
+        self.send_forward(host, v, Forward { kind, len: len as u32, sector, id }, data);
+        Some(true)
+    }
+
+    pub(super) fn send_forward(&mut self, n: NodeId, v: VolumeNr, head: Forward, data: Bytes) {
+        if data.is_empty() {
+            return self.send_data(n, Some(v), Packet::Forward(head));
+        }
+        let digest = self.integrity_digest(n, &data);
+        self.send(n, Stream::Data, Some(v.0), Packet::ForwardData(head), digest, data);
+    }
+
+    /// The host has answered. A forced demotion may have failed the request since.
+    pub(super) fn got_forward_result(&mut self, n: NodeId, v: VolumeNr, head: Forward, data: Bytes) {
+        let Some(forwarded) = self.devs.get_mut(&v).map(|d| &mut d.guest.forwarded) else { return };
+        let Some((_, request)) = forwarded.get(&head.id).filter(|(host, _)| *host == n).cloned() else {
+            return;
+        };
+        let result = match (head.kind, &request.op) {
+            (ForwardKind::Done, BlockOp::Read { len, .. }) if data.len() != *len as usize => {
+                return self.drop_link(n, ConnState::ProtocolError, "forwarded read returned the wrong size");
+            }
+            (ForwardKind::Done, BlockOp::Read { .. }) => Some(BlockResult::Data(data)),
+            (ForwardKind::Done, _) => Some(BlockResult::Done),
+            (ForwardKind::Returned, _) => None,
+            _ => Some(BlockResult::IoError),
+        };
+        forwarded.remove(&head.id);
+        match result {
+            Some(result) => self.finish_block(v, request.id, result),
+            None => self.repeat_forwarded(v, request),
+        }
+        self.todo(Todo::Kick(v));
+    }
+
+    fn repeat_forwarded(&mut self, v: VolumeNr, request: Waiting) {
+        if self.is_primary() || self.secondary_serves(v, &request.op) {
+            self.requeue(v, request.id, request.op);
+        } else {
+            self.finish_block(v, request.id, BlockResult::IoError);
+        }
+    }
+
+    /// Takes back the requests that were sent to a lost peer.
+    pub(crate) fn guest_lost_peer(&mut self, n: NodeId, v: VolumeNr) {
+        let Some(d) = self.devs.get_mut(&v) else { return };
+        let lost: Vec<_> = d.guest.forwarded.extract_if(.., |_, (host, _)| *host == n).collect();
+        lost.into_iter().rev().for_each(|(_, (_, request))| self.repeat_forwarded(v, request));
+    }
+
+    /// Fails the unanswered requests. The host may still carry them out.
+    pub(crate) fn fail_forwarded(&mut self, v: VolumeNr) {
+        let forwarded = self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.guest.forwarded));
+        for (_, request) in forwarded.unwrap_or_default().into_values() {
+            self.finish_block(v, request.id, BlockResult::IoError);
+        }
+    }
+}

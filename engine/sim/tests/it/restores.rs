@@ -1,0 +1,154 @@
+//! A node is restored from a snapshot, and starts where no peer can tell. It may then serve old data. But no acknowledged write
+//! that is still on a disk may be overwritten, and the sides may stay apart only if both have had a Primary, or the
+//! snapshot is too old to tell.
+
+use crate::story::Story;
+use palisade_sim::node::VOLUME;
+use palisade_sim::rng::Rng;
+
+const NODES: [&str; 3] = ["a", "b", "c"];
+
+struct Run {
+    story: Story,
+    rng: Rng,
+    replicas: usize,
+    /// The next block. Each is written once.
+    block: usize,
+    acknowledged: Vec<usize>,
+}
+
+impl Run {
+    fn pick(&mut self, count: usize) -> &'static str {
+        NODES[self.rng.below(count as u64) as usize]
+    }
+
+    /// Writes a block if the node can be promoted, and leaves it Primary.
+    fn write(&mut self, node: &str) -> bool {
+        let is_up = !self.story.runner.status().contains(&format!("{node} down"));
+        let promoted = is_up && self.story.does(&format!("promote {node}"));
+        if promoted && self.story.does(&format!("write {node} {}k 4k fua", self.block * 4)) {
+            self.acknowledged.push(self.block);
+        }
+        self.block += 1;
+        // A snapshot that lacks less than that may go unnoticed.
+        self.story.must("run 6s");
+        promoted
+    }
+
+    fn demote_all(&mut self) {
+        self.story.must("demote a; demote b; demote c");
+    }
+
+    fn live(&mut self) {
+        for _ in 0..self.rng.range(1, 7) {
+            let (node, replica) = (self.pick(3), self.pick(self.replicas));
+            match self.rng.below(10) {
+                0 | 1 => self.story.must(&format!("crash {node}; run 12s")),
+                2 | 3 => self.story.must(&format!("restart {node}; run 12s")),
+                4 => self.demote_all(),
+                _ => drop(self.write(replica)),
+            }
+        }
+    }
+
+    fn blocks_on(&mut self, n: usize) -> Vec<usize> {
+        let data = &self.story.runner.world().nodes[n].drive(VOLUME).data.current;
+        self.acknowledged.iter().copied().filter(|block| data[block * 8] != 0).collect()
+    }
+
+    fn surviving_blocks(&mut self) -> std::collections::BTreeSet<usize> {
+        (0..self.replicas).flat_map(|n| self.blocks_on(n)).collect()
+    }
+
+    /// Keeps one side of a split brain, as `palisade split-brain resolve` does.
+    fn resolve(&mut self) {
+        self.demote_all();
+        let status = self.story.runner.status();
+        let sides: Vec<usize> = (0..self.replicas)
+            .filter(|n| status.contains(&format!("{} Secondary UpToDate", NODES[*n])))
+            .collect();
+        let Some(keep) = sides.get(self.rng.below(sides.len() as u64) as usize).copied() else { return };
+        let kept = self.blocks_on(keep);
+        for node in NODES[..self.replicas].iter().filter(|node| **node != NODES[keep]) {
+            let kept = NODES[keep];
+            self.story
+                .must(&format!("disconnect {node} {kept} force; connect {node} {kept} discard-my-data"));
+        }
+        self.story.must("run 60s; connect a b; connect a c; connect b c; wait uptodate; check");
+        if (0..self.replicas).any(|n| self.blocks_on(n) != kept) {
+            self.story.fail("the replicas lack the data that was chosen");
+        }
+    }
+}
+
+/// Returns whether the run ended in a split brain.
+fn run(seed: u64) -> bool {
+    let replicas = 2 + seed as usize % 2;
+    let story = Story::with_roster(&NODES, &NODES[replicas..]);
+    let mut run = Run { story, rng: Rng::new(seed), replicas, block: 0, acknowledged: Vec::new() };
+    run.story.must("unchecked");
+    let (restored, late) = (run.pick(3), run.pick(3));
+    run.live();
+    run.story.must(&format!("snapshot {restored}"));
+    run.live();
+    let is_old = seed.is_multiple_of(5);
+    for _ in 0..if is_old { 20 } else { 0 } {
+        let replica = run.pick(replicas);
+        run.write(replica);
+        run.demote_all();
+    }
+    run.live();
+    // The node that is cut off may be a Primary that keeps running.
+    let spared = Some(late).filter(|late| *late != restored && run.rng.chance(50));
+    let crashed: Vec<&str> = NODES.into_iter().filter(|node| Some(*node) != spared).collect();
+    run.story
+        .must(&format!("cut {late}; crash {}; restore {restored}; restart all; run 15s", crashed.join(" ")));
+    let mut promoted = false;
+    for _ in 0..run.rng.below(5) {
+        let replica = run.pick(replicas);
+        promoted |= run.write(replica);
+        run.demote_all();
+    }
+
+    let before = run.surviving_blocks();
+    run.story.must("heal; run 90s; check");
+    if run.surviving_blocks() != before {
+        run.story.fail(&format!("seed {seed}: an acknowledged write was overwritten"));
+    }
+    if run.story.runner.status().contains("own-demotion") {
+        run.demote_all();
+        run.story.must("run 60s");
+    }
+    let status = run.story.runner.status();
+    let is_split = status.contains("StandAlone");
+    // Nothing says what a restored node had while it was the only holder.
+    let needs_force = !status.contains("UpToDate") && !status.contains("Connecting");
+    if is_split && !promoted && !is_old {
+        run.story
+            .fail(&format!("seed {seed}: a split brain, although nothing was written since the restore"));
+    } else if is_split {
+        run.resolve();
+    } else if !needs_force {
+        run.story.must("wait uptodate; check");
+    }
+    is_split
+}
+
+fn check(seeds: std::ops::Range<u64>) {
+    let results: Vec<_> = seeds.map(|seed| std::panic::catch_unwind(|| run(seed)).ok()).collect();
+    let count = |result| results.iter().filter(|found| **found == result).count();
+    println!("{} runs, {} split brains", results.len(), count(Some(true)));
+    assert_eq!(count(None), 0, "runs have failed");
+    assert_ne!(count(Some(true)), 0, "no run has forked");
+}
+
+#[test]
+fn a_restored_node_costs_no_write_on_another_disk() {
+    check(0..200);
+}
+
+#[test]
+#[ignore = "takes minutes; part of make soak"]
+fn a_restored_node_costs_no_write_in_many_more_runs() {
+    check(200..5000);
+}
