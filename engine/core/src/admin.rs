@@ -33,7 +33,9 @@ impl Core {
     fn command(&mut self, id: AdminId, command: Command) -> Option<Answer> {
         self.rosters_due();
         match command {
-            Command::RestoreVote { vnr, ledger } => Some(self.open_state_file(vnr, ledger)),
+            Command::RestoreVote { vnr, ledger } => {
+                Some(self.open_state_file(vnr, ledger.as_deref().copied()))
+            }
             Command::ExpectTakeover(expected) => {
                 self.expects_takeover = expected;
                 Some(Ok(()))

@@ -151,7 +151,15 @@ impl Core {
             (whole && used > usable, ConfigError::ImplicitShrink),
             (other_data && !peer_data && !self.roster_in_force(v), ConfigError::DataNotCurrent),
         ];
-        objections.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, why)| Err(why.into()))
+        match objections.into_iter().find(|(applies, _)| *applies) {
+            None => Ok(()),
+            Some((_, why @ ConfigError::DiskTooSmall)) => Err(AdminError::from(why).because(format!(
+                "The disk has space for {} KiB of data, but the volume has {} KiB; extend the disk.",
+                usable / 2,
+                d.size.max(disk.size_sectors) / 2
+            ))),
+            Some((_, why)) => Err(why.into()),
+        }
     }
 
     /// The disk with its bitmap: a slot for each peer, and all marks that are due.

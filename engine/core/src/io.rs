@@ -417,7 +417,7 @@ pub enum Output {
         /// Volume.
         vnr: VolumeNr,
         /// The record.
-        ledger: Option<Ledger>,
+        ledger: Option<Box<Ledger>>,
     },
     /// The backing device is not used any more: release it (after all its operations completed).
     DropBacking(VolumeNr),

@@ -504,7 +504,7 @@ impl Engine {
             Output::Measure(vnr) => self.measure(vnr),
             Output::MetadataMoved { vnr, end } => self.note_metadata(vnr, end),
             Output::Newer { vnr, newer } => self.note_newer(vnr, newer.as_ref()),
-            Output::StoreVote { id, vnr, ledger } => self.store_vote(id, vnr, ledger),
+            Output::StoreVote { id, vnr, ledger } => self.store_vote(id, vnr, ledger.as_deref().copied()),
             Output::DropBacking(vnr) => self.drop_backing(vnr),
             Output::BlockDone(id, result) => self.block_done(id, result),
             Output::RevokeReads(vnr) => self.revoke_reads(vnr),

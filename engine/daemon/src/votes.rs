@@ -34,7 +34,7 @@ impl Engine {
     /// Gives the core what the file has of a new volume.
     pub(crate) fn restore_vote(&mut self, vnr: VolumeNr) {
         if let Some(file) = &self.votes {
-            let ledger = file.get(&self.name, vnr.0);
+            let ledger = file.get(&self.name, vnr.0).map(Box::new);
             self.admin(Command::RestoreVote { vnr, ledger }, |_, _| {});
         }
     }

@@ -193,7 +193,11 @@ impl Drive {
 
     fn superblock(&self) -> Option<(Superblock, Layout)> {
         let (kind, sectors) = self.kind();
-        image::read_superblock(self.meta.as_ref()?, kind, sectors).ok().map(|(sb, layout, _)| (sb, layout))
+        let meta = self.meta.as_ref()?;
+        // Internal metadata stays where it was until the engine notices that the device has grown.
+        let moved =
+            || image::read_moved(meta, self.noted, Extent::Exact).ok().map(|md| (md.superblock, md.layout));
+        image::read_superblock(meta, kind, sectors).ok().map(|(sb, layout, _)| (sb, layout)).or_else(moved)
     }
 
     /// The ledger in the superblock; without a disk, that in the state file.
@@ -303,13 +307,7 @@ impl Drive {
     /// The superblock on disk says that there is no activity log: everything is resynced after a crash.
     #[must_use]
     pub fn keeps_no_log(&self) -> bool {
-        let Some(meta) = &self.meta else { return false };
-        let (kind, sectors) = self.kind();
-        let superblock = match image::read_superblock(meta, kind, sectors) {
-            Ok((superblock, ..)) => Some(superblock),
-            Err(_) => image::read_moved(meta, self.noted, Extent::Exact).ok().map(|md| md.superblock),
-        };
-        superblock.is_some_and(|sb| sb.flags.contains(DeviceFlags::AL_DISABLED))
+        self.superblock().is_some_and(|(sb, _)| sb.flags.contains(DeviceFlags::AL_DISABLED))
     }
 }
 

@@ -31,7 +31,10 @@ impl World {
         for vnr in self.volumes() {
             self.command(n, Command::NewVolume { vnr, minor: n as u32 + 100 * u32::from(vnr.0) });
             if self.nodes[n].config.roster {
-                self.command(n, Command::RestoreVote { vnr, ledger: self.nodes[n].drive(vnr).vote });
+                self.command(
+                    n,
+                    Command::RestoreVote { vnr, ledger: self.nodes[n].drive(vnr).vote.map(Box::new) },
+                );
             }
             if !self.nodes[n].diskful() {
                 self.command(n, Command::SetClient(vnr));
@@ -174,7 +177,7 @@ impl World {
                         data.flushed(flush);
                     }
                 }
-                PendingIo::Vote(ledger) if rng.chance(50) => *vote = ledger,
+                PendingIo::Vote(ledger) if rng.chance(50) => *vote = ledger.as_deref().copied(),
                 PendingIo::Read { .. } | PendingIo::Digest(_) | PendingIo::Flush(_) | PendingIo::Vote(_) => {}
             }
         }

@@ -109,7 +109,7 @@ pub enum PendingIo {
         fua: bool,
     },
     /// A replacement of the state file.
-    Vote(Option<palisade_core::Ledger>),
+    Vote(Option<Box<palisade_core::Ledger>>),
     /// A digest being computed.
     Digest(bytes::Bytes),
     /// Flush of what was completed up to that sequence number.

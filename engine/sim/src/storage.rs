@@ -136,7 +136,7 @@ impl World {
                 Err(IoError)
             }
             PendingIo::Vote(ledger) => {
-                (drive.vote, drive.vote_failed) = (ledger, false);
+                (drive.vote, drive.vote_failed) = (ledger.as_deref().copied(), false);
                 Ok(Bytes::new())
             }
             PendingIo::Read { sector, len } => {

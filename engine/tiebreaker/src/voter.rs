@@ -138,7 +138,10 @@ impl Voter {
             return;
         }
         if io.votes.has_roster(&name) {
-            self.order(Command::RestoreVote { vnr: VolumeNr(vnr), ledger: io.votes.get(&name, vnr) }, io);
+            self.order(
+                Command::RestoreVote { vnr: VolumeNr(vnr), ledger: io.votes.get(&name, vnr).map(Box::new) },
+                io,
+            );
         } else {
             // The record would be stale when the roster is enabled again.
             io.votes.forget(&name, vnr);
@@ -295,7 +298,7 @@ impl Voter {
                 }
             }
             Output::StoreVote { id, vnr, ledger } => {
-                io.votes.set(&self.plan.name.to_string(), vnr.0, ledger, (self.id, id));
+                io.votes.set(&self.plan.name.to_string(), vnr.0, ledger.as_deref().copied(), (self.id, id));
             }
             Output::Connect(peer) => self.connect(peer, io),
             Output::CloseLink(peer) => self.close(peer, io),

@@ -114,7 +114,7 @@ impl Sides {
     }
 
     /// Whether `node` reports a connection to `peer`.
-    fn are_connected(&self, node: &str, peer: &str) -> bool {
+    pub fn are_connected(&self, node: &str, peer: &str) -> bool {
         let connection = self.report(node).and_then(|side| side.towards(peer));
         connection.is_some_and(|connection| connection.connection_state == ConnectionState::Connected)
     }

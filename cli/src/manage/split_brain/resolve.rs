@@ -95,10 +95,23 @@ pub fn run(args: &Args) -> Result<()> {
         }
     }
     failures.extend(others.iter().filter_map(|divergence| rejoin(&sides, divergence, &rejoined, args).err()));
+    failures.extend(reconnect_losers(&sides, &rejoined, name).err());
     if !failures.is_empty() {
         bail!(failures.into_iter().fold(sides.errors, Errors::and));
     }
     sides.errors.warn();
+    Ok(())
+}
+
+/// The first node that rejoins may find a split brain with the next, which has yet to discard its data.
+fn reconnect_losers(sides: &Sides, rejoined: &[&str], name: &str) -> Result<()> {
+    for node in rejoined {
+        for peer in rejoined.iter().filter(|peer| sides.are_connected(node, peer)) {
+            sides
+                .node(node)?
+                .request::<()>(&Task::Reconnect { name: name.to_owned(), peer: (*peer).to_owned() })?;
+        }
+    }
     Ok(())
 }
 

@@ -43,7 +43,7 @@ pub enum Command {
         /// Volume.
         vnr: VolumeNr,
         /// What the file holds: `None` if it has no valid record of the volume.
-        ledger: Option<Ledger>,
+        ledger: Option<Box<Ledger>>,
     },
     /// Whether users of a dead engine's device wait for this node to become Primary again. Where a roster is in force, no other
     /// node leads meanwhile unless it is promoted, and this Primary fails its I/O if one has.

@@ -184,6 +184,7 @@ impl Core {
         let is_removed =
             roster.decided && !roster.holders.has(self.me) && self.has_recorded(self.me, v, roster);
         let is_needed = self.present(&self.st, v).contains(roster.voters)
+            && roster.is_quorum(self.votes(&self.st, v), None)
             && self.whole_holders(&self.st, v, roster).is_empty();
         if is_removed || is_needed {
             self.set_resigned(v, false);

@@ -167,7 +167,7 @@ impl Core {
         }
         self.warn(v, "the roster has forked, and this node's side yields to the other");
         self.update_agreement(v, |a| {
-            (a.decided, a.diverged, a.witness) = (None, NodeMask::EMPTY, Witness::default())
+            (a.decided, a.diverged, a.witness) = (None, NodeMask::EMPTY, Witness::default());
         });
         ledger.seen.fill(0);
         self.vote_mut(v).into_iter().for_each(|vote| vote.ledger = Some(ledger));

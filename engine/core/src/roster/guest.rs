@@ -61,9 +61,7 @@ impl Core {
     fn find_host(&self, v: VolumeNr, newest: Roster) -> Option<NodeId> {
         let primaries = self.st.primary_peers().and(self.present(&self.st, v));
         let stands_first = |n: &NodeId| {
-            self.reports(*n, v, ReportFlags::LEADS)
-                && self.st.pds.get(&(*n, v)).is_some_and(|p| p.peer_quorum)
-                && (*n < self.me || self.leadership(v).is_none())
+            self.reports(*n, v, ReportFlags::LEADS) && (*n < self.me || self.leadership(v).is_none())
         };
         let host = primaries.iter().find(|n| self.is_in_office(*n, v, newest));
         host.or_else(|| primaries.iter().find(stands_first))
@@ -76,6 +74,11 @@ impl Core {
             (self.find_host(v, newest), self.st.connected_mask(), self.is_primary());
         let partners = self.devs.get(&v).map_or(NodeMask::EMPTY, |d| d.guest.partners).and(connected);
         let partner_leads = partners.iter().any(|n| self.is_in_office(n, v, newest));
+        // A candidate without a quorum must not keep another Primary from standing.
+        let withdraws = self.allows_guests()
+            && self.owner(v).is_none()
+            && !self.is_in_office(self.me, v, newest)
+            && !self.could_be_elected(v, newest);
         let Some(d) = self.devs.get_mut(&v) else { return false };
         if partner_leads {
             d.agreement.continues = d.agreement.continues.map(|_| newest.version.term.promotion);
@@ -87,7 +90,7 @@ impl Core {
         let until =
             until.filter(|until| primary && host.is_none() && d.waiting.is_empty() && self.now < *until);
         d.guest.awaits_host = until;
-        primary && host.is_some() || until.is_some_and(|until| !self.has_come(v, until))
+        primary && (host.is_some() || withdraws) || until.is_some_and(|until| !self.has_come(v, until))
     }
 
     /// Sends the i-th waiting request to the host. `None` if there is none; else whether the request has left the queue.

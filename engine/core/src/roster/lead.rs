@@ -268,7 +268,7 @@ impl Core {
     /// A holder may have lost such writes, and no other can be expected to supply them. An absent one may still return.
     fn unflushed_writes_are_lost(&self, v: VolumeNr, roster: Roster) -> bool {
         let may_supply = |n| {
-            let whole = self.disk_of(&self.st, n, v) > DiskState::Inconsistent;
+            let whole = self.disk_of(&self.st, n, v) > DiskState::Inconsistent && !self.has_resigned(n, v);
             let absent = !self.present(&self.st, v).has(n);
             !self.has_lost_writes(n, v) && (absent || whole && self.voter_of(n, v).0.is_some())
         };
@@ -280,7 +280,7 @@ impl Core {
         self.whole_holders(&self.st, v, roster).filter(|n| !self.has_lost_writes(n, v))
     }
 
-    fn could_be_elected(&self, v: VolumeNr, newest: Roster) -> bool {
+    pub(super) fn could_be_elected(&self, v: VolumeNr, newest: Roster) -> bool {
         newest.is_quorum(self.votes(&self.st, v), self.fenced(v))
             && !self.usable_holders(v, newest).is_empty()
     }

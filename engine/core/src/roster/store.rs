@@ -277,7 +277,7 @@ impl Core {
         let Some(file) = self.state_file_mut(v) else { return };
         if file.writing.is_none() && !file.changes.are_stored() {
             file.writing = Some(file.changes.made);
-            let ledger = file.ledger;
+            let ledger = file.ledger.map(Box::new);
             let id = self.io(v, IoTag::Vote);
             self.emit(Output::StoreVote { id, vnr: v, ledger });
         }

@@ -191,7 +191,7 @@ fn a_guest_outlives_the_source_of_its_migration() {
 }
 
 #[test]
-#[ignore = "takes about 20 minutes"]
+#[ignore = "takes about 12 minutes"]
 fn a_guest_loses_no_write_in_fifty_migrations_with_faults() {
     let _turn = Turn::take().unwrap();
     let mut hosts = Hosts::new();
