@@ -122,6 +122,8 @@ pub(crate) struct Device {
     pub app_pending: u32,
     pub agreement: crate::roster::Agreement,
     pub guest: crate::roster::Guest,
+    /// The node whose write was accepted last.
+    pub last_writer: Option<NodeId>,
     /// The requests of guests that are in progress here, by their [`BlockId`].
     pub hosted: BTreeMap<u64, (NodeId, palisade_wire::Forward)>,
     pub scrub: crate::scrub::Scrubber,

@@ -206,7 +206,9 @@ impl World {
             if outage == Outage::Disks(n) && self.nodes[n].drive(v).has_record_in_file() {
                 votes = votes.with(node_id(n));
             }
-            let holders = self.nodes_whose_drive(v, Drive::can_hold).without(node_id(n));
+            // `outdate` forbids the use of a disk for as long as a node is missing.
+            let is_usable = |d: &Drive| d.can_hold() && !d.ledger().is_some_and(|ledger| ledger.resigned);
+            let holders = self.nodes_whose_drive(v, is_usable).without(node_id(n));
             let reachable = |m: usize| match outage {
                 Outage::Node(down) if down == m => None,
                 Outage::Disks(diskless) if diskless == m => self.nodes[m].drive(v).vote?.voter().roster(),

@@ -116,6 +116,7 @@ impl Core {
         if asks {
             self.ask_extents(id);
         }
+        self.update_device(v, |d| d.last_writer = Some(n));
         self.verify_meets_write(v, sector, len);
         // PRIMARY_IND must be on disk before the first replicated write (`spec/metadata.md` §9.1).
         self.kick_peers(v);

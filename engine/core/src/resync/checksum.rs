@@ -77,7 +77,7 @@ impl Core {
         let plain = BlockReq { sector: r.sector, block_id, blksize: r.len };
         let area = |t| plain.sector.is_multiple_of(t) && u64::from(plain.blksize) / SECTOR == t;
         let thin = digest.is_empty() && self.thin_sectors(n, v).is_some_and(area);
-        let packet = match (self.with_dagtag(n, plain), thin, digest.is_empty()) {
+        let packet = match (self.with_dagtag(n, v, plain), thin, digest.is_empty()) {
             (Some(after), true, _) => Packet::RsThinDagtagReq(after),
             (Some(after), false, true) => Packet::RsDagtagReq(after),
             (Some(after), false, false) => Packet::RsCsumDagtagReq(after),

@@ -183,9 +183,9 @@ impl Core {
 
     /// The request with the position in the Primary's stream that this node has reached. `None`: the peer knows nothing of
     /// dagtags.
-    pub(crate) fn with_dagtag(&self, n: NodeId, r: BlockReq) -> Option<DagtagReq> {
+    pub(crate) fn with_dagtag(&self, n: NodeId, v: VolumeNr, r: BlockReq) -> Option<DagtagReq> {
         self.conns.get(&n).filter(|c| c.features.contains(Features::RESYNC_DAGTAG))?;
-        let (node, dagtag) = self.position();
+        let (node, dagtag) = self.position(v);
         let BlockReq { sector, block_id, blksize } = r;
         Some(DagtagReq { sector, block_id, blksize, dagtag_node_id: node.get().into(), dagtag })
     }

@@ -2,13 +2,16 @@
 
 use crate::core::Core;
 use crate::twopc::Transaction;
-use crate::types::NodeId;
+use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::Role;
 use palisade_wire::{Packet, PeerDagtag};
 
 impl Core {
     /// The position in the Primary's stream that a source has to reach first (`spec/wire-protocol.md` §10.4).
-    pub(crate) fn position(&self) -> (NodeId, u64) {
+    pub(crate) fn position(&self, v: VolumeNr) -> (NodeId, u64) {
+        if let Some(position) = self.position_of_host(v) {
+            return position;
+        }
         if self.is_primary() {
             return (self.me, self.transfer_log.dagtag());
         }
@@ -18,6 +21,17 @@ impl Core {
             .or_else(|| self.position_of_lost_primary())
             .or_else(|| NodeId::new(0).map(|z| (z, 0)))
             .unwrap_or((self.me, 0))
+    }
+
+    /// Beside a guest, the role does not say whose stream matters: a guest is Primary, but only its host writes.
+    fn position_of_host(&self, v: VolumeNr) -> Option<(NodeId, u64)> {
+        let host =
+            self.devs.get(&v)?.last_writer.filter(|_| self.allows_guests() && self.roster_in_force(v))?;
+        let dagtag = match host == self.me {
+            true => self.transfer_log.dagtag(),
+            false => self.conns.get(&host)?.received.dagtag,
+        };
+        Some((host, dagtag))
     }
 
     /// A Primary that this node has lost may still write to the source, which may not have all that this disk has.

@@ -153,8 +153,12 @@ impl Core {
 
     /// `outdate`: asks for this holder's removal. No term starts from its disk until then.
     pub(crate) fn resign(&mut self, v: VolumeNr) -> Answer {
-        let has_resigned = |n| n == self.me || self.has_resigned(n, v);
-        if self.newest_roster(v).is_some_and(|roster| roster.holders.iter().all(has_resigned)) {
+        let absent = self.present(&self.st, v).not();
+        let may_remain =
+            |roster: Roster| self.whole_holders(&self.st, v, roster).or(roster.holders.and(absent));
+        let is_last =
+            |roster: Roster| roster.holders.has(self.me) && may_remain(roster).without(self.me).is_empty();
+        if self.newest_roster(v).is_some_and(is_last) {
             return Err(only_holder());
         }
         self.set_resigned(v, true);

@@ -39,7 +39,7 @@ impl Guest {
 
 impl Core {
     /// Whether another node may use the volume beside a Primary.
-    pub(super) fn allows_guests(&self) -> bool {
+    pub(crate) fn allows_guests(&self) -> bool {
         self.conns.values().any(|c| c.net.two_primaries)
     }
 

@@ -114,7 +114,7 @@ impl Core {
         let r = BlockReq { sector, block_id: id, blksize: block.bytes() };
         run.blocks.insert(sector, block);
         run.pace.asked(sectors, id, now);
-        let packet = self.with_dagtag(n, r).map_or(Packet::OvRequest(r), Packet::OvDagtagReq);
+        let packet = self.with_dagtag(n, v, r).map_or(Packet::OvRequest(r), Packet::OvDagtagReq);
         self.send_data(n, Some(v), packet);
     }
 
@@ -296,7 +296,7 @@ impl Core {
         if let Some(run) = self.run(n, v) {
             run.blocks.remove(&sector);
         }
-        let packet = self.with_dagtag(n, r).map_or(Packet::OvReply(r), Packet::OvDagtagReply);
+        let packet = self.with_dagtag(n, v, r).map_or(Packet::OvReply(r), Packet::OvDagtagReply);
         self.send(n, Stream::Data, Some(v.0), packet, digest, Bytes::new());
     }
 

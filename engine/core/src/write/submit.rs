@@ -156,6 +156,8 @@ impl Core {
         }
         let (v, sector, len, payload) = (r.vnr, r.sector, r.len, r.payload.clone());
         let range = sectors(sector, len);
+        let me = self.me;
+        self.update_device(v, |d| d.last_writer = Some(me));
         self.verify_meets_write(v, sector, len);
         self.scrub_meets_write(v, &range);
         self.late_acks_meet_write(v, &range);
