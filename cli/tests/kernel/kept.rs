@@ -196,6 +196,13 @@ const KNOWN_DIFFERENCES: &[(Why, &[Occurrence])] = &[
         ],
     ),
     (
+        Choice("the tiebreaker is one of the roster's voters"),
+        &[(
+            "30-tiebreaker with a roster",
+            "need 2 for quorum\", got \"1 of 3 nodes visible, need 2 for quorum",
+        )],
+    ),
+    (
         Choice("a replica that the roster has dropped is Outdated, and the generation changes at once"),
         &[
             ("30-tiebreaker with a roster", "03-vm2-isolated vm1 drbdadm show-gi"),

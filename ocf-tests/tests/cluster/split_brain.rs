@@ -368,3 +368,17 @@ fn a_repeated_resolve_reconnects_a_node_of_the_kept_side_that_was_down() {
     must(&lab, "bob", resolve);
     until("the guarantee", || shell(&lab, "alice", "palisade explain web").out.contains("has the guarantee"));
 }
+
+#[test]
+fn two_losing_replicas_end_up_connected_to_each_other() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    split_three_replicas(&lab);
+
+    must(&lab, "alice", "palisade split-brain resolve web --keep alice --yes");
+    for node in ["alice", "bob", "charlie"] {
+        until("both peers", || {
+            must(&lab, node, "palisade drbdadm status web").matches("peer-disk:UpToDate").count() == 2
+        });
+    }
+}

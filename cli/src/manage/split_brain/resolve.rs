@@ -11,6 +11,7 @@ use super::divergence::{Divergence, SideChanges, Sides, hosts};
 use super::side::Side;
 use super::{merge, recovery, show};
 use crate::manage::errors::Errors;
+use crate::manage::notice;
 use crate::manage::remote::message::Task;
 
 /// Keep one node's data and discard the diverging changes on the others
@@ -100,6 +101,12 @@ pub fn run(args: &Args) -> Result<()> {
         bail!(failures.into_iter().fold(sides.errors, Errors::and));
     }
     sides.errors.warn();
+    if !sides.errors.is_empty() {
+        notice(&format!(
+            "{name}: a replica that did not answer may still have the discarded data; if it reports a split brain when it \
+             returns, repeat this command"
+        ));
+    }
     Ok(())
 }
 
