@@ -3,6 +3,8 @@
 //! With `pull-ahead` the Primary notes its writes in the place of sending them. It is Ahead then, and the peer is Behind: a
 //! consistent copy of the past. When the peer has confirmed all that was sent, it gets what was noted. Both know that from
 //! the notes, so they exchange no bitmaps.
+//!
+//! A learner gets no notes, which would fill the connection again. The owner releases it, and orders an ordinary resync later.
 
 use crate::config::OnCongestion;
 use crate::connection::{BitmapExchange, OwnBitmap};
@@ -28,12 +30,12 @@ impl Core {
 
     /// A write was sent to the peer: looks whether too much is on its way.
     pub(crate) fn watch_congestion(&mut self, n: NodeId, v: VolumeNr) {
-        if self.on_congestion(n) == OnCongestion::Block || self.st.disk(v) != DiskState::UpToDate {
+        if self.on_congestion(n) == OnCongestion::Block || self.protocol_for(n, v) != WireProtocol::A {
             return;
         }
-        let (Some(c), Some(l)) = (self.conns.get(&n), self.attached(v)) else { return };
+        let Some(c) = self.conns.get(&n) else { return };
         let (fill, extents) = (u64::from(c.net.congestion_fill), c.net.congestion_extents);
-        let (sectors, held) = (self.on_their_way(n), l.al.held());
+        let (sectors, held) = (self.on_their_way(n), self.attached(v).map_or(0, |l| l.al.held()));
         let reached = if fill > 0 && sectors >= fill {
             format!("Congestion-fill threshold reached ({sectors} >= {fill})")
         } else if held >= extents as usize {
@@ -58,6 +60,12 @@ impl Core {
             OnCongestion::Disconnect => self.disconnect_now(n),
             OnCongestion::PullAhead => {
                 self.close_epoch();
+                for v in self.vnrs() {
+                    if self.is_fed_asynchronously(n, v) {
+                        self.update_connection(n, |c| c.link.congested = true);
+                        self.release_learners(v, n.mask());
+                    }
+                }
                 let gets_writes =
                     |r| matches!(r, ReplState::Established | ReplState::SyncSource | ReplState::PausedSyncS);
                 let volumes: Vec<VolumeNr> = self
@@ -65,6 +73,7 @@ impl Core {
                     .into_iter()
                     .filter(|v| {
                         self.st.disk(*v) == DiskState::UpToDate
+                            && self.protocol_for(n, *v) == WireProtocol::A
                             && gets_writes(self.st.repl(n, *v))
                             && self.st.pdsk(n, *v) >= DiskState::Inconsistent
                     })
@@ -80,7 +89,8 @@ impl Core {
 
     /// The peer has confirmed writes: a resync may follow if these were the last.
     pub(crate) fn congestion_eases(&mut self, n: NodeId) {
-        let ahead = !self.volumes_ahead(n).is_empty() && self.on_their_way(n) == 0;
+        let congested = self.conns.get(&n).is_some_and(|c| c.link.congested);
+        let ahead = (congested || !self.volumes_ahead(n).is_empty()) && self.on_their_way(n) == 0;
         let free_at = self.now + SETTLES;
         self.update_connection(n, |c| c.link.free_at = ahead.then_some(free_at));
     }
@@ -100,9 +110,13 @@ impl Core {
             if !self.conns.get_mut(&n).is_some_and(due) {
                 continue;
             }
+            self.update_connection(n, |c| c.link.congested = false);
+            self.rosters_due();
             for v in self.volumes_ahead(n) {
                 let pause = self.st.pds.get(&(n, v)).is_some_and(|p| p.pause.any());
-                if pause {
+                if self.roster_in_force(v) {
+                    self.force("congestion", |s| s.set_repl(n, v, ReplState::Established));
+                } else if pause {
                     // A kernel that is Behind takes no resync that begins with a pause.
                     let again = self.now + SETTLES;
                     self.update_connection(n, |c| c.link.free_at = Some(again));

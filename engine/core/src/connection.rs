@@ -67,6 +67,8 @@ pub(crate) enum OwnBitmap {
 /// How far the bitmap exchange is.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BitmapExchange {
+    /// This learner has asked for its image to be kept.
+    pub image_kept: bool,
     /// Tells this exchange from an earlier one.
     pub serial: u64,
     /// Takes the peer's packets.
@@ -182,7 +184,7 @@ pub(crate) struct VolumeLink {
     pub target: Option<TargetState>,
     /// Requests of the target, by this node's own names.
     pub source: BTreeMap<u64, SourceRequest>,
-    /// Acknowledgements that were outstanding when this node last went Ahead, oldest first.
+    /// Acknowledgements that are outstanding for ranges that are no longer locked, oldest first.
     pub late_acks: Vec<LateAck>,
     /// Counters of the status: own writes that the peer has not acknowledged, and its writes that this node has not.
     pub pending: u32,
@@ -279,6 +281,10 @@ pub(crate) struct Link {
     pub peer_dagtag: Option<(NodeId, u64)>,
     /// Volumes are Ahead, and nothing is on its way: their resync begins then.
     pub free_at: Option<Time>,
+    /// The peer is a learner that gets no writes until then.
+    pub congested: bool,
+    /// Since when something has waited for this learner to confirm its writes.
+    pub hurried: Option<Time>,
     /// The own position in the lost Primary's stream was sent.
     pub position_told: bool,
     /// Volumes that were deleted here and that the peer still takes for connected.
@@ -324,6 +330,8 @@ pub(crate) struct Connection {
     /// `verify-alg` as the peer named it last.
     pub peer_verify_alg: String,
     pub ping_due: Time,
+    /// The peer's last sign of life.
+    pub heard: Time,
     pub connect_started: Time,
     /// Writer's side.
     pub sent_epochs: SentEpochs,
@@ -348,6 +356,7 @@ impl Connection {
     /// The peer has just shown that it is there. It is asked again when nothing has come from it for some time.
     pub fn is_there(&mut self, now: Time, me: NodeId) {
         let earlier = if me < self.peer { self.net.ping_int / ASKS_EARLIER } else { Duration::ZERO };
+        self.heard = now;
         self.ping_due = now + (self.net.ping_int - earlier);
     }
 

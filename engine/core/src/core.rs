@@ -135,6 +135,8 @@ pub(crate) enum AfterHandler {
     BeforeResync { peer: NodeId, vnr: VolumeNr, source: bool, exchange: u64 },
     /// The same before the resync of what a resize added.
     BeforeGrown { peer: NodeId, vnr: VolumeNr, serial: u64 },
+    /// The disk is back at its last whole image.
+    ImageRestored(VolumeNr),
     /// fence-peer or unfence-peer.
     ForPeer(NodeId),
     /// local-io-error: the disk goes when it ended.
@@ -516,6 +518,7 @@ impl Core {
             Some(AfterHandler::BeforeGrown { peer, vnr, serial }) => {
                 self.before_grown_done(peer, vnr, serial, exit);
             }
+            Some(AfterHandler::ImageRestored(v)) => self.image_restored(v, exit == Some(0)),
             Some(AfterHandler::ForPeer(peer)) => self.peer_call_done(peer, exit),
             Some(AfterHandler::LocalIoError(v)) => self.todo(Todo::DiskGone(v)),
             Some(AfterHandler::Nothing) | None => {}

@@ -152,6 +152,13 @@ impl Core {
             (other_data && !peer_data && !self.roster_in_force(v), ConfigError::DataNotCurrent),
         ];
         match objections.into_iter().find(|(applies, _)| *applies) {
+            None if self.is_foreign_disk(v, &b.superblock) => Err(AdminError::from(
+                ConfigError::DataNotCurrent,
+            )
+            .because(
+                "The disk belongs to another volume. To erase it and use it here, run 'drbdadm create-md'."
+                    .to_owned(),
+            )),
             None => Ok(()),
             Some((_, why @ ConfigError::DiskTooSmall)) => Err(AdminError::from(why).because(format!(
                 "The disk has space for {} KiB of data, but the volume has {} KiB; extend the disk.",

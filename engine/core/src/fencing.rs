@@ -339,7 +339,8 @@ impl Core {
     /// Connected, and every volume is UpToDate on both sides, or meant to be without a disk.
     fn is_whole(&self, s: &State, n: NodeId) -> bool {
         // What this node last heard of its disk does not count: another one may have resynced it since.
-        let apart = |c: &Connection| c.diskful && !s.connected(c.peer);
+        let apart =
+            |c: &Connection| c.diskful && !s.connected(c.peer) && !(c.is_remote() && self.has_sites());
         let alone = s.role != Role::Primary && s.primary_peers().is_empty();
         if alone && self.conns.values().any(apart) && self.follows(Rule::UnfenceOnlyIfNobodyWrites) {
             return false;

@@ -440,6 +440,15 @@ pub enum Output {
         /// What to run and its environment.
         call: HandlerCall,
     },
+    /// Keep or restore the last whole image of an asynchronous replica. Report the end like that of a handler: 0 for success.
+    Image {
+        /// For `HandlerDone`.
+        id: HandlerId,
+        /// Volume.
+        vnr: VolumeNr,
+        /// What to do.
+        task: ImageTask,
+    },
     /// A result of a scrub or of a repair.
     Scrub {
         /// Volume.
@@ -474,6 +483,15 @@ pub enum LogLevel {
     Info,
     /// Details.
     Debug,
+}
+
+/// See [`Output::Image`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ImageTask {
+    /// Durably save each block before it is overwritten, for as long as [`crate::Core::image_id`] stays the same.
+    Keep,
+    /// Write the saved blocks back, if there is an image.
+    Restore,
 }
 
 /// A handler to run (`spec/state-machine.md` §14). The daemon adds what it knows itself (configuration file,

@@ -60,7 +60,7 @@ pub use crate::core::{AdminError, Core};
 pub use disk::UNVERIFIED;
 pub use disk::is_as_others;
 pub use link::{APV_MAX, APV_MIN, FEATURES};
-pub use palisade_roster::{Ledger, Roster, Voter};
+pub use palisade_roster::{Ledger, Roster, Term, Voter};
 pub use params::DeviceLimits;
 pub use read_grant::ReadGrant;
 pub use resync::exchange::WHOLE_DISK;

@@ -470,6 +470,8 @@ impl Core {
         if ko_deadline(c).is_some_and(|t| self.now >= t) {
             let why = "Remote failed to finish a request within ko-count * timeout";
             self.drop_link(n, ConnState::Timeout, why);
+        } else if c.drain_deadline().is_some_and(|t| self.now >= t) {
+            self.connect_anew(n, "the backlog of the asynchronous replica delays this site");
         }
     }
 
@@ -479,7 +481,7 @@ impl Core {
         let of_links = self.conns.values().filter(|c| c.link.is_up()).flat_map(|c| {
             let held = c.link.handshake.held_until.filter(|t| c.link.handshake.params_held && *t > self.now);
             let ping = c.link.ping_sent.map_or(c.ping_due, |t| t + c.net.ping_timeout);
-            [Some(ping), c.link.features_deadline, ko_deadline(c), held]
+            [Some(ping), c.link.features_deadline, ko_deadline(c), c.drain_deadline(), held]
         });
         // Most of the time neither a resync nor a handshake is under way, which is quicker to tell than their deadlines.
         let handshaking =

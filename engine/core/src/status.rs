@@ -1,6 +1,6 @@
 //! A snapshot of everything visible, for the control plane.
 
-pub use crate::roster::{RosterState, RosterView};
+pub use crate::roster::{Lag, RosterState, RosterView};
 
 use crate::connection::Connection;
 use crate::core::Core;
@@ -38,6 +38,8 @@ pub struct DeviceStatus {
     pub client: bool,
     /// `None` if this core does not offer the roster.
     pub roster: Option<RosterState>,
+    /// The asynchronous replicas under that roster.
+    pub lags: Vec<Lag>,
     /// Has quorum.
     pub quorum: bool,
     /// Size, KiB.
@@ -215,6 +217,7 @@ impl Core {
                     disk: st.disk(d.vnr),
                     client: d.client,
                     roster: self.roster_state(d.vnr),
+                    lags: self.lags(d.vnr),
                     quorum: st.quorum(d.vnr),
                     size_kib: d.size / 2,
                     read_kib: d.read_sectors / 2,

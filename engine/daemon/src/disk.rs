@@ -16,6 +16,8 @@ use crate::core_api::{Backing as CoreBacking, IoError, IoId, Measured, Time};
 use crate::ring::{Fd, Op};
 pub use blocks::Blocks;
 use blocks::Unmap;
+#[cfg(test)]
+pub use blocks::tests as test_support;
 use bytes::Bytes;
 use device::{Claim, DATA, Device, META, refuse};
 use palisade_control::{MetaIndex, Refusal, code};

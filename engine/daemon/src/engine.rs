@@ -180,6 +180,7 @@ pub struct Engine {
     pub(crate) successor: Option<String>,
     pub(crate) record: Record,
     pub(crate) past: HistoryState,
+    pub(crate) undos: BTreeMap<VolumeNr, crate::undo::Undo>,
     /// `None` if the roster is not enabled.
     pub(crate) votes: Option<VoteFile<IoId>>,
     pub(crate) failures: Failures,
@@ -240,6 +241,7 @@ impl Engine {
             successor: None,
             record: Record::default(),
             past: HistoryState::of(name),
+            undos: BTreeMap::new(),
             votes: None,
             failures: Failures::default(),
             resync_order: ResyncOrder::default(),
@@ -384,6 +386,7 @@ impl Engine {
         self.feed();
         self.continue_view_creation();
         self.scrubs_continue();
+        self.undos_continue();
         self.history_continues();
         self.resync_order_continues();
         self.flush_digests();
@@ -521,6 +524,7 @@ impl Engine {
             }
             Output::FrontEnd { present } => self.front_end(present),
             Output::RunHandler { id, call } => self.run_handler(id, &call),
+            Output::Image { id, vnr, task } => self.run_image_task(id, vnr, task),
             Output::States(states) => {
                 self.orphans_see(&states);
                 self.history_sees(&states);

@@ -13,6 +13,9 @@ use std::time::Duration;
 const LATER: Duration = Duration::from_secs(10);
 /// Long enough to share one write with the promotion or the exit that follows the loss of a peer.
 const SOON: Duration = Duration::from_secs(1);
+/// How often the lag of an asynchronous replica is sampled, and stored. After a crash, its image seems older by that much.
+const LAG_SAMPLED: Duration = Duration::from_secs(1);
+const LAG_STORED: Duration = Duration::from_secs(30);
 
 /// This engine's event history.
 #[derive(Debug, Default)]
@@ -23,6 +26,8 @@ pub(crate) struct HistoryState {
     /// What the file lacks, and when it is to have it.
     due: Option<(Urgency, Time)>,
     writing: bool,
+    /// When the lags are sampled next.
+    next_sample: Option<Time>,
 }
 
 impl HistoryState {
@@ -38,9 +43,9 @@ impl HistoryState {
         self.due.is_none() && !self.writing
     }
 
-    /// When to write the file.
+    /// When to write the file, or to sample.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.due.filter(|_| !self.writing).map(|(_, at)| at)
+        self.due.filter(|_| !self.writing).map(|(_, at)| at).into_iter().chain(self.next_sample).min()
     }
 
     fn lacks(&mut self, urgency: Urgency, now: Time) {
@@ -61,6 +66,11 @@ impl Engine {
             self.remember();
         }
         let (now, ends) = (self.now(), self.exit || self.successor.is_some());
+        if self.status_changed && self.past.next_sample.is_none()
+            || self.past.next_sample.is_some_and(|at| at <= now)
+        {
+            self.sample_lags(now);
+        }
         if let Some((urgency, at)) = self.past.due
             && (at <= now || ends)
             && !self.past.writing
@@ -86,6 +96,14 @@ impl Engine {
             let step = self.status_of(&core.status_in(states));
             self.past.history.note_failures(&step, unix_seconds());
         }
+    }
+
+    fn sample_lags(&mut self, now: Time) {
+        let core = self.core.as_ref().filter(|core| core.has_sites() && !self.exit);
+        self.past.next_sample = core.map(|_| now + LAG_SAMPLED);
+        let Some(status) = core.map(|core| self.status_of(&core.status())) else { return };
+        self.past.history.note_lags(&status);
+        self.past.due.get_or_insert((Urgency::Soon, now + LAG_STORED));
     }
 
     fn remember(&mut self) {

@@ -76,6 +76,7 @@ impl Engine {
             readers: if self.readers_block_peers(status) { self.readers() } else { BTreeMap::new() },
             promotion_declined_by: declined.map(|(peer, _)| peer.get().into()),
             fenced: self.failures.fenced.iter().map(|id| i32::from(*id)).collect(),
+            undo: self.undo_status(),
             ..*status.obstacles.clone()
         }
     }

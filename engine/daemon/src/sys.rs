@@ -276,3 +276,17 @@ pub fn lock_memory() -> io::Result<()> {
 pub fn set_umask(mask: u32) -> u32 {
     process::umask(Mode::from_raw_mode(mask)).bits()
 }
+
+/// Fails unless `needed` more bytes leave a tenth of the file's file system free, up to 4 GiB. Backing files and the engine's
+/// state may be there too, and replication would fail with them.
+pub fn check_free_space(file: &std::fs::File, needed: u64) -> io::Result<()> {
+    const RESERVE_MAX: u64 = 4 << 30;
+    let stat = rustix::fs::fstatvfs(file)?;
+    let [total, free] = [stat.f_blocks, stat.f_bavail].map(|blocks| blocks.saturating_mul(stat.f_frsize));
+    let reserve = (total / 10).min(RESERVE_MAX);
+    if free < reserve + needed {
+        let reserve = palisade_os::human::size(reserve);
+        return Err(io::Error::other(format!("the file system is full, except for a reserve of {reserve}")));
+    }
+    Ok(())
+}

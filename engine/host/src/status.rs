@@ -75,8 +75,21 @@ fn roster(d: &core::DeviceStatus) -> Option<(u16, RosterStatus)> {
         awaits_unflushed: view.awaits_unflushed,
         needs_fence: view.needs_fence,
         record: view.record.map(Into::into),
+        lags: d.lags.iter().map(lag).collect(),
     };
     Some((d.vnr.0, roster))
+}
+
+fn lag(lag: &core::Lag) -> palisade_control::LagStatus {
+    // An age is rounded down, is sampled every second, and counts from the end of an epoch.
+    const UNCERTAINTY_SECONDS: u64 = 3;
+    let before = |age: std::time::Duration| (age + lag.silence).as_secs() + UNCERTAINTY_SECONDS;
+    palisade_control::LagStatus {
+        node: lag.node.get().into(),
+        bytes: lag.bytes,
+        seconds: lag.age.map(|age| age.as_secs()),
+        complete_at: lag.age.map(|age| palisade_os::clock::unix_seconds().saturating_sub(before(age))),
+    }
 }
 
 fn guarantee(roster: core::RosterState) -> Guarantee {

@@ -89,6 +89,13 @@ pub fn checkpoints_of(minor: u32) -> PathBuf {
     state_directory(None).join(format!("drbd-minor-{minor}.checkpoints"))
 }
 
+/// The file with the blocks that a resync has overwritten on an asynchronous replica. It can be large, so its directory may be
+/// a mount point.
+#[must_use]
+pub fn undo_of(minor: u32) -> PathBuf {
+    state_directory(None).join(format!("undo/drbd-minor-{minor}"))
+}
+
 /// The file with the schedule and the progress of a minor's scrubs.
 #[must_use]
 pub fn scrub_of(minor: u32) -> PathBuf {

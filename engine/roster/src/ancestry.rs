@@ -8,7 +8,7 @@
 //! roster that lacks a step which an older one has confirmed is on another branch.**
 
 use crate::nodes::{NodeId, NodeMask};
-use crate::roster::{Term, Version};
+use crate::roster::{Roster, Term, Version};
 
 /// How many terms an ancestry lists. With these, a ledger and the name of its resource still fit into one sector.
 pub(crate) const SPANS: usize = 14;
@@ -35,7 +35,10 @@ pub(crate) struct Span {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ancestry {
     /// Never 0. Ancestries of different origins cannot be compared: an engine that keeps none has led in between.
-    pub(crate) origin: u64,
+    pub(crate) origin: u32,
+    /// New whenever a learner is promoted by force. The low byte counts these promotions, and the others are random. A learner
+    /// records steps whose writes it may lack, so steps say nothing across epochs.
+    pub(crate) epoch: u32,
     /// Newest first. Old terms are dropped, except for the last one in which each node was a holder.
     pub(crate) spans: [Span; SPANS],
     pub(crate) confirmed: Step,
@@ -72,7 +75,8 @@ impl Ancestry {
     #[must_use]
     pub fn new(origin: u64) -> Self {
         Self {
-            origin: origin.max(1),
+            origin: (origin as u32).max(1),
+            epoch: 0,
             spans: [Span::default(); SPANS],
             confirmed: Step::default(),
             confirmed_holders: NodeMask::EMPTY,
@@ -80,10 +84,34 @@ impl Ancestry {
         }
     }
 
-    /// Whether the two have the same origin.
+    /// The ancestry of a roster that overrides all others.
+    #[must_use]
+    pub fn of_new_epoch(previous: Option<Self>, random: u64, roster: &Roster) -> Self {
+        let count = previous.map_or(0, |previous| previous.epoch as u8).wrapping_add(1);
+        let mut ancestry =
+            Self { epoch: ((random >> 40) as u32).max(1) << 8 | u32::from(count), ..Self::new(random) };
+        ancestry.advance(roster.version.term, roster.holders);
+        ancestry.mark_written();
+        ancestry.confirm(roster.holders);
+        ancestry
+    }
+
+    /// Whether more forced promotions have led to this ancestry than to `other`.
+    #[must_use]
+    pub fn has_later_epoch(&self, other: &Self) -> bool {
+        (1..128).contains(&(self.epoch as u8).wrapping_sub(other.epoch as u8))
+    }
+
+    /// An ancestry of the same epoch without steps.
+    #[must_use]
+    pub fn restarted(&self, origin: u64) -> Self {
+        Self { epoch: self.epoch, ..Self::new(origin) }
+    }
+
+    /// Whether [`Branch::fork`] can tell how the two are related.
     #[must_use]
     pub fn is_comparable(&self, other: &Self) -> bool {
-        self.origin == other.origin
+        self.origin == other.origin || self.epoch != other.epoch
     }
 
     /// The last step.
@@ -201,7 +229,7 @@ impl Branch {
             true => (self, other, Fork::Prevails, Fork::Yields),
             false => (other, self, Fork::Yields, Fork::Prevails),
         };
-        if newer.descends_from(older) {
+        if newer.ancestry.epoch == older.ancestry.epoch && newer.descends_from(older) {
             None
         } else if newer.ancestry.has_writes_of(&older.ancestry) {
             Some(newer_wins)

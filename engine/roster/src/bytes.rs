@@ -7,7 +7,7 @@
 //! | voter | 60 | promised term, roster; all zero for a blank voter |
 //! | ledger | 196 | voter, serial (4), restored (4), seen (32 × 4) |
 //! | step | 8 | term, number |
-//! | ancestry | 252 | origin (8), confirmed step, its holders (4), written step, 14 × (term, first, last, holders); all zero for none |
+//! | ancestry | 252 | epoch (4), origin (4), confirmed step, its holders (4), written step, 14 × (term, first, last, holders); all zero for none |
 //! | a ledger's annex | 256 | resigned (4), ancestry |
 
 use crate::ancestry::{Ancestry, SPANS, Span, Step};
@@ -203,7 +203,7 @@ impl Encoded for Option<Ancestry> {
 
     fn encode(&self, out: &mut Vec<u8>) {
         let Some(ancestry) = self else { return out.extend([0; Self::LEN]) };
-        ancestry.origin.encode(out);
+        [ancestry.epoch, ancestry.origin].encode(out);
         ancestry.confirmed.encode(out);
         ancestry.confirmed_holders.encode(out);
         ancestry.written.encode(out);
@@ -215,9 +215,9 @@ impl Encoded for Option<Ancestry> {
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let bytes = &mut bytes.split_off(..Self::LEN)?;
-        let origin = u64::decode(bytes)?;
+        let [epoch, origin]: [u32; 2] = Encoded::decode(bytes)?;
         if origin == 0 {
-            return bytes.iter().all(|byte| *byte == 0).then_some(None);
+            return (epoch == 0 && bytes.iter().all(|byte| *byte == 0)).then_some(None);
         }
         let (confirmed, confirmed_holders) = (Step::decode(bytes)?, NodeMask::decode(bytes)?);
         let (written, mut spans) = (Step::decode(bytes)?, [Span::default(); SPANS]);
@@ -225,7 +225,7 @@ impl Encoded for Option<Ancestry> {
             let [term, first, last] = Encoded::decode(bytes)?;
             *span = Span { term, first, last, holders: NodeMask::decode(bytes)? };
         }
-        Some(Some(Ancestry { origin, spans, confirmed, confirmed_holders, written }))
+        Some(Some(Ancestry { origin, epoch, spans, confirmed, confirmed_holders, written }))
     }
 }
 

@@ -76,6 +76,9 @@ impl World {
 
     /// Replicas that claim to be equal are equal: connected, both UpToDate, no bits either way, nothing under way.
     pub fn compare_replicas(&mut self) {
+        if self.dirty {
+            (0..self.nodes.len()).for_each(|n| self.check_image(n));
+        }
         if !self.dirty || self.damaged || self.failure.is_some() || !self.idle() {
             return;
         }
@@ -97,7 +100,7 @@ impl World {
                 self.dirty = true;
                 continue;
             }
-            if self.is_writing(a) || self.is_writing(b) {
+            if [a, b].into_iter().any(|n| self.is_writing(n) || self.may_lag(n, v)) {
                 self.dirty = true;
                 continue;
             }

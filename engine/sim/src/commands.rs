@@ -137,6 +137,7 @@ impl Runner {
                     args.first().and_then(|n| n.parse().ok()).filter(|n| *n > 0).context("how many?")?;
                 self.configure(&[], |c| c.volumes = count)
             }
+            "second-site" => self.configure(args, |c| c.site = 1),
             "internal" => self.configure(args, |c| c.internal = true),
             "roster" => self.configure(args, |c| c.roster = true),
             "no-leases" => self.configure(args, |c| c.leases = false),
@@ -327,10 +328,10 @@ impl Runner {
             if w.nodes[n].core.is_none() {
                 continue;
             }
-            w.command(n, Command::SetResource(config.resource));
-            w.command(n, Command::SetDisk { vnr: VOLUME, disk: config.disk });
+            w.command(n, Command::SetResource(config.resource.clone()));
+            w.command(n, Command::SetDisk { vnr: VOLUME, disk: config.disk.clone() });
             for m in (0..w.nodes.len()).filter(|m| *m != n) {
-                let net = Box::new(config.net[m].clone());
+                let net = Box::new(config.net_to(m, w.nodes[m].config.site));
                 w.command(n, Command::SetNet { peer: node_id(m), net });
                 let opts = config.peer_device.clone();
                 w.command(n, Command::SetPeerDevice { vnr: VOLUME, peer: node_id(m), opts });

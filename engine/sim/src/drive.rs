@@ -63,6 +63,8 @@ pub struct Drive {
     pub vote_failed: bool,
     /// A copy of the devices and the state file, to be restored later.
     pub copy: Option<Box<Drive>>,
+    /// The last whole image of a learner, with its ID. The engine saves blocks one by one; this is a plain copy.
+    pub image: Option<(u64, Vec<u64>)>,
     /// It was restored, and a record below this serial is from the copy.
     pub restored_below: u32,
     /// The last request that was issued before it lost power.
@@ -79,6 +81,7 @@ impl Drive {
             meta: (config.sectors > 0).then(|| MetaDisk::new(bytes)),
             internal: config.internal,
             attached: false,
+            image: None,
             hot: None,
             layout: None,
             failing: Failing::default(),

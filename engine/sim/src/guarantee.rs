@@ -5,6 +5,7 @@
 use crate::drive::Drive;
 use crate::exceptions::Excuse;
 use crate::node::{Reading, Request, RequestKind};
+use crate::owners::Owners;
 use crate::plan::Outage;
 use crate::world::{World, node_id};
 use palisade_core::config::{Fencing, QuorumOption};
@@ -22,7 +23,7 @@ impl World {
                 let fenced = n.net.iter().all(|c| c.fencing == Fencing::ResourceAndStonith);
                 let protected = match n.resource.quorum {
                     QuorumOption::Majority => true,
-                    QuorumOption::Off => fenced && n.sectors > 0 && self.nodes.len() == 2,
+                    QuorumOption::Off => fenced && n.sectors > 0 && self.site_of(0).len() == 2,
                     _ => false,
                 };
                 n.roster && !n.kernel && protected && n.net.iter().all(|c| c.protocol == WireProtocol::C)
@@ -39,6 +40,8 @@ impl World {
     /// From here on the guarantee holds, until an administrator overrides it.
     pub fn begin_guarantee(&mut self) {
         self.rosters = Some(vec![None; self.histories.len()]);
+        let size = |v| self.nodes.iter().map(|node| node.drive(v).size / 512).max().unwrap_or(0);
+        self.owners = self.volumes().map(|v| (v, Owners::new(size(v)))).collect();
     }
 
     pub(crate) fn is_guaranteed(&self) -> bool {
@@ -184,7 +187,7 @@ impl World {
         }
     }
 
-    /// No holder is overwritten. One that gets the space added by a resize stays UpToDate.
+    /// No holder is overwritten. One that gets the space added by a resize stays UpToDate; `owners` checks that one.
     pub(crate) fn check_targets(&mut self, n: usize, s: &State) {
         let overwritten = s
             .pds
@@ -200,7 +203,7 @@ impl World {
     }
 
     /// Whether the records give some nodes that can reach each other a majority and a holder of every volume.
-    pub(crate) fn can_recover_from(&self, outage: Outage) -> bool {
+    pub(crate) fn can_recover_from(&self, outage: Outage, disks_are_intact: bool) -> bool {
         let suffice_without = |n: usize, v: VolumeNr| {
             let mut votes = self.nodes_whose_drive(v, Drive::has_record).without(node_id(n));
             if outage == Outage::Disks(n) && self.nodes[n].drive(v).has_record_in_file() {
@@ -225,7 +228,12 @@ impl World {
             newest.is_some_and(suffices)
                 && (!matches!(outage, Outage::Link(..)) || on_this_side.is_some_and(suffices))
         };
-        outage.nodes().into_iter().any(|n| self.volumes().all(|v| suffice_without(n, v)))
+        let sides = || outage.nodes().into_iter();
+        // Only the loss of a disk may leave the holders of two volumes on different sides of a link.
+        match disks_are_intact {
+            true => self.volumes().all(|v| sides().any(|n| suffice_without(n, v))),
+            false => sides().any(|n| self.volumes().all(|v| suffice_without(n, v))),
+        }
     }
 
     /// Why no node can know that its data is current, although all are connected.

@@ -10,7 +10,7 @@ use palisade_core::Core;
 use palisade_core::config::Fencing;
 use palisade_core::io::{HandlerCall, HandlerId};
 use palisade_core::state::State;
-use palisade_core::types::VolumeNr;
+use palisade_core::types::{NodeId, VolumeNr};
 use palisade_wire::enums::{DiskState, Role};
 use std::collections::BTreeSet;
 
@@ -132,6 +132,7 @@ impl World {
         let peers: Vec<(usize, bool, DiskState)> = s
             .conns
             .keys()
+            .filter(|m| self.site_of(n).has(**m))
             .map(|m| (s.connected(*m), m.idx(), worst(&|v| s.pdsk(*m, v))))
             .map(|(connected, m, disk)| match there(m) {
                 // Now it is noticed.
@@ -159,7 +160,8 @@ impl World {
         let disk = self.core(peer).map(|c| c.state().disk(VOLUME));
         let stonith =
             self.nodes[n].config.net.get(peer).is_some_and(|c| c.fencing == Fencing::ResourceAndStonith);
-        let left_behind = (0..self.nodes.len()).filter(|m| *m == peer || admitted >> m & 1 == 0);
+        let left_behind =
+            self.site_of(n).iter().map(NodeId::idx).filter(|m| *m == peer || admitted >> m & 1 == 0);
         let left_behind: Vec<usize> = left_behind.collect();
         // The guarantee requires a handler that never returns 5: it confirms a dead peer, or refuses without an UpToDate disk.
         let is_guaranteed = self.is_guaranteed();

@@ -45,8 +45,8 @@ pub struct Version {
     /// When it was answered.
     done: u64,
     fate: Fate,
-    /// A flush or forced unit access has covered it.
-    stable: bool,
+    /// When a flush or forced unit access covered it.
+    stable: Option<u64>,
     /// Why it may be missing although it completed.
     excuse: Option<Excuse>,
 }
@@ -63,7 +63,7 @@ const INITIAL: Version = Version {
     issued: 0,
     done: 0,
     fate: Fate::Completed,
-    stable: true,
+    stable: Some(0),
     excuse: None,
 };
 
@@ -121,7 +121,7 @@ impl History {
     /// Records a write of `stamps` from `sector` on.
     pub fn issue(&mut self, request: u64, era: u64, sector: u64, stamps: &[u64], now: u64) {
         let open =
-            Version { era, request, issued: now, done: NEVER, fate: Fate::Open, stable: false, ..INITIAL };
+            Version { era, request, issued: now, done: NEVER, fate: Fate::Open, stable: None, ..INITIAL };
         for (sector, stamp) in (sector..).zip(stamps) {
             self.0.entry(sector).or_insert_with(|| vec![INITIAL]).push(Version { stamp: *stamp, ..open });
         }
@@ -131,6 +131,12 @@ impl History {
     #[must_use]
     pub fn written_since(&self, sector: u64, time: u64) -> bool {
         self.0.get(&sector).and_then(|list| list.last()).is_some_and(|newest| newest.issued >= time)
+    }
+
+    /// Whether a write was open at that time or later.
+    #[must_use]
+    pub fn is_written_after(&self, time: u64) -> bool {
+        self.0.values().filter_map(|list| list.last()).any(|newest| newest.done >= time)
     }
 
     /// The write succeeded. `held` tells whether a running replica has a version: the last one that acknowledged it may
@@ -149,7 +155,7 @@ impl History {
             *v = Version {
                 done: now,
                 fate: Fate::Completed,
-                stable: how.fua,
+                stable: how.fua.then_some(now),
                 reached: how.reached,
                 excuse,
                 ..*v
@@ -174,14 +180,14 @@ impl History {
     /// of the Primary, if it has been without an UpToDate disk.
     pub fn flushed(
         &mut self,
-        issued: u64,
+        (issued, now): (u64, u64),
         successors: &[u64],
         without_disk: Option<u64>,
         vouches: impl Fn(u64, &Version) -> bool,
     ) {
         let covers = |v: &Version| v.is_unflushed() && v.done <= issued && !successors.contains(&v.era);
         for (sector, v) in self.versions().filter(|(_, v)| covers(v)) {
-            v.stable = true;
+            v.stable = Some(now);
             v.flushed_by_diskless_successor = without_disk.is_some_and(|era| era > v.era);
             if v.excuse == Some(Excuse::UnflushedWrite) && vouches(sector, v) {
                 (v.excuse, v.flushed_after_loss) = (None, without_disk.is_some());
@@ -279,7 +285,32 @@ impl History {
     pub fn first_unstable(&self, disk: &[u64], now: u64) -> Option<Stale> {
         self.0.iter().find_map(|(sector, list)| {
             match Self::judge(list, *sector, *disk.get(*sector as usize)?, now + 1, now + 1) {
-                Verdict::Wrong(stale) if stale.missing.iter().any(|v| v.stable) => Some(stale),
+                Verdict::Wrong(stale) if stale.missing.iter().any(|v| v.stable.is_some()) => Some(stale),
+                _ => None,
+            }
+        })
+    }
+
+    /// The first sector that makes a disk other than a power failure could have left it: it lacks a write that was flushed before
+    /// another one was issued, and has that other one.
+    #[must_use]
+    pub fn first_gap(&self, disk: &[u64]) -> Option<Stale> {
+        let contents =
+            || self.0.iter().filter_map(|(sector, list)| Some((*sector, list, *disk.get(*sector as usize)?)));
+        let found =
+            contents().filter_map(|(_, list, stamp)| list.iter().rfind(|v| v.stamp == stamp && stamp != 0));
+        let newest = found.max_by_key(|v| v.issued)?;
+        // A Primary that was replaced still issues writes, which never complete.
+        let precedes = |v: &Version| {
+            v.stable.is_some_and(|at| at < newest.issued)
+                && (v.era == newest.era || newest.fate == Fate::Completed)
+        };
+        contents().find_map(|(sector, list, stamp)| {
+            match Self::judge(list, sector, stamp, newest.issued, NEVER) {
+                Verdict::Wrong(stale) if stale.missing.iter().any(precedes) => Some(Stale {
+                    text: format!("{}, beside {}", stale.text, show_stamp(newest.stamp)),
+                    ..stale
+                }),
                 _ => None,
             }
         })
@@ -300,7 +331,7 @@ impl Version {
     }
 
     fn is_unflushed(&self) -> bool {
-        self.fate == Fate::Completed && !self.stable
+        self.fate == Fate::Completed && self.stable.is_none()
     }
 }
 
@@ -310,10 +341,16 @@ pub fn stamp(request: u64, sector: u64) -> u64 {
     (request << 24) | (sector & 0xff_ffff)
 }
 
+/// The number of the write that has this stamp.
+#[must_use]
+pub fn request_of(stamp: u64) -> u64 {
+    stamp >> 24
+}
+
 /// A stamp for people: the number of the write.
 #[must_use]
 pub fn show_stamp(stamp: u64) -> String {
-    if stamp == 0 { "zeroes".into() } else { format!("w{}@{}", stamp >> 24, stamp & 0xff_ffff) }
+    if stamp == 0 { "zeroes".into() } else { format!("w{}@{}", request_of(stamp), stamp & 0xff_ffff) }
 }
 
 #[cfg(test)]
@@ -361,9 +398,22 @@ mod tests {
     }
 
     #[test]
+    fn only_a_flush_orders_the_writes_in_an_image() {
+        for is_flushed in [false, true] {
+            let mut h = written();
+            if is_flushed {
+                h.flushed((21, 22), &[], None, |_, _| true);
+            }
+            h.issue(2, 1, 1, &[22], 30);
+            let gaps = [[0, 0], [11, 0], [11, 22], [0, 22]].map(|disk| h.first_gap(&disk).is_some());
+            assert_eq!(gaps, [false, false, false, is_flushed]);
+        }
+    }
+
+    #[test]
     fn a_flushed_write_has_no_excuse() {
         let mut h = written();
-        h.flushed(21, &[], None, |_, _| true);
+        h.flushed((21, 22), &[], None, |_, _| true);
         h.cache_lost(|_, _| false);
         assert!(matches!(h.check(0, 0, 50, 51), Verdict::Wrong(_)));
     }
@@ -372,7 +422,7 @@ mod tests {
     fn a_flush_covers_the_writes_of_a_predecessor_but_not_of_a_successor() {
         for (successors, covered) in [([2], true), ([1], false)] {
             let mut h = written();
-            h.flushed(21, &successors, None, |_, _| true);
+            h.flushed((21, 22), &successors, None, |_, _| true);
             assert_eq!(h.first_unstable(&[0], 50).is_some(), covered);
         }
     }
@@ -381,7 +431,7 @@ mod tests {
     fn a_flush_covers_a_write_that_was_lost_before_it() {
         let mut h = written();
         h.cache_lost(|_, _| false);
-        h.flushed(30, &[], Some(1), |_, _| true);
+        h.flushed((30, 31), &[], Some(1), |_, _| true);
         assert!(matches!(h.check(0, 0, 50, 51), Verdict::Wrong(s) if s.missing[0].flushed_after_loss));
     }
 }

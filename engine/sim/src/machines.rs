@@ -44,7 +44,7 @@ impl World {
             if self.nodes[n].config.unconfigured.contains(&m) {
                 continue;
             }
-            let spec = self.nodes[n].peer_spec(node_id(m), m, self.name(m), self.nodes[m].diskful());
+            let spec = self.nodes[n].peer_spec(node_id(m), &self.nodes[m]);
             self.command(n, Command::NewPeer(spec));
             for vnr in self.volumes() {
                 let opts = self.nodes[n].config.peer_device.clone();

@@ -24,9 +24,9 @@ const NEEDLESS_PERCENT: u64 = 1;
 /// Time for making one failing seed smaller.
 const MINIMISE: Duration = Duration::from_secs(10);
 
-const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster|--lifecycle] [--offer-roster] [--scrub] [--races] [--faults=MOST] [--all]
-       palisade-sim replay SEED [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster|--lifecycle] [--offer-roster] [--scrub] [--races] [--faults=MOST] [--trace] [--minimised] [--write=FILE]
-                      --races: add faults right after log lines; for --clusters, --roster and --lifecycle
+const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster|--lifecycle|--sites] [--offer-roster] [--scrub] [--races] [--faults=MOST] [--all]
+       palisade-sim replay SEED [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster|--lifecycle|--sites] [--offer-roster] [--scrub] [--races] [--faults=MOST] [--trace] [--minimised] [--write=FILE]
+                      --races: add faults right after log lines; for --clusters, --roster, --lifecycle and --sites
        palisade-sim search FAULTS [PART/PARTS] [--late] [--all]
                       every fault at every moment of small worlds, so many after each other; --late: one is a late packet
        palisade-sim search WORLD NUMBER... [--trace]                                    one of these combinations

@@ -6,6 +6,7 @@ use crate::world::{MS, US, What, World, end_of, node_id, pair};
 use anyhow::{Context, Result, bail};
 use bytes::{Bytes, BytesMut};
 use palisade_core::io::{CodecCtx, Input, LinkError};
+use palisade_core::types::VolumeNr;
 use palisade_wire::{Packet, Stream};
 
 impl World {
@@ -87,6 +88,7 @@ impl World {
             self.fail(format!("{}: {packet:?} cannot be encoded: {e}", self.name(n)));
             return;
         }
+        self.check_packet(n, VolumeNr(volume.unwrap_or(0)), packet, &bulk);
         self.sent.insert((self.now, n, peer));
         self.post(key, end, Parcel::Packet(Wired { stream, head: head.freeze(), bulk }));
         if merges && let Some(s) = self.links.get_mut(&key).and_then(|l| l.session.as_mut()) {

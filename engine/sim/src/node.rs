@@ -2,12 +2,12 @@
 
 use crate::bypass::{Bypass, Grants};
 use crate::drive::Drive;
-use palisade_core::config::{CoreConfig, DiskConfig, NetConfig, PeerDeviceConfig, ResourceConfig};
+use palisade_core::config::{CoreConfig, DiskConfig, Fencing, NetConfig, PeerDeviceConfig, ResourceConfig};
 use palisade_core::io::PeerSpec;
 use palisade_core::types::{NodeId, NodeMask, VolumeNr};
 use palisade_core::{AdminError, Core, RuleSet};
 use palisade_wire::Features;
-use palisade_wire::enums::DiskState;
+use palisade_wire::enums::{DiskState, WireProtocol};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first volume. Only the family of clusters has more.
@@ -30,6 +30,8 @@ pub struct NodeConfig {
     pub resource: ResourceConfig,
     /// Network options towards each node (its own place is unused).
     pub net: Vec<NetConfig>,
+    /// Nodes of different sites are connected with protocol A, whatever `net` says.
+    pub site: u8,
     /// Disk options.
     pub disk: DiskConfig,
     /// Options of the resync controller.
@@ -63,6 +65,16 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
+    /// The network options towards node `n`, which is at that site.
+    #[must_use]
+    pub fn net_to(&self, n: usize, site: u8) -> NetConfig {
+        let mut net = self.net[n].clone();
+        if site != self.site {
+            (net.protocol, net.fencing, net.two_primaries) = (WireProtocol::A, Fencing::DontCare, false);
+        }
+        net
+    }
+
     /// Defaults for one of `nodes` nodes.
     #[must_use]
     pub fn new(name: &str, nodes: usize, sectors: u64) -> Self {
@@ -70,6 +82,7 @@ impl NodeConfig {
             name: name.into(),
             resource: ResourceConfig::default(),
             net: vec![NetConfig::default(); nodes],
+            site: 0,
             disk: DiskConfig::default(),
             peer_device: PeerDeviceConfig::default(),
             volumes: 1,
@@ -325,9 +338,14 @@ impl Node {
         self.drives.iter().try_for_each(|drive| drive.create_md(self.config.max_peers))
     }
 
-    /// The peer object for node `n`.
+    /// The peer object for another node.
     #[must_use]
-    pub fn peer_spec(&self, id: NodeId, n: usize, name: &str, diskful: bool) -> PeerSpec {
-        PeerSpec { id, name: name.into(), net: self.config.net[n].clone(), diskful }
+    pub fn peer_spec(&self, id: NodeId, peer: &Self) -> PeerSpec {
+        PeerSpec {
+            id,
+            name: peer.config.name.clone(),
+            net: self.config.net_to(id.idx(), peer.config.site),
+            diskful: peer.diskful(),
+        }
     }
 }

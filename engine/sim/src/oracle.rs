@@ -99,7 +99,9 @@ impl World {
         if fua {
             self.check_holders(v);
         }
-        if excuse.is_none() && !self.migrates() {
+        if self.migrates() {
+            self.check_one_owner(n, v, id);
+        } else if excuse.is_none() {
             self.check_one_writer(n, req);
         }
     }
@@ -120,7 +122,7 @@ impl World {
         let began = self.first_answers.get(&req.era).filter(|_| self.is_guaranteed());
         let successors = self.first_answers.iter().filter(|(_, at)| began.is_some_and(|began| *at > began));
         self.histories[usize::from(req.vnr.0)].flushed(
-            req.issued,
+            (req.issued, self.now),
             &successors.map(|(era, _)| *era).collect::<Vec<_>>(),
             node.served_without_disk.then_some(req.era),
             vouches,

@@ -4,6 +4,7 @@
 
 mod clusters;
 mod lifecycle;
+mod sites;
 
 use crate::node::NodeConfig;
 use crate::rng::Rng;
@@ -253,11 +254,13 @@ pub enum Family {
     Roster,
     /// The same with live migrations, growth, `outdate` and `invalidate`.
     Lifecycle,
+    /// The same with asynchronous replicas at a second site.
+    Sites,
 }
 
 impl Family {
     /// All there are.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Faults,
         Self::Fencing,
         Self::Resize,
@@ -267,6 +270,7 @@ impl Family {
         Self::Clusters,
         Self::Roster,
         Self::Lifecycle,
+        Self::Sites,
     ];
 
     /// The plan of a seed.
@@ -282,6 +286,7 @@ impl Family {
             Self::Clusters => Plan::clusters(seed),
             Self::Roster => Plan::roster(seed),
             Self::Lifecycle => Plan::lifecycle(seed),
+            Self::Sites => Plan::sites(seed),
         }
     }
 
@@ -298,6 +303,7 @@ impl Family {
             Self::Clusters => " --clusters",
             Self::Roster => " --roster",
             Self::Lifecycle => " --lifecycle",
+            Self::Sites => " --sites",
         }
     }
 }
@@ -325,7 +331,7 @@ pub struct Plan {
     pub steps: Vec<Step>,
 }
 
-const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 /// Sets the chance of the fencing family apart.
 const FENCING: u64 = 0x66_656e_6365;
 /// The same for verifies: the rest of a plan does not depend on them.

@@ -295,8 +295,11 @@ impl Run<'_> {
         // Engines settle among themselves what differs. A kernel leaves bits alone, and is helped after seconds.
         let kernel = self.w.nodes.iter().any(|n| n.config.kernel);
         let limit = if kernel { SETUP_NS } else { FIRST_SYNC_NS };
-        self.until(limit, "the new disks do not become UpToDate", World::all_up_to_date);
-        if self.w.allows_roster() {
+        let is_guaranteed = self.w.allows_roster();
+        if !is_guaranteed || self.plan.skip_initial_sync {
+            self.until(limit, "the new disks do not become UpToDate", World::all_up_to_date);
+        }
+        if is_guaranteed {
             self.until(FOUNDING_NS, "no roster is founded", World::all_have_rosters);
             self.w.begin_guarantee();
         }
@@ -655,6 +658,10 @@ impl Run<'_> {
     fn finale(&mut self) {
         if self.w.primaries().is_empty() {
             let n = (self.plan.seed % self.count() as u64) as usize;
+            // Only a replica can bring the roster to its site.
+            let can_lead =
+                |m: &usize| self.w.nodes[*m].diskful() || !self.w.volumes().any(|v| self.w.is_learner(*m, v));
+            let n = (n..self.count()).find(can_lead).unwrap_or(n);
             let c = self.w.command(n, Command::Promote { force: false });
             self.until(60 * SECOND, "the last promotion is not answered", World::all_answered);
             if let Some(Err(e)) = self.w.nodes[n].answers.get(&c) {

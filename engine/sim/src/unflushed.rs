@@ -13,15 +13,20 @@ impl World {
     /// A running replica is gone, with its machine or its disk. Only a flush makes a write outlive all who have it.
     pub(crate) fn lost_a_copy(&mut self, left_behind: NodeMask) {
         let (quorum, guaranteed) = (self.has_quorum_option(), self.is_guaranteed());
-        let nodes = &self.nodes;
-        for (v, history) in (0..).map(VolumeNr).zip(&mut self.histories) {
-            let current = |m: usize| nodes[m].disk(v) == DiskState::UpToDate && !left_behind.has(node_id(m));
+        for v in self.volumes() {
+            let learners: NodeMask =
+                (0..self.nodes.len()).filter(|m| self.is_learner(*m, v)).map(node_id).collect();
+            let (nodes, history) = (&self.nodes, &mut self.histories[usize::from(v.0)]);
+            let current = |m: usize| {
+                nodes[m].disk(v) == DiskState::UpToDate && !left_behind.or(learners).has(node_id(m))
+            };
             // With quorum, the nodes that lost power may form a majority with stale ones before the last replica that has
             // everything joins them. A node that sees a Primary does not help them.
             let sees_primary = |s: &State| s.primary_peers().iter().any(|p| nodes[p.idx()].core.is_some());
             let guards =
                 |m: &usize| current(*m) || nodes[*m].core.as_ref().is_some_and(|c| sees_primary(c.state()));
-            let enough = !quorum || (0..nodes.len()).filter(guards).count() * 2 > nodes.len();
+            let voters = (0..nodes.len()).filter(|m| !learners.has(node_id(*m)));
+            let enough = !quorum || voters.clone().filter(guards).count() * 2 > voters.count();
             // Zeroes have no number: a replica may have them from before.
             history.cache_lost(|sector, stamp| {
                 let has =

@@ -166,6 +166,7 @@ pub struct World {
     pub scrubs: crate::scrub::Scrubs,
     /// While the guarantee holds: the newest roster of each volume so far.
     pub(crate) rosters: Option<Vec<Option<palisade_core::Roster>>>,
+    pub(crate) owners: BTreeMap<VolumeNr, crate::owners::Owners>,
     /// The rules that had a say, and those of them that had one while the guarantee held.
     pub(crate) asked: RuleSet,
     pub(crate) asked_under_roster: RuleSet,
@@ -237,6 +238,7 @@ impl World {
             whole_disk: None,
             scrubs: crate::scrub::Scrubs::default(),
             rosters: None,
+            owners: BTreeMap::new(),
             asked: RuleSet::empty(),
             asked_under_roster: RuleSet::empty(),
             damaged: false,
@@ -548,6 +550,7 @@ impl World {
                 }
             }
             Output::RunHandler { id, call } => self.run_handler(n, id, &call),
+            Output::Image { id, vnr, task } => self.run_image_task(n, id, vnr, task),
             Output::Event(_) => {}
             Output::Scrub { event, .. } => self.scrubbed(n, &event),
             Output::States(states) => {
@@ -555,6 +558,7 @@ impl World {
                 self.note_states(n, &states);
                 self.note_disks_leaving(n, &states);
                 self.check_targets(n, &states);
+                self.check_image(n);
             }
             Output::Log { scope, text, .. } => {
                 self.logged(n, &text);

@@ -46,9 +46,15 @@ struct Machine {
     scrub: bool,
     #[serde(default, skip_serializing_if = "Bypass::is_never")]
     bypass: Bypass,
+    #[serde(default, skip_serializing_if = "is_first")]
+    site: u8,
     /// Options that not all nodes have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     options: Vec<String>,
+}
+
+fn is_first(site: &u8) -> bool {
+    *site == 0
 }
 
 fn one() -> u16 {
@@ -120,13 +126,18 @@ impl Machine {
             roster,
             scrub: node.scrub,
             bypass: node.bypass,
+            site: node.site,
             options,
         }
     }
 
     fn config(self, nodes: usize, common: &[String]) -> Result<NodeConfig> {
         let Self { volumes, sectors, max_peers, internal, kernel, kernel_18, roster, scrub, .. } = self;
-        let new = NodeConfig { bypass: self.bypass, ..NodeConfig::new(&self.name, nodes, sectors) };
+        let new = NodeConfig {
+            bypass: self.bypass,
+            site: self.site,
+            ..NodeConfig::new(&self.name, nodes, sectors)
+        };
         let mut node = NodeConfig { volumes, max_peers, internal, kernel, kernel_18, roster, scrub, ..new };
         for option in common.iter().chain(&self.options) {
             let (key, value) = option.split_once(' ').with_context(|| format!("'{option}' has no value"))?;

@@ -330,6 +330,7 @@ impl Voter {
             | Output::DeviceSize { .. }
             | Output::FrontEnd { .. }
             | Output::Scrub { .. }
+            | Output::Image { .. }
             | Output::States(_)
             | Output::Event(_) => {}
         }

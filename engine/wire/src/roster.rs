@@ -69,6 +69,12 @@ bitflags! {
         const HOSTS = 1 << 20;
         /// The node is Primary and leads, and knows of no Primary that has led since its promotion.
         const IN_OFFICE = 1 << 21;
+        /// The node's site survives the loss of a node without the votes of other sites.
+        const VIABLE = 1 << 22;
+        /// The node is being promoted, and asks the other sites to hand over.
+        const APPLIES = 1 << 23;
+        /// The node has peers at other sites, and its stored metadata says that its disk is Inconsistent.
+        const INCONSISTENT = 1 << 24;
     }
 }
 
@@ -105,7 +111,7 @@ layout! {
         term: Term,
         /// The roster to record.
         roster: Option<Roster>,
-        /// The holders that are equal.
+        /// The holders that are equal, and the learners that follow them.
         current: NodeMask,
         /// To a target, the one node that it resyncs from. To a source, itself.
         source: NodeMask,
@@ -169,7 +175,7 @@ layout! {
 layout! {
     /// What follows an order or a report if [`ConnFlags::ROSTER_ANNEX`] was agreed.
     #[derive(Default)]
-    RosterAnnex: 272 bytes, pad 0, check any;
+    RosterAnnex: 288 bytes, pad 0, check any;
     {
         /// What the roster descends from.
         ancestry: Option<Ancestry>,
@@ -180,6 +186,12 @@ layout! {
         /// From a source to a target that no owner directs: it has no marks for the target, and no write in progress. The
         /// number changes with every write. Else 0.
         idle: u64,
+        /// In a report: the nodes of the sender's site.
+        site: NodeMask,
+        /// In an order: the age of the oldest write that is on its way to a learner.
+        backlog_seconds: u32,
+        /// In an order to a learner: how much it lacks.
+        backlog_bytes: u64,
     }
 }
 

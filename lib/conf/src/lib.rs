@@ -23,6 +23,7 @@ pub mod model;
 pub mod options;
 mod parse;
 mod proxies;
+mod sites;
 pub mod source;
 pub mod text;
 pub mod view;

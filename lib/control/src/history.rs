@@ -8,7 +8,9 @@ use std::path::Path;
 use palisade_os::file;
 use serde::{Deserialize, Serialize};
 
-use crate::{ConnectionState, ConnectionStatus, DiskState, ReplicationState, ResourceStatus, Role};
+use crate::{
+    ConnectionState, ConnectionStatus, DiskState, LagStatus, ReplicationState, ResourceStatus, Role,
+};
 
 /// How many times as Primary are remembered.
 const TERMS_MAX: usize = 16;
@@ -28,6 +30,9 @@ pub struct History {
     pub peers: BTreeMap<i32, PeerHistory>,
     /// When this node was Primary, the oldest first.
     pub primary: Vec<Term>,
+    /// What was last known of the asynchronous replicas, by volume and node id.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lags: BTreeMap<u16, BTreeMap<i32, LagStatus>>,
 }
 
 /// What is remembered of a peer.
@@ -168,6 +173,29 @@ impl History {
             }
         }
         urgency
+    }
+
+    /// Remembers the lags of this moment.
+    pub fn note_lags(&mut self, status: &ResourceStatus) {
+        for (volume, roster) in &status.obstacles.rosters {
+            let known = self.lags.entry(*volume).or_default();
+            known.retain(|node, _| !roster.holders.contains(node));
+            known.extend(roster.lags.iter().map(|lag| (lag.node, *lag)));
+        }
+    }
+
+    /// Fills in what only the past can tell: since when a replica has lacked writes.
+    pub fn complete_lags(&self, status: &mut ResourceStatus, now: u64) {
+        for (volume, roster) in &mut status.obstacles.rosters {
+            for lag in &mut roster.lags {
+                let Some(known) = self.lags.get(volume).and_then(|known| known.get(&lag.node)) else {
+                    continue;
+                };
+                lag.bytes = lag.bytes.or(known.bytes);
+                lag.complete_at = lag.complete_at.or(known.complete_at);
+                lag.seconds = lag.seconds.or(lag.complete_at.map(|at| now.saturating_sub(at)));
+            }
+        }
     }
 
     /// Notes the connections that have just failed. Their states do not last until [`Self::pass`].

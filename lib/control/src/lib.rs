@@ -65,7 +65,8 @@ pub use scrub::{SCRUB_CHUNK, ScrubAction, ScrubPass, ScrubProgress, ScrubRepairs
 pub use settings::{Engine, ResourceSettings, Settings, SettingsError};
 pub use state::{ConnectionState, DiskState, ReplicationState, Role, UnknownState, WriteOrdering};
 pub use status::{
-    ConnectionStatus, DeviceStatistics, DeviceStatus, Guarantee, Obstacles, PathStatus, PeerDeviceStatus,
-    ResourceStatus, ResyncSuspended, RosterRecord, RosterStatus, SyncDetails, VerifyDetails,
+    ConnectionStatus, DeviceStatistics, DeviceStatus, Guarantee, LagStatus, Obstacles, PathStatus,
+    PeerDeviceStatus, ResourceStatus, ResyncSuspended, RosterRecord, RosterStatus, SyncDetails, UndoStatus,
+    VerifyDetails,
 };
 pub use view::{CheckpointStatus, NewView, ViewList, ViewStatus, ViewVolume};

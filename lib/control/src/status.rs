@@ -82,6 +82,33 @@ pub struct Obstacles {
     pub unrelated: Vec<i32>,
     /// Node ids of the peers that this node is waiting to connect to with `--discard-my-data`.
     pub discard_pending: Vec<i32>,
+    /// By volume, while a resync overwrites this asynchronous replica.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub undo: BTreeMap<u16, UndoStatus>,
+}
+
+/// The undo log of a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct UndoStatus {
+    /// The disk can return to what it was before the resync.
+    pub has_image: bool,
+    /// Why the log cannot be written or read.
+    pub failure: Option<String>,
+}
+
+/// How far an asynchronous replica is behind. `None` is unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct LagStatus {
+    /// Its node id.
+    pub node: i32,
+    /// What it lacks, or was last known to.
+    pub bytes: Option<u64>,
+    /// The age of its crash-consistent image.
+    pub seconds: Option<u64>,
+    /// That image has all writes up to this time, in seconds since 1970.
+    pub complete_at: Option<u64>,
 }
 
 /// What a volume's roster says of the nodes. The numbers are node ids, this node's included.
@@ -113,6 +140,9 @@ pub struct RosterStatus {
     pub needs_fence: bool,
     /// The roster that this node has on stable storage, if it votes.
     pub record: Option<RosterRecord>,
+    /// The asynchronous replicas.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lags: Vec<LagStatus>,
 }
 
 /// A [`Roster`] in a form that can be serialised.
@@ -555,6 +585,17 @@ fn objects<'a>(
 }
 
 impl ResourceStatus {
+    /// The asynchronous replicas of all volumes.
+    pub fn lags(&self) -> impl Iterator<Item = &LagStatus> {
+        self.obstacles.rosters.values().flat_map(|roster| &roster.lags)
+    }
+
+    /// Whether this node is one of them. It may lack writes even if it is UpToDate.
+    #[must_use]
+    pub fn is_asynchronous(&self) -> bool {
+        self.lags().any(|lag| lag.node == self.node_id)
+    }
+
     /// A resource without volumes or peers, whose I/O is not suspended.
     #[must_use]
     pub fn new(name: String, node_id: i32, role: Role) -> Self {

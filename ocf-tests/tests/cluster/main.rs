@@ -23,6 +23,7 @@ mod outdating;
 mod paths;
 mod problems;
 mod proxmox;
+mod second_site;
 mod servers;
 mod services;
 mod shrink;

@@ -228,6 +228,29 @@ fn devices(metrics: &mut Metrics, all: &[ResourceStatus], since: &Since, now: In
         (sorted(device_labels(r, d)), since.lasts(&(r.name.clone(), Some(d.volume), None), now).as_secs_f64())
     });
     metrics.add(Kind::Gauge, "palisade_device_state_seconds", "Seconds in the current disk state.", lasts);
+    let lags = |value: fn(&palisade_control::LagStatus) -> Option<u64>| {
+        all_devices(all).flat_map(move |(r, d)| {
+            let lags = r.obstacles.rosters.get(&d.volume).into_iter().flat_map(|roster| &roster.lags);
+            lags.filter_map(move |lag| {
+                let mut labels = device_labels(r, d);
+                labels.push(("replica_node_id", lag.node.to_string()));
+                Some((sorted(labels), value(lag)? as f64))
+            })
+        })
+    };
+    let (seconds, bytes) = (lags(|lag| lag.seconds), lags(|lag| lag.bytes));
+    metrics.add(
+        Kind::Gauge,
+        "palisade_replica_lag_seconds",
+        "Age of an asynchronous replica's consistent image.",
+        seconds,
+    );
+    metrics.add(
+        Kind::Gauge,
+        "palisade_replica_lag_bytes",
+        "Bytes that an asynchronous replica lacks.",
+        bytes,
+    );
 }
 
 /// What programs wait for. Divide the seconds by the number for the latency.

@@ -7,6 +7,7 @@ mod display;
 mod resource;
 mod roster;
 mod scrub;
+mod site;
 #[cfg(test)]
 mod tests;
 
@@ -74,7 +75,7 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
         diagnosis.pending_discard(),
     ];
     let mut found: Vec<Problem> = causes.into_iter().flatten().collect();
-    let blocked = diagnosis.blocked_by_roster();
+    let blocked = diagnosis.blocked_at_site().map_or_else(|| diagnosis.blocked_by_roster(), |one| vec![one]);
     if blocked.is_empty() {
         found.extend(diagnosis.cut_off());
         found.extend(diagnosis.newer_data());

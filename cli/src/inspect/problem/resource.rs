@@ -39,6 +39,18 @@ impl Diagnosis<'_> {
             let remedy = format!("palisade split-brain resolve {name} --keep {}", first.name);
             return Some(problem(Level::Bad, &about, &short, text, vec![remedy]));
         }
+        // This node may be the one that was restored, or that was down while its side was given up.
+        if self.forked_roster().is_some() {
+            let text = format!(
+                "Split brain: this node and {} have diverged. Merge their changes, or choose the side to keep.",
+                names(&split)
+            );
+            let remedy = vec![
+                format!("palisade split-brain show {name}"),
+                format!("palisade split-brain resolve {name} --keep NODE   # saves a copy of the other side"),
+            ];
+            return Some(problem(Level::Bad, &about, &short, text, remedy));
+        }
         let text = format!(
             "Split brain: this node and {} have diverged. Unless they can be merged, the changes on one side must \
              be discarded. The commands below keep this node's data. Run 'palisade split-brain show {name}' to see \

@@ -53,9 +53,9 @@ impl<'r> Diagnosis<'r> {
         let volume = self.with_rosters().find(|v| !v.away(&v.roster.diverged).is_empty())?;
         let peers = volume.away(&volume.roster.diverged);
         let text = format!(
-            "This node does not connect to {}, because each side has had a Primary without the other. A node was \
-             restored from an older copy and promoted while it could not reach its peers, or two nodes have fenced \
-             each other. Neither side's data has been overwritten.",
+            "This node does not connect to {}, because each side has had a Primary without the other. An \
+             asynchronous replica was promoted by force, a node was restored from an older copy and promoted alone, or \
+             two nodes have fenced each other. Neither side's data has been overwritten.",
             names(&peers)
         );
         let remedy =
@@ -240,7 +240,10 @@ impl<'r> Volume<'_, 'r> {
     }
 
     fn needs_fence(&self) -> Option<Problem> {
-        let peer = self.diagnosis.0.connections.first()?;
+        let peer = *self
+            .diagnosis
+            .peers(|peer| self.roster.lags.iter().all(|lag| lag.node != peer.peer_node_id))
+            .first()?;
         if !self.roster.needs_fence {
             return None;
         }

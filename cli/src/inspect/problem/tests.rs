@@ -545,3 +545,15 @@ fn an_inconsistent_side_of_a_split_brain_is_not_the_one_to_keep() {
     assert_eq!(found[0].remedy, ["palisade split-brain resolve r0 --keep bob"]);
     assert!(!format!("{found:?}").contains("discard-my-data"), "{found:?}");
 }
+
+#[test]
+fn no_side_of_a_fork_is_offered_for_discarding() {
+    let found = told(|r| {
+        let diverged = vec![r.connections[0].peer_node_id];
+        r.obstacles.rosters.insert(0, palisade_control::RosterStatus { diverged, ..Default::default() });
+        r.connections[0].connection_state = ConnectionState::StandAlone;
+        r.connections[0].split_brain = true;
+    });
+    assert_eq!(found[0].remedy[0], "palisade split-brain show r0");
+    assert!(!format!("{found:?}").contains("discard-my-data"), "{found:?}");
+}

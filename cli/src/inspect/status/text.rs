@@ -20,6 +20,7 @@ use crate::output::table;
 /// With these, three nodes fit on one screen.
 const VOLUMES_MAX: usize = 12;
 const BACKUPS_MAX: usize = 4;
+const LAGS_MAX: usize = 4;
 const NOTES_MAX: usize = 8;
 
 pub fn of(status: &Status, all: bool) -> String {
@@ -31,6 +32,7 @@ pub fn of(status: &Status, all: bool) -> String {
     if !status.volumes.is_empty() {
         parts.push(volumes(&status.volumes, if all { usize::MAX } else { VOLUMES_MAX }));
     }
+    parts.extend(lags(&status.volumes, if all { usize::MAX } else { LAGS_MAX }));
     parts.extend(backups(&status.volumes, if all { usize::MAX } else { BACKUPS_MAX }));
     let notes = notes(status);
     let shown = if all { notes.len() } else { NOTES_MAX };
@@ -120,6 +122,25 @@ pub(super) fn volumes(volumes: &[Volume], limit: usize) -> String {
 
 fn without_last<T>([cells @ .., _]: [T; 8]) -> [T; 7] {
     cells
+}
+
+/// The asynchronous replicas, the most delayed first.
+fn lags(volumes: &[Volume], limit: usize) -> Option<String> {
+    let members = volumes.iter().flat_map(|volume| volume.members.iter().map(move |member| (volume, member)));
+    let mut lags: Vec<_> =
+        members.filter_map(|(volume, member)| Some((&volume.name, member, member.lag?))).collect();
+    lags.sort_by_key(|(.., lag)| std::cmp::Reverse(lag.seconds.unwrap_or(u64::MAX)));
+    let rows = lags.iter().take(limit).map(|(name, member, lag)| {
+        let seconds = lag.seconds.map(|seconds| human::duration(Duration::from_secs(seconds)));
+        let [seconds, bytes] =
+            [seconds, lag.bytes.map(human::size)].map(|cell| cell.unwrap_or("unknown".to_owned()));
+        [(*name).clone(), member.node.clone(), member.disk.clone(), seconds, bytes]
+    });
+    let mut text = table(["ASYNC REPLICA OF", "NODE", "DISK", "LAG", "MISSING"], rows);
+    if lags.len() > limit {
+        text += &format!("… and {} more; see 'palisade status --all'\n", lags.len() - limit);
+    }
+    (!lags.is_empty()).then_some(text)
 }
 
 /// The oldest first.

@@ -5,7 +5,7 @@ use std::fmt;
 
 use palisade_control::render::{done_of_all, ms_left};
 use palisade_control::{
-    ConnectionState, ConnectionStatus, DiskState, ReplicationState, ResourceStatus, Role,
+    ConnectionState, ConnectionStatus, DiskState, LagStatus, ReplicationState, ResourceStatus, Role,
 };
 use palisade_roster::{NodeId, NodeMask, Roster};
 use serde::Serialize;
@@ -29,7 +29,7 @@ pub struct Volume {
     pub size: Option<u64>,
     /// The nodes that are Primary.
     pub in_use_on: Vec<String>,
-    /// How many replicas it is configured to have.
+    /// How many replicas it is configured to have, apart from asynchronous ones.
     pub copies: usize,
     /// How many of them are reachable and have every write.
     pub current_copies: usize,
@@ -81,6 +81,9 @@ pub struct Member {
     /// In DRBD's words, or `Down`.
     pub disk: String,
     pub current: bool,
+    /// Only for an asynchronous replica, which never counts as current.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag: Option<LagStatus>,
 }
 
 #[derive(Debug, Serialize)]
@@ -166,6 +169,12 @@ impl<'r> Evidence<'r> {
         from.id == to.id || self.is_linked(from, to) == Some(true)
     }
 
+    /// The worst lag among the volumes of `host`, as `from` knows it.
+    fn lag(&self, from: &Host, host: &Host) -> Option<LagStatus> {
+        let lags = self.state(&from.name)?.lags().filter(|lag| i64::from(lag.node) == i64::from(host.id));
+        lags.max_by_key(|lag| (lag.seconds.is_none(), lag.seconds, lag.bytes)).copied()
+    }
+
     /// Whether a node has every write to a volume, by its own word and by that of `leader`.
     fn has_copy(&self, leader: &Host, host: &Host, volume: u16) -> bool {
         let is_equal = |one: &palisade_control::PeerDeviceStatus| {
@@ -190,6 +199,7 @@ impl<'r> Evidence<'r> {
                 .any(|device| device.volume == volume && device.disk_state == DiskState::UpToDate)
         };
         host.has_disk
+            && self.lag(leader, host).is_none()
             && self.reaches(leader, host)
             && is_vouched_for
             && self.state(&host.name).is_none_or(says_so)
@@ -229,7 +239,13 @@ impl<'r> Evidence<'r> {
             // Without quorum, two disconnected copies are both UpToDate. The newer one has writes to send.
             let mut peers = state.connections.iter().flat_map(|peer| &peer.peer_devices);
             let is_ahead = peers.any(|device| device.out_of_sync > 0);
-            (state.role == Role::Primary, self.current_copies(host), is_ahead, host.has_disk)
+            (
+                state.role == Role::Primary,
+                !state.is_asynchronous(),
+                self.current_copies(host),
+                is_ahead,
+                host.has_disk,
+            )
         };
         candidates.max_by_key(rank).map(|(host, _)| host)
     }
@@ -308,6 +324,7 @@ impl<'r> Evidence<'r> {
             has_disk: host.has_disk,
             disk: disk.map_or_else(|| unknown.to_owned(), |disk| disk.to_string()),
             current: leader.is_some_and(|leader| self.is_current(leader, host)),
+            lag: self.lag(leader.unwrap_or(host), host),
         }
     }
 
@@ -410,7 +427,10 @@ impl Volume {
         let evidence = Evidence { reports, answered, hosts: hosts.into_values().collect() };
         let (leader, links) = (evidence.leader(), evidence.links());
         let current = leader.map(|leader| evidence.current(leader)).unwrap_or_default();
-        let copies = evidence.hosts.iter().filter(|host| host.has_disk).count();
+        let members: Vec<Member> = evidence.hosts.iter().map(|host| evidence.member(host, leader)).collect();
+        let copies = members.iter().filter(|member| member.has_disk && member.lag.is_none()).count();
+        let trails =
+            members.iter().any(|member| member.lag.is_some() && member.disk != DiskState::UpToDate.as_str());
         let primaries: Vec<&Host> =
             evidence.hosts.iter().copied().filter(|host| evidence.is_primary(host)).collect();
         let serving: Vec<&Host> = primaries
@@ -434,7 +454,12 @@ impl Volume {
             None => State::Unavailable,
             Some(_) if reports.iter().any(|report| report.is_half_written) => State::Unavailable,
             Some(_) if serving.is_empty() && !primaries.is_empty() => State::Unavailable,
-            Some(_) if current.len() < copies || abstains || links.iter().any(|link| !link.connected) => {
+            Some(_)
+                if current.len() < copies
+                    || trails
+                    || abstains
+                    || links.iter().any(|link| !link.connected) =>
+            {
                 State::Degraded
             }
             Some(_) => State::Ok,
@@ -485,7 +510,7 @@ impl Volume {
             since: leader.and_then(|leader| evidence.since(leader)),
             guaranteed: evidence.is_guaranteed(leader),
             cannot_lose: evidence.hosts.iter().filter(is_needed).map(|host| host.name.clone()).collect(),
-            members: evidence.hosts.iter().map(|host| evidence.member(host, leader)).collect(),
+            members,
             resyncs: evidence.resyncs(),
             scrubs: evidence.scrubs(leader),
             backup: backup.map(|(_, backup)| backup.clone()),

@@ -106,7 +106,7 @@ impl Attempt<'_> {
         let mut readers: Vec<_> =
             view.states.iter().filter(|(node, state)| is_allowed(node) && is_up_to_date(state)).collect();
         readers.sort_by_key(|(node, state)| {
-            (Some(node) == failed, state.role == Role::Primary, !is_local(node))
+            (Some(node) == failed, state.is_asynchronous(), state.role == Role::Primary, !is_local(node))
         });
         settings.map_or(Ok(()), |settings| settings.check_has_node(&view.layout, None))?;
         match settings {

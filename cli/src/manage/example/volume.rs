@@ -53,9 +53,16 @@ impl Volume {
     /// Volume `vnr` of a resource, the first one without a number.
     pub fn of(config: &Config, name: &str, vnr: Option<u32>) -> Result<Self> {
         let resource = config.resource(name).with_context(|| format!("resource '{name}' not found"))?;
-        let views = resource.body.hosts.iter().map(|host| view(resource, host));
-        let views = views.collect::<Result<Vec<_>, _>>()?;
-        let hosts = || resource.body.hosts.iter().zip(&views);
+        // An asynchronous replica is outside of the cluster.
+        let remote = resource.asynchronous_hosts();
+        let local =
+            || (0..).zip(&resource.body.hosts).filter(|(i, _)| !remote.contains(i)).map(|(_, host)| host);
+        let mut views = local().map(|host| view(resource, host)).collect::<Result<Vec<_>, _>>()?;
+        let ids: Vec<u32> = views.iter().map(|view| view.node_id).collect();
+        views
+            .iter_mut()
+            .for_each(|view| view.peers.retain(|peer| remote.is_empty() || ids.contains(&peer.node_id)));
+        let hosts = || local().zip(&views);
         let is_diskless = |view: &HostView| view.volumes.iter().all(|volume| volume.disk.is_none());
         let Some(view) = views.iter().find(|view| !is_diskless(view)) else {
             bail!("no host of '{name}' has a disk");

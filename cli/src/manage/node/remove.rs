@@ -89,6 +89,7 @@ fn plan<'s>(
     let (old, layout) = (&args.node, site.view(name, node)?.layout);
     let request = |to: Option<&str>| Request {
         newcomer: to.map(|to| Newcomer {
+            is_async: false,
             host: to.to_owned(),
             has_disk: layout.is_replica(old) || layout.is_replica(to),
             pool: args.pool.clone(),
@@ -116,7 +117,7 @@ fn plan<'s>(
             return Ok((plan, Some(to)));
         }
     }
-    if layout.members.len() <= 2 {
+    if layout.main_site().members.len() <= 2 {
         bail!(reasons);
     }
     bail!(reasons.and(anyhow!(

@@ -33,7 +33,13 @@ pub struct NewcomerArgs {
 
 impl NewcomerArgs {
     pub fn newcomer(&self, host: &str, has_disk: bool) -> Newcomer {
-        Newcomer { host: host.to_owned(), has_disk, pool: self.pool.clone(), network: self.network }
+        Newcomer {
+            host: host.to_owned(),
+            has_disk,
+            pool: self.pool.clone(),
+            network: self.network,
+            is_async: false,
+        }
     }
 
     pub fn for_cluster(&self, host: &str) -> Result<Option<cluster::add::Args>> {

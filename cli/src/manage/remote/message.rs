@@ -263,6 +263,8 @@ pub enum Task {
         /// The resource.
         name: String,
     },
+    /// Makes this asynchronous replica Primary.
+    Promote { name: String, force: bool },
     /// Keeps a copy of each disk. Answer: the commands that show what is in them.
     #[serde(rename = "Copy")]
     CopyDisks {
@@ -388,6 +390,9 @@ pub struct DiskRequest {
 /// What a node tells of itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Facts {
+    /// False for version 0.2, which would add an asynchronous replica as an ordinary one.
+    #[serde(default)]
+    pub supports_async: bool,
     /// `uname -n`.
     pub host: String,
     /// [`super::COMPATIBLE_VERSION`].

@@ -53,8 +53,7 @@ pub fn run(args: &Args) -> Result<()> {
         (Err(_), Some(begun)) => (false, begun.is_guest, begun.nodes),
         (Err(why), None) => bail!("{why}. After an interruption, run this on a node of its volume"),
     };
-    let names: BTreeSet<String> = members.iter().cloned().collect();
-    let (nodes, absent) = Nodes::available(&names, &lock_holder(&format!("service delete {name}")))?;
+    let (nodes, absent) = lock(name, &members.iter().cloned().collect())?;
     let mut reasons = Errors::default();
     // Only the service's constraints keep a half-restored volume from being served.
     let facts = nodes.survey::<Facts>(&Task::Inspect { name: name.clone(), disk: None }, &mut reasons);
@@ -103,6 +102,21 @@ pub fn run(args: &Args) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Locks the nodes of the service, and the asynchronous replicas of its volume, which the cluster does not know.
+fn lock(name: &str, members: &BTreeSet<String>) -> Result<(Nodes, Absent)> {
+    let holder = lock_holder(&format!("service delete {name}"));
+    let (nodes, absent) = Nodes::available(members, &holder)?;
+    let facts =
+        nodes.survey::<Facts>(&Task::Inspect { name: name.to_owned(), disk: None }, &mut Errors::default());
+    let all = facts.into_iter().filter_map(|(_, facts)| facts.volume?.ok()).flat_map(|layout| layout.members);
+    let remote: BTreeSet<String> = all.filter(|member| member.is_async).map(|member| member.host).collect();
+    if remote.is_subset(members) {
+        return Ok((nodes, absent));
+    }
+    drop(nodes);
+    Nodes::available(&(members | &remote), &holder)
 }
 
 /// The volume, while some of its nodes are down. `None` if an interrupted command has removed it from the others.

@@ -7,6 +7,7 @@ use crate::manage::example::volume::{Volume, id};
 use crate::manage::example::{self, shell_word};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::{inventory, tasks, tool};
+use crate::manage::remote::nodes::is_local;
 use crate::manage::volume::edit::{self, Edit};
 
 /// A section, and an option in it with its value.
@@ -113,9 +114,15 @@ pub fn check_options_kept(before: &Volume, after: &Volume) -> Result<()> {
 }
 
 pub fn hand_over(name: &str, token_ms: u32) -> Result<()> {
-    let text = edited(&example::configured(name, None)?, &tasks::file(name)?.1, token_ms)?;
+    let volume = example::configured(name, None)?;
+    let text = edited(&volume, &tasks::file(name)?.1, token_ms)?;
     tasks::execute(Task::Adjust { name: name.to_owned(), text })?;
-    tool::systemctl("disable", name)
+    // An asynchronous replica is not in the cluster, and still starts at boot.
+    if volume.nodes.iter().any(|node| is_local(&node.name)) {
+        tool::systemctl("disable", name)
+    } else {
+        Ok(())
+    }
 }
 
 pub fn take_back(name: &str) -> Result<()> {

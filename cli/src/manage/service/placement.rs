@@ -136,6 +136,25 @@ impl<'v> ServiceNodes<'v> {
         if count < before { set_count() } else { Ok(()) }
     }
 
+    /// Has Pacemaker demote the volume of a stopped service, until `palisade service start`.
+    pub fn demote(&self) -> Result<()> {
+        let (pacemaker, service, name) = (Pacemaker(self.model), &self.service, self.view.name());
+        let before = pacemaker.quorate_status()?;
+        service.check_managed(&before)?;
+        anyhow::ensure!(
+            service.is_stopped,
+            "the service '{name}' uses the volume; run 'palisade service stop {name}' first"
+        );
+        service.set_role(pacemaker, &service.clone, "Unpromoted")?;
+        pacemaker.wait(&format!("the demotion of '{name}'"), ACTION_TIMEOUT, |_| {
+            let states = self.view.again()?.states;
+            Ok((!states
+                .iter()
+                .any(|(node, state)| service.replicas.contains(node) && volume::is_in_use(state)))
+            .then_some(()))
+        })
+    }
+
     /// Removes the constraint that the fence handler placed when a node left. No resync with that node will ever do so.
     pub fn unfence(&self) -> Result<()> {
         let (pacemaker, name) = (Pacemaker(self.model), self.view.name());

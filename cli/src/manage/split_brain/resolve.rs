@@ -177,10 +177,15 @@ fn reconnect_resolved(sides: &Sides, divergences: &[Divergence], args: &Args) ->
 fn rejoin(sides: &Sides, divergence: &Divergence, rejoined: &[&str], args: &Args) -> Result<()> {
     let is_kept = |node: &str| rejoined.contains(&node) || sides.are_replicating(&args.keep, node);
     let [one, other] = divergence.sides.each_ref().map(|side| side.node.as_str());
-    let mut pairs = [(one, other), (other, one)].into_iter();
-    match pairs.find(|(loser, peer)| rejoined.contains(loser) && is_kept(peer)) {
-        Some((loser, peer)) => recovery::take_data(sides.node(loser)?, sides.node(peer)?, &args.name),
-        None => Ok(()),
+    match [(one, other), (other, one)].into_iter().find(|(loser, _)| rejoined.contains(loser)) {
+        Some((loser, peer)) if is_kept(peer) => {
+            recovery::take_data(sides.node(loser)?, sides.node(peer)?, &args.name)
+        }
+        // A peer that is down may be on the kept side. If it is not, they find the split brain again.
+        Some((loser, peer)) if sides.report(peer).is_none() => {
+            sides.node(loser)?.request(&Task::Reconnect { name: args.name.clone(), peer: peer.to_owned() })
+        }
+        _ => Ok(()),
     }
 }
 

@@ -19,6 +19,9 @@ pub struct Args {
     /// Add the node without a disk, only for its vote
     #[arg(long, conflicts_with = "pool")]
     tiebreaker: bool,
+    /// Replicate to the node asynchronously, as a second site: it does not vote, and no write waits for it
+    #[arg(long = "async", conflicts_with = "tiebreaker")]
+    is_async: bool,
     /// Pool for the new backing disk, as for 'create'
     #[arg(long)]
     pool: Option<String>,
@@ -29,7 +32,13 @@ pub struct Args {
 
 /// The command that resumes the addition of a node.
 pub fn command_line(name: &str, newcomer: &Newcomer) -> String {
-    let option = if newcomer.has_disk { "" } else { " --tiebreaker" };
+    let option = if newcomer.is_async {
+        " --async"
+    } else if newcomer.has_disk {
+        ""
+    } else {
+        " --tiebreaker"
+    };
     format!("palisade volume add-replica {name} {}{option}", newcomer.host)
 }
 
@@ -41,9 +50,19 @@ pub fn run(args: &Args) -> Result<()> {
         has_disk: !tiebreaker,
         pool: args.pool.clone(),
         network: args.network,
+        is_async: args.is_async,
     };
     let command = command_line(name, &newcomer);
     members::execute(Plan::new(view, &Request { newcomer: Some(newcomer), command, ..Request::default() })?)?;
-    println!("{name}: {node} {}", if *tiebreaker { "is a tiebreaker" } else { "has a current copy" });
+    println!(
+        "{name}: {node} {}",
+        if *tiebreaker {
+            "is a tiebreaker"
+        } else if args.is_async {
+            "is an asynchronous replica"
+        } else {
+            "has a current copy"
+        }
+    );
     Ok(())
 }

@@ -115,7 +115,7 @@ impl Args {
         let newcomer = |host: &String| {
             let has_disk = self.on.contains(host);
             let pool = self.pool.clone().filter(|_| has_disk);
-            Newcomer { host: host.clone(), has_disk, pool, network: self.network }
+            Newcomer { host: host.clone(), has_disk, pool, network: self.network, is_async: false }
         };
         Self {
             on: self.on.iter().filter(|host| !absent.contains_key(*host)).cloned().collect(),
@@ -341,6 +341,7 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
     reasons.check()?;
     let nodes = facts.iter().zip(disks).zip(addresses).zip(0..);
     let members = nodes.map(|((((name, _), disk), address), id)| Member {
+        is_async: false,
         host: name.clone(),
         id,
         address,

@@ -65,6 +65,9 @@ pub struct Member {
     pub port: u16,
     /// Its disk; none on a tiebreaker.
     pub disk: Option<PathBuf>,
+    /// It is at another site, and all its connections use protocol A.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_async: bool,
 }
 
 /// A string of drbd.conf.
@@ -89,7 +92,7 @@ impl Member {
     }
 
     fn section_with(&self, minor: u32, wrap: impl Fn(String) -> String) -> String {
-        let Self { host, id, address, port, disk } = self;
+        let Self { host, id, address, port, disk, .. } = self;
         let address = match address {
             IpAddr::V4(address) => format!("{address}:{port}"),
             IpAddr::V6(address) => format!("ipv6 [{address}]:{port}"),
@@ -136,7 +139,8 @@ impl Layout {
         let other = |why: &str| anyhow!("'{name}' {why}; change it manually (see operate.md)");
         let mut members = Vec::new();
         let mut minors = Vec::new();
-        for host in &resource.body.hosts {
+        let remote = resource.asynchronous_hosts();
+        for (index, host) in resource.body.hosts.iter().enumerate() {
             let names = host.names();
             let ([called], Some(address), Some(id)) = (&names[..], &host.address, host.node_id) else {
                 return Err(other(
@@ -154,6 +158,7 @@ impl Layout {
                     .map_err(|_| other("has a replication address that is not a plain IP address"))?,
                 port: address.port,
                 disk: volume.disk.as_deref().filter(|disk| *disk != "none").map(PathBuf::from),
+                is_async: remote.contains(&index),
             });
         }
         minors.dedup();
@@ -190,6 +195,18 @@ impl Layout {
 
     pub fn is_replica(&self, host: &str) -> bool {
         self.member(host).is_some_and(|member| member.disk.is_some())
+    }
+
+    pub fn is_async(&self, host: &str) -> bool {
+        self.member(host).is_some_and(|member| member.is_async)
+    }
+
+    /// The volume without its asynchronous replicas.
+    pub fn main_site(&self) -> Self {
+        Self {
+            members: self.members.iter().filter(|member| !member.is_async).cloned().collect(),
+            ..self.clone()
+        }
     }
 
     /// The nodes with a disk.
@@ -242,6 +259,7 @@ mod tests {
 
     pub fn layout() -> Layout {
         let member = |id: u32, host: &str, disk: Option<&str>| Member {
+            is_async: false,
             host: host.to_owned(),
             id,
             address: format!("10.0.0.{}", id + 1).parse().unwrap(),

@@ -22,6 +22,7 @@ pub mod move_replica;
 pub mod placement;
 mod plugin;
 pub mod pools;
+mod promote;
 mod remove_replica;
 pub mod rename;
 pub mod restore;
@@ -52,6 +53,9 @@ pub const DEMOTE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the nodes of a volume may take to find each other.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long a snapshot keeps the volume frozen for an asynchronous replica.
+const ASYNC_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Create, change and delete replicated volumes on all their nodes
 ///
 /// Connects to the other nodes over ssh, as root. The configuration is written as ordinary drbd.conf resource files.
@@ -72,6 +76,7 @@ enum Command {
     AddReplica(add_replica::Args),
     RemoveReplica(remove_replica::Args),
     Move(move_replica::Args),
+    Promote(promote::Args),
     Snapshot(snapshot::take::Args),
     Snapshots(snapshot::Args),
     Delete(delete::Args),
@@ -94,6 +99,7 @@ pub fn run(args: &Args) -> i32 {
         Command::AddReplica(args) => add_replica::run(args),
         Command::RemoveReplica(args) => remove_replica::run(args),
         Command::Move(args) => move_replica::run(args),
+        Command::Promote(args) => promote::run(args),
         Command::Snapshot(args) => snapshot::take::run(args),
         Command::Snapshots(args) => snapshot::run(args),
         Command::Delete(args) => delete::run(args),
@@ -212,8 +218,14 @@ fn wait_connected(node: &Node, layout: &Layout, is_chosen: impl Fn(&str) -> bool
 
 /// Waits until the peers have all writes of a Primary. With protocols A and B, a write completes before they do.
 fn wait_replicated(primary: &Node, name: &str) -> Result<()> {
-    let has_arrived =
-        |state: &ResourceStatus| state.connections.iter().all(|peer| peer.ap_in_flight.unwrap_or(0) == 0);
+    let patience = Deadline::after(ASYNC_TIMEOUT);
+    let has_arrived = |state: &ResourceStatus| {
+        let is_left_out = |id| patience.is_over() && state.lags().any(|lag| lag.node == id);
+        state
+            .connections
+            .iter()
+            .all(|peer| peer.ap_in_flight.unwrap_or(0) == 0 || is_left_out(peer.peer_node_id))
+    };
     wait(primary, name, "in-flight writes to reach all replicas", Some(CONNECT_TIMEOUT), has_arrived)
 }
 

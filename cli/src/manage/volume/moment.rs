@@ -87,5 +87,13 @@ fn has_all_writes(host: &str, states: &[(String, ResourceStatus)]) -> bool {
     };
     let own = states.iter().find(|(node, _)| node == host);
     own.is_some_and(|(_, state)| state.devices.iter().all(|device| is_good(device.disk_state)))
+        && own.is_some_and(|(_, own)| !own.is_asynchronous() || has_no_lag(own.node_id, states))
         && states.iter().all(|(_, state)| state.role != Role::Primary || vouches(state))
+}
+
+/// Only the other site knows what an asynchronous replica lacks.
+fn has_no_lag(id: i32, states: &[(String, ResourceStatus)]) -> bool {
+    let lags =
+        states.iter().filter(|(_, state)| !state.is_asynchronous()).flat_map(|(_, state)| state.lags());
+    lags.filter(|lag| lag.node == id).filter_map(|lag| lag.bytes).max() == Some(0)
 }

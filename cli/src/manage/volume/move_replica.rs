@@ -53,8 +53,13 @@ pub fn run(args: &Args) -> Result<()> {
         remove_leftover(args, &text)?;
     } else {
         let has_disk = view.layout.is_replica(from) || view.layout.is_replica(to);
-        let newcomer =
-            Newcomer { host: to.clone(), has_disk, pool: args.pool.clone(), network: args.network };
+        let newcomer = Newcomer {
+            host: to.clone(),
+            has_disk,
+            pool: args.pool.clone(),
+            network: args.network,
+            is_async: false,
+        };
         let request = Request {
             newcomer: Some(newcomer),
             leaver: Some(from.clone()),

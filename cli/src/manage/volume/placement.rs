@@ -189,6 +189,7 @@ mod tests {
     fn facts(host: &str) -> Facts {
         let disk = Disk { pool: Pool::Lvm { group: "vg0".to_owned(), thin: None }, name: "web".to_owned() };
         Facts {
+            supports_async: true,
             host: host.to_owned(),
             version: "1".to_owned(),
             time_ms: 1_000_000,

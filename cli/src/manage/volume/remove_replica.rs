@@ -29,7 +29,8 @@ pub fn run(args: &Args) -> Result<()> {
     }
     // This is also the way to abandon a node that an interrupted command was adding.
     view.facts.iter_mut().filter(|(host, _)| host == node).for_each(|(_, facts)| facts.unfinished = None);
-    let (left, is_service) = (view.layout.members.len() - 1, view.is_service());
+    let (left, is_service) =
+        (view.layout.main_site().hosts().iter().filter(|host| *host != node).count(), view.is_service());
     let request = Request { leaver: Some(node.clone()), force: *force, ..Request::default() };
     members::execute(Plan::new(view, &request)?)?;
     println!("{name}: removed from {node}");

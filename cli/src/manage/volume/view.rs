@@ -248,6 +248,19 @@ impl View {
     /// Fails if the unreachable nodes could be using and changing the volume without the others.
     pub fn check_may_change(&self) -> Result<()> {
         let absent: Vec<&str> = self.absent().map(|member| member.host.as_str()).collect();
+        if !absent.is_empty()
+            && self.states.iter().any(|(_, state)| state.is_asynchronous())
+            && self
+                .states
+                .iter()
+                .all(|(_, state)| state.obstacles.rosters.values().all(|roster| roster.usable.is_empty()))
+        {
+            bail!(
+                "only asynchronous replicas of '{}' are reachable, and {} may be using it; run the command there, or see 'palisade volume promote'",
+                self.name(),
+                absent.join(", ")
+            );
+        }
         if absent.len() * 2 > self.layout.members.len()
             && !self.states.iter().any(|(_, state)| has_quorum(state))
         {
@@ -402,6 +415,7 @@ fn check_not_left_behind(nodes: &Nodes, layout: &Layout) -> Result<()> {
     }
 }
 
+/// An asynchronous replica only shows that of another site.
 fn has_quorum(state: &ResourceStatus) -> bool {
-    state.devices.iter().all(|device| device.quorum)
+    !state.is_asynchronous() && state.devices.iter().all(|device| device.quorum)
 }

@@ -58,7 +58,7 @@ impl Core {
         if connecting && self.is_outvoted(n, v) {
             self.demote_if_frozen(v);
         }
-        if connecting && own == DiskState::Negotiating {
+        if connecting && (own == DiskState::Negotiating || self.is_rolling_back()) {
             return Err(Veto::Retry);
         }
         if connecting && self.is_deposed(v) {

@@ -85,6 +85,13 @@ impl Core {
         let usable = self.st.disk(v) >= DiskState::Inconsistent
             && self.attached(v).is_some()
             && self.accepts_writes_of(n, v);
+        if !usable && self.is_learner(self.me, v) {
+            // Later writes are on their way already, and must not reach the disk without this one.
+            return self.connect_anew(n, "this asynchronous replica cannot take a write");
+        }
+        if self.has_sites() {
+            self.late_acks_meet_write(v, &(sector..sector + sectors), NodeMask::EMPTY);
+        }
         let id = self.id();
         // Under a roster, a Primary does not write to its own disk while that waits for a resync.
         let has_owner = self.roster_in_force(v);
@@ -283,6 +290,19 @@ impl Core {
             self.todo(Todo::CheckResyncEnd(n, v));
         }
         self.write_flags_when_idle(v);
+    }
+
+    /// Drops the writes of a lost Primary that wait for an earlier epoch. A crash must not leave a learner with them alone.
+    fn drop_later_epochs(&mut self, n: NodeId) {
+        let later = self.peer_writes.from(n).filter(|(_, r)| !r.turn && self.is_learner(self.me, r.vnr));
+        for id in later.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.peer_writes.start(id, None);
+            let Some(r) = self.peer_writes.end(id) else { continue };
+            self.update_disk(r.vnr, |l| l.mark_others(sectors(r.sector, r.len), NodeMask::EMPTY));
+            if r.al_held {
+                self.update_device(r.vnr, |d| d.put_extents(r.sector, r.len));
+            }
+        }
     }
 
     fn orphan_done(&mut self, v: VolumeNr, id: u64, r: &PeerRequest, result: Result<(), IoError>) {

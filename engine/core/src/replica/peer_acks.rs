@@ -143,6 +143,7 @@ impl Core {
         for note in notes {
             self.mark_out_of_sync(n, note.vnr, note.sector, note.len);
         }
+        self.drop_later_epochs(n);
         self.peer_writes.link_lost(n);
         for v in self.vnrs() {
             self.todo(Todo::KickPeers(v));

@@ -339,6 +339,9 @@ impl Core {
         if self.st.repl(peer, vnr) != from || self.begins_with_sync_uuid(peer, vnr, source) {
             return;
         }
+        if !source && self.keep_image(peer, vnr, AfterHandler::BeforeResync { peer, vnr, source, exchange }) {
+            return;
+        }
         let disk = if overtaken { self.disk_after_overtaking(vnr) } else { None };
         self.force("receive-bitmap", |s| {
             s.set_repl(peer, vnr, to);

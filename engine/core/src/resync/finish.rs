@@ -117,7 +117,8 @@ impl Core {
         let stable_before = self.devs.get(&v).is_some_and(|d| d.stable_resync);
         let noted = self.has_only_notes(n, v);
         let unstable = match self.roster_in_force(v) {
-            true => self.has_caught_up_with(n, v),
+            // A learner falls behind without a new roster, so it never takes the generation of the holders.
+            true => self.has_caught_up_with(n, v) || self.is_learner(self.me, v),
             false => t.unstable && !stable_before || self.source_unstable(n, v) || noted,
         };
         let mut source_disk = self.st.pdsk(n, v);
@@ -126,7 +127,7 @@ impl Core {
             self.error((n, v), "Resync finished with failed blocks; the disk stays Inconsistent");
         } else {
             older = self.take_generation(n, v, &source, unstable);
-            if unstable {
+            if unstable && !self.is_learner(self.me, v) {
                 self.warn((n, v), "Peer was unstable during resync");
             }
             // Before the states, so that nobody compares a new state with old identifiers. Until its end, this node showed

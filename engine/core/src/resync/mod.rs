@@ -133,7 +133,8 @@ pub(crate) struct SourceRequest {
     pub thin: bool,
 }
 
-/// A request that was answered, and not yet acknowledged, when the source went Ahead. Its range is no longer locked.
+/// A request that was answered, and not yet acknowledged, whose range is no longer locked: the source has gone Ahead, or the
+/// target is a learner.
 #[derive(Clone, Debug)]
 pub(crate) struct LateAck {
     pub asked: DagtagReq,

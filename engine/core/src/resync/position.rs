@@ -25,8 +25,11 @@ impl Core {
 
     /// Beside a guest, the role does not say whose stream matters: a guest is Primary, but only its host writes.
     fn position_of_host(&self, v: VolumeNr) -> Option<(NodeId, u64)> {
-        let host =
-            self.devs.get(&v)?.last_writer.filter(|_| self.allows_guests() && self.roster_in_force(v))?;
+        let host = self
+            .devs
+            .get(&v)?
+            .last_writer
+            .filter(|_| self.allows_guests() && self.roster_in_force(v) || self.is_learner(self.me, v))?;
         let dagtag = match host == self.me {
             true => self.transfer_log.dagtag(),
             false => self.conns.get(&host)?.received.dagtag,

@@ -10,10 +10,10 @@ use crate::core::{Core, IoTag, Todo};
 use crate::intervals::{Holder, overlap};
 use crate::io::{IoError, Stream};
 use crate::rule::Rule;
-use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, VolumeNr, sectors};
+use crate::types::{BIO_SIZE_MAX, NodeId, NodeMask, SECTOR, VolumeNr, sectors};
 use bytes::Bytes;
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
-use palisade_wire::{BlockAck, BlockReq, DagtagReq, Data, DpFlags, Packet, UuidFlags};
+use palisade_wire::{BlockAck, BlockDesc, BlockReq, DagtagReq, Data, DpFlags, Packet, UuidFlags};
 use std::ops::Range;
 
 /// The first protocol version with P_RS_CANCEL_AHEAD.
@@ -188,12 +188,23 @@ impl Core {
         r.phase = SourcePhase::Answered;
         let DagtagReq { sector, block_id, blksize, .. } = r.asked;
         if r.thin && all_zero(&data) {
-            return self.answer_zeroes(n, v, BlockReq { sector, block_id, blksize });
+            self.answer_zeroes(n, v, BlockReq { sector, block_id, blksize });
+        } else {
+            let d = Data { sector, block_id, seq_num: 0, dp_flags: DpFlags::empty() };
+            p.sent_sectors += u64::from(blksize) / SECTOR;
+            let digest = self.integrity_digest(n, &data);
+            self.send(n, Stream::Data, Some(v.0), Packet::RsDataReply(d), digest, data);
         }
-        let d = Data { sector, block_id, seq_num: 0, dp_flags: DpFlags::empty() };
-        p.sent_sectors += u64::from(blksize) / SECTOR;
-        let digest = self.integrity_digest(n, &data);
-        self.send(n, Stream::Data, Some(v.0), Packet::RsDataReply(d), digest, data);
+        // Writes must not wait for the round trip to a learner. They follow the answer on the same stream.
+        if self.is_primary()
+            && self.is_fed_asynchronously(n, v)
+            && let Some(r) = self.source_request_ends(n, v, id)
+        {
+            self.update_peer_device(n, v, |p| {
+                p.link.late_acks.push(LateAck { asked: r.asked, overwritten: false })
+            });
+            self.kick_writes(v);
+        }
     }
 
     /// Going Ahead stops the resync, but the target still writes and acknowledges the blocks that are in flight.
@@ -201,12 +212,16 @@ impl Core {
         let ahead = self.pds.get(&(n, v)).filter(|_| self.st.repl(n, v) == ReplState::Ahead);
         let requests = ahead.into_iter().flat_map(|p| p.link.source.values());
         let answered = requests.filter(|r| r.phase == SourcePhase::Answered);
-        answered.map(|r| LateAck { asked: r.asked, overwritten: false }).collect()
+        let earlier = ahead
+            .filter(|_| self.is_fed_asynchronously(n, v))
+            .into_iter()
+            .flat_map(|p| p.link.late_acks.clone());
+        earlier.chain(answered.map(|r| LateAck { asked: r.asked, overwritten: false })).collect()
     }
 
-    /// The application writes to this range: resync data that was sent for it is out of date.
-    pub(crate) fn late_acks_meet_write(&mut self, v: VolumeNr, range: &Range<u64>) {
-        let of_volume = self.pds.iter_mut().filter(|((_, pv), _)| *pv == v);
+    /// The application writes to this range: resync data that was sent for it is out of date, unless the peer `gets` the write.
+    pub(crate) fn late_acks_meet_write(&mut self, v: VolumeNr, range: &Range<u64>, gets: NodeMask) {
+        let of_volume = self.pds.iter_mut().filter(|((n, pv), _)| *pv == v && !gets.has(*n));
         for late in of_volume.flat_map(|(_, p)| &mut p.link.late_acks) {
             late.overwritten |= overlap(range, &sectors(late.asked.sector, late.asked.blksize));
         }
@@ -221,7 +236,17 @@ impl Core {
     pub(crate) fn got_resync_ack(&mut self, n: NodeId, v: VolumeNr, a: &BlockAck, ok: bool) {
         if let Some(late) = self.take_late_ack(n, v, a) {
             if ok && !late.overwritten {
+                self.update_peer_device(n, v, |p| p.resync_done_sectors += u64::from(a.blksize) / SECTOR);
                 self.now_in_sync_with(n, v, sectors(a.sector, a.blksize));
+            } else if self.is_fed_asynchronously(n, v)
+                && matches!(self.st.repl(n, v), ReplState::SyncSource | ReplState::PausedSyncS)
+            {
+                // The learner has cleared its marks for the whole range.
+                self.send_data(
+                    n,
+                    Some(v),
+                    Packet::OutOfSync(BlockDesc { sector: a.sector, blksize: a.blksize }),
+                );
             }
             return;
         }

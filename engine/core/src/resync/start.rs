@@ -186,7 +186,12 @@ impl Core {
         let Some(p) = self.pds.get(&(n, v)).filter(by_bitmaps) else { return };
         let was_whole = p.link.target.as_ref().filter(|t| t.whole_up_to == 0).and_then(|t| t.was_whole);
         let unchanged = was_whole.is_some() && was_whole == self.devs.get(&v).map(|d| d.written_sectors);
-        if unchanged && self.st.disk(v) == DiskState::Inconsistent && !self.st.is_sync_target(v) {
+        // Writes may be on their way to a learner that has reported its disk as Inconsistent.
+        if unchanged
+            && !self.is_learner(self.me, v)
+            && self.st.disk(v) == DiskState::Inconsistent
+            && !self.st.is_sync_target(v)
+        {
             self.force("resync-stopped", |s| s.disk_event(v, DiskEvent::Judged(DiskState::Outdated)));
         }
     }

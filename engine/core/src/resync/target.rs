@@ -196,6 +196,7 @@ impl Core {
     /// The source noted a block as out of sync. Behind the cursor its turn comes in the next round over the bitmap: an
     /// application that writes the same blocks again and again would keep the cursor there.
     pub(crate) fn resync_more(&mut self, n: NodeId, v: VolumeNr, sector: u64) {
+        self.spoil_round(v);
         if let Some(t) = self.target(n, v) {
             t.ending = Ending::No;
             if sector < t.whole_up_to {

@@ -33,7 +33,11 @@ impl Core {
         let electors = self.present(&self.st, v).filter(|n| self.has_recorded(n, v, base));
         let is_complete = electors.and(base.holders).iter().all(|n| self.ancestry_of(n, v).is_some());
         let longest = electors.iter().filter_map(|n| self.ancestry_of(n, v)).max_by_key(Ancestry::steps);
-        let ancestry = longest.filter(|_| is_complete).unwrap_or_else(|| Ancestry::new(self.rng.next_u64()));
+        let ancestry = match longest {
+            Some(longest) if is_complete => longest,
+            Some(longest) => longest.restarted(self.rng.next_u64()),
+            None => Ancestry::new(self.rng.next_u64()),
+        };
         let steps = Steps { ancestry, proposal: None, decision: None, written: 0, due: self.now };
         self.update_lead(v, |lead| lead.steps = Some(steps));
     }

@@ -27,6 +27,7 @@ impl Core {
         self.st.disk(v) < DiskState::UpToDate
             && self.voter(v).0.is_some()
             && self.resync_order(v).is_none()
+            && (self.leader(v).is_none() || !self.remote().has(n))
             && self.roster_takes_commands(v)
             && self.attached(v).is_some_and(|l| !l.passed_on_error)
             && !self.devs.get(&v).is_some_and(Device::is_blank)

@@ -54,7 +54,8 @@ impl Core {
     }
 
     pub(super) fn evicted(&self, v: VolumeNr) -> NodeMask {
-        self.present(&self.st, v).iter().fold(NodeMask::EMPTY, |all, n| all.or(self.report_of(n, v).evict))
+        let peers = self.present(&self.st, v).without(self.me);
+        peers.iter().fold(self.leavers(v), |all, n| all.or(self.report_of(n, v).evict))
     }
 
     /// See [`ReportFlags::NEEDS_OWNER`].
@@ -99,8 +100,9 @@ impl Core {
     }
 
     fn awaits_equal_holders(&self, op: &Operation, v: VolumeNr) -> bool {
-        let are_equal =
-            self.leader(v).is_some_and(|(_, order)| order.roster.is_some_and(|r| r.holders == order.current));
+        let are_equal = self
+            .leader(v)
+            .is_some_and(|(_, order)| order.roster.is_some_and(|r| order.current.contains(r.holders)));
         self.resizes_all_holders(op, v) && !are_equal
     }
 
@@ -142,13 +144,23 @@ impl Core {
             Err(Refusal::NoUpToDateData)
         } else if is_full && self.st.primary_peers().has(target) {
             Err(Refusal::RefusedByPeer)
-        } else if op.stage != Stage::Begin && roster.decided && !roster.holders.has(target) {
+        } else if op.stage != Stage::Begin
+            && roster.decided
+            && !roster.holders.has(target)
+            && self.has_released(target, v)
+        {
             Ok(())
         } else if self.st.quorum(v) || !roster.holders.has(target) {
             Err(Refusal::Timeout)
         } else {
             Err(Refusal::NoQuorum)
         }
+    }
+
+    /// An order that calls a learner current would clear the marks of its invalidation.
+    fn has_released(&self, n: NodeId, v: VolumeNr) -> bool {
+        !self.is_learner(n, v)
+            || self.leader(v).is_some_and(|(_, order)| !order.current.is_empty() && !order.current.has(n))
     }
 
     /// `outdate`: asks for this holder's removal. No term starts from its disk until then.

@@ -30,7 +30,7 @@ impl Core {
 
     /// The peer whose vote is not needed. A blank one with no newer data has decided nothing that still matters.
     pub(super) fn fenced(&self, v: VolumeNr) -> Option<NodeId> {
-        let c = self.conns.values().next().filter(|_| self.fence_is_a_vote())?;
+        let c = self.site_connections().next().filter(|_| self.fence_is_a_vote())?;
         let n = c.peer;
         let blank = self.present(&self.st, v).has(n) && self.report_of(n, v).voter.0.is_none();
         (c.fence == Fence::Granted || blank && self.has_nothing_newer(n, v)).then_some(n)
@@ -70,7 +70,7 @@ impl Core {
 
     /// The connected peer, and a volume for which its vote is needed and it cannot give one.
     pub(crate) fn peer_without_vote(&self) -> Option<(NodeId, VolumeNr)> {
-        let n = self.st.connected_mask().iter().next()?;
+        let n = self.st.connected_mask().and(self.site()).iter().next()?;
         let lacks_vote = |v: &VolumeNr| {
             self.roster_decides(*v)
                 && self.roster_view(*v).needs_fence
@@ -105,7 +105,7 @@ impl Core {
 
     /// Calls `fence-peer` if nothing else has. A peer that is connected and cannot vote is disconnected first.
     pub(super) fn seek_fence(&mut self, v: VolumeNr) {
-        let Some(c) = self.conns.values().next().filter(|_| self.fence_is_a_vote()) else { return };
+        let Some(c) = self.site_connections().next().filter(|_| self.fence_is_a_vote()) else { return };
         let (n, fence, phase, timeout) = (c.peer, c.fence, c.link.phase, c.net.timeout);
         let (needed, now) = (self.needs_fence(n, v), self.now);
         let waits = needed && self.st.connected(n);
@@ -142,6 +142,7 @@ impl Core {
     pub(crate) fn roster_allows_unfence(&self, n: NodeId, v: VolumeNr) -> bool {
         !self.roster_in_force(v)
             || !self.fence_is_a_vote()
+            || self.remote().has(n)
             || self.voter_of(n, v).may_be_unfenced(&self.voter(v))
     }
 }

@@ -14,8 +14,8 @@ use palisade_roster::{Branch, Fork, Ledger, Record, Voter};
 use palisade_wire::enums::DiskState;
 use palisade_wire::{ReportFlags, RosterAnnex, RosterOrder};
 
-const DIVERGED: &str = "both sides may have written since a node was restored from an older copy, or since each \
-    node fenced the other";
+const DIVERGED: &str = "both sides may have written since an asynchronous replica was promoted by force, a node was \
+    restored from an older copy, or each node fenced the other";
 
 /// Why a peer's record is ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +26,8 @@ pub(super) enum Ignored {
     Diverged,
     /// Its branch and that of a connected peer have diverged.
     DivergedFromPeer,
+    /// It is of another lineage.
+    Foreign,
 }
 
 impl Core {
@@ -36,7 +38,7 @@ impl Core {
     }
 
     fn branch_of(&self, n: NodeId, v: VolumeNr) -> Option<Branch> {
-        self.seat(n, v)?.branch(n)
+        self.seat(n, v)?.branch(n).filter(|_| !self.is_of_other_lineage(n, v))
     }
 
     fn is_restored(&self, v: VolumeNr) -> bool {
@@ -58,8 +60,18 @@ impl Core {
     /// The same with what the administrator has chosen.
     fn fork_with_peer(&self, n: NodeId, v: VolumeNr) -> Option<Fork> {
         Some(match self.fork_with(v, &self.branch_of(n, v)?)? {
-            Fork::Diverged if self.discards_for(n) || self.has_lost_its_holders(n, v) => Fork::Yields,
-            Fork::Diverged if self.reports(n, v, ReportFlags::DISCARDS) => Fork::Prevails,
+            Fork::Diverged
+                if self.discards_for(n)
+                    || self.has_lost_its_holders(n, v)
+                    || self.follows_own_site(self.me, n, v) =>
+            {
+                Fork::Yields
+            }
+            Fork::Diverged
+                if self.reports(n, v, ReportFlags::DISCARDS) || self.follows_own_site(n, self.me, v) =>
+            {
+                Fork::Prevails
+            }
             fork => fork,
         })
     }
@@ -69,10 +81,23 @@ impl Core {
         self.conns.get(&n).is_some_and(|c| c.discard_my_data && !c.tentative) && !self.is_primary()
     }
 
-    /// A client has no data to keep. It follows `n` once every holder of its roster has yielded or is on another branch.
+    /// A learner has no writes of its own. It follows a node of its site that was promoted by force, unless it still reaches
+    /// a holder: that node may have yet to discard its data.
+    fn follows_own_site(&self, learner: NodeId, forced: NodeId, v: VolumeNr) -> bool {
+        let roster = |n| self.report_of(n, v).voter.roster();
+        let learns = |n| roster(n).map(|roster| self.remote().contains(roster.voters));
+        let ancestries = self.ancestry_of(forced, v).zip(self.ancestry_of(learner, v));
+        self.site().contains(learner.mask().with(forced))
+            && [learner, forced].map(learns) == [Some(true), Some(false)]
+            && ancestries.is_some_and(|(forced, learner)| forced.has_later_epoch(&learner))
+            && roster(learner).is_some_and(|roster| roster.holders.and(self.st.connected_mask()).is_empty())
+    }
+
+    /// A client has no data to keep. It follows `n` once every holder of its roster has yielded, has lost its record or is on another branch.
     fn has_lost_its_holders(&self, n: NodeId, v: VolumeNr) -> bool {
         let diverged = self.agreement(v).map_or(NodeMask::EMPTY, |a| a.diverged).with(n);
-        let has_left = |m| diverged.has(m) || self.reports(m, v, ReportFlags::RESTORED);
+        let is_blank = |m| self.incarnation(&self.st, m, v) != 0 && self.report_of(m, v).voter.0.is_none();
+        let has_left = |m| diverged.has(m) || is_blank(m) || self.reports(m, v, ReportFlags::RESTORED);
         self.is_client(self.me, v)
             && self.voter(v).roster().is_none_or(|roster| roster.holders.iter().all(has_left))
     }
@@ -90,7 +115,10 @@ impl Core {
             if self.update_seat(n, v, |seat| std::mem::replace(&mut seat.ignored, ignored)) != Some(ignored) {
                 self.update_agreement(v, |a| a.decided = None);
                 // Not with the veto: another obstacle, such as the size, may end the handshake first.
-                if self.fork_veto(n, v) == Some(Veto::Disconnect) && !self.st.connected(n) {
+                if ignored == Some(Ignored::Diverged)
+                    && self.fork_veto(n, v) == Some(Veto::Disconnect)
+                    && !self.st.connected(n)
+                {
                     self.report_split_brain(n, v);
                 }
             }
@@ -104,6 +132,9 @@ impl Core {
     }
 
     fn why_ignored(&self, n: NodeId, v: VolumeNr) -> Option<Ignored> {
+        if self.is_of_other_lineage(n, v) {
+            return Some(Ignored::Foreign);
+        }
         let theirs = self.branch_of(n, v)?;
         let beside = |m: NodeId| match theirs.fork(&self.branch_of(m, v)?)? {
             Fork::Yields => Some(Ignored::Yields),
@@ -227,10 +258,11 @@ impl Core {
 
     /// Keeps diverged branches apart. Only two disks report a split brain: a node without one has to follow by itself when
     /// that is resolved.
-    pub(crate) fn fork_veto(&self, n: NodeId, v: VolumeNr) -> Option<Veto> {
+    pub(crate) fn fork_veto(&mut self, n: NodeId, v: VolumeNr) -> Option<Veto> {
         let has_disk = |m| !self.reports(m, v, ReportFlags::IN_FILE);
         match self.seat(n, v)?.ignored? {
             Ignored::Yields => None,
+            Ignored::Foreign => Some(self.lineage_veto(n, v)),
             Ignored::Diverged if has_disk(self.me) && has_disk(n) => Some(Veto::Disconnect),
             Ignored::Diverged | Ignored::DivergedFromPeer => Some(Veto::Retry),
         }
@@ -239,7 +271,8 @@ impl Core {
     fn report_split_brain(&mut self, n: NodeId, v: VolumeNr) {
         self.error((n, v), "Split-Brain detected but unresolved, dropping connection!");
         // The bitmap lacks what a restored peer has lost, and `split-brain merge` relies on it.
-        if !self.fence_is_a_vote() || self.is_older_than_seen(n, v, &self.report_of(n, v)) {
+        let has_valid_marks = self.fence_is_a_vote() || self.remote().has(n);
+        if !has_valid_marks || self.is_older_than_seen(n, v, &self.report_of(n, v)) {
             self.set_all_bits(v, Some(n));
         }
         for handler in ["initial-split-brain", "split-brain"] {

@@ -22,7 +22,7 @@ impl Core {
     pub(crate) fn source_of_growth(&self, n: NodeId, v: VolumeNr) -> Option<NodeId> {
         let (leader, order) = self.leader(v)?;
         let pair = n.mask().with(self.me);
-        (pair.has(leader) && order.current.contains(pair)).then_some(leader)
+        (pair.has(leader) && order.current.and(order.roster?.holders).contains(pair)).then_some(leader)
     }
 
     /// Whether the resync with `n` is such a copy.
@@ -36,12 +36,13 @@ impl Core {
             return;
         };
         let (current, size) = (lead.current(), self.size_of(source, v));
-        let is_behind = |n| (1..size).contains(&self.size_of(n, v));
         if size > lead.equal_size {
+            self.release_learners(v, self.remote());
+            let is_behind = |n| (1..size).contains(&self.size_of(n, v));
             let is_copying =
                 |n| source == self.me && self.pds.get(&(n, v)).is_some_and(|p| p.link.grown.is_some());
             let waiting = current.filter(|n| is_behind(n) || is_copying(n));
-            let differing = current.and(self.report_of(source, v).differs).and(waiting.not());
+            let differing = current.and(self.marked_by(source, v)).and(waiting.not());
             differing.iter().for_each(|n| self.remove_holder(n, v, reachable));
             if !waiting.or(differing).is_empty() {
                 return;

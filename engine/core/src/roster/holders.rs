@@ -5,6 +5,7 @@
 
 use super::lead::{Office, Survey};
 use crate::core::Core;
+use crate::state::State;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::{Owner, Refused, Roster};
 use palisade_wire::ReportFlags;
@@ -32,6 +33,9 @@ impl Core {
     /// The node may lack a write from now on.
     pub(crate) fn lose(&mut self, n: NodeId, v: VolumeNr) {
         self.note_unflushed(n, v);
+        // The next current holder may lack a write that the learners were sent.
+        let is_last = self.leadership(v).is_some_and(|lead| lead.current() == n.mask());
+        self.release_learners(v, if is_last { self.remote() } else { n.mask() });
         self.update_lead(v, |lead| {
             lead.incarnations.remove(&n);
             (lead.admitting, lead.targets, lead.survey) =
@@ -125,9 +129,9 @@ impl Core {
         }
     }
 
-    /// Every replica votes, and clients only to break a tie. Otherwise clients that are down would cost the replicas their quorum.
+    /// Every replica of this site votes, and clients only to break a tie. Otherwise clients that are down would cost the replicas their quorum.
     pub(super) fn wanted_voters(&self, v: VolumeNr) -> NodeMask {
-        let nodes = NodeMask(self.configured_mask()).with(self.me);
+        let nodes = self.site();
         let clients = nodes.filter(|n| self.is_client(n, v));
         let replicas = nodes.and(clients.not());
         match replicas.len() {
@@ -143,11 +147,12 @@ impl Core {
         let known = present.iter().fold(present, |known, n| known.or(self.report_of(n, v).configured));
         let wanted = self.wanted_voters(v);
         let needless = match wanted.and(roster.voters.not()).is_empty() {
-            true => NodeMask(self.configured_mask()).with(self.me).and(wanted.not()),
+            true => self.site().and(wanted.not()),
             false => NodeMask::EMPTY,
         };
         let retired = roster.voters.and(known.not().or(needless.and(roster.holders.not())));
-        if present.len() > 1 { retired } else { NodeMask::EMPTY }
+        let outsiders = roster.voters.and(self.outsiders(v)).and(roster.holders.not());
+        if present.len() > 1 { retired.or(outsiders) } else { outsiders }
     }
 
     /// The serial from which answers show every difference between disks; `None` while writes are unsettled.
@@ -157,11 +162,17 @@ impl Core {
             Survey::Asked(serial) => Some(serial),
             Survey::Settling(position) if self.has_settled(position) => {
                 let serial = self.id();
-                self.update_lead(v, |lead| lead.survey = Some(Survey::Asked(serial)));
+                self.update_lead(v, |lead| {
+                    lead.survey = Some(Survey::Asked(serial));
+                    lead.learners.surveyed.get_or_insert(serial);
+                });
                 self.request_confirmation(v, serial);
                 Some(serial)
             }
-            Survey::Settling(_) => None,
+            Survey::Settling(_) => {
+                self.hurry_learners();
+                None
+            }
         }
     }
 
@@ -191,7 +202,7 @@ impl Core {
             self.update_lead(v, |lead| lead.equal_size = size);
         }
         for n in waiting.without(source).iter() {
-            if self.report_of(n, v).differs.has(source) || self.report_of(source, v).differs.has(n) {
+            if self.differ(n, source, v) {
                 self.propose(v, reachable, |owner| owner.remove(n));
             } else {
                 self.propose(v, reachable, |owner| owner.resync(source, n).and_then(|()| owner.resynced(n)));
@@ -210,21 +221,34 @@ impl Core {
     /// A holder that has kept its cache has unflushed writes that the others may lack. The own disk is faster than a peer's.
     fn best_holder(&self, v: VolumeNr, holders: NodeMask) -> Option<NodeId> {
         let usable = holders.iter().filter(|n| !self.has_lost_writes(*n, v));
-        let evicted = self.evicted(v);
+        let evicted = self.evicted(v).or(self.outsiders(v));
         usable.min_by_key(|n| (self.reports(*n, v, ReportFlags::CRASHED), evicted.has(*n), *n != self.me))
+    }
+
+    /// A volume has no holder within reach, and a node that is out of reach holds them all. To remove that node from the
+    /// others would leave none that can be promoted.
+    pub(super) fn awaits_complete_node(&self, s: &State) -> bool {
+        if self.devs.len() < 2 || self.fence_is_a_vote() {
+            return false;
+        }
+        let absent = s.connected_mask().with(self.me).not();
+        let holders = || self.devs.keys().filter_map(|v| self.roster(*v)).map(|roster| roster.holders);
+        holders().any(|holders| absent.contains(holders)) && !holders().fold(absent, NodeMask::and).is_empty()
     }
 
     /// Removes the holders that requests would wait for, and those that are about to leave.
     fn remove_holders(&mut self, v: VolumeNr, reachable: NodeMask) {
         let Some(owner) = self.owner(v) else { return };
-        let staying =
-            self.whole_holders(&self.st, v, owner.roster()).and(reachable).and(self.evicted(v).not());
-        if owner.current().and(staying).is_empty() {
+        let able = self.whole_holders(&self.st, v, owner.roster()).and(reachable).and(self.evicted(v).not());
+        let wanted = able.and(self.outsiders(v).not());
+        let staying = if owner.current().and(wanted).is_empty() { able } else { wanted };
+        if owner.current().and(staying).is_empty() || self.awaits_complete_node(&self.st) {
             return;
         }
         // A steward has no requests, so an absent holder misses nothing. But it may differ from what a reader gets.
         let has_users = self.is_primary() || self.a_read_waits(v);
-        let concerned = if has_users { owner.roster().holders } else { self.present(&self.st, v) };
+        let concerned =
+            if has_users { owner.roster().holders } else { self.present(&self.st, v).or(self.remote()) };
         for n in owner.roster().holders.and(concerned).and(staying.not()).iter() {
             self.remove_holder(n, v, reachable);
         }

@@ -4,6 +4,7 @@
 //! an election drops the holders that are absent, and deposes a Primary that is cut off with unflushed writes.
 
 use super::ancestry::Steps;
+use super::learners::Learners;
 use super::refill::Round;
 use crate::config::NetConfig;
 use crate::core::Core;
@@ -63,6 +64,7 @@ pub(super) struct Lead {
     pub rounds: Map<NodeId, Round>,
     /// The last number that a round was given.
     pub round: u64,
+    pub learners: Learners,
 }
 
 impl Lead {
@@ -75,6 +77,12 @@ impl Lead {
 
     pub fn targets_of(&self, source: NodeId) -> NodeMask {
         self.sources.iter().filter(|(_, n)| **n == source).map(|(target, _)| *target).collect()
+    }
+
+    pub fn end_refill(&mut self, target: NodeId) {
+        self.targets = self.targets.without(target);
+        self.sources.remove(&target);
+        self.rounds.remove(&target);
     }
 
     /// Whether another node has led since. A steward writes nothing, but it may have kept a disk that lacks unflushed writes.
@@ -196,7 +204,7 @@ impl Core {
             && !self.allows_guests()
             && newest.holders.without(self.me).iter().any(serves_rival)
             && self.usable_holders(v, newest).is_empty();
-        if is_replaced {
+        if is_replaced || self.is_primary() && !self.is_deposed(v) && self.learners_of(newest).has(self.me) {
             self.update_agreement(v, |a| a.used = true);
             self.step_down(v, REPLACED);
         }
@@ -231,6 +239,7 @@ impl Core {
                 targets: NodeMask::EMPTY,
                 rounds: Map::new(),
                 round: 0,
+                learners: Learners::default(),
             });
         });
         // Then the promises are the survey's answers too.
@@ -281,6 +290,12 @@ impl Core {
     }
 
     pub(super) fn could_be_elected(&self, v: VolumeNr, newest: Roster) -> bool {
+        self.has_electors(v, newest)
+            && !self.learners_of(newest).has(self.me)
+            && !self.awaits_complete_node(&self.st)
+    }
+
+    pub(super) fn has_electors(&self, v: VolumeNr, newest: Roster) -> bool {
         newest.is_quorum(self.votes(&self.st, v), self.fenced(v))
             && !self.usable_holders(v, newest).is_empty()
     }
@@ -339,14 +354,17 @@ impl Core {
     fn needs_repair(&self, v: VolumeNr, newest: Roster) -> bool {
         let whole = self.whole_holders(&self.st, v, newest);
         let evicted = self.evicted(v);
+        let equal = self.learners_of(newest).filter(|n| self.learner_equals(&self.st, n, v, whole)).or(whole);
         let needs = |n: NodeId| {
             self.voter_of(n, v).0.is_none()
                 || !newest.voters.has(n) && self.wanted_voters(v).has(n)
-                || self.has_disk(&self.st, n, v) && !whole.has(n) && !evicted.has(n)
+                || self.has_disk(&self.st, n, v) && !equal.has(n) && !evicted.has(n)
                 || !self.roster_allows_unfence(n, v) && n != self.me
-                || whole.has(n) && !self.report_of(n, v).differs.and(whole).is_empty()
+                || equal.has(n) && !self.marked_by(n, v).and(equal).is_empty()
         };
         !self.retired_voters(v, newest).is_empty()
+            || !self.applicant(v).and(newest.holders.not()).is_empty()
+            || !self.outsiders(v).and(newest.holders).is_empty()
             || self.a_command_waits(v)
             || self.a_read_waits(v) && self.holders_need_steward(v, newest)
             || self.present(&self.st, v).iter().any(|n| self.incarnation(&self.st, n, v) != 0 && needs(n))
@@ -389,7 +407,7 @@ impl Core {
         // A holder that has not promised is left out of the new roster.
         let usable = self.usable_holders(v, newest);
         let awaited = usable.filter(|n| candidate.request(n).is_some());
-        if !awaited.and(self.silent(v).not()).is_empty() {
+        if !awaited.and(self.silent(v).not()).is_empty() || self.awaits_complete_node(&self.st) {
             return;
         }
         match candidate.elect(self.fenced(v)) {
@@ -441,7 +459,7 @@ impl Core {
             flags,
             term: lead.term,
             roster,
-            current: lead.current(),
+            current: lead.current().or(lead.learners.following),
             source: source.mask().and(lead.current()),
             targets,
             closing: targets.filter(|n| matches!(lead.rounds.get(&n), Some(Round::Numbered(_)))),
@@ -450,12 +468,19 @@ impl Core {
         (Some(request), order)
     }
 
-    pub(super) fn annex_of(&self, v: VolumeNr, order: &RosterOrder) -> RosterAnnex {
+    pub(super) fn annex_of(&self, n: NodeId, v: VolumeNr, order: &RosterOrder) -> RosterAnnex {
         let Some(lead) = self.leadership(v).filter(|_| order.incarnation != 0) else {
             return RosterAnnex::default();
         };
         let ancestry = lead.steps.filter(|_| order.roster.is_some()).map(|steps| steps.ancestry);
-        RosterAnnex { ancestry, size: lead.equal_size, ..RosterAnnex::default() }
+        let backlog = self.seat(n, v).map(|seat| seat.backlog).unwrap_or_default();
+        RosterAnnex {
+            ancestry,
+            size: lead.equal_size,
+            backlog_seconds: backlog.seconds,
+            backlog_bytes: backlog.bytes,
+            ..RosterAnnex::default()
+        }
     }
 
     /// The holders that are present with a record and a whole disk, and have not resigned.

@@ -5,6 +5,7 @@
 //! | file | job |
 //! | --- | --- |
 //! | `mode` | founds the first roster, and dissolves it when it cannot be kept |
+//! | `lineage` | refuses a disk of another volume |
 //! | `seat` | sends orders and reports |
 //! | `vote` | a voter: obeys orders, and stores its record before it answers |
 //! | `store` | keeps that record on the disk or in a state file |
@@ -18,6 +19,10 @@
 //! | `commands` | has a holder removed before it is detached, disconnected, outdated or invalidated |
 //! | `growth` | makes the holders equal in the space that a resize has added |
 //! | `guest`, `host` | forward the requests of a second Primary to the owner |
+//! | `sites` | says which nodes are learners, and which options allow a roster |
+//! | `learners`, `lag` | feed the replicas of other sites, and measure how far those are behind |
+//! | `image` | keeps a learner's last whole image through a resync |
+//! | `switch` | moves the roster to another site |
 //! | `requests` | holds back reads, writes and flushes that the roster does not allow |
 //! | `readers` | holds back a Secondary's reads until the holders agree, and fails them once the data has changed |
 //! | `view` | derives quorum and disk states |
@@ -40,13 +45,19 @@ mod growth;
 mod guest;
 mod holders;
 mod host;
+mod image;
+mod lag;
 mod lead;
+mod learners;
+mod lineage;
 mod mode;
 mod readers;
 mod refill;
 mod requests;
 mod seat;
+mod sites;
 mod store;
+mod switch;
 mod view;
 mod vote;
 mod witness;
@@ -55,6 +66,7 @@ pub(crate) use commands::only_holder;
 pub(crate) use fence::Fence;
 pub(crate) use guest::Guest;
 pub(crate) use host::is_of_guest;
+pub use lag::Lag;
 pub use mode::{DISSOLVED, RosterState};
 pub(crate) use refill::Closing;
 pub(crate) use requests::Completion;
@@ -125,6 +137,15 @@ pub(crate) struct Agreement {
     pause_until: Time,
     /// A founding has failed here, and none is accepted before this time.
     unready_until: Time,
+    /// See [`palisade_wire::ReportFlags::INCONSISTENT`].
+    inconsistent: bool,
+    rollback: image::Rollback,
+    /// The peers that have had a roster of another lineage.
+    foreign: NodeMask,
+    /// Until then, a resync from before the founding waits for its order.
+    awaits_first_order: Time,
+    /// When the backlog is sampled next.
+    next_lag: Time,
     /// When the step has to run even if nothing happens.
     wake: Option<Time>,
 }
@@ -200,6 +221,8 @@ impl Core {
             self.check_growth(v);
             self.tend_catch_up(v);
             self.resync_as_ordered(v);
+            self.note_inconsistency(v);
+            self.tend_lag(v);
             self.send_orders(v);
             self.seek_fence(v);
         }

@@ -1,23 +1,24 @@
 //! Whether a volume has a roster.
 //!
-//! A roster is founded when all nodes are connected and equal. It is dissolved when one of them cannot keep it: a kernel or an
+//! A roster is founded when all nodes are connected, and either equal or being filled from the only copy. It is dissolved when one of them cannot keep it: a kernel or an
 //! older engine, options that rule it out, or an administrator who overrides it. A node that has been without the roster may
 //! have data that the roster knows nothing of, so **off always wins** when two nodes meet, and the generation identifiers
 //! decide until all are equal again. Until then the disk remembers the dissolution, because it may hold flushed writes that
 //! a forced replica lacks: quorum does not resolve a split brain against either of them.
 
+use super::learners::DRAIN_TIMEOUT;
 use super::{Agreement, RosterView};
-use crate::config::{Fencing, QuorumOption};
+use crate::config::QuorumOption;
 use crate::connection::Connection;
 use crate::core::Core;
 use crate::device::Device;
 use crate::state::is_target;
 use crate::tables::uuid::same;
 use crate::twopc::Change;
-use crate::types::{NodeId, Time, VolumeNr};
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_metadata::Version;
 use palisade_roster::{Ancestry, Roster, Term, Voter};
-use palisade_wire::enums::{DiskState, ReplState, WireProtocol};
+use palisade_wire::enums::{DiskState, ReplState};
 use palisade_wire::{ReportFlags, RosterAnnex, RosterReport};
 use std::time::Duration;
 
@@ -29,7 +30,6 @@ const FOUNDING_PAUSE: Duration = Duration::from_secs(1);
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a state file could not take the first roster.
 const FOUNDING_RETRY: Duration = Duration::from_secs(300);
-pub(super) const OTHER_VOLUME: &str = "a node has a roster that belongs to a different volume";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Mode {
@@ -76,7 +76,7 @@ impl Core {
             let lacks = |c: &&Connection| self.st.connected(c.peer) && !c.link.roster;
             match self.conns.values().find(lacks) {
                 _ if self.roster_decides(v) => RosterState::InForce(self.roster_view(v)),
-                _ if !self.options_allow_roster() => RosterState::UnsuitableOptions,
+                _ if !self.options_allow_roster(v) => RosterState::UnsuitableOptions,
                 _ if !self.metadata_allows_roster(v) => RosterState::UnsuitableMetadata,
                 Some(c) => RosterState::UnsuitablePeer(c.peer),
                 None => RosterState::Waiting,
@@ -146,7 +146,13 @@ impl Core {
             Mode::Off | Mode::Draining => {
                 let first = report.voter.roster().filter(|_| has(ReportFlags::FOUNDS) && !connects);
                 match first {
-                    Some(first) if self.is_ready_for_roster(v) && !self.is_primary() => {
+                    Some(first)
+                        if self.is_ready_for_roster(v)
+                            && self
+                                .first_holders(v)
+                                .is_some_and(|holders| holders.and(first.voters) == first.holders)
+                            && !self.is_primary() =>
+                    {
                         self.found_roster(v, first, false);
                     }
                     Some(_) => self.announce_dissolution(v),
@@ -163,15 +169,6 @@ impl Core {
             }
             Mode::Unknown | Mode::Founding { .. } | Mode::InForce => {}
         }
-        self.check_lineage(v);
-    }
-
-    /// A disk of another volume has a valid record too. The generation identifiers refuse it as unrelated data.
-    fn check_lineage(&mut self, v: VolumeNr) {
-        let lineage = self.newest_roster(v).map(|roster| roster.lineage);
-        if self.known_rosters(v).any(|roster| Some(roster.lineage) != lineage) {
-            self.dissolve_roster(v, OTHER_VOLUME);
-        }
     }
 
     /// Founds or dissolves the roster, if that is due.
@@ -187,7 +184,7 @@ impl Core {
             _ if !self.metadata_allows_roster(v) => self.dissolve_roster(v, "the metadata format is v08"),
             // The resource is still being configured, or is being taken down.
             Mode::InForce if self.conns.is_empty() && !self.is_primary() || self.down.is_some() => {}
-            _ if !self.options_allow_roster() && self.may_apply_options(v) => {
+            _ if !self.options_allow_roster(v) && self.may_apply_options(v) => {
                 self.dissolve_roster(v, "the configured options do not allow it");
             }
             Mode::Founding { .. } if !self.is_whole_for_roster(v) => {
@@ -222,25 +219,6 @@ impl Core {
             || (self.is_primary() || promotes) && (can_serve || overrides)
     }
 
-    /// One owner, synchronous writes, and either a majority in which every node counts, or two replicas that wait for a fence.
-    fn options_allow_roster(&self) -> bool {
-        let allows = |c: &Connection| {
-            c.net.protocol == WireProtocol::C
-                // With fencing, two Primaries are those of a cluster file system, and each writes for itself.
-                && (!c.net.two_primaries || c.net.fencing == Fencing::DontCare)
-                && c.net.tiebreaker
-                && c.net.allow_remote_read
-        };
-        let resource = &self.cfg.resource;
-        let fences = |c: &Connection| c.net.fencing == Fencing::ResourceAndStonith && c.diskful;
-        let pair =
-            self.conns.len() == 1 && self.conns.values().all(fences) && self.devs.values().all(|d| !d.client);
-        (resource.quorum == QuorumOption::Majority || self.fence_is_a_vote() && pair)
-            && resource.quorum_minimum_redundancy == QuorumOption::Off
-            && !self.conns.is_empty()
-            && self.conns.values().all(allows)
-    }
-
     fn metadata_allows_roster(&self, v: VolumeNr) -> bool {
         self.attached(v).is_none_or(|l| l.sb.version == Version::V09)
     }
@@ -253,7 +231,25 @@ impl Core {
     }
 
     fn is_whole_for_roster(&self, v: VolumeNr) -> bool {
-        self.all_are_up_to_date(v) && self.conns.values().all(|c| c.link.roster)
+        self.first_holders(v).is_some() && self.conns.values().all(|c| c.link.roster)
+    }
+
+    /// The replicas that a roster could begin with: all, or the source of an initial sync.
+    fn first_holders(&self, v: VolumeNr) -> Option<NodeMask> {
+        let replicas = NodeMask(self.configured_mask()).with(self.me).filter(|n| !self.is_client(n, v));
+        if self.all_are_up_to_date(v) {
+            return Some(replicas);
+        }
+        let source = replicas.iter().find(|n| self.disk_of(&self.st, *n, v) == DiskState::UpToDate)?;
+        let is_target = |n| self.disk_of(&self.st, n, v) == DiskState::Inconsistent;
+        let is_as_expected = |n: NodeId| match self.st.repl(n, v) {
+            repl if !replicas.contains(n.mask().with(self.me)) => repl == ReplState::Established,
+            repl if source == self.me => matches!(repl, ReplState::SyncSource | ReplState::PausedSyncS),
+            repl if source == n => matches!(repl, ReplState::SyncTarget | ReplState::PausedSyncT),
+            repl => repl == ReplState::Established,
+        };
+        (replicas.without(source).iter().all(is_target) && self.conns.keys().copied().all(is_as_expected))
+            .then(|| source.mask())
     }
 
     /// No block is marked for a replica.
@@ -279,7 +275,7 @@ impl Core {
     }
 
     fn is_ready_for_roster(&self, v: VolumeNr) -> bool {
-        self.options_allow_roster()
+        self.options_allow_roster(v)
             && self.metadata_allows_roster(v)
             && self.is_whole_for_roster(v)
             && self.incarnation(&self.st, self.me, v) != 0
@@ -287,25 +283,35 @@ impl Core {
             && self.vote_is_stored(v)
             && self.operations.is_empty()
             && self.st.primary_peers().len() + u32::from(self.is_primary()) < 2
-            && self.attached(v).is_none_or(|l| l.announced.is_none() && self.has_no_marks(v))
+            && self.attached(v).is_none_or(|l| {
+                l.announced.is_none() && (self.has_no_marks(v) || !self.all_are_up_to_date(v))
+            })
     }
 
     /// The Primary founds the roster, because only it can hold back writes. Without one, the first replica does.
     fn found_if_due(&mut self, v: VolumeNr) {
         let voters = self.wanted_voters(v);
-        let holders = voters.filter(|n| !self.is_client(n, v));
-        let first = self.st.primary_peers().is_empty() && holders.iter().next() == Some(self.me);
+        let whole = self.first_holders(v).unwrap_or_default();
+        let holders = voters.and(whole);
+        let rivals = self.remote().and(whole).filter(|n| self.reports(n, v, ReportFlags::VIABLE));
+        let first = self.st.primary_peers().is_empty() && holders.or(rivals).iter().next() == Some(self.me);
         let pause_until = self.agreement(v).map_or(self.now, |a| a.pause_until.max(a.unready_until));
         let due = self.has_come(v, pause_until);
         let generation = |n| self.report_of(n, v).generation;
         let due = due
             && (self.is_primary() || first)
+            && self.site_is_viable()
             && !holders.is_empty()
             && self.peers().into_iter().all(|n| self.reports(n, v, ReportFlags::READY))
             && self.is_ready_for_roster(v)
             && holders.iter().map(generation).all(|one| holders.iter().all(|n| same(one, generation(n))));
-        if self.options_allow_roster() && self.is_whole_for_roster(v) && !self.is_ready_for_roster(v) {
-            // Marks are cleared without a change of state.
+        let has_backlog = self.remote().iter().any(|n| self.backlog_age(n) > DRAIN_TIMEOUT);
+        let due = due && !has_backlog;
+        if self.options_allow_roster(v)
+            && self.is_whole_for_roster(v)
+            && (has_backlog || !self.is_ready_for_roster(v))
+        {
+            // Marks and backlogs end without a change of state.
             self.has_come(v, self.now + FOUNDING_PAUSE);
         }
         self.set_mode(v, if due { Mode::Draining } else { Mode::Off });
@@ -323,7 +329,14 @@ impl Core {
             d.asked_for_new_uuid.clear();
             d.unproven.clear();
             (d.agreement.mode, d.agreement.used) = (Mode::Founding { founder, since }, primary);
+            d.agreement.awaits_first_order = since + FOUNDING_PAUSE;
         });
+        // Without a roster, two targets clear their marks for each other on the word of their source.
+        if self.st.disk(v) == DiskState::Inconsistent {
+            let others =
+                NodeMask(self.configured_mask()).and(first.holders.not()).filter(|n| !self.is_client(n, v));
+            others.iter().for_each(|n| self.set_all_bits(v, Some(n)));
+        }
         self.store_vote(v, Voter::new(first), Some(Ancestry::new(first.lineage)));
         if primary {
             self.stand(v, first.version.term.promotion, first.version.term.round);
@@ -355,6 +368,10 @@ impl Core {
         self.store_ledger(v, None);
         self.gate_writes_on_superblock(v);
         self.restart_handshakes(v);
+        // A learner keeps an old generation, which only a handshake compares.
+        for n in self.remote().and(self.st.connected_mask()).iter() {
+            self.connect_anew(n, "the roster is no longer in force");
+        }
         if self.is_primary() {
             self.need_generation(v);
         }

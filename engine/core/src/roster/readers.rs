@@ -154,7 +154,7 @@ impl Core {
 
     /// The present holders that have recorded this roster, and have no marks for another holder.
     fn equal_holders(&self, v: VolumeNr, roster: Roster) -> NodeMask {
-        let unmarked = |n| self.report_of(n, v).differs.and(roster.holders).is_empty();
+        let unmarked = |n| self.marked_by(n, v).and(roster.holders).is_empty();
         self.whole_holders(&self.st, v, roster).filter(|n| self.has_recorded(n, v, roster) && unmarked(n))
     }
 

@@ -10,6 +10,7 @@
 //! 4. The target flushes, ends the resync, and reports *filled*. The owner adds it, unless it has missed a write since step 2.
 
 use crate::core::{Core, Todo};
+use crate::resync::Ending;
 use crate::state::is_verify;
 use crate::twopc::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
@@ -36,6 +37,8 @@ pub(crate) enum Closing {
     Drained,
     /// It flushes for this mark.
     Flushing(u64),
+    /// This learner may have blocks that are newer than the writes of its round. It needs another round.
+    Spoiled,
 }
 
 impl Core {
@@ -43,15 +46,18 @@ impl Core {
 
     pub(super) fn tend_targets(&mut self, v: VolumeNr) {
         let reachable = self.reachable_votes(v);
+        let learners = self.tend_learners(v);
         let Some((lead, owner)) = self.leadership(v).zip(self.owner(v)) else { return };
         let (roster, source) = (owner.roster(), lead.source);
         // A disk may be overwritten only when its removal is decided.
-        let removed = if roster.decided { roster.voters } else { lead.targets }.and(roster.holders.not());
+        let stale = roster.voters.and(roster.holders.or(self.remote()).not()).or(learners);
+        let removed = if roster.decided { stale } else { stale.and(lead.targets) };
         let willing = removed.and(reachable).and(self.evicted(v).not());
         let targets = willing.filter(|n| {
             source.is_some() && self.has_disk(&self.st, n, v) && lead.incarnations.contains_key(&n)
         });
         let dropped = lead.targets.and(targets.not());
+        self.release_learners(v, dropped);
         dropped.iter().for_each(|n| self.abort_round(n, v));
         self.update_lead(v, |lead| {
             lead.targets = targets;
@@ -64,6 +70,7 @@ impl Core {
             }
             self.tend_round(n, v, source, reachable);
         }
+        self.hand_over(v, reachable);
     }
 
     /// A current holder that the target reaches; if possible, the one that it has.
@@ -83,19 +90,31 @@ impl Core {
             self.update_lead(v, |lead| lead.rounds.insert(n, settling));
             round = Some(settling);
         }
+        let learns = self.remote().has(n);
         match round {
             Some(Round::Numbered(number)) if report.filled >= number && whole => {
-                if self.propose(v, reachable, |owner| owner.resynced(n)) {
+                if learns || self.propose(v, reachable, |owner| owner.resynced(n)) {
                     self.update_lead(v, |lead| {
-                        lead.targets = lead.targets.without(n);
-                        (lead.sources.remove(&n), lead.rounds.remove(&n), lead.exposed.remove(&n))
+                        lead.end_refill(n);
+                        lead.exposed.remove(&n);
+                        if learns {
+                            lead.learners.following = lead.learners.following.with(n);
+                        }
                     });
                 }
             }
             // It has ended its resync for an earlier round.
             Some(_) if report.filled != 0 => self.abort_round(n, v),
-            Some(Round::Settling(position)) => {
-                if self.has_settled(position) && self.propose(v, reachable, |owner| owner.resync(source, n)) {
+            Some(_) if learns && !whole && !report.flags.contains(ReportFlags::DRAINED) => {
+                self.abort_round(n, v)
+            }
+            Some(Round::Settling(position)) if !self.has_settled(position) => {
+                if !learns {
+                    self.hurry_learners();
+                }
+            }
+            Some(Round::Settling(_)) => {
+                if learns || self.propose(v, reachable, |owner| owner.resync(source, n)) {
                     let number = self.id();
                     self.update_lead(v, |lead| {
                         lead.round = number;
@@ -116,12 +135,17 @@ impl Core {
     /// a consistent copy of older data until `before-resync-target` has run.
     pub(crate) fn is_fed(&self, n: NodeId, v: VolumeNr) -> bool {
         let Some(lead) = self.leadership(v) else { return false };
-        lead.current().has(n)
+        let has_begun = || match self.remote().has(n) {
+            true => self.learner_is_open(n, v),
+            false => {
+                self.disk_of(&self.st, n, v) == DiskState::Inconsistent
+                    && self.st.repl(n, v) != ReplState::WFBitMapS
+                    && !self.resyncs_writes(n, v)
+            }
+        };
+        lead.current().or(lead.learners.following).has(n)
             || lead.rounds.contains_key(&n)
-            || lead.targets.has(n)
-                && self.disk_of(&self.st, n, v) == DiskState::Inconsistent
-                && self.st.repl(n, v) != ReplState::WFBitMapS
-                && !self.resyncs_writes(n, v)
+            || lead.targets.has(n) && has_begun()
     }
 
     // ----- the source -----
@@ -172,6 +196,9 @@ impl Core {
         if !order.is_some_and(|(_, order)| order.closing.has(self.me)) {
             self.update_agreement(v, |a| a.filled = 0);
         }
+        if order.is_none() {
+            self.spoil_round(v);
+        }
         for n in self.peers_at(v, |repl| repl == ReplState::SyncTarget).iter() {
             self.todo(Todo::CheckResyncEnd(n, v));
         }
@@ -194,7 +221,19 @@ impl Core {
     pub(super) fn is_drained(&self, v: VolumeNr) -> bool {
         let target =
             self.resync_order(v).and_then(|(source, _)| self.pds.get(&(source, v))?.link.target.as_ref());
-        target.is_some_and(|t| t.closing != Closing::Fetching)
+        target.is_some_and(|t| matches!(t.closing, Closing::Drained | Closing::Flushing(_)))
+    }
+
+    /// This node has more to fetch, or was released. If it is a learner, its round must not make it whole.
+    pub(crate) fn spoil_round(&mut self, v: VolumeNr) {
+        for n in self.remote().iter() {
+            if let Some(t) =
+                self.target(n, v).filter(|t| !matches!(t.closing, Closing::Fetching | Closing::Spoiled))
+            {
+                (t.closing, t.ending) = (Closing::Spoiled, Ending::No);
+                self.roster_due(v);
+            }
+        }
     }
 
     /// The resync from `n` has nothing left to fetch.
@@ -209,8 +248,13 @@ impl Core {
         if self.catch_up_source(v) == Some(n) && self.target(n, v).is_some_and(|t| !t.failed) {
             return;
         }
+        if order.is_none()
+            && (!self.roster_decides(v) || self.agreement(v).is_some_and(|a| self.now < a.awaits_first_order))
+        {
+            return;
+        }
         let Some(t) = self.target(n, v) else { return };
-        let Some(order) = order.filter(|_| !t.failed) else {
+        let Some(order) = order.filter(|_| !t.failed && t.closing != Closing::Spoiled) else {
             // Nobody can confirm that the disk is whole. It keeps the blocks, so the next resync is short.
             return self.force("resync-finished", |s| s.set_repl(n, v, ReplState::Established));
         };
@@ -224,7 +268,7 @@ impl Core {
                 t.closing = Closing::Flushing(report.mark);
                 self.flush_resync(n, v);
             }
-            Closing::Drained | Closing::Flushing(_) => {}
+            Closing::Drained | Closing::Flushing(_) | Closing::Spoiled => {}
         }
     }
 

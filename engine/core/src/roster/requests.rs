@@ -78,9 +78,10 @@ impl Core {
 
     /// Whether a read may go to this node's disk. A Primary reads from current holders only.
     pub(crate) fn may_read_from(&self, n: NodeId, v: VolumeNr) -> bool {
-        !self.roster_decides(v)
-            || !self.is_primary()
-            || self.owner(v).is_some_and(|owner| owner.current().has(n))
+        match self.roster_decides(v) && self.is_primary() {
+            true => self.owner(v).is_some_and(|owner| owner.current().has(n)),
+            false => !self.is_learner(n, v),
+        }
     }
 
     /// Whether a read may start that arrived when the next id was `arrival`: no other node can have flushed newer data by then.

@@ -2,6 +2,7 @@
 
 use super::catch_up::CatchUp;
 use super::fork::Ignored;
+use super::lag::Backlog;
 use crate::core::Core;
 use crate::state::{State, is_target};
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
@@ -36,6 +37,8 @@ pub(crate) struct Seat {
     pub(super) confirmed: Option<Sent>,
     /// The annex of the last order.
     sent_annex: RosterAnnex,
+    /// What the next order says of the learners.
+    pub(super) backlog: Backlog,
     /// Since when it has owed an answer.
     pub(super) owes_since: Option<Time>,
 
@@ -43,6 +46,8 @@ pub(crate) struct Seat {
     pub(super) inbox: Option<(RosterOrder, RosterAnnex)>,
     /// The order that this node obeys.
     pub(super) obeyed: Option<RosterOrder>,
+    /// What the node's last order has said of the learners.
+    pub(super) told_backlog: Backlog,
     /// The serial of the last order that was carried out, and of the last one whose effect is stored.
     pub(super) handled: u64,
     pub(super) answered: u64,
@@ -117,8 +122,26 @@ impl Core {
 
     /// Whether the roster has yet to make this disk and a peer's equal: each may have other last writes of a lost Primary.
     pub(crate) fn awaits_repair(&self, n: NodeId, v: VolumeNr) -> bool {
-        let differs = |one, other| self.report_of(one, v).differs.has(other);
-        self.roster_decides(v) && (differs(self.me, n) || differs(n, self.me))
+        self.roster_decides(v) && self.differ(self.me, n, v)
+    }
+
+    /// See [`RosterReport::differs`].
+    pub(super) fn marked_by(&self, n: NodeId, v: VolumeNr) -> NodeMask {
+        if n != self.me {
+            return self.last_report(n, v).map_or(NodeMask::EMPTY, |report| report.differs);
+        }
+        // What a verify has found is left to the administrator, who knows which side is right.
+        self.conns.keys().copied().filter(|m| self.bits_towards(*m, v) > self.verify_found(*m, v)).collect()
+    }
+
+    /// Whether one of the two has marks for the other.
+    pub(super) fn differ(&self, one: NodeId, other: NodeId, v: VolumeNr) -> bool {
+        self.marked_by(one, v).has(other) || self.marked_by(other, v).has(one)
+    }
+
+    /// Whether the peer has said how it is configured. The announcement of a dissolution does not.
+    pub(super) fn has_reported(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.seat(n, v).is_some_and(|seat| !seat.annex.site.is_empty())
     }
 
     pub(super) fn reports(&self, n: NodeId, v: VolumeNr, flags: ReportFlags) -> bool {
@@ -222,14 +245,16 @@ impl Core {
     }
 
     fn own_annex(&self, to: NodeId, v: VolumeNr) -> RosterAnnex {
+        let annex = RosterAnnex { site: self.site(), ..RosterAnnex::default() };
         if !self.roster_in_force(v) {
-            return RosterAnnex::default();
+            return annex;
         }
         RosterAnnex {
             ancestry: self.ancestry_of(self.me, v),
             sources: self.sources_of(self.me, v),
             size: self.size_of(self.me, v),
             idle: self.idle_mark_for(to, v),
+            ..annex
         }
     }
 
@@ -268,6 +293,11 @@ impl Core {
     fn own_report(&self, to: NodeId, v: VolumeNr) -> RosterReport {
         let mut flags = self.own_flags(v);
         flags.set(ReportFlags::DISCARDS, self.discards_for(to));
+        if self.remote().has(to) {
+            flags.set(ReportFlags::VIABLE, self.site_is_viable());
+            flags.set(ReportFlags::APPLIES, self.applies());
+            flags.set(ReportFlags::INCONSISTENT, self.agreement(v).is_some_and(|a| a.inconsistent));
+        }
         let Some(a) = self.agreement(v).filter(|_| flags.contains(ReportFlags::IN_FORCE)) else {
             let generation = if flags.contains(ReportFlags::READY) { self.my_generation(v) } else { 0 };
             return RosterReport { flags, generation, ..RosterReport::default() };
@@ -280,8 +310,6 @@ impl Core {
             );
         }
         let configured = NodeMask(self.configured_mask());
-        // What a verify has found is left to the administrator, who knows which side is right.
-        let differs = |n| self.bits_towards(n, v) > self.verify_found(n, v);
         RosterReport {
             flags,
             voter: self.stored_voter(v),
@@ -289,7 +317,7 @@ impl Core {
             seen: if to == self.me { 0 } else { a.witness.seen(to) },
             incarnation: self.own_incarnation(v),
             answers: self.seat(to, v).map_or(0, |seat| seat.answered),
-            differs: configured.filter(differs),
+            differs: self.marked_by(self.me, v),
             evict: self.leavers(v),
             configured,
             removed: self.st.connected_mask().filter(|n| self.reports(n, v, ReportFlags::REMOVED)),
@@ -354,6 +382,7 @@ impl Core {
         });
         self.mode_from_report(n, v, report);
         self.check_forks(v);
+        self.check_lineage(v);
         self.witness_report(n, v, report);
         // Orders can overtake later reports, which then look as if their sender had been bypassed.
         if is_first_record {
@@ -371,7 +400,7 @@ impl Core {
         for n in self.present(&self.st, v).iter() {
             let Some(seat) = self.seat(n, v) else { continue };
             let (request, order) = self.order_for(n, v);
-            let annex = self.annex_of(v, &order);
+            let annex = self.annex_of(n, v, &order);
             let last = seat.sent.map(|sent| (sent.request, RosterOrder { serial: 0, ..sent.order }));
             let changed = last.unwrap_or_default() != (request, order) || seat.sent_annex != annex;
             let unconfirmed =

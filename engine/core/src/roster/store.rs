@@ -122,9 +122,12 @@ impl Core {
         if on_disk.is_some() && !flags.contains(DeviceFlags::CONSISTENT) {
             // A crash may have lost the marks that an interrupted resync had set for others than its source.
             let slots: Vec<usize> = l.sb.peers.iter().filter_map(PeerSlot::slot).collect();
+            let least = slots.iter().map(|slot| l.bitmap.weight(*slot)).min();
             for (from, to) in slots.iter().flat_map(|from| slots.iter().map(move |to| (*from, *to))) {
                 add_bits(&mut l.bitmap, from, to);
             }
+            // What that resync has copied is compared, not copied again.
+            l.unverified |= slots.first().map(|slot| l.bitmap.weight(*slot)) > least;
         }
         if !blank && on_disk == Some(Ledger::default()) {
             self.warn(
@@ -155,7 +158,7 @@ impl Core {
         if !empty && (on_disk.voter().0.is_none() || on_disk.serial < in_file.seen(self.me)) {
             self.confront(v, in_file.serial);
         } else if lineage(&on_disk).zip(lineage(&in_file)).is_some_and(|(one, other)| one != other) {
-            self.dissolve_roster(v, super::mode::OTHER_VOLUME);
+            self.dissolve_roster(v, super::lineage::OTHER_LINEAGE);
         } else if on_disk.serial < in_file.serial {
             self.vote_mut(v).into_iter().for_each(|vote| vote.stored = stored);
             // The disk may have been outdated while it was detached.

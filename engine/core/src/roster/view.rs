@@ -120,6 +120,10 @@ impl Core {
         if let Some(Roster { version, voters, holders, .. }) = decided.filter(|_| decided != before) {
             let (round, number) = (version.term.round, version.number);
             self.info(v, format!("roster {round}.{number}: voters={voters:?} holders={holders:?}"));
+            if self.devs.len() > 1 {
+                // See `awaits_complete_node`.
+                self.rosters_due();
+            }
         }
     }
 
@@ -152,7 +156,7 @@ impl Core {
         Some(match self.owner(v) {
             // It lacks data, not votes.
             _ if holders.is_empty() => newest.is_quorum(votes, None),
-            _ if self.all_have_lost_writes(holders, v) => false,
+            _ if self.all_have_lost_writes(holders, v) || self.awaits_complete_node(s) => false,
             Some(owner) if self.is_primary() => {
                 owner.can_decide(votes, None) || !owner.roster().decided && self.could_elect(v, votes)
             }
@@ -193,15 +197,21 @@ impl Core {
         let whole = newest.map_or(NodeMask::EMPTY, |roster| self.credible_holders(s, v, roster));
         // A crash may have taken unflushed writes that a survivor still has.
         let survivors = whole.filter(|n| !self.reports(n, v, ReportFlags::CRASHED));
-        let differ = |n, m| self.report_of(n, v).differs.has(m) || self.report_of(m, v).differs.has(n);
+        let differ = |n, m| self.differ(n, m, v);
+        let learners = newest.map_or(NodeMask::EMPTY, |roster| self.learners_of(roster));
         let current = self.leadership(v).map_or(NodeMask::EMPTY, super::Lead::current);
         // Without a quorum option, the disk states say whether a node may be promoted. So a holder becomes UpToDate only if it knows.
         let uncertain = self.lacks_second_vote(s, v);
         // It finds out by calling fence-peer, which takes a Consistent disk. A refusal may outdate it.
         let refused = self.conns.values().any(|c| c.fence == Fence::Refused);
         let least = if refused { DiskState::Outdated } else { DiskState::Consistent };
+        // A holder that has just returned still has marks, which its next order clears.
+        let sources = || self.leader(v).map(|(n, _)| n).filter(|n| whole.has(*n)).map_or(whole, NodeId::mask);
+        let equal = learners.filter(|n| !uncertain && self.learner_equals(s, n, v, sources()));
         let worth = |n: NodeId, disk: DiskState| {
-            if !whole.has(n) {
+            if equal.has(n) {
+                DiskState::UpToDate
+            } else if !whole.has(n) {
                 DiskState::Outdated
             } else if uncertain {
                 disk.max(least)
@@ -233,7 +243,7 @@ impl Core {
                 if self.fence_is_a_vote() && !fenced {
                     p.disk_event(Judged(DiskState::DUnknown));
                 }
-            } else if omits(decided, n) && informed.has(n) && !p.awaits_fencing {
+            } else if omits(decided, n) && informed.has(n) && !learners.has(n) && !p.awaits_fencing {
                 // As in DRBD, an absent disk is Outdated only if it knows that.
                 p.disk_event(Judged(p.pdsk.min(DiskState::Outdated)));
             }

@@ -1,5 +1,6 @@
 //! The voter: carries out one order at a time, and answers when the effect is on stable storage.
 
+use super::lag::Backlog;
 use crate::core::Core;
 use crate::inference::Crash;
 use crate::types::{NodeId, NodeMask, VolumeNr};
@@ -14,7 +15,8 @@ pub(super) const LEASE: Duration = Duration::from_millis(250);
 impl Core {
     /// An order has arrived.
     pub(super) fn take_order(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder, annex: &RosterAnnex) {
-        self.update_seat(n, v, |seat| seat.inbox = Some((*order, *annex)));
+        let backlog = Backlog { seconds: annex.backlog_seconds, bytes: annex.backlog_bytes };
+        self.update_seat(n, v, |seat| (seat.inbox, seat.told_backlog) = (Some((*order, *annex)), backlog));
         self.roster_due(v);
         // Now, not when the order is carried out: a peer-ack that follows it may set bits that must stay.
         let applies = self.is_addressed(v, order) && self.voter(v).accepts(order.term);

@@ -105,7 +105,7 @@ pub enum Obstacle {
 /// The nodes that take part in a scrub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Team {
-    /// The Primary, or else the replica with the lowest ID.
+    /// The Primary, or else the synchronous replica with the lowest ID.
     pub coordinator: NodeId,
     /// All nodes that are configured with a disk.
     pub replicas: NodeMask,
@@ -154,11 +154,17 @@ impl Core {
         let peers: NodeMask = self.conns.values().filter(|c| c.diskful).map(|c| c.peer).collect();
         let has_disk = self.devs.get(&v).is_some_and(|d| !d.client);
         let replicas = if has_disk { peers.with(self.me) } else { peers };
-        let first = replicas.iter().next().filter(|_| replicas.len() > 1).ok_or(Obstacle::SingleReplica)?;
+        let first = replicas
+            .iter()
+            .min_by_key(|n| self.is_learner(*n, v))
+            .filter(|_| replicas.len() > 1)
+            .ok_or(Obstacle::SingleReplica)?;
         if has_disk && self.st.disk(v) != DiskState::UpToDate {
             return Err(Obstacle::Replica(self.me));
         }
-        if let Some(n) = peers.iter().find(|n| !self.is_at_rest(*n, v)) {
+        // A learner passes for UpToDate for a moment after it has missed a write.
+        let is_left_out = |n| self.is_primary() && self.is_fed_asynchronously(n, v) && !self.is_fed(n, v);
+        if let Some(n) = peers.iter().find(|n| !self.is_at_rest(*n, v) || is_left_out(*n)) {
             return Err(Obstacle::Replica(n));
         }
         let others = self.st.primary_peers();

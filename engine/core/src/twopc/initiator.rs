@@ -109,7 +109,12 @@ impl Core {
             ignore_lost_primary: matches!(change, Change::Promote { outdate_peers: true, .. }),
             ..Options::default()
         };
-        self.would(options, |s| self.apply(s, change)).map(|_| ())
+        self.would(options, |s| self.apply(s, change))?;
+        if matches!(change, Change::Promote { .. }) && self.learns_any() {
+            Err(Refusal::NoUpToDateData)
+        } else {
+            Ok(())
+        }
     }
 
     /// Makes the change, or asks the cluster for it, unless something here is against it.
@@ -159,7 +164,7 @@ impl Core {
         } else {
             None
         };
-        let connected = self.st.connected_mask();
+        let connected = self.st.connected_mask().and(self.bystanders(change).not());
         let direct = target.map_or(connected, |t| connected.with(t));
         if change == Change::LostPeer {
             self.voters_asked();
@@ -212,7 +217,7 @@ impl Core {
             parents: NodeMask::EMPTY,
             waiting: direct,
             told: direct,
-            nodes_to_reach: direct.with(self.me).not(),
+            nodes_to_reach: direct.with(self.me).or(self.bystanders(change)).not(),
             reply,
             progress: Progress::default(),
             deadline: self.now + self.cfg.resource.twopc_timeout,

@@ -68,7 +68,7 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    fn target(self) -> Option<NodeId> {
+    pub(crate) fn target(self) -> Option<NodeId> {
         match self {
             Self::Connect(n) | Self::Disconnect(n, _) | Self::Resync { peer: n, .. } => Some(n),
             _ => None,

@@ -9,7 +9,7 @@ use crate::core::Core;
 use crate::disk_event::DiskEvent;
 use crate::io::AdminId;
 use crate::tables::refusal::Refusal;
-use crate::types::{NodeId, Time, VolumeNr};
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use std::time::Duration;
 
@@ -23,6 +23,11 @@ const SOON: Duration = Duration::from_millis(10);
 impl Core {
     pub(crate) fn queue_operation(&mut self, change: Change, admin: Option<AdminId>, force: bool) {
         self.rosters_due();
+        // Another site that has fallen silent must not hold up this one until the next regular ping.
+        let awaited = self.transaction.as_ref().map_or(NodeMask::EMPTY, |t| t.parents.or(t.waiting));
+        if self.has_sites() {
+            awaited.and(self.remote()).iter().for_each(|n| self.ping(n));
+        }
         self.operations.push_back(Operation {
             change,
             admin,
@@ -58,7 +63,7 @@ impl Core {
             match op.stage {
                 Stage::Begin => overtakes,
                 Stage::Later(t) | Stage::Pinging { until: t } | Stage::Settling { until: t } => {
-                    self.now >= t || self.stage_over(op.stage)
+                    self.now >= t || self.stage_over(op)
                 }
                 Stage::Fencing => op.fencing.waits_for.is_empty(),
                 Stage::Running => false,
@@ -79,10 +84,11 @@ impl Core {
         self.operations.push_back(op);
     }
 
-    fn stage_over(&self, s: Stage) -> bool {
-        match s {
+    fn stage_over(&self, op: &Operation) -> bool {
+        match op.stage {
             Stage::Pinging { .. } => {
-                self.conns.values().all(|c| c.link.ping_sent.is_none() || !self.st.connected(c.peer))
+                let asked = self.st.connected_mask().and(self.bystanders(op.change).not());
+                self.conns.values().all(|c| c.link.ping_sent.is_none() || !asked.has(c.peer))
             }
             Stage::Settling { .. } => !self.unsettled(),
             _ => false,
@@ -92,9 +98,11 @@ impl Core {
     /// Some disk will soon be more or less than Consistent (`spec/state-machine.md` §7.1).
     fn unsettled(&self) -> bool {
         self.st.devs.values().any(|d| matches!(d.disk, DiskState::Consistent | DiskState::Negotiating))
-            || self.st.pds.iter().any(|((n, _), p)| {
+            || self.st.pds.iter().any(|((n, v), p)| {
                 let compares = matches!(p.repl, ReplState::WFBitMapS | ReplState::WFBitMapT);
-                self.st.connected(*n) && (p.pdsk == DiskState::Consistent || compares)
+                self.st.connected(*n)
+                    && (p.pdsk == DiskState::Consistent || compares)
+                    && !self.is_learner(*n, *v)
             })
             || self.pds.values().any(|p| p.link.reconciliation)
             || self.operations.iter().any(|o| o.change == Change::LostPeer)
@@ -113,6 +121,7 @@ impl Core {
                 }
                 Stage::Fencing => self.fencing_answered(op),
                 _ if self.orphans() => self.put_back(op, Stage::Later(self.now + SOON)),
+                _ if self.awaits_site_switch(&op) => self.postpone(op, SOON),
                 _ => {
                     self.override_fence(&op);
                     self.attempt(op);
@@ -183,6 +192,7 @@ impl Core {
         if in_use && !force {
             return self.answer(op.admin, Err(Refusal::DeviceInUse.into()));
         }
+        self.hurry_learners();
         if force {
             if in_use {
                 self.force("demote", |s| s.fail_io = true);
@@ -274,6 +284,9 @@ impl Core {
     /// The rows of `spec/state-machine.md` §7.1, from 2 on.
     fn promotion_refused(&mut self, mut op: Operation, r: Refusal) {
         let Change::Promote { up_to_date, outdate_peers } = op.change else { return };
+        if self.learns_any() {
+            return self.conclude(op, Err(r));
+        }
         op.attempts += 1;
         let first = op.attempts == 1;
         let with = |up_to_date, outdate_peers| Some(Change::Promote { up_to_date, outdate_peers });
@@ -360,6 +373,13 @@ impl Core {
             if r == Err(Refusal::NoQuorum) {
                 let why = self.vnrs().into_iter().filter_map(|v| self.quorum_of(&self.st, v).explanation);
                 e.info.extend(why.map(|x| x.to_string()));
+            }
+            if matches!(op.change, Change::Promote { .. })
+                && self.learns_any()
+                && r != Err(Refusal::TwoPrimaries)
+            {
+                e.info
+                    .push("This node is at an asynchronous site. See 'palisade volume promote'.".to_owned());
             }
             let invalidates = matches!(
                 op.change,

@@ -202,6 +202,13 @@ impl Core {
     }
 
     fn evaluate_remote(&self, t: &Transaction) -> Result<(), Refusal> {
+        // The learner has yet to hear that it is Behind.
+        if t.target == Some(self.me)
+            && t.vnr.is_some()
+            && self.conns.get(&t.initiator).is_some_and(|c| c.link.congested)
+        {
+            return Err(Refusal::InTransientState);
+        }
         // Only the role matters for a node that is neither target nor neighbour (§6.7).
         let promotes = t.wanted.role() == Some(Role::Primary) && t.target.is_none();
         if promotes && !self.st.connected(t.initiator) && self.is_primary() {

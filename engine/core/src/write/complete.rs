@@ -3,7 +3,7 @@
 //! A write is never reported as done unless an UpToDate disk that is still there has it; what is withheld by a freeze
 //! is issued anew after the thaw.
 
-use super::writes::{Leg, Request, Verdict};
+use super::writes::{Leg, Payload, Request, Verdict};
 use crate::core::{Core, Todo};
 use crate::disk_event::DiskEvent;
 use crate::io::{BlockResult, IoError};
@@ -142,14 +142,17 @@ impl Core {
     pub(super) fn complete(&mut self, id: u64, result: BlockResult) {
         let Some(r) = self.writes.completed(id) else { return };
         let (v, block, sector, epoch, submitted) = (r.vnr, r.block, r.sector, r.epoch, r.submitted);
-        let everywhere = r.is_answered();
+        let (everywhere, is_fua) = (r.is_answered(), matches!(r.payload, Payload::Data { fua: true, .. }));
         // A forced demotion completes writes the disk still has: their range stays taken.
         if r.local != Some(Leg::Pending) {
             self.update_device(v, |d| d.locks.remove(id, sector));
         }
         if submitted {
             self.note_served(v);
-            self.epoch.completed(epoch, everywhere, self.now);
+            // A barrier after every write would cost the holders a flush each. A learner needs only the order that flushes ask for.
+            let has_cache =
+                || self.roster_in_force(v) && self.devs.get(&v).is_some_and(|d| d.cfg.disk_flushes);
+            self.epoch.completed(epoch, everywhere || !is_fua && has_cache(), self.now);
         }
         self.finish_block(v, block, result);
         self.settle_request(id);

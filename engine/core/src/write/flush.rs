@@ -21,8 +21,9 @@ impl Core {
             return self.finish_block(v, block, BlockResult::IoError);
         }
         self.close_epoch();
+        let awaited = self.conns.values().filter(|c| !self.is_fed_asynchronously(c.peer, v));
         let peers: BTreeMap<NodeId, u32> =
-            self.conns.values().filter_map(|c| Some((c.peer, c.sent_epochs.youngest()?))).collect();
+            awaited.filter_map(|c| Some((c.peer, c.sent_epochs.youngest()?))).collect();
         let local = self.st.disk(v) >= DiskState::Inconsistent && self.attached(v).is_some();
         // An UpToDate peer without open epoch has everything on stable storage already.
         let good = self.st.peers_with_data(v).any(|n| !peers.contains_key(&n));

@@ -28,15 +28,24 @@ fn requests(writes: &[(u64, u64)]) -> Vec<u64> {
     writes.iter().map(|(id, _)| *id).collect()
 }
 
+fn total(writes: &[(u64, u64)]) -> u64 {
+    writes.iter().map(|(_, sectors)| sectors).sum()
+}
+
 /// See the head of this file.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SentEpochs(VecDeque<Epoch>);
+pub(crate) struct SentEpochs {
+    epochs: VecDeque<Epoch>,
+    /// The sum over all unconfirmed writes.
+    sectors: u64,
+}
 
 impl SentEpochs {
     pub fn sent(&mut self, epoch: u32, id: u64, sectors: u64, now: Time) {
-        match self.0.back_mut().filter(|e| e.number == epoch && !e.barrier_sent) {
+        self.sectors += sectors;
+        match self.epochs.back_mut().filter(|e| e.number == epoch && !e.barrier_sent) {
             Some(e) => e.writes.push((id, sectors)),
-            None => self.0.push_back(Epoch {
+            None => self.epochs.push_back(Epoch {
                 number: epoch,
                 writes: vec![(id, sectors)],
                 confirmed: 0,
@@ -48,7 +57,7 @@ impl SentEpochs {
 
     /// Every epoch but this one ends. Gives those that a barrier has to tell of.
     pub fn end_all_but(&mut self, epoch: u32, now: Time) -> Vec<u32> {
-        let ending = self.0.iter_mut().filter(|e| !e.barrier_sent && e.number != epoch);
+        let ending = self.epochs.iter_mut().filter(|e| !e.barrier_sent && e.number != epoch);
         ending
             .map(|e| {
                 (e.barrier_sent, e.since) = (true, now);
@@ -60,42 +69,46 @@ impl SentEpochs {
     /// The peer has all of the oldest epoch on stable storage. `None`: it cannot say that.
     pub fn acked(&mut self, number: u32, count: u32) -> Option<Vec<u64>> {
         let is_it = |e: &mut Epoch| e.barrier_sent && e.number == number && e.open().len() == count as usize;
-        self.0.pop_front_if(is_it).map(|e| requests(e.open()))
+        let e = self.epochs.pop_front_if(is_it)?;
+        self.sectors -= total(e.open());
+        Some(requests(e.open()))
     }
 
     /// The same for the next writes of the oldest epoch.
     pub fn confirmed(&mut self, c: &ConfirmStable) -> Option<Vec<u64>> {
-        let e = self.0.front_mut()?;
-        let writes = requests(e.open().get(..c.set_size as usize)?);
+        let e = self.epochs.front_mut()?;
+        let stable = e.open().get(..c.set_size as usize)?;
+        let writes = requests(stable);
         let ends = (writes.first(), writes.last());
         if ends != (Some(&c.oldest_block_id), Some(&c.youngest_block_id)) {
             return None;
         }
+        self.sectors -= total(stable);
         e.confirmed += writes.len();
         Some(writes)
     }
 
     /// Number of the youngest epoch that is not confirmed.
     pub fn youngest(&self) -> Option<u32> {
-        self.0.back().map(|e| e.number)
+        self.epochs.back().map(|e| e.number)
     }
 
     /// Since when the peer owes an answer for the oldest one.
     pub fn since(&self) -> Option<Time> {
-        self.0.front().map(|e| e.since)
+        self.epochs.front().map(|e| e.since)
     }
 
     /// Whether a barrier is on its way, which will confirm something.
     pub fn is_ending(&self) -> bool {
-        self.0.iter().any(|e| e.barrier_sent)
+        self.epochs.iter().any(|e| e.barrier_sent)
     }
 
     pub fn sectors(&self) -> u64 {
-        self.0.iter().flat_map(Epoch::open).map(|(_, sectors)| sectors).sum()
+        self.sectors
     }
 
     pub fn writes(&self) -> impl Iterator<Item = u64> {
-        self.0.iter().flat_map(Epoch::open).map(|(id, _)| *id)
+        self.epochs.iter().flat_map(Epoch::open).map(|(id, _)| *id)
     }
 }
 

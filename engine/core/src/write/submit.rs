@@ -160,7 +160,6 @@ impl Core {
         self.update_device(v, |d| d.last_writer = Some(me));
         self.verify_meets_write(v, sector, len);
         self.scrub_meets_write(v, &range);
-        self.late_acks_meet_write(v, &range);
         self.close_epoch_before(v);
         let before = self.transfer_log.dagtag();
         let dagtag = self.transfer_log.append(range.end - sector);
@@ -183,6 +182,7 @@ impl Core {
                 }
             }
         }
+        self.late_acks_meet_write(v, &range, have);
         let disk = self.st.disk(v);
         let wanted = !self.roster_in_force(v) || self.is_fed(self.me, v);
         let local = disk >= DiskState::Inconsistent && self.attached(v).is_some() && wanted;
@@ -208,16 +208,26 @@ impl Core {
         self.maybe_complete(id);
     }
 
+    /// What a write waits for from this peer.
+    pub(crate) fn protocol_for(&self, n: NodeId, v: VolumeNr) -> WireProtocol {
+        match self.conns.get(&n).map_or(WireProtocol::C, |c| c.net.protocol) {
+            WireProtocol::C => WireProtocol::C,
+            _ if self.is_fed_asynchronously(n, v) => WireProtocol::A,
+            // Protocols A and B build on the local copy. Without one a write is nowhere until a peer has stored it.
+            _ if self.roster_in_force(v) || self.st.disk(v) != DiskState::UpToDate => WireProtocol::C,
+            protocol => protocol,
+        }
+    }
+
     fn send_write(&mut self, n: NodeId, w: &Outgoing<'_>) -> Option<PeerLeg> {
         let (v, sector, sectors) = (w.vnr, w.sector, u64::from(w.len) / SECTOR);
         self.close_epochs_before(n, w.epoch);
-        let syncing = is_syncing(self.st.repl(n, v));
+        // A learner's answer could clear the mark of a later write that it has missed.
+        let syncing = is_syncing(self.st.repl(n, v)) && !self.is_fed_asynchronously(n, v);
         let up_to_date = self.st.pdsk(n, v) == DiskState::UpToDate;
-        let own_copy = self.st.disk(v) == DiskState::UpToDate;
+        let protocol = self.protocol_for(n, v);
         let seq_num = self.next_seq(n, v);
         let c = self.conns.get_mut(&n)?;
-        // Protocols A and B build on the local copy. Without one a write is nowhere until a peer has stored it.
-        let protocol = if own_copy { c.net.protocol } else { WireProtocol::C };
         // With an integrity algorithm kernels expect a digest of zeroes that nobody sends (§6.4).
         let knows_zeroes = c.features.contains(Features::WZEROES) && c.net.integrity_alg.is_none();
         let told = c.link.tx_dagtag.replace(w.before + sectors);
@@ -229,6 +239,7 @@ impl Core {
         flags.set(DpFlags::SEND_RECEIVE_ACK, protocol == WireProtocol::B);
         flags.set(DpFlags::SEND_WRITE_ACK, protocol == WireProtocol::C || syncing);
         flags.set(DpFlags::MAY_SET_IN_SYNC, syncing);
+        let is_answered = !flags.is_empty();
         let trim = |dp_flags| Trim { sector, block_id: w.id, seq_num, dp_flags, size: w.len };
         let mut send_data = |dp_flags, data: Bytes| {
             let digest = self.integrity_digest(n, &data);
@@ -254,7 +265,7 @@ impl Core {
             }
         }
         if let Some(p) = self.pds.get_mut(&(n, v)) {
-            p.link.pending += 1;
+            p.link.pending += u32::from(is_answered);
             p.sent_sectors += sectors;
         }
         Some(PeerLeg::new(n, protocol != WireProtocol::A || syncing && up_to_date, up_to_date))

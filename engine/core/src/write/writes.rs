@@ -177,9 +177,11 @@ impl Request {
         self.peers.iter().all(|l| l.leg != Leg::Pending)
     }
 
-    /// The nodes that have it and have not been lost since. `None` unless it is open and all have answered.
+    /// The nodes that have it and have not been lost since. `None` unless it is open and all but learners have answered.
     pub fn confirmed_by(&self, me: NodeId) -> Option<NodeMask> {
-        let answered = self.is_open() && self.local != Some(Leg::Pending) && self.is_answered();
+        let answered = self.is_open()
+            && self.local != Some(Leg::Pending)
+            && !self.peers.iter().any(|l| l.needed && l.leg == Leg::Pending);
         let peers = self.peers.iter().filter(|l| l.leg == Leg::Ok && !l.gone).map(|l| l.node);
         let own = (self.local == Some(Leg::Ok) && !self.local_released).then_some(me);
         answered.then(|| peers.chain(own).collect())

@@ -802,6 +802,7 @@ impl Cluster {
             | Output::Newer { .. }
             | Output::StoreVote { .. }
             | Output::Scrub { .. }
+            | Output::Image { .. }
             | Output::FrontEnd { .. } => {}
             Output::States(state) => self.nodes[i].states.push(*state),
             Output::Event(event) => self.nodes[i].events.push(event),

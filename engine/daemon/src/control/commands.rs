@@ -733,6 +733,7 @@ impl Engine {
         self.backings.insert(vnr, backing);
         self.checkpoints.restore(vnr, checkpoints);
         self.restore_scrub(vnr, scrub);
+        self.open_undo(vnr, minor);
         self.failures.split_at_attach.remove(&vnr);
         self.orphan_has_disk(vnr, &local.disk, &core.superblock);
         let (were_away, metadata_end) = (were_away(&core.superblock), core.layout.area_end());

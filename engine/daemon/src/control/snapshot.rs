@@ -33,6 +33,7 @@ impl Engine {
         out.devices.iter_mut().for_each(|d| self.complete_device(d));
         out.connections.iter_mut().for_each(|c| self.complete_connection(c));
         *out.obstacles = self.obstacles(&out);
+        self.past.history.complete_lags(&mut out, palisade_os::clock::unix_seconds());
         out.history = Some(self.past.history.clone());
         let protocol = self.local.peers.values().next().map(|p| p.options.get("protocol").unwrap_or("C"));
         let protocol = protocol.and_then(|p| p.chars().next()).map_or(' ', |p| p.to_ascii_uppercase());

@@ -125,6 +125,11 @@ impl Blocks {
         sys::write_all_at(self.file.as_fd(), &buf, whole.start, dsync)
     }
 
+    /// Makes all completed writes stable.
+    pub fn flush(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
     fn hold(&self, edges: BTreeSet<u64>) -> Held<'_> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         while !held.is_disjoint(&edges) {
@@ -247,17 +252,17 @@ fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
 
-    fn blocks(block: u32, bytes: usize) -> (Arc<File>, Arc<Blocks>) {
+    pub fn blocks(block: u32, bytes: usize) -> (Arc<File>, Arc<Blocks>) {
         let file = Arc::new(tempfile::tempfile().unwrap());
         file.write_all_at(&vec![9; bytes], 0).unwrap();
         let blocks = Blocks::new(Arc::clone(&file), block, Unmap::Never, BufferPool::new(1 << 20));
         (file, Arc::new(blocks))
     }
 
-    fn content(file: &File, bytes: usize) -> Vec<u8> {
+    pub fn content(file: &File, bytes: usize) -> Vec<u8> {
         let mut all = vec![0; bytes];
         file.read_exact_at(&mut all, 0).unwrap();
         all

@@ -28,8 +28,8 @@ const COPIES_MAX: usize = 16;
 /// A change of the data area.
 #[derive(Debug)]
 pub(crate) struct Write {
-    id: IoId,
-    vnr: VolumeNr,
+    pub id: IoId,
+    pub vnr: VolumeNr,
     sector: u64,
     content: Content,
     /// When it first had to wait.
@@ -61,7 +61,7 @@ impl Write {
         Self { id, vnr, sector, content, held_since: None }
     }
 
-    fn range(&self) -> Range<u64> {
+    pub(crate) fn range(&self) -> Range<u64> {
         let len = match &self.content {
             Content::Data { data, .. } => data.len() as u64,
             Content::Zeroes { len, .. } => u64::from(*len),
@@ -100,7 +100,8 @@ impl Copier {
 
 impl Engine {
     /// Submits a write, or holds it back. One that was held comes here again, until no view needs anything of it.
-    pub(crate) fn write_data(&mut self, mut write: Write) {
+    pub(crate) fn write_data(&mut self, write: Write) {
+        let Some(mut write) = self.pass_undo(write) else { return };
         if self.views.creation.is_some() {
             write.held_since.get_or_insert(self.now());
             return self.views.paused.push(write);

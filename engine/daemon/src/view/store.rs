@@ -14,10 +14,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
-/// A store leaves a tenth of its file system free, up to this many bytes: backing files and the engine's state may be
-/// there too, and replication would fail with them.
-const RESERVE_MAX: u64 = 4 << 30;
-
 /// An append-only file of blocks.
 #[derive(Debug)]
 pub(super) struct Store {
@@ -105,14 +101,7 @@ impl Store {
     }
 
     fn check_free_space(&self, needed: u64) -> Result<(), String> {
-        let stat = rustix::fs::fstatvfs(&self.file).map_err(|e| self.error("find space for", &e.into()))?;
-        let [total, free] = [stat.f_blocks, stat.f_bavail].map(|blocks| blocks.saturating_mul(stat.f_frsize));
-        let reserve = (total / 10).min(RESERVE_MAX);
-        if free < reserve + needed {
-            let (directory, reserve) = (self.directory.display(), human::size(reserve));
-            return Err(format!("the file system of {directory} is full, except for a reserve of {reserve}"));
-        }
-        Ok(())
+        crate::sys::check_free_space(&self.file, needed).map_err(|e| self.error("find space for", &e))
     }
 
     fn error(&self, action: &str, error: &io::Error) -> String {

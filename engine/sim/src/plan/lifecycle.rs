@@ -1,4 +1,4 @@
-//! The family of what administrators do to a volume with the guarantee: live migration, growth, `outdate` and `invalidate`.
+//! The family of what administrators do to a volume with the guarantee: the initial sync, live migration, growth, `outdate` and `invalidate`.
 //! These overlap with the faults of [`Plan::roster`], and none of them may end the guarantee.
 
 use super::{DiskOp, Op, Plan, Step};
@@ -36,12 +36,20 @@ impl Plan {
             let op = [Op::Outdate(a), Op::Invalidate(a), Op::InvalidateRemote(a, b)][rng.below(3) as usize];
             plan.add_near_fault(&mut rng, &[op]);
         }
+        // The faults begin during the initial sync.
+        if rng.chance(15) {
+            plan.skip_initial_sync = false;
+            plan.steps.iter_mut().for_each(|step| step.at = step.at.saturating_sub(SECOND));
+            for node in plan.nodes.iter_mut().filter(|node| node.sectors <= 1 << 11) {
+                (node.peer_device.rate.plan_ahead, node.peer_device.rate.resync_rate) = (0, 500);
+            }
+        }
         plan.steps.sort_by_key(|step| step.at);
         plan
     }
 
     /// Adds these steps, with requests in flight, from shortly before a fault.
-    fn add_near_fault(&mut self, rng: &mut Rng, ops: &[Op]) {
+    pub(super) fn add_near_fault(&mut self, rng: &mut Rng, ops: &[Op]) {
         let faults: Vec<u64> = self.steps.iter().filter(|s| s.op.is_fault()).map(|s| s.at).collect();
         let pause = [10 * MS, 300 * MS, 3 * SECOND][rng.below(3) as usize];
         let fault = faults.get(rng.below(faults.len() as u64) as usize).unwrap_or(&SECOND);

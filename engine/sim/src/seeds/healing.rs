@@ -318,7 +318,11 @@ impl Run<'_> {
         if !self.w.primaries().is_empty() {
             return self.w.primaries().into_iter().for_each(|n| self.give_up(n));
         }
-        let disks = (0..self.count()).filter(|n| self.w.nodes[*n].diskful());
+        let is_whole = |n: &usize| self.w.nodes[*n].disk(v) > DiskState::Inconsistent;
+        let (learners, main): (Vec<_>, Vec<_>) =
+            (0..self.count()).filter(|n| self.w.nodes[*n].diskful()).partition(|n| self.w.is_learner(*n, v));
+        let is_main_lost = !main.iter().any(is_whole);
+        let disks = learners.into_iter().filter(|n| is_main_lost && is_whole(n)).chain(main);
         let Some(keep) = disks.max_by_key(|n| (self.w.stale_in(*n, v).is_none(), self.w.nodes[*n].disk(v)))
         else {
             return;

@@ -34,7 +34,17 @@ impl Run<'_> {
             if retries {
                 self.w.run_for(STORE_RETRY.as_secs() * SECOND + SECOND);
             }
-            if self.w.can_recover_from(outage) {
+            let takes_disk = |op| {
+                matches!(
+                    op,
+                    Op::Disk(..)
+                        | Op::RestartWithoutDisks(_)
+                        | Op::Outdate(_)
+                        | Op::Invalidate(_)
+                        | Op::InvalidateRemote(..)
+                )
+            };
+            if self.w.can_recover_from(outage, !self.steps.iter().any(|step| takes_disk(step.op))) {
                 self.await_recovery(outage);
             }
         }
@@ -50,10 +60,7 @@ impl Run<'_> {
             self.demote_replaced_primaries();
             self.demote_primaries_without_data(outage);
             self.promote_managed();
-            // Each volume has its own roster, so their holders may end up on opposite sides of a link.
-            let may_split = matches!(outage, Outage::Link(..)) && self.w.volumes().count() > 1;
-            let is_split = may_split && !self.w.can_recover_from(outage);
-            if is_split || self.others_are_up_to_date(outage) && self.completes_writes() {
+            if self.others_are_up_to_date(outage) && self.completes_writes() {
                 return;
             }
             if self.w.now >= end {

@@ -3,6 +3,7 @@
 
 mod bypass;
 mod faults;
+mod lineage;
 mod link_graphs;
 mod oracle;
 mod plans;
@@ -11,6 +12,7 @@ mod rules;
 mod scenarios;
 mod scrub;
 mod seeds;
+mod sites;
 mod small_worlds;
 mod story;
 mod tiebreaker;

@@ -351,7 +351,15 @@ fn report(n: &mut Numbers) -> RosterReport {
 fn annex(n: &mut Numbers) -> RosterAnnex {
     let mut ancestry = Ancestry::new(n.u64());
     ancestry.advance(Term { round: n.u64(), promotion: n.u64() }, nodes(n));
-    RosterAnnex { ancestry: Some(ancestry), sources: nodes(n), size: n.u64(), idle: n.u64() }
+    RosterAnnex {
+        ancestry: Some(ancestry),
+        sources: nodes(n),
+        size: n.u64(),
+        idle: n.u64(),
+        site: nodes(n),
+        backlog_seconds: n.u32(),
+        backlog_bytes: n.u64(),
+    }
 }
 
 fn forward(n: &mut Numbers) -> Forward {

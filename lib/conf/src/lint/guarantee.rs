@@ -1,8 +1,11 @@
 //! Whether a resource's options allow the guarantee (`docs/guarantee.md`). The engine asks the same of a running resource.
 
+use std::collections::BTreeSet;
+
 use super::Lint;
 use super::resources::{ExpandedResource, leaves_constraint};
 use super::rules;
+use crate::model::Connection;
 use crate::options::OptionList;
 
 /// What a handler that can return 5 means for two nodes.
@@ -39,9 +42,15 @@ pub fn unconfirmed_fence(options: &OptionList, handlers: &OptionList) -> Option<
 pub(super) fn obstacle(seen: &ExpandedResource<'_>) -> Option<(&'static str, &'static str)> {
     let options = &seen.body.options;
     let net = |option, values| seen.net_is(option, values).is_some();
-    let pair = seen.body.hosts.len() == 2 && seen.volumes().all(|(_, volume)| !volume.is_diskless());
+    let sites = seen.body.sites();
+    let remote = || seen.body.connections.iter().filter(|connection| connection.is_asynchronous());
+    let largest = sites.iter().map(|site| sites.iter().filter(|other| *other == site).count()).max();
+    let voters = largest.filter(|_| remote().next().is_some()).unwrap_or(sites.len());
+    let is_within_site =
+        |one: &Connection| one.hosts().map(|host| sites.get(host)).collect::<BTreeSet<_>>().len() == 1;
+    let pair = voters == 2 && seen.volumes().all(|(_, volume)| !volume.is_diskless());
     let protected = match options.value("quorum").unwrap_or("off") {
-        "majority" => true,
+        "majority" => voters > 2 || remote().next().is_none(),
         "off" => pair && net("fencing", &["resource-and-stonith"]),
         _ => false,
     };
@@ -54,7 +63,16 @@ pub(super) fn obstacle(seen: &ExpandedResource<'_>) -> Option<(&'static str, &'s
     let redundancy = options.value("quorum-minimum-redundancy").is_some_and(|value| value != "off");
     let abstains = seen.volumes().any(|(_, volume)| volume.tiebreaker == Some(false));
     let obstacles = [
-        (net("protocol", &["A", "B", "a", "b"]), "protocol", "set 'protocol C;' in 'net'"),
+        (
+            net("protocol", &["B", "b"]) || voters < 2 || remote().any(is_within_site),
+            "protocol",
+            "set 'protocol C;' in 'net'",
+        ),
+        (
+            remote().any(|one| one.net.value("fencing").is_some_and(|policy| policy != "dont-care")),
+            "fencing",
+            "set 'fencing dont-care;' in each connection with protocol A",
+        ),
         (
             net("allow-two-primaries", &["yes"])
                 && net("fencing", &["resource-only", "resource-and-stonith"]),

@@ -118,7 +118,10 @@ fn dual_primary(seen: &ExpandedResource<'_>, lint: &mut Lint<'_>) {
         let message = "two primaries are allowed without 'fencing resource-and-stonith'".to_owned();
         seen.add(lint, rules::DUAL_PRIMARY_FENCING, "allow-two-primaries", &message, help);
     }
-    if let Some(protocol) = seen.net_is("protocol", &["A", "B", "a", "b"]) {
+    let shared = seen.nets().filter(|net| net.value("allow-two-primaries") == Some("yes"));
+    if let Some(protocol) =
+        shared.filter_map(|net| net.value("protocol")).find(|one| ["A", "B", "a", "b"].contains(one))
+    {
         let message = format!("two primaries are allowed with protocol {protocol}");
         seen.add(lint, rules::DUAL_PRIMARY_PROTOCOL, "protocol", &message, "set 'protocol C;' in 'net'");
     }

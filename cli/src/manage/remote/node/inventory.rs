@@ -53,6 +53,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         resource.and_then(|resource| Layout::of(resource).ok()).into_iter().flat_map(|layout| layout.members);
     let own_disk = members.filter(|member| is_local(&member.host)).find_map(|member| member.disk);
     Facts {
+        supports_async: true,
         host: palisade_os::hostname(),
         version: COMPATIBLE_VERSION.to_owned(),
         time_ms: unix_millis(),

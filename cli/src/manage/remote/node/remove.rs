@@ -90,7 +90,7 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
     }
     // Another volume of that name has a past of its own.
     let _ = file::remove(&note::history_of(name));
-    for file_of in [note::checkpoints_of, note::scrub_of, note::digests_of] {
+    for file_of in [note::checkpoints_of, note::scrub_of, note::digests_of, note::undo_of] {
         let _ = file::remove(&file_of(record.layout.minor));
     }
     let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));

@@ -76,6 +76,7 @@ pub fn execute(task: Task) -> Result<()> {
         Task::CycleConnection { name, peer } => tool::cycle_connection(&name, &peer),
         Task::TlsCertificate { authority, certificate } => tls::node_files::install(&authority, &certificate),
         Task::CheckSnapshot { name, label } => check_snapshot(&name, &label),
+        Task::Promote { name, force } => tool::promote(&name, force),
         Task::Demote { name } => side::demote(&name),
         Task::Reconnect { name, peer } => side::reconnect(&name, &peer),
         Task::CheckFilesystem { name, kind, at } => filesystem::check(&name, &kind, at.as_deref()),

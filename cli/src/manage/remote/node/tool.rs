@@ -44,6 +44,12 @@ pub fn cycle_connection(name: &str, peer: &str) -> Result<()> {
     ["disconnect", "connect"].into_iter().try_for_each(|verb| drbdadm(&[verb, &connection]).map(drop))
 }
 
+/// Makes this node Primary. An asynchronous replica may first have to undo a resync, which has no time limit.
+pub fn promote(name: &str, force: bool) -> Result<()> {
+    let args: Vec<&str> = ["primary", name].into_iter().chain(force.then_some("--force")).collect();
+    own_within("drbdsetup", &args, child::NO_TIMEOUT).map(drop)
+}
+
 /// Makes this node Secondary. Retries while the device is open, because udev probes it after each promotion and write.
 pub fn demote(name: &str) -> Result<()> {
     let deadline = Deadline::after(UDEV_TIMEOUT);
@@ -79,8 +85,12 @@ pub fn drbdmeta(args: &[&str]) -> Result<String> {
 }
 
 fn own(tool: &str, args: &[&str]) -> Result<String> {
+    own_within(tool, args, COMMAND_TIMEOUT)
+}
+
+fn own_within(tool: &str, args: &[&str], timeout: Duration) -> Result<String> {
     let own = palisade_os::program::current().context("cannot locate the palisade executable")?;
-    Ok(child::Command::new(own, [&[tool], args].concat()).run(COMMAND_TIMEOUT)?.checked(tool)?)
+    Ok(child::Command::new(own, [&[tool], args].concat()).run(timeout)?.checked(tool)?)
 }
 
 /// The state of a volume, if it runs.

@@ -54,15 +54,20 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<(Nodes, Plan)> {
     pacemaker.cib()?;
     let status = pacemaker.quorate_status()?;
     let volume_args = args.size.map(|size| volume_arguments(args, size, &status));
+    // They get the options of the service, but are not in the cluster.
+    let mut remote = BTreeSet::new();
     let (members, replicas) = match &volume_args {
         Some(volume) => volume.errors().check().map(|()| (volume.nodes(), args.on.clone()))?,
         None => {
             let layout = load_layout(name)
                 .map_err(|why| Errors::from(why).and(anyhow!("to create it, add --size and --on")))?;
-            (layout.hosts(), layout.replicas().map(|one| one.host.clone()).collect())
+            let site = layout.main_site();
+            remote = &layout.hosts() - &site.hosts();
+            (site.hosts(), site.replicas().map(|one| one.host.clone()).collect())
         }
     };
-    let (nodes, mut reasons) = Nodes::reach(&members, &lock_holder(&format!("service create {name}")));
+    let (nodes, mut reasons) =
+        Nodes::reach(&(&members | &remote), &lock_holder(&format!("service create {name}")));
     let (cib, command) = (pacemaker.cib()?, command_line(args));
     let is_resumed = is_resumed(&nodes, name, &command)?;
     let is_loaded = Service::find(&cib, name).is_ok();

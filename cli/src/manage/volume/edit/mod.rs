@@ -1,10 +1,11 @@
 //! Changes the nodes, the size or the options in the file of a volume. Everything else in it stays as the administrator wrote it.
 
+mod links;
 mod options;
 
 use std::ops::Range;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use palisade_conf::{Config, MemorySource};
 use serde::{Deserialize, Serialize};
 
@@ -90,9 +91,14 @@ fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<String> {
     if let Some((_, old)) = parts.sections.iter().find(|(named, _)| *named == member.host) {
         new.replace_range(old.clone(), section.trim());
     } else {
+        let remote = read(name, text)?.members.into_iter().filter(|other| other.is_async || member.is_async);
+        let links: String = remote.map(|other| links::section(&other.host, &member.host)).collect();
         let mut insertions = [
-            (parts.mesh.end, format!(" {}", quoted(&member.host))),
-            (parts.hosts_end, format!("\n{}", section.trim_end())),
+            (
+                parts.mesh.end,
+                if member.is_async { String::new() } else { format!(" {}", quoted(&member.host)) },
+            ),
+            (parts.hosts_end, format!("\n{}{links}", section.trim_end())),
         ];
         // From the end on, so that the earlier position stays valid.
         insertions.sort();
@@ -125,9 +131,12 @@ pub fn without(name: &str, text: &str, host: &str) -> Result<String> {
     let section = parts.sections.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
     let section = section.with_context(|| format!("'{name}' has no separate 'on' section for {host}"))?;
     let in_mesh = parts.named.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
-    let in_mesh = in_mesh.with_context(|| format!("{host} is not in the connection-mesh of '{name}'"))?;
+    let links =
+        links::of(name, text)?.into_iter().filter(|link| link.hosts.iter().any(|named| named == host));
+    let mut ranges: Vec<_> = links.map(|link| link.span).chain(in_mesh).collect();
+    ensure!(!ranges.is_empty(), "{host} is not in the connection-mesh of '{name}'");
     let mut new = text.to_owned();
-    let mut ranges = [in_mesh, section];
+    ranges.push(section);
     ranges.sort_by_key(|range| std::cmp::Reverse(range.start));
     for range in ranges {
         // With the blanks before it, and so with its line.
@@ -223,7 +232,8 @@ fn values(name: &str, text: &str, option: &str) -> Result<Vec<Range<usize>>> {
         }
         _ => None,
     });
-    Ok(statements.collect())
+    let links = links::of(name, text)?;
+    Ok(statements.filter(|value| !links::contain(&links, value.start)).collect())
 }
 
 /// The text without a resource; `None` if only comments would be left.
@@ -348,8 +358,24 @@ mod tests {
         connection-mesh { hosts alice bob; }\n}\n";
 
     #[test]
+    fn an_asynchronous_replica_is_linked_with_every_node_and_keeps_its_own_options() {
+        let first = read("web", TEXT).unwrap().members.remove(0);
+        let put = |host: &str, id, is_async| {
+            let address = [192, 0, 2, id as u8].into();
+            Edit::PutMember(Member { host: host.to_owned(), id, address, is_async, ..first.clone() })
+        };
+        let text = apply("web", TEXT, &[put("far", 20, true), put("near", 21, false)]).unwrap();
+        assert_eq!(links::of("web", &text).unwrap().len(), read("web", &text).unwrap().members.len() - 1);
+        let set = apply("web", &text, &[Edit::set("net", "ping-timeout", "3")]).unwrap();
+        assert!(set.contains("ping-timeout 50;") && set.contains("ping-timeout 3;"));
+        let removed = apply("web", &text, &["near", "far"].map(|host| Edit::RemoveMember(host.to_owned())));
+        assert_eq!(removed.unwrap(), TEXT);
+    }
+
+    #[test]
     fn a_node_comes_and_goes_and_the_rest_stays() {
         let dave = Member {
+            is_async: false,
             host: "dave".to_owned(),
             id: 2,
             address: "10.0.0.4".parse().unwrap(),
@@ -374,6 +400,7 @@ mod tests {
             \ton alice { node-id 0; address 10.0.0.1:7700; } # rack 1\n\ton bob { node-id 1; address 10.0.0.2:7700; }\n}\n";
         for disk in [None, Some("/dev/vg0/r0".into())] {
             let dave = Member {
+                is_async: false,
                 host: "dave".to_owned(),
                 id: 2,
                 address: "10.0.0.4".parse().unwrap(),

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use anyhow::{Result, bail};
 
-use super::{SERVICE_MARK, Token, checked, closing, resource, subsection, tokens};
+use super::{SERVICE_MARK, Token, checked, closing, links, resource, subsection, tokens};
 
 const INDENT: &str = "    ";
 
@@ -31,11 +31,12 @@ pub fn with_option(
     checked(name, new, |_| true)
 }
 
-/// Where the resource sets an option. Fails if a host, volume or connection overrides it.
+/// Where the resource sets an option. Fails if a host, a volume or a connection within the site overrides it.
 fn statements(name: &str, text: &str, section: &str, option: &str) -> Result<Vec<Range<usize>>> {
     let tokens = tokens(text);
     let resource = resource(name, &tokens)?;
     let (mut found, mut path) = (Vec::new(), Vec::new());
+    let links = links::of(name, text)?;
     let body = tokens.get(resource.start + 3..resource.end).unwrap_or_default();
     for words in body.split_inclusive(|(word, _)| matches!(&**word, "{" | "}" | ";")) {
         let (Some((first, start)), Some((last, end))) = (words.first(), words.last()) else { continue };
@@ -43,6 +44,7 @@ fn statements(name: &str, text: &str, section: &str, option: &str) -> Result<Vec
         match (last.as_str(), &path[..]) {
             ("{", _) => path.push(first.as_str()),
             ("}", _) => drop(path.pop()),
+            _ if links::contain(&links, start.start) => {}
             // `protocol` may also stand outside of `net`.
             (_, []) if is_option => found.push(start.start..end.end),
             (_, [only]) if is_option && *only == section => found.push(start.start..end.end),

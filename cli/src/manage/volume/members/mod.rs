@@ -30,6 +30,7 @@ use crate::manage::service::placement::ServiceNodes;
 use crate::manage::tls;
 use plan::{Join, Start};
 pub use plan::{Newcomer, Plan, Request, check_space};
+pub use progress::wait_synced;
 
 /// Carries out one plan.
 pub fn execute(plan: Plan) -> Result<()> {
@@ -83,7 +84,10 @@ pub fn start(plan: &Plan) -> Result<()> {
             let change = if join.can_roll_back { View::change_or_revert } else { View::change };
             change(view, &summary, update, Some(&join.host))?;
         }
-        new.request::<()>(&Task::Provision { name: name.to_owned(), starts_at_boot: !is_in_cluster(plan) })?;
+        new.request::<()>(&Task::Provision {
+            name: name.to_owned(),
+            starts_at_boot: join.is_async || !is_in_cluster(plan),
+        })?;
         // They may have rejected it in an earlier attempt.
         let reconnect = Step::Reconnect { volume: name.to_owned(), peer: join.host.clone() };
         view.nodes.chosen::<()>(|host| view.state(host).is_some(), &Task::Pending(reconnect)).map(drop)
@@ -179,11 +183,15 @@ fn finish(plan: &Plan) -> Result<()> {
         ServiceNodes::of(&view.again()?)?.unfence()?;
     }
     let is_in_cluster = is_in_cluster(plan);
-    if is_in_cluster && !view.is_service() && plan.view.layout.hosts() != view.again()?.layout.hosts() {
+    if is_in_cluster
+        && !view.is_service()
+        && plan.view.layout.main_site().hosts() != view.again()?.layout.main_site().hosts()
+    {
         notice(&format!(
             "{name}: Pacemaker manages it; adapt 'clone-max' and its location constraints to the new nodes"
         ));
     }
+    let is_in_cluster = is_in_cluster && !plan.join.as_ref().is_some_and(|join| join.is_async);
     new.iter().try_for_each(|new| new.request::<()>(&Task::Finish { name: name.clone(), is_in_cluster }))?;
     let gone = plan.join.as_ref().and_then(|join| join.ousts.as_deref()).or(leaver.filter(|_| keeps_disk));
     let disk = gone.filter(|host| !view.nodes.has(host)).and_then(|host| plan.view.layout.member(host));

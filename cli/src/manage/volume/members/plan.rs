@@ -49,6 +49,9 @@ pub struct Newcomer {
     pub has_disk: bool,
     pub pool: Option<String>,
     pub network: Option<Network>,
+    /// The successor of an asynchronous replica is one even without this.
+    #[serde(default)]
+    pub is_async: bool,
 }
 
 pub struct Plan {
@@ -61,6 +64,7 @@ pub struct Plan {
 pub(super) struct Join {
     pub host: String,
     pub has_disk: bool,
+    pub is_async: bool,
     pub start: Start,
     /// What all members change first, including a diskless one that is the newcomer.
     pub preparation: Vec<Edit>,
@@ -112,9 +116,11 @@ impl Plan {
 
     fn check_result(&self, request: &Request, leaver: Option<&str>) -> Result<()> {
         let (view, name, mut reasons) = (&self.view, self.view.name(), Errors::default());
-        let mut hosts = view.layout.hosts();
-        let mut copies = view.layout.replicas().filter(|member| Some(member.host.as_str()) != leaver).count();
-        if let Some(join) = &self.join {
+        let site = view.layout.main_site();
+        let mut hosts = site.hosts();
+        let mut copies = site.replicas().filter(|member| Some(member.host.as_str()) != leaver).count();
+        let local = self.join.as_ref().filter(|join| !join.is_async);
+        if let Some(join) = local {
             copies += usize::from(join.has_disk && !view.layout.is_replica(&join.host));
             hosts.insert(join.host.clone());
         }
@@ -130,7 +136,7 @@ impl Plan {
                 reasons.push(anyhow!("{host}: '{name}' is in use; {how} first"));
             }
             let is_used_here = view.states.iter().any(|(_, state)| state.role == Role::Primary);
-            let may_write = !view.nodes.has(host) && view.layout.is_replica(host) && !view.uses_quorum();
+            let may_write = !view.nodes.has(host) && site.is_replica(host) && !view.uses_quorum();
             if may_write && !is_used_here && !view.is_service() && !request.force {
                 reasons.push(anyhow!(
                     "'{name}' does not use quorum, so {host} may have newer data, or may still be writing; make sure that it is off, then use --force"
@@ -152,7 +158,7 @@ impl Plan {
                 reasons.ok(delete::check(&view.nodes, name, |node| node == host));
             }
             if self.join.as_ref().is_none_or(|join| matches!(join.start, Start::New(_))) {
-                let added = self.join.as_ref().map(|join| (join.host.as_str(), join.has_disk));
+                let added = local.map(|join| (join.host.as_str(), join.has_disk));
                 reasons.ok(votes::check_planned(view, host, added));
             }
             if self.join.is_none() {
@@ -165,13 +171,19 @@ impl Plan {
             }
             if hosts.len() < 2 {
                 bail!("'{name}' needs at least two nodes; add another one first, or delete the volume");
-            } else if copies < 2 && view.layout.replicas().count() > copies && !request.force {
+            } else if copies < 2 && site.replicas().count() > copies && !request.force {
                 reasons.push(anyhow!(
                     "only one copy of '{name}' would remain; add another replica first, or use --force"
                 ));
             }
         }
-        if hosts.len() > PEERS_MAX as usize + 1 {
+        let mut remote = &view.layout.hosts() - &site.hosts();
+        remote.retain(|host| Some(host.as_str()) != leaver);
+        remote.extend(self.join.iter().filter(|join| join.is_async).map(|join| join.host.clone()));
+        if !remote.is_empty() && hosts.len() < 3 && view.uses_quorum() && !view.is_service() {
+            reasons.push(anyhow!("with an asynchronous replica, '{name}' needs three nodes at its main site; add a tiebreaker first"));
+        }
+        if hosts.len() + remote.len() > PEERS_MAX as usize + 1 {
             reasons.push(anyhow!("'{name}' cannot have more than {} nodes", PEERS_MAX + 1));
         }
         let mut facts: Vec<Facts> = view.facts.iter().map(|(_, facts)| facts.clone()).collect();
@@ -179,7 +191,7 @@ impl Plan {
             facts.cluster_nodes.extend(self.join.iter().map(|join| join.host.clone()));
         }
         reasons.ok(placement::check_fenceable(name, &hosts, facts.iter()));
-        if let Some(join) = self.join.as_ref().filter(|_| view.is_service()) {
+        if let Some(join) = local.filter(|_| view.is_service()) {
             if !facts.iter().any(|facts| facts.cluster_nodes.contains(&join.host)) {
                 reasons
                     .push(anyhow!("{0} is not in the cluster; run 'palisade node add {0}' first", join.host));
@@ -224,6 +236,8 @@ impl Join {
     fn new(view: &mut View, request: &Request, newcomer: &Newcomer) -> Result<Self> {
         let (name, host) = (view.name().to_owned(), &newcomer.host);
         let leaver = request.leaver.as_deref();
+        let is_async = newcomer.is_async || view.layout.is_async(leaver.unwrap_or(host));
+        let newcomer = &Newcomer { is_async, ..newcomer.clone() };
         if let Some(begun) = inspect(view, newcomer, leaver)?.0.unfinished {
             let is_replica = edit::read(&name, &begun.text).is_ok_and(|joined| joined.is_replica(host));
             let is_other = begun.replaces.is_some() && begun.replaces.as_deref() != leaver
@@ -241,9 +255,14 @@ impl Join {
         let ousts = leaver
             .filter(|old| old != host && view.layout.member(old).is_some() && view.state(old).is_none());
         let source = view.current_replica(&[host, ousts.unwrap_or(host)])?;
-        all_connected(&name, &view.replica_states())?;
+        let mut replicas = view.replica_states();
+        replicas.retain(|(_, state)| !state.is_asynchronous());
+        all_connected(&name, &replicas)?;
         let space: DiskSpace = view.nodes.get(source)?.request(&Task::PoolSpace { name: name.clone() })?;
         let (facts, mut reasons) = inspect(view, newcomer, leaver)?;
+        if is_async {
+            reasons.ok(check_async(view, source, host, &facts));
+        }
         reasons.ok(check_common(view, source, host, &facts));
         if view.uses_tls(&view.text) {
             reasons.ok(tls::provide::check(&view.nodes, |node| {
@@ -299,9 +318,10 @@ impl Join {
         Ok(Self {
             host: host.clone(),
             has_disk: newcomer.has_disk,
+            is_async,
             start: Start::New(Box::new(record)),
             can_roll_back: former.is_none() && ousts.is_none() && !has_copy,
-            nodes_before: view.layout.members.len(),
+            nodes_before: view.layout.main_site().members.len(),
             ousts: ousts.map(str::to_owned),
             space: planned.map(|planned| (planned.clone(), need)),
             preparation,
@@ -369,11 +389,12 @@ impl Join {
         Self {
             host: host.to_owned(),
             has_disk,
+            is_async: joined.is_async(host),
             start,
             preparation: Vec::new(),
             edits: Vec::new(),
             ousts: None,
-            nodes_before: begun.layout.members.len(),
+            nodes_before: begun.layout.main_site().members.len(),
             can_roll_back,
             space: None,
         }
@@ -448,7 +469,9 @@ fn member(
     let unused = || (0..32).find(|id| layout.members.iter().all(|member| member.id != *id));
     let id = former.map(|member| member.id).or_else(unused).context("no node ID is free")?;
     match address.filter(|_| reasons.is_empty()) {
-        Some(address) => Ok(Member { host: host.clone(), id, address, port, disk }),
+        Some(address) => {
+            Ok(Member { host: host.clone(), id, address, port, disk, is_async: newcomer.is_async })
+        }
         None => Err(reasons.into()),
     }
 }
@@ -472,6 +495,22 @@ fn address(layout: &Layout, newcomer: &Newcomer, facts: &Facts) -> Result<IpAddr
         .filter(|own| facts.addresses.contains(own) && is_same_family(own));
     let hint = "specify the replication network with --network";
     former.or(near).or(reached).with_context(|| format!("{host}: cannot determine its address; {hint}"))
+}
+
+/// Without a roster, the new replica would vote, and could be promoted without the latest writes.
+fn check_async(view: &View, source: &str, host: &str, facts: &Facts) -> Result<()> {
+    let name = view.name();
+    let mut all = view.facts.iter().map(|(node, facts)| (node.as_str(), facts)).chain([(host, facts)]);
+    if let Some((node, _)) = all.find(|(_, facts)| !facts.supports_async) {
+        bail!("{node}: its Palisade is too old for an asynchronous replica; upgrade it");
+    } else if view.layout.member(host).is_some_and(|member| !member.is_async) {
+        bail!("{host} is already a node of '{name}'; remove it first");
+    } else if !view.state(source).is_some_and(|state| state.is_guaranteed()) {
+        bail!(
+            "an asynchronous replica needs the guarantee, which '{name}' does not have; with two nodes, add a tiebreaker first, otherwise see 'palisade explain {name}'"
+        );
+    }
+    Ok(())
 }
 
 /// The newcomer gets only the volume's own file, so it needs the options that the volume inherits.
@@ -507,8 +546,12 @@ pub(super) fn new_secret(view: &View, old: &str) -> Result<Option<Edit>> {
 
 /// The edits that give a volume the quorum that `volume create` and `service create` choose for its new number of nodes.
 pub(super) fn quorum_edits(view: &View, plan: &Plan, leaver: Option<&str>) -> Result<Vec<Edit>> {
-    let (name, count) = (view.name(), view.layout.members.len());
-    if leaver.is_some() && count == 3 && view.is_service() && view.uses_quorum() {
+    let (name, count) = (view.name(), view.layout.main_site().members.len());
+    if leaver.is_some_and(|host| !view.layout.is_async(host))
+        && count == 3
+        && view.is_service()
+        && view.uses_quorum()
+    {
         return service::for_two_nodes(name, &view.text);
     }
     let has_grown =

@@ -44,7 +44,8 @@ pub fn check_planned(view: &View, leaver: &str, added: Option<(&str, bool)>) -> 
     if !view.is_seen(leaver) || !view.states.iter().any(|(_, state)| state.is_guaranteed()) {
         return Ok(());
     }
-    let mut voters: BTreeSet<&str> = view.layout.replicas().map(|member| member.host.as_str()).collect();
+    let site = view.layout.main_site();
+    let mut voters: BTreeSet<&str> = site.replicas().map(|member| member.host.as_str()).collect();
     voters.extend(added.filter(|(_, has_disk)| *has_disk).map(|(host, _)| host));
     // Diskless nodes vote only to break a tie.
     if voters.len().is_multiple_of(2) {

@@ -173,6 +173,9 @@ pub fn in_place(
         Some(primary) if primary != host => bail!(
             "Pacemaker has promoted '{name}' on {primary}; move it to {host}, for example with 'palisade node maintenance {primary}'"
         ),
+        _ if view.state(host).is_some_and(|state| state.is_asynchronous()) => {
+            Err(anyhow!("{host}: an asynchronous replica cannot write to '{}'", view.name()))
+        }
         _ if view.state(host).is_some_and(is_up_to_date) => Ok(()),
         _ => bail!("'{name}' is not up or not UpToDate there; see 'palisade explain {name}'"),
     })?;

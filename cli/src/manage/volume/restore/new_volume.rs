@@ -72,7 +72,7 @@ fn creation(options: &Options, new: &str, original: Option<&Layout>, bytes: u64)
     let (on, tiebreaker) = if let Some(original) = original.filter(|_| options.on.is_empty()) {
         let diskless = original.members.iter().find(|member| member.disk.is_none());
         (
-            original.replicas().map(|member| member.host.clone()).collect(),
+            original.main_site().replicas().map(|member| member.host.clone()).collect(),
             diskless.map(|member| member.host.clone()),
         )
     } else {

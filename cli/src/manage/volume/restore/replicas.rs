@@ -17,7 +17,9 @@ use crate::manage::volume::{digest, is_up_to_date, load_layout};
 /// Reads the first `bytes` of the backing disks. The volume must not be in use.
 pub fn differences(view: &View, bytes: u64) -> RangeSet<u64> {
     let (name, mut differing) = (view.name(), RangeSet::new());
-    let nodes = view.replicas().only(|host| view.state(host).is_some_and(is_up_to_date));
+    let nodes = view
+        .replicas()
+        .only(|host| view.state(host).is_some_and(|state| is_up_to_date(state) && !state.is_asynchronous()));
     let task = |bytes| Task::DigestDisk { name: name.to_owned(), bytes };
     let failed =
         digest::compare(&nodes, format!("{name}: comparing the replicas"), bytes, task, |chunk, copies| {

@@ -1,0 +1,133 @@
+//! `palisade volume promote`.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use palisade_control::{DiskState, ResourceStatus, Role};
+use palisade_roster::{NodeMask, Roster};
+
+use super::members::wait_synced;
+use super::view::View;
+use super::{check_unused, edit, is_connected, is_open, wait, wait_unused};
+use crate::inspect::lag;
+use crate::manage::example::volume::Volume;
+use crate::manage::remote::message::Task;
+use crate::manage::service::placement::ServiceNodes;
+use crate::manage::{confirmed, notice};
+
+/// How long the other site may take to give up its votes.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Switch a volume to the site of an asynchronous replica
+///
+/// If the other site is connected, the volume must not be in use, and nothing is lost. Its replicas then become asynchronous,
+/// and the same command switches back. Otherwise the command states what would be lost, and needs --force.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the volume
+    name: String,
+    /// Replica at the site that takes over
+    node: String,
+    /// Continue without the other site, and without the writes that have not arrived from there
+    #[arg(long)]
+    force: bool,
+    /// Do not prompt for confirmation
+    #[arg(long, requires = "force")]
+    yes: bool,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let Args { name, node, .. } = args;
+    let view = View::lock(name, &[node], &format!("promote {name}"))?;
+    let member = view.layout.member(node).filter(|member| member.disk.is_some());
+    let member = member.with_context(|| format!("{node} has no replica of '{name}'"))?;
+    let state = view
+        .state(node)
+        .with_context(|| format!("{node}: '{name}' is down; see 'palisade explain {name}' there"))?;
+    view.check_not_half_written()?;
+    ensure!(
+        state.is_guaranteed(),
+        "{node}: '{name}' does not have the guarantee; see 'palisade explain {name}' there"
+    );
+    if !state.is_asynchronous() {
+        let is_forked = state.obstacles.rosters.values().any(|roster| !roster.diverged.is_empty());
+        ensure!(!is_forked, "'{name}' has a split brain; see 'palisade split-brain show {name}'");
+        println!("{name}: {node} is not an asynchronous replica; its site has the volume already");
+        return Ok(());
+    }
+    let serving = view.current_replica(&[]).ok();
+    let force = !serving.is_some_and(|holder| is_connected(state, holder));
+    let session = view.nodes.get(node)?;
+    if force {
+        confirm_loss(args, &view, state, serving)?;
+    } else {
+        release(&view)?;
+        wait_synced(vec![(session, name)])?;
+    }
+    session.request::<()>(&Task::Promote { name: name.clone(), force })?;
+    let before = voters(state).unwrap_or_default();
+    let switched = wait(session, name, "the other site to hand over", Some(SWITCH_TIMEOUT), |state| {
+        voters(state)
+            .is_some_and(|voters| voters.and(before).len() <= u32::from(before.0 >> member.id & 1 == 1))
+    });
+    // No Pacemaker promotes it there.
+    let stays_primary = member.is_async
+        && Volume::of_text(name, edit::section(name, &view.text)?)?.has("options", "auto-promote", "no");
+    if !stays_primary || switched.is_err() {
+        session.request::<()>(&Task::Demote { name: name.clone() })?;
+    }
+    switched?;
+    println!("{name}: {node} has taken over{}", if force { "" } else { "; no write was lost" });
+    if force {
+        notice(&format!(
+            "When the other site returns, stop using '{name}' there, and run 'palisade split-brain resolve {name} --keep {node}'."
+        ));
+    }
+    Ok(())
+}
+
+/// Leaves the volume without a Primary, unless something uses it.
+fn release(view: &View) -> Result<()> {
+    let name = view.name();
+    if view.is_service() {
+        ServiceNodes::of(view)?.demote()?;
+    }
+    wait_unused(&view.nodes, name, is_open, "unmount it or stop its users there")?;
+    let is_primary = |host: &str| view.state(host).is_some_and(|state| state.role == Role::Primary);
+    view.nodes.chosen::<()>(is_primary, &Task::Demote { name: name.to_owned() })?;
+    check_unused(&view.nodes, name)
+}
+
+/// Those of a decided roster.
+fn voters(state: &ResourceStatus) -> Option<NodeMask> {
+    let roster = Roster::from(state.obstacles.rosters.values().next()?.record?);
+    roster.decided.then_some(roster.voters)
+}
+
+fn confirm_loss(args: &Args, view: &View, state: &ResourceStatus, serving: Option<&str>) -> Result<()> {
+    let Args { name, node, .. } = args;
+    if let Some(peer) = state.connections.iter().find(|peer| peer.peer_role == Role::Primary) {
+        bail!("{}: '{name}' is Primary; stop its users and run 'drbdadm secondary {name}' there", peer.name);
+    }
+    let device = state.devices.first().filter(|device| device.disk_state >= DiskState::Inconsistent);
+    let device = device.with_context(|| {
+        format!("{node}: the disk of '{name}' is not attached; see 'palisade explain {name}' there")
+    })?;
+    ensure!(
+        lag::has_image(state, device),
+        "{node} has no consistent image of '{name}', because it has never been fully synced or its image was given up; restore a backup"
+    );
+    let states = serving.and_then(|holder| view.state(holder)).into_iter().chain([state]);
+    let known = states.flat_map(ResourceStatus::lags).find(|lag| lag.node == state.node_id);
+    notice(&format!("{name}: {}", lag::loss(node, known)));
+    notice(&match serving {
+        Some(holder) => format!("{holder} is up and can still write to it, but is not connected to {node}."),
+        None => "The other site cannot hand over. If it is still running, it may keep writing.".to_owned(),
+    });
+    ensure!(args.force, "nothing was changed; to accept this loss, use --force");
+    ensure!(
+        args.yes || confirmed(&format!("Type '{name}' to promote {node}"), name),
+        "not confirmed; nothing was changed"
+    );
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! A main site of two replicas and a tiebreaker, and the asynchronous replica `d`.
+
+use crate::story::Story;
+use palisade_sim::node::VOLUME;
+use palisade_sim::rng::Rng;
+use palisade_sim::world::{MS, SECOND};
+
+const LEARNER: usize = 3;
+
+fn two_sites(options: &str) -> Story {
+    let mut story = Story::new();
+    story.must(
+        "nodes a b c d; size all 1M; diskless c; second-site d; roster all; option all quorum majority",
+    );
+    story.must(options);
+    story.must("up; wait connected; new-current-uuid a clear-bitmap; wait uptodate; run 15s; guarantee");
+    assert!(story.runner.world().all_have_rosters());
+    story
+}
+
+fn delay(story: &mut Story, time: &str) {
+    for node in ["a", "b", "c"] {
+        story.must(&format!("slow {node} d {time}; slow d {node} {time}"));
+    }
+}
+
+fn data(story: &mut Story, n: usize) -> Vec<u64> {
+    story.runner.world().nodes[n].drive(VOLUME).data.current.clone()
+}
+
+fn within(story: &mut Story, limit: u64, commands: &str) {
+    let start = story.runner.world().now;
+    story.must(commands);
+    let took = story.runner.world().now - start;
+    if took > limit {
+        story.fail(&format!("'{commands}' took {} ms", took / MS));
+    }
+}
+
+#[test]
+fn the_main_site_never_waits_for_a_round_trip() {
+    let mut story = two_sites("option all ping-timeout 50");
+    delay(&mut story, "500ms");
+    within(&mut story, 400 * MS, "promote a; write a 0 4k; flush a; read a 0 4k");
+    // These meet the resync of the same block, and then a link that is silent.
+    for step in ["run 20s; reset a d", "wait uptodate; cut d"] {
+        story.must(step);
+        for _ in 0..100 {
+            within(&mut story, 200 * MS, "write a 0 4k; flush a");
+            story.must("run 100ms");
+        }
+    }
+    story.must("heal; wait uptodate; cut d; write a 0 4k");
+    within(&mut story, 2 * SECOND, "demote a; promote b; write b 0 4k fua");
+    story.must("heal; wait uptodate");
+    assert_eq!(data(&mut story, 0), data(&mut story, LEARNER));
+}
+
+#[test]
+fn the_lag_is_known_on_both_sides() {
+    let mut story = two_sites("option all ping-timeout 50");
+    story.must("promote a; run 2s; stall a d Da 10s; write a 0 64k; run 5s");
+    let lag = |story: &mut Story, n| {
+        let lag = story.runner.world().core(n).unwrap().status().devices[0].lags[0];
+        (lag.bytes, lag.age.map(|age| age.as_secs().min(3)))
+    };
+    assert_eq!([lag(&mut story, 0), lag(&mut story, LEARNER)], [(Some(64 << 10), Some(3)); 2]);
+    story.must("run 8s");
+    assert_eq!([lag(&mut story, 0), lag(&mut story, LEARNER)], [(Some(0), Some(0)); 2]);
+    story.must("cut d; run 20s; write a 0 8k");
+    assert_eq!([lag(&mut story, 0), lag(&mut story, LEARNER)], [(Some(8 << 10), None), (None, None)]);
+}
+
+#[test]
+fn a_planned_switch_loses_nothing_and_needs_no_main_site_afterwards() {
+    let mut story = two_sites("option all ping-timeout 20");
+    delay(&mut story, "40ms");
+    story.must("promote a; write a 0 64k fua");
+    assert!(!story.does("promote d force"), "the main site is in use");
+    story.must("demote a; run 1s; promote d; read d 0 64k; run 2s; crash a b c; run 20s");
+    story.must("write d 64k 8k fua; cut d; restart a b c; run 20s");
+    assert!(!story.does("promote a"), "the main site has handed over");
+    story.must("heal; wait uptodate; demote d; run 1s; promote a; read a 0 72k; run 10s");
+    story.must("crash d a; run 20s; promote b; read b 0 72k; restart all; wait uptodate");
+    assert_eq!(data(&mut story, 0), data(&mut story, LEARNER));
+}
+
+/// The main site is lost at a random moment. Returns whether the learner was being resynced.
+fn disaster(seed: u64) -> bool {
+    let mut rng = Rng::new(seed);
+    let mut story = two_sites(
+        "option all resync-rate 100; option all on-congestion pull-ahead; option all congestion-fill 6",
+    );
+    delay(&mut story, "30ms");
+    story.must("promote a");
+    let mut images = vec![data(&mut story, 0)];
+    for _ in 0..rng.range(5, 80) {
+        story.must(&format!("write a {} 512 fua", rng.below(2048) * 512));
+        images.push(data(&mut story, 0));
+        match rng.below(40) {
+            0 => story.must("reset a d"),
+            1 => story.must("crash d; restart d"),
+            2..=12 => story.must(&format!("run {}ms", rng.below(500))),
+            _ => {}
+        }
+    }
+    story.must("unchecked; crash a b c");
+    story.must(if rng.chance(50) { "crash d; restart d; run 1s" } else { "run 20s" });
+    let was_resynced = story.runner.status().contains("d Secondary Inconsistent");
+    assert!(!story.does("promote d"));
+    story.must("promote d force");
+    if !images.contains(&data(&mut story, LEARNER)) {
+        story.fail(&format!("seed {seed}: the volume never had this content"));
+    }
+    story.must("write d 0 4k fua");
+    let sides = [0, LEARNER].map(|n| data(&mut story, n));
+    story.must("restart all; run 60s");
+    assert_eq!([0, LEARNER].map(|n| data(&mut story, n)), sides, "seed {seed}: a side was overwritten");
+
+    let keeps_learner = rng.chance(70);
+    // The first replica meets the second, which still has the data of the main site.
+    let pause = format!("run {}ms", rng.below(4) * rng.below(8000));
+    story.must(&match keeps_learner {
+        true => {
+            format!("connect a d discard-my-data; {pause}; connect b d discard-my-data; run 60s; connect a b")
+        }
+        false => format!("demote d; connect d a discard-my-data; {pause}; connect d b discard-my-data"),
+    });
+    story.must("wait uptodate; demote d; run 1s; promote a; wait uptodate");
+    assert_eq!(data(&mut story, 0), data(&mut story, LEARNER));
+    assert_eq!(data(&mut story, 1), sides[usize::from(keeps_learner)], "seed {seed}");
+    assert!(story.runner.world().all_have_rosters());
+    was_resynced
+}
+
+#[test]
+fn a_forced_learner_has_an_earlier_state_and_overwrites_nothing() {
+    assert!((0..30).filter(|seed| disaster(*seed)).count() > 2, "too few runs have met a resync");
+}
+
+#[test]
+#[ignore = "takes minutes; part of make soak"]
+fn a_forced_learner_has_an_earlier_state_in_many_more_runs() {
+    assert!((30..1000).filter(|seed| disaster(*seed)).count() > 50, "too few runs have met a resync");
+}

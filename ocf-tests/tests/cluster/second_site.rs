@@ -1,0 +1,99 @@
+//! `palisade volume add-replica --async` and `palisade volume promote`.
+
+#![allow(clippy::unwrap_used)]
+
+use crate::servers::{SHORT_TIMEOUTS, fails, healthy, power_on, servers, shows, succeeds};
+use palisade_ocf_tests::{Lab, Turn};
+
+const MAIN_SITE: [&str; 3] = ["alice", "bob", "charlie"];
+
+fn fill(lab: &Lab, node: &str) -> String {
+    let write = "dd if=/root/data of=/dev/drbd100 bs=1M oflag=direct conv=fsync status=none";
+    succeeds(lab, node, &format!("head -c 8M /dev/urandom >/root/data && {write} && md5sum </root/data"))
+}
+
+fn checksum(lab: &Lab, node: &str) -> String {
+    succeeds(lab, node, "dd if=/dev/drbd100 bs=1M count=8 iflag=direct status=none | md5sum")
+}
+
+#[test]
+fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    let add = "palisade volume add-replica web dave --async";
+    succeeds(&lab, "alice", "palisade volume create web --size 16M --on alice,bob");
+    fails(&lab, "alice", add, &["add a tiebreaker first"]);
+    succeeds(&lab, "alice", "palisade volume add-replica web charlie --tiebreaker");
+    shows(&lab, "alice", "palisade explain web", "has the guarantee");
+    succeeds(&lab, "alice", &format!("{add} && {SHORT_TIMEOUTS} && palisade lint"));
+    let first = fill(&lab, "alice");
+    let volume = &healthy(&lab, "bob")["volumes"][0];
+    assert_eq!((&volume["guaranteed"], &volume["copies"]), (&true.into(), &2.into()), "{volume}");
+
+    succeeds(&lab, "bob", "palisade volume promote web dave");
+    assert_eq!(checksum(&lab, "dave"), first);
+    fails(&lab, "alice", "palisade volume remove-replica web dave", &["other than dave has a current copy"]);
+    let image = fill(&lab, "dave");
+    succeeds(&lab, "dave", "palisade volume promote web alice");
+    assert_eq!(checksum(&lab, "bob"), image);
+
+    healthy(&lab, "alice");
+    succeeds(&lab, "alice", "palisade volume set web c-plan-ahead=0 resync-rate=100K --force");
+    succeeds(&lab, "dave", "palisade drbdadm disconnect web");
+    let lost = fill(&lab, "alice");
+    shows(&lab, "alice", "palisade metrics --once | grep ^palisade_replica_lag_bytes", " 8388608");
+    succeeds(&lab, "dave", "palisade drbdadm connect web");
+    shows(&lab, "dave", "find /var/lib/drbd/undo -size +100k", "drbd-minor-100");
+    for node in MAIN_SITE.into_iter().chain(["dave"]) {
+        lab.power_cut(node).unwrap();
+    }
+    power_on(&lab, "dave");
+    shows(&lab, "dave", "palisade explain web", "palisade volume promote web dave --force");
+    fails(&lab, "dave", "palisade volume promote web dave", &["may be lost", "use --force"]);
+    succeeds(&lab, "dave", "palisade volume promote web dave --force --yes");
+    assert_eq!(checksum(&lab, "dave"), image);
+
+    let kept = fill(&lab, "dave");
+    MAIN_SITE.into_iter().for_each(|node| power_on(&lab, node));
+    for node in ["alice", "bob"] {
+        shows(&lab, node, "palisade explain web", "palisade split-brain show web");
+    }
+    shows(&lab, "alice", "dd if=/dev/drbd100 bs=1M count=8 iflag=direct status=none | md5sum", &lost);
+    succeeds(&lab, "alice", "palisade split-brain resolve web --keep dave --yes");
+    succeeds(&lab, "alice", "palisade volume set web c-plan-ahead= resync-rate=");
+    succeeds(&lab, "alice", "palisade volume promote web alice");
+    healthy(&lab, "alice");
+    assert_eq!(checksum(&lab, "bob"), kept);
+    succeeds(&lab, "alice", "palisade volume remove-replica web dave");
+    healthy(&lab, "alice");
+}
+
+#[test]
+#[ignore = "takes minutes; part of make soak"]
+fn a_service_fails_over_beside_an_asynchronous_replica_and_hands_its_volume_over() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    for command in [
+        "cluster create alice bob charlie",
+        "volume create db --size 200M --on alice,bob --tiebreaker charlie --mkfs ext4",
+        "volume add-replica db dave --async",
+        "service create db --postgresql --ip 10.43.70.100/24",
+        "service move db bob",
+    ] {
+        succeeds(&lab, "alice", &format!("palisade {command}"));
+    }
+    healthy(&lab, "alice");
+    lab.power_cut("bob").unwrap();
+    shows(&lab, "charlie", "palisade service list", "running  alice");
+    power_on(&lab, "bob");
+    healthy(&lab, "alice");
+
+    fails(&lab, "alice", "palisade volume promote db dave", &["palisade service stop db"]);
+    succeeds(&lab, "alice", "palisade service stop db && palisade volume promote db dave");
+    succeeds(&lab, "dave", "mount /dev/drbd100 /mnt && touch /mnt/dave && umount /mnt");
+    succeeds(&lab, "alice", "palisade volume promote db alice && palisade service start db");
+    healthy(&lab, "alice");
+    succeeds(&lab, "alice", "palisade service move db bob");
+    succeeds(&lab, "bob", "test -e /srv/db/dave && palisade service delete db --delete-volume db");
+    succeeds(&lab, "dave", "test ! -e /etc/drbd.d/db.res");
+}
