@@ -14,15 +14,18 @@ use crate::roster::{Roster, Term, Version};
 pub(crate) const SPANS: usize = 14;
 
 /// A point in the history of a volume. The default precedes all others.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Step {
     /// Identifies the term that took the step.
     pub(crate) term: u32,
     pub(crate) number: u32,
 }
 
+/// In place of the last written step of a branch that has given up its data.
+const DISCARDED: Step = Step { term: u32::MAX, number: 0 };
+
 /// The steps of one term. An unused span is all zero.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct Span {
     pub term: u32,
     pub first: u32,
@@ -32,7 +35,7 @@ pub(crate) struct Span {
 }
 
 /// The steps that have led to a roster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Ancestry {
     /// Never 0. Ancestries of different origins cannot be compared: an engine that keeps none has led in between.
     pub(crate) origin: u32,
@@ -49,7 +52,7 @@ pub struct Ancestry {
 }
 
 /// A recorded roster, and what it descends from.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Branch {
     /// The node that has it.
     pub node: NodeId,
@@ -159,13 +162,13 @@ impl Ancestry {
 
     /// Gives up the writes of this branch, so that it yields to any other.
     pub fn discard_writes(&mut self) {
-        self.written = Step::default();
+        self.written = DISCARDED;
     }
 
     /// False if no Primary has taken a step, or if the writes were given up.
     #[must_use]
     pub fn has_writes(&self) -> bool {
-        self.written != Step::default()
+        self.written.number != 0
     }
 
     /// Confirms the last step. Either its proposal is decided, or all `holders` have stored it.
@@ -200,10 +203,11 @@ impl Ancestry {
         self.spans.iter().filter(move |span| span.first > step.number)
     }
 
-    /// Whether this branch is known to have every write of `other`.
+    /// Whether this branch is known to have every write of `other`. Another epoch may lack even what preceded the first step.
     #[must_use]
     pub fn has_writes_of(&self, other: &Self) -> bool {
-        self.has(other.written, other) == Some(true)
+        other.written == DISCARDED
+            || self.epoch == other.epoch && self.has(other.written, other) == Some(true)
     }
 }
 

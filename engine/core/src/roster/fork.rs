@@ -81,13 +81,14 @@ impl Core {
         self.conns.get(&n).is_some_and(|c| c.discard_my_data && !c.tentative) && !self.is_primary()
     }
 
-    /// A learner has no writes of its own. It follows a node of its site that was promoted by force, unless it still reaches
-    /// a holder: that node may have yet to discard its data.
+    /// A learner without a disk follows a node of its site that was promoted by force, unless it still reaches a holder: that
+    /// node may have yet to discard its data. One with a disk may have the newer image, so it waits for an administrator.
     fn follows_own_site(&self, learner: NodeId, forced: NodeId, v: VolumeNr) -> bool {
         let roster = |n| self.report_of(n, v).voter.roster();
         let learns = |n| roster(n).map(|roster| self.remote().contains(roster.voters));
         let ancestries = self.ancestry_of(forced, v).zip(self.ancestry_of(learner, v));
         self.site().contains(learner.mask().with(forced))
+            && self.is_client(learner, v)
             && [learner, forced].map(learns) == [Some(true), Some(false)]
             && ancestries.is_some_and(|(forced, learner)| forced.has_later_epoch(&learner))
             && roster(learner).is_some_and(|roster| roster.holders.and(self.st.connected_mask()).is_empty())

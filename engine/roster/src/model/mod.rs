@@ -2,6 +2,7 @@
 
 mod batches;
 mod checks;
+mod forks;
 mod state;
 mod steps;
 mod tests;

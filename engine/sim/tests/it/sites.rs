@@ -143,3 +143,17 @@ fn a_forced_learner_has_an_earlier_state_and_overwrites_nothing() {
 fn a_forced_learner_has_an_earlier_state_in_many_more_runs() {
     assert!((30..1000).filter(|seed| disaster(*seed)).count() > 50, "too few runs have met a resync");
 }
+
+#[test]
+fn a_forced_learner_does_not_overwrite_a_newer_one_at_its_site() {
+    let mut story = two_sites("option all ping-timeout 20");
+    story.must(
+        "promote d; run 5s; cut b; run 20s; write d 0 64k fua; run 2s; unchecked; crash d; heal; run 20s",
+    );
+    let newer = data(&mut story, 0);
+    story.must("promote b force; write b 64k 4k fua; run 60s");
+    assert_eq!(data(&mut story, 0), newer);
+    story.must("connect a b discard-my-data; run 60s");
+    assert_eq!(data(&mut story, 0), data(&mut story, 1));
+    story.must("crash b; run 20s; promote a; write a 0 4k fua");
+}
