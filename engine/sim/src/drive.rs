@@ -67,6 +67,8 @@ pub struct Drive {
     pub image: Option<(u64, Vec<u64>)>,
     /// It was restored, and a record below this serial is from the copy.
     pub restored_below: u32,
+    /// A fault was injected that may have destroyed its record.
+    pub was_tampered_with: bool,
     /// The last request that was issued before it lost power.
     pub lost_power_at: u64,
 }
@@ -93,6 +95,7 @@ impl Drive {
             vote: None,
             copy: None,
             restored_below: 0,
+            was_tampered_with: false,
             lost_power_at: 0,
         }
     }
@@ -229,6 +232,18 @@ impl Drive {
     #[must_use]
     pub fn can_hold(&self) -> bool {
         self.has_record() && self.superblock().is_some_and(|(sb, _)| !is_just_created(sb.current_uuid))
+    }
+
+    /// Whether recovery may count on its record. Only an injected fault excuses the lack of one.
+    #[must_use]
+    pub fn must_vote(&self) -> bool {
+        !self.was_tampered_with || self.has_record()
+    }
+
+    /// The same for the data of a holder.
+    #[must_use]
+    pub fn must_hold(&self) -> bool {
+        !self.was_tampered_with || self.can_hold()
     }
 
     /// Whether its data is whole, and of a later generation than that of the `other` disk.

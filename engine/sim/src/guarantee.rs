@@ -205,12 +205,12 @@ impl World {
     /// Whether the records give some nodes that can reach each other a majority and a holder of every volume.
     pub(crate) fn can_recover_from(&self, outage: Outage, disks_are_intact: bool) -> bool {
         let suffice_without = |n: usize, v: VolumeNr| {
-            let mut votes = self.nodes_whose_drive(v, Drive::has_record).without(node_id(n));
+            let mut votes = self.nodes_whose_drive(v, Drive::must_vote).without(node_id(n));
             if outage == Outage::Disks(n) && self.nodes[n].drive(v).has_record_in_file() {
                 votes = votes.with(node_id(n));
             }
             // `outdate` forbids the use of a disk for as long as a node is missing.
-            let is_usable = |d: &Drive| d.can_hold() && !d.ledger().is_some_and(|ledger| ledger.resigned);
+            let is_usable = |d: &Drive| d.must_hold() && !d.ledger().is_some_and(|ledger| ledger.resigned);
             let holders = self.nodes_whose_drive(v, is_usable).without(node_id(n));
             let reachable = |m: usize| match outage {
                 Outage::Node(down) if down == m => None,
@@ -238,10 +238,10 @@ impl World {
 
     /// Why no node can know that its data is current, although all are connected.
     pub(crate) fn why_nobody_knows(&mut self, v: VolumeNr) -> Option<Excuse> {
-        let (roster, recording) = (self.newest_roster(v)?, self.nodes_whose_drive(v, Drive::has_record));
+        let (roster, recording) = (self.newest_roster(v)?, self.nodes_whose_drive(v, Drive::must_vote));
         let known = self.nodes.iter().filter_map(|n| n.drive(v).recorded_roster()).reduce(Roster::newer);
         // A later roster that only the lost record had tells nobody anything.
-        if known.unwrap_or(roster).holders.and(self.nodes_whose_drive(v, Drive::can_hold)).is_empty() {
+        if known.unwrap_or(roster).holders.and(self.nodes_whose_drive(v, Drive::must_hold)).is_empty() {
             Some(Excuse::LastHolderReplaced)
         } else {
             known.is_none_or(|known| !known.is_quorum(recording, None)).then_some(Excuse::MajorityReplaced)

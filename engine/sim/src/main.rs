@@ -27,7 +27,7 @@ const MINIMISE: Duration = Duration::from_secs(10);
 const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster|--lifecycle|--sites] [--offer-roster] [--scrub] [--races] [--faults=MOST] [--all]
        palisade-sim replay SEED [--fencing|--resize|--drbd84|--kernel9|--congestion|--clusters|--roster|--lifecycle|--sites] [--offer-roster] [--scrub] [--races] [--faults=MOST] [--trace] [--minimised] [--write=FILE]
                       --races: add faults right after log lines; for --clusters, --roster, --lifecycle and --sites
-       palisade-sim search FAULTS [PART/PARTS] [--late] [--all]
+       palisade-sim search FAULTS [PART/PARTS] [--world=PREFIX] [--late] [--all]
                       every fault at every moment of small worlds, so many after each other; --late: one is a late packet
        palisade-sim search WORLD NUMBER... [--trace]                                    one of these combinations
        palisade-sim orders TOGETHER write|demote|promote|crash[=NODE]|cut[=NODE-NODE]|heal... [--way=NUMBER,...]
@@ -126,8 +126,12 @@ fn main() -> ExitCode {
             Err(_) => usage(),
         },
         ["search", faults, part @ ..] if faults.parse::<u32>().is_ok() => {
+            let prefix = args.iter().find_map(|a| a.strip_prefix("--world=")).unwrap_or_default();
+            let worlds: Vec<_> = Small::all().into_iter().filter(|w| w.name.starts_with(prefix)).collect();
             match (faults.parse(), part_of(part)) {
-                (Ok(faults @ 1..), Some(part)) => search(faults, part, flag("--late"), flag("--all")),
+                (Ok(faults @ 1..), Some(part)) if !worlds.is_empty() => {
+                    search(&worlds, faults, part, flag("--late"), flag("--all"))
+                }
                 _ => usage(),
             }
         }
@@ -303,10 +307,9 @@ fn one_of_search(world: &str, numbers: &[&str], trace: bool) -> ExitCode {
 
 /// Runs all combinations of so many faults; of the last one in each only the given part. With `late` one of the faults is a
 /// late packet.
-fn search(faults: u32, part: (u64, u64), late: bool, every: bool) -> ExitCode {
+fn search(worlds: &[Small], faults: u32, part: (u64, u64), late: bool, every: bool) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let started = Instant::now();
-    let worlds = Small::all();
     let first: Vec<(&Small, usize, Vec<Step>)> = worlds
         .iter()
         .flat_map(|w| w.next(&[], &w.run(&[])).into_iter().enumerate().map(move |(n, steps)| (w, n, steps)))

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// When the Primary writes: its promotion is over.
 const WRITES: u64 = 20 * MS;
+/// How long an operation takes at most without faults.
+const OPERATION: u64 = 200 * MS;
 /// From the last fault on, a cluster manager lets this time pass before it wants another Primary.
 const TAKES_OVER: u64 = 8 * SECOND;
 /// A link that is so slow brings its packets after everything else that is under way, and before they are missed.
@@ -28,7 +30,7 @@ pub struct Small {
 }
 
 impl Small {
-    /// All of them: two replicas with a tiebreaker, and three replicas.
+    /// All of them: two replicas with a tiebreaker, and three replicas; first without the roster.
     #[must_use]
     pub fn all() -> Vec<Self> {
         let frozen = OnNoQuorum::SuspendIo;
@@ -36,7 +38,25 @@ impl Small {
             Self::new("tiebreaker", [8, 8, 0], frozen),
             Self::new("tiebreaker-io-error", [8, 8, 0], OnNoQuorum::IoError),
             Self::new("three-replicas", [8, 8, 8], frozen),
+            Self::new("roster-tiebreaker", [8, 8, 0], frozen).guaranteed(&[]),
+            Self::new("roster-three-replicas", [8, 8, 8], OnNoQuorum::IoError).guaranteed(&[]),
+            Self::new("roster-invalidate", [8, 8, 0], frozen).guaranteed(&[Op::Invalidate(1), Op::Write(0)]),
+            Self::new("site-switch", [8, 8, 0], frozen)
+                .guaranteed(&[Op::Demote(0), Op::Promote(3), Op::Write(0)])
+                .with_second_site(),
         ]
+    }
+
+    /// With the roster, and with these operations after the writes.
+    fn guaranteed(mut self, operations: &[Op]) -> Self {
+        let steps = (1..).zip(operations).map(|(n, op)| Step { at: WRITES + n * OPERATION, op: *op });
+        self.plan.steps.extend(steps);
+        Self { plan: self.plan.with_roster(), ..self }
+    }
+
+    fn with_second_site(mut self) -> Self {
+        self.plan.add_site(self.plan.nodes.len() + 1, None);
+        self
     }
 
     /// Nodes with disks of so many blocks of 64 KiB.

@@ -539,6 +539,8 @@ impl Run<'_> {
                 self.w.command(n, Command::Detach { vnr, force: op == DiskOp::ForceDetach });
             }
         }
+        self.w.nodes[n].drive_mut(vnr).was_tampered_with |=
+            matches!(op, DiskOp::Replace | DiskOp::LoseRecord | DiskOp::Damage(_) | DiskOp::Restore);
         if !matches!(op, DiskOp::Detach | DiskOp::Attach | DiskOp::Repair) {
             self.failed_disks.insert(n);
         }

@@ -47,7 +47,7 @@ impl Plan {
     }
 
     /// Adds replicas until there are `count` nodes. With a `fill`, Primaries pull ahead of the other site.
-    fn add_site(&mut self, count: usize, fill: Option<u32>) {
+    pub(crate) fn add_site(&mut self, count: usize, fill: Option<u32>) {
         let Some(like) = self.nodes.iter().find(|node| node.sectors > 0).cloned() else { return };
         let names = &NAMES[self.nodes.len()..count];
         self.nodes.extend(names.iter().map(|name| NodeConfig {
