@@ -23,7 +23,7 @@ pub fn loss(node: &str, lag: Option<&LagStatus>) -> String {
         None => format!("{node} may lack writes, and there is no record of when it last had them all."),
     };
     if let Some(bytes) = lag.and_then(|lag| lag.bytes).filter(|bytes| *bytes > 0) {
-        text += &format!(" It was last known to lack {}.", human::size(bytes));
+        text += &format!(" It was last known to lack at least {}.", human::size(bytes));
     }
     text
 }

@@ -367,11 +367,16 @@ impl Engine {
                 self.begin_down(None);
             }
         }
-        if self.core.as_ref().and_then(Core::next_timeout).is_some_and(|t| t <= now) {
+        // A lag includes a peer's silence, which an idle core has not seen pass.
+        let samples = self.past.is_sample_due(now);
+        if samples || self.core.as_ref().and_then(Core::next_timeout).is_some_and(|t| t <= now) {
             self.timer_at = now;
             self.inbox.push_back(Input::Timer);
         }
         self.feed();
+        if samples {
+            self.sample_lags(now);
+        }
     }
 
     fn turn_ends(&mut self) {

@@ -48,6 +48,10 @@ impl HistoryState {
         self.due.filter(|_| !self.writing).map(|(_, at)| at).into_iter().chain(self.next_sample).min()
     }
 
+    pub(crate) fn is_sample_due(&self, now: Time) -> bool {
+        self.next_sample.is_some_and(|at| at <= now)
+    }
+
     fn lacks(&mut self, urgency: Urgency, now: Time) {
         let at = match urgency {
             Urgency::None => return,
@@ -66,9 +70,7 @@ impl Engine {
             self.remember();
         }
         let (now, ends) = (self.now(), self.exit || self.successor.is_some());
-        if self.status_changed && self.past.next_sample.is_none()
-            || self.past.next_sample.is_some_and(|at| at <= now)
-        {
+        if self.status_changed && self.past.next_sample.is_none() {
             self.sample_lags(now);
         }
         if let Some((urgency, at)) = self.past.due
@@ -98,7 +100,7 @@ impl Engine {
         }
     }
 
-    fn sample_lags(&mut self, now: Time) {
+    pub(crate) fn sample_lags(&mut self, now: Time) {
         let core = self.core.as_ref().filter(|core| core.has_sites() && !self.exit);
         self.past.next_sample = core.map(|_| now + LAG_SAMPLED);
         let Some(status) = core.map(|core| self.status_of(&core.status())) else { return };

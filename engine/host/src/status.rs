@@ -81,8 +81,8 @@ fn roster(d: &core::DeviceStatus) -> Option<(u16, RosterStatus)> {
 }
 
 fn lag(lag: &core::Lag) -> palisade_control::LagStatus {
-    // An age is rounded down, is sampled every second, and counts from the end of an epoch.
-    const UNCERTAINTY_SECONDS: u64 = 3;
+    // An age is rounded down, is sampled every second on each side, and counts from the end of an epoch.
+    const UNCERTAINTY_SECONDS: u64 = 4;
     let before = |age: std::time::Duration| (age + lag.silence).as_secs() + UNCERTAINTY_SECONDS;
     palisade_control::LagStatus {
         node: lag.node.get().into(),

@@ -1,10 +1,24 @@
 //! The sites of a resource: groups of hosts that only protocol A connects.
 
 use crate::model::{Body, Connection, Resource};
+use crate::options::OptionList;
+use crate::view::PeerView;
+
+fn has_protocol_a(net: &OptionList) -> bool {
+    net.value("protocol").is_some_and(|protocol| protocol.eq_ignore_ascii_case("A"))
+}
+
+impl PeerView {
+    /// Whether it is connected with protocol A.
+    #[must_use]
+    pub fn is_asynchronous(&self) -> bool {
+        has_protocol_a(&self.net)
+    }
+}
 
 impl Connection {
     pub(crate) fn is_asynchronous(&self) -> bool {
-        self.net.value("protocol").is_some_and(|protocol| protocol.eq_ignore_ascii_case("A"))
+        has_protocol_a(&self.net)
     }
 
     pub(crate) fn hosts(&self) -> impl Iterator<Item = usize> {

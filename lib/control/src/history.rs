@@ -191,7 +191,8 @@ impl History {
                 let Some(known) = self.lags.get(volume).and_then(|known| known.get(&lag.node)) else {
                     continue;
                 };
-                lag.bytes = lag.bytes.or(known.bytes);
+                // That it once lacked nothing says nothing about now.
+                lag.bytes = lag.bytes.or(known.bytes.filter(|bytes| *bytes > 0));
                 lag.complete_at = lag.complete_at.or(known.complete_at);
                 lag.seconds = lag.seconds.or(lag.complete_at.map(|at| now.saturating_sub(at)));
             }

@@ -32,7 +32,7 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
 
     succeeds(&lab, "bob", "palisade volume promote web dave");
     assert_eq!(checksum(&lab, "dave"), first);
-    fails(&lab, "alice", "palisade volume remove-replica web dave", &["other than dave has a current copy"]);
+    fails(&lab, "alice", "palisade volume remove-replica web dave", &["switch sites first"]);
     let image = fill(&lab, "dave");
     succeeds(&lab, "dave", "palisade volume promote web alice");
     assert_eq!(checksum(&lab, "bob"), image);
@@ -52,6 +52,7 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     fails(&lab, "dave", "palisade volume promote web dave", &["may be lost", "use --force"]);
     succeeds(&lab, "dave", "palisade volume promote web dave --force --yes");
     assert_eq!(checksum(&lab, "dave"), image);
+    shows(&lab, "dave", "systemctl show -P SubState palisade-peers@web", "exited");
 
     let kept = fill(&lab, "dave");
     MAIN_SITE.into_iter().for_each(|node| power_on(&lab, node));
@@ -70,13 +71,39 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
 
 #[test]
 #[ignore = "takes minutes; part of make soak"]
+fn a_split_brain_is_resolved_while_the_last_holder_of_the_main_site_is_down() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    succeeds(&lab, "alice", "palisade volume create web --size 16M --on alice,bob --tiebreaker charlie");
+    succeeds(&lab, "alice", &format!("palisade volume add-replica web dave --async && {SHORT_TIMEOUTS}"));
+    lab.power_cut("alice").unwrap();
+    shows(&lab, "bob", "palisade drbdadm primary web && echo promoted", "promoted");
+    fill(&lab, "bob");
+    lab.power_cut("bob").unwrap();
+    lab.power_cut("charlie").unwrap();
+    shows(&lab, "dave", "palisade volume promote web dave --force --yes", "has taken over");
+    let kept = fill(&lab, "dave");
+    ["alice", "charlie"].into_iter().for_each(|node| power_on(&lab, node));
+    for node in ["alice", "charlie"] {
+        shows(&lab, node, "palisade explain web", "palisade split-brain show web");
+    }
+    shows(&lab, "alice", "palisade drbdadm dstate web", "Outdated");
+    fails(&lab, "alice", "palisade split-brain resolve web --keep alice --yes", &["its disk is Outdated"]);
+    succeeds(&lab, "alice", "palisade split-brain resolve web --keep dave --yes");
+    shows(&lab, "charlie", "palisade drbdadm cstate web:dave", "Connected");
+    succeeds(&lab, "alice", "palisade volume promote web alice");
+    assert_eq!(checksum(&lab, "alice"), kept);
+}
+
+#[test]
+#[ignore = "takes minutes; part of make soak"]
 fn a_service_fails_over_beside_an_asynchronous_replica_and_hands_its_volume_over() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
     for command in [
-        "cluster create alice bob charlie",
         "volume create db --size 200M --on alice,bob --tiebreaker charlie --mkfs ext4",
         "volume add-replica db dave --async",
+        "cluster create alice bob charlie",
         "service create db --postgresql --ip 10.43.70.100/24",
         "service move db bob",
     ] {
@@ -90,6 +117,13 @@ fn a_service_fails_over_beside_an_asynchronous_replica_and_hands_its_volume_over
 
     fails(&lab, "alice", "palisade volume promote db dave", &["palisade service stop db"]);
     succeeds(&lab, "alice", "palisade service stop db && palisade volume promote db dave");
+    fails(&lab, "charlie", "palisade service start db", &["its volume is at another site"]);
+    lab.power_cut("bob").unwrap();
+    lab.power_cut("dave").unwrap();
+    shows(&lab, "alice", "crm_mon -1", "OFFLINE: [ bob ]");
+    ["dave", "bob"].into_iter().for_each(|node| power_on(&lab, node));
+    shows(&lab, "dave", "palisade volume promote db dave", "is Primary again");
+    shows(&lab, "alice", "palisade drbdadm dstate db", "UpToDate/UpToDate/Diskless/UpToDate");
     succeeds(&lab, "dave", "mount /dev/drbd100 /mnt && touch /mnt/dave && umount /mnt");
     succeeds(&lab, "alice", "palisade volume promote db alice && palisade service start db");
     healthy(&lab, "alice");

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use palisade_control::{
     Action, Client, ClientError, Command, ConnectionState, DiskState, Event, EventBatch, Options, Payload,
-    Refusal, ReplicationState, Reply, TimeoutType, code,
+    Refusal, ReplicationState, Reply, ResourceStatus, TimeoutType, code,
 };
 
 use super::verbs::node_id;
@@ -130,6 +130,8 @@ struct Waiter {
     needs: Needs,
     /// Every volume has quorum and access to UpToDate data.
     usable: bool,
+    /// The asynchronous replicas, if the boot does not need them.
+    learners: Vec<i32>,
     awaited: BTreeMap<(i32, u16), Awaited>,
     /// Own disks by volume.
     disks: BTreeMap<u16, DiskState>,
@@ -153,6 +155,7 @@ fn wait(c: &Call<'_>, in_sync: bool, done: Done) -> Result<i32, Failure> {
         done,
         needs: if in_sync { Needs::All } else { Needs::of(name)? },
         usable: false,
+        learners: Vec::new(),
         awaited: BTreeMap::new(),
         disks: BTreeMap::new(),
         connections: BTreeMap::new(),
@@ -186,6 +189,10 @@ impl Waiter {
     }
 
     fn learn(&mut self, name: &str, batch: &EventBatch) -> Result<(), ClientError> {
+        if self.needs != Needs::All {
+            let status = Client::connect(name, QUERY_TIMEOUT)?.status(QUERY_TIMEOUT)?;
+            self.learners = status.iter().flat_map(ResourceStatus::lags).map(|lag| lag.node).collect();
+        }
         for event in &batch.events {
             match event {
                 Event::Connection { action, value, .. } if self.selects_peer(value.peer_node_id) => {
@@ -235,9 +242,10 @@ impl Waiter {
             return Some(0);
         }
         let own = |volume: &u16| self.disks.get(volume).copied().unwrap_or(DiskState::Diskless);
+        let needed = || self.awaited.iter().filter(|((peer, _), _)| !self.learners.contains(peer));
         let mut missing: Vec<&Awaited> =
-            self.awaited.iter().filter(|((_, v), a)| !(self.done)(a, own(v))).map(|(_, a)| a).collect();
-        let alone = missing.len() == self.awaited.len();
+            needed().filter(|((_, v), a)| !(self.done)(a, own(v))).map(|(_, a)| a).collect();
+        let alone = missing.len() == needed().count();
         missing.retain(|a| self.needs == Needs::All || !a.client);
         if missing.is_empty() || (self.needs == Needs::Majority && self.usable && !alone) {
             return Some(0);
@@ -284,6 +292,7 @@ mod tests {
             done: |peer, _| peer.replication == ReplicationState::Established,
             needs: Needs::All,
             usable: false,
+            learners: Vec::new(),
             awaited: (1..).map(|id| (id, 0)).zip(peers.iter().map(peer)).collect(),
             disks: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -328,6 +337,9 @@ mod tests {
         assert!(is_over(Needs::Majority, true, no_replica));
         assert!(!is_over(Needs::Majority, false, no_replica));
         assert!(!is_over(Needs::Majority, true, [(Off, false); 2]));
+        let second_site =
+            Waiter { needs: Needs::Majority, learners: vec![1, 2], ..waiter(&[(Off, false); 2]) };
+        assert_eq!(second_site.verdict(Instant::now()), Some(0));
         assert!(is_majority(Some("2"), 3) && !is_majority(Some("2"), 4) && !is_majority(Some("off"), 3));
     }
 

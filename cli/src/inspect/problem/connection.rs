@@ -18,7 +18,10 @@ impl Diagnosis<'_> {
         let is_split_at_attach =
             self.0.obstacles.split_brain_at_attach.values().any(|id| *id == peer.peer_node_id);
         let Obstacles { unrelated, discard_pending, .. } = &*self.0.obstacles;
-        let is_named = unrelated.iter().chain(discard_pending).any(|id| *id == peer.peer_node_id);
+        let diverged = self.0.obstacles.rosters.values().flat_map(|roster| &roster.diverged);
+        let diverged = diverged.filter(|_| peer.connection_state == ConnectionState::Connecting);
+        let is_named =
+            unrelated.iter().chain(discard_pending).chain(diverged).any(|id| *id == peer.peer_node_id);
         waits || is_named || !is_connected(peer) && (all_are() || is_split() || is_split_at_attach)
     }
 
@@ -119,7 +122,12 @@ impl Diagnosis<'_> {
         if matches!(device.peer_disk_state, DiskState::Diskless | DiskState::Failed) && !device.peer_client {
             let text =
                 format!("The disk on {who} has failed, was detached or is new. One replica is missing.");
-            let remedy = self.attach(device.volume, &format!("{who}# "));
+            // Its undo log may be full, which only that node knows.
+            let remedy = if self.is_asynchronous(peer) {
+                self.explain_on(peer)
+            } else {
+                self.attach(device.volume, &format!("{who}# "))
+            };
             return Some(problem(Level::Weak, &about, &format!("{who} lost its disk"), text, remedy));
         }
         // The disk says what is missing.
@@ -165,7 +173,7 @@ impl Diagnosis<'_> {
         self.difference(peer, device)
     }
 
-    fn explain_on(&self, peer: &ConnectionStatus) -> Vec<String> {
+    pub(super) fn explain_on(&self, peer: &ConnectionStatus) -> Vec<String> {
         vec![format!("{}# palisade explain {}", peer.name, self.0.name)]
     }
 

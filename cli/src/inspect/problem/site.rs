@@ -1,14 +1,16 @@
 //! The problems of a node at an asynchronous site.
 
+use palisade_control::{ConnectionStatus, DiskState, RosterStatus};
 use palisade_metadata::note::undo_of;
+use palisade_roster::Roster;
 
-use super::{Diagnosis, Level, Problem, problem};
+use super::{Diagnosis, Level, Problem, is_connected, problem};
 use crate::inspect::lag;
 
 impl Diagnosis<'_> {
-    /// A failed undo log, or else the loss of the site that has the volume.
+    /// The loss of the site that has the volume comes first: the image may then be the last copy, and must not be given up.
     pub(super) fn blocked_at_site(&self) -> Option<Problem> {
-        self.undo_failure().or_else(|| self.main_site_lost())
+        self.main_site_lost().or_else(|| self.undo_failure())
     }
 
     fn undo_failure(&self) -> Option<Problem> {
@@ -17,36 +19,54 @@ impl Diagnosis<'_> {
         let (device, why) =
             devices.find_map(|one| Some((one, self.0.obstacles.undo.get(&one.volume)?.failure.as_ref()?)))?;
         let text = format!(
-            "The resync has stopped, because the last consistent image cannot be kept: {why}. Fix that first."
+            "The resync has stopped, because the last consistent image cannot be kept: {why}. Fix that first. If you delete {} \
+             instead, this replica is unusable until the resync ends.",
+            undo_of(device.minor).display()
         );
-        let remedy = vec![
-            format!(
-                "rm {}   # only to give up the image: this replica is unusable until the resync ends",
-                undo_of(device.minor).display()
-            ),
-            format!("palisade drbdadm adjust {name}"),
-        ];
+        let remedy = vec![format!("palisade drbdadm adjust {name}")];
         Some(problem(Level::Bad, &format!("{name}/{}", device.volume), "cannot keep the image", text, remedy))
     }
 
     fn main_site_lost(&self) -> Option<Problem> {
-        let (name, own) = (&self.0.name, self.0.lags().find(|lag| lag.node == self.0.node_id)?);
-        let has_holder = self.0.obstacles.rosters.values().all(|roster| !roster.usable.is_empty());
-        if has_holder && self.has_quorum() {
+        let (name, rosters) = (&self.0.name, || self.0.obstacles.rosters.values());
+        if rosters().all(|roster| !roster.usable.is_empty()) && self.has_quorum() {
             return None;
         }
         let mut remedy = self.meet(&self.away());
-        let image = if self.0.devices.iter().all(|device| lag::has_image(self.0, device)) {
-            let node = palisade_os::hostname();
-            remedy
-                .push(format!("palisade volume promote {name} {node} --force   # only if that site is lost"));
-            lag::loss("This node", Some(own))
+        let mut text = "The site that has the volume is unreachable or unavailable.".to_owned();
+        if let Some(own) = self.0.lags().find(|lag| lag.node == self.0.node_id) {
+            text += " This is an asynchronous replica. ";
+            if self.0.devices.iter().any(|device| device.disk_state < DiskState::Inconsistent) {
+                text += "Its disk is detached.";
+                remedy.push(format!("palisade drbdadm adjust {name}"));
+            } else if self.0.devices.iter().all(|device| lag::has_image(self.0, device)) {
+                let node = palisade_os::hostname();
+                text += &lag::loss("It", Some(own));
+                remedy.push(format!(
+                    "palisade volume promote {name} {node} --force   # only if that site is lost"
+                ));
+            } else {
+                text += "It has no consistent image.";
+            }
         } else {
-            "This node has no consistent image.".to_owned()
-        };
-        let text = format!(
-            "This is an asynchronous replica, and the site that has the volume is unreachable or unavailable. {image}"
-        );
+            let votes = |roster: &RosterStatus| {
+                roster.record.is_none_or(|record| {
+                    Roster::from(record).voters.iter().any(|n| self.0.node_id == i32::from(n.get()))
+                })
+            };
+            let replicas = self.peers(|peer| is_connected(peer) && self.is_asynchronous(peer));
+            if replicas.is_empty() || rosters().any(votes) {
+                return None;
+            }
+            remedy.extend(replicas.into_iter().flat_map(|peer| self.explain_on(peer)));
+        }
+        for why in self.0.obstacles.undo.values().filter_map(|undo| undo.failure.as_ref()) {
+            text += &format!(" Its undo log has failed: {why}. Do not delete the log.");
+        }
         Some(problem(Level::Weak, name, "main site unreachable", text, remedy))
+    }
+
+    pub(super) fn is_asynchronous(&self, peer: &ConnectionStatus) -> bool {
+        self.0.lags().any(|lag| lag.node == peer.peer_node_id)
     }
 }

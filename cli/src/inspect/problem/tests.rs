@@ -1,4 +1,4 @@
-use palisade_control::Role;
+use palisade_control::{LagStatus, Role, RosterStatus, UndoStatus};
 
 use super::*;
 
@@ -550,10 +550,28 @@ fn an_inconsistent_side_of_a_split_brain_is_not_the_one_to_keep() {
 fn no_side_of_a_fork_is_offered_for_discarding() {
     let found = told(|r| {
         let diverged = vec![r.connections[0].peer_node_id];
-        r.obstacles.rosters.insert(0, palisade_control::RosterStatus { diverged, ..Default::default() });
+        r.obstacles.rosters.insert(0, RosterStatus { diverged, ..Default::default() });
         r.connections[0].connection_state = ConnectionState::StandAlone;
         r.connections[0].split_brain = true;
     });
     assert_eq!(found[0].remedy[0], "palisade split-brain show r0");
     assert!(!format!("{found:?}").contains("discard-my-data"), "{found:?}");
+}
+
+#[test]
+fn the_last_image_is_not_offered_for_deletion() {
+    let advice = |usable: &[i32]| {
+        let found = told(|r| {
+            let lags = vec![LagStatus { node: r.node_id, bytes: None, seconds: None, complete_at: None }];
+            r.obstacles
+                .rosters
+                .insert(0, RosterStatus { lags, usable: usable.to_vec(), ..Default::default() });
+            r.obstacles.undo.insert(0, UndoStatus { has_image: true, failure: Some("full".to_owned()) });
+            r.devices[0].disk_state = DiskState::Diskless;
+        });
+        assert_eq!(found[0].remedy, ["palisade drbdadm adjust r0"]);
+        found[0].text.clone()
+    };
+    assert!(advice(&[1]).contains("If you delete"));
+    assert!(advice(&[]).contains("Do not delete"));
 }

@@ -126,7 +126,9 @@ fn without_last<T>([cells @ .., _]: [T; 8]) -> [T; 7] {
 
 /// The asynchronous replicas, the most delayed first.
 fn lags(volumes: &[Volume], limit: usize) -> Option<String> {
-    let members = volumes.iter().flat_map(|volume| volume.members.iter().map(move |member| (volume, member)));
+    // In a split brain, each site has data of its own.
+    let volumes = volumes.iter().filter(|volume| volume.state != State::SplitBrain);
+    let members = volumes.flat_map(|volume| volume.members.iter().map(move |member| (volume, member)));
     let mut lags: Vec<_> =
         members.filter_map(|(volume, member)| Some((&volume.name, member, member.lag?))).collect();
     lags.sort_by_key(|(.., lag)| std::cmp::Reverse(lag.seconds.unwrap_or(u64::MAX)));

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::Health;
 use super::local::{Cluster, Host, Report, Resource};
 use crate::inspect::host::{exports, schedules};
+use crate::inspect::lag::has_image;
 use crate::inspect::problem::{Level, Problem};
 use crate::inspect::scrub::Summary;
 use crate::manage::backup::record;
@@ -172,7 +173,12 @@ impl<'r> Evidence<'r> {
     /// The worst lag among the volumes of `host`, as `from` knows it.
     fn lag(&self, from: &Host, host: &Host) -> Option<LagStatus> {
         let lags = self.state(&from.name)?.lags().filter(|lag| i64::from(lag.node) == i64::from(host.id));
-        lags.max_by_key(|lag| (lag.seconds.is_none(), lag.seconds, lag.bytes)).copied()
+        let worst = *lags.max_by_key(|lag| (lag.seconds.is_none(), lag.seconds, lag.bytes))?;
+        let has_image = |state: &ResourceStatus| state.devices.iter().all(|device| has_image(state, device));
+        Some(match self.state(&host.name).is_none_or(has_image) {
+            true => worst,
+            false => LagStatus { seconds: None, complete_at: None, ..worst },
+        })
     }
 
     /// Whether a node has every write to a volume, by its own word and by that of `leader`.

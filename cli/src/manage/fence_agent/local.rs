@@ -91,10 +91,11 @@ fn views() -> Result<Vec<HostView>> {
     Ok(resources.filter_map(|resource| resource.view_as(&host).ok()).collect())
 }
 
-/// Whether the cluster has a majority of the resource's nodes without any one of them.
+/// Whether the cluster has a majority of the resource's nodes without any one of them. A second site does not vote.
 fn can_be_fenced(view: &HostView, members: &BTreeSet<String>) -> bool {
     let is_member = |peer: &&PeerView| members.iter().any(|node| hostnames_equal(node, peer.host_name()));
-    majority_of(view).is_some_and(|size| view.peers.iter().filter(is_member).count() * 2 > size)
+    let remote = view.peers.iter().filter(|peer| peer.is_asynchronous() && !is_member(peer)).count();
+    majority_of(view).is_some_and(|size| view.peers.iter().filter(is_member).count() * 2 > size - remote)
 }
 
 fn majority_of(view: &HostView) -> Option<usize> {
@@ -167,6 +168,12 @@ fn evidence(node: &str, view: &HostView) -> Vec<Evidence> {
             volume: number,
             node_id: view.node_id,
             majority_of: majority_of(view),
+            remote: view
+                .peers
+                .iter()
+                .filter(|one| one.is_asynchronous() && !is_target(one))
+                .map(|one| one.node_id)
+                .collect(),
             enforces: is_enforced,
             record: match is_stopped {
                 true => stored_roster(&view.resource, volume, number).map(Into::into),

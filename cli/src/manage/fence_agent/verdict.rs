@@ -21,6 +21,9 @@ pub struct Evidence {
     pub node_id: u32,
     /// How many nodes the resource has, if it has `quorum majority`.
     pub majority_of: Option<usize>,
+    /// The IDs of the nodes at other sites.
+    #[serde(default)]
+    pub remote: Vec<u32>,
     /// It has recorded the fence, and its engine is stopped or has declined to connect.
     pub enforces: bool,
     /// What it has on stable storage.
@@ -47,7 +50,7 @@ pub fn objections<'e>(node: &str, reports: impl Iterator<Item = &'e Evidence>, n
         let size = reports.iter().map(|one| one.majority_of).max().flatten();
         let has_old_engine = reports.iter().any(|one| one.is_engine_too_old);
         reports.retain(|one| !one.is_engine_too_old && (one.enforces || !now));
-        if could_elect(&reports) {
+        if could_elect(&reports) || is_at_another_site(&reports) {
             return None;
         }
         let Some(size) = size else { return Some(unsuitable(resource)) };
@@ -65,6 +68,13 @@ pub fn objections<'e>(node: &str, reports: impl Iterator<Item = &'e Evidence>, n
             .then(|| anyhow!("{node} may have the only current copy of '{resource}', and could write alone"))
     };
     volumes.into_iter().filter_map(objection).collect()
+}
+
+/// No node of the cluster writes then. Should the fenced node take the volume back, the roster keeps the others from it.
+fn is_at_another_site(reports: &[&Evidence]) -> bool {
+    let newest = reports.iter().filter_map(|one| one.record.map(Roster::from)).reduce(Roster::newer);
+    let is_remote = |n: NodeId| reports.iter().all(|one| one.remote.contains(&n.get().into()));
+    newest.is_some_and(|roster| roster.decided && roster.holders.iter().all(is_remote))
 }
 
 fn could_elect(reports: &[&Evidence]) -> bool {
@@ -95,6 +105,7 @@ mod tests {
             volume: 0,
             node_id,
             majority_of: Some(3),
+            remote: vec![3],
             enforces: true,
             record,
             is_promotable_without_roster: false,
@@ -116,6 +127,13 @@ mod tests {
     fn the_only_holder_cannot_be_fenced_although_a_replica_does_not_know_that() {
         let reports = [report(1, Some((0, 0b11))), report(2, Some((1, 0b01)))];
         assert!(verdict(&reports, true).contains("only current copy"));
+    }
+
+    #[test]
+    fn a_volume_at_the_second_site_does_not_prevent_a_fence() {
+        let away = report(1, Some((1, 0b1000)));
+        assert_eq!(verdict(&[away.clone(), report(2, Some((0, 0b11)))], true), "");
+        assert!(verdict(&[away, report(2, Some((2, 0b01)))], true).contains("only current copy"));
     }
 
     #[test]

@@ -56,15 +56,25 @@ pub fn save_copy(node: &Node, name: &str, label: &str, changes: u64, is_optional
     }
 }
 
-/// Connects `loser` to `keeper` with `--discard-my-data`, and waits for the connection. A timeout cancels the discard.
+/// Starts the resync of a replica that gives up its data.
 pub fn take_data(loser: &Node, keeper: &Node, name: &str) -> Result<()> {
+    connect_discarding(loser, keeper, name)?;
+    println!(
+        "{}: connected to {} and resyncing from it; see 'palisade top' for progress.",
+        loser.name, keeper.name
+    );
+    Ok(())
+}
+
+/// Connects `loser` to `keeper` with `--discard-my-data`, and waits for the connection. A timeout cancels the discard.
+pub fn connect_discarding(loser: &Node, keeper: &Node, name: &str) -> Result<()> {
     loser.request::<()>(&Task::DiscardMyData { name: name.to_owned(), peer: keeper.name.clone() })?;
     keeper.request::<()>(&Task::Reconnect { name: name.to_owned(), peer: loser.name.clone() })?;
     let deadline = Deadline::after(CONNECT_TIMEOUT);
     loop {
         let side: Side = loser.request(&Task::SplitBrainInfo { name: name.to_owned() })?;
         match side.towards(&keeper.name).map(|peer| peer.connection_state) {
-            Some(ConnectionState::Connected) => break,
+            Some(ConnectionState::Connected) => return Ok(()),
             _ if side.is_unrelated_to(&keeper.name) => {
                 bail!(
                     "the data on {} is unrelated to that on {}; see 'palisade explain {name}'",
@@ -84,9 +94,4 @@ pub fn take_data(loser: &Node, keeper: &Node, name: &str) -> Result<()> {
             }
         }
     }
-    println!(
-        "{}: connected to {} and resyncing from it; see 'palisade top' for progress.",
-        loser.name, keeper.name
-    );
-    Ok(())
 }

@@ -97,6 +97,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     failures.extend(others.iter().filter_map(|divergence| rejoin(&sides, divergence, &rejoined, args).err()));
     failures.extend(reconnect_losers(&sides, &rejoined, name).err());
+    failures.extend(move_votes(&sides, args).err());
     if !failures.is_empty() {
         bail!(failures.into_iter().fold(sides.errors, Errors::and));
     }
@@ -106,6 +107,19 @@ pub fn run(args: &Args) -> Result<()> {
             "{name}: a replica that did not answer may still have the discarded data; if it reports a split brain when it \
              returns, repeat this command"
         ));
+    }
+    Ok(())
+}
+
+/// A diskless node follows by itself only when every holder of its side has. One that is down must not keep its vote.
+fn move_votes(sides: &Sides, args: &Args) -> Result<()> {
+    let Some(kept) = sides.report(&args.keep).filter(|_| !sides.errors.is_empty()) else { return Ok(()) };
+    for (node, Side { state, .. }) in &sides.reports {
+        if state.devices.iter().all(|device| device.client)
+            && state.obstacles.rosters.values().any(|roster| roster.diverged.contains(&kept.state.node_id))
+        {
+            recovery::connect_discarding(sides.node(node)?, sides.node(&args.keep)?, &args.name)?;
+        }
     }
     Ok(())
 }
@@ -204,6 +218,12 @@ fn check(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: 
              while the nodes are disconnected"
         ));
     }
+    if sides.report(keep).is_some_and(lacks_holder) {
+        reasons.push(anyhow!(
+            "{keep}: its disk is Outdated, and no current replica of its side is reachable; start that node, or promote \
+             {keep} by force first"
+        ));
+    }
     let usable = divergences.iter().filter_map(Divergence::only_usable);
     for SideChanges { node, .. } in usable.filter(|side| !hostnames_equal(&side.node, keep)) {
         reasons
@@ -230,6 +250,14 @@ fn check(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: 
         }
     }
     reasons.check()
+}
+
+fn lacks_holder(Side { state, .. }: &Side) -> bool {
+    let outdated = state.devices.iter().filter(|device| device.disk_state == DiskState::Outdated);
+    let mut rosters = outdated.filter_map(|device| state.obstacles.rosters.get(&device.volume));
+    rosters.any(|roster| {
+        roster.usable.is_empty() && !roster.holders.is_empty() && !roster.holders.contains(&state.node_id)
+    })
 }
 
 fn detached_volume(side: &Side) -> Option<u16> {

@@ -106,7 +106,7 @@ fn row(layout: Layout, state: Option<&ResourceStatus>, judged: Option<&Volume>) 
         half_written: crate::manage::guard::is_set(&layout.name),
         health: judged.map_or(Health::Critical, |volume| volume.health),
         volume_state: judged.map_or(State::Down, |volume| volume.state),
-        copies: layout.replicas().count(),
+        copies: judged.map_or(layout.replicas().count(), |volume| volume.copies),
         current_copies: judged.map_or(0, |volume| volume.current_copies),
         redundancy: judged.map_or_else(|| "-".to_owned(), Volume::redundancy),
         name: layout.name,

@@ -49,30 +49,41 @@ pub fn run(args: &Args) -> Result<()> {
         state.is_guaranteed(),
         "{node}: '{name}' does not have the guarantee; see 'palisade explain {name}' there"
     );
+    // No Pacemaker promotes it there.
+    let stays_primary = member.is_async
+        && Volume::of_text(name, edit::section(name, &view.text)?)?.has("options", "auto-promote", "no");
+    let session = view.nodes.get(node)?;
     if !state.is_asynchronous() {
         let is_forked = state.obstacles.rosters.values().any(|roster| !roster.diverged.is_empty());
         ensure!(!is_forked, "'{name}' has a split brain; see 'palisade split-brain show {name}'");
+        if stays_primary && state.role != Role::Primary {
+            session.request::<()>(&Task::Promote { name: name.clone(), force: false })?;
+            println!("{name}: {node} is Primary again");
+            return Ok(());
+        }
         println!("{name}: {node} is not an asynchronous replica; its site has the volume already");
         return Ok(());
     }
+    ensure!(
+        state.devices.iter().all(|device| device.disk_state >= DiskState::Inconsistent),
+        "{node}: the disk of '{name}' is detached; see 'palisade explain {name}' there"
+    );
     let serving = view.current_replica(&[]).ok();
     let force = !serving.is_some_and(|holder| is_connected(state, holder));
-    let session = view.nodes.get(node)?;
     if force {
         confirm_loss(args, &view, state, serving)?;
     } else {
         release(&view)?;
         wait_synced(vec![(session, name)])?;
     }
-    session.request::<()>(&Task::Promote { name: name.clone(), force })?;
+    session
+        .request::<()>(&Task::Promote { name: name.clone(), force })
+        .with_context(|| format!("{node} has not taken over (see 'palisade explain {name}' there)"))?;
     let before = voters(state).unwrap_or_default();
     let switched = wait(session, name, "the other site to hand over", Some(SWITCH_TIMEOUT), |state| {
         voters(state)
             .is_some_and(|voters| voters.and(before).len() <= u32::from(before.0 >> member.id & 1 == 1))
     });
-    // No Pacemaker promotes it there.
-    let stays_primary = member.is_async
-        && Volume::of_text(name, edit::section(name, &view.text)?)?.has("options", "auto-promote", "no");
     if !stays_primary || switched.is_err() {
         session.request::<()>(&Task::Demote { name: name.clone() })?;
     }
@@ -109,17 +120,25 @@ fn confirm_loss(args: &Args, view: &View, state: &ResourceStatus, serving: Optio
     if let Some(peer) = state.connections.iter().find(|peer| peer.peer_role == Role::Primary) {
         bail!("{}: '{name}' is Primary; stop its users and run 'drbdadm secondary {name}' there", peer.name);
     }
-    let device = state.devices.first().filter(|device| device.disk_state >= DiskState::Inconsistent);
-    let device = device.with_context(|| {
-        format!("{node}: the disk of '{name}' is not attached; see 'palisade explain {name}' there")
-    })?;
     ensure!(
-        lag::has_image(state, device),
+        state.devices.iter().all(|device| lag::has_image(state, device)),
         "{node} has no consistent image of '{name}', because it has never been fully synced or its image was given up; restore a backup"
     );
     let states = serving.and_then(|holder| view.state(holder)).into_iter().chain([state]);
     let known = states.flat_map(ResourceStatus::lags).find(|lag| lag.node == state.node_id);
     notice(&format!("{name}: {}", lag::loss(node, known)));
+    let others = view.states.iter().filter(|(other, state)| {
+        other != node && state.devices.iter().all(|device| lag::has_image(state, device))
+    });
+    for (other, state) in others {
+        if let Some(own) = state.lags().find(|lag| lag.node == state.node_id) {
+            notice(&format!(
+                "You could also promote {other}: {} Otherwise it keeps its image until you run 'palisade split-brain resolve \
+                 {name} --keep {node}'.",
+                lag::loss("it", Some(own))
+            ));
+        }
+    }
     notice(&match serving {
         Some(holder) => format!("{holder} is up and can still write to it, but is not connected to {node}."),
         None => "The other site cannot hand over. If it is still running, it may keep writing.".to_owned(),

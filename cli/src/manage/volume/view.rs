@@ -195,11 +195,18 @@ impl View {
         };
         let found =
             self.states.iter().filter(is_current).min_by_key(|(_, state)| state.role != Role::Primary);
+        let learner = self.states.iter().find(|(node, state)| {
+            !except.contains(&node.as_str()) && state.is_asynchronous() && is_up_to_date(state)
+        });
+        let fix = match learner {
+            Some((node, _)) => format!("switch sites first, with 'palisade volume promote {name} {node}'"),
+            None => format!("see 'palisade explain {name}'"),
+        };
         let besides =
             except.iter().find(|host| self.layout.is_replica(host)).map(|host| format!(" other than {host}"));
         found.map(|(node, _)| node.as_str()).with_context(|| {
             format!(
-                "no reachable node{} has a current copy of '{name}' and quorum; see 'palisade explain {name}'",
+                "no reachable node{} has a current copy of '{name}' and quorum; {fix}",
                 besides.unwrap_or_default()
             )
         })

@@ -254,7 +254,8 @@ impl Join {
         view.check_agreed()?;
         let ousts = leaver
             .filter(|old| old != host && view.layout.member(old).is_some() && view.state(old).is_none());
-        let source = view.current_replica(&[host, ousts.unwrap_or(host)])?;
+        // An asynchronous newcomer cannot take over from the node that leaves.
+        let source = view.current_replica(&[host, ousts.or(leaver.filter(|_| is_async)).unwrap_or(host)])?;
         let mut replicas = view.replica_states();
         replicas.retain(|(_, state)| !state.is_asynchronous());
         all_connected(&name, &replicas)?;
@@ -270,6 +271,10 @@ impl Join {
             }));
         }
         let former = view.layout.member(host);
+        let has_replica = facts.volume.is_some() && view.layout.is_replica(host);
+        if has_replica && !(newcomer.has_disk && view.has_lost_disk(host)) {
+            bail!("{host} already has a replica of '{name}'");
+        }
         // The volume may have grown while that node was down.
         let keeps_disk = facts.former_disk_bytes > Some(space.volume_bytes) && facts.volume.is_none();
         let needs_disk = newcomer.has_disk && !keeps_disk;
@@ -439,14 +444,13 @@ fn member(
         return match (&former.disk, newcomer.has_disk) {
             (None, true) => Ok(Member { disk, ..former.clone() }),
             (None, false) => Err(anyhow!("{host} is already a diskless node of '{name}'")),
-            (Some(path), true) if view.has_lost_disk(host) => match disk {
+            (Some(path), _) => match disk {
                 Some(other) if other != *path => Err(anyhow!(
                     "{host}: {} is missing, and is not in this pool; create it by hand, or choose its pool with --pool",
                     path.display()
                 )),
                 _ => Ok(former.clone()),
             },
-            (Some(_), _) => Err(anyhow!("{host} already has a replica of '{name}'")),
         };
     }
     let mut reasons = Errors::default();
