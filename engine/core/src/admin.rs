@@ -81,8 +81,11 @@ impl Core {
                 None
             }
             Command::ResumeIo(v) => {
-                if self.st.susp_fen && self.fence_is_a_vote() {
-                    self.dissolve_rosters(OVERRIDDEN);
+                if self.st.susp_fen
+                    && self.fence_is_a_vote()
+                    && self.devs.keys().all(|v| self.st.data_accessible(*v))
+                {
+                    self.override_rosters();
                 }
                 if self.st.suspended() {
                     self.new_generation(v, false);

@@ -37,10 +37,10 @@ pub(crate) struct Span {
 /// The steps that have led to a roster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Ancestry {
-    /// Never 0. Ancestries of different origins cannot be compared: an engine that keeps none has led in between.
+    /// Never 0. Steps of different origins cannot be compared: an engine that keeps none has led in between, or a disk that was
+    /// no holder was forced.
     pub(crate) origin: u32,
-    /// New whenever a learner is promoted by force. The low byte counts these promotions, and the others are random. A learner
-    /// records steps whose writes it may lack, so steps say nothing across epochs.
+    /// New with each forced promotion. The low byte counts these promotions, and the others are random.
     pub(crate) epoch: u32,
     /// Newest first. Old terms are dropped, except for the last one in which each node was a holder.
     pub(crate) spans: [Span; SPANS],
@@ -87,16 +87,24 @@ impl Ancestry {
         }
     }
 
-    /// The ancestry of a roster that overrides all others.
+    /// The ancestry of a [forced](Roster::forced) roster. `has_all`: its holders have the writes of these steps. A node records
+    /// steps whose writes it may lack, so they say nothing about any other disk.
     #[must_use]
-    pub fn of_new_epoch(previous: Option<Self>, random: u64, roster: &Roster) -> Self {
-        let count = previous.map_or(0, |previous| previous.epoch as u8).wrapping_add(1);
-        let mut ancestry =
-            Self { epoch: ((random >> 40) as u32).max(1) << 8 | u32::from(count), ..Self::new(random) };
+    pub fn of_next_epoch(&self, random: u64, roster: &Roster, has_all: bool) -> Self {
+        let epoch = ((random >> 40) as u32).max(1) << 8 | u32::from((self.epoch as u8).wrapping_add(1));
+        let mut ancestry = Self { epoch, ..if has_all { *self } else { Self::new(random) } };
         ancestry.advance(roster.version.term, roster.holders);
-        ancestry.mark_written();
+        if !has_all {
+            ancestry.mark_written();
+        }
         ancestry.confirm(roster.holders);
         ancestry
+    }
+
+    /// Whether a forced promotion has led to this ancestry.
+    #[must_use]
+    pub fn was_forced(&self) -> bool {
+        self.epoch != 0
     }
 
     /// Whether more forced promotions have led to this ancestry than to `other`.
@@ -203,11 +211,11 @@ impl Ancestry {
         self.spans.iter().filter(move |span| span.first > step.number)
     }
 
-    /// Whether this branch is known to have every write of `other`. Another epoch may lack even what preceded the first step.
+    /// Whether this branch is known to have every write of `other`. Another origin may lack even what preceded the first step.
     #[must_use]
     pub fn has_writes_of(&self, other: &Self) -> bool {
         other.written == DISCARDED
-            || self.epoch == other.epoch && self.has(other.written, other) == Some(true)
+            || self.origin == other.origin && self.has(other.written, other) == Some(true)
     }
 }
 
@@ -233,7 +241,7 @@ impl Branch {
             true => (self, other, Fork::Prevails, Fork::Yields),
             false => (other, self, Fork::Yields, Fork::Prevails),
         };
-        if newer.ancestry.epoch == older.ancestry.epoch && newer.descends_from(older) {
+        if newer.ancestry.origin == older.ancestry.origin && newer.descends_from(older) {
             None
         } else if newer.ancestry.has_writes_of(&older.ancestry) {
             Some(newer_wins)

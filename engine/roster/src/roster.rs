@@ -68,6 +68,12 @@ impl Roster {
         Self { lineage: 0, version: Version::default(), voters: voters.or(holders), holders, decided: true }
     }
 
+    /// The roster that an administrator puts in place of this one. The other nodes become voters again as they return.
+    #[must_use]
+    pub fn forced(self, term: Term, holders: NodeMask) -> Self {
+        Self { lineage: self.lineage, version: Version { term, number: 0 }, ..Self::first(holders, holders) }
+    }
+
     /// The one of the two that knows more.
     #[must_use]
     pub fn newer(self, other: Self) -> Self {

@@ -53,7 +53,7 @@ impl World {
         self.nodes.iter().all(|n| n.config.roster && n.config.net.iter().all(|c| c.two_primaries))
     }
 
-    /// These commands may dissolve a roster.
+    /// These commands may override or dissolve a roster.
     pub(crate) fn note_command(&mut self, command: &Command) {
         let overrides = matches!(
             command,
@@ -68,9 +68,9 @@ impl World {
         }
     }
 
-    /// No fault does.
+    /// No fault dissolves one.
     pub(crate) fn check_not_dissolved(&mut self, n: usize, logged: &str) {
-        if self.is_guaranteed() && logged.starts_with(DISSOLVED) {
+        if (self.is_guaranteed() || self.expects_lineage) && logged.starts_with(DISSOLVED) {
             self.fail(format!("{}: {logged}", self.name(n)));
         }
     }
@@ -105,7 +105,7 @@ impl World {
     }
 
     /// Rolls a node that is down back to its snapshot, if that can be detected: the other nodes have recorded a later serial, and
-    /// the node needs one of their votes. `tests/it/restores.rs` has the other cases, in which two histories are valid.
+    /// the node needs one of their votes. `tests/it/forks.rs` has the other cases, in which two histories are valid.
     pub(crate) fn restore_drive(&mut self, n: usize, v: VolumeNr) {
         let Some(copy) = self.nodes[n].drive_mut(v).copy.take() else { return };
         let Some(ledger) = copy.vote.or(copy.ledger()).filter(|_| copy.vote.is_none() || copy.meta.is_none())

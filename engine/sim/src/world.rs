@@ -166,6 +166,8 @@ pub struct World {
     pub scrubs: crate::scrub::Scrubs,
     /// While the guarantee holds: the newest roster of each volume so far.
     pub(crate) rosters: Option<Vec<Option<palisade_core::Roster>>>,
+    /// No roster may be dissolved, although an administrator overrides it.
+    pub(crate) expects_lineage: bool,
     pub(crate) owners: BTreeMap<VolumeNr, crate::owners::Owners>,
     /// The rules that had a say, and those of them that had one while the guarantee held.
     pub(crate) asked: RuleSet,
@@ -238,6 +240,7 @@ impl World {
             whole_disk: None,
             scrubs: crate::scrub::Scrubs::default(),
             rosters: None,
+            expects_lineage: false,
             owners: BTreeMap::new(),
             asked: RuleSet::empty(),
             asked_under_roster: RuleSet::empty(),

@@ -75,6 +75,10 @@ bitflags! {
         const APPLIES = 1 << 23;
         /// The node has peers at other sites, and its stored metadata says that its disk is Inconsistent.
         const INCONSISTENT = 1 << 24;
+        /// The sender was promoted by force while the receiver was connected, so an earlier epoch of the receiver yields.
+        const OVERRIDES = 1 << 25;
+        /// The disk is new or was invalidated, so it has no data to keep.
+        const EMPTY = 1 << 26;
     }
 }
 

@@ -14,8 +14,8 @@ use palisade_roster::{Branch, Fork, Ledger, Record, Voter};
 use palisade_wire::enums::DiskState;
 use palisade_wire::{ReportFlags, RosterAnnex, RosterOrder};
 
-const DIVERGED: &str = "both sides may have written since an asynchronous replica was promoted by force, a node was \
-    restored from an older copy, or each node fenced the other";
+const DIVERGED: &str = "both sides may have written since a node was promoted by force or restored from an older copy, \
+    or since each node fenced the other";
 
 /// Why a peer's record is ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,12 +63,12 @@ impl Core {
             Fork::Diverged
                 if self.discards_for(n)
                     || self.has_lost_its_holders(n, v)
-                    || self.follows_own_site(self.me, n, v) =>
+                    || self.follows_forced(self.me, n, v) =>
             {
                 Fork::Yields
             }
             Fork::Diverged
-                if self.reports(n, v, ReportFlags::DISCARDS) || self.follows_own_site(n, self.me, v) =>
+                if self.reports(n, v, ReportFlags::DISCARDS) || self.follows_forced(n, self.me, v) =>
             {
                 Fork::Prevails
             }
@@ -81,25 +81,34 @@ impl Core {
         self.conns.get(&n).is_some_and(|c| c.discard_my_data && !c.tentative) && !self.is_primary()
     }
 
-    /// A learner without a disk follows a node of its site that was promoted by force, unless it still reaches a holder: that
-    /// node may have yet to discard its data. One with a disk may have the newer image, so it waits for an administrator.
-    fn follows_own_site(&self, learner: NodeId, forced: NodeId, v: VolumeNr) -> bool {
+    /// Whether `n` follows a node of its site that was promoted by force. It does if it was connected then. One without data
+    /// also does later, unless it still reaches a holder: that node may have yet to discard its data.
+    fn follows_forced(&self, n: NodeId, forced: NodeId, v: VolumeNr) -> bool {
         let roster = |n| self.report_of(n, v).voter.roster();
-        let learns = |n| roster(n).map(|roster| self.remote().contains(roster.voters));
-        let ancestries = self.ancestry_of(forced, v).zip(self.ancestry_of(learner, v));
-        self.site().contains(learner.mask().with(forced))
-            && self.is_client(learner, v)
-            && [learner, forced].map(learns) == [Some(true), Some(false)]
-            && ancestries.is_some_and(|(forced, learner)| forced.has_later_epoch(&learner))
-            && roster(learner).is_some_and(|roster| roster.holders.and(self.st.connected_mask()).is_empty())
+        self.has_overridden(forced, n, v)
+            || self.site().contains(n.mask().with(forced))
+                && self.has_no_data(n, v)
+                && self.has_later_epoch(forced, n, v)
+                && roster(forced).is_some_and(|roster| !self.remote().contains(roster.voters))
+                && roster(n).is_some_and(|roster| roster.holders.and(self.st.connected_mask()).is_empty())
     }
 
-    /// A client has no data to keep. It follows `n` once every holder of its roster has yielded, has lost its record or is on another branch.
+    fn has_no_data(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.is_client(n, v) || self.reports(n, v, ReportFlags::EMPTY)
+    }
+
+    /// A node without data follows `n` once every holder of its roster has yielded, has lost its record or is on another branch.
     fn has_lost_its_holders(&self, n: NodeId, v: VolumeNr) -> bool {
         let diverged = self.agreement(v).map_or(NodeMask::EMPTY, |a| a.diverged).with(n);
         let is_blank = |m| self.incarnation(&self.st, m, v) != 0 && self.report_of(m, v).voter.0.is_none();
-        let has_left = |m| diverged.has(m) || is_blank(m) || self.reports(m, v, ReportFlags::RESTORED);
-        self.is_client(self.me, v)
+        let has_left = |m| {
+            m == self.me
+                || !self.conns.contains_key(&m) && !self.report_of(n, v).configured.has(m)
+                || diverged.has(m)
+                || is_blank(m)
+                || self.reports(m, v, ReportFlags::RESTORED)
+        };
+        self.has_no_data(self.me, v)
             && self.voter(v).roster().is_none_or(|roster| roster.holders.iter().all(has_left))
     }
 
@@ -260,7 +269,7 @@ impl Core {
     /// Keeps diverged branches apart. Only two disks report a split brain: a node without one has to follow by itself when
     /// that is resolved.
     pub(crate) fn fork_veto(&mut self, n: NodeId, v: VolumeNr) -> Option<Veto> {
-        let has_disk = |m| !self.reports(m, v, ReportFlags::IN_FILE);
+        let has_disk = |m| !self.flags_of(m, v).intersects(ReportFlags::IN_FILE | ReportFlags::EMPTY);
         match self.seat(n, v)?.ignored? {
             Ignored::Yields => None,
             Ignored::Foreign => Some(self.lineage_veto(n, v)),
@@ -272,7 +281,8 @@ impl Core {
     fn report_split_brain(&mut self, n: NodeId, v: VolumeNr) {
         self.error((n, v), "Split-Brain detected but unresolved, dropping connection!");
         // The bitmap lacks what a restored peer has lost, and `split-brain merge` relies on it.
-        let has_valid_marks = self.fence_is_a_vote() || self.remote().has(n);
+        let was_forced = self.has_later_epoch(self.me, n, v) || self.has_later_epoch(n, self.me, v);
+        let has_valid_marks = self.fence_is_a_vote() || self.remote().has(n) || was_forced;
         if !has_valid_marks || self.is_older_than_seen(n, v, &self.report_of(n, v)) {
             self.set_all_bits(v, Some(n));
         }

@@ -304,7 +304,8 @@ impl Core {
 
     fn steward_is_due(&mut self, v: VolumeNr, newest: Roster) -> bool {
         let busy = |n| self.flags_of(n, v).intersects(ReportFlags::LEADS | ReportFlags::SEES_PRIMARY);
-        let away = self.lost_primary.as_ref().is_some_and(|lost| !self.st.connected(lost.node))
+        let away = self.awaits_lost_primary(v, newest.version.term)
+            && self.applicant(v).is_empty()
             && !self.a_read_waits(v)
             && !self.a_command_waits(v);
         let rank = self.usable_holders(v, newest).iter().position(|n| n == self.me);
@@ -319,6 +320,15 @@ impl Core {
         let delay =
             if away { PRIMARY_RETURN } else { STEWARD_DELAY } + STEWARD_TURN * rank.unwrap_or(0) as u32;
         since.flatten().is_some_and(|since| self.has_come(v, since + delay))
+    }
+
+    /// A Primary is away, and no other has led since.
+    fn awaits_lost_primary(&self, v: VolumeNr, newest: Term) -> bool {
+        let last = self.agreement(v).and_then(|a| a.last_primary);
+        self.lost_primary.as_ref().is_some_and(|lost| {
+            !self.st.connected(lost.node)
+                && last.is_none_or(|(n, term)| n == lost.node && (newest < term || newest.same_tenure(term)))
+        })
     }
 
     fn steward_is_done(&self, v: VolumeNr, newest: Roster) -> bool {

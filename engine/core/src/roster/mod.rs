@@ -11,6 +11,7 @@
 //! | `store` | keeps that record on the disk or in a state file |
 //! | `witness` | detects a store that was restored from an older copy |
 //! | `ancestry`, `fork` | record what a roster descends from, and keep one that a restored node has elected from doing harm |
+//! | `force` | lets an administrator override the roster |
 //! | `lead` | a candidate: the Primary, or a *steward*, a Secondary that leads only while there is something to repair |
 //! | `holders` | an owner: admits voters, and decides which holders are current |
 //! | `fence` | lets a fence vote for one of two nodes |
@@ -39,6 +40,7 @@ mod ancestry;
 mod catch_up;
 mod commands;
 mod fence;
+mod force;
 mod fork;
 mod generation;
 mod growth;
@@ -64,6 +66,7 @@ mod witness;
 
 pub(crate) use commands::only_holder;
 pub(crate) use fence::Fence;
+pub(crate) use force::Override;
 pub(crate) use guest::Guest;
 pub(crate) use host::is_of_guest;
 pub use lag::Lag;
@@ -79,7 +82,7 @@ use crate::core::{Core, Todo};
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use lead::Lead;
 use mode::Mode;
-use palisade_roster::{Roster, Version};
+use palisade_roster::{Roster, Term, Version};
 use readers::Reading;
 use store::{StateFile, Vote};
 use witness::Witness;
@@ -127,6 +130,8 @@ pub(crate) struct Agreement {
     flushed: u64,
     /// The mark up to which this node, a sync target, has everything; 0 for none.
     filled: u64,
+    /// The last peer whose orders this node has obeyed as those of a Primary, and its term.
+    last_primary: Option<(NodeId, Term)>,
     /// Since when a steward has been needed.
     needs_steward: Option<Time>,
     /// Since when this Primary has needed the vote of a connected peer that has none.

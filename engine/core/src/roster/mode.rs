@@ -1,7 +1,7 @@
 //! Whether a volume has a roster.
 //!
-//! A roster is founded when all nodes are connected, and either equal or being filled from the only copy. It is dissolved when one of them cannot keep it: a kernel or an
-//! older engine, options that rule it out, or an administrator who overrides it. A node that has been without the roster may
+//! A roster is founded when all nodes are connected, and either equal or being filled from the only copy. It is dissolved when
+//! one of them cannot keep it: a kernel or an older engine, or options that rule it out. A node that has been without the roster may
 //! have data that the roster knows nothing of, so **off always wins** when two nodes meet, and the generation identifiers
 //! decide until all are equal again. Until then the disk remembers the dissolution, because it may hold flushed writes that
 //! a forced replica lacks: quorum does not resolve a split brain against either of them.

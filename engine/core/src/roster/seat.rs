@@ -28,6 +28,8 @@ pub(crate) struct Seat {
     /// The annex of the peer's report.
     pub(super) annex: RosterAnnex,
     pub(super) ignored: Option<Ignored>,
+    /// See [`ReportFlags::OVERRIDES`].
+    pub(super) is_overridden: bool,
     pub(super) catch_up: CatchUp,
     /// The absent nodes whose serial it was sent.
     pub(super) told_absent: NodeMask,
@@ -277,6 +279,7 @@ impl Core {
             vote.is_some_and(|vote| vote.stored.restored) || a.witness.rolled_back,
         );
         flags.set(ReportFlags::UNVERIFIED, self.attached(v).is_some_and(|l| l.unverified));
+        flags.set(ReportFlags::EMPTY, self.devs.get(&v).is_some_and(|d| d.ldev.is_some() && d.is_blank()));
         flags.set(ReportFlags::DRAINED, self.is_drained(v));
         flags.set(ReportFlags::READ_WAITS, a.read_deadline.is_some());
         flags.set(ReportFlags::ANCESTRY_STORED, self.ancestry_is_stored(v));
@@ -293,6 +296,7 @@ impl Core {
     fn own_report(&self, to: NodeId, v: VolumeNr) -> RosterReport {
         let mut flags = self.own_flags(v);
         flags.set(ReportFlags::DISCARDS, self.discards_for(to));
+        flags.set(ReportFlags::OVERRIDES, self.seat(to, v).is_some_and(|seat| seat.is_overridden));
         if self.remote().has(to) {
             flags.set(ReportFlags::VIABLE, self.site_is_viable());
             flags.set(ReportFlags::APPLIES, self.applies());
@@ -382,6 +386,7 @@ impl Core {
         });
         self.mode_from_report(n, v, report);
         self.check_forks(v);
+        self.check_epoch(n, v);
         self.check_lineage(v);
         self.witness_report(n, v, report);
         // Orders can overtake later reports, which then look as if their sender had been bypassed.

@@ -3,15 +3,13 @@
 //! A planned switch consists of ordinary proposals. The learner *applies*, and a steward makes it a voter and a holder. Each owner
 //! removes the holders and voters of other sites, so the next one completes the switch or undoes it.
 //!
-//! A forced promotion begins an *epoch*: a branch that has diverged from all others, so that nothing is overwritten until an
-//! administrator chooses.
+//! A forced promotion returns to the last whole image, and [begins an epoch](super::force).
 
 use super::image::Rollback;
 use crate::core::Core;
-use crate::disk_event::DiskEvent;
 use crate::twopc::{Change, Operation};
 use crate::types::{NodeMask, VolumeNr};
-use palisade_roster::{Ancestry, Roster, Term, Voter};
+use palisade_roster::Roster;
 use palisade_wire::ReportFlags;
 use palisade_wire::enums::DiskState;
 
@@ -33,7 +31,7 @@ impl Core {
         })
     }
 
-    fn is_unused(&self, v: VolumeNr) -> bool {
+    pub(super) fn is_unused(&self, v: VolumeNr) -> bool {
         let sees_primary = |n| self.reports(n, v, ReportFlags::SEES_PRIMARY);
         !self.sees_primary() && !self.st.connected_mask().iter().any(sees_primary)
     }
@@ -53,7 +51,11 @@ impl Core {
         if !has_begun && (self.can_take_over() || !volumes.iter().all(|v| self.vote_is_stored(*v))) {
             return has_time;
         }
-        let can_force = |v: &VolumeNr| self.has_disk(&self.st, self.me, *v) && self.is_unused(*v);
+        let can_force = |v: &VolumeNr| {
+            self.has_disk(&self.st, self.me, *v)
+                && self.is_unused(*v)
+                && self.ancestry_of(self.me, *v).is_some()
+        };
         op.force && (has_begun || volumes.iter().all(can_force)) && self.force_switch(&volumes)
     }
 
@@ -70,22 +72,11 @@ impl Core {
         }
         self.devs.iter_mut().for_each(|(_, d)| d.agreement.rollback = Rollback::Idle);
         let is_whole = !results.contains(&Some(false));
-        volumes.iter().filter(|_| is_whole).for_each(|v| self.begin_epoch(*v));
+        for v in volumes.iter().copied().filter(|_| is_whole) {
+            self.warn(v, "this asynchronous replica continues without the writes that it has not received");
+            self.begin_epoch(v, NodeMask::EMPTY);
+        }
         is_whole
-    }
-
-    fn begin_epoch(&mut self, v: VolumeNr) {
-        let Some(old) = self.newest_roster(v) else { return };
-        self.warn(v, "this asynchronous replica continues without the writes that it has not received");
-        let round =
-            self.voter(v).promised().unwrap_or_default().max(old.version.term).round.saturating_add(1);
-        let mut roster = Roster { lineage: old.lineage, ..Roster::first(self.me.mask(), self.me.mask()) };
-        roster.version.term = Term { round, promotion: Term::new_promotion(self.rng.next_u64()) };
-        let ancestry = Ancestry::of_new_epoch(self.ancestry_of(self.me, v), self.rng.next_u64(), &roster);
-        self.reincarnate(v);
-        self.force("primary", |s| s.disk_event(v, DiskEvent::IsCurrent));
-        self.adopt_generation(v, roster);
-        self.store_vote(v, Voter::new(roster), Some(ancestry));
     }
 
     // ----- the steward -----

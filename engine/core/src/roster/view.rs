@@ -87,7 +87,7 @@ impl Core {
 
     /// The whole holders of this roster. Without a quorum it may not be the newest, and a disk that has lost its record
     /// can prove that by its generation. `primary --force` there must not be served from an older disk.
-    fn credible_holders(&self, s: &State, v: VolumeNr, roster: Roster) -> NodeMask {
+    pub(super) fn credible_holders(&self, s: &State, v: VolumeNr, roster: Roster) -> NodeMask {
         let holders = self.whole_holders(s, v, roster);
         let blank = self.present(s, v).filter(|n| self.voter_of(n, v).0.is_none());
         if blank.is_empty() || roster.is_quorum(self.prospective_votes(s, v), self.fenced(v)) {

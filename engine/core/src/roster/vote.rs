@@ -157,6 +157,9 @@ impl Core {
         } else {
             self.follow_ancestry(v, ancestry);
         }
+        if obeyed.is_some() && self.st.primary_peers().has(n) {
+            self.update_agreement(v, |a| a.last_primary = Some((n, order.term)));
+        }
         let lease = (Some(n), self.now + LEASE);
         if obeyed.is_some() && order.flags.contains(OrderFlags::LEASE) {
             self.vote_mut(v).into_iter().for_each(|vote| vote.lease = lease);

@@ -8,8 +8,9 @@ use crate::connection::Phase;
 use crate::core::Core;
 use crate::disk_event::DiskEvent;
 use crate::io::AdminId;
+use crate::roster::Override;
 use crate::tables::refusal::Refusal;
-use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use crate::types::{NodeId, NodeMask, Time};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use std::time::Duration;
 
@@ -122,10 +123,8 @@ impl Core {
                 Stage::Fencing => self.fencing_answered(op),
                 _ if self.orphans() => self.put_back(op, Stage::Later(self.now + SOON)),
                 _ if self.awaits_site_switch(&op) => self.postpone(op, SOON),
-                _ => {
-                    self.override_fence(&op);
-                    self.attempt(op);
-                }
+                _ if self.awaits_override(&op) || self.override_fence(&op) => self.postpone(op, SOON),
+                _ => self.attempt(op),
             },
             Change::Demote { force } => self.step_demote(op, force),
             Change::Connect(n) => self.step_connect(op, n),
@@ -141,15 +140,14 @@ impl Core {
         }
     }
 
-    /// A promotion that is forced past its fence would never get that fence's vote.
-    fn override_fence(&mut self, op: &Operation) {
-        if let Change::Promote { up_to_date, outdate_peers } = op.change
-            && (up_to_date == Some(FORCED) || outdate_peers || op.force && self.peer_without_vote().is_some())
+    /// A promotion that is forced past its fence would never get that fence's vote. Returns whether it has begun an epoch.
+    fn override_fence(&mut self, op: &Operation) -> bool {
+        let Change::Promote { up_to_date, outdate_peers } = op.change else { return false };
+        (up_to_date == Some(FORCED) || outdate_peers || op.force && self.peer_without_vote().is_some())
             && self.fence_is_a_vote()
             && self.has_data_to_force()
-        {
-            self.dissolve_rosters(crate::admin::OVERRIDDEN);
-        }
+            && self.now.since(op.started) < self.cfg.resource.twopc_timeout
+            && self.override_rosters() == Override::Begun
     }
 
     /// Otherwise even a forced promotion is refused, and must leave the roster in force.
@@ -291,12 +289,14 @@ impl Core {
         let first = op.attempts == 1;
         let with = |up_to_date, outdate_peers| Some(Change::Promote { up_to_date, outdate_peers });
         let forced = up_to_date == Some(FORCED);
-        let lacks =
-            |v: &VolumeNr| self.roster_in_force(*v) && !(self.st.quorum(*v) && self.st.data_accessible(*v));
         let overrides =
             op.force && matches!(r, Refusal::NoQuorum | Refusal::NoUpToDateData) && self.has_data_to_force();
-        for v in self.vnrs().into_iter().filter(|v| overrides && lacks(v)).collect::<Vec<_>>() {
-            self.dissolve_roster(v, crate::admin::OVERRIDDEN);
+        if overrides && op.attempts <= ATTEMPTS_MAX {
+            match self.override_rosters() {
+                Override::Needless => {}
+                Override::Begun => return self.postpone(op, SOON),
+                Override::Refused => return self.conclude(op, Err(Refusal::TwoPrimaries)),
+            }
         }
         let again = match r {
             _ if op.attempts > ATTEMPTS_MAX => None,

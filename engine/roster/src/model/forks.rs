@@ -35,7 +35,7 @@ enum Event {
     Term(NodeMask, Ending),
     Snapshot(NodeMask),
     Restore,
-    /// A node that is no holder begins an epoch.
+    /// A node begins an epoch.
     Force(NodeId),
 }
 
@@ -92,15 +92,14 @@ impl State {
         Some(())
     }
 
-    fn force(&mut self, n: NodeId) -> Option<()> {
-        let old = Some(self.nodes[n.idx()]).filter(|node| !node.roster.holders.has(n))?;
-        let mut roster = Roster::first(n.mask(), n.mask());
-        roster.version.term = self.next_term(n.mask());
-        let ancestry = Ancestry::of_new_epoch(Some(old.ancestry), u64::from(self.terms) << 40, &roster);
-        self.nodes[n.idx()] =
-            Node { roster, ancestry, promised: roster.version.term.round, writes: 1 << self.terms };
+    fn force(&mut self, n: NodeId) {
+        let old = self.nodes[n.idx()];
+        let roster = old.roster.forced(self.next_term(n.mask()), n.mask());
+        let (has_all, random) = (old.roster.holders.has(n), u64::from(self.terms) * (1 << 40 | 1 << 8));
+        let ancestry = old.ancestry.of_next_epoch(random, &roster, has_all);
+        let writes = if has_all { old.writes } else { 1 << self.terms };
+        self.nodes[n.idx()] = Node { roster, ancestry, promised: roster.version.term.round, writes };
         self.is_disturbed = true;
-        Some(())
     }
 
     /// Whether `b` would lose a write by following `a`, and does follow it.
@@ -160,7 +159,7 @@ impl Model for World {
                 nodes.iter().zip(copies).for_each(|(n, copy)| next.nodes[n.idx()] = copy);
                 next.is_disturbed = true;
             }
-            Event::Force(n) => next.force(n)?,
+            Event::Force(n) => next.force(n),
         }
         Some(next)
     }

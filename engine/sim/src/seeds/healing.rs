@@ -332,7 +332,15 @@ impl Run<'_> {
         for (v, _) in lost {
             self.w.start_volume_over(self.forced_data(keep, v), v);
         }
+        let has_records = self.w.volumes().all(|v| self.w.core(keep).is_some_and(|c| c.roster(v).is_some()));
         self.w.command(keep, Command::Promote { force: true });
+        // Another site keeps its image until the administrator discards it.
+        if has_records && self.w.site_of(keep).len() as usize == self.count() {
+            self.w.expects_lineage = true;
+            self.until(HEAL_NS, "the forced promotion is not answered", World::all_answered);
+            self.w.run_for(SECOND);
+            self.w.begin_guarantee();
+        }
     }
 
     /// Whose data a forced promotion continues with. As in DRBD it overwrites no UpToDate peer, so a peer with an

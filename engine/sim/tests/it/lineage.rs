@@ -38,3 +38,23 @@ fn a_disk_of_another_volume_changes_nothing() {
         assert_eq!(story.runner.world().nodes[1].drive(VOLUME).data.current, foreign.data.current);
     }
 }
+
+#[test]
+fn a_node_that_is_cut_off_from_the_primary_cannot_override_it_through_the_tiebreaker() {
+    let mut story = Story::with_roster(&["a", "b", "c"], &["c"]);
+    story.must("promote a; cut a b; run 20s; write a 0 4k fua");
+    let roster = story.runner.world().core(0).unwrap().roster(VOLUME);
+    assert!(!story.does("promote b force"));
+    story.must("run 5s; write a 4k 4k fua");
+    assert_eq!(story.runner.world().core(0).unwrap().roster(VOLUME), roster);
+}
+
+#[test]
+fn a_forced_survivor_keeps_the_guarantee() {
+    let mut story = Story::with_roster(&["a", "b", "c"], &["c"]);
+    story.must(
+        "promote a; write a 0 4k fua; crash b c; run 20s; demote a; promote a force; write a 4k 4k fua",
+    );
+    assert!(story.runner.world().core(0).unwrap().roster(VOLUME).is_some());
+    story.must("restart all; wait uptodate; run 5s; guarantee; crash a; run 20s; promote b; read b 0 8k");
+}

@@ -3,11 +3,11 @@
 
 mod bypass;
 mod faults;
+mod forks;
 mod lineage;
 mod link_graphs;
 mod oracle;
 mod plans;
-mod restores;
 mod rules;
 mod scenarios;
 mod scrub;

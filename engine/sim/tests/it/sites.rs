@@ -157,3 +157,12 @@ fn a_forced_learner_does_not_overwrite_a_newer_one_at_its_site() {
     assert_eq!(data(&mut story, 0), data(&mut story, 1));
     story.must("crash b; run 20s; promote a; write a 0 4k fua");
 }
+
+#[test]
+fn the_volume_returns_to_a_main_site_whose_last_holder_stays_down() {
+    let mut story = two_sites("unchecked");
+    story.must("crash a; run 20s; promote b; write b 0 4k fua; crash b c; run 20s");
+    story.must("promote d force; write d 4k 4k fua; demote d; restart a c; run 20s");
+    story.must("disconnect a d force; disconnect c d force; connect a d discard-my-data; connect c d discard-my-data");
+    within(&mut story, 20 * SECOND, "run 15s; promote a; write a 8k 4k fua");
+}

@@ -1,6 +1,6 @@
-//! A node is restored from a snapshot, and starts where no peer can tell. It may then serve old data. But no acknowledged write
-//! that is still on a disk may be overwritten, and the sides may stay apart only if both have had a Primary, or the
-//! snapshot is too old to tell.
+//! A node is promoted by force, or is restored from a snapshot and starts where no peer can tell. It may then serve old data. But
+//! no acknowledged write that is still on a disk may be overwritten, and the sides may stay apart only if both have had a
+//! Primary, or if nothing can tell.
 
 use crate::story::Story;
 use palisade_sim::node::VOLUME;
@@ -15,9 +15,30 @@ struct Run {
     /// The next block. Each is written once.
     block: usize,
     acknowledged: Vec<usize>,
+    first_lineage: Option<u64>,
 }
 
 impl Run {
+    fn new(seed: u64) -> Self {
+        let replicas = 2 + seed as usize % 2;
+        let mut story = Story::with_roster(&NODES, &NODES[replicas..]);
+        story.must("unchecked");
+        let mut run = Self {
+            story,
+            rng: Rng::new(seed),
+            replicas,
+            block: 0,
+            acknowledged: Vec::new(),
+            first_lineage: None,
+        };
+        run.first_lineage = run.lineage();
+        run
+    }
+
+    fn lineage(&mut self) -> Option<u64> {
+        Some(self.story.runner.world().core(0)?.roster(VOLUME)?.lineage)
+    }
+
     fn pick(&mut self, count: usize) -> &'static str {
         NODES[self.rng.below(count as u64) as usize]
     }
@@ -82,11 +103,9 @@ impl Run {
 }
 
 /// Returns whether the run ended in a split brain.
-fn run(seed: u64) -> bool {
-    let replicas = 2 + seed as usize % 2;
-    let story = Story::with_roster(&NODES, &NODES[replicas..]);
-    let mut run = Run { story, rng: Rng::new(seed), replicas, block: 0, acknowledged: Vec::new() };
-    run.story.must("unchecked");
+fn restore(seed: u64) -> bool {
+    let mut run = Run::new(seed);
+    let replicas = run.replicas;
     let (restored, late) = (run.pick(3), run.pick(3));
     run.live();
     run.story.must(&format!("snapshot {restored}"));
@@ -134,7 +153,54 @@ fn run(seed: u64) -> bool {
     is_split
 }
 
-fn check(seeds: std::ops::Range<u64>) {
+/// A replica is promoted by force while some nodes are away. Returns whether the run ended in a split brain.
+fn force(seed: u64) -> bool {
+    let mut run = Run::new(seed);
+    let forced = run.pick(run.replicas);
+    let index = |name| NODES.iter().position(|node| *node == name).unwrap();
+    run.story.must(&format!("snapshot {forced}"));
+    run.live();
+    run.live();
+    run.demote_all();
+    run.story.must(&format!("restart {forced}; run 15s"));
+    let companion = Some(run.pick(3)).filter(|_| run.rng.chance(40));
+    let away: Vec<&str> =
+        NODES.into_iter().filter(|node| *node != forced && Some(*node) != companion).collect();
+    let was_current = run.story.runner.world().all_up_to_date();
+    run.story.must(&format!("crash {}; run 12s", away.join(" ")));
+    let is_restored = seed.is_multiple_of(7);
+    if is_restored {
+        run.story.must(&format!("crash {forced}; restore {forced}; restart {forced}; run 15s"));
+    }
+    run.story.must(&format!("promote {forced} force"));
+    let count = run.acknowledged.len();
+    if !run.write(forced) || run.acknowledged.len() == count {
+        run.story.fail(&format!("seed {seed}: the forced Primary cannot write"));
+    }
+    let mut kept = run.blocks_on(index(forced));
+    for n in away.into_iter().map(index).filter(|n| *n < run.replicas).collect::<Vec<_>>() {
+        kept.extend(run.blocks_on(n));
+    }
+
+    run.story.must("restart all; run 90s; check");
+    if !run.surviving_blocks().is_superset(&kept.into_iter().collect()) {
+        run.story
+            .fail(&format!("seed {seed}: a write on the forced disk or on an absent one was overwritten"));
+    }
+    let is_split = run.story.runner.status().contains("StandAlone");
+    if is_split && was_current && !is_restored {
+        run.story.fail(&format!("seed {seed}: a split brain, although the forced replica had every write"));
+    } else if is_split {
+        run.resolve();
+    }
+    run.story.must("wait uptodate; check");
+    if run.lineage() != run.first_lineage {
+        run.story.fail(&format!("seed {seed}: the roster was dissolved"));
+    }
+    is_split
+}
+
+fn check(run: fn(u64) -> bool, seeds: std::ops::Range<u64>) {
     let results: Vec<_> = seeds.map(|seed| std::panic::catch_unwind(|| run(seed)).ok()).collect();
     let count = |result| results.iter().filter(|found| **found == result).count();
     println!("{} runs, {} split brains", results.len(), count(Some(true)));
@@ -144,11 +210,22 @@ fn check(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn a_restored_node_costs_no_write_on_another_disk() {
-    check(0..200);
+    check(restore, 0..200);
 }
 
 #[test]
 #[ignore = "takes minutes; part of make soak"]
 fn a_restored_node_costs_no_write_in_many_more_runs() {
-    check(200..5000);
+    check(restore, 200..5000);
+}
+
+#[test]
+fn a_forced_promotion_keeps_the_lineage_and_the_absent_disks() {
+    check(force, 0..200);
+}
+
+#[test]
+#[ignore = "takes minutes; part of make soak"]
+fn a_forced_promotion_keeps_them_in_many_more_runs() {
+    check(force, 200..5000);
 }
