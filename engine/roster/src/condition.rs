@@ -55,6 +55,13 @@ pub(crate) enum Condition {
     ResumeAbortsResyncs,
     ResyncOnlyFromCurrent,
     AddOnlyResynced,
+    // A leader.
+    SurveyOnlySettled,
+    CompareOnlySurveyed,
+    CurrentOnlyIfEqual,
+    OverwriteOnlyIfDecided,
+    CloseOnlySettled,
+    AddOnlyFilled,
 }
 
 impl Condition {

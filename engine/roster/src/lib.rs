@@ -10,6 +10,7 @@
 //! | [`Voter`] | every node, with or without a disk: durably records the highest [`Term`] and the newest roster |
 //! | [`Candidate`] | a node that is being promoted: collects promises for a new term, and with them the newest roster |
 //! | [`Owner`] | the Primary of a term: decides rosters, and says when a request may complete |
+//! | [`Leader`] | drives the two: chooses whom to admit, compare, remove and resync |
 //!
 //! A voter that was restored from an older copy breaks the agreement. [`Ledger`] and [`Ancestry`] reveal that.
 //!
@@ -24,13 +25,14 @@
 //!    replaced disk is blank. A node has one ledger that counts: if it cannot reach that, it does not vote.
 //! 2. Execute a read, write, flush or resync request only if [`Voter::accepts`] its term, and finish the accepted ones before
 //!    replying to a higher term.
-//! 3. Call [`Owner::restarted`] before using a connection to a node that may have lost its cache, its disk or its record.
+//! 3. Call [`Leader::lose`] before using a connection to a node that may have lost its cache, its disk or its record.
 //! 4. Copy a block in a resync only while every write to it has reached the source, and none is issued.
 
 mod ancestry;
 mod bytes;
 mod candidate;
 mod condition;
+mod leader;
 mod ledger;
 #[cfg(test)]
 mod model;
@@ -42,6 +44,7 @@ mod voter;
 pub use ancestry::{Ancestry, Branch, Fork, Step};
 pub use bytes::Encoded;
 pub use candidate::{Candidate, NotElected};
+pub use leader::{Action, Answer, Effects, Leader, Member, Order, Outcome, Situation, Unfit, wanted_voters};
 pub use ledger::Ledger;
 pub use nodes::{NODES_MAX, NodeId, NodeMask};
 pub use owner::{Owner, Refused};

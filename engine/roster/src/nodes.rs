@@ -125,7 +125,20 @@ impl NodeMask {
     }
     /// The nodes of the set, ascending; bits above 31 are skipped.
     pub fn iter(self) -> impl Iterator<Item = NodeId> {
-        NodeId::all().take_while(move |n| self.0 >> n.0 != 0).filter(move |n| self.has(*n))
+        Nodes(self.0 as u32)
+    }
+}
+
+/// The nodes of a set that have yet to be visited.
+struct Nodes(u32);
+
+impl Iterator for Nodes {
+    type Item = NodeId;
+
+    fn next(&mut self) -> Option<NodeId> {
+        let lowest = NodeId::new(self.0.trailing_zeros() as u8)?;
+        self.0 &= self.0 - 1;
+        Some(lowest)
     }
 }
 

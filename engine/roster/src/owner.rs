@@ -102,6 +102,12 @@ impl Owner {
             && !Condition::NewHolderHasDisk.met(self.roster.holders.iter().any(has_disk))
     }
 
+    /// Whether these voters cannot decide the latest proposal, or must not. `whole` are the holders that can be used.
+    #[must_use]
+    pub fn is_stuck(&self, votes: NodeMask, whole: NodeMask, fenced: Option<NodeId>) -> bool {
+        !self.roster.decided && !self.can_decide(votes, fenced) || self.must_withdraw(|n| whole.has(n))
+    }
+
     /// Takes a voter's reply. A blank one calls for [`Self::admit`], one with a higher term for [`Self::renew`].
     pub fn handle(&mut self, from: NodeId, reply: &Voter) {
         let Some(record) = reply.0 else { return };
@@ -157,8 +163,12 @@ impl Owner {
         if self.roster.holders.has(node) {
             self.propose(self.roster.voters, self.holders_without(node)?);
         }
-        self.targets = self.targets.without(node);
+        self.abort_resync(node);
         Ok(())
+    }
+
+    pub(crate) fn abort_resync(&mut self, target: NodeId) {
+        self.targets = self.targets.without(target);
     }
 
     fn holders_without(&self, node: NodeId) -> Result<NodeMask, Refused> {

@@ -6,7 +6,7 @@
 
 use crate::core::{AfterHandler, Core};
 use crate::state::is_target;
-use crate::types::{NodeId, NodeMask, VolumeNr};
+use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::ReplState;
 
 impl Core {
@@ -28,27 +28,6 @@ impl Core {
     /// Whether the resync with `n` is such a copy.
     pub(crate) fn grows_holder(&self, n: NodeId, v: VolumeNr) -> bool {
         self.roster_decides(v) && (self.gives_what_was_added(n, v) || self.gets_what_was_added(n, v))
-    }
-
-    /// The owner waits for the copies, and then lets the holders clear their marks for each other.
-    pub(super) fn tend_growth(&mut self, v: VolumeNr, reachable: NodeMask) {
-        let Some((lead, source)) = self.leadership(v).and_then(|lead| Some((lead, lead.source?))) else {
-            return;
-        };
-        let (current, size) = (lead.current(), self.size_of(source, v));
-        if size > lead.equal_size {
-            self.release_learners(v, self.remote());
-            let is_behind = |n| (1..size).contains(&self.size_of(n, v));
-            let is_copying =
-                |n| source == self.me && self.pds.get(&(n, v)).is_some_and(|p| p.link.grown.is_some());
-            let waiting = current.filter(|n| is_behind(n) || is_copying(n));
-            let differing = current.and(self.marked_by(source, v)).and(waiting.not());
-            differing.iter().for_each(|n| self.remove_holder(n, v, reachable));
-            if !waiting.or(differing).is_empty() {
-                return;
-            }
-        }
-        self.update_lead(v, |lead| lead.equal_size = size);
     }
 
     /// A source that no longer leads may lack writes that this holder has.

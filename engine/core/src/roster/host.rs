@@ -23,7 +23,7 @@ impl Core {
             && !self.io_must_fail()
             && !self.st.susp_user
             && self.owner(v).is_some()
-            && self.leadership(v).is_some_and(|lead| lead.serves)
+            && self.leadership(v).is_some_and(|lead| lead.serves())
     }
 
     pub(crate) fn got_forward(&mut self, n: NodeId, v: VolumeNr, head: Forward, data: Bytes) {

@@ -10,10 +10,10 @@
 //! | `vote` | a voter: obeys orders, and stores its record before it answers |
 //! | `store` | keeps that record on the disk or in a state file |
 //! | `witness` | detects a store that was restored from an older copy |
-//! | `ancestry`, `fork` | record what a roster descends from, and keep one that a restored node has elected from doing harm |
+//! | `fork` | keeps a roster that a restored or forced node has elected from doing harm |
 //! | `force` | lets an administrator override the roster |
-//! | `lead` | a candidate: the Primary, or a *steward*, a Secondary that leads only while there is something to repair |
-//! | `holders` | an owner: admits voters, and decides which holders are current |
+//! | `lead` | says who leads: the Primary, or a *steward*, a Secondary that leads only while there is something to repair |
+//! | `situation` | tells the [`Leader`] what this node knows, and carries out its effects |
 //! | `fence` | lets a fence vote for one of two nodes |
 //! | `refill` | resyncs a node that is no holder, until it is one |
 //! | `catch_up` | resyncs a node that reaches a holder, but no owner |
@@ -36,7 +36,6 @@
 //! one of them**. Bits are cleared only by a resync between the two, or when an owner has both current. Where a
 //! disk's [`palisade_metadata::Seal`] does not vouch for its marks, it marks everything, and the resync compares digests.
 
-mod ancestry;
 mod catch_up;
 mod commands;
 mod fence;
@@ -45,7 +44,6 @@ mod fork;
 mod generation;
 mod growth;
 mod guest;
-mod holders;
 mod host;
 mod image;
 mod lag;
@@ -58,6 +56,7 @@ mod refill;
 mod requests;
 mod seat;
 mod sites;
+mod situation;
 mod store;
 mod switch;
 mod view;
@@ -80,9 +79,8 @@ pub use witness::RESTORED;
 
 use crate::core::{Core, Todo};
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
-use lead::Lead;
 use mode::Mode;
-use palisade_roster::{Roster, Term, Version};
+use palisade_roster::{Effects, Leader, Roster, Term, Version};
 use readers::Reading;
 use store::{StateFile, Vote};
 use witness::Witness;
@@ -104,7 +102,9 @@ pub(crate) struct Agreement {
     diverged: NodeMask,
     /// The peer whose branch an administrator has chosen over this node's.
     chosen: Option<NodeId>,
-    lead: Option<Lead>,
+    lead: Option<Leader>,
+    /// When the ancestry gets a step for recent writes.
+    next_step: Time,
     /// This Primary has started requests, so its users must never see another Primary's data.
     used: bool,
     /// This Primary has users that have seen the data of that promotion, and is not elected yet.
@@ -257,16 +257,11 @@ impl Core {
         }
     }
 
-    /// Whether every write up to this position is settled. If so, its peer-acks precede the next order, so the nodes have
-    /// marked who lacks it by the time they obey. If not, the step runs again when a write is settled.
-    fn has_settled(&mut self, position: u64) -> bool {
-        let settled = self.transfer_log.oldest().is_none_or(|oldest| oldest > position);
-        if settled {
-            self.flush_peer_acks();
-        } else {
-            self.roster_awaits_log = true;
-            self.close_epoch();
-        }
+    /// Whether every write so far is settled. If not, the step runs again when one is.
+    fn has_settled(&mut self, v: VolumeNr) -> bool {
+        let mut effects = Effects::new(self.next_id);
+        let settled = effects.has_settled(self.transfer_log.oldest(), self.transfer_log.dagtag());
+        self.carry_out(v, effects);
         settled
     }
 

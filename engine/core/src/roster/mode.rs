@@ -17,7 +17,7 @@ use crate::tables::uuid::same;
 use crate::twopc::Change;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_metadata::Version;
-use palisade_roster::{Ancestry, Roster, Term, Voter};
+use palisade_roster::{Ancestry, Roster, Term, Voter, wanted_voters};
 use palisade_wire::enums::{DiskState, ReplState};
 use palisade_wire::{ReportFlags, RosterAnnex, RosterReport};
 use std::time::Duration;
@@ -290,7 +290,7 @@ impl Core {
 
     /// The Primary founds the roster, because only it can hold back writes. Without one, the first replica does.
     fn found_if_due(&mut self, v: VolumeNr) {
-        let voters = self.wanted_voters(v);
+        let voters = wanted_voters(self.site(), self.site().filter(|n| self.is_client(n, v)));
         let whole = self.first_holders(v).unwrap_or_default();
         let holders = voters.and(whole);
         let rivals = self.remote().and(whole).filter(|n| self.reports(n, v, ReportFlags::VIABLE));
@@ -315,7 +315,7 @@ impl Core {
             self.has_come(v, self.now + FOUNDING_PAUSE);
         }
         self.set_mode(v, if due { Mode::Draining } else { Mode::Off });
-        if due && self.has_settled(self.transfer_log.dagtag()) {
+        if due && self.has_settled(v) {
             let mut roster = Roster { lineage: self.rng.next_u64(), ..Roster::first(voters, holders) };
             roster.version.term.promotion = Term::new_promotion(self.rng.next_u64());
             self.found_roster(v, roster, true);

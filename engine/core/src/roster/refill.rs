@@ -1,19 +1,10 @@
-//! How a node becomes a holder again.
-//!
-//! The copying is an ordinary resync. Its end must show that the target has every write, although the Primary, the source and
-//! the target may be three nodes:
-//!
-//! 1. The owner orders the target to resync from the source. The target fetches what it knows to differ, and reports *drained*.
-//! 2. From then on the owner sends it every write. When the earlier ones are settled, the source has marked those that the
-//!    target lacks. The owner numbers a *round*, and orders the two to close it.
-//! 3. When the source has no bits left for the target, it reports that number as its *mark*, behind all of its notes.
-//! 4. The target flushes, ends the resync, and reports *filled*. The owner adds it, unless it has missed a write since step 2.
+//! The source and the target of a resync that an owner has ordered. `leader/refill.rs` in [`palisade_roster`] has the protocol.
 
 use crate::core::{Core, Todo};
 use crate::resync::Ending;
 use crate::state::is_verify;
 use crate::twopc::Change;
-use crate::types::{NodeId, NodeMask, VolumeNr};
+use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
 use palisade_wire::{ReportFlags, RosterOrder};
 use std::time::Duration;
@@ -21,15 +12,7 @@ use std::time::Duration;
 /// Between two attempts to start a resync.
 const RESYNC_RETRY: Duration = Duration::from_millis(200);
 
-/// The owner's side of a round.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Round {
-    /// The writes up to this position have to be settled.
-    Settling(u64),
-    Numbered(u64),
-}
-
-/// The target's side.
+/// How far a target has come in its round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Closing {
     #[default]
@@ -44,108 +27,21 @@ pub(crate) enum Closing {
 impl Core {
     // ----- the owner -----
 
-    pub(super) fn tend_targets(&mut self, v: VolumeNr) {
-        let reachable = self.reachable_votes(v);
-        let learners = self.tend_learners(v);
-        let Some((lead, owner)) = self.leadership(v).zip(self.owner(v)) else { return };
-        let (roster, source) = (owner.roster(), lead.source);
-        // A disk may be overwritten only when its removal is decided.
-        let stale = roster.voters.and(roster.holders.or(self.remote()).not()).or(learners);
-        let removed = if roster.decided { stale } else { stale.and(lead.targets) };
-        let willing = removed.and(reachable).and(self.evicted(v).not());
-        let targets = willing.filter(|n| {
-            source.is_some() && self.has_disk(&self.st, n, v) && lead.incarnations.contains_key(&n)
-        });
-        let dropped = lead.targets.and(targets.not());
-        self.release_learners(v, dropped);
-        dropped.iter().for_each(|n| self.abort_round(n, v));
-        self.update_lead(v, |lead| {
-            lead.targets = targets;
-            lead.sources.retain(|target, _| targets.has(*target));
-        });
-        for n in targets.iter() {
-            let Some(source) = self.source_for(n, v) else { continue };
-            if self.update_lead(v, |lead| lead.sources.insert(n, source)) != Some(Some(source)) {
-                self.abort_round(n, v);
-            }
-            self.tend_round(n, v, source, reachable);
-        }
-        self.hand_over(v, reachable);
-    }
-
-    /// A current holder that the target reaches; if possible, the one that it has.
-    fn source_for(&self, target: NodeId, v: VolumeNr) -> Option<NodeId> {
-        let lead = self.leadership(v)?;
-        let preferred = lead.sources.get(&target).copied().into_iter().chain(lead.source);
-        let candidates = preferred.chain(lead.current().iter()).filter(|n| lead.current().has(*n));
-        candidates.min_by_key(|n| !self.sources_of(target, v).has(*n))
-    }
-
-    fn tend_round(&mut self, n: NodeId, v: VolumeNr, source: NodeId, reachable: NodeMask) {
-        let report = self.report_of(n, v);
-        let whole = self.disk_of(&self.st, n, v) > DiskState::Inconsistent;
-        let mut round = self.leadership(v).and_then(|lead| lead.rounds.get(&n).copied());
-        if round.is_none() && report.flags.contains(ReportFlags::DRAINED) && !whole && self.is_fed(n, v) {
-            let settling = Round::Settling(self.transfer_log.dagtag());
-            self.update_lead(v, |lead| lead.rounds.insert(n, settling));
-            round = Some(settling);
-        }
-        let learns = self.remote().has(n);
-        match round {
-            Some(Round::Numbered(number)) if report.filled >= number && whole => {
-                if learns || self.propose(v, reachable, |owner| owner.resynced(n)) {
-                    self.update_lead(v, |lead| {
-                        lead.end_refill(n);
-                        lead.exposed.remove(&n);
-                        if learns {
-                            lead.learners.following = lead.learners.following.with(n);
-                        }
-                    });
-                }
-            }
-            // It has ended its resync for an earlier round.
-            Some(_) if report.filled != 0 => self.abort_round(n, v),
-            Some(_) if learns && !whole && !report.flags.contains(ReportFlags::DRAINED) => {
-                self.abort_round(n, v)
-            }
-            Some(Round::Settling(position)) if !self.has_settled(position) => {
-                if !learns {
-                    self.hurry_learners();
-                }
-            }
-            Some(Round::Settling(_)) => {
-                if learns || self.propose(v, reachable, |owner| owner.resync(source, n)) {
-                    let number = self.id();
-                    self.update_lead(v, |lead| {
-                        lead.round = number;
-                        lead.rounds.insert(n, Round::Numbered(number))
-                    });
-                }
-            }
-            Some(Round::Numbered(_)) | None => {}
-        }
-    }
-
-    fn abort_round(&mut self, n: NodeId, v: VolumeNr) {
-        self.update_lead(v, |lead| lead.rounds.remove(&n));
-        self.propose(v, NodeMask::EMPTY, |owner| owner.remove(n));
-    }
-
-    /// Whether a node gets the data of this Primary's writes. A whole disk gets none until its resync has begun, so that it stays
-    /// a consistent copy of older data until `before-resync-target` has run.
+    /// See [`palisade_roster::Leader::feeds`].
     pub(crate) fn is_fed(&self, n: NodeId, v: VolumeNr) -> bool {
-        let Some(lead) = self.leadership(v) else { return false };
-        let has_begun = || match self.remote().has(n) {
-            true => self.learner_is_open(n, v),
+        self.leadership(v).is_some_and(|leader| leader.feeds(n, || self.is_receptive(n, v)))
+    }
+
+    /// `before-resync-target` has run. A learner takes writes out of order only when a crash would leave its disk Inconsistent.
+    pub(super) fn is_receptive(&self, n: NodeId, v: VolumeNr) -> bool {
+        match self.remote().has(n) {
+            true => self.reports(n, v, ReportFlags::INCONSISTENT),
             false => {
                 self.disk_of(&self.st, n, v) == DiskState::Inconsistent
                     && self.st.repl(n, v) != ReplState::WFBitMapS
                     && !self.resyncs_writes(n, v)
             }
-        };
-        lead.current().or(lead.learners.following).has(n)
-            || lead.rounds.contains_key(&n)
-            || lead.targets.has(n) && has_begun()
+        }
     }
 
     // ----- the source -----

@@ -8,7 +8,7 @@ use super::seat::{Seat, Sent};
 use super::vote::LEASE;
 use crate::core::Core;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
-use palisade_roster::Owner;
+use palisade_roster::{Leader, Owner};
 use palisade_wire::OrderFlags;
 use std::time::Duration;
 
@@ -37,9 +37,9 @@ impl Core {
         }
     }
 
-    fn serving_owner(&self, v: VolumeNr) -> Option<Owner> {
-        let owner = self.leadership(v).filter(|lead| lead.serves)?.owner()?;
-        (owner.is_serving() && self.has_named_generation(v, &owner)).then_some(owner)
+    fn serving_owner(&self, v: VolumeNr) -> Option<&Owner> {
+        let owner = self.leadership(v).filter(|lead| lead.serves())?.owner()?;
+        (owner.is_serving() && self.has_named_generation(v, owner)).then_some(owner)
     }
 
     /// The own disk gets its generation with the decision, and must not take a write under the previous one.
@@ -57,7 +57,7 @@ impl Core {
     pub(crate) fn completion(&self, v: VolumeNr, confirmed: NodeMask) -> Completion {
         if self
             .owner(v)
-            .is_some_and(|owner| owner.may_complete(confirmed) && self.has_named_generation(v, &owner))
+            .is_some_and(|owner| owner.may_complete(confirmed) && self.has_named_generation(v, owner))
         {
             Completion::Done
         } else if self.io_must_fail() || !self.is_primary() || !self.st.data_accessible(v) && !self.frozen() {
@@ -123,16 +123,16 @@ impl Core {
                 renew |= age > LEASE_FRESH && seat.owes_since.is_none();
             }
         }
+        let may_read = owner.may_read(loyal);
         if renew {
             self.request_confirmation(v, next_id);
         }
-        owner.may_read(loyal)
+        may_read
     }
 
     /// The nodes that have promised this leader's term, and have not been lost since.
     fn promised_voters(&self, v: VolumeNr) -> NodeMask {
-        let Some(lead) = self.leadership(v) else { return NodeMask::EMPTY };
-        lead.incarnations.keys().copied().collect::<NodeMask>().and(lead.admitting.not())
+        self.leadership(v).map_or(NodeMask::EMPTY, Leader::promised)
     }
 
     /// The last order that each such peer has answered.

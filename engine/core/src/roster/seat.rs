@@ -6,7 +6,7 @@ use super::lag::Backlog;
 use crate::core::Core;
 use crate::state::{State, is_target};
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
-use palisade_roster::{Branch, Request, Roster, Voter};
+use palisade_roster::{Ancestry, Branch, Request, Roster, Voter};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{Packet, ReportFlags, RosterAnnex, RosterOrder, RosterReport};
 
@@ -177,6 +177,10 @@ impl Core {
                 self.seat(n, v).and_then(Seat::valid_report).map(|report| report.voter).unwrap_or_default()
             }
         }
+    }
+
+    pub(super) fn ancestry_of(&self, n: NodeId, v: VolumeNr) -> Option<Ancestry> {
+        if n == self.me { self.vote(v)?.stored.ancestry } else { self.seat(n, v)?.annex.ancestry }
     }
 
     pub(super) fn disk_of(&self, s: &State, n: NodeId, v: VolumeNr) -> DiskState {

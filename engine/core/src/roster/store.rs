@@ -248,6 +248,19 @@ impl Core {
         self.store_ledger(v, Some(ledger));
     }
 
+    /// Stores the steps that the owner has taken under the recorded roster. No answer waits for that, and a state file gets
+    /// them with its next write.
+    pub(super) fn follow_ancestry(&mut self, v: VolumeNr, ancestry: Option<Ancestry>) {
+        let Some(vote) = self.vote_mut(v) else { return };
+        let Some(ledger) = vote.ledger.filter(|ledger| ledger.ancestry != ancestry) else { return };
+        let ledger = Some(Ledger { ancestry, ..ledger });
+        if vote.in_file {
+            vote.ledger = ledger;
+        } else {
+            self.write_ledger(v, ledger);
+        }
+    }
+
     /// Holds back the next report until the superblock, as it is now, is stored.
     pub(super) fn store_superblock(&mut self, v: VolumeNr) {
         self.store_ledger(v, self.ledger(v));

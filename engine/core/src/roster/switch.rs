@@ -11,7 +11,6 @@ use crate::twopc::{Change, Operation};
 use crate::types::{NodeMask, VolumeNr};
 use palisade_roster::Roster;
 use palisade_wire::ReportFlags;
-use palisade_wire::enums::DiskState;
 
 impl Core {
     // ----- the learner -----
@@ -97,23 +96,5 @@ impl Core {
     pub(super) fn outsiders(&self, v: VolumeNr) -> NodeMask {
         let takes_over = |n| self.reports(n, v, ReportFlags::APPLIES) || self.st.primary_peers().has(n);
         self.remote().filter(|n| self.is_primary() || !takes_over(n))
-    }
-
-    /// A learner that follows has flushed every write once they are settled.
-    pub(super) fn hand_over(&mut self, v: VolumeNr, reachable: NodeMask) {
-        let Some(n) = self.applicant(v).and(self.following(v)).iter().next() else { return };
-        let Some((source, owner)) = self.leadership(v).and_then(|lead| lead.source.zip(lead.owner())) else {
-            return;
-        };
-        if self.st.pdsk(n, v) != DiskState::UpToDate || !self.has_settled(self.transfer_log.dagtag()) {
-            return;
-        }
-        if !owner.roster().voters.has(n) {
-            self.propose(v, reachable, |owner| owner.set_voter(n, true));
-        } else if owner.roster().decided
-            && self.propose(v, reachable, |owner| owner.resync(source, n).and_then(|()| owner.resynced(n)))
-        {
-            self.release_learners(v, n.mask());
-        }
     }
 }

@@ -6,7 +6,7 @@ use crate::core::Core;
 use crate::state::State;
 use crate::tables::quorum::Explanation;
 use crate::types::{NodeId, NodeMask, VolumeNr};
-use palisade_roster::Roster;
+use palisade_roster::{Leader, Owner, Roster};
 use palisade_wire::ReportFlags;
 use palisade_wire::enums::{DiskState, Role};
 
@@ -65,6 +65,25 @@ impl Core {
         }
     }
 
+    /// The holders that are present with a record and a whole disk, and have not resigned.
+    pub(super) fn whole_holders(&self, s: &State, v: VolumeNr, roster: Roster) -> NodeMask {
+        roster
+            .holders
+            .and(self.votes(s, v))
+            .filter(|n| self.disk_of(s, n, v) > DiskState::Inconsistent && !self.has_resigned(n, v))
+    }
+
+    /// A volume has no holder within reach, and a node that is out of reach holds them all. To remove that node from the
+    /// others would leave none that can be promoted.
+    pub(super) fn awaits_complete_node(&self, s: &State) -> bool {
+        if self.devs.len() < 2 || self.fence_is_a_vote() {
+            return false;
+        }
+        let absent = s.connected_mask().with(self.me).not();
+        let holders = || self.devs.keys().filter_map(|v| self.roster(*v)).map(|roster| roster.holders);
+        holders().any(|holders| absent.contains(holders)) && !holders().fold(absent, NodeMask::and).is_empty()
+    }
+
     fn all_have_lost_writes(&self, holders: NodeMask, v: VolumeNr) -> bool {
         !holders.is_empty() && holders.iter().all(|n| self.has_lost_writes(n, v))
     }
@@ -98,7 +117,17 @@ impl Core {
 
     pub(super) fn known_rosters(&self, v: VolumeNr) -> impl Iterator<Item = Roster> {
         let seats = self.pds.iter().filter(move |((_, vnr), _)| *vnr == v).map(|(_, p)| &p.link.seat);
-        let proposed = self.owner(v).filter(|_| !self.proposal_is_stuck(v)).map(|owner| owner.roster());
+        let is_stuck = |owner: &Owner| {
+            owner.is_stuck(
+                self.votes(&self.st, v),
+                self.whole_holders(&self.st, v, owner.roster()),
+                self.fenced(v),
+            )
+        };
+        let proposed = self
+            .owner(v)
+            .filter(|owner| owner.roster().decided || !is_stuck(owner))
+            .map(|owner| owner.roster());
         let own = [self.stored_voter(v).roster(), proposed, self.agreement(v).and_then(|a| a.decided)];
         seats.filter_map(Seat::reported_roster).chain(own.into_iter().flatten())
     }
@@ -199,7 +228,7 @@ impl Core {
         let survivors = whole.filter(|n| !self.reports(n, v, ReportFlags::CRASHED));
         let differ = |n, m| self.differ(n, m, v);
         let learners = newest.map_or(NodeMask::EMPTY, |roster| self.learners_of(roster));
-        let current = self.leadership(v).map_or(NodeMask::EMPTY, super::Lead::current);
+        let current = self.leadership(v).map_or(NodeMask::EMPTY, Leader::current);
         // Without a quorum option, the disk states say whether a node may be promoted. So a holder becomes UpToDate only if it knows.
         let uncertain = self.lacks_second_vote(s, v);
         // It finds out by calling fence-peer, which takes a Consistent disk. A refusal may outdate it.

@@ -4,7 +4,7 @@ use super::batches::Batch::{self, Add, Level};
 use super::state::{Budget, ids, mask};
 use super::steps::Operation::{self, Admit, Ask, AskUnanswered, Elect, Reconnect, Remove, ToggleVoter};
 use super::steps::Step;
-use super::{Cluster, Focus, Outcome, explore, replay};
+use super::{Cluster, Focus, Outcome, explore, policy, replay};
 use crate::NodeId;
 use crate::condition::Condition;
 use strum::IntoEnumIterator;
@@ -148,6 +148,12 @@ fn counterexample(condition: Condition) -> Option<String> {
         | C::ResyncOnlyFromCurrent
         | C::AddOnlyResynced => search(caches(1)),
         C::ResumeAbortsResyncs => search(caches(0).disks(3)),
+        C::CurrentOnlyIfEqual | C::OverwriteOnlyIfDecided | C::CloseOnlySettled | C::AddOnlyFilled => {
+            policy::TIEBREAKER.counterexample(Some(condition))
+        }
+        C::SurveyOnlySettled | C::CompareOnlySurveyed => {
+            policy::DISKLESS_PRIMARY.with(1, 2).counterexample(Some(condition))
+        }
         // c promises, forgets that and is readmitted. Each Primary then has a majority with it.
         C::AskAgainAfterNewerRoster => replay::<3, 2>(
             without(cluster(2).wipes(1)),
