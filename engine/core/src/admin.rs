@@ -2,25 +2,23 @@
 
 use crate::config::{DiskConfig, Fencing, NetConfig};
 use crate::connection::Connection;
-use crate::core::{AdminError, Core, Todo};
+use crate::core::admin_error::{Answer, unknown_peer, unknown_volume};
+use crate::core::tags::Todo;
+use crate::core::{AdminError, Core};
 use crate::device::Device;
 use crate::disk_event::DiskEvent;
 use crate::io::{AdminId, Command, Event, PeerSpec};
 use crate::ldev::{Ldev, Then};
+use crate::roster::agreement::OVERRIDDEN;
 use crate::state::{ConnStates, DevStates, Options, Pause, State};
 use crate::tables::quorum::QuorumOption;
 use crate::tables::refusal::{ConfigError, Refusal, check_net_options};
 use crate::tables::uuid::is_just_created;
-use crate::twopc::{Change, FORCED, Offer};
+use crate::twopc::state::{Change, FORCED, Offer};
 use crate::types::{NodeId, VolumeNr};
 use palisade_metadata::PeerFlags;
 use palisade_wire::UuidFlags;
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
-
-pub(crate) type Answer = Result<(), AdminError>;
-
-/// Why a command that says which data counts dissolves the roster.
-pub(crate) const OVERRIDDEN: &str = "overridden by an administrator";
 
 impl Core {
     pub(crate) fn admin(&mut self, id: AdminId, command: Command) {
@@ -421,14 +419,12 @@ impl Core {
                 self.ask_cluster(id, Change::Resync { peer, vnr: v, to }, false)
             }
             None if !reset || from.is_some() => Some(Err(Refusal::NeedConnection.into())),
-            None if self.is_only_holder(v) => Some(Err(crate::roster::only_holder())),
+            None if self.is_only_holder(v) => Some(Err(crate::core::admin_error::only_holder())),
             None => {
                 let invalid = DiskEvent::Judged(DiskState::Inconsistent);
                 let done = self.request_change("invalidate", |s| s.disk_event(v, invalid));
-                match done {
-                    Ok(()) if self.roster_in_force(v) => self.forget_generations(v),
-                    Ok(()) => self.set_all_bits(v, None),
-                    Err(_) => {}
+                if done.is_ok() {
+                    self.regime(v).invalidate(self, v);
                 }
                 Some(done)
             }
@@ -581,12 +577,4 @@ impl Core {
         let id = self.down.take();
         self.answer(id, Ok(()));
     }
-}
-
-pub(crate) fn unknown_peer() -> AdminError {
-    ConfigError::InvalidPeerNodeId.into()
-}
-
-pub(crate) fn unknown_volume() -> AdminError {
-    ConfigError::MinorUnknown.into()
 }

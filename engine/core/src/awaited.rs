@@ -4,74 +4,23 @@
 //! the reference leaves such states to the administrator. When the time of a pair is over, this node compares anew or
 //! connects anew, by means every peer understands.
 
+use crate::connection::pending::{Awaited, Passing};
 use crate::connection::{AttachTalk, PeerDevice, Veto};
-use crate::core::{AfterHandler, Core};
+use crate::core::Core;
+use crate::core::tags::AfterHandler;
 use crate::inference::equal::EqualBits;
 use crate::inference::told::PeerUuids;
-use crate::resize::Grown;
+use crate::resync::state::Grown;
 use crate::rule::Rule;
 use crate::state::PdStates;
-use crate::twopc::Change;
+use crate::twopc::state::Change;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_wire::UuidFlags;
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use std::time::Duration;
 
-/// For the packet that settles which of two disks is behind. Kernels show some of these states for seconds.
-const COMPARISON: Duration = Duration::from_secs(7);
-
-/// For the next packet of an exchange that both sides take part in.
-const ANSWER: Duration = Duration::from_secs(10);
-
-/// For progress of a resync: a slow disk or link may need it.
-const RESYNC: Duration = Duration::from_secs(20);
-
-/// For a resync that the peer has not begun: its before-resync handler may run for ten minutes.
-const HANDLER: Duration = Duration::from_secs(750);
-
 /// Each attempt that changes nothing doubles the time until the next one, up to this.
 const LONGEST: Duration = Duration::from_mins(1);
-
-/// A state that should pass.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Passing {
-    /// A bitmap exchange, with so many bitmap packets received.
-    Exchange(u64),
-    /// The peer waits for a bitmap or for its target to ask, and nothing is resynced here.
-    Asked,
-    /// An attached disk waits for this peer's comparison.
-    Negotiating,
-    /// The handshake of a late volume has to be retried, which takes a new connection.
-    Postponed,
-    /// The own disk is not UpToDate, this peer's is, and nothing is resynced.
-    Behind(DiskState),
-    /// The own disk is UpToDate and the peer's is whole. They are of two generations, the peer's does not count as
-    /// UpToDate, or so many bits are set here and, as it said, at the peer.
-    Bits(u64, u64),
-    /// A resync that the peer has not begun.
-    Begins,
-    /// A running resync, with so many bits left and sectors done.
-    Resync(u64, u64),
-}
-
-impl Passing {
-    fn patience(self) -> Duration {
-        match self {
-            Self::Begins => HANDLER,
-            Self::Resync(..) => RESYNC,
-            Self::Exchange(_) | Self::Asked | Self::Negotiating | Self::Postponed => ANSWER,
-            Self::Behind(_) | Self::Bits(..) => COMPARISON,
-        }
-    }
-}
-
-/// A state that should pass, and when it is helped on.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Awaited {
-    what: Passing,
-    patience: Duration,
-    until: Time,
-}
 
 impl Core {
     /// Notes what has changed between this node and each peer.
@@ -176,7 +125,7 @@ impl Core {
             R::Established if matches!(p.link.peer_repl, R::WFBitMapS | R::WFBitMapT) => Some(Passing::Asked),
             // The verdict of a resize did not come here, and the Primary sends what was added.
             R::Established if p.link.peer_repl == R::SyncSource => Some(Passing::Asked),
-            R::Established if self.roster_in_force(v) => None,
+            R::Established if self.regime(v).orders_resyncs() => None,
             R::Established
                 if (D::Inconsistent..D::UpToDate).contains(&disk)
                     && s.pdsk == D::UpToDate

@@ -3,6 +3,7 @@
 
 use crate::auth::{DigestAlg, HmacAlg, Secret};
 use crate::types::{NodeId, deciseconds};
+use palisade_wire::Features;
 use palisade_wire::enums::WireProtocol;
 use std::time::Duration;
 
@@ -296,3 +297,6 @@ pub struct CoreConfig {
     /// Seed of all random numbers (UUIDs, transaction ids, challenges). From the operating system in production.
     pub seed: [u8; 32],
 }
+
+/// Features offered: what the engine speaks of those of 9.2.19.
+pub const FEATURES: Features = Features::V9_2_19;

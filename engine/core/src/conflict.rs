@@ -8,7 +8,8 @@
 //! DRBD 9.2 ends the connection instead, and the replicas differ (`spec/wire-protocol.md` §9.7). So does this node
 //! where a third replica would have to know the order, too.
 
-use crate::core::{Core, Todo};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::intervals::Holder;
 use crate::replica::peer_writes::{PeerPayload, PeerRequest};
 use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, VolumeNr};
@@ -16,33 +17,6 @@ use crate::write::writes::{Leg, Payload};
 use bytes::{Bytes, BytesMut};
 use palisade_wire::Packet;
 use palisade_wire::enums::DiskState;
-
-/// Numbers of one peer's packets about one volume. Acknowledgements and writes are numbered together and travel on two
-/// streams: what the peer had acknowledged before it sent a write can arrive after it (`spec/wire-protocol.md` §9.6).
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sequence {
-    /// The last write that arrived.
-    write: u32,
-    /// The last acknowledgement that was sent before it.
-    before_write: u32,
-    /// The last acknowledgement that arrived.
-    ack: u32,
-}
-
-impl Sequence {
-    /// A write arrived. Gives the acknowledgement that has to be here before it can be told what the peer had seen.
-    pub fn write(&mut self, number: u32) -> u32 {
-        if number != self.write.wrapping_add(1) {
-            self.before_write = number.wrapping_sub(1);
-        }
-        self.write = number;
-        self.before_write
-    }
-
-    fn has(&self, ack: u32) -> bool {
-        self.ack.wrapping_sub(ack) <= u32::MAX / 2
-    }
-}
 
 /// What a replicated write meets.
 pub(crate) enum Meeting {

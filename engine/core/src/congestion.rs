@@ -8,7 +8,8 @@
 
 use crate::config::OnCongestion;
 use crate::connection::{BitmapExchange, OwnBitmap};
-use crate::core::{AfterHandler, Core, Todo};
+use crate::core::Core;
+use crate::core::tags::{AfterHandler, Todo};
 use crate::types::{NodeId, Time, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState, WireProtocol};
 use std::time::Duration;
@@ -114,7 +115,7 @@ impl Core {
             self.rosters_due();
             for v in self.volumes_ahead(n) {
                 let pause = self.st.pds.get(&(n, v)).is_some_and(|p| p.pause.any());
-                if self.roster_in_force(v) {
+                if self.regime(v).orders_resyncs() {
                     self.force("congestion", |s| s.set_repl(n, v, ReplState::Established));
                 } else if pause {
                     // A kernel that is Behind takes no resync that begins with a pause.

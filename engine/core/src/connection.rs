@@ -1,20 +1,21 @@
 //! A connection and its volumes' replication bookkeeping: the data, not the rules.
 
+pub(crate) mod pending;
+
 use crate::auth::DigestAlg;
 use crate::config::{NetConfig, PeerDeviceConfig};
-use crate::fencing::PeerCalls;
-use crate::handshake::HandshakeResult;
 use crate::inference::told::ReportedUuids;
 use crate::io::{CodecCtx, PeerSpec};
 use crate::replica::received::Received;
-use crate::resize::Grown;
-use crate::resync::{LateAck, SourceRequest, TargetState};
+use crate::resync::state::{Grown, LateAck, SourceRequest, TargetState};
+use crate::state::PdStates;
 use crate::tables::strategy::Strategy;
 use crate::types::{NodeId, Time, VolumeNr};
 use crate::write::sent::SentEpochs;
 use bytes::Bytes;
 use palisade_wire::enums::{DiskState, ReplState, Role};
-use palisade_wire::{Features, StateWord};
+use palisade_wire::{Features, Packet, StateWord};
+use pending::PeerCalls;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -161,14 +162,14 @@ pub(crate) struct VolumeLink {
     /// The peer is a kernel Primary that had bits for this disk when they connected, and no resync has ended since.
     pub joined_behind: bool,
     pub attach: AttachTalk,
-    pub recheck: crate::inference::recheck::Recheck,
+    pub recheck: crate::inference::state::Recheck,
     pub bitmap: BitmapExchange,
     /// What is not in order with this peer.
-    pub awaited: Option<crate::awaited::Awaited>,
+    pub awaited: Option<crate::connection::pending::Awaited>,
     /// Sequence number of packets sent for this volume.
     pub tx_seq: u32,
     /// Numbers of the packets that arrived for it.
-    pub sequence: crate::conflict::Sequence,
+    pub sequence: crate::connection::pending::Sequence,
     /// Replication state the peer told last.
     pub peer_repl: ReplState,
     /// This node was resynced from the peer.
@@ -191,7 +192,7 @@ pub(crate) struct VolumeLink {
     pub unacked: u32,
     /// A reconciliation with this peer is pending.
     pub reconciliation: bool,
-    pub seat: crate::roster::Seat,
+    pub seat: crate::roster::peer::Seat,
 }
 
 /// A volume towards a peer.
@@ -225,7 +226,7 @@ pub(crate) struct PeerDevice {
     /// Writes of this node were lost on the way to the peer and no new generation tells so (no quorum): until they
     /// are resynced this node presents itself to the peer as a Primary that lost quorum.
     pub lost_writes: bool,
-    pub verify: crate::verify::Verify,
+    pub verify: crate::verify::state::Verify,
 }
 
 /// What the own side of a connect attempt has done.
@@ -288,9 +289,9 @@ pub(crate) struct Link {
     /// The own position in the lost Primary's stream was sent.
     pub position_told: bool,
     /// Volumes that were deleted here and that the peer still takes for connected.
-    pub deleted: BTreeMap<VolumeNr, crate::params::Deleted>,
+    pub deleted: BTreeMap<VolumeNr, Deleted>,
     /// With a peer that runs DRBD 8.4.
-    pub old: crate::drbd84::Dialogue,
+    pub old: crate::drbd84::dialogue::Dialogue,
 }
 
 impl Link {
@@ -342,7 +343,7 @@ pub(crate) struct Connection {
     pub was_connected: bool,
     /// Times the connection was established: tells what was begun for an earlier loss of it.
     pub connects: u64,
-    pub fence: crate::roster::Fence,
+    pub fence: crate::roster::peer::Fence,
     /// fence-peer and unfence-peer.
     pub calls: PeerCalls,
     pub peer_role_hint: Role,
@@ -363,4 +364,30 @@ impl Connection {
     pub fn new(spec: PeerSpec) -> Self {
         Self { peer: spec.id, name: spec.name, net: spec.net, diskful: spec.diskful, ..Self::default() }
     }
+}
+
+/// Result of the handshake of one volume.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HandshakeResult {
+    pub repl: ReplState,
+    pub pdsk: Option<DiskState>,
+    /// The peer has seen newer data than the own disk has.
+    pub own_disk: Option<DiskState>,
+}
+
+impl HandshakeResult {
+    pub(crate) fn established() -> Self {
+        Self { repl: ReplState::Established, pdsk: None, own_disk: None }
+    }
+}
+
+/// The peer's side of a deleted volume. It lasts as long as the link.
+#[derive(Clone, Debug)]
+pub(crate) struct Deleted {
+    pub device: PeerDevice,
+    pub states: PdStates,
+    /// What the peer told since, the last packet of each kind.
+    pub sizes: Option<Packet>,
+    pub identifiers: Option<Packet>,
+    pub state: Option<Packet>,
 }

@@ -1,24 +1,24 @@
 //! The core itself: what it holds, how an input is taken, how a state change is made.
 
-mod admin_error;
+pub(crate) mod admin_error;
+pub(crate) mod tags;
 
 pub use admin_error::AdminError;
 
 use crate::allowed;
 use crate::config::{CoreConfig, ResourceConfig};
+use crate::connection::pending::{Asking, Tail};
 use crate::connection::{Connection, PeerDevice};
-use crate::device::Devices;
-use crate::dispatch::Tail;
-use crate::inference::reconcile::LostPosition;
+use crate::device::{Device, Devices};
+use crate::inference::state::LostPosition;
 use crate::io::{AdminId, Event, HandlerCall, HandlerId, Input, IoId, Output};
-use crate::link::Asking;
-use crate::read::ReadRequest;
+use crate::ldev::Ldev;
 use crate::replica::peer_writes::PeerWrites;
-use crate::resync::ChecksumStep;
-use crate::rule::{RuleSet, Rules, of_kernels};
+use crate::rule::{Rule, RuleSet, Rules, of_kernels};
+use crate::sanitize::sanitize;
 use crate::state::{self, Map, Options, State};
 use crate::tables::refusal::Refusal;
-use crate::twopc::{Operation, Transaction};
+use crate::twopc::state::{Operation, Transaction};
 use crate::types::{Entropy, NODES_MAX, NodeId, NodeMask, Time, VolumeNr};
 use crate::write::flushes::Flushes;
 use crate::write::open_epoch::OpenEpoch;
@@ -29,119 +29,7 @@ use palisade_wire::Features;
 use palisade_wire::enums::{DiskState, ReplState, Role};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-/// An operation that a disk has not answered.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Io {
-    pub vnr: VolumeNr,
-    pub tag: IoTag,
-    pub since: Time,
-}
-
-/// What an I/O completion belongs to. Numbers are those of the requests, `serial` tells a flush from earlier ones.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum IoTag {
-    /// A write of the front end.
-    AppWrite(u64),
-    /// A read of the front end.
-    AppRead(u64),
-    /// A replicated write.
-    PeerWrite(u64),
-    /// A read for a peer's front end.
-    PeerRead { peer: NodeId, id: u64 },
-    /// A block that a target asked for.
-    ResyncSourceRead { peer: NodeId, id: u64 },
-    /// A block that a source gave.
-    ResyncTargetWrite { peer: NodeId, id: u64 },
-    /// The own block, before it is replaced by what a source gave.
-    ResyncTargetCompare { peer: NodeId, id: u64 },
-    /// A checksum-based resync, on either side.
-    Checksum { peer: NodeId, id: u64, step: ChecksumStep },
-    /// The read or the digest of a block that is verified.
-    Verify { peer: NodeId, sector: u64, id: u64 },
-    /// The own copy of marked blocks that may be equal to a peer's.
-    Recheck { peer: NodeId, id: u64 },
-    /// A step of a scrub or of a repair.
-    Scrub { id: u64, io: crate::scrub::ScrubIo },
-    /// Before the epoch of a replicated write is called stable.
-    EpochFlush { peer: NodeId, serial: u64 },
-    /// A flush of the front end.
-    AppFlush { id: u64 },
-    /// Before a resync is called complete.
-    ResyncFlush { peer: NodeId, serial: u64 },
-    /// After the last write of a Primary.
-    LastFlush,
-    /// Before the position in a lost Primary's stream is told.
-    ReconcileFlush,
-    /// A write of the metadata.
-    Meta,
-    /// A write of the state file.
-    Vote,
-}
-
-impl IoTag {
-    /// The state file is not on the volume's disk, so a slow write of it says nothing about that disk. It must not be
-    /// aborted with the disk's requests either: it could later replace the vote that was stored after it.
-    pub(crate) fn is_on_disk(self) -> bool {
-        self != Self::Vote
-    }
-}
-
-/// Work that follows from a state change and is done after it (`spec/state-machine.md` §5.2).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Todo {
-    /// Send the bitmap to start a resync.
-    SendBitmap(NodeId, VolumeNr),
-    /// The own bitmap and the peer's are merged: go on to the resync.
-    BitmapDone(NodeId, VolumeNr),
-    /// Requests and front-end queue of a volume may go on.
-    Kick(VolumeNr),
-    /// Replicated writes of a volume may go on.
-    KickPeers(VolumeNr),
-    /// Create a pending generation now.
-    NewGeneration(VolumeNr),
-    /// Resyncs from a disk that was just attached.
-    AttachedSource(VolumeNr),
-    /// See whether a detached or failed disk is idle.
-    DiskGone(VolumeNr),
-    /// Tell all peers the own UUIDs, except one.
-    SendUuids { vnr: VolumeNr, except: Option<NodeId>, got_stable: bool },
-    /// See whether the resync as target is complete.
-    CheckResyncEnd(NodeId, VolumeNr),
-    /// Exchange positions in the stream of a lost Primary.
-    Reconcile,
-    /// See whether all disks have more room than is used.
-    Room(VolumeNr),
-    /// Re-examine requests that were held while frozen.
-    Thaw,
-    /// Replication with a peer has begun. One that lacks nothing is current from now on.
-    Joins(NodeId, VolumeNr),
-    /// The own disk has become UpToDate: peers may lack bits of its data.
-    Level(VolumeNr),
-    /// The connection to a peer cannot keep up.
-    Congested(NodeId),
-    /// The next step of taking the resource down.
-    Down,
-    /// Something that the roster depends on has changed.
-    Roster(VolumeNr),
-}
-
-/// What to do when a handler ended.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum AfterHandler {
-    /// It was only told.
-    Nothing,
-    /// before-resync-source or -target: the resync begins, or is refused.
-    BeforeResync { peer: NodeId, vnr: VolumeNr, source: bool, exchange: u64 },
-    /// The same before the resync of what a resize added.
-    BeforeGrown { peer: NodeId, vnr: VolumeNr, serial: u64 },
-    /// The disk is back at its last whole image.
-    ImageRestored(VolumeNr),
-    /// fence-peer or unfence-peer.
-    ForPeer(NodeId),
-    /// local-io-error: the disk goes when it ended.
-    LocalIoError(VolumeNr),
-}
+use tags::{AfterHandler, Io, IoTag, ReadRequest, Todo};
 
 /// The replication state machine of one resource on one node. See the crate's documentation for the loop a
 /// caller runs.
@@ -189,7 +77,7 @@ pub struct Core {
     /// Since when the present readers keep peers from becoming Primary.
     pub(crate) reader_refused: Option<Time>,
     /// Whether writes wait for the peers that only vote.
-    pub(crate) voters: crate::inference::announced::Voters,
+    pub(crate) voters: crate::inference::state::Voters,
     pub(crate) members: NodeMask,
     pub(crate) down: Option<AdminId>,
     /// suspend-io, answered when nothing is in flight any more.
@@ -236,7 +124,7 @@ impl Core {
             cfg,
             rules: Rules::of(RuleSet::all()),
             plays_kernel: false,
-            features: crate::link::FEATURES,
+            features: crate::config::FEATURES,
             offers_roster: false,
             uses_leases: true,
             scrub_chunk: None,
@@ -261,7 +149,7 @@ impl Core {
             reader_refused: None,
             finished_tids: VecDeque::new(),
             operations: VecDeque::new(),
-            voters: crate::inference::announced::Voters::default(),
+            voters: crate::inference::state::Voters::default(),
             members: me.mask(),
             down: None,
             suspending: Vec::new(),
@@ -568,7 +456,7 @@ impl Core {
         f(&mut new);
         self.with_facts(|facts| {
             allowed::may_verify(&self.st, &new, facts, o)?;
-            state::sanitize(&self.st, &mut new, facts);
+            sanitize(&self.st, &mut new, facts);
             allowed::check_hard(&self.st, &new)?;
             if !o.hard {
                 allowed::check_soft(&self.st, &new, facts, o)?;
@@ -582,7 +470,7 @@ impl Core {
     pub(crate) fn after(&self, f: impl FnOnce(&mut State)) -> State {
         let mut new = self.st.clone();
         f(&mut new);
-        self.with_facts(|facts| state::sanitize(&self.st, &mut new, facts));
+        self.with_facts(|facts| sanitize(&self.st, &mut new, facts));
         new
     }
 
@@ -632,5 +520,40 @@ impl Core {
 
     pub(crate) fn is_primary(&self) -> bool {
         self.st.role == Role::Primary
+    }
+
+    /// Notes something about a volume, if there still is one.
+    pub(crate) fn update_device<R>(&mut self, v: VolumeNr, note: impl FnOnce(&mut Device) -> R) {
+        self.devs.get_mut(&v).map(note);
+    }
+
+    /// Changes the attached disk, if there is one.
+    pub(crate) fn update_disk<R>(&mut self, v: VolumeNr, note: impl FnOnce(&mut Ldev) -> R) {
+        self.ldev(v).map(note);
+    }
+
+    /// Changes what is known of a connection, if there is one.
+    pub(crate) fn update_connection<R>(&mut self, n: NodeId, note: impl FnOnce(&mut Connection) -> R) {
+        self.conns.get_mut(&n).map(note);
+    }
+
+    /// The same for a volume towards a peer.
+    pub(crate) fn update_peer_device<R>(
+        &mut self,
+        n: NodeId,
+        v: VolumeNr,
+        note: impl FnOnce(&mut PeerDevice) -> R,
+    ) {
+        self.pds.get_mut(&(n, v)).map(note);
+    }
+
+    /// Whether this node acts by that rule.
+    pub(crate) fn follows(&self, rule: Rule) -> bool {
+        self.rules.follows(rule)
+    }
+
+    /// The rules that had a say since the last call. The others made no difference to what this node did.
+    pub fn take_asked(&mut self) -> RuleSet {
+        self.rules.asked.take()
     }
 }

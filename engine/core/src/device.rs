@@ -1,16 +1,13 @@
 //! A volume: its disk, and the requests that wait for something.
 
 use crate::config::DiskConfig;
-use crate::connection::{Connection, PeerDevice};
-use crate::core::Core;
-use crate::inference::Crash;
+use crate::inference::state::Crash;
 use crate::intervals::Intervals;
 use crate::io::{AdminId, BlockId, BlockOp, Resize};
-use crate::ldev::Ldev;
 use crate::ldev::activity_log::Grant;
+use crate::ldev::{Ldev, Logging};
 use crate::state::Map;
 use crate::tables::uuid::UuidSet;
-use crate::tracking::Logging;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_metadata::newer::Newer;
 use std::collections::{BTreeMap, VecDeque};
@@ -115,18 +112,18 @@ pub(crate) struct Device {
     /// When the application here last started a read.
     pub last_read: Option<Time>,
     /// Reads may be bypassing the core.
-    pub read_grant: Option<crate::read_grant::Basis>,
+    pub read_grant: Option<Basis>,
     pub al_writes: u64,
     pub bm_writes: u64,
     /// Requests of the front end not yet completed.
     pub app_pending: u32,
-    pub agreement: crate::roster::Agreement,
-    pub guest: crate::roster::Guest,
+    pub agreement: crate::roster::agreement::Agreement,
+    pub guest: Guest,
     /// The node whose write was accepted last.
     pub last_writer: Option<NodeId>,
     /// The requests of guests that are in progress here, by their [`BlockId`].
     pub hosted: BTreeMap<u64, (NodeId, palisade_wire::Forward)>,
-    pub scrub: crate::scrub::Scrubber,
+    pub scrub: crate::scrub::state::Scrubber,
 }
 
 impl Device {
@@ -178,29 +175,29 @@ impl Device {
 /// Volume number to device.
 pub(crate) type Devices = Map<VolumeNr, Device>;
 
-impl Core {
-    /// Notes something about a volume, if there still is one.
-    pub(crate) fn update_device<R>(&mut self, v: VolumeNr, note: impl FnOnce(&mut Device) -> R) {
-        self.devs.get_mut(&v).map(note);
-    }
+/// A node's state as a guest. It outlasts the roster, because requests do.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Guest {
+    /// The Primary that leads in this node's place.
+    pub host: Option<NodeId>,
+    /// The Primaries that have shared the volume with this one's users, and have been connected since.
+    pub partners: NodeMask,
+    /// The host was lost. Unless this node has a request, it leaves the volume to the host until then.
+    pub awaits_host: Option<Time>,
+    /// The unanswered requests, and where each was sent.
+    pub forwarded: BTreeMap<u64, (NodeId, Waiting)>,
+}
 
-    /// Changes the attached disk, if there is one.
-    pub(crate) fn update_disk<R>(&mut self, v: VolumeNr, note: impl FnOnce(&mut Ldev) -> R) {
-        self.ldev(v).map(note);
+impl Guest {
+    pub fn is_idle(&self) -> bool {
+        self.forwarded.is_empty()
     }
+}
 
-    /// Changes what is known of a connection, if there is one.
-    pub(crate) fn update_connection<R>(&mut self, n: NodeId, note: impl FnOnce(&mut Connection) -> R) {
-        self.conns.get_mut(&n).map(note);
-    }
-
-    /// The same for a volume towards a peer.
-    pub(crate) fn update_peer_device<R>(
-        &mut self,
-        n: NodeId,
-        v: VolumeNr,
-        note: impl FnOnce(&mut PeerDevice) -> R,
-    ) {
-        self.pds.get_mut(&(n, v)).map(note);
-    }
+/// What a grant rests on, apart from the states and the leases.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Basis {
+    pub size: u64,
+    /// The holders, if a roster decides.
+    pub holders: Option<NodeMask>,
 }

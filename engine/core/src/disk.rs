@@ -3,23 +3,24 @@
 //!
 //! A disk is released only when nothing is in flight on it any more.
 
-use crate::admin::{Answer, unknown_volume};
 use crate::config::{DiskConfig, OnIoError};
 use crate::connection::{AttachTalk, PeerDevice};
-use crate::core::{AdminError, AfterHandler, Core, Todo};
+use crate::core::admin_error::{Answer, unknown_volume};
+use crate::core::tags::{AfterHandler, Todo};
+use crate::core::{AdminError, Core};
 use crate::disk_event::DiskEvent;
-use crate::inference::Crash;
 use crate::inference::own_disk::worth_by_metadata;
+use crate::inference::state::Crash;
 use crate::io::{AdminId, Backing, Output};
-use crate::ldev::{Ldev, Then};
+use crate::ldev::{Ldev, Logging, Then, slots_for};
 use crate::rule::Rule;
 use crate::state::PdStates;
 use crate::tables::refusal::{ConfigError, Refusal};
 use crate::tables::uuid::{is_just_created, same};
-use crate::tracking::{Logging, was_without_bitmap};
-use crate::twopc::Change;
+use crate::tracking::was_without_bitmap;
+use crate::twopc::state::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
-use palisade_metadata::{DeviceFlags, Layout, PeerFlags, Seal, Superblock};
+use palisade_metadata::{DeviceFlags, PeerFlags, Seal, Superblock};
 use palisade_wire::UuidFlags;
 use palisade_wire::enums::{DiskState, ReplState};
 
@@ -149,7 +150,7 @@ impl Core {
             (foreign, ConfigError::NoMetadata),
             (too_small, ConfigError::DiskTooSmall),
             (whole && used > usable, ConfigError::ImplicitShrink),
-            (other_data && !peer_data && !self.roster_in_force(v), ConfigError::DataNotCurrent),
+            (other_data && !peer_data && self.regime(v).compares_generations(), ConfigError::DataNotCurrent),
         ];
         match objections.into_iter().find(|(applies, _)| *applies) {
             None if self.is_foreign_disk(v, &b.superblock) => Err(AdminError::from(
@@ -386,10 +387,4 @@ pub fn is_as_others(sb: &Superblock) -> bool {
         && sb.node_id < 0
         && !is_just_created(sb.current_uuid)
         && (sb.flags.contains(DeviceFlags::WAS_UP_TO_DATE) || day_0())
-}
-
-/// Slots of the activity log: `al-extents`, as far as the journal has room.
-pub(crate) fn slots_for(disk: &DiskConfig, layout: &Layout) -> u16 {
-    let most = u16::try_from(layout.al_extents_max()).unwrap_or(u16::MAX);
-    disk.al_extents.min(most).max(7)
 }

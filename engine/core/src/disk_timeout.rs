@@ -97,7 +97,7 @@ impl Core {
 mod tests {
     use super::*;
     use crate::config::{CoreConfig, ResourceConfig};
-    use crate::core::{Io, IoTag};
+    use crate::core::tags::{Io, IoTag};
     use crate::io::{AdminId, Command, Input};
     use crate::types::NodeId;
 

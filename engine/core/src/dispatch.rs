@@ -3,21 +3,16 @@
 //! A packet for a volume that is not here must never change anything.
 
 use crate::connection::Phase;
-use crate::core::{Core, Io, IoTag, Todo};
+use crate::connection::pending::Tail;
+use crate::core::Core;
+use crate::core::tags::{Io, IoTag, Todo};
 use crate::io::{IoError, IoId, Stream};
 use crate::resync::{self, without_dagtag};
-use crate::twopc;
+use crate::twopc::state::Answer;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use bytes::Bytes;
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{BlockAck, DpFlags, Packet, RosterAnnex};
-
-/// What follows the fixed part of a packet.
-#[derive(Clone, Default)]
-pub(crate) struct Tail {
-    pub digest: Bytes,
-    pub data: Bytes,
-}
 
 impl Core {
     pub(crate) fn packet(
@@ -62,9 +57,9 @@ impl Core {
             Packet::TwopcPrepare(r) | Packet::TwopcPrepRsz(r) => self.twopc_prepare(n, volume, r),
             Packet::TwopcCommit(r) => self.twopc_verdict(n, r, true),
             Packet::TwopcAbort(r) => self.twopc_verdict(n, r, false),
-            Packet::TwopcYes(r) => self.twopc_reply(n, r, twopc::Answer::Yes),
-            Packet::TwopcNo(r) => self.twopc_reply(n, r, twopc::Answer::No),
-            Packet::TwopcRetry(r) => self.twopc_reply(n, r, twopc::Answer::Retry),
+            Packet::TwopcYes(r) => self.twopc_reply(n, r, Answer::Yes),
+            Packet::TwopcNo(r) => self.twopc_reply(n, r, Answer::No),
+            Packet::TwopcRetry(r) => self.twopc_reply(n, r, Answer::Retry),
             Packet::Disconnect => self.give_up(n, "the peer declined the connection"),
             Packet::State(w) if volume.is_none() => self.got_role(n, w),
             Packet::Barrier(b) => self.got_barrier(n, b.barrier),
@@ -195,13 +190,13 @@ impl Core {
             Packet::RsDataReply(d) => {
                 if self.digest_ok(n, digest, &data) {
                     let a = answer(d.block_id, d.sector, data.len() as u32);
-                    self.got_resync_answer(n, v, &a, resync::Answer::Data(data));
+                    self.got_resync_answer(n, v, &a, resync::state::Answer::Data(data));
                 }
             }
-            Packet::RsDeallocatedId(a) => self.got_resync_answer(n, v, &a, resync::Answer::Zeroes),
+            Packet::RsDeallocatedId(a) => self.got_resync_answer(n, v, &a, resync::state::Answer::Zeroes),
             Packet::RsDeallocated(d) => {
                 let a = answer(self.asked_for(n, v, &d), d.sector, d.blksize);
-                self.got_resync_answer(n, v, &a, resync::Answer::Zeroes);
+                self.got_resync_answer(n, v, &a, resync::state::Answer::Zeroes);
             }
             Packet::RsWriteAck(a) => self.got_resync_ack(n, v, &a, true),
             Packet::RsNegAck(a) => self.got_resync_ack(n, v, &a, false),

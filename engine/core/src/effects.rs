@@ -2,14 +2,15 @@
 
 use crate::config::{Fencing, OnNoQuorum};
 use crate::connection::{Follows, Left, VolumeLink};
-use crate::core::{AfterHandler, Core, Todo};
+use crate::core::Core;
+use crate::core::tags::{AfterHandler, Todo};
 use crate::device::Device;
-use crate::inference::Crash;
+use crate::inference::state::Crash;
 use crate::io::{BlockResult, Output};
 use crate::ldev::LastFlush;
 use crate::params::has_data;
 use crate::resync::is_syncing;
-use crate::roster::Fence;
+use crate::roster::peer::Fence;
 use crate::rule::Rule;
 use crate::state::{PdStates, State, is_target};
 use crate::tables::uuid::{PRIMARY_BIT, is_just_created};
@@ -157,7 +158,8 @@ impl Core {
             // Others were shown the source's generation. Under a roster, no comparison follows that would correct it.
             let was_behind = old.peers_of(v).any(|(_, p)| p.repl == ReplState::Behind);
             let was_unfinished = old.is_sync_target(v) && self.st.disk(v) == DiskState::Inconsistent;
-            if (was_behind || was_unfinished && self.roster_in_force(v)) && !self.st.is_sync_target(v) {
+            if (was_behind || was_unfinished && self.regime(v).orders_resyncs()) && !self.st.is_sync_target(v)
+            {
                 self.identifiers_first.insert(v);
             }
         }
@@ -257,7 +259,9 @@ impl Core {
     }
 
     pub(crate) fn need_generation(&mut self, v: VolumeNr) {
-        if let Some(d) = self.devs.get_mut(&v).filter(|d| !d.agreement.is_in_force()) {
+        if self.regime(v).compares_generations()
+            && let Some(d) = self.devs.get_mut(&v)
+        {
             d.new_uuid_needed = true;
             d.asked_for_new_uuid.clear();
         }

@@ -4,37 +4,22 @@
 //! counts only for the loss of the connection it was called for. What an exit code means, and when a freeze ends, is
 //! decided in `tables/fencing.rs` and `state.rs`.
 
+use crate::connection::pending::Call;
 use crate::connection::{Connection, Phase};
-use crate::core::{AfterHandler, Core, Todo};
+use crate::core::Core;
+use crate::core::tags::{AfterHandler, Todo};
 use crate::disk_event::DiskEvent;
-use crate::inference::equal::EqualBits;
 use crate::io::{HandlerCall, LogLevel};
 use crate::ldev::{Ldev, Then};
-use crate::roster::Fence;
+use crate::roster::peer::Fence;
 use crate::rule::Rule;
-use crate::state::{Options, State, something_to_protect};
+use crate::sanitize::something_to_protect;
+use crate::state::{Options, State};
 use crate::tables::fencing::{self, Change, Fencing, HandlerExit, Lift};
-use crate::twopc::Stage;
+use crate::twopc::state::Stage;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_metadata::PeerFlags;
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
-
-/// A call for one peer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Call {
-    /// fence-peer, for the connection of that number.
-    Fence(u64),
-    Unfence,
-}
-
-/// The calls for one peer: one that runs, and what is to follow it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct PeerCalls {
-    running: Option<Call>,
-    next: Option<Call>,
-    /// The peer is whole again. unfence-peer waits for bits between the two to be resynced.
-    unfence_due: bool,
-}
 
 impl Core {
     fn fencing_policy(&self, n: NodeId) -> Fencing {
@@ -282,16 +267,7 @@ impl Core {
     /// Calls unfence-peer for those who are whole again. The peer's last bits may end with a packet that changes no state.
     pub(crate) fn unfence_whole(&mut self) {
         for n in self.peers() {
-            let equal = |v: &VolumeNr| {
-                if self.roster_in_force(*v) {
-                    return self.roster_allows_unfence(n, *v);
-                }
-                !self.follows(Rule::UnfenceAfterBits)
-                    || !matches!(
-                        self.bits_between_equals(n, *v),
-                        EqualBits::MineToSend | EqualBits::TheirsToSend
-                    )
-            };
+            let equal = |v: &VolumeNr| self.regime(*v).may_unfence(self, n, *v);
             if !self.conns.get(&n).is_some_and(|c| c.calls.unfence_due) || !self.vnrs().iter().all(equal) {
                 continue;
             }

@@ -266,7 +266,7 @@ pub enum Input {
         /// Volume.
         vnr: VolumeNr,
         /// What to do.
-        request: crate::scrub::Request,
+        request: crate::scrub::messages::Request,
     },
     /// Time passed.
     Timer,
@@ -454,7 +454,7 @@ pub enum Output {
         /// Volume.
         vnr: VolumeNr,
         /// What happened.
-        event: crate::scrub::Event,
+        event: crate::scrub::messages::Event,
     },
     /// These states are in force from here on. Others may follow within the same input: whoever tells of
     /// every step looks at [`crate::Core::status_in`].

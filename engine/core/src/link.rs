@@ -1,18 +1,20 @@
 //! A link to a peer: features, authentication, pings, and who gets which packet
 //! (`spec/wire-protocol.md` §4).
 
+use crate::connection::pending::Asking;
 use crate::connection::{Connection, Handshake, Link, Phase, Veto, VolumeHandshake, VolumeLink};
-use crate::core::{Core, Todo};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::disk_event::DiskEvent;
 use crate::io::{AdminId, CodecCtx, LinkError, Output, Stream};
 use crate::rule::Rule;
 use crate::tables::refusal::Refusal;
 use crate::tables::split_brain::RrConflict;
-use crate::twopc::{Change, Operation, Stage};
+use crate::twopc::state::{Change, Operation, Stage};
 use crate::types::{NodeId, Time, VolumeNr};
 use bytes::Bytes;
 use palisade_wire::enums::{ConnState, Role};
-use palisade_wire::{ConnectionFeatures, Features, Packet, StateWord};
+use palisade_wire::{ConnectionFeatures, Packet, StateWord};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,17 +25,6 @@ pub const APV_MAX: u32 = 124;
 /// Peers that are to be asked for a sign of life within this part of `ping-int` are asked together, which wakes the process
 /// once.
 const TOGETHER: u32 = 32;
-/// Features offered: what the engine speaks of those of 9.2.19.
-pub const FEATURES: Features = Features::V9_2_19;
-
-/// An administrator or a handler wants to know which peers are there.
-#[derive(Clone, Debug)]
-pub(crate) struct Asking {
-    pub id: AdminId,
-    /// Which connection to each peer it is, and the number of the ping that tells.
-    pub pings: BTreeMap<NodeId, (u64, u64)>,
-}
-
 impl Core {
     pub(crate) fn send_data(&mut self, n: NodeId, v: Option<VolumeNr>, packet: Packet) {
         self.send_data_vol(n, v.map(|v| v.0), packet);
@@ -271,7 +262,7 @@ impl Core {
             force: false,
             tries: 0,
             attempts: 0,
-            fencing: crate::twopc::Fenced::default(),
+            fencing: crate::twopc::state::Fenced::default(),
             declined_by: None,
             started: self.now,
         });

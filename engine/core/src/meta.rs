@@ -1,13 +1,13 @@
 //! Has the metadata of attached disks written, and does what waits for them. [`Ldev`] knows what has to be written, and
 //! in which order.
 
-use crate::core::{Core, IoTag, Todo};
-use crate::inference::announced::Voters;
+use crate::core::Core;
+use crate::core::tags::{IoTag, Todo};
+use crate::inference::state::Voters;
 use crate::io::Output;
 use crate::ldev::jobs::{Progress, Writes};
 use crate::ldev::relayout::Due;
-use crate::ldev::{Ldev, Then};
-use crate::tracking::Logging;
+use crate::ldev::{Ldev, Logging, Then};
 use crate::types::{NodeId, VolumeNr};
 use palisade_metadata::DeviceFlags;
 

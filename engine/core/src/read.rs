@@ -1,7 +1,8 @@
 //! Reads: from the own disk, or from a peer (`spec/state-machine.md` §13.2, `spec/wire-protocol.md` §9.11).
 
 use crate::config::ReadBalancing;
-use crate::core::{Core, IoTag, Todo};
+use crate::core::Core;
+use crate::core::tags::{IoTag, ReadRequest, Todo};
 use crate::intervals::overlap;
 use crate::io::{BlockId, BlockOp, BlockResult, IoError, IoId, Stream};
 #[cfg(doc)]
@@ -15,22 +16,6 @@ use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{BlockReq, Data, DpFlags, Packet};
 use std::cmp::Reverse;
 use std::ops::Range;
-
-/// A read of the front end.
-#[derive(Clone, Debug)]
-pub(crate) struct ReadRequest {
-    pub block: BlockId,
-    pub vnr: VolumeNr,
-    pub sector: u64,
-    pub len: u32,
-    /// Peers that could not serve it.
-    pub tried: NodeMask,
-    pub local_failed: bool,
-    /// The failure is not reported, because a peer serves the read and the blocks are rewritten.
-    pub heals: bool,
-    /// Waits for data to become accessible.
-    pub parked: bool,
-}
 
 impl Core {
     /// Whether a front end may begin to read a volume on this node, which need not be Primary
@@ -342,7 +327,7 @@ impl Core {
 mod tests {
     use super::*;
     use crate::config::{CoreConfig, ResourceConfig};
-    use crate::core::Io;
+    use crate::core::tags::Io;
     use crate::io::{AdminId, Command, Input};
     use crate::types::Time;
     use std::time::Duration;

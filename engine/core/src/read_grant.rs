@@ -5,8 +5,9 @@
 
 use crate::config::ReadBalancing;
 use crate::core::Core;
+use crate::device::Basis;
 use crate::io::Output;
-use crate::types::{NodeMask, SECTOR, Time, VolumeNr};
+use crate::types::{SECTOR, Time, VolumeNr};
 use palisade_wire::enums::DiskState;
 use std::time::Duration;
 
@@ -20,14 +21,6 @@ pub struct ReadGrant {
     pub size: u64,
     /// Reads may start before this time, and end later.
     pub until: Time,
-}
-
-/// What a grant rests on, apart from the states and the leases.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Basis {
-    size: u64,
-    /// The holders, if a roster decides.
-    holders: Option<NodeMask>,
 }
 
 impl Core {

@@ -5,80 +5,24 @@
 //! is resynced without an exchange of bitmaps. Nothing is written there before the new size is on this node's disk.
 //! Data in use never shrinks, unless the administrator named the size and nobody has the device open.
 
-use crate::core::{AdminError, AfterHandler, Core};
+use crate::core::tags::AfterHandler;
+use crate::core::{AdminError, Core};
 use crate::io::{AdminId, Measured, Output, Resize};
 use crate::ldev::relayout::{Due, layout_for};
+use crate::resync::state::Grown;
 use crate::rule::Rule;
 use crate::tables::refusal::{ConfigError, Refusal};
-use crate::twopc::{Change, Operation, Transaction};
+use crate::twopc::state::{Change, Operation, SizeChange, Transaction};
 use crate::types::{NodeId, NodeMask, SECTOR, VolumeNr};
 use palisade_metadata::{Geometry, LayoutError, PeerFlags};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
-use palisade_wire::{DdsFlags, TwopcBody, TwopcFlags, TwopcReply};
+use palisade_wire::{DdsFlags, TwopcBody, TwopcFlags};
 
 /// What a node without a disk has room for (`spec/wire-protocol.md` §5.4).
 const DISKLESS_SECTORS: u64 = 1 << 41;
 /// The smallest and the largest activity log, blocks of 4 KiB (`spec/metadata.md` §8.6).
 const AL_BLOCKS_MIN: u64 = 8;
 const AL_BLOCKS_MAX: u64 = 1 << 22;
-
-/// What a transaction about a size has come to.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SizeChange {
-    /// Sectors the administrator wants; 0: all there is room for.
-    wanted: u64,
-    flags: DdsFlags,
-    /// Room on every disk that answered.
-    possible: u64,
-    /// Primaries with a disk.
-    primaries: NodeMask,
-    /// This node does not know yet how much room it has.
-    pub measuring: bool,
-    /// The new size.
-    decided: u64,
-    /// The size before: what is behind it is new.
-    before: u64,
-}
-
-impl SizeChange {
-    /// What P_TWOPC_PREP_RSZ says.
-    pub fn body(&self) -> TwopcBody {
-        TwopcBody::Resize { user_size: self.wanted, dds_flags: self.flags }
-    }
-
-    /// What the verdict says.
-    pub fn verdict(&self, commit: bool) -> (u64, u64) {
-        if commit { (self.primaries.0, self.decided) } else { (0, 0) }
-    }
-
-    /// What a participant answers, in place of Primaries and weak nodes.
-    pub fn reply(&self) -> (NodeMask, NodeMask) {
-        (self.primaries, NodeMask(self.possible))
-    }
-
-    /// Somebody answered.
-    pub fn answered(&mut self, r: &TwopcReply) {
-        self.possible = self.possible.min(r.max_possible_size());
-        self.primaries = self.primaries.or(NodeMask(r.primary_nodes));
-    }
-}
-
-impl std::fmt::Display for SizeChange {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "local_max_size = {} KB, user_cap = {} KB", self.possible / 2, self.wanted / 2)
-    }
-}
-
-/// The resync of what was added, which both sides begin without an exchange of bitmaps.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Grown {
-    /// The handler runs; or, as target, it agreed and the source has not begun. The volume had `before` sectors.
-    Waits { source: bool, agreed: bool, serial: u64, before: u64 },
-    /// This node is the source and the target has not said that it began.
-    Begun,
-    /// It has.
-    Runs,
-}
 
 /// The metadata with the activity log that a resize wants.
 fn wanted_geometry(now: Geometry, r: &Resize) -> Geometry {
@@ -378,7 +322,7 @@ impl Core {
         else {
             return;
         };
-        let answered = t.progress.answered == Some(crate::twopc::Answer::Yes);
+        let answered = t.progress.answered == Some(crate::twopc::state::Answer::Yes);
         if let Some(change) = t.size.filter(|c| answered && size > 0 && size <= c.possible) {
             self.take_agreed_size(v, size, &change);
         }
@@ -452,19 +396,7 @@ impl Core {
             return;
         }
         for n in self.current_peers(v).iter() {
-            let source = match (primaries.has(self.me), primaries.has(n)) {
-                _ if self.roster_in_force(v) => match self.source_of_growth(n, v) {
-                    Some(source) => source == self.me,
-                    None => continue,
-                },
-                (true, true) => self.me < n,
-                (true, false) => true,
-                (false, true) => false,
-                (false, false) if primaries.is_empty() && t.told.has(n) => true,
-                (false, false) if primaries.is_empty() && t.parents.has(n) => false,
-                // Both get it from the Primary.
-                (false, false) => continue,
-            };
+            let Some(source) = self.regime(v).sends_growth(self, n, v, t, primaries) else { continue };
             let serial = self.id();
             if let Some(p) = self.pds.get_mut(&(n, v)) {
                 p.link.grown = Some(Grown::Waits { source, agreed: false, serial, before });
@@ -498,7 +430,9 @@ impl Core {
         }
         // While the handler ran the cluster may have gone on from this disk, without the peer that was to be the
         // source.
-        if self.st.pdsk(n, v) < self.st.disk(v) || self.older_generation(n, v) && !self.roster_in_force(v) {
+        if self.st.pdsk(n, v) < self.st.disk(v)
+            || self.older_generation(n, v) && self.regime(v).compares_generations()
+        {
             let why = "the sync source for the area added by the resize now has older data; reconnecting";
             return self.drop_link(n, ConnState::NetworkFailure, why);
         }

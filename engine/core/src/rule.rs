@@ -1,10 +1,9 @@
 //! What this engine does beyond the specification, or where that leaves a choice: one [`Rule`] for each.
 //!
-//! Code that belongs to a rule asks [`Core::follows`]. The simulator can leave a rule out (`palisade-sim --without=RULE`).
+//! Code that belongs to a rule asks `Core::follows`. The simulator can leave a rule out (`palisade-sim --without=RULE`).
 //! `engine/sim/tests/it/rules.rs` has for most of them something that goes wrong then, and lists the others. Peers see legal
 //! packets with any set of rules. What an administrator or a kernel peer notices stands in `docs/kernels.md`.
 
-use crate::core::Core;
 use enumset::{EnumSet, EnumSetType};
 use std::cell::Cell;
 use std::fmt;
@@ -443,7 +442,7 @@ pub enum Rule {
 pub struct Rules {
     pub(crate) followed: RuleSet,
     /// Those that had a say so far.
-    asked: Cell<RuleSet>,
+    pub(crate) asked: Cell<RuleSet>,
 }
 
 impl Rules {
@@ -518,16 +517,4 @@ pub(crate) fn of_kernels() -> RuleSet {
         Rule::OutdatedFlagEndsBeforeConnect,
     ];
     RuleSet::all() - missing.into_iter().collect::<RuleSet>()
-}
-
-impl Core {
-    /// Whether this node acts by that rule.
-    pub(crate) fn follows(&self, rule: Rule) -> bool {
-        self.rules.follows(rule)
-    }
-
-    /// The rules that had a say since the last call. The others made no difference to what this node did.
-    pub fn take_asked(&mut self) -> RuleSet {
-        self.rules.asked.take()
-    }
 }

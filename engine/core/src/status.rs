@@ -1,13 +1,14 @@
 //! A snapshot of everything visible, for the control plane.
 
 pub use crate::roster::{Lag, RosterState, RosterView};
+pub use crate::verify::state::{VerifyEnd, VerifyStatus};
 
 use crate::connection::Connection;
 use crate::core::Core;
 use crate::resync::is_syncing;
 use crate::state::State;
 use crate::tables::uuid::UuidSet;
-use crate::types::{NodeId, Time, VolumeNr};
+use crate::types::{NodeId, VolumeNr};
 use palisade_wire::UuidFlags;
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 use std::ops::Range;
@@ -163,36 +164,6 @@ pub struct PeerDeviceStatus {
     pub peer_uuid: u64,
     /// No Primary beyond the peer can change its data unseen.
     pub stable: bool,
-}
-
-/// The end of an online verify.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct VerifyEnd {
-    /// When.
-    pub at: Time,
-    /// Everything that was to be compared has a result.
-    pub complete: bool,
-    /// Blocks that differed.
-    pub found: u64,
-}
-
-/// An online verify, in sectors.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct VerifyStatus {
-    /// First sector.
-    pub start: u64,
-    /// The sector to stop at.
-    pub stop: u64,
-    /// Next sector.
-    pub position: u64,
-    /// Sectors to go through altogether.
-    pub total: u64,
-    /// Sectors without a result.
-    pub left: u64,
-    /// Skipped because they were written to.
-    pub skipped: u64,
-    /// Milliseconds since the start.
-    pub ms: u64,
 }
 
 impl Core {

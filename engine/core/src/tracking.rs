@@ -5,22 +5,10 @@
 //! everything is resynced then.
 
 use crate::core::{AdminError, Core};
-use crate::disk::slots_for;
-use crate::ldev::{Ldev, Then};
+use crate::ldev::{Ldev, Logging, Then, slots_for};
 use crate::tables::refusal::ConfigError;
 use crate::types::VolumeNr;
 use palisade_metadata::{Bitmap, DeviceFlags, PeerFlags, PeerSlot, Superblock, Version};
-
-/// Whether the activity log names the extents of writes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Logging {
-    Off,
-    /// It names those of new writes. These began before.
-    Begins(Vec<u64>),
-    /// They have ended. What peers lack of them is on disk with this change of the bitmap.
-    Marks(u64),
-    On,
-}
 
 impl Ldev {
     /// Gives up the bitmap. Nobody knows then what a peer lacks that comes later: it gets everything.

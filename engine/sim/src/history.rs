@@ -227,7 +227,10 @@ impl History {
     /// From now on only the content of this disk counts, and writes that are still open.
     pub fn start_over(&mut self, disk: &[u64], now: u64) {
         for (sector, stamp) in (0..).zip(disk) {
-            if *stamp != 0 && stamp & !0xff != LEFTOVER || self.0.contains_key(&sector) {
+            if stamp & !0xff == LEFTOVER {
+                // Nothing was written there, and it may lie beyond the end of the volume.
+                self.0.remove(&sector);
+            } else if *stamp != 0 || self.0.contains_key(&sector) {
                 let list = self.0.entry(sector).or_default();
                 let issued = list.iter().rfind(|v| v.stamp == *stamp).map_or(now, |v| v.issued);
                 list.retain(|v| v.fate == Fate::Open);

@@ -44,3 +44,19 @@ impl From<ConfigError> for AdminError {
         Self { code: e.code(), text: e.to_string(), info: Vec::new() }
     }
 }
+
+pub(crate) type Answer = Result<(), AdminError>;
+
+pub(crate) fn unknown_peer() -> AdminError {
+    ConfigError::InvalidPeerNodeId.into()
+}
+
+pub(crate) fn unknown_volume() -> AdminError {
+    ConfigError::MinorUnknown.into()
+}
+
+/// The refusal to give up the last copy.
+pub(crate) fn only_holder() -> AdminError {
+    let info = vec!["This is the only replica that has every write.".to_owned()];
+    AdminError { info, ..Refusal::NoUpToDateData.into() }
+}

@@ -4,10 +4,11 @@
 //! time, the request of the node with `RESOLVE_CONFLICTS` wins. An answer must never be taken for that to another
 //! request.
 
+use super::dialogue::Request;
 use crate::core::Core;
 use crate::io::Stream;
 use crate::tables::refusal::Refusal;
-use crate::twopc::{Answer, Reply, Wanted};
+use crate::twopc::state::{Answer, Reply, Wanted};
 use crate::types::{NodeId, Time};
 use palisade_wire::enums::{ConnState, DiskState, ReplState, Role};
 use palisade_wire::{Packet, StateReply, StateReq, TwopcBody, TwopcFlags, TwopcReply, TwopcRequest};
@@ -15,13 +16,6 @@ use std::time::Duration;
 
 /// How often the core is asked again about a request of the peer while somebody reads the device.
 const READER_RETRY: Duration = Duration::from_millis(100);
-
-/// A request of the peer, and the transaction that the core decides in its place.
-#[derive(Clone, Debug)]
-pub(super) struct Request {
-    volume: Option<u16>,
-    transaction: TwopcRequest,
-}
 
 /// How a peer of 8.4 is asked for a change that this node wants.
 enum Asks {

@@ -5,7 +5,7 @@
 
 use crate::connection::Connection;
 use crate::core::Core;
-use crate::inference::Crash;
+use crate::inference::state::Crash;
 use crate::rule::Rule;
 use crate::tables::compare::Repair;
 use crate::tables::uuid::{NOT_MEANINGFUL, UuidSet, is_generation, is_just_created, same};

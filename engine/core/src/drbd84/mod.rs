@@ -8,23 +8,21 @@
 //! 8.4 uses only what 8.4 can see. What 8.4 cannot do is refused, and the message names it.
 
 mod changes;
+pub(crate) mod dialogue;
 mod generations;
 mod resync;
 mod translate;
 
+use crate::connection::pending::Tail;
 use crate::connection::{Connection, Phase};
 use crate::core::{AdminError, Core};
-use crate::dispatch::Tail;
 use crate::io::Stream;
 use crate::ldev::Then;
 use crate::tables::refusal::{ConfigError, Refusal};
-use crate::twopc::Change;
-use crate::types::{NodeId, NodeMask, Time, VolumeNr};
-use bytes::Bytes;
-use changes::Request;
+use crate::twopc::state::Change;
+use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::enums::ConnState;
 use palisade_wire::{APV_V9, ConnectionFeatures, Features, Packet, StateWord, Uuids110};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Protocol version of DRBD 8.4.2 and all later 8.4 releases.
@@ -35,37 +33,6 @@ pub(crate) const APV_KERNEL: u32 = 86;
 const FEATURES_MIN: Features = Features::TRIM.union(Features::THIN_RESYNC).union(Features::WSAME);
 /// Handshake packets that are held at most. A volume has two: P_UUIDS and P_STATE.
 const HELD_MAX: usize = 1024;
-
-/// State of the dialogue with a peer of 8.4. It lasts as long as the link.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Dialogue {
-    /// The own P_AUTH_RESPONSE, held back until the peer has authenticated itself.
-    pub(crate) response: Option<Bytes>,
-    /// P_UUIDS and P_STATE of the peer that came before this node sent its own.
-    held: VecDeque<(Option<u16>, Packet)>,
-    /// Packets that a peer of DRBD 9 would have sent. The core takes them next.
-    answers: VecDeque<(Option<u16>, Packet)>,
-    /// P_STATEs held back until the new generation of their volume is announced.
-    states: VecDeque<(u16, StateWord)>,
-    /// Transactions whose request the peer has not answered, oldest first. `None`: the transaction is over.
-    asked: VecDeque<Option<u32>>,
-    /// The transaction that the peer agreed to last, until its verdict.
-    agreed: Option<u32>,
-    /// The peer's request that is being decided.
-    request: Option<Request>,
-    /// When the core is asked again about that request: somebody reads the device, perhaps only for a moment.
-    again: Option<Time>,
-    /// Writes whose P_CONFIRM_STABLE was left out, because 8.4 does not know it. The next P_BARRIER_ACK counts them.
-    confirmed: u32,
-    /// Volumes that are Primary at the peer: 8.4 has a role for each volume.
-    primary: BTreeSet<VolumeNr>,
-    /// Volumes whose full resync has not begun yet. It begins without an exchange of bitmaps.
-    whole: BTreeSet<VolumeNr>,
-    /// Sync UUIDs that came before this node was ready for them.
-    sync_uuids: BTreeMap<VolumeNr, u64>,
-    /// Volumes that crashed as Primary here and not at the peer. The handshake shows them as Inconsistent.
-    yields: BTreeSet<VolumeNr>,
-}
 
 impl Core {
     /// There is a link to the peer, and it runs 8.4.
@@ -201,11 +168,5 @@ impl Connection {
     /// The peer ran 8.4 when it was met last.
     pub(crate) fn is_drbd84(&self) -> bool {
         (1..APV_V9).contains(&self.apv)
-    }
-}
-
-impl Dialogue {
-    fn has_work(&self) -> bool {
-        !(self.answers.is_empty() && self.held.is_empty() && self.states.is_empty())
     }
 }

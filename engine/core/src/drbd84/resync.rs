@@ -7,7 +7,7 @@
 use crate::core::Core;
 use crate::inference::equal::EqualBits;
 use crate::ldev::Then;
-use crate::twopc::Change;
+use crate::twopc::state::Change;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
 use palisade_wire::{Packet, StateWord, SyncUuid};

@@ -4,8 +4,8 @@
 //! peer's answers are matched to this node's requests by their sector.
 
 use super::HELD_MAX;
+use crate::connection::pending::Tail;
 use crate::core::Core;
-use crate::dispatch::Tail;
 use crate::io::{Output, Stream};
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;

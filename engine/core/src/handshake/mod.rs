@@ -3,17 +3,17 @@
 //! Where no roster is in force, [`crate::inference`] compares the two copies, and may object to the connection.
 
 use crate::config::{OnNoQuorum, OnSuspendedPrimaryOutdated, QuorumOption};
-use crate::connection::{PeerDevice, Veto};
+use crate::connection::{HandshakeResult, PeerDevice, Veto};
 use crate::core::Core;
 use crate::disk_event::DiskEvent;
 use crate::inference::objections::Objection;
 use crate::io::LogLevel;
 use crate::rule::Rule;
 use crate::tables::uuid::{is_just_created, same};
-use crate::twopc::{Change, Operation};
+use crate::twopc::state::{Change, Operation};
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::StateWord;
-use palisade_wire::enums::{DiskState, ReplState, Role};
+use palisade_wire::enums::{DiskState, Role};
 
 /// When two nodes compare their data of a volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,23 +24,8 @@ pub(crate) enum Occasion {
     Again,
 }
 
-/// Result of the handshake of one volume.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HandshakeResult {
-    pub repl: ReplState,
-    pub pdsk: Option<DiskState>,
-    /// The peer has seen newer data than the own disk has.
-    pub own_disk: Option<DiskState>,
-}
-
 /// The handshake of one volume comes to a result, or the connection has to wait or to end.
 pub(crate) type Outcome = Result<HandshakeResult, Veto>;
-
-impl HandshakeResult {
-    pub(crate) fn established() -> Self {
-        Self { repl: ReplState::Established, pdsk: None, own_disk: None }
-    }
-}
 
 impl Core {
     /// Compares and prepares; the caller makes the result the state of the volume.
@@ -65,22 +50,7 @@ impl Core {
             self.demote_if_frozen(v);
             return Err(Veto::Retry);
         }
-        if self.roster_in_force(v) {
-            return self.fork_veto(n, v).map_or(Ok(HandshakeResult::established()), Err);
-        }
-        if self.attached(v).is_none() || own < DiskState::Negotiating {
-            return self.diskless_handshake(n, v, pdsk);
-        }
-        if pdsk <= DiskState::Failed {
-            return self.handshake_with_diskless(n, v, connecting);
-        }
-        if connecting && let Some(objection) = self.objection(n, v, pdsk) {
-            if objection == Objection::PeerCrashed && !self.another_primary_is_away(n, v) {
-                self.force("survivor", |s| s.disk_event(v, DiskEvent::Judged(pdsk)));
-            }
-            return Err(self.objects(n, v, objection));
-        }
-        self.compare_and_go(n, v, pdsk, occasion, None)
+        self.regime(v).handshake(self, n, v, pdsk, occasion)
     }
 
     /// Whether a node with this disk has no data apart from its only peer's.
@@ -119,7 +89,7 @@ impl Core {
     }
 
     /// A third node was Primary when it was lost. It may have left this disk behind, and go on.
-    fn another_primary_is_away(&self, n: NodeId, v: VolumeNr) -> bool {
+    pub(crate) fn another_primary_is_away(&self, n: NodeId, v: VolumeNr) -> bool {
         let left = |((m, mv), p): (&(NodeId, VolumeNr), &PeerDevice)| {
             *mv == v && *m != n && !self.st.connected(*m) && p.left.is_some_and(|l| l.primary)
         };
@@ -169,7 +139,7 @@ impl Core {
         let another_generation = told.zip(shown).is_some_and(|((told, ..), shown)| !same(told, shown));
         let changed =
             self.told_another_disk(n, v) || another_generation && self.st.disk(v) > DiskState::Failed;
-        changed && !self.roster_in_force(v) && self.follows(Rule::BeginAgainIfToldOtherwise)
+        changed && self.regime(v).infers_by(self, Rule::BeginAgainIfToldOtherwise)
     }
 
     /// A connected or connecting node without a disk has seen data of a generation that this disk never heard of: a

@@ -8,44 +8,18 @@
 //! not know of the generation would help an older replica to go on without what was written in it. So with quorum, writes
 //! wait for their answer as well.
 
-use crate::core::{Core, Todo};
+use super::state::{Announced, Voters};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::ldev::Ldev;
 use crate::params::name_generations;
-use crate::state::PdStates;
+use crate::state::{PdStates, is_replica};
 use crate::tables::quorum::QuorumOption;
 use crate::tables::uuid::{UuidSet, same};
 use crate::types::{NodeId, VolumeNr};
 use palisade_metadata::Superblock;
-use palisade_wire::enums::{DiskState, ReplState};
+use palisade_wire::enums::ReplState;
 use std::collections::BTreeMap;
-
-/// A generation that was announced and is not on disk.
-#[derive(Clone, Debug)]
-pub(crate) struct Announced {
-    /// The identifiers on disk, and the last change of the superblock before they changed.
-    before: UuidSet,
-    change: u64,
-    /// Replicas that may not have heard of it, with the number of the ping that tells.
-    asked: BTreeMap<NodeId, u64>,
-    /// What replicas may have heard instead.
-    told: Vec<UuidSet>,
-}
-
-/// Whether the peers without a copy know the generation that this Primary writes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Voters {
-    #[default]
-    Know,
-    /// They were told, and are to be asked.
-    Told,
-    /// They answer a transaction, which they got after the generation.
-    Asked,
-}
-
-/// The peer has a copy of the data.
-pub(crate) fn is_replica(disk: DiskState) -> bool {
-    disk > DiskState::Failed && disk != DiskState::DUnknown
-}
 
 impl Ldev {
     /// The superblock that may be on disk now, and the last change that it has for certain.

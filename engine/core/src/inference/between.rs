@@ -2,8 +2,8 @@
 //!
 //! Bits are never dropped: they may be the only trace of a write.
 
-use super::Crash;
 use super::equal::{self, Copy, EqualBits, Writer};
+use super::state::Crash;
 use crate::connection::Follows;
 use crate::core::Core;
 use crate::rule::Rule;
@@ -21,7 +21,7 @@ impl Core {
     /// bits say otherwise. Those are never dropped: they are compared or resynced, by whom [`Self::bits_between_equals`] says.
     pub(crate) fn settle_bits(&mut self, n: NodeId, v: VolumeNr) {
         self.kick_writes(v);
-        if self.roster_in_force(v) {
+        if self.regime(v).orders_resyncs() {
             return;
         }
         let behind = self.st.peer_role(n) == Role::Primary && !self.is_engine(n) && self.their_bits(n, v) > 0;
@@ -35,7 +35,8 @@ impl Core {
             EqualBits::MineToSend if self.recheck(n, v) => {}
             // Both know of the bits by the identifiers' packets; the source asks.
             EqualBits::MineToSend => {
-                let change = crate::twopc::Change::Resync { peer: n, vnr: v, to: ReplState::WFBitMapS };
+                let change =
+                    crate::twopc::state::Change::Resync { peer: n, vnr: v, to: ReplState::WFBitMapS };
                 self.queue_operation(change, None, false);
             }
         }
@@ -55,7 +56,7 @@ impl Core {
 
     /// Resyncs a peer of the own generation that lacks blocks: it was cut off, or attached while this node wrote.
     pub(crate) fn level_peer(&mut self, n: NodeId, v: VolumeNr) {
-        if self.roster_in_force(v) {
+        if self.regime(v).orders_resyncs() {
             return;
         }
         self.says_nothing_lacks(n, v);

@@ -1,10 +1,11 @@
 //! Two disks are compared: gathers the facts for `tables::split_brain::negotiate`, and does what it says to bitmaps and
 //! identifiers (`spec/state-machine.md` §9.5).
 
-use crate::connection::{Connection, Preparation, Veto};
-use crate::core::{AfterHandler, Core};
-use crate::handshake::{HandshakeResult, Occasion, Outcome};
-use crate::inference::told::PeerUuids;
+use super::told::PeerUuids;
+use crate::connection::{Connection, HandshakeResult, Preparation, Veto};
+use crate::core::Core;
+use crate::core::tags::AfterHandler;
+use crate::handshake::{Occasion, Outcome};
 use crate::rule::Rule;
 use crate::state::Options;
 use crate::tables::compare::{Compare, Side, by_bitmaps};

@@ -1,9 +1,10 @@
 //! A connection of which one side, or both, have no disk (`spec/state-machine.md` §9.8).
 
-use crate::connection::Veto;
-use crate::core::{Core, Todo};
+use crate::connection::{HandshakeResult, Veto};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::device::Device;
-use crate::handshake::{HandshakeResult, Outcome};
+use crate::handshake::Outcome;
 use crate::io::LogLevel;
 use crate::rule::Rule;
 use crate::tables::quorum::QuorumOption;
@@ -43,7 +44,7 @@ impl Core {
     /// A connection was committed. A resync may have been agreed since its handshake, and would overwrite the peer's writes.
     pub(crate) fn refuse_if_resync_began(&mut self, n: NodeId, v: VolumeNr) {
         let serves = self.st.peer_role(n) == Role::Primary && self.st.pdsk(n, v) == DiskState::Diskless;
-        if serves && self.awaits_resync(v) && !self.roster_in_force(v) {
+        if serves && self.awaits_resync(v) && !self.regime(v).orders_resyncs() {
             self.connect_anew(n, "a resync began during the handshake");
         }
     }

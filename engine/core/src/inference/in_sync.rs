@@ -2,9 +2,10 @@
 //!
 //! Neither side may clear a bit for an area with writes whose fate is open.
 
-use crate::core::{Core, Todo};
-use crate::inference::Crash;
-use crate::inference::told::PeerUuids;
+use super::state::Crash;
+use super::told::PeerUuids;
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::intervals::overlap;
 use crate::ldev::Ldev;
 use crate::rule::Rule;
@@ -20,7 +21,7 @@ const STEP: u64 = 1 << AL_EXTENT_SHIFT;
 impl Core {
     /// A resync with a peer has finished part of the device: tells the peers that are equal there.
     pub(crate) fn area_finished(&mut self, n: NodeId, v: VolumeNr, range: std::ops::Range<u64>) {
-        if self.conns.len() < 2 || self.roster_in_force(v) {
+        if self.conns.len() < 2 || !self.regime(v).clears_marks_by_hearsay() {
             return;
         }
         let size = self.devs.get(&v).map_or(0, |d| d.size);
@@ -80,7 +81,7 @@ impl Core {
         let size = self.devs.get(&v).map_or(0, |d| d.size);
         let end = p.sector.saturating_add(u64::from(p.size) / SECTOR).min(size);
         if p.sector >= end
-            || self.roster_in_force(v)
+            || !self.regime(v).clears_marks_by_hearsay()
             || !NodeMask(p.mask).has(self.me)
             || self.writes_open(v, &(p.sector..end))
         {

@@ -41,30 +41,20 @@ pub(crate) mod own_disk;
 mod peer_disk;
 pub(crate) mod recheck;
 pub(crate) mod reconcile;
+pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 pub(crate) mod told;
 
 use crate::core::Core;
 use crate::device::Device;
-use crate::inference::told::PeerUuids;
 use crate::rule::Rule;
 use crate::tables::uuid::{is_generation, same};
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::UuidFlags;
 use palisade_wire::enums::{DiskState, WireProtocol};
-
-/// What a crash left of this copy.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Crash {
-    /// All that it had completed or confirmed.
-    #[default]
-    None,
-    /// It crashed as Primary: it may lack completed writes, and have some that nobody else has.
-    Primary,
-    /// It crashed while a peer was Primary: the extents of its journal may differ from every other copy.
-    Replica,
-}
+use state::Crash;
+use told::PeerUuids;
 
 impl Core {
     /// What the peer has told of its disk.

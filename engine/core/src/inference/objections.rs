@@ -211,7 +211,7 @@ impl Core {
     /// The peer crashed as Primary and may lack completed writes. This disk is a survivor's and has them, or is about to
     /// get them: it is Outdated or Inconsistent only until its resync from another survivor ends.
     pub(crate) fn has_a_better_source(&self, n: NodeId, v: VolumeNr) -> bool {
-        if self.roster_in_force(v) || !self.follows(Rule::BetterSourceFirst) {
+        if !self.regime(v).infers_by(self, Rule::BetterSourceFirst) {
             return false;
         }
         if self.equal_generation(n, v) {

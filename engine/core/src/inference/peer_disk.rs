@@ -39,11 +39,7 @@ impl Core {
             return self.saw_newer_than_84(n, v);
         }
         let diskless = self.devs.get(&v).is_some_and(|d| d.ldev.is_none());
-        if !diskless
-            || self.is_primary()
-            || self.roster_in_force(v)
-            || !self.follows(Rule::DisklessKnowsWhoIsBehind)
-        {
+        if !diskless || self.is_primary() || !self.regime(v).infers_by(self, Rule::DisklessKnowsWhoIsBehind) {
             return false;
         }
         // A peer with quorum is about to follow the generation that another one has just begun. Without the option, so is
@@ -92,8 +88,7 @@ impl Core {
         if outdated
             && lacks_nothing
             && source
-            && !self.roster_in_force(v)
-            && self.follows(Rule::JoinsWithNothingLacking)
+            && self.regime(v).infers_by(self, Rule::JoinsWithNothingLacking)
         {
             self.force("joins", |s| s.peer_disk_event(n, v, DiskEvent::IsCurrent));
         }

@@ -5,13 +5,14 @@
 //! source reads each marked range from both disks, and clears the marks of those that are equal. The first difference starts
 //! the resync after all, and so does a Primary.
 
-use super::Crash;
+use super::state::{Compared, Crash, Recheck};
 use super::told::PeerUuids;
 use crate::connection::PeerDevice;
-use crate::core::{Core, IoTag};
+use crate::core::Core;
+use crate::core::tags::IoTag;
 use crate::io::IoError;
 use crate::rule::Rule;
-use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, Time, VolumeNr, sectors};
+use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, VolumeNr, sectors};
 use bytes::Bytes;
 use palisade_wire::enums::{DiskState, ReplState};
 use palisade_wire::{BlockReq, Packet, UuidFlags};
@@ -19,28 +20,6 @@ use std::time::Duration;
 
 /// How often the peer is told how many blocks are left. It asks for a resync if that number stays the same.
 const PROGRESS: Duration = Duration::from_secs(1);
-
-/// The comparison with one peer.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Recheck {
-    range: Option<Compared>,
-    /// A range differed, could not be read, or took too long. Only a resync ends this.
-    pub gave_up: bool,
-    /// The bit behind the last range.
-    cursor: u64,
-    progress_told: Time,
-}
-
-/// The range that is being compared. The peer's copy is read first.
-#[derive(Clone, Debug)]
-struct Compared {
-    request: BlockReq,
-    theirs: Bytes,
-    /// The sectors that had been written to the own disk when it began.
-    written: u64,
-    /// A state has changed since.
-    interrupted: bool,
-}
 
 impl Core {
     /// Whether a resync can wait for the comparison. Neither copy may lack a completed write, because either can be promoted
@@ -66,8 +45,7 @@ impl Core {
             && self.is_synchronous(n)
             && c.net.allow_remote_read
             && !p.link.recheck.gave_up
-            && !self.roster_in_force(v)
-            && self.follows(Rule::RecheckBeforeResync)
+            && self.regime(v).infers_by(self, Rule::RecheckBeforeResync)
     }
 
     /// Compares the next marked range, unless one is being compared. Returns false if the blocks have to be resynced instead.

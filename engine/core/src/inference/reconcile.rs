@@ -2,27 +2,17 @@
 //!
 //! A position must never be told before what it stands for is on stable storage: equal positions end in cleared bits.
 
+use super::state::LostPosition;
 use crate::connection::Connection;
-use crate::core::{Core, IoTag, Todo};
+use crate::core::Core;
+use crate::core::tags::{IoTag, Todo};
 use crate::rule::Rule;
 use crate::state::State;
 use crate::tables::uuid::same;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
 use palisade_wire::{CurrentUuid, Features, Packet, PeerDagtag, UuidFlags};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
-
-/// How far this node got in the stream of a Primary that it lost.
-#[derive(Clone, Debug)]
-pub(crate) struct LostPosition {
-    pub node: NodeId,
-    pub dagtag: u64,
-    /// Current UUIDs then.
-    pub generations: BTreeMap<VolumeNr, u64>,
-    /// Bits that were set because nobody knows whether the peer has the Primary's last writes, too.
-    pub suspected: BTreeMap<(NodeId, VolumeNr), Vec<Range<u64>>>,
-}
+use std::collections::BTreeSet;
 
 impl Core {
     /// When everything received from the lost Primary is written, flushes; then the survivors compare.

@@ -2,8 +2,8 @@
 //!
 //! Each objection is a rule's. Without that rule the two copies are compared, and the wrong one may win.
 
-use super::Crash;
 use super::objections::Objection;
+use super::state::Crash;
 use super::told::PeerUuids;
 use crate::Core;
 use crate::config::{CoreConfig, ResourceConfig};

@@ -8,10 +8,9 @@ pub(crate) mod relayout;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::inference::announced::Announced;
+use crate::config::DiskConfig;
+use crate::inference::state::Announced;
 use crate::io::{AdminId, Backing};
-use crate::resync::exchange::add_bits;
-use crate::tracking::Logging;
 use crate::types::{NodeId, NodeMask};
 use activity_log::ActivityLog;
 use jobs::Jobs;
@@ -360,4 +359,27 @@ impl Ldev {
         let e = |s: u64| u32::try_from(s >> crate::types::AL_EXTENT_SHIFT).unwrap_or(u32::MAX - 1);
         e(sector)..=e(last)
     }
+}
+
+/// Whether the activity log names the extents of writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Logging {
+    Off,
+    /// It names those of new writes. These began before.
+    Begins(Vec<u64>),
+    /// They have ended. What peers lack of them is on disk with this change of the bitmap.
+    Marks(u64),
+    On,
+}
+
+/// Marks in one slot what is marked in another.
+pub(crate) fn add_bits(bitmap: &mut Bitmap, from: usize, to: usize) {
+    let words = bitmap.words(from).to_vec();
+    bitmap.or_words(to, 0, &words);
+}
+
+/// Slots of the activity log: `al-extents`, as far as the journal has room.
+pub(crate) fn slots_for(disk: &DiskConfig, layout: &Layout) -> u16 {
+    let most = u16::try_from(layout.al_extents_max()).unwrap_or(u16::MAX);
+    disk.al_extents.min(most).max(7)
 }

@@ -3,9 +3,8 @@
 use super::activity_log::Grant;
 use super::jobs::{Progress, Writes};
 use super::relayout::Due;
-use super::{Ldev, Then};
+use super::{Ldev, Logging, Then};
 use crate::io::Backing;
-use crate::tracking::Logging;
 use crate::types::{AL_EXTENT_SHIFT, NodeId, NodeMask};
 use bytes::Bytes;
 use palisade_metadata::al::{initialized_block, replay};

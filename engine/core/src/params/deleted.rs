@@ -3,24 +3,12 @@
 //! The peer goes on taking the volume for connected, with a diskless replica here. So the last that it told is kept.
 //! Added again, the volume is in the state that the peer knows, and its disk must negotiate like any other.
 
-use crate::connection::PeerDevice;
+use crate::connection::{Deleted, PeerDevice};
 use crate::core::Core;
 use crate::handshake::Occasion;
-use crate::state::PdStates;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::Packet;
 use palisade_wire::enums::ReplState;
-
-/// The peer's side of a deleted volume. It lasts as long as the link.
-#[derive(Clone, Debug)]
-pub(crate) struct Deleted {
-    device: PeerDevice,
-    states: PdStates,
-    /// What the peer told since, the last packet of each kind.
-    sizes: Option<Packet>,
-    identifiers: Option<Packet>,
-    state: Option<Packet>,
-}
 
 impl Core {
     /// Takes a volume out of the peers' states.
@@ -57,7 +45,7 @@ impl Core {
         self.st.pds.insert((n, v), d.states);
         self.determine_size(v);
         for packet in [d.sizes, d.identifiers, d.state].into_iter().flatten() {
-            self.take_packet(n, Some(v.0), packet, crate::dispatch::Tail::default());
+            self.take_packet(n, Some(v.0), packet, crate::connection::pending::Tail::default());
         }
         // Without a disk here, this notes the generation of the peer's data.
         let _ = self.sync_handshake(n, v, self.st.pdsk(n, v), Occasion::Again);

@@ -5,16 +5,16 @@
 //! shows the present one to a peer.
 
 use crate::connection::Connection;
-use crate::core::{Core, Todo};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::device::{Device, Unproven};
-use crate::inference::Crash;
-use crate::inference::announced::is_replica;
+use crate::inference::state::Crash;
 use crate::inference::told::PeerUuids;
 use crate::ldev::Then;
 use crate::rule::Rule;
-use crate::state::PdStates;
+use crate::state::{PdStates, is_replica};
 use crate::tables::uuid::{self, UuidSet, is_generation, same};
-use crate::twopc::Change;
+use crate::twopc::state::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use crate::write::writes::Request;
 use palisade_metadata::{PeerFlags, PeerSlot, Superblock};

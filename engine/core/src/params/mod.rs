@@ -10,7 +10,6 @@ mod sizes;
 mod states;
 mod uuids;
 
-pub(crate) use deleted::Deleted;
 pub(crate) use generations::name_generations;
 pub use limits::DeviceLimits;
 pub(crate) use sizes::has_data;
@@ -18,7 +17,7 @@ pub(crate) use sizes::has_data;
 use crate::connection::{PeerDevice, Veto};
 use crate::core::Core;
 use crate::device::Device;
-use crate::inference::Crash;
+use crate::inference::state::Crash;
 use crate::rule::Rule;
 use crate::tables::uuid::is_generation;
 use crate::types::{NodeId, NodeMask, VolumeNr};
@@ -76,7 +75,7 @@ impl Core {
         };
         let recorded = |v| self.uuid_set(v).is_some_and(|set| is_generation(set.slot(n.get())));
         !self.speaks_84(n)
-            && self.unidentified(n).any(|v| left(v) && recorded(v) && !self.roster_in_force(v))
+            && self.unidentified(n).any(|v| left(v) && recorded(v) && self.regime(v).compares_generations())
             && self.follows(Rule::CaughtUpElsewhere)
     }
 

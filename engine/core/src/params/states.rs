@@ -3,10 +3,11 @@
 //!
 //! In a handshake a state must never count before the peer's sizes are known and the generations are compared.
 
-use crate::connection::{AttachTalk, OwnBitmap, PeerDevice, Veto};
-use crate::core::{Core, Todo};
+use crate::connection::{AttachTalk, HandshakeResult, OwnBitmap, PeerDevice, Veto};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::disk_event::DiskEvent;
-use crate::handshake::{HandshakeResult, Occasion};
+use crate::handshake::Occasion;
 use crate::inference::told::PeerUuids;
 use crate::rule::Rule;
 use crate::state::{State, is_target};
@@ -248,7 +249,9 @@ impl Core {
     fn compare_connected(&mut self, n: NodeId, v: VolumeNr) {
         let pdsk = self.st.pdsk(n, v);
         let attaches = [self.st.disk(v), self.st.pdsk(n, v)].contains(&DiskState::Negotiating);
-        if self.told(n, v).is_none() || pdsk < DiskState::Negotiating || self.roster_in_force(v) && !attaches
+        if self.told(n, v).is_none()
+            || pdsk < DiskState::Negotiating
+            || !self.regime(v).compares_generations() && !attaches
         {
             return;
         }

@@ -4,14 +4,15 @@
 //! A disk that is on its way out must not speak for the volume, nor follow a generation.
 
 use crate::connection::PeerDevice;
-use crate::core::{Core, Todo};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::device::Device;
 use crate::disk_event::DiskEvent;
-use crate::inference::Crash;
 use crate::inference::diskless::SEEN_NEWER;
+use crate::inference::state::Crash;
 use crate::inference::told::PeerUuids;
 use crate::io::Event;
-use crate::resync::exchange::add_bits;
+use crate::ldev::add_bits;
 use crate::rule::Rule;
 use crate::state::State;
 use crate::tables::finished::{self, Announce, FinishedAction};
@@ -194,7 +195,7 @@ impl Core {
             p.told.names_generations(PeerUuids { set, dirty_bits, flags, node_mask });
             p.link.handshake.identifiers_received = true;
         }
-        if self.roster_in_force(v) {
+        if !self.regime(v).compares_generations() {
             return self.send_held_params(n);
         }
         self.stable_peer = got_stable.then_some((n, v));
@@ -279,7 +280,10 @@ impl Core {
         }
         self.send_held_params(n);
         self.superblock_changed(v);
-        if self.st.repl(n, v) >= ReplState::Established && u.uuid != 0 && !self.roster_in_force(v) {
+        if self.st.repl(n, v) >= ReplState::Established
+            && u.uuid != 0
+            && self.regime(v).compares_generations()
+        {
             let primary = self.st.peer_role(n) == Role::Primary;
             self.follow_generation(n, v, u.uuid, primary, u.weak_nodes);
             // A kernel takes any other generation that a peer without a disk has seen for a newer one.
@@ -298,7 +302,7 @@ impl Core {
     /// A connected peer knows what this node has seen, and has become UpToDate in spite of it: the cluster goes on from
     /// its data.
     pub(crate) fn note_what_counts(&mut self, old: &State, v: VolumeNr) {
-        if self.roster_in_force(v) || !self.follows(Rule::UpToDatePeerCounts) {
+        if !self.regime(v).infers_by(self, Rule::UpToDatePeerCounts) {
             return;
         }
         let became =
@@ -418,7 +422,7 @@ impl Core {
     /// of one and missed its end, if the two are connecting.
     pub(super) fn detect_finished(&mut self, n: NodeId, v: VolumeNr, handshaking: bool) -> Option<NodeId> {
         // For 8.4 the comparison does this by rules of its own.
-        if self.speaks_84(n) || self.roster_in_force(v) {
+        if self.speaks_84(n) || !self.regime(v).compares_generations() {
             return None;
         }
         let mut set = self.uuid_set(v)?;

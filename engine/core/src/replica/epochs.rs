@@ -1,7 +1,8 @@
 //! Epochs of a writer at the replica (`spec/wire-protocol.md` §9.5): flushed, then acknowledged.
 
 use super::received_epochs::Next;
-use crate::core::{Core, IoTag, Todo};
+use crate::core::Core;
+use crate::core::tags::{IoTag, Todo};
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::Packet;
 use palisade_wire::enums::{ConnState, DiskState};

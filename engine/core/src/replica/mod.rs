@@ -13,7 +13,8 @@ mod received_epochs;
 
 use crate::auth;
 use crate::conflict::Meeting;
-use crate::core::{Core, IoTag, Todo};
+use crate::core::Core;
+use crate::core::tags::{IoTag, Todo};
 use crate::intervals::{Holder, Intervals};
 use crate::io::{IoError, Output};
 use crate::ldev::activity_log::Grant;
@@ -94,7 +95,7 @@ impl Core {
         }
         let id = self.id();
         // Under a roster, a Primary does not write to its own disk while that waits for a resync.
-        let has_owner = self.roster_in_force(v);
+        let has_owner = self.regime(v).has_owner();
         let least = if has_owner { DiskState::UpToDate } else { DiskState::Inconsistent };
         let writer_lacks = self.st.pdsk(n, v) < least;
         let Some(c) = self.conns.get_mut(&n) else { return };

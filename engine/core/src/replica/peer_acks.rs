@@ -5,8 +5,9 @@
 
 use super::received::{OutOfSyncRange, Unacked};
 use crate::connection::Follows;
-use crate::core::{Core, Todo};
-use crate::inference::reconcile::LostPosition;
+use crate::core::Core;
+use crate::core::tags::Todo;
+use crate::inference::state::LostPosition;
 use crate::ldev::Ldev;
 use crate::state::State;
 use crate::types::{NodeId, NodeMask, VolumeNr, sectors};
@@ -70,7 +71,7 @@ impl Core {
     /// Who has the write, who has not (`spec/wire-protocol.md` §9.9).
     pub(crate) fn peer_acked(&mut self, writer: NodeId, mask: NodeMask, u: &Unacked) {
         let range = sectors(u.sector, u.len);
-        let (me, v, hearsay) = (self.me, u.vnr, !self.roster_in_force(u.vnr));
+        let (me, v, hearsay) = (self.me, u.vnr, self.regime(u.vnr).clears_marks_by_hearsay());
         if let Some(l) = self.ldev(v) {
             let others = mask.without(me);
             l.mark_others(range.clone(), others);

@@ -4,10 +4,11 @@
 //! The ranges are held as in any resync. What the source writes meanwhile reaches the target as well, so equal digests
 //! mean equal blocks whenever the target read its own; nobody else may write there.
 
-use super::{SourcePhase, TargetPhase};
+use super::state::{ChecksumStep, SourcePhase, TargetPhase};
 use crate::auth::DigestAlg;
 use crate::connection::Connection;
-use crate::core::{Core, IoTag};
+use crate::core::Core;
+use crate::core::tags::IoTag;
 use crate::io::{IoError, Output, Stream};
 use crate::types::{NodeId, SECTOR, VolumeNr};
 use bytes::Bytes;
@@ -16,17 +17,6 @@ use palisade_wire::{BlockReq, Packet};
 /// Sectors of a request with a digest at most: one block that differs costs the transfer of all.
 pub(super) const REQUEST_MAX: u64 = 128;
 
-/// Where a block with a checksum is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ChecksumStep {
-    /// The target reads its own.
-    TargetRead,
-    /// The target's digest is computed.
-    TargetDigest,
-    /// The source's digest is computed.
-    SourceDigest,
-}
-
 impl Core {
     /// The algorithm for a resync that begins now, if it is to use one.
     pub(super) fn resync_digest(&self, n: NodeId, v: VolumeNr) -> Option<DigestAlg> {
@@ -34,7 +24,7 @@ impl Core {
             return self.conns.get(&n)?.csums_alg();
         }
         let net = &self.conns.get(&n)?.net;
-        let crashed = self.devs.get(&v).is_some_and(|d| d.crash != crate::inference::Crash::None)
+        let crashed = self.devs.get(&v).is_some_and(|d| d.crash != crate::inference::state::Crash::None)
             || self.peer_crashed(n, v)
             || self.lost_primary.as_ref().is_some_and(|l| !self.st.connected(l.node));
         net.csums_alg.filter(|_| crashed || !net.csums_after_crash_only)

@@ -4,10 +4,12 @@
 //! Received bits are merged into the own slot; this file must never drop a bit.
 
 use crate::connection::{BitmapExchange, OwedBits, OwnBitmap, PeerDevice, Preparation};
-use crate::core::{AfterHandler, Core, Todo};
+use crate::core::Core;
+use crate::core::tags::{AfterHandler, Todo};
 use crate::device::Device;
 use crate::disk_event::DiskEvent;
 use crate::io::Stream;
+use crate::ldev::add_bits;
 use crate::rule::Rule;
 use crate::state::is_target;
 use crate::tables::strategy::Strategy;
@@ -126,13 +128,7 @@ impl Core {
                 OwnBitmap::Due
             }
             None => {
-                // Nothing else says that a new disk lacks everything: a crash may have lost the marks of its attach.
-                if self.roster_in_force(v) && self.devs.get(&v).is_some_and(Device::is_blank) {
-                    self.set_all_bits(v, None);
-                }
-                if self.roster_in_force(v) && is_target(self.st.repl(n, v)) {
-                    self.add_verify_marks(n, v);
-                }
+                self.regime(v).prepare_marks(self, n, v);
                 OwnBitmap::Due
             }
         };
@@ -178,7 +174,7 @@ impl Core {
 
     /// The end of a resync from `source` clears the marks towards all peers, so it has to fetch what a verify with any of
     /// them has found.
-    fn add_verify_marks(&mut self, source: NodeId, v: VolumeNr) {
+    pub(crate) fn add_verify_marks(&mut self, source: NodeId, v: VolumeNr) {
         for n in self.peers() {
             if n != source && self.verify_found(n, v) > 0 {
                 self.add_marks(v, n, source);
@@ -358,12 +354,11 @@ impl Core {
         let (Some(p), Some(own)) = (self.pds.get(&(n, v)), self.uuid_set(v)) else { return false };
         // A Primary can begin a generation before its own disk is whole, and write while its bitmap is on the way.
         self.st.disk(v) > DiskState::Inconsistent
-            && !self.roster_in_force(v)
             && !p.link.noted
             && !same(p.link.bitmap.generation, own.current)
             && p.told.of_disk().is_some_and(|theirs| own.knows(theirs.set.current))
             && self.peer_was_spared(n, v) != Some(true)
-            && self.follows(Rule::PassedSourceHasNothing)
+            && self.regime(v).infers_by(self, Rule::PassedSourceHasNothing)
     }
 
     /// The disk state after a resync that overtook this one: the best state of a peer that the disk is equal to.
@@ -375,10 +370,4 @@ impl Core {
         let peers = self.st.peers_of(v).filter(|(n, p)| p.repl == ReplState::Established && equal(*n));
         peers.map(|(_, p)| p.pdsk).max()
     }
-}
-
-/// Marks in one slot what is marked in another.
-pub(crate) fn add_bits(bitmap: &mut Bitmap, from: usize, to: usize) {
-    let words = bitmap.words(from).to_vec();
-    bitmap.or_words(to, 0, &words);
 }

@@ -4,12 +4,13 @@
 //! A disk must never be called UpToDate before what was resynced is on stable storage, nor while a P_OUT_OF_SYNC for an
 //! earlier write may still arrive.
 
-use super::{Ending, TargetState};
-use crate::core::{AfterHandler, Core, IoTag, Todo};
+use super::state::{Ending, TargetState};
+use crate::core::Core;
+use crate::core::tags::{AfterHandler, IoTag, Todo};
 use crate::device::Device;
 use crate::disk_event::DiskEvent;
-use crate::inference::Crash;
 use crate::inference::own_disk::a_primary_works_on_other_data;
+use crate::inference::state::Crash;
 use crate::inference::told::PeerUuids;
 use crate::rule::Rule;
 use crate::tables::uuid::{TargetFinished, same};
@@ -51,13 +52,7 @@ impl Core {
                 && (from == primary || st.pdsk(*from, v) == DiskState::UpToDate)
         });
         if t.ending == Ending::No && !source_waits && !self.is_unfinished(n, v) {
-            if self.roster_in_force(v) {
-                return self.close_resync(n, v);
-            }
-            if let Some(t) = self.target(n, v) {
-                t.ending = Ending::Ping;
-            }
-            self.ping(n);
+            self.regime(v).close_resync(self, n, v);
         }
     }
 
@@ -88,7 +83,7 @@ impl Core {
             }
             if self.has_caught_up_with(n, v) {
                 self.end_catch_up(v);
-            } else if mark.is_some() != self.roster_in_force(v) {
+            } else if mark.is_some() != self.regime(v).orders_resyncs() {
                 // The roster was dissolved during the flush.
                 return self.todo(Todo::CheckResyncEnd(n, v));
             }
@@ -116,11 +111,7 @@ impl Core {
         // the source still sees.
         let stable_before = self.devs.get(&v).is_some_and(|d| d.stable_resync);
         let noted = self.has_only_notes(n, v);
-        let unstable = match self.roster_in_force(v) {
-            // A learner falls behind without a new roster, so it never takes the generation of the holders.
-            true => self.has_caught_up_with(n, v) || self.is_learner(self.me, v),
-            false => t.unstable && !stable_before || self.source_unstable(n, v) || noted,
-        };
+        let unstable = self.regime(v).resync_falls_short(self, n, v, t.unstable && !stable_before || noted);
         let mut source_disk = self.st.pdsk(n, v);
         let mut older = NodeMask::EMPTY;
         if failed {
@@ -186,7 +177,7 @@ impl Core {
             return self.connect_anew(n, why);
         }
         let next_source = self.st.is_sync_target(v);
-        let compares = unstable && !self.roster_in_force(v) && self.follows(Rule::CompareWhenSourceCaughtUp);
+        let compares = unstable && self.regime(v).infers_by(self, Rule::CompareWhenSourceCaughtUp);
         if compares && !noted && !next_source && !self.source_unstable(n, v) {
             self.compare_again(n, v);
         }
@@ -287,7 +278,7 @@ impl Core {
         }
         let modern = |n: &NodeId| self.conns.get(n).is_some_and(|c| c.apv >= 123);
         // Where a roster is in force, its owner says when the end has come.
-        let asked = |n: &NodeId| modern(n) && !self.roster_in_force(v);
+        let asked = |n: &NodeId| modern(n) && !self.regime(v).orders_resyncs();
         let primaries: Vec<NodeId> = self.st.primary_peers().iter().filter(asked).collect();
         let mut wait = BTreeSet::new();
         for m in self.st.connected_mask().iter().filter(modern) {

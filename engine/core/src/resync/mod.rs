@@ -13,140 +13,23 @@ mod checksum;
 pub(crate) mod exchange;
 mod finish;
 mod granularity;
-mod pace;
+pub(crate) mod pace;
 mod position;
 mod source;
 mod start;
+pub(crate) mod state;
 mod target;
 mod thin;
 mod unchanged;
-mod window;
+pub(crate) mod window;
 
-pub(crate) use checksum::ChecksumStep;
-pub(crate) use pace::{Load, Pace};
-pub(crate) use thin::Answer;
-
-use crate::auth::DigestAlg;
-use crate::core::{Core, Todo};
-use crate::types::{NodeId, VolumeNr, sectors};
-use bytes::Bytes;
+use crate::core::Core;
+use crate::core::tags::Todo;
+use crate::types::{NodeId, VolumeNr};
 use palisade_metadata::Bitmap;
 use palisade_wire::enums::ReplState;
 use palisade_wire::{BlockReq, DagtagReq, Features};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
-use std::time::Duration;
-
-/// Time between two turns of the rate controller.
-pub(crate) const TURN: Duration = Duration::from_millis(100);
-
-/// How far a request of the target got.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum TargetPhase {
-    /// The range is held; the source was not asked yet.
-    Reading,
-    Asked,
-    /// Answered; waits for I/O in progress in its range.
-    Received(Answer),
-    /// The own block is read: it may be equal.
-    Comparing(Answer),
-    Writing,
-}
-
-/// A request of the target.
-#[derive(Clone, Debug)]
-pub(crate) struct TargetRequest {
-    pub sector: u64,
-    pub len: u32,
-    pub phase: TargetPhase,
-}
-
-impl TargetRequest {
-    fn range(&self) -> Range<u64> {
-        sectors(self.sector, self.len)
-    }
-}
-
-/// How far the end of a resync got.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ending {
-    No,
-    /// A ping is out: a dead source must be noticed first.
-    Ping,
-    /// The own disk is being flushed.
-    Flush,
-}
-
-/// A resync as target.
-#[derive(Clone, Debug)]
-pub(crate) struct TargetState {
-    pub start_uuid: u64,
-    /// Tells this resync's flush from an earlier one's.
-    pub start_serial: u64,
-    pub unstable: bool,
-    /// For a while the source had a Primary that this node did not see.
-    pub unseen_primary: bool,
-    /// A resize added what is behind this sector, and nothing else is missing here. 0 in any other resync.
-    pub whole_up_to: u64,
-    /// The disk was a whole copy before, of older data: the sectors that had been written to it then.
-    pub was_whole: Option<u64>,
-    pub cursor: u64,
-    pub pending: BTreeMap<u64, TargetRequest>,
-    /// Requests that wait until the bitmap on disk says that their blocks are missing: its generation, the request.
-    pub unrecorded: Vec<(u64, u64)>,
-    pub pace: Pace,
-    /// Blocks are asked for by their digest.
-    pub csums: Option<DigestAlg>,
-    /// Both disks are of one generation: answers are compared with the own blocks.
-    pub compares: bool,
-    pub failed: bool,
-    pub ending: Ending,
-    /// Where a roster is in force, how far the end is.
-    pub closing: crate::roster::Closing,
-    /// P_FLUSH_REQUESTS_ACKs that are awaited: (from, primary).
-    pub flush_wait: BTreeSet<(NodeId, NodeId)>,
-    pub flush_sequence: u64,
-}
-
-/// How far a request at the source got.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SourcePhase {
-    /// Waits for the start of the resync, the Primary's stream, or writes in its range.
-    Waiting,
-    Reading,
-    /// Answered; the range is held until the acknowledgement.
-    Answered,
-}
-
-/// A request at the source.
-#[derive(Clone, Debug)]
-pub(crate) struct SourceRequest {
-    /// As it came. The target may use its id again once it has sent the acknowledgement. The next request can arrive
-    /// before that acknowledgement, because they travel on different streams.
-    pub asked: DagtagReq,
-    pub phase: SourcePhase,
-    /// Of the target's block; empty if it wants the data in any case.
-    pub digest: Bytes,
-    /// The own block while it is compared.
-    pub data: Bytes,
-    /// The target wants to be told if the block is all zero.
-    pub thin: bool,
-}
-
-/// A request that was answered, and not yet acknowledged, whose range is no longer locked: the source has gone Ahead, or the
-/// target is a learner.
-#[derive(Clone, Debug)]
-pub(crate) struct LateAck {
-    pub asked: DagtagReq,
-    /// The range was written after the answer was read, so the acknowledgement must not clear its bits.
-    pub overwritten: bool,
-}
-
-impl SourceRequest {
-    fn range(&self) -> Range<u64> {
-        sectors(self.asked.sector, self.asked.blksize)
-    }
-}
+use state::{SourceRequest, TargetRequest, TargetState};
 
 impl Core {
     /// The bitmap of a volume, and the slot for a node in it.

@@ -2,8 +2,7 @@
 //!
 //! With a configured rate, the controller and the throttle of `tables::rate` decide. Without one, [`Window`] does.
 
-use super::TURN;
-use super::window::Window;
+use super::window::{Load, TURN, Window};
 use crate::config::RateConfig;
 use crate::tables::rate::{RateController, SpeedMarks, Turn, application_is_active};
 use crate::types::{BIO_SIZE_MAX, SECTOR, Time};
@@ -12,21 +11,6 @@ use crate::types::{BIO_SIZE_MAX, SECTOR, Time};
 const BLOCK_BYTES: u64 = 4096;
 /// Turns further apart than this had a pause between them.
 const PAUSE_MS: u64 = 1000;
-
-/// What the pace depends on besides its own past.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Load {
-    /// Some extent is hot because of a write that not everybody has acknowledged.
-    pub journal_in_use: bool,
-    /// The application of this node waits for a write.
-    pub writing: bool,
-    /// Sectors the disk moved for the application so far.
-    pub moved: u64,
-    /// Bits that are left to do.
-    pub left: u64,
-    /// `max-buffers` of the connection.
-    pub max_buffers: u32,
-}
 
 /// The pace of one resync or verify.
 #[derive(Clone, Debug)]

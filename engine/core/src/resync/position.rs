@@ -1,7 +1,7 @@
 //! Positions in the Primary's stream of writes: the one that a request of a resync or verify names, and the wait for it.
 
 use crate::core::Core;
-use crate::twopc::Transaction;
+use crate::twopc::state::Transaction;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::Role;
 use palisade_wire::{Packet, PeerDagtag};
@@ -25,11 +25,10 @@ impl Core {
 
     /// Beside a guest, the role does not say whose stream matters: a guest is Primary, but only its host writes.
     fn position_of_host(&self, v: VolumeNr) -> Option<(NodeId, u64)> {
-        let host = self
-            .devs
-            .get(&v)?
-            .last_writer
-            .filter(|_| self.allows_guests() && self.roster_in_force(v) || self.is_learner(self.me, v))?;
+        let host =
+            self.devs.get(&v)?.last_writer.filter(|_| {
+                self.allows_guests() && self.regime(v).has_owner() || self.is_learner(self.me, v)
+            })?;
         let dagtag = match host == self.me {
             true => self.transfer_log.dagtag(),
             false => self.conns.get(&host)?.received.dagtag,
@@ -39,7 +38,7 @@ impl Core {
 
     /// A Primary that this node has lost may still write to the source, which may not have all that this disk has.
     fn position_of_lost_primary(&self) -> Option<(NodeId, u64)> {
-        let has_roster = self.devs.values().any(|d| d.agreement.is_in_force());
+        let has_roster = self.devs.keys().any(|v| self.regime(*v).has_owner());
         let lost = self.lost_primary.as_ref().filter(|lost| has_roster && !self.st.connected(lost.node))?;
         Some((lost.node, lost.dagtag))
     }

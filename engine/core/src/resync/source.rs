@@ -4,9 +4,11 @@
 //! It must never answer from a range that is being written, nor before it is as far in the Primary's stream as the
 //! target was when it asked.
 
+use super::state::{LateAck, SourcePhase, SourceRequest};
 use super::thin::all_zero;
-use super::{LateAck, SourcePhase, SourceRequest, TURN};
-use crate::core::{Core, IoTag, Todo};
+use super::window::TURN;
+use crate::core::Core;
+use crate::core::tags::{IoTag, Todo};
 use crate::intervals::{Holder, overlap};
 use crate::io::{IoError, Stream};
 use crate::rule::Rule;

@@ -3,9 +3,12 @@
 //! Whoever leaves gives back every range it held, except those the disk still writes to: no range may stay taken
 //! for ever, none may be free under a write in flight.
 
-use super::{Ending, Pace, TargetPhase, TargetState, is_syncing};
+use super::is_syncing;
+use super::pace::Pace;
+use super::state::{Ending, TargetPhase, TargetState};
 use crate::connection::{OwnBitmap, PeerDevice, Preparation};
-use crate::core::{Core, Todo};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::disk_event::DiskEvent;
 use crate::io::Event;
 use crate::rule::Rule;
@@ -21,7 +24,7 @@ impl Core {
     pub(crate) fn starting_sync(&mut self, n: NodeId, v: VolumeNr, target: bool) {
         // Other peers lack nothing because of that. Blocks that turn out to differ are marked for them when they arrive.
         // Under a roster, any holder may have to complete this resync.
-        self.set_all_bits(v, Some(n).filter(|_| !target || !self.roster_in_force(v)));
+        self.set_all_bits(v, Some(n).filter(|_| !target || !self.regime(v).orders_resyncs()));
         let to = if target { ReplState::WFBitMapT } else { ReplState::WFBitMapS };
         self.update_peer_device(n, v, |p| p.link.handshake.preparation = Some(Preparation::Whole));
         self.force("start-sync", |s| s.set_repl(n, v, to));
@@ -59,7 +62,7 @@ impl Core {
         let former = set.current;
         let start_uuid = set.resync_starting_target(source_slot);
         self.store_uuids(v, &set);
-        if start_uuid != former && self.roster_in_force(v) {
+        if start_uuid != former && self.regime(v).orders_resyncs() {
             // A node that is forced later has to know this generation, or the two would look unrelated.
             self.todo(Todo::SendUuids { vnr: v, except: Some(n), got_stable: false });
         }
@@ -82,7 +85,7 @@ impl Core {
             compares,
             failed: false,
             ending: Ending::No,
-            closing: crate::roster::Closing::default(),
+            closing: crate::resync::state::Closing::default(),
             flush_wait: BTreeSet::new(),
             flush_sequence: 0,
         };

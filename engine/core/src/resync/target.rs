@@ -2,9 +2,12 @@
 //!
 //! A block counts as in sync only when its data is written here; it must never be asked for without its range held.
 
-use super::{Answer, ChecksumStep, Ending, Load, TURN, TargetPhase, TargetRequest, checksum, window};
+use super::state::{Answer, ChecksumStep, Ending, TargetPhase, TargetRequest};
+use super::window::{Load, TURN};
+use super::{checksum, window};
 use crate::config::RateConfig;
-use crate::core::{Core, IoTag, Todo};
+use crate::core::Core;
+use crate::core::tags::{IoTag, Todo};
 use crate::intervals::Holder;
 use crate::io::{Event, IoError, Output};
 use crate::rule::Rule;
@@ -91,7 +94,7 @@ impl Core {
         };
         // Only a disk that comes back Inconsistent knows after a crash that it was being overwritten.
         let unrecorded =
-            self.roster_in_force(v) && self.attached(v).is_some_and(|l| !l.superblock_is_stored());
+            self.regime(v).orders_resyncs() && self.attached(v).is_some_and(|l| !l.superblock_is_stored());
         if self.orphans() || unrecorded {
             return 0;
         }

@@ -4,22 +4,13 @@
 //! The target asks for areas of `rs-discard-granularity` bytes in a way that lets the source answer "all zero". What
 //! is given back reads as zeroes, whatever the device does with a discard.
 
-use super::TargetPhase;
+use super::state::TargetPhase;
 use crate::core::Core;
 use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, VolumeNr};
-use bytes::Bytes;
 use palisade_wire::{BlockAck, BlockDesc, BlockReq, Features, Packet};
 
 /// The first protocol version whose answer names the request.
 const APV_NAMES_REQUESTS: u32 = 122;
-
-/// What a source answers to a request.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answer {
-    Data(Bytes),
-    /// The area is all zero.
-    Zeroes,
-}
 
 impl Core {
     /// The size of a request that may be answered with "all zero", in sectors: `rs-discard-granularity`, rounded up to

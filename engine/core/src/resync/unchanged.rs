@@ -3,8 +3,9 @@
 //! What a target writes, other replicas may lack, and they are resynced in turn. Where not every node reaches every other,
 //! that can come back to the first one. Who finds a block unchanged has nothing to pass on, so the circle ends there.
 
-use super::{Answer, TargetPhase};
-use crate::core::{Core, IoTag};
+use super::state::{Answer, TargetPhase};
+use crate::core::Core;
+use crate::core::tags::IoTag;
 use crate::io::IoError;
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;

@@ -4,7 +4,6 @@
 //! making a request take much longer than the fastest one did. While the application uses the volume, it asks for one
 //! small batch at a time, and only for a share of the time.
 
-use super::{Load, TURN};
 use crate::types::{BIO_SIZE_MAX, SECTOR, Time};
 use std::time::Duration;
 
@@ -112,6 +111,24 @@ impl Window {
     fn tolerated(&self) -> Duration {
         self.fastest.saturating_add(self.fastest / 2).saturating_add(QUEUE_DELAY)
     }
+}
+
+/// Time between two turns of the rate controller.
+pub(crate) const TURN: Duration = Duration::from_millis(100);
+
+/// What the pace depends on besides its own past.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Load {
+    /// Some extent is hot because of a write that not everybody has acknowledged.
+    pub journal_in_use: bool,
+    /// The application of this node waits for a write.
+    pub writing: bool,
+    /// Sectors the disk moved for the application so far.
+    pub moved: u64,
+    /// Bits that are left to do.
+    pub left: u64,
+    /// `max-buffers` of the connection.
+    pub max_buffers: u32,
 }
 
 #[cfg(test)]

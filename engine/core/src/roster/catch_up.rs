@@ -3,23 +3,15 @@
 //! It cannot become a holder that way. But its copy is recent, and little is left to resync when it reaches an owner.
 //! As in DRBD, this happens once for each connection.
 
+use super::peer::CatchUp;
 use crate::core::Core;
 use crate::device::Device;
-use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
 use std::time::Duration;
 
 /// How long an owner has to be missing. A node that has just started connects to its peers one after the other.
 const DELAY: Duration = Duration::from_secs(15);
-
-/// How far the catch-up from a peer has come.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum CatchUp {
-    #[default]
-    Needless,
-    DueAt(Time),
-    Done,
-}
 
 impl Core {
     /// Whether `n` is a holder, and this node a stale replica without orders. One that has lost its record may not be stale.

@@ -1,11 +1,11 @@
 //! The commands that take a holder's disk away or overwrite it. Each has the owner remove that holder first.
 
-use super::Mode;
-use crate::admin::{Answer, OVERRIDDEN};
-use crate::core::{AdminError, Core};
+use super::agreement::{Mode, OVERRIDDEN};
+use crate::core::Core;
+use crate::core::admin_error::{Answer, only_holder};
 use crate::state::{is_target, is_verify};
 use crate::tables::refusal::Refusal;
-use crate::twopc::{Change, Operation, Stage};
+use crate::twopc::state::{Change, Operation, Stage};
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::{Ledger, Roster};
 use palisade_wire::ReportFlags;
@@ -14,12 +14,6 @@ use std::time::Duration;
 
 /// How long a command waits for an owner that it can also do without.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The refusal to give up the last copy.
-pub(crate) fn only_holder() -> AdminError {
-    let info = vec!["This is the only replica that has every write.".to_owned()];
-    AdminError { info, ..Refusal::NoUpToDateData.into() }
-}
 
 impl Core {
     /// The node whose disk this change takes away from the Primary.

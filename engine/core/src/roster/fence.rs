@@ -3,25 +3,16 @@
 //! That is safe if the fence is an arbiter: while it holds against one node, that node cannot fence the other. If the records show
 //! that it was none, that is a split brain.
 
+use super::peer::Fence;
 use crate::config::QuorumOption;
 use crate::connection::Phase;
 use crate::core::Core;
 use crate::state::State;
-use crate::twopc::Change;
+use crate::twopc::state::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Roster;
 use palisade_wire::enums::{ConnState, DiskState};
 use palisade_wire::{ReportFlags, RosterReport};
-
-/// What has become of the fence against a peer since its last handshake. From then on the peer may get it lifted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Fence {
-    #[default]
-    NotAsked,
-    Asked,
-    Refused,
-    Granted,
-}
 
 impl Core {
     pub(crate) fn fence_is_a_vote(&self) -> bool {

@@ -3,11 +3,12 @@
 //! If a holder is present, the epoch continues from its data and its ancestry, and an absent node has diverged only if it has
 //! written since. Otherwise nothing says which writes the forced disk has, and every absent replica has diverged.
 
+use super::agreement::OVERRIDDEN;
 use crate::config::{AfterSb, NetConfig};
 use crate::core::Core;
 use crate::disk_event::DiskEvent;
 use crate::state::is_target;
-use crate::twopc::Operation;
+use crate::twopc::state::Operation;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::{Ancestry, Ledger, Roster, Term, Voter};
 use palisade_wire::ReportFlags;
@@ -40,7 +41,7 @@ impl Core {
                 self.override_roster(v);
                 result = Override::Begun;
             } else {
-                self.dissolve_roster(v, crate::admin::OVERRIDDEN);
+                self.dissolve_roster(v, OVERRIDDEN);
             }
         }
         result

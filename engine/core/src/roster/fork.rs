@@ -4,31 +4,20 @@
 //! nodes count as restored, and their disks are compared in full. If both sides may have written, they stay apart until an
 //! administrator connects one with `--discard-my-data`.
 
-use super::witness::Witness;
+use super::agreement::Witness;
+use super::peer::{Ignored, Seat};
 use crate::connection::Veto;
-use crate::core::{AfterHandler, Core};
+use crate::core::Core;
+use crate::core::tags::AfterHandler;
 use crate::disk_event::DiskEvent;
 use crate::ldev::Ldev;
 use crate::types::{NodeId, NodeMask, VolumeNr};
-use palisade_roster::{Branch, Fork, Ledger, Record, Voter};
+use palisade_roster::{Branch, Fork, Ledger, Record, Roster, Voter};
 use palisade_wire::enums::DiskState;
 use palisade_wire::{ReportFlags, RosterAnnex, RosterOrder};
 
 const DIVERGED: &str = "both sides may have written since a node was promoted by force or restored from an older copy, \
     or since each node fenced the other";
-
-/// Why a peer's record is ignored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ignored {
-    /// Its branch yields to that of this node or of another peer.
-    Yields,
-    /// Its branch and that of this node have diverged.
-    Diverged,
-    /// Its branch and that of a connected peer have diverged.
-    DivergedFromPeer,
-    /// It is of another lineage.
-    Foreign,
-}
 
 impl Core {
     /// Unlike the vote, this counts on a restored node too: it may have written since it was restored.
@@ -114,6 +103,9 @@ impl Core {
 
     /// Compares the records of this node and its peers. This runs before anything else reads a new report.
     pub(super) fn check_forks(&mut self, v: VolumeNr) {
+        if self.all_have_one_roster(v) {
+            return;
+        }
         if let Some(n) = self.prevailing_peer(v) {
             self.yield_branch(n, v);
         }
@@ -139,6 +131,17 @@ impl Core {
                 self.connect_anew(n, "the peer's roster is on another branch");
             }
         }
+    }
+
+    /// The usual case, in which there is nothing to compare.
+    fn all_have_one_roster(&self, v: VolumeNr) -> bool {
+        let id = |roster: Roster| (roster.lineage, roster.version);
+        let own = self.voter(v).roster().map(id);
+        let agrees = |seat: &Seat| {
+            seat.ignored.is_none() && seat.reported_roster().is_none_or(|theirs| Some(id(theirs)) == own)
+        };
+        self.agreement(v).is_some_and(|a| a.diverged.is_empty())
+            && self.conns.keys().all(|n| self.seat(*n, v).is_none_or(agrees))
     }
 
     fn why_ignored(&self, n: NodeId, v: VolumeNr) -> Option<Ignored> {

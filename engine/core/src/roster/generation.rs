@@ -1,6 +1,7 @@
 //! Keeps the generation identifiers true while the roster decides, for the day when it no longer does.
 
-use crate::core::{Core, Todo};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::tables::uuid::{NewCurrent, is_generation, is_just_created, same};
 use crate::types::{NODES_MAX, NodeId, VolumeNr};
 use palisade_roster::{Roster, Version};

@@ -4,7 +4,8 @@
 //! and the target stays UpToDate. If the copy is interrupted, or the owner has no disk, the holders still differ. They are then
 //! removed and resynced like any others.
 
-use crate::core::{AfterHandler, Core};
+use crate::core::Core;
+use crate::core::tags::AfterHandler;
 use crate::state::is_target;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::ReplState;

@@ -5,37 +5,18 @@
 //! unanswered, and repeats those when it becomes the owner: after the host is demoted, or lost.
 
 use super::lead::PRIMARY_RETURN;
-use crate::core::{Core, Todo};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::device::Waiting;
 use crate::io::{BlockOp, BlockResult, Stream};
-use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use crate::types::{NodeId, NodeMask, VolumeNr};
 use bytes::Bytes;
 use palisade_roster::Roster;
 use palisade_wire::enums::ConnState;
 use palisade_wire::{Forward, ForwardKind, Packet, ReportFlags};
-use std::collections::BTreeMap;
 
 /// Unanswered requests of one guest for one volume at most. It bounds the host's memory.
 pub(super) const FORWARDED_MAX: usize = 64;
-
-/// A node's state as a guest. It outlasts the roster, because requests do.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Guest {
-    /// The Primary that leads in this node's place.
-    host: Option<NodeId>,
-    /// The Primaries that have shared the volume with this one's users, and have been connected since.
-    partners: NodeMask,
-    /// The host was lost. Unless this node has a request, it leaves the volume to the host until then.
-    awaits_host: Option<Time>,
-    /// The unanswered requests, and where each was sent.
-    forwarded: BTreeMap<u64, (NodeId, Waiting)>,
-}
-
-impl Guest {
-    pub fn is_idle(&self) -> bool {
-        self.forwarded.is_empty()
-    }
-}
 
 impl Core {
     /// Whether another node may use the volume beside a Primary.

@@ -1,7 +1,8 @@
 //! The owner's side of a live migration: it carries out the requests of [guests](super::guest) like those of its own front end.
 
 use super::guest::FORWARDED_MAX;
-use crate::core::{Core, Todo};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::io::{BlockId, BlockOp, BlockResult};
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;

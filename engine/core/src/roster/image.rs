@@ -1,23 +1,12 @@
 //! A learner's last whole image. The caller keeps it while a resync overwrites the disk, and a forced promotion returns to it.
 
+use super::agreement::Rollback;
 use crate::connection::OwnBitmap;
-use crate::core::{AfterHandler, Core};
+use crate::core::Core;
+use crate::core::tags::AfterHandler;
 use crate::io::{HandlerId, ImageTask, Output};
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::DiskState;
-
-/// How far the return to the image has come. The node has no connections meanwhile.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Rollback {
-    #[default]
-    Idle,
-    /// Everything is being marked: the sources have cleared their marks for the blocks that are about to be reverted.
-    Marking,
-    Running,
-    Ended {
-        ok: bool,
-    },
-}
 
 impl Core {
     /// Identifies the disk and the roster that an image belongs to. `None` if the caller is to delete the image, because the

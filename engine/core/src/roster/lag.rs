@@ -1,5 +1,6 @@
 //! How far a learner is behind. Only the Primary knows what is on its way, so its orders tell the others.
 
+use super::peer::Backlog;
 use crate::core::Core;
 use crate::types::{NodeId, SECTOR, VolumeNr};
 use palisade_wire::enums::DiskState;
@@ -19,15 +20,6 @@ pub struct Lag {
     pub age: Option<Duration>,
     /// How old this knowledge may be.
     pub silence: Duration,
-}
-
-/// What an order says of the learners.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Backlog {
-    /// See [`palisade_wire::RosterAnnex::backlog_seconds`].
-    pub seconds: u32,
-    /// See [`palisade_wire::RosterAnnex::backlog_bytes`].
-    pub bytes: u64,
 }
 
 impl Core {

@@ -36,6 +36,7 @@
 //! one of them**. Bits are cleared only by a resync between the two, or when an owner has both current. Where a
 //! disk's [`palisade_metadata::Seal`] does not vouch for its marks, it marks everything, and the resync compares digests.
 
+pub(crate) mod agreement;
 mod catch_up;
 mod commands;
 mod fence;
@@ -51,6 +52,7 @@ mod lead;
 mod learners;
 mod lineage;
 mod mode;
+pub(crate) mod peer;
 mod readers;
 mod refill;
 mod requests;
@@ -63,97 +65,19 @@ mod view;
 mod vote;
 mod witness;
 
-pub(crate) use commands::only_holder;
-pub(crate) use fence::Fence;
+use crate::core::Core;
+use crate::core::tags::Todo;
+use crate::types::{Time, VolumeNr};
+use agreement::Agreement;
 pub(crate) use force::Override;
-pub(crate) use guest::Guest;
 pub(crate) use host::is_of_guest;
 pub use lag::Lag;
 pub use mode::{DISSOLVED, RosterState};
-pub(crate) use refill::Closing;
+use palisade_roster::{Effects, Roster};
 pub(crate) use requests::Completion;
-pub(crate) use seat::Seat;
 pub use store::STORE_RETRY;
 pub use view::RosterView;
 pub use witness::RESTORED;
-
-use crate::core::{Core, Todo};
-use crate::types::{NodeId, NodeMask, Time, VolumeNr};
-use mode::Mode;
-use palisade_roster::{Effects, Leader, Roster, Term, Version};
-use readers::Reading;
-use store::{StateFile, Vote};
-use witness::Witness;
-
-/// A volume's part in the agreement.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Agreement {
-    mode: Mode,
-    /// `None` while there is neither a disk nor a state file.
-    vote: Option<Vote>,
-    /// `None` if the caller keeps none.
-    file: Option<StateFile>,
-    witness: Witness,
-    /// The exchange with itself.
-    own: Seat,
-    /// The newest decided roster that it has heard of. It stays true when the link that brought it is lost.
-    decided: Option<Roster>,
-    /// The peers whose roster had diverged from this node's when they last met.
-    diverged: NodeMask,
-    /// The peer whose branch an administrator has chosen over this node's.
-    chosen: Option<NodeId>,
-    lead: Option<Leader>,
-    /// When the ancestry gets a step for recent writes.
-    next_step: Time,
-    /// This Primary has started requests, so its users must never see another Primary's data.
-    used: bool,
-    /// This Primary has users that have seen the data of that promotion, and is not elected yet.
-    continues: Option<u64>,
-    /// This Primary can no longer keep that promise, and fails its I/O until it is demoted.
-    deposed: bool,
-    /// Every voter is to answer an order with at least this serial.
-    confirm_from: u64,
-    /// The orders of this Primary ask for a lease until then.
-    reads_until: Time,
-    /// See [`palisade_wire::RosterReport::rest`].
-    rest: u64,
-    /// What this Secondary's reader has seen, from its first read until it closes the device.
-    reading: Option<Reading>,
-    /// When the read that waits for the holders fails.
-    read_deadline: Option<Time>,
-    /// No peer is pinged for a reader before this time.
-    next_ping: Time,
-    /// The roster whose holders this node sees agree.
-    agreed: Option<Version>,
-    /// The first id that is later than the last local write, and the id of the last local flush that succeeded.
-    written: u64,
-    flushed: u64,
-    /// The mark up to which this node, a sync target, has everything; 0 for none.
-    filled: u64,
-    /// The last peer whose orders this node has obeyed as those of a Primary, and its term.
-    last_primary: Option<(NodeId, Term)>,
-    /// Since when a steward has been needed.
-    needs_steward: Option<Time>,
-    /// Since when this Primary has needed the vote of a connected peer that has none.
-    lacks_vote: Option<Time>,
-    /// It has disconnected that peer, to have it fenced.
-    shuns_peer: bool,
-    /// No founding and no resync starts before this time.
-    pause_until: Time,
-    /// A founding has failed here, and none is accepted before this time.
-    unready_until: Time,
-    /// See [`palisade_wire::ReportFlags::INCONSISTENT`].
-    inconsistent: bool,
-    rollback: image::Rollback,
-    /// The peers that have had a roster of another lineage.
-    foreign: NodeMask,
-    /// Until then, a resync from before the founding waits for its order.
-    awaits_first_order: Time,
-    /// When the backlog is sampled next.
-    next_lag: Time,
-    /// When the step has to run even if nothing happens.
-    wake: Option<Time>,
-}
 
 impl Core {
     /// A core that offers the roster to its peers. Its caller must carry out [`crate::io::Output::StoreVote`], and give

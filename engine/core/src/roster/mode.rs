@@ -6,16 +6,17 @@
 //! decide until all are equal again. Until then the disk remembers the dissolution, because it may hold flushed writes that
 //! a forced replica lacks: quorum does not resolve a split brain against either of them.
 
+use super::RosterView;
+use super::agreement::{Agreement, Mode};
 use super::learners::DRAIN_TIMEOUT;
-use super::{Agreement, RosterView};
 use crate::config::QuorumOption;
 use crate::connection::Connection;
 use crate::core::Core;
 use crate::device::Device;
 use crate::state::is_target;
 use crate::tables::uuid::same;
-use crate::twopc::Change;
-use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use crate::twopc::state::Change;
+use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_metadata::Version;
 use palisade_roster::{Ancestry, Roster, Term, Voter, wanted_voters};
 use palisade_wire::enums::{DiskState, ReplState};
@@ -31,23 +32,6 @@ const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a state file could not take the first roster.
 const FOUNDING_RETRY: Duration = Duration::from_secs(300);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Mode {
-    /// Neither the disk nor a state file tells. The node acts as if off, and follows the first peer that knows.
-    #[default]
-    Unknown,
-    Off,
-    /// Off, and this Primary holds back requests until it can found a roster.
-    Draining,
-    /// It has the first roster, but some node may not. Requests wait, and the states stay as they were.
-    Founding {
-        /// It is the node that has proposed it.
-        founder: bool,
-        since: Time,
-    },
-    InForce,
-}
-
 /// Whether a volume has a roster, and if not, why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RosterState {
@@ -61,12 +45,6 @@ pub enum RosterState {
     UnsuitablePeer(NodeId),
     /// It is founded when all nodes are connected and all replicas are equal.
     Waiting,
-}
-
-impl Agreement {
-    pub(crate) fn is_in_force(&self) -> bool {
-        matches!(self.mode, Mode::Founding { .. } | Mode::InForce)
-    }
 }
 
 impl Core {
@@ -85,7 +63,7 @@ impl Core {
     }
 
     /// The generation identifiers decide nothing.
-    pub(crate) fn roster_in_force(&self, v: VolumeNr) -> bool {
+    pub(super) fn roster_in_force(&self, v: VolumeNr) -> bool {
         self.agreement(v).is_some_and(Agreement::is_in_force)
     }
 

@@ -9,7 +9,6 @@
 
 use crate::core::Core;
 use crate::io::BlockResult;
-use crate::state::Map;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Roster;
 use palisade_wire::ReportFlags;
@@ -18,15 +17,6 @@ use std::time::Duration;
 
 /// How often the peers are pinged while a read waits.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Identifies the data that a reader has seen.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Reading {
-    /// The [`palisade_wire::RosterReport::rest`] of each holder that had this data.
-    rests: Map<NodeId, u64>,
-    /// The promotion of the last roster whose holders agreed on it.
-    promotion: u64,
-}
 
 impl Core {
     // ----- the reader -----

@@ -1,9 +1,10 @@
 //! The source and the target of a resync that an owner has ordered. `leader/refill.rs` in [`palisade_roster`] has the protocol.
 
-use crate::core::{Core, Todo};
-use crate::resync::Ending;
+use crate::core::Core;
+use crate::core::tags::Todo;
+use crate::resync::state::{Closing, Ending};
 use crate::state::is_verify;
-use crate::twopc::Change;
+use crate::twopc::state::Change;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
 use palisade_wire::{ReportFlags, RosterOrder};
@@ -11,18 +12,6 @@ use std::time::Duration;
 
 /// Between two attempts to start a resync.
 const RESYNC_RETRY: Duration = Duration::from_millis(200);
-
-/// How far a target has come in its round.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Closing {
-    #[default]
-    Fetching,
-    Drained,
-    /// It flushes for this mark.
-    Flushing(u64),
-    /// This learner may have blocks that are newer than the writes of its round. It needs another round.
-    Spoiled,
-}
 
 impl Core {
     // ----- the owner -----

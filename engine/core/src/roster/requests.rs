@@ -3,8 +3,8 @@
 //! A request that cannot complete when all of its answers are in goes back to the queue, and restarts under the next roster.
 //! So a request never depends on what a node confirmed before it was lost.
 
-use super::Mode;
-use super::seat::{Seat, Sent};
+use super::agreement::Mode;
+use super::peer::{Seat, Sent};
 use super::vote::LEASE;
 use crate::core::Core;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};

@@ -1,92 +1,12 @@
 //! Orders go from a leader to the voters, and reports from every node to every other. Each is sent when it has changed.
 
-use super::catch_up::CatchUp;
-use super::fork::Ignored;
-use super::lag::Backlog;
+use super::peer::{Seat, Sent};
 use crate::core::Core;
 use crate::state::{State, is_target};
-use crate::types::{NodeId, NodeMask, Time, VolumeNr};
-use palisade_roster::{Ancestry, Branch, Request, Roster, Voter};
+use crate::types::{NodeId, NodeMask, VolumeNr};
+use palisade_roster::{Ancestry, Voter};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use palisade_wire::{Packet, ReportFlags, RosterAnnex, RosterOrder, RosterReport};
-
-/// An order that this node has sent.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Sent {
-    pub order: RosterOrder,
-    /// What it asks of the voter; `None` if only an answer.
-    pub request: Option<Request>,
-    pub at: Time,
-}
-
-/// The exchange with one node about one volume. It ends with the link.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Seat {
-    /// The peer's last report, and the last one that it was sent.
-    report: Option<RosterReport>,
-    told: Option<(RosterReport, RosterAnnex)>,
-    /// The annex of the peer's report.
-    pub(super) annex: RosterAnnex,
-    pub(super) ignored: Option<Ignored>,
-    /// See [`ReportFlags::OVERRIDES`].
-    pub(super) is_overridden: bool,
-    pub(super) catch_up: CatchUp,
-    /// The absent nodes whose serial it was sent.
-    pub(super) told_absent: NodeMask,
-
-    /// The last order to the node, and the last one that it has answered.
-    pub(super) sent: Option<Sent>,
-    pub(super) confirmed: Option<Sent>,
-    /// The annex of the last order.
-    sent_annex: RosterAnnex,
-    /// What the next order says of the learners.
-    pub(super) backlog: Backlog,
-    /// Since when it has owed an answer.
-    pub(super) owes_since: Option<Time>,
-
-    /// The node's last order, until it can be carried out.
-    pub(super) inbox: Option<(RosterOrder, RosterAnnex)>,
-    /// The order that this node obeys.
-    pub(super) obeyed: Option<RosterOrder>,
-    /// What the node's last order has said of the learners.
-    pub(super) told_backlog: Backlog,
-    /// The serial of the last order that was carried out, and of the last one whose effect is stored.
-    pub(super) handled: u64,
-    pub(super) answered: u64,
-}
-
-impl Seat {
-    pub(super) fn forget_orders(&mut self) {
-        *self = Self { report: self.report, told: self.told, annex: self.annex, ..Self::default() };
-    }
-
-    pub(super) fn reported_roster(&self) -> Option<Roster> {
-        self.valid_report()?.voter.roster()
-    }
-
-    /// The last report, unless its record is on another branch.
-    fn valid_report(&self) -> Option<&RosterReport> {
-        self.report.as_ref().filter(|_| self.ignored.is_none())
-    }
-
-    pub(super) fn branch(&self, node: NodeId) -> Option<Branch> {
-        Some(Branch {
-            node,
-            version: self.report.as_ref()?.voter.roster()?.version,
-            ancestry: self.annex.ancestry?,
-        })
-    }
-
-    /// The node has answered up to this serial.
-    pub(super) fn confirm(&mut self, answers: u64, now: Time) {
-        let Some(sent) = self.sent else { return };
-        if sent.order.serial == answers {
-            (self.confirmed, self.owes_since) = (Some(sent), None);
-        } else if self.report.is_some_and(|before| before.answers < answers) {
-            self.owes_since = Some(now);
-        }
-    }
-}
 
 impl Core {
     pub(super) fn seat(&self, n: NodeId, v: VolumeNr) -> Option<&Seat> {
@@ -359,7 +279,7 @@ impl Core {
     pub(crate) fn introduce_roster(&mut self, n: NodeId, v: VolumeNr) {
         if self.conns.get(&n).is_some_and(|c| c.link.roster) {
             if self.fence_is_a_vote() && self.roster_in_force(v) {
-                self.update_connection(n, |c| c.fence = super::Fence::NotAsked);
+                self.update_connection(n, |c| c.fence = crate::roster::peer::Fence::NotAsked);
             }
             self.send_report(n, v, self.own_report(n, v), self.own_annex(n, v));
             self.send_serials_of_absent(n, v);

@@ -6,7 +6,7 @@
 use crate::config::{Fencing, QuorumOption};
 use crate::connection::Connection;
 use crate::core::Core;
-use crate::twopc::Change;
+use crate::twopc::state::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Roster;
 use palisade_wire::ReportFlags;

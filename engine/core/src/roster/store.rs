@@ -3,14 +3,15 @@
 //! Only one of the two counts. The ledger moves to the file when the disk fails or is detached. It returns at the next attach,
 //! and the node answers again when the file is empty. So a node that starts without its disk votes only if the file has a record.
 
+use super::agreement::{StateFile, Vote};
 use super::vote::LEASE;
-use crate::admin::{Answer, unknown_volume};
-use crate::core::{Core, IoTag};
+use crate::core::Core;
+use crate::core::admin_error::{Answer, unknown_volume};
+use crate::core::tags::IoTag;
 use crate::device::Device;
 use crate::io::Output;
-use crate::ldev::Changes;
-use crate::resync::exchange::add_bits;
-use crate::types::{NodeId, Time, VolumeNr};
+use crate::ldev::add_bits;
+use crate::types::VolumeNr;
 use palisade_metadata::{DeviceFlags, PeerSlot};
 use palisade_roster::{Ancestry, Ledger, Roster, Voter};
 use palisade_wire::enums::DiskState;
@@ -18,40 +19,6 @@ use std::time::Duration;
 
 /// Until a state file that could not be written is tried again.
 pub const STORE_RETRY: Duration = Duration::from_secs(5);
-
-/// A volume's entry in the file that the caller writes.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct StateFile {
-    /// What it holds once the changes are stored.
-    ledger: Option<Ledger>,
-    changes: Changes,
-    /// The change that is being written.
-    writing: Option<u64>,
-    /// When to retry after a failure.
-    retry: Option<Time>,
-}
-
-/// This node's vote. It is replaced when the ledger moves.
-#[derive(Clone, Debug)]
-pub(super) struct Vote {
-    pub in_file: bool,
-    /// `None` if there is no roster.
-    pub ledger: Option<Ledger>,
-    /// What may be reported. It is on stable storage, except for the latest steps of the ancestry.
-    pub stored: Ledger,
-    /// The change of the superblock or the file that has the ledger, and the last one that answers wait for.
-    latest: u64,
-    awaited: u64,
-    /// The disk has at least this serial, or may not be trusted. The state file keeps it as what the node has seen of itself.
-    pub disk_serial: u32,
-    incarnation: u64,
-    /// See [`palisade_wire::ReportFlags::CRASHED`].
-    pub crashed: bool,
-    /// The promotion whose roster the store had when it was opened.
-    pub opened_in: Option<u64>,
-    /// Who has a lease, and until when. After a restart anybody may have one.
-    pub lease: (Option<NodeId>, Time),
-}
 
 impl Core {
     pub(super) fn vote(&self, v: VolumeNr) -> Option<&Vote> {
@@ -213,7 +180,12 @@ impl Core {
             a.vote = Some(vote);
             a.witness.recall(&stored);
         });
-        if ledger.is_some() && matches!(self.mode(v), super::Mode::Off | super::Mode::Draining) {
+        if ledger.is_some()
+            && matches!(
+                self.mode(v),
+                crate::roster::agreement::Mode::Off | crate::roster::agreement::Mode::Draining
+            )
+        {
             self.store_ledger(v, None);
         }
     }

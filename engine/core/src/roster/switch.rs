@@ -5,9 +5,9 @@
 //!
 //! A forced promotion returns to the last whole image, and [begins an epoch](super::force).
 
-use super::image::Rollback;
+use super::agreement::Rollback;
 use crate::core::Core;
-use crate::twopc::{Change, Operation};
+use crate::twopc::state::{Change, Operation};
 use crate::types::{NodeMask, VolumeNr};
 use palisade_roster::Roster;
 use palisade_wire::ReportFlags;

@@ -1,7 +1,7 @@
 //! Quorum and disk states as the roster has them. They are what administrators and cluster managers see, and they refuse a
 //! promotion early. No write depends on them being right.
 
-use super::{Fence, Seat};
+use super::peer::{Fence, Seat};
 use crate::core::Core;
 use crate::state::State;
 use crate::tables::quorum::Explanation;

@@ -1,8 +1,8 @@
 //! The voter: carries out one order at a time, and answers when the effect is on stable storage.
 
-use super::lag::Backlog;
+use super::peer::Backlog;
 use crate::core::Core;
-use crate::inference::Crash;
+use crate::inference::state::Crash;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Request;
 use palisade_wire::enums::{DiskState, Role};

@@ -2,7 +2,7 @@
 
 use crate::core::Core;
 use crate::device::Device;
-use crate::types::{NodeId, NodeMask, Time, VolumeNr};
+use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_roster::Ledger;
 use palisade_wire::enums::DiskState;
 use palisade_wire::{Packet, ReportFlags, RosterReport, RosterWitness};
@@ -14,37 +14,6 @@ pub(super) const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
 const FILE_INTERVAL: Duration = Duration::from_secs(60);
 /// Begins the log line of a node that finds itself restored.
 pub const RESTORED: &str = "this node's disk or state file is older than the version its peers last saw";
-
-/// What a node knows of serials.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Witness {
-    /// Only its `seen` is used. It outlasts a disk.
-    memory: Ledger,
-    /// The highest serial of this node that a peer has seen.
-    own: u32,
-    /// Sectors written to the disk when the serial last advanced.
-    written: u64,
-    /// When to look for something to store.
-    due: Option<Time>,
-    /// Every replica was restored, and this one has resumed voting.
-    pub rolled_back: bool,
-}
-
-impl Witness {
-    pub fn seen(&self, n: NodeId) -> u32 {
-        self.memory.seen(n)
-    }
-
-    pub fn recall(&mut self, ledger: &Ledger) {
-        NodeId::all().for_each(|n| self.memory.witness(n, ledger.seen(n)));
-    }
-
-    /// The ledger with what was seen of the others.
-    pub fn added_to(&self, mut ledger: Ledger, me: NodeId) -> Ledger {
-        NodeId::all().filter(|n| *n != me).for_each(|n| ledger.witness(n, self.seen(n)));
-        ledger
-    }
-}
 
 impl Core {
     /// Serials of another branch say nothing about this one.

@@ -3,7 +3,7 @@
 //!
 //! The peer answers after every earlier write. If a later one touches the range, nothing is rewritten.
 
-use super::rewrite::Cause;
+use super::state::Cause;
 use crate::core::Core;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use bytes::Bytes;

@@ -2,32 +2,16 @@
 //!
 //! It does none of that once a write has touched the chunk, or while it sees another coordinator than the one that asks.
 
-use super::rewrite::Cause;
-use super::{ScrubIo, range_of};
+use super::range_of;
+use super::state::{Cause, Examined, ScrubIo};
 use crate::auth::DigestAlg;
-use crate::core::{Core, IoTag};
+use crate::core::Core;
+use crate::core::tags::IoTag;
 use crate::io::{IoError, Output};
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
 use palisade_metadata::scrub::{Digest, Record, truncate};
 use palisade_wire::{Scrub, ScrubStep};
-
-/// The local copy of the chunk that is being compared.
-#[derive(Clone, Debug)]
-pub(super) struct Examined {
-    /// The coordinator's last request.
-    pub packet: Scrub,
-    /// A write has touched the chunk since the first request.
-    pub written: bool,
-    coordinator: NodeId,
-    /// Tells its I/O from that of earlier requests.
-    id: u64,
-    chunk: u64,
-    /// What was read, or what is to replace it.
-    data: Bytes,
-    /// That of what was read.
-    digest: Option<Digest>,
-}
 
 impl Core {
     pub(super) fn examine(&mut self, n: NodeId, v: VolumeNr, packet: Scrub) {

@@ -2,39 +2,17 @@
 //!
 //! The range is held from the decision until the end, so a write that arrives meanwhile is applied afterwards.
 
-use super::{Event, ScrubIo};
-use crate::core::{Core, IoTag, Todo};
+use super::messages::Event;
+use super::state::{Cause, Rewrite, ScrubIo};
+use crate::core::Core;
+use crate::core::tags::{IoTag, Todo};
 use crate::intervals::Holder;
 use crate::io::{IoError, Output};
 use crate::ldev::activity_log::Grant;
-use crate::types::{NodeId, VolumeNr, sectors};
+use crate::types::{VolumeNr, sectors};
 use bytes::Bytes;
 use palisade_wire::enums::DiskState;
 use palisade_wire::{Scrub, ScrubStep};
-
-/// Who waits for a rewrite.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Cause {
-    /// This coordinator, in this round.
-    Scrub(NodeId, Scrub),
-    ReadError,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Rewrite {
-    sector: u64,
-    data: Bytes,
-    cause: Cause,
-    holds_extents: bool,
-    /// The journal transaction that it waits for.
-    awaited: Option<u64>,
-}
-
-impl Rewrite {
-    fn len(&self) -> u32 {
-        self.data.len() as u32
-    }
-}
 
 impl Core {
     /// Returns whether it has begun. It does not wait for other I/O, or for a full activity log.

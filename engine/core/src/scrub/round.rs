@@ -1,35 +1,14 @@
 //! The coordinator's side of the comparison of one chunk: collects the digests, fetches the right copy, and sends it to the
 //! other replicas. It sends no repair once a write has touched the chunk.
 
-use super::{Event, Outcome};
+use super::messages::{Event, Outcome};
+use super::state::Round;
 use crate::core::Core;
 use crate::io::Output;
 use crate::types::{NodeId, NodeMask, SECTOR, VolumeNr};
 use bytes::Bytes;
-use palisade_metadata::scrub::{Digest, Record, Report, right_digest};
+use palisade_metadata::scrub::{Record, Report, right_digest};
 use palisade_wire::{Scrub, ScrubStep};
-
-#[derive(Clone, Debug)]
-pub(super) struct Round {
-    /// The request that is being answered.
-    pub packet: Scrub,
-    /// A write has touched the chunk since the round began.
-    pub written: bool,
-    replicas: NodeMask,
-    trusted: Option<NodeId>,
-    disputed: bool,
-    /// The nodes whose answer is missing.
-    awaited: NodeMask,
-    reports: Vec<Report>,
-    repaired: NodeMask,
-}
-
-impl Round {
-    /// The replicas that do not have this content.
-    fn lacking(&self, digest: Digest) -> NodeMask {
-        self.reports.iter().filter(|report| report.digest != Some(digest)).map(|report| report.node).collect()
-    }
-}
 
 impl Core {
     pub(super) fn begin_round(&mut self, v: VolumeNr, chunk: u64, trusted: Option<NodeId>, disputed: bool) {

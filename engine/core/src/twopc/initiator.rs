@@ -4,13 +4,11 @@
 //! Nothing is committed here before everybody who was asked has agreed; the verdict leaves on every stream before
 //! what follows from it.
 
-use super::operations::{FORCED, tag};
-use super::{Change, Offer, Operation, Progress, Reply, Stage, Transaction};
+use super::operations::tag;
+use super::state::{Change, FORCED, Offer, Operation, Progress, Reply, SizeChange, Stage, Transaction};
 use crate::connection::{Connection, Veto};
 use crate::core::Core;
 use crate::disk_event::DiskEvent;
-use crate::inference::equal::EqualBits;
-use crate::resize::SizeChange;
 use crate::rule::Rule;
 use crate::state::{Options, State, is_target, is_verify};
 use crate::tables::distances::{self, Distances};
@@ -132,16 +130,8 @@ impl Core {
             return self.conclude(op, Err(Refusal::NeedConnection));
         }
         if let Change::Resync { peer, vnr, to } = change {
-            let bits = if is_target(to) { EqualBits::TheirsToSend } else { EqualBits::MineToSend };
-            let due = || {
-                if self.roster_in_force(vnr) {
-                    return is_target(to) && self.is_to_resync_from(peer, vnr);
-                }
-                self.st.repl(peer, vnr) == ReplState::Established
-                    && self.bits_between_equals(peer, vnr) == bits
-            };
             // What was queued for the bits of equal replicas may have lost its reason while it waited.
-            if op.admin.is_none() && !due() {
+            if op.admin.is_none() && !self.regime(vnr).resync_is_due(self, peer, vnr, to) {
                 return self.roster_due(vnr);
             }
             // The disk that an administrator named as the source may have been left behind while this waited.

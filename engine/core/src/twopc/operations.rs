@@ -3,7 +3,7 @@
 //!
 //! An operation is never forgotten: it concludes with a success or a refusal, and its administrator is told.
 
-use super::{Change, Fenced, Offer, Operation, Stage};
+use super::state::{Change, FORCED, Fenced, Offer, Operation, Stage};
 use crate::connection::Phase;
 use crate::core::Core;
 use crate::disk_event::DiskEvent;
@@ -14,8 +14,6 @@ use crate::types::{NodeId, NodeMask, Time};
 use palisade_wire::enums::{ConnState, DiskState, ReplState};
 use std::time::Duration;
 
-/// The least own disk that a forced promotion takes as UpToDate.
-pub(crate) const FORCED: DiskState = DiskState::Inconsistent;
 /// Attempts of a promotion.
 const ATTEMPTS_MAX: u32 = 4;
 /// When an operation looks again whether writes on their way to the disk have arrived.

@@ -3,7 +3,8 @@
 //!
 //! A participant decides nothing: once it has said yes, it must never change its states before the verdict is there.
 
-use super::{ANSWER_AGAIN, Answer, Change, Progress, Reply, Transaction, Wanted};
+use super::ANSWER_AGAIN;
+use super::state::{Answer, Change, Progress, Reply, Transaction, Wanted};
 use crate::connection::{Phase, Veto};
 use crate::core::Core;
 use crate::disk_event::DiskEvent;

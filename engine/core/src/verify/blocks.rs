@@ -6,8 +6,9 @@
 //! At the automatic pace, VerifyS asks for a range of many blocks as if it were one. Unless the range is equal, it asks again
 //! for each block, so that the results are as exact as DRBD's.
 
-use super::Run;
-use crate::core::{Core, IoTag};
+use super::state::{Block, Phase, Run};
+use crate::core::Core;
+use crate::core::tags::IoTag;
 use crate::io::{IoError, Output, Stream};
 use crate::rule::Rule;
 use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, VolumeNr};
@@ -22,43 +23,6 @@ use std::ops::Range;
 const QUESTIONS_MAX: usize = 16384;
 /// Sectors of the ranges under way at most, so that the peer takes a question about each of their blocks.
 const IN_FLIGHT_MAX: u64 = QUESTIONS_MAX as u64 / 2 * 8;
-
-/// How far a block got.
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Phase {
-    /// VerifyS: the answer is awaited.
-    Asked,
-    /// This node has to get as far in that Primary's stream as the peer is.
-    Waiting(NodeId, u64),
-    /// The own copy is read.
-    Reading,
-    /// It is digested.
-    Digesting,
-}
-
-/// A block under way.
-#[derive(Clone, Debug)]
-pub(super) struct Block {
-    /// As VerifyS named it.
-    pub id: u64,
-    sectors: u64,
-    phase: Phase,
-    /// VerifyS: the peer's digest; `None` on the side that answers.
-    theirs: Option<Bytes>,
-    /// It was written to meanwhile.
-    written: bool,
-}
-
-impl Block {
-    /// VerifyT owes an answer for it.
-    pub fn is_answered_here(&self) -> bool {
-        self.phase != Phase::Asked && self.theirs.is_none()
-    }
-
-    pub fn bytes(&self) -> u32 {
-        (self.sectors * SECTOR) as u32
-    }
-}
 
 /// What came out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -12,118 +12,25 @@
 
 mod algorithms;
 mod blocks;
+pub(crate) mod state;
 
 pub(crate) use algorithms::set_digest_lens;
 
-use crate::core::{AdminError, AfterHandler, Core};
+use crate::core::tags::AfterHandler;
+use crate::core::{AdminError, Core};
 use crate::io::{AdminId, Event};
-use crate::resync::{Pace, TURN};
-use crate::status::{VerifyEnd, VerifyStatus};
+use crate::resync::pace::Pace;
+use crate::resync::window::TURN;
 use crate::tables::refusal::{ConfigError, Refusal};
-use crate::twopc::Change;
+use crate::twopc::state::Change;
 use crate::types::{NodeId, Time, VolumeNr};
-use blocks::Block;
 use palisade_wire::enums::{DiskState, ReplState};
 use palisade_wire::{Packet, UuidFlags};
-use std::collections::BTreeMap;
+use state::{Run, VerifyEnd};
 use std::ops::Range;
 
 /// Ranges of one verify that are named in the log.
 const RANGES_LOGGED_MAX: u32 = 1000;
-
-/// What is kept of verifies with a peer, also while none runs.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Verify {
-    /// Where the next one begins, unless it is told.
-    next: u64,
-    /// Where it stops; `None`: at the end of the device.
-    stop: Option<u64>,
-    /// Blocks found different and not resynced since.
-    found: u64,
-    /// Those of them that were marked only because this peer was Primary, by a verify with another peer.
-    inferred: u64,
-    running: Option<Run>,
-    pub(crate) last: Option<VerifyEnd>,
-}
-
-/// A verify on either side. Positions are sectors.
-#[derive(Clone, Debug)]
-struct Run {
-    /// This side asks.
-    asks: bool,
-    since: Time,
-    start: u64,
-    /// Behind the last one.
-    end: u64,
-    /// Behind the last one asked for, or answered to.
-    position: u64,
-    /// Blocks under way, by their first sector.
-    blocks: BTreeMap<u64, Block>,
-    /// Sectors with a result.
-    done: u64,
-    skipped: u64,
-    /// Blocks that differ.
-    found: u64,
-    /// Adjacent blocks that differ, not yet in the log.
-    differing: Range<u64>,
-    ranges: u32,
-    pace: Pace,
-    next_turn: Time,
-    /// The last ping is out: its answer comes behind the results.
-    ending: bool,
-}
-
-impl Run {
-    fn new(now: Time, asks: bool, range: Range<u64>, pace: Pace) -> Self {
-        Self {
-            asks,
-            since: now,
-            start: range.start,
-            end: range.end,
-            position: range.start,
-            blocks: BTreeMap::new(),
-            done: 0,
-            skipped: 0,
-            found: 0,
-            differing: 0..0,
-            ranges: 0,
-            pace,
-            next_turn: now,
-            ending: false,
-        }
-    }
-
-    fn left(&self) -> u64 {
-        (self.end - self.start).saturating_sub(self.done)
-    }
-
-    /// Everything before this has a result.
-    fn reached(&self) -> u64 {
-        self.blocks.keys().next().map_or(self.position, |first| self.position.min(*first))
-    }
-}
-
-impl Verify {
-    pub(crate) fn forget_found(&mut self) {
-        self.restore_found(0);
-    }
-
-    pub(crate) fn restore_found(&mut self, blocks: u64) {
-        (self.found, self.inferred) = (blocks, 0);
-    }
-
-    pub fn status(&self, now: Time) -> Option<VerifyStatus> {
-        self.running.as_ref().map(|r| VerifyStatus {
-            start: r.start,
-            stop: self.stop.unwrap_or(u64::MAX),
-            position: r.position,
-            total: r.end - r.start,
-            left: r.left(),
-            skipped: r.skipped,
-            ms: now.since(r.since).as_millis() as u64,
-        })
-    }
-}
 
 impl Core {
     fn run(&mut self, n: NodeId, v: VolumeNr) -> Option<&mut Run> {
@@ -147,7 +54,9 @@ impl Core {
         stop: Option<u64>,
     ) -> Option<Result<(), AdminError>> {
         let (size, block) = self.verify_extent(v);
-        let Some(p) = self.pds.get_mut(&(n, v)) else { return Some(Err(crate::admin::unknown_peer())) };
+        let Some(p) = self.pds.get_mut(&(n, v)) else {
+            return Some(Err(crate::core::admin_error::unknown_peer()));
+        };
         let verify = &mut p.verify;
         if let Some(run) = &mut verify.running {
             let (ReplState::VerifyS, Some(stop)) = (self.st.repl(n, v), stop) else {

@@ -3,12 +3,11 @@
 //! A write is never reported as done unless an UpToDate disk that is still there has it; what is withheld by a freeze
 //! is issued anew after the thaw.
 
-use super::writes::{Leg, Payload, Request, Verdict};
-use crate::core::{Core, Todo};
+use super::writes::{Leg, Payload, Request};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::disk_event::DiskEvent;
 use crate::io::{BlockResult, IoError};
-use crate::roster::Completion;
-use crate::rule::Rule;
 use crate::types::{NodeId, NodeMask, SECTOR, VolumeNr, sectors};
 use palisade_wire::BlockAck;
 use palisade_wire::enums::{ConnState, DiskState, WireProtocol};
@@ -83,44 +82,9 @@ impl Core {
 
     /// Completes a write to the front end when every leg it needs has answered.
     pub(super) fn maybe_complete(&mut self, id: u64) {
-        let Some(r) = self.writes.get(id) else { return };
-        let (v, epoch) = (r.vnr, r.epoch);
-        if self.roster_in_force(v) {
-            match r.confirmed_by(self.me).map(|confirmed| self.completion(v, confirmed)) {
-                Some(Completion::Done) => self.complete(id, BlockResult::Done),
-                Some(Completion::Fails) => self.complete(id, BlockResult::IoError),
-                Some(Completion::Again) => {
-                    self.issue_again(id);
-                    self.todo(Todo::Kick(v));
-                    self.todo(Todo::KickPeers(v));
-                }
-                None => {}
-            }
-            return;
+        if let Some(v) = self.writes.get(id).map(|r| r.vnr) {
+            self.regime(v).complete_write(self, id);
         }
-        let has_copy = self.st.disk(v) >= DiskState::Outdated || !self.follows(Rule::CopyMustStillBeThere);
-        let lost = match r.verdict(self.frozen(), has_copy) {
-            Verdict::Waits => return,
-            Verdict::NeedsBarrier => return self.close_epoch(),
-            Verdict::NeedsPeerState => return self.update_device(v, |d| d.after_new_uuid.push(id)),
-            Verdict::Again => return self.issue_again(id),
-            Verdict::Good { lost } if !(lost && self.io_must_fail()) => lost,
-            Verdict::Good { .. } | Verdict::Bad => return self.complete(id, BlockResult::IoError),
-        };
-        if lost && !self.may_write(v) {
-            if !self.st.data_accessible(v) {
-                // No generation starts without data, and the resync that would restore it needs this range.
-                return self.complete(id, BlockResult::IoError);
-            }
-            // After a crash of this node the lost peer, which lacks it, would look equal.
-            self.update_device(v, |d| d.after_new_uuid.push(id));
-            return self.todo(Todo::NewGeneration(v));
-        }
-        if lost && self.st.disk(v) <= DiskState::Failed && self.follows(Rule::DisklessSendsUnconfirmedAgain) {
-            return self.issue_again(id);
-        }
-        self.update_device(v, |d| d.unproven.retain(|g| !lost && g.has_writes_of(epoch)));
-        self.complete(id, BlockResult::Done);
     }
 
     /// Completes what waited for the generation that leaves a lost peer behind.
@@ -139,7 +103,7 @@ impl Core {
         self.st.susp_fen || self.st.susp_quorum || self.st.susp_nod
     }
 
-    pub(super) fn complete(&mut self, id: u64, result: BlockResult) {
+    pub(crate) fn complete(&mut self, id: u64, result: BlockResult) {
         let Some(r) = self.writes.completed(id) else { return };
         let (v, block, sector, epoch, submitted) = (r.vnr, r.block, r.sector, r.epoch, r.submitted);
         let (everywhere, is_fua) = (r.is_answered(), matches!(r.payload, Payload::Data { fua: true, .. }));
@@ -151,7 +115,7 @@ impl Core {
             self.note_served(v);
             // A barrier after every write would cost the holders a flush each. A learner needs only the order that flushes ask for.
             let has_cache =
-                || self.roster_in_force(v) && self.devs.get(&v).is_some_and(|d| d.cfg.disk_flushes);
+                || self.regime(v).has_owner() && self.devs.get(&v).is_some_and(|d| d.cfg.disk_flushes);
             self.epoch.completed(epoch, everywhere || !is_fua && has_cache(), self.now);
         }
         self.finish_block(v, block, result);
@@ -173,7 +137,7 @@ impl Core {
     }
 
     /// Puts a write that was not completed back to the front of the queue: whoever did not get it may get it again.
-    fn issue_again(&mut self, id: u64) {
+    pub(crate) fn issue_again(&mut self, id: u64) {
         let Some(op) = self.writes.get(id).map(Request::op) else { return };
         let Some(r) = self.writes.completed(id) else { return };
         let (v, sector, epoch) = (r.vnr, r.sector, r.epoch);

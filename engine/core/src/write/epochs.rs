@@ -3,7 +3,8 @@
 //! A write is never forgotten, and its extents never cool down, before every peer has confirmed it as stable or is
 //! known to lack it.
 
-use crate::core::{Core, Todo};
+use crate::core::Core;
+use crate::core::tags::Todo;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_wire::enums::ConnState;
 use palisade_wire::{ConfirmStable, Packet, PeerAck};
@@ -74,7 +75,7 @@ impl Core {
         }
         self.todo(Todo::Kick(w.vnr));
         // A sync target that was lost meanwhile may have fetched these blocks again, from a source that lacked the write.
-        let lost = w.peers.iter().filter(|l| l.gone && self.roster_in_force(w.vnr)).map(|l| l.node);
+        let lost = w.peers.iter().filter(|l| l.gone && self.regime(w.vnr).orders_resyncs()).map(|l| l.node);
         let have = lost.fold(settled.have, NodeMask::without);
         self.transfer_log.settled(w.dagtag, have, settled.wait);
         self.advance_transfer_log();

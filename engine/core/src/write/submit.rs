@@ -5,25 +5,18 @@
 
 use super::writes::{Payload, PeerLeg, PeerLegs, Request, Sent};
 use crate::connection::PeerDevice;
-use crate::core::{Core, IoTag};
+use crate::core::Core;
+use crate::core::tags::IoTag;
 use crate::intervals::Holder;
 use crate::io::{BlockId, BlockResult, Output, Stream};
 use crate::ldev::activity_log::Grant;
+use crate::regime::interface::Share;
 use crate::resync::is_syncing;
 use crate::rule::Rule;
-use crate::state::is_target;
 use crate::types::{BIO_SIZE_MAX, NodeId, NodeMask, SECTOR, VolumeNr, sectors};
 use bytes::Bytes;
 use palisade_wire::enums::{DiskState, ReplState, WireProtocol};
 use palisade_wire::{BlockDesc, Dagtag, Data, DpFlags, Features, Packet, Trim};
-
-/// What a peer gets of a write (`spec/wire-protocol.md` §9.1).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Share {
-    Data,
-    OutOfSync,
-    Nothing,
-}
 
 /// A write as its peers get it.
 struct Outgoing<'a> {
@@ -87,7 +80,7 @@ impl Core {
     }
 
     /// Whether a write may start: no generation is due, and everything that has to be on disk before it is there.
-    pub(super) fn may_write(&self, v: VolumeNr) -> bool {
+    pub(crate) fn may_write(&self, v: VolumeNr) -> bool {
         self.gate_open(v)
             && self.roster_admits(v)
             && self.devs.get(&v).is_none_or(|d| !d.new_uuid_needed && d.asked_for_new_uuid.is_empty())
@@ -109,31 +102,10 @@ impl Core {
     }
 
     fn share(&self, n: NodeId, v: VolumeNr) -> Share {
-        use ReplState as R;
         if !self.st.connected(n) {
             return Share::Nothing;
         }
-        let (repl, pdsk) = (self.st.repl(n, v), self.st.pdsk(n, v));
-        match (repl, pdsk) {
-            _ if self.is_fed(n, v) => Share::Data,
-            (R::WFBitMapS | R::SyncSource | R::PausedSyncS, _) if self.roster_in_force(v) => Share::OutOfSync,
-            _ if self.roster_in_force(v) => Share::Nothing,
-            (R::Ahead | R::WFBitMapS, _) => Share::OutOfSync,
-            (R::SyncSource, DiskState::Inconsistent) if self.resyncs_writes(n, v) => Share::OutOfSync,
-            (r, DiskState::UpToDate) if r >= R::Established => Share::Data,
-            (r, DiskState::Inconsistent) if r == R::Established || (r >= R::WFBitMapT && r < R::Ahead) => {
-                Share::Data
-            }
-            (r, DiskState::Consistent)
-                if (r == R::Established && self.follows(Rule::ConsistentPeerGetsWrites)
-                    || is_target(r) && self.follows(Rule::PrimaryWritesToItsSource))
-                    && self.equal_generation(n, v) =>
-            {
-                Share::Data
-            }
-            (r, DiskState::Outdated | DiskState::Consistent) if r >= R::Established => Share::OutOfSync,
-            _ => Share::Nothing,
-        }
+        self.regime(v).share(self, n, v)
     }
 
     /// The peer gets writes by the resync from here, and no copies (`resync-without-replication`). The last quarter of the
@@ -184,7 +156,7 @@ impl Core {
         }
         self.late_acks_meet_write(v, &range, have);
         let disk = self.st.disk(v);
-        let wanted = !self.roster_in_force(v) || self.is_fed(self.me, v);
+        let wanted = self.regime(v).writes_own_disk(self, v);
         let local = disk >= DiskState::Inconsistent && self.attached(v).is_some() && wanted;
         if let Some(d) = self.devs.get_mut(&v) {
             if let Some(l) = &mut d.ldev {
@@ -214,7 +186,7 @@ impl Core {
             WireProtocol::C => WireProtocol::C,
             _ if self.is_fed_asynchronously(n, v) => WireProtocol::A,
             // Protocols A and B build on the local copy. Without one a write is nowhere until a peer has stored it.
-            _ if self.roster_in_force(v) || self.st.disk(v) != DiskState::UpToDate => WireProtocol::C,
+            _ if self.regime(v).has_owner() || self.st.disk(v) != DiskState::UpToDate => WireProtocol::C,
             protocol => protocol,
         }
     }

@@ -164,7 +164,8 @@ impl State {
 
     /// The Primary obeys its own orders at once.
     fn lead(&mut self) {
-        loop {
+        // Without a condition, this may never end.
+        for _ in 0..32 {
             self.report(self.primary);
             let repeats = self.step();
             if self.obey(self.primary).is_none() && !repeats {
