@@ -17,7 +17,8 @@ _INITIAL = Write("", 0, -NEVER, -NEVER, True, blocks.ZEROES, 0, 0)
 def check(history: History) -> list[Violation]:
     """Return every violation of a history, those that the nemesis observed included."""
     checker = Checker(history)
-    return [*checker.bad_reads(), *checker.overlapping_writers(), *history.observed]
+    writers = [] if any(setting.two_primaries for setting in history.settings) else checker.overlapping_writers()
+    return [*checker.bad_reads(), *writers, *history.observed]
 
 
 class Checker:

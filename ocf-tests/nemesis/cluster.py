@@ -195,6 +195,8 @@ class Cluster(contextlib.ExitStack):
         net = 'protocol C; cram-hmac-alg sha256; shared-secret "nemesis"; verify-alg crc32c;'
         if plan.short_timeouts:
             net += " ping-int 1; ping-timeout 10; connect-int 2; timeout 30;"
+        if layout.two_primaries:
+            net += " allow-two-primaries yes;"
         sections = [f"options {{ {options} }}", "disk { al-extents 67; }"]
         if layout.fencing:
             net += " fencing resource-and-stonith;"
@@ -205,5 +207,8 @@ class Cluster(contextlib.ExitStack):
             disk = "disk /dev/vdb; meta-disk internal;" if node["name"] in layout.replicas else "disk none;"
             sections.append(f"on {node['name']} {{ node-id {node_id}; address {node['addresses']['repl']}:7789; "
                             f"volume 0 {{ device /dev/drbd0 minor 0; {disk} }} }}")
-        sections.append(f"connection-mesh {{ hosts {' '.join(layout.nodes)}; }}")
+        site = [node for node in layout.nodes if node not in layout.remote]
+        sections.append(f"connection-mesh {{ hosts {' '.join(site)}; }}")
+        sections += (f"connection {{ host {near}; host {far}; net {{ protocol A; on-congestion pull-ahead; congestion-fill 1M; }} }}"
+                     for near, far in itertools.product(site, layout.remote))
         return f"resource {RESOURCE} {{\n" + "".join(f"    {section}\n" for section in sections) + "}\n"

@@ -111,7 +111,14 @@ class Violation:
 
 
 @dataclass
+class Settings:
+    """What the checker has to know of the configuration."""
+    two_primaries: bool
+
+
+@dataclass
 class History:
+    settings: list[Settings] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)
     reads: list[Read] = field(default_factory=list)
     flushes: list[Operation] = field(default_factory=list)
@@ -134,7 +141,7 @@ class History:
     @classmethod
     def load(cls, path: Path) -> "History":
         types = {"writes": Write, "reads": Read, "flushes": Operation, "faults": Fault, "states": StateChange,
-                 "disks": DiskChange, "observed": Violation}
+                 "disks": DiskChange, "observed": Violation, "settings": Settings}
         history = cls()
         for line in path.read_text(encoding="utf-8").splitlines():
             record = json.loads(line)

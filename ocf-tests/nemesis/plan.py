@@ -22,6 +22,13 @@ class Layout:
     engines: tuple[str, ...]
     replicas: tuple[str, ...]
     fencing: bool = False
+    two_primaries: bool = False
+    # The asynchronous replicas.
+    remote: tuple[str, ...] = ()
+
+    @property
+    def needs_roster(self) -> bool:
+        return self.two_primaries or bool(self.remote)
 
     def peers(self, node: str) -> list[str]:
         return [peer for peer in self.nodes if peer != node]
@@ -33,6 +40,8 @@ LAYOUTS = {layout.name: layout for layout in (
     Layout("diskless", _THREE, engines=_THREE, replicas=_TWO),
     Layout("three", _THREE, engines=_THREE, replicas=_THREE),
     Layout("fencing", _TWO, engines=_TWO, replicas=_TWO, fencing=True),
+    Layout("migration", _THREE, engines=_TWO, replicas=_TWO, two_primaries=True),
+    Layout("sites", (*_THREE, "dave"), engines=(*_TWO, "dave"), replicas=(*_TWO, "dave"), remote=("dave",)),
 )}
 
 

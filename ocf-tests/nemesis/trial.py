@@ -15,7 +15,7 @@ from clients import Clients
 from cluster import COMMAND_TIMEOUT, Cluster
 from faults import Faults
 from fencing import Fencing
-from history import DiskChange, History, Kind, Read, Violation
+from history import DiskChange, History, Kind, Read, Settings, Violation
 from nodes import Nodes
 from plan import MIB, Plan
 from support import HarnessError, wait_until
@@ -33,7 +33,7 @@ ROSTER_DISSOLVED = "the roster is not in force"
 class Trial:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.history = History()
+        self.history = History(settings=[Settings(cluster.layout.two_primaries)])
         self.clients = Clients(cluster, self.history)
         self.nodes = Nodes(cluster, self.clients, self.history)
         self.faults = Faults(cluster, self.nodes, self.clients, self.history)
