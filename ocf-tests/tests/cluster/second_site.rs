@@ -127,6 +127,20 @@ fn a_service_fails_over_beside_an_asynchronous_replica_and_hands_its_volume_over
     succeeds(&lab, "dave", "mount /dev/drbd100 /mnt && touch /mnt/dave && umount /mnt");
     succeeds(&lab, "alice", "palisade volume promote db alice && palisade service start db");
     healthy(&lab, "alice");
+
+    succeeds(&lab, "dave", "palisade drbdadm disconnect db && palisade volume promote db dave --force --yes");
+    MAIN_SITE
+        .into_iter()
+        .chain(["dave"])
+        .for_each(|node| drop(succeeds(&lab, node, "palisade drbdadm adjust db")));
+    for node in ["alice", "bob"] {
+        shows(&lab, node, "palisade explain db", "Split brain");
+    }
+    let resolve = "palisade split-brain resolve db --keep dave --yes --no-copy";
+    fails(&lab, "alice", resolve, &["palisade service stop db"]);
+    succeeds(&lab, "alice", &format!("palisade service stop db && {resolve}"));
+    succeeds(&lab, "alice", "palisade volume promote db alice && palisade service start db");
+    healthy(&lab, "alice");
     succeeds(&lab, "alice", "palisade service move db bob");
     succeeds(&lab, "bob", "test -e /srv/db/dave && palisade service delete db --delete-volume db");
     succeeds(&lab, "dave", "test ! -e /etc/drbd.d/db.res");

@@ -7,6 +7,8 @@ use super::objects::Target;
 use super::request::Request;
 use super::{EXIT_FATAL, lines};
 use crate::drbd_tools::meta;
+use crate::manage::volume::edit;
+use crate::manage::volume::layout::PEERS_MAX;
 use crate::output::Failure;
 
 /// Results of the engine that are an answer, not a reason to look at the disk.
@@ -20,6 +22,12 @@ pub fn create_md(target: &Target, exec: &Exec<'_>, request: &Request) -> Result<
     let diskful: Vec<String> = diskful.map(|p| p.node_id.to_string()).collect();
     let max_peers = match request.scanned.flag("max-peers") {
         Some(text) => text.to_owned(),
+        // `palisade volume add-replica` counts on the spare slots.
+        None if std::fs::read_to_string(target.view.at.file())
+            .is_ok_and(|text| edit::is_generated(&text)) =>
+        {
+            PEERS_MAX.to_string()
+        }
         None => diskful.len().max(1).to_string(),
     };
     let mut extra: Vec<String> =

@@ -86,8 +86,9 @@ impl Diagnosis<'_> {
                     matches!(device.disk_state, DiskState::Outdated | DiskState::Consistent)
                         && !self.is_current_somewhere(device)
                 };
-                let then = if self.0.devices.iter().any(behind) {
-                    "It may have newer data; this node will resync when it reconnects."
+                let is_behind = self.0.devices.iter().any(behind);
+                let then = if is_behind {
+                    "It may have newer data, so this node cannot be promoted until it reconnects."
                 } else {
                     "Redundancy is reduced until it reconnects."
                 };
@@ -96,6 +97,13 @@ impl Diagnosis<'_> {
                     "palisade doctor   # only if the resource is up on that node: checks the network"
                         .to_owned(),
                 );
+                if is_behind
+                    && self.has_quorum()
+                    && !self.0.is_asynchronous()
+                    && self.waiting_for("peer-data").is_empty()
+                {
+                    remedy.push(self.take_this_data(&self.away()));
+                }
                 let text = format!(
                     "{who} is unreachable or does not accept the connection. {then} If {who} is up, it may be \
                      StandAlone; run 'palisade explain {}' there.",

@@ -53,8 +53,8 @@ impl<'r> Diagnosis<'r> {
         let volume = self.with_rosters().find(|v| !v.away(&v.roster.diverged).is_empty())?;
         let peers = volume.away(&volume.roster.diverged);
         let text = format!(
-            "This node does not connect to {}, because each side has had a Primary without the other. An \
-             asynchronous replica was promoted by force, a node was restored from an older copy and promoted alone, or \
+            "This node does not connect to {}, because each side has had a Primary without the other. A \
+             node was promoted by force, or was restored from an older copy and promoted alone, or \
              two nodes have fenced each other. Neither side's data has been overwritten.",
             names(&peers)
         );

@@ -448,9 +448,15 @@ impl Volume {
                     .is_none_or(|state| can_serve(state) && evidence.current_copies(host) > 0)
             })
             .collect();
-        let is_split =
-            evidence.running().any(|(_, state)| state.connections.iter().any(|peer| peer.split_brain))
-                || serving.iter().any(|one| serving.iter().any(|other| !evidence.reaches(one, other)));
+        let has_own_data =
+            |(host, state): &(&Host, &ResourceStatus)| can_serve(state) && evidence.current_copies(host) > 0;
+        let usable = || evidence.running().filter(has_own_data);
+        let refuses = |state: &ResourceStatus, host: &Host| {
+            state.obstacles.unrelated.iter().any(|id| i64::from(*id) == i64::from(host.id))
+        };
+        let is_split = usable().any(|(_, state)| usable().any(|(other, _)| refuses(state, other)))
+            || evidence.running().any(|(_, state)| state.connections.iter().any(|peer| peer.split_brain))
+            || serving.iter().any(|one| serving.iter().any(|other| !evidence.reaches(one, other)));
         let abstains = evidence
             .running()
             .any(|(_, state)| state.obstacles.rosters.values().any(|roster| !roster.abstaining.is_empty()));
@@ -703,6 +709,7 @@ mod tests {
             (State::Degraded, 1)
         );
         assert_eq!(only_on_bob(|state| state.connections[0].split_brain = true).0, State::SplitBrain);
+        assert_eq!(only_on_bob(|state| state.obstacles.unrelated = vec![0]).0, State::SplitBrain);
         assert_eq!(judged(&[0], |_, state| state.connections[0].peer_devices[0].out_of_sync = 4).1, 1);
     }
 

@@ -15,9 +15,38 @@ use crate::manage::example::params::Address;
 use crate::manage::example::volume::Volume;
 use crate::manage::pacemaker::{Pacemaker, Tool, meta};
 use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::Node;
+use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::volume::view::View;
 use crate::manage::volume::{self, edit};
+
+/// Has Pacemaker demote the volume if it manages its service on that node. Returns whether it does.
+pub fn demote_if_managed(node: &Node, name: &str, nodes: &Nodes) -> Result<bool> {
+    let pacemaker = Pacemaker(node);
+    let find = || {
+        let service = Service::find(&pacemaker.cib()?, name)?;
+        service.check_managed(&pacemaker.quorate_status()?)?;
+        anyhow::Ok(service)
+    };
+    match find() {
+        Ok(service) => demote(pacemaker, &service, nodes).map(|()| true),
+        Err(_) => Ok(false),
+    }
+}
+
+fn demote(pacemaker: Pacemaker<'_>, service: &Service, nodes: &Nodes) -> Result<()> {
+    let name = &service.name;
+    service.check_managed(&pacemaker.quorate_status()?)?;
+    anyhow::ensure!(
+        service.is_stopped,
+        "the service '{name}' uses the volume; run 'palisade service stop {name}' first"
+    );
+    service.set_role(pacemaker, &service.clone, "Unpromoted")?;
+    pacemaker.wait(&format!("the demotion of '{name}'"), ACTION_TIMEOUT, |_| {
+        let replicas = nodes.0.iter().filter(|node| service.replicas.contains(&node.name));
+        let states: Vec<_> = replicas.map(|node| volume::state(node, name)).collect::<Result<_>>()?;
+        Ok((!states.iter().flatten().any(volume::is_in_use)).then_some(()))
+    })
+}
 
 /// The service of a volume, through a node that has both.
 pub struct ServiceNodes<'v> {
@@ -138,21 +167,7 @@ impl<'v> ServiceNodes<'v> {
 
     /// Has Pacemaker demote the volume of a stopped service, until `palisade service start`.
     pub fn demote(&self) -> Result<()> {
-        let (pacemaker, service, name) = (Pacemaker(self.model), &self.service, self.view.name());
-        let before = pacemaker.quorate_status()?;
-        service.check_managed(&before)?;
-        anyhow::ensure!(
-            service.is_stopped,
-            "the service '{name}' uses the volume; run 'palisade service stop {name}' first"
-        );
-        service.set_role(pacemaker, &service.clone, "Unpromoted")?;
-        pacemaker.wait(&format!("the demotion of '{name}'"), ACTION_TIMEOUT, |_| {
-            let states = self.view.again()?.states;
-            Ok((!states
-                .iter()
-                .any(|(node, state)| service.replicas.contains(node) && volume::is_in_use(state)))
-            .then_some(()))
-        })
+        demote(Pacemaker(self.model), &self.service, &self.view.nodes)
     }
 
     /// Removes the constraint that the fence handler placed when a node left. No resync with that node will ever do so.

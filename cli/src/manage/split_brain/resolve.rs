@@ -13,6 +13,7 @@ use super::{merge, recovery, show};
 use crate::manage::errors::Errors;
 use crate::manage::notice;
 use crate::manage::remote::message::Task;
+use crate::manage::service::placement::demote_if_managed;
 
 /// Keep one node's data and discard the diverging changes on the others
 ///
@@ -67,6 +68,16 @@ pub fn run(args: &Args) -> Result<()> {
             sides.errors.warn();
             return Ok(());
         }
+        if let Some(Side { state, .. }) = sides.report(keep) {
+            ensure!(
+                !state.devices.iter().all(|device| device.client),
+                "{name}: {keep} has no disk; name a replica of its side"
+            );
+            ensure!(
+                state.obstacles.unrelated.is_empty(),
+                "{name}: the data on {keep} is unrelated to that of a peer; see 'palisade explain {name}' there"
+            );
+        }
         bail!(
             sides.errors.and(anyhow!(
                 "{name}: {keep} is not in a split brain; see 'palisade split-brain show {name}'"
@@ -104,7 +115,7 @@ pub fn run(args: &Args) -> Result<()> {
     sides.errors.warn();
     if !sides.errors.is_empty() {
         notice(&format!(
-            "{name}: a replica that did not answer may still have the discarded data; if it reports a split brain when it \
+            "{name}: a node that did not answer may still be on the discarded side; if it reports a split brain when it \
              returns, repeat this command"
         ));
     }
@@ -193,7 +204,7 @@ fn rejoin(sides: &Sides, divergence: &Divergence, rejoined: &[&str], args: &Args
     let [one, other] = divergence.sides.each_ref().map(|side| side.node.as_str());
     match [(one, other), (other, one)].into_iter().find(|(loser, _)| rejoined.contains(loser)) {
         Some((loser, peer)) if is_kept(peer) => {
-            recovery::take_data(sides.node(loser)?, sides.node(peer)?, &args.name)
+            recovery::connect_discarding(sides.node(loser)?, sides.node(peer)?, &args.name)
         }
         // A peer that is down may be on the kept side. If it is not, they find the split brain again.
         Some((loser, peer)) if sides.report(peer).is_none() => {
@@ -316,7 +327,15 @@ fn cancel_discards(sides: &Sides, name: &str) -> Result<()> {
 fn prepare(sides: &Sides, divergences: &[Divergence], losers: &[Loser<'_>], args: &Args) -> Result<()> {
     let answering = losers.iter().filter(|loser| sides.report(&loser.node).is_some());
     for loser in answering.clone() {
-        sides.node(&loser.node)?.request::<()>(&Task::Demote { name: args.name.clone() })?;
+        let (node, name) = (sides.node(&loser.node)?, &args.name);
+        // Pacemaker would take any other demotion for a failure, and promote the discarded data again.
+        let is_primary = sides.report(&loser.node).is_some_and(|side| side.state.role == Role::Primary);
+        if is_primary && demote_if_managed(node, name, &sides.nodes)? {
+            notice(&format!(
+                "{name}: Pacemaker has demoted the volume; afterwards, run 'palisade service start {name}'"
+            ));
+        }
+        node.request::<()>(&Task::Demote { name: name.clone() })?;
     }
     let changes = |divergence: &Divergence| -> u64 {
         divergence.sides.iter().flat_map(|side| &side.volumes).map(|volume| volume.bytes).sum()

@@ -114,6 +114,9 @@ pub fn side(side: &SideChanges, other: &str) -> String {
     for changed in &side.volumes {
         text += &changes(changed, other);
     }
+    if side.volumes.iter().any(|changed| changed.files.is_some()) {
+        text += "    Unless the file system was unmounted cleanly, its newest files may be missing from this list.\n";
+    }
     text
 }
 

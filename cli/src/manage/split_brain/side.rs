@@ -14,8 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{files, merge};
 use crate::manage::remote::message::for_wire;
+use crate::manage::remote::node::inventory::file_of;
 use crate::manage::remote::node::{filesystem, tool};
 use crate::manage::storage::Disk;
+use crate::manage::volume::edit::has_service_options;
 
 /// Longest time for an answer of the engine.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -111,10 +113,12 @@ pub fn runs(name: &str, peer: i32, volume: u16, max: usize) -> Result<(Vec<Run>,
 
 /// Where the devices of a resource are mounted, or that somebody has them open.
 fn used(state: &ResourceStatus) -> Result<Vec<String>> {
-    let mut used = Vec::new();
+    let (mut used, name) = (Vec::new(), &state.name);
+    let is_service = fs::read_to_string(file_of(name)).is_ok_and(|text| has_service_options(name, &text));
     for device in state.devices.iter().filter(|device| device.open == Some(true)) {
         let path = PathBuf::from(format!("/dev/drbd{}", device.minor));
         used.push(match filesystem::mounts(&path)?.first().map(|mount| mount.mount_point.display()) {
+            _ if is_service => format!("{} is in use; run 'palisade service stop {name}', or unmount it if you have mounted it", path.display()),
             Some(at) => format!("{} is mounted at {at}; run 'umount {at}'", path.display()),
             None if has_mappings(&path) => format!(
                 "{} has active logical volumes or other mappings; stop their users, then run 'vgchange -an' for \

@@ -272,7 +272,8 @@ impl View {
             && !self.states.iter().any(|(_, state)| has_quorum(state))
         {
             bail!(
-                "most nodes of '{}' are unreachable ({}), and may be using it; run the command on one of them",
+                "most nodes of '{0}' are unreachable ({1}), and may be using it; run the command on one of them, or see \
+                 'palisade explain {0}' if they are lost",
                 self.name(),
                 absent.join(", ")
             );
