@@ -114,12 +114,12 @@ impl Core {
             // Data in use never shrinks.
             size = size.max(d.size);
         }
-        let followed = d.size > 0 && size != d.size;
+        let before = d.size;
         self.take_size(v, size, true);
-        if followed {
-            for n in self.peers_at(v, |r| r >= ReplState::Established).iter() {
-                self.send_sizes(n, v);
-            }
+        if size != before {
+            // A peer that is still connecting would keep the old size, and grow to it once this disk has data.
+            let established = self.peers_at(v, |r| r >= ReplState::Established).filter(|_| before > 0);
+            established.or(self.listeners()).iter().for_each(|n| self.send_sizes(n, v));
         }
     }
 }

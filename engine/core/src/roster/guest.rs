@@ -54,7 +54,15 @@ impl Core {
         let (host, connected, primary) =
             (self.find_host(v, newest), self.st.connected_mask(), self.is_primary());
         let partners = self.devs.get(&v).map_or(NodeMask::EMPTY, |d| d.guest.partners).and(connected);
-        let partner_leads = partners.iter().any(|n| self.is_in_office(n, v, newest));
+        // A third node may report a partner's roster before the partner says that it is in office.
+        let has_ordered = |n| {
+            self.seat(n, v)
+                .and_then(|seat| seat.obeyed)
+                .is_some_and(|order| order.term == newest.version.term)
+        };
+        let partner_leads = partners
+            .iter()
+            .any(|n| self.is_in_office(n, v, newest) || self.st.primary_peers().has(n) && has_ordered(n));
         // A candidate without a quorum must not keep another Primary from standing.
         let withdraws = self.allows_guests()
             && self.owner(v).is_none()
