@@ -105,6 +105,9 @@ impl Core {
     }
 
     pub(crate) fn congestion_timer(&mut self) {
+        if self.conns.values().all(|c| c.link.free_at.is_none()) {
+            return;
+        }
         for n in self.peers() {
             let due =
                 |c: &mut crate::connection::Connection| c.link.free_at.take_if(|t| *t <= self.now).is_some();

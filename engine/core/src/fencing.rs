@@ -266,6 +266,9 @@ impl Core {
 
     /// Calls unfence-peer for those who are whole again. The peer's last bits may end with a packet that changes no state.
     pub(crate) fn unfence_whole(&mut self) {
+        if !self.conns.values().any(|c| c.calls.unfence_due) {
+            return;
+        }
         for n in self.peers() {
             let equal = |v: &VolumeNr| self.regime(*v).may_unfence(self, n, *v);
             if !self.conns.get(&n).is_some_and(|c| c.calls.unfence_due) || !self.vnrs().iter().all(equal) {

@@ -11,7 +11,7 @@ use crate::rule::Rule;
 use crate::tables::refusal::Refusal;
 use crate::tables::split_brain::RrConflict;
 use crate::twopc::state::{Change, Operation, Stage};
-use crate::types::{NodeId, Time, VolumeNr};
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use bytes::Bytes;
 use palisade_wire::enums::{ConnState, Role};
 use palisade_wire::{ConnectionFeatures, Packet, StateWord};
@@ -420,7 +420,7 @@ impl Core {
             // The handshake may be complete because time has shown that the peer does not have some volume.
             self.phase_one();
         }
-        for n in self.peers() {
+        for n in NodeMask(self.configured_mask()).iter() {
             self.connection_timer(n);
         }
         self.peer_ack_timer();

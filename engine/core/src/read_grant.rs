@@ -49,7 +49,8 @@ impl Core {
         let serves = self.is_primary() && !self.st.suspended() && !self.io_must_fail() && self.st.quorum(v);
         let is_current = self.st.disk(v) == DiskState::UpToDate && self.may_read_from(self.me, v);
         let holders = if self.roster_decides(v) { Some(self.serving_holders(v)?) } else { None };
-        (is_local && serves && is_current && self.roster_admits(v)).then_some(Basis { size: d.size, holders })
+        (is_local && serves && is_current && (holders.is_some() || self.roster_admits(v)))
+            .then_some(Basis { size: d.size, holders })
     }
 
     /// Revokes all grants, ahead of the outputs that are queued.

@@ -159,7 +159,7 @@ impl Core {
         if self.devs.get(&v).is_some_and(|d| d.new_uuid_needed && !d.ready.is_empty()) {
             self.new_generation(v, false);
         }
-        while self.may_write(v) {
+        while self.devs.get(&v).is_some_and(|d| !d.ready.is_empty()) && self.may_write(v) {
             let Some(id) = self.devs.get_mut(&v).and_then(|d| d.ready.pop_front()) else { break };
             self.submit(id);
         }

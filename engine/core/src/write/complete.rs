@@ -26,7 +26,7 @@ impl Core {
         } else {
             self.local_write_completed(v);
         }
-        self.maybe_complete(id);
+        self.regime(v).complete_write(self, id);
         self.settle_request(id);
         self.todo(Todo::Kick(v));
         if !self.is_primary() || self.st.disk(v) == DiskState::Detaching {
@@ -82,7 +82,7 @@ impl Core {
 
     /// Completes a write to the front end when every leg it needs has answered.
     pub(super) fn maybe_complete(&mut self, id: u64) {
-        if let Some(v) = self.writes.get(id).map(|r| r.vnr) {
+        if let Some(v) = self.writes.get(id).filter(|r| !r.completed).map(|r| r.vnr) {
             self.regime(v).complete_write(self, id);
         }
     }

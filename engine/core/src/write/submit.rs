@@ -177,7 +177,7 @@ impl Core {
                 Payload::Zeroes { unmap } => Output::DiskZero { id: io, vnr: v, sector, len, unmap },
             });
         }
-        self.maybe_complete(id);
+        self.regime(v).complete_write(self, id);
     }
 
     /// What a write waits for from this peer.
