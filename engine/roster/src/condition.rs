@@ -61,7 +61,6 @@ pub(crate) enum Condition {
     CurrentOnlyIfEqual,
     OverwriteOnlyIfDecided,
     CloseOnlySettled,
-    AddOnlyFilled,
 }
 
 impl Condition {

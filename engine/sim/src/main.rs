@@ -30,7 +30,7 @@ const USAGE: &str = "usage: palisade-sim seeds FROM COUNT [--fencing|--resize|--
        palisade-sim search FAULTS [PART/PARTS] [--world=PREFIX] [--late] [--all]
                       every fault at every moment of small worlds, so many after each other; --late: one is a late packet
        palisade-sim search WORLD NUMBER... [--trace]                                    one of these combinations
-       palisade-sim orders TOGETHER write|demote|promote|crash[=NODE]|cut[=NODE-NODE]|heal... [--way=NUMBER,...]
+       palisade-sim orders TOGETHER write|demote|promote|crash[=NODE]|cut[=NODE-NODE]|heal... [--world=PREFIX] [--way=NUMBER,...]
                       packets in every order, while so many operations at a time happen; --way: one that failed
        palisade-sim scenario FILE... [--trace]     (PALISADE_REWRITE=1 writes the outcome into the files)
        palisade-sim plan FILE... [--trace]         runs plans that were written down
@@ -113,6 +113,8 @@ fn main() -> ExitCode {
         scrub: flag("--scrub"),
         races: flag("--races"),
     };
+    let prefix = args.iter().find_map(|a| a.strip_prefix("--world=")).unwrap_or_default();
+    let worlds: Vec<_> = Small::all().into_iter().filter(|w| w.name.starts_with(prefix)).collect();
     match words.as_slice() {
         ["seeds", from, count] => match (from.parse(), count.parse()) {
             (Ok(from), Ok(count)) => many(source, from, count, flag("--all")),
@@ -126,8 +128,6 @@ fn main() -> ExitCode {
             Err(_) => usage(),
         },
         ["search", faults, part @ ..] if faults.parse::<u32>().is_ok() => {
-            let prefix = args.iter().find_map(|a| a.strip_prefix("--world=")).unwrap_or_default();
-            let worlds: Vec<_> = Small::all().into_iter().filter(|w| w.name.starts_with(prefix)).collect();
             match (faults.parse(), part_of(part)) {
                 (Ok(faults @ 1..), Some(part)) if !worlds.is_empty() => {
                     search(&worlds, faults, part, flag("--late"), flag("--all"))
@@ -136,9 +136,11 @@ fn main() -> ExitCode {
             }
         }
         ["search", world, numbers @ ..] => one_of_search(world, numbers, flag("--trace")),
-        ["orders", together, words @ ..] if !words.is_empty() => match together.parse() {
-            Ok(together) => orders(together, words, args.iter().find_map(|a| a.strip_prefix("--way="))),
-            Err(_) => usage(),
+        ["orders", together, words @ ..] if !words.is_empty() => match (together.parse(), worlds.first()) {
+            (Ok(together), Some(world)) => {
+                orders(world, together, words, args.iter().find_map(|a| a.strip_prefix("--way=")))
+            }
+            _ => usage(),
         },
         ["scenario", files @ ..] if !files.is_empty() => {
             let rewrite = std::env::var_os("PALISADE_REWRITE").is_some();
@@ -425,8 +427,8 @@ fn replay(source: Source, seed: u64, trace: bool, minimised: bool, file: Option<
 }
 
 /// Lets operations happen in every order, or goes one way.
-fn orders(together: usize, words: &[&str], way: Option<&str>) -> ExitCode {
-    let plan = Small::all().swap_remove(0).at_first();
+fn orders(world: &Small, together: usize, words: &[&str], way: Option<&str>) -> ExitCode {
+    let plan = world.at_first();
     let Some(groups) = groups(words, plan.nodes.len()) else { return usage() };
     let orders = Orders { plan: &plan, groups: &groups, together };
     if let Some(way) = way {

@@ -41,6 +41,20 @@ impl Small {
             Self::new("roster-tiebreaker", [8, 8, 0], frozen).guaranteed(&[]),
             Self::new("roster-three-replicas", [8, 8, 8], OnNoQuorum::IoError).guaranteed(&[]),
             Self::new("roster-invalidate", [8, 8, 0], frozen).guaranteed(&[Op::Invalidate(1), Op::Write(0)]),
+            Self::new("roster-outdate", [8, 8, 0], frozen).guaranteed(&[Op::Outdate(1), Op::Write(0)]),
+            Self::new("roster-grow", [8, 8, 0], frozen).guaranteed(&[
+                Op::GrowUnzeroed(9 << 7),
+                Op::Resize(0, false),
+                Op::Write(0),
+            ]),
+            Self::new("roster-migration", [8, 8, 0], frozen)
+                .guaranteed(&[
+                    Op::Promote(1),
+                    Op::Load { count: 4, gap: 100 * US, seed: 1 },
+                    Op::DemoteOthers(1),
+                    Op::Write(0),
+                ])
+                .with_two_primaries(),
             Self::new("site-switch", [8, 8, 0], frozen)
                 .guaranteed(&[Op::Demote(0), Op::Promote(3), Op::Write(0)])
                 .with_second_site(),
@@ -52,6 +66,11 @@ impl Small {
         let steps = (1..).zip(operations).map(|(n, op)| Step { at: WRITES + n * OPERATION, op: *op });
         self.plan.steps.extend(steps);
         Self { plan: self.plan.with_roster(), ..self }
+    }
+
+    fn with_two_primaries(mut self) -> Self {
+        self.plan.allow_two_primaries();
+        self
     }
 
     fn with_second_site(mut self) -> Self {

@@ -54,7 +54,7 @@ impl Leader {
             self.rounds.entry(n).or_insert(Inquiry::Settling(s.position));
         }
         match self.rounds.get(&n).copied() {
-            Some(Inquiry::Asked(number)) if Condition::AddOnlyFilled.met(filled >= number && is_whole) => {
+            Some(Inquiry::Asked(number)) if filled >= number && is_whole => {
                 if learns || self.propose(s, |owner| owner.resynced(n)) {
                     self.end_refill(n);
                     self.exposed.remove(&n);

@@ -92,7 +92,7 @@ pub struct World {
 
 pub const TIEBREAKER: World = World { disks: NodeMask(0b011), remote: NodeMask::EMPTY, writes: 2, faults: 1 };
 pub const DISKLESS_PRIMARY: World = World { disks: NodeMask(0b110), ..TIEBREAKER };
-pub const THREE_REPLICAS: World = World { disks: NodeMask(0b111), ..TIEBREAKER };
+const THREE_REPLICAS: World = World { disks: NodeMask(0b111), ..TIEBREAKER };
 const LEARNER: World = World { remote: NodeMask(0b100), ..THREE_REPLICAS };
 
 /// What happens without a user, a fault or a repair.
@@ -164,8 +164,7 @@ impl State {
 
     /// The Primary obeys its own orders at once.
     fn lead(&mut self) {
-        // Without a condition, this may never end.
-        for _ in 0..32 {
+        loop {
             self.report(self.primary);
             let repeats = self.step();
             if self.obey(self.primary).is_none() && !repeats {
@@ -491,6 +490,7 @@ fn one_fault() {
 
 #[test]
 #[ignore = "minutes: part of ocf-tests/soak"]
-fn two_writes() {
+fn two_writes_or_two_faults() {
     explore(2, 1);
+    assert_eq!(TIEBREAKER.with(1, 2).counterexample(None), None);
 }

@@ -148,7 +148,7 @@ fn counterexample(condition: Condition) -> Option<String> {
         | C::ResyncOnlyFromCurrent
         | C::AddOnlyResynced => search(caches(1)),
         C::ResumeAbortsResyncs => search(caches(0).disks(3)),
-        C::CurrentOnlyIfEqual | C::OverwriteOnlyIfDecided | C::CloseOnlySettled | C::AddOnlyFilled => {
+        C::CurrentOnlyIfEqual | C::OverwriteOnlyIfDecided | C::CloseOnlySettled => {
             policy::TIEBREAKER.counterexample(Some(condition))
         }
         C::SurveyOnlySettled | C::CompareOnlySurveyed => {

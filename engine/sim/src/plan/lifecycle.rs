@@ -16,7 +16,7 @@ impl Plan {
         let mut rng = Rng::new(seed ^ LIFECYCLE);
         let count = plan.nodes.len() as u64;
         if !plan.fencing && rng.chance(60) {
-            plan.nodes.iter_mut().flat_map(|node| &mut node.net).for_each(|net| net.two_primaries = true);
+            plan.allow_two_primaries();
             for _ in 0..rng.range(2, 8) {
                 let target = rng.below(count) as usize;
                 plan.add_near_fault(&mut rng, &[Op::Promote(target), Op::DemoteOthers(target)]);
@@ -46,6 +46,10 @@ impl Plan {
         }
         plan.steps.sort_by_key(|step| step.at);
         plan
+    }
+
+    pub(crate) fn allow_two_primaries(&mut self) {
+        self.nodes.iter_mut().flat_map(|node| &mut node.net).for_each(|net| net.two_primaries = true);
     }
 
     /// Adds these steps, with requests in flight, from shortly before a fault.

@@ -44,11 +44,28 @@ impl Run<'_> {
                         | Op::InvalidateRemote(..)
                 )
             };
-            if self.w.can_recover_from(outage, !self.steps.iter().any(|step| takes_disk(step.op))) {
+            let disks_are_intact = !self.steps.iter().any(|step| takes_disk(step.op));
+            if disks_are_intact && self.plan_leaves_a_holder(outage)
+                || self.w.can_recover_from(outage, disks_are_intact)
+            {
                 self.await_recovery(outage);
             }
         }
         self.w.outage = None;
+    }
+
+    /// Whether the injected faults alone show that: the lost node has no disk, or nothing has happened before its loss that
+    /// could have made it the only holder. Otherwise that depends on a race, and only the records tell.
+    fn plan_leaves_a_holder(&self, outage: Outage) -> bool {
+        let Outage::Node(n) = outage else { return false };
+        let lost_at =
+            self.steps.iter().find(|step| matches!(step.op, Op::Outage(_))).map_or(0, |step| step.at);
+        let removes = |op: Op| op.is_fault() && !matches!(op, Op::Outage(_)) || matches!(op, Op::Resize(..));
+        let is_first = self.plan.skip_initial_sync
+            && !self.steps.iter().any(|step| step.at <= lost_at && removes(step.op));
+        self.count() > 2
+            && self.w.site_of(n).len() as usize == self.count()
+            && (is_first || !self.w.nodes[n].diskful())
     }
 
     fn await_recovery(&mut self, outage: Outage) {

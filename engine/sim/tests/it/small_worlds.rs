@@ -30,13 +30,15 @@ fn they_stay_mended() {
     }
 }
 
-/// One in 37 of the single faults. `palisade-sim search 1` tries all of them.
+/// A sample of the single faults. `palisade-sim search 1` tries all of them.
 #[test]
 fn one_fault_leaves_no_trace() {
-    let world = &Small::all()[0];
-    for steps in world.next(&[], &world.run(&[])).into_iter().step_by(37) {
-        let outcome = world.run(&steps);
-        assert_eq!((outcome.failure, outcome.administrator), (None, false), "{steps:?}");
+    for world in Small::all() {
+        let all = world.next(&[], &world.run(&[]));
+        for steps in all.iter().step_by((all.len() / 50).max(37) | 1) {
+            let outcome = world.run(steps);
+            assert_eq!((outcome.failure, outcome.administrator), (None, false), "{}: {steps:?}", world.name);
+        }
     }
 }
 
