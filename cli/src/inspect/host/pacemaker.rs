@@ -3,8 +3,9 @@
 use palisade_conf::hostnames_equal;
 use palisade_pacemaker::cib::{Cib, Location};
 
-use crate::inspect::problem::{AWAITS_FENCING, Level, Problem};
+use crate::inspect::problem::{AWAITS_FENCING, Level, OFFLINE, Problem};
 use crate::manage::node::maintenance::RESTARTING;
+use crate::manage::service::FENCE_PREFIX;
 
 const MANAGED: &str =
     " Pacemaker manages it, and starts nothing without quorum or until a lost node is fenced.";
@@ -33,7 +34,16 @@ impl Configuration {
                 format!("palisade service start {resource}   # only for a service: retries after a failure"),
             ];
         }
-        if is_banned(cib, resource, &palisade_os::hostname()) {
+        if let Some(id) = ban(cib, resource, &palisade_os::hostname()) {
+            let lacks_peer = |problem: &&mut Problem| {
+                problem.short.ends_with(OFFLINE)
+                    || problem.remedy.iter().any(|line| line.contains("primary --force"))
+            };
+            if let Some(problem) =
+                problems.iter_mut().find(lacks_peer).filter(|_| id.starts_with(FENCE_PREFIX))
+            {
+                explain_lost_fencer(problem, id);
+            }
             problems.iter_mut().filter(|problem| problem.short == AWAITS_FENCING).for_each(explain_ban);
         }
         let standby =
@@ -63,14 +73,24 @@ impl Configuration {
     }
 }
 
-/// Whether a constraint of a fence handler keeps the resource from being promoted on a node.
-fn is_banned(cib: &Cib, resource: &str, node: &str) -> bool {
-    let promotables = cib.promotables_of_drbd(resource);
-    let constraints = cib.configuration("constraints").into_iter().flat_map(|section| &section.children);
-    let mut own = constraints
-        .filter_map(Location::read)
-        .filter(|location| promotables.iter().any(|promotable| promotable.id == location.resource));
-    cib.node(node).is_some_and(|node| own.any(|location| location.bans(&node)))
+/// The ID of a fence handler's constraint that keeps the resource from being promoted on a node.
+fn ban<'c>(cib: &'c Cib, resource: &str, node: &str) -> Option<&'c str> {
+    let (promotables, node) = (cib.promotables_of_drbd(resource), cib.node(node)?);
+    let mut constraints = cib.configuration("constraints").into_iter().flat_map(|section| &section.children);
+    let found = constraints.find(|constraint| {
+        Location::read(constraint).is_some_and(|location| {
+            promotables.iter().any(|promotable| promotable.id == location.resource) && location.bans(&node)
+        })
+    });
+    found?.id()
+}
+
+/// Only a resync removes the constraint, so it outlasts a forced promotion.
+fn explain_lost_fencer(problem: &mut Problem, id: &str) {
+    problem.text += " Pacemaker does not promote this node, because a peer has fenced it.";
+    problem.remedy.push(format!(
+        "cibadmin --delete --xml-text '<rsc_location id=\"{id}\"/>'   # only after a forced promotion here"
+    ));
 }
 
 /// The peer's handler was faster, so the peer has continued to write. That stays true when it is powered off.
@@ -113,11 +133,11 @@ mod tests {
     #[test]
     fn a_node_that_its_peer_has_fenced_is_not_told_to_resume_io() {
         let configuration = banned_here();
-        let remedy = |resource| {
+        let remedy = |resource, short: &str| {
             let mut problems = [Problem {
                 level: Level::Bad,
                 about: String::new(),
-                short: AWAITS_FENCING.to_owned(),
+                short: short.to_owned(),
                 text: String::new(),
                 since: None,
                 remedy: vec!["resume-io".to_owned()],
@@ -125,8 +145,9 @@ mod tests {
             configuration.explain(resource, &mut problems);
             problems[0].remedy.concat()
         };
-        assert!(!remedy("r0").contains("resume-io"));
-        assert_eq!(remedy("r1"), "resume-io");
-        assert!(!is_banned(configuration.0.as_ref().unwrap(), "r0", "the-peer"));
+        assert!(!remedy("r0", AWAITS_FENCING).contains("resume-io"));
+        assert_eq!(remedy("r1", AWAITS_FENCING), "resume-io");
+        assert!(remedy("r0", OFFLINE).contains("drbd-fence-by-handler-r0-ms_r0"));
+        assert_eq!(ban(configuration.0.as_ref().unwrap(), "r0", "the-peer"), None);
     }
 }

@@ -109,7 +109,7 @@ impl Diagnosis<'_> {
                      StandAlone; run 'palisade explain {}' there.",
                     self.0.name
                 );
-                vec![problem(Level::Weak, &about, &format!("{who} offline"), text, remedy)]
+                vec![problem(Level::Weak, &about, &format!("{who}{}", super::OFFLINE), text, remedy)]
             }
         }
     }

@@ -21,6 +21,8 @@ pub use display::progress;
 
 /// [`Problem::short`] of I/O that is suspended for fencing.
 pub const AWAITS_FENCING: &str = "waiting for fencing";
+/// Ends [`Problem::short`] of a peer that is unreachable.
+pub const OFFLINE: &str = " offline";
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -53,7 +53,7 @@ impl<'r> Diagnosis<'r> {
         let volume = self.with_rosters().find(|v| !v.away(&v.roster.diverged).is_empty())?;
         let peers = volume.away(&volume.roster.diverged);
         let text = format!(
-            "This node does not connect to {}, because each side has had a Primary without the other. A \
+            "This node does not connect to {}, because each side may have writes that the other lacks. A \
              node was promoted by force, or was restored from an older copy and promoted alone, or \
              two nodes have fenced each other. Neither side's data has been overwritten.",
             names(&peers)
@@ -143,7 +143,9 @@ impl<'r> Volume<'_, 'r> {
         };
         let cost = match self.roster.newest {
             Some(_) => ": discards writes that this replica is missing",
-            None => ": this disk is new or incomplete, so restore a backup afterwards",
+            None => {
+                ": this disk is new, incomplete or invalidated, so check its data or restore a backup afterwards"
+            }
         };
         let promote = command(newest, "primary") + cost;
         primaries.map(|(id, _)| command(id, "secondary")).chain([promote]).collect()
@@ -192,6 +194,9 @@ impl<'r> Volume<'_, 'r> {
                 _ if self.lacks_disk(*id) => "has no disk attached",
                 _ if restored.contains(id) => "was restored from an older copy",
                 Some(DiskState::Inconsistent) => "has a new or Inconsistent disk",
+                Some(DiskState::Outdated) if !self.roster.abstaining.contains(id) => {
+                    "was outdated by an administrator"
+                }
                 Some(_) => "has lost its roster record",
             };
             format!("{} {why}", self.name(*id))

@@ -32,7 +32,7 @@ use super::remote::message::Task;
 use super::remote::nodes::Nodes;
 
 pub use handover::{check_options_kept, for_two_nodes};
-pub use in_cluster::Service;
+pub use in_cluster::{FENCE_PREFIX, Service};
 pub use local::interrupted;
 
 /// Run a database, file server or other program that survives the loss of a server

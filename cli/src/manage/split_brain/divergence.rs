@@ -99,6 +99,13 @@ impl Sides {
 
     /// What to say if [`Self::divergences`] is empty.
     pub fn nothing_detected(&self, name: &str) -> String {
+        if let Some((node, _)) =
+            self.reports.iter().find(|(_, side)| !side.state.obstacles.unrelated.is_empty())
+        {
+            return format!(
+                "{name}: the data on {node} is unrelated to that of a peer; see 'palisade explain {name}' there"
+            );
+        }
         let mut peers = self.reports.iter().flat_map(|(_, side)| &side.state.connections);
         if peers.all(|peer| peer.connection_state == ConnectionState::Connected) {
             return format!("{name}: no split brain detected");

@@ -73,10 +73,7 @@ pub fn run(args: &Args) -> Result<()> {
                 !state.devices.iter().all(|device| device.client),
                 "{name}: {keep} has no disk; name a replica of its side"
             );
-            ensure!(
-                state.obstacles.unrelated.is_empty(),
-                "{name}: the data on {keep} is unrelated to that of a peer; see 'palisade explain {name}' there"
-            );
+            ensure!(state.obstacles.unrelated.is_empty(), sides.nothing_detected(name));
         }
         bail!(
             sides.errors.and(anyhow!(
