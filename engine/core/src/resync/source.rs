@@ -203,7 +203,7 @@ impl Core {
             && let Some(r) = self.source_request_ends(n, v, id)
         {
             self.update_peer_device(n, v, |p| {
-                p.link.late_acks.push(LateAck { asked: r.asked, overwritten: false })
+                p.link.late_acks.push(LateAck { asked: r.asked, overwritten: false });
             });
             self.kick_writes(v);
         }

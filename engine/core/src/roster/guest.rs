@@ -11,7 +11,7 @@ use crate::device::Waiting;
 use crate::io::{BlockOp, BlockResult, Stream};
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use bytes::Bytes;
-use palisade_roster::Roster;
+use palisade_roster::{Leader, Roster};
 use palisade_wire::enums::ConnState;
 use palisade_wire::{Forward, ForwardKind, Packet, ReportFlags};
 
@@ -32,7 +32,7 @@ impl Core {
     /// See [`ReportFlags::IN_OFFICE`].
     pub(super) fn is_in_office(&self, n: NodeId, v: VolumeNr, newest: Roster) -> bool {
         let term = match n == self.me {
-            true => self.leadership(v).filter(|lead| lead.serves()).map(|lead| lead.term()),
+            true => self.leadership(v).filter(|lead| lead.serves()).map(Leader::term),
             false => self.voter_of(n, v).promised().filter(|_| self.reports(n, v, ReportFlags::IN_OFFICE)),
         };
         term.is_some_and(|term| term.same_tenure(newest.version.term))

@@ -6,6 +6,7 @@ use crate::core::tags::Todo;
 use crate::io::{BlockId, BlockOp, BlockResult};
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
+use palisade_roster::Leader;
 use palisade_wire::{Forward, ForwardKind};
 
 /// Set in the ID of a guest's request. Front ends count theirs up from 0.
@@ -24,7 +25,7 @@ impl Core {
             && !self.io_must_fail()
             && !self.st.susp_user
             && self.owner(v).is_some()
-            && self.leadership(v).is_some_and(|lead| lead.serves())
+            && self.leadership(v).is_some_and(Leader::serves)
     }
 
     pub(crate) fn got_forward(&mut self, n: NodeId, v: VolumeNr, head: Forward, data: Bytes) {

@@ -1,6 +1,8 @@
 //! The links to the replicas of other sites. The [`palisade_roster::Leader`] decides which of them are fed.
 
+use crate::connection::Connection;
 use crate::core::Core;
+use crate::ldev::Ldev;
 use crate::state::{State, is_verify};
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
@@ -12,7 +14,7 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 impl Core {
     /// Whether requests complete without this peer's answer.
     pub(crate) fn is_fed_asynchronously(&self, n: NodeId, v: VolumeNr) -> bool {
-        self.conns.get(&n).is_some_and(|c| c.is_remote())
+        self.conns.get(&n).is_some_and(Connection::is_remote)
             && self.roster_in_force(v)
             && !self.owner(v).is_some_and(|owner| owner.recipients().has(n))
     }
@@ -39,7 +41,7 @@ impl Core {
     /// See [`ReportFlags::INCONSISTENT`].
     pub(super) fn note_inconsistency(&mut self, v: VolumeNr) {
         let is_inconsistent = self.st.disk(v) == DiskState::Inconsistent && !self.remote().is_empty();
-        let is_stored = is_inconsistent && self.attached(v).is_some_and(|l| l.superblock_is_stored());
+        let is_stored = is_inconsistent && self.attached(v).is_some_and(Ldev::superblock_is_stored);
         self.update_agreement(v, |a| a.inconsistent = is_stored || is_inconsistent && a.inconsistent);
     }
 
@@ -55,7 +57,7 @@ impl Core {
     }
 }
 
-impl crate::connection::Connection {
+impl Connection {
     fn hurried_since(&self) -> Option<Time> {
         self.link.hurried.filter(|since| self.sent_epochs.since().is_some_and(|oldest| oldest <= *since))
     }

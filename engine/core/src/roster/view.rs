@@ -124,10 +124,8 @@ impl Core {
                 self.fenced(v),
             )
         };
-        let proposed = self
-            .owner(v)
-            .filter(|owner| owner.roster().decided || !is_stuck(owner))
-            .map(|owner| owner.roster());
+        let proposed =
+            self.owner(v).filter(|owner| owner.roster().decided || !is_stuck(owner)).map(Owner::roster);
         let own = [self.stored_voter(v).roster(), proposed, self.agreement(v).and_then(|a| a.decided)];
         seats.filter_map(Seat::reported_roster).chain(own.into_iter().flatten())
     }

@@ -152,7 +152,7 @@ impl Model for World {
         match event {
             Event::Term(group, ending) => next.elect(group, mask(ids(self.disks)), ending)?,
             Event::Snapshot(nodes) => {
-                next.snapshot = Some((nodes, nodes.iter().map(|n| state.nodes[n.idx()]).collect()))
+                next.snapshot = Some((nodes, nodes.iter().map(|n| state.nodes[n.idx()]).collect()));
             }
             Event::Restore => {
                 let (nodes, copies) = next.snapshot.take()?;
