@@ -6,7 +6,7 @@
 //! Each request names the position in the Primary's write stream that the target had reached, and the source answers
 //! only when it has got as far. So resync data is never older than what it replaces.
 //!
-//! This file has the state of a resync on either side, and passes its packets on. Each step has its own file, in the
+//! This file passes the packets on, and `state` has what either side keeps. Each step has its own file, in the
 //! order `exchange`, `start`, `target` and `source`, `finish`. `position` has the wait for the Primary's stream.
 
 mod checksum;

@@ -66,12 +66,15 @@ impl Core {
             && self.overridden(v).is_some()
     }
 
-    /// The newest record among the present nodes. That of a restored node counts only if there is no other.
+    /// The newest record among the present nodes. If there is none, that of this restored node, or one that it remembers.
     fn overridden(&self, v: VolumeNr) -> Option<(Roster, Ancestry)> {
         let record = |n| Some((self.voter_of(n, v).roster()?, self.ancestry_of(n, v)));
         let records: Vec<_> = self.present(&self.st, v).iter().filter_map(record).collect();
         if records.is_empty() {
-            return self.ledger(v).and_then(|ledger| ledger.voter.roster().zip(ledger.ancestry));
+            return match self.ledger(v).and_then(|ledger| Some((ledger.voter.roster()?, ledger.ancestry))) {
+                Some((roster, ancestry)) => Some((roster, ancestry?)),
+                None => self.newest_roster(v).map(|roster| (roster, Ancestry::new(roster.lineage))),
+            };
         }
         let complete: Option<Vec<_>> = records.into_iter().map(|(roster, a)| Some((roster, a?))).collect();
         complete?.into_iter().max_by_key(|(roster, ancestry)| (roster.version, ancestry.steps()))

@@ -4,6 +4,7 @@
 //!
 //! | file | job |
 //! | --- | --- |
+//! | `agreement`, `peer` | the state |
 //! | `mode` | founds the first roster, and dissolves it when it cannot be kept |
 //! | `lineage` | refuses a disk of another volume |
 //! | `seat` | sends orders and reports |

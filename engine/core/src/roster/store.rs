@@ -3,7 +3,7 @@
 //! Only one of the two counts. The ledger moves to the file when the disk fails or is detached. It returns at the next attach,
 //! and the node answers again when the file is empty. So a node that starts without its disk votes only if the file has a record.
 
-use super::agreement::{StateFile, Vote};
+use super::agreement::{Mode, StateFile, Vote};
 use super::vote::LEASE;
 use crate::core::Core;
 use crate::core::admin_error::{Answer, unknown_volume};
@@ -107,8 +107,11 @@ impl Core {
         let crashed = flags.intersects(DeviceFlags::PRIMARY_IND | DeviceFlags::CRASHED_PRIMARY);
         self.vote_mut(v).into_iter().for_each(|vote| vote.crashed = crashed);
         self.mode_from_store(v, on_disk.is_some(), !blank);
-        if blank && self.roster_in_force(v) {
-            // The ledger may call this node a holder, so one damaged flag must not make an empty disk whole.
+        let joins = self.mode(v) == Mode::Unknown
+            && self.options_allow_roster(v)
+            && !flags.contains(DeviceFlags::WAS_UP_TO_DATE);
+        if blank && (joins || self.roster_in_force(v)) {
+            // One damaged flag must not make an empty disk whole: the ledger may call it a holder, and its size would count.
             self.update_disk(v, |l| l.sb.flags.remove(DeviceFlags::CONSISTENT));
         }
         if let Some((Some(in_file), stored)) = in_file.filter(|_| self.roster_in_force(v)) {
@@ -180,12 +183,7 @@ impl Core {
             a.vote = Some(vote);
             a.witness.recall(&stored);
         });
-        if ledger.is_some()
-            && matches!(
-                self.mode(v),
-                crate::roster::agreement::Mode::Off | crate::roster::agreement::Mode::Draining
-            )
-        {
+        if ledger.is_some() && matches!(self.mode(v), Mode::Off | Mode::Draining) {
             self.store_ledger(v, None);
         }
     }

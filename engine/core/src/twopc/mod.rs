@@ -4,7 +4,7 @@
 //! An [`Operation`] is something this node wants (promote, connect, ...). If it concerns the cluster, it becomes a
 //! [`Transaction`]. What another node started is a transaction here, too. There is at most one at a time.
 //!
-//! This file has their types, and what initiator and participant have in common. A lost link or a timeout must never be
+//! `state` has their types, and this file what initiator and participant have in common. A lost link or a timeout must never be
 //! taken for an agreement.
 
 mod initiator;

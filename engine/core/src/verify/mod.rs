@@ -7,7 +7,7 @@
 //!
 //! What was found stays marked until it is resynced; whose copy is right is for the administrator to say.
 //!
-//! This file has the state of a verify, its start, its end and its pace. `blocks` has the way of one block,
+//! This file has the start of a verify, its end and its pace. `blocks` has the way of one block,
 //! `algorithms` the names of the digests.
 
 mod algorithms;
