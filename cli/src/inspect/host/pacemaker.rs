@@ -1,6 +1,7 @@
 //! What Pacemaker's configuration adds to the problems of a resource: a node in maintenance, or one that a peer has fenced.
 
 use palisade_conf::hostnames_equal;
+use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::cib::{Cib, Location};
 
 use crate::inspect::problem::{AWAITS_FENCING, Level, OFFLINE, Problem};
@@ -34,15 +35,17 @@ impl Configuration {
                 format!("palisade service start {resource}   # only for a service: retries after a failure"),
             ];
         }
-        if let Some(id) = ban(cib, resource, &palisade_os::hostname()) {
+        if let Some(constraint) = ban(cib, resource, &palisade_os::hostname()) {
             let lacks_peer = |problem: &&mut Problem| {
                 problem.short.ends_with(OFFLINE)
                     || problem.remedy.iter().any(|line| line.contains("primary --force"))
             };
-            if let Some(problem) =
-                problems.iter_mut().find(lacks_peer).filter(|_| id.starts_with(FENCE_PREFIX))
+            if let Some(problem) = problems
+                .iter_mut()
+                .find(lacks_peer)
+                .filter(|_| constraint.id().is_some_and(|id| id.starts_with(FENCE_PREFIX)))
             {
-                explain_lost_fencer(problem, id);
+                explain_lost_fencer(problem, constraint);
             }
             problems.iter_mut().filter(|problem| problem.short == AWAITS_FENCING).for_each(explain_ban);
         }
@@ -73,24 +76,28 @@ impl Configuration {
     }
 }
 
-/// The ID of a fence handler's constraint that keeps the resource from being promoted on a node.
-fn ban<'c>(cib: &'c Cib, resource: &str, node: &str) -> Option<&'c str> {
+/// The constraint of a fence handler that keeps the resource from being promoted on a node.
+fn ban<'c>(cib: &'c Cib, resource: &str, node: &str) -> Option<&'c Element> {
     let (promotables, node) = (cib.promotables_of_drbd(resource), cib.node(node)?);
     let mut constraints = cib.configuration("constraints").into_iter().flat_map(|section| &section.children);
-    let found = constraints.find(|constraint| {
+    constraints.find(|constraint| {
         Location::read(constraint).is_some_and(|location| {
             promotables.iter().any(|promotable| promotable.id == location.resource) && location.bans(&node)
         })
-    });
-    found?.id()
+    })
 }
 
-/// Only a resync removes the constraint, so it outlasts a forced promotion.
-fn explain_lost_fencer(problem: &mut Problem, id: &str) {
+/// Only a resync removes the constraint, so it outlasts a forced promotion. Without it, the service could fail over to the
+/// abandoned data, so it is turned against the peer.
+fn explain_lost_fencer(problem: &mut Problem, constraint: &Element) {
     problem.text += " Pacemaker does not promote this node, because a peer has fenced it.";
-    problem.remedy.push(format!(
-        "cibadmin --delete --xml-text '<rsc_location id=\"{id}\"/>'   # only after a forced promotion here"
-    ));
+    let expressions = constraint.children.iter().flat_map(|rule| &rule.children);
+    for id in expressions.filter(|one| one.get("attribute") == Some("#uname")).filter_map(Element::id) {
+        problem.remedy.push(format!(
+            "cibadmin --modify --xml-text '<expression id=\"{id}\" value=\"{}\"/>'   # only after a forced promotion here",
+            palisade_os::hostname()
+        ));
+    }
 }
 
 /// The peer's handler was faster, so the peer has continued to write. That stays true when it is powered off.
@@ -147,7 +154,7 @@ mod tests {
         };
         assert!(!remedy("r0", AWAITS_FENCING).contains("resume-io"));
         assert_eq!(remedy("r1", AWAITS_FENCING), "resume-io");
-        assert!(remedy("r0", OFFLINE).contains("drbd-fence-by-handler-r0-ms_r0"));
-        assert_eq!(ban(configuration.0.as_ref().unwrap(), "r0", "the-peer"), None);
+        assert!(remedy("r0", OFFLINE).contains(r#"<expression id="expression""#));
+        assert!(ban(configuration.0.as_ref().unwrap(), "r0", "the-peer").is_none());
     }
 }

@@ -94,6 +94,7 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
         found.extend(diagnosis.possibly_stale());
     }
     found.extend(blocked);
+    diagnosis.mention_other_site(&mut found);
     found.extend(diagnosis.forced_io_failures());
     found.extend(resource.devices.iter().filter_map(|device| diagnosis.undecided(device)));
     found.extend(resource.devices.iter().filter_map(|device| diagnosis.repaired(device)));

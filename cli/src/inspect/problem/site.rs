@@ -13,6 +13,28 @@ impl Diagnosis<'_> {
         self.main_site_lost().or_else(|| self.undo_failure())
     }
 
+    /// Nothing says whether a stale disk or an asynchronous replica has the newer data.
+    pub(super) fn mention_other_site(&self, problems: &mut [Problem]) {
+        if self.0.is_asynchronous() {
+            return;
+        }
+        let learners =
+            self.peers(|peer| is_connected(peer) && self.0.lags().any(|lag| lag.node == peer.peer_node_id));
+        for Problem { text, remedy, .. } in problems {
+            let Some(at) = remedy.iter().position(|line| line.contains("primary --force")) else { continue };
+            for ConnectionStatus { name, .. } in &learners {
+                *text += &format!(" The asynchronous replica {name} may have newer data.");
+                remedy.insert(
+                    at,
+                    format!(
+                        "palisade volume promote {} {name}   # only if they are lost: says what {name} has",
+                        self.0.name
+                    ),
+                );
+            }
+        }
+    }
+
     fn undo_failure(&self) -> Option<Problem> {
         let name = &self.0.name;
         let mut devices = self.0.devices.iter();

@@ -61,6 +61,9 @@ pub fn run(args: &Args) -> Result<()> {
             println!("{name}: {node} is Primary again");
             return Ok(());
         }
+        view.current_replica(&[]).with_context(|| {
+            format!("{node} is not an asynchronous replica; see 'palisade explain {name}' there")
+        })?;
         println!("{name}: {node} is not an asynchronous replica; its site has the volume already");
         return Ok(());
     }

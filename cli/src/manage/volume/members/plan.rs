@@ -509,7 +509,7 @@ fn check_async(view: &View, source: &str, host: &str, facts: &Facts) -> Result<(
         bail!("{node}: its Palisade is too old for an asynchronous replica; upgrade it");
     } else if view.layout.member(host).is_some_and(|member| !member.is_async) {
         bail!("{host} is already a node of '{name}'; remove it first");
-    } else if !view.state(source).is_some_and(|state| state.is_guaranteed()) {
+    } else if !view.state(source).is_some_and(palisade_control::ResourceStatus::is_guaranteed) {
         bail!(
             "an asynchronous replica needs the guarantee, which '{name}' does not have; with two nodes, add a tiebreaker first, otherwise see 'palisade explain {name}'"
         );

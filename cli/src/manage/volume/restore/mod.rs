@@ -173,7 +173,7 @@ pub fn in_place(
         Some(primary) if primary != host => bail!(
             "Pacemaker has promoted '{name}' on {primary}; move it to {host}, for example with 'palisade node maintenance {primary}'"
         ),
-        _ if view.state(host).is_some_and(|state| state.is_asynchronous()) => {
+        _ if view.state(host).is_some_and(palisade_control::ResourceStatus::is_asynchronous) => {
             Err(anyhow!("{host}: an asynchronous replica cannot write to '{}'", view.name()))
         }
         _ if view.state(host).is_some_and(is_up_to_date) => Ok(()),
@@ -225,7 +225,11 @@ fn release(view: &View, record: &Restore) -> Result<Option<String>> {
             "stop the resources that use it, but not its clone".to_owned()
         };
         wait_unused(&nodes, name, is_open, &hint)?;
-        let none = || format!("Pacemaker manages '{name}', but has not promoted it; see 'crm_mon -1'");
+        let none = || {
+            format!(
+                "Pacemaker manages '{name}', but has not promoted it; see 'crm_mon -1', or start and stop its service once"
+            )
+        };
         return primary.cloned().with_context(none).map(Some);
     }
     // A session that was killed has left its node Primary.
