@@ -11,6 +11,9 @@ fn must(lab: &Lab, node: &str, line: &str) -> String {
 
 const DISABLE_SSH: &str = "mv /root/.ssh/authorized_keys /root/.ssh/disabled";
 
+/// This option resolves nothing by itself. But a forced promotion then dissolves the roster, and a node can be connected to both sides.
+const BY_GENERATIONS: &str = "palisade volume set web after-sb-1pri=consensus";
+
 /// Creates `web`, and lets alice diverge from bob and charlie. alice stays disconnected, and no node is Primary.
 fn diverge(lab: &Lab, layout: &str) {
     let adm = |verb: &str| must(lab, "alice", &format!("palisade drbdadm {verb} web"));
@@ -30,6 +33,10 @@ fn diverge(lab: &Lab, layout: &str) {
 /// As [`diverge`], and alice has found the split brain with both peers.
 fn split_three_replicas(lab: &Lab) {
     diverge(lab, "--on alice,bob,charlie");
+    meet_both_peers(lab);
+}
+
+fn meet_both_peers(lab: &Lab) {
     must(lab, "alice", "palisade drbdadm connect web");
     await_split_brain(lab, "alice", "bob");
     await_split_brain(lab, "alice", "charlie");
@@ -198,6 +205,7 @@ fn a_loser_that_is_connected_to_both_sides_discards_its_data_too() {
     let write = "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=1 oflag=direct,sync";
     let read = "dd if=/dev/drbd100 bs=1M count=1 iflag=direct | sha256sum";
     must(&lab, "alice", "palisade volume create web --size 32M --on alice,bob,charlie");
+    must(&lab, "alice", BY_GENERATIONS);
     until("the guarantee", guaranteed);
 
     // Only bob has the last write.
@@ -339,7 +347,7 @@ fn resolve_cancels_a_pending_discard_on_the_kept_side() {
 fn a_diskless_primary_loses_with_the_side_that_it_uses() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    diverge(&lab, "--on alice,bob --tiebreaker charlie");
+    diverge(&lab, &format!("--on alice,bob --tiebreaker charlie && {BY_GENERATIONS}"));
     must(&lab, "alice", "palisade drbdadm connect web");
     await_split_brain(&lab, "alice", "bob");
     until("the tiebreaker", || {
@@ -356,11 +364,15 @@ fn a_diskless_primary_loses_with_the_side_that_it_uses() {
 fn a_repeated_resolve_reconnects_a_node_of_the_kept_side_that_was_down() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    split_three_replicas(&lab);
+    diverge(&lab, &format!("--on alice,bob,charlie && {BY_GENERATIONS}"));
+    meet_both_peers(&lab);
+    await_split_brain(&lab, "bob", "alice");
     let resolve = "palisade split-brain resolve web --keep bob --yes";
 
     must(&lab, "charlie", "palisade drbdadm down web");
-    must(&lab, "bob", resolve);
+    // What a resolve leaves that is interrupted before it reconnects alice to charlie.
+    must(&lab, "alice", "palisade drbdadm connect --discard-my-data web:bob");
+    must(&lab, "bob", "palisade drbdadm connect web:alice");
     must(&lab, "charlie", "palisade drbdadm up web");
     until("charlie's return", || {
         must(&lab, "bob", "palisade drbdadm status web").matches("peer-disk:UpToDate").count() == 2
@@ -380,5 +392,18 @@ fn two_losing_replicas_end_up_connected_to_each_other() {
         until("both peers", || {
             must(&lab, node, "palisade drbdadm status web").matches("peer-disk:UpToDate").count() == 2
         });
+    }
+}
+
+#[test]
+fn after_a_fork_a_node_of_the_kept_side_that_was_down_reconnects_by_itself() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    split_three_replicas(&lab);
+    must(&lab, "charlie", "palisade drbdadm down web");
+    must(&lab, "bob", "palisade split-brain resolve web --keep bob --yes");
+    must(&lab, "charlie", "palisade drbdadm up web");
+    for node in ["alice", "bob", "charlie"] {
+        shows(&lab, node, "palisade explain web", "connected to all peers, and UpToDate");
     }
 }
