@@ -140,7 +140,8 @@ fn a_service_fails_over_beside_an_asynchronous_replica_and_hands_its_volume_over
     fails(&lab, "alice", resolve, &["palisade service stop db"]);
     succeeds(&lab, "alice", &format!("palisade service stop db && {resolve}"));
     succeeds(&lab, "alice", "palisade volume promote db alice && palisade service start db");
-    healthy(&lab, "alice");
+    // By now bob has reconnected so often that `status` warns about its links.
+    shows(&lab, "alice", "palisade status", "1 of 1 services running, 1 of 1 volumes redundant");
     succeeds(&lab, "alice", "palisade service move db bob");
     succeeds(&lab, "bob", "test -e /srv/db/dave && palisade service delete db --delete-volume db");
     succeeds(&lab, "dave", "test ! -e /etc/drbd.d/db.res");
