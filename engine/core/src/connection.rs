@@ -331,7 +331,7 @@ pub(crate) struct Connection {
     /// `verify-alg` as the peer named it last.
     pub peer_verify_alg: String,
     pub ping_due: Time,
-    /// The peer's last sign of life.
+    /// When the peer's last packet arrived.
     pub heard: Time,
     pub connect_started: Time,
     /// Writer's side.

@@ -218,9 +218,9 @@ fn wait_connected(node: &Node, layout: &Layout, is_chosen: impl Fn(&str) -> bool
 
 /// Waits until the peers have all writes of a Primary. With protocols A and B, a write completes before they do.
 fn wait_replicated(primary: &Node, name: &str) -> Result<()> {
-    let patience = Deadline::after(ASYNC_TIMEOUT);
+    let async_deadline = Deadline::after(ASYNC_TIMEOUT);
     let has_arrived = |state: &ResourceStatus| {
-        let is_left_out = |id| patience.is_over() && state.lags().any(|lag| lag.node == id);
+        let is_left_out = |id| async_deadline.is_over() && state.lags().any(|lag| lag.node == id);
         state
             .connections
             .iter()

@@ -66,7 +66,7 @@ impl IoTag {
 pub(crate) enum Todo {
     /// Send the bitmap to start a resync.
     SendBitmap(NodeId, VolumeNr),
-    /// The own bitmap and the peer's are merged: go on to the resync.
+    /// The own bitmap and the peer's are merged: start the resync.
     BitmapDone(NodeId, VolumeNr),
     /// Requests and front-end queue of a volume may go on.
     Kick(VolumeNr),
