@@ -155,7 +155,11 @@ impl<'a> Watcher<'a> {
             let cost = processor_time()?.saturating_sub(began);
             // That may wait for the end of an unmount.
             if users.is_empty() && !unused && !self.node.is_released() {
-                users.push(crate::users::unlisted_user()?);
+                // The I/O may be that of a process which opened the device during the search, and any mount(8) would be blamed.
+                users = self.node.some_users(&[])?;
+                if users.is_empty() {
+                    users.push(crate::users::unlisted_user()?);
+                }
             }
             if self.follow_mounts(&users) {
                 // A mount that went before its table was followed would be missed.

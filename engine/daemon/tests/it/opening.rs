@@ -41,7 +41,8 @@ fn cluster_with(setup: &Setup, auto_promote_timeout: u16) -> Cluster {
     cluster.nodes[0].ok(command);
     cluster.in_sync();
     for node in &cluster.nodes {
-        until("a device on a Secondary", || File::open(device(node)).ok());
+        // Opening it would make the test a reader until the engine has seen the close.
+        until("a device on a Secondary", || node.log().contains("device node present").then_some(()));
     }
     cluster
 }
