@@ -654,6 +654,7 @@ impl Core {
         let peer_was_primary = old.peer_role(n) == Role::Primary;
         let cstate = self.st.cstate(n);
         let ungraceful = !matches!(cstate, ConnState::Disconnecting | ConnState::TearDown);
+        self.remember_last_extents(n);
         self.writer_lost_peer(n);
         self.replica_lost_peer(n, old);
         self.reads_lost_peer(n);

@@ -5,6 +5,7 @@ use crate::ldev::Changes;
 use crate::state::Map;
 use crate::types::{NodeId, NodeMask, Time};
 use palisade_roster::{Leader, Ledger, Roster, Term, Version};
+use std::collections::BTreeMap;
 
 /// A volume's part in the agreement.
 #[derive(Clone, Debug, Default)]
@@ -144,6 +145,8 @@ pub(crate) struct Witness {
     pub(super) written: u64,
     /// When to look for something to store.
     pub(super) due: Option<Time>,
+    /// For each lost peer, the extents that were last written while it was connected.
+    pub(super) last_extents: BTreeMap<NodeId, Vec<u32>>,
     /// Every replica was restored, and this one has resumed voting.
     pub rolled_back: bool,
 }

@@ -5,6 +5,7 @@
 
 use super::agreement::OVERRIDDEN;
 use crate::config::{AfterSb, NetConfig};
+use crate::connection::Veto;
 use crate::core::Core;
 use crate::disk_event::DiskEvent;
 use crate::state::is_target;
@@ -138,6 +139,51 @@ impl Core {
     pub(super) fn has_later_epoch(&self, one: NodeId, other: NodeId, v: VolumeNr) -> bool {
         let ancestry = |n| if n == self.me { self.ledger(v)?.ancestry } else { self.ancestry_of(n, v) };
         ancestry(one).zip(ancestry(other)).is_some_and(|(one, other)| one.has_later_epoch(&other))
+    }
+
+    /// A replica that has lost its record may have missed a force. Only its generation tells whether it has writes of its own.
+    pub(super) fn lost_record_veto(&mut self, n: NodeId, v: VolumeNr) -> Option<Veto> {
+        let (blank, forced) = [(self.me, n), (n, self.me)].into_iter().find(|(blank, forced)| {
+            self.has_forced_record(*forced, v) && self.has_data_without_record(*blank, v)
+        })?;
+        if !self.reports_data(forced, v) {
+            // It could readmit this node before a replica has compared the generations.
+            let waits = blank == self.me
+                && !self
+                    .st
+                    .connected_mask()
+                    .iter()
+                    .any(|m| self.reports_data(m, v) && self.has_forced_record(m, v))
+                && self.voter_of(n, v).roster().is_some_and(|roster| !roster.holders.has(self.me));
+            return waits.then_some(Veto::Retry);
+        }
+        let discards =
+            |m| if m == n { self.reports(n, v, ReportFlags::DISCARDS) } else { self.discards_for(n) };
+        let (own, theirs) = (self.uuid_set(v)?, &self.told(n, v)?.set);
+        if own.knows(theirs.current) || theirs.knows(own.current) || discards(blank) {
+            return None;
+        }
+        if discards(forced) {
+            // The chosen side has no roster to continue from.
+            self.dissolve_roster(v, OVERRIDDEN);
+            return Some(Veto::Retry);
+        }
+        self.note_divergence(n, v, true);
+        self.report_split_brain(n, v);
+        Some(Veto::Disconnect)
+    }
+
+    fn has_forced_record(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.voter_of(n, v).0.is_some()
+            && self.ancestry_of(n, v).is_some_and(|ancestry| ancestry.was_forced())
+    }
+
+    fn has_data_without_record(&self, n: NodeId, v: VolumeNr) -> bool {
+        let report = self.report_of(n, v);
+        report.incarnation != 0
+            && report.voter.0.is_none()
+            && self.reports_data(n, v)
+            && !report.flags.contains(ReportFlags::RESTORED)
     }
 
     /// A record of version 0.2 has no ancestry, so only the generation identifiers can tell whether it was overridden.

@@ -82,6 +82,11 @@ impl Core {
                 && roster(n).is_some_and(|roster| roster.holders.and(self.st.connected_mask()).is_empty())
     }
 
+    /// Whether a node has an attached disk that is not empty.
+    pub(super) fn reports_data(&self, n: NodeId, v: VolumeNr) -> bool {
+        !self.flags_of(n, v).intersects(ReportFlags::IN_FILE | ReportFlags::EMPTY)
+    }
+
     fn has_no_data(&self, n: NodeId, v: VolumeNr) -> bool {
         self.is_client(n, v) || self.reports(n, v, ReportFlags::EMPTY)
     }
@@ -178,7 +183,7 @@ impl Core {
     }
 
     /// When a peer has rejoined, clients no longer count as diverged: they follow by themselves, but may be down for long.
-    fn note_divergence(&mut self, n: NodeId, v: VolumeNr, diverged: bool) {
+    pub(super) fn note_divergence(&mut self, n: NodeId, v: VolumeNr, diverged: bool) {
         if self.agreement(v).is_some_and(|a| a.diverged.has(n) != diverged) {
             let replicas = NodeMask(self.configured_mask()).filter(|m| !self.is_client(m, v));
             self.update_agreement(v, |a| {
@@ -272,16 +277,18 @@ impl Core {
     /// Keeps diverged branches apart. Only two disks report a split brain: a node without one has to follow by itself when
     /// that is resolved.
     pub(crate) fn fork_veto(&mut self, n: NodeId, v: VolumeNr) -> Option<Veto> {
-        let has_disk = |m| !self.flags_of(m, v).intersects(ReportFlags::IN_FILE | ReportFlags::EMPTY);
-        match self.seat(n, v)?.ignored? {
+        let Some(ignored) = self.seat(n, v)?.ignored else { return self.lost_record_veto(n, v) };
+        match ignored {
             Ignored::Yields => None,
             Ignored::Foreign => Some(self.lineage_veto(n, v)),
-            Ignored::Diverged if has_disk(self.me) && has_disk(n) => Some(Veto::Disconnect),
+            Ignored::Diverged if self.reports_data(self.me, v) && self.reports_data(n, v) => {
+                Some(Veto::Disconnect)
+            }
             Ignored::Diverged | Ignored::DivergedFromPeer => Some(Veto::Retry),
         }
     }
 
-    fn report_split_brain(&mut self, n: NodeId, v: VolumeNr) {
+    pub(super) fn report_split_brain(&mut self, n: NodeId, v: VolumeNr) {
         self.error((n, v), "Split-Brain detected but unresolved, dropping connection!");
         // The bitmap lacks what a restored peer has lost, and `split-brain merge` relies on it.
         let was_forced = self.has_later_epoch(self.me, n, v) || self.has_later_epoch(n, self.me, v);

@@ -27,6 +27,8 @@ pub(crate) struct Seat {
     pub(super) catch_up: CatchUp,
     /// The absent nodes whose serial it was sent.
     pub(super) told_absent: NodeMask,
+    /// The clock of this node's activity log at the peer's first report.
+    pub(super) joined_at: u64,
 
     /// The last order to the node, and the last one that it has answered.
     pub(super) sent: Option<Sent>,

@@ -304,7 +304,11 @@ impl Core {
         }
         let now = self.now;
         let is_first_record = self.seat(n, v).is_some_and(|seat| seat.reported_roster().is_none());
+        let clock = self.attached(v).map_or(0, |l| l.al.clock());
         self.update_seat(n, v, |seat| {
+            if seat.report.is_none() {
+                seat.joined_at = clock;
+            }
             seat.confirm(report.answers, now);
             (seat.report, seat.annex) = (Some(*report), *annex);
         });

@@ -197,7 +197,7 @@ impl Core {
 
     fn close_vote(&mut self, v: VolumeNr) {
         self.update_agreement(v, |a| (a.vote, a.filled, a.rest, a.own.obeyed) = (None, 0, 0, None));
-        self.towards_peers(v).for_each(|(_, p)| p.link.seat.obeyed = None);
+        self.towards_peers(v).for_each(|(_, p)| (p.link.seat.obeyed, p.link.seat.joined_at) = (None, 0));
         self.roster_due(v);
     }
 

@@ -1,14 +1,17 @@
 //! Detects a disk or a state file that was restored from an older copy. [`Ledger`] says how.
+//!
+//! A copy from the last seconds before a crash still has the latest serial, and its activity log can lack the extents that were
+//! written since. So the surviving replicas also mark those of their own logs. After a real crash, they are the same extents.
 
 use crate::core::Core;
 use crate::device::Device;
-use crate::types::{NodeId, NodeMask, VolumeNr};
+use crate::types::{AL_EXTENT_SHIFT, NodeId, NodeMask, VolumeNr};
 use palisade_roster::Ledger;
 use palisade_wire::enums::DiskState;
 use palisade_wire::{Packet, ReportFlags, RosterReport, RosterWitness};
 use std::time::Duration;
 
-/// How often a disk that is being written advances its serial. A copy that lacks less than that is not detected.
+/// How often a disk that is being written advances its serial.
 pub(super) const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a state file is rewritten only for the serials of others.
 const FILE_INTERVAL: Duration = Duration::from_secs(60);
@@ -31,6 +34,43 @@ impl Core {
                 a.witness.own = a.witness.own.max(report.seen);
             });
             self.check_own_serial(v);
+            self.mark_last_extents(n, v, report);
+        }
+    }
+
+    /// The link to a peer ends.
+    pub(crate) fn remember_last_extents(&mut self, n: NodeId) {
+        for v in self.vnrs() {
+            if let Some((l, seat)) = self.attached(v).zip(self.seat(n, v))
+                && self.is_witness(n, v)
+                && !self.is_client(n, v)
+            {
+                let extents = l.al.written_since(seat.joined_at).collect();
+                self.update_agreement(v, |a| _ = a.witness.last_extents.entry(n).or_insert(extents));
+            }
+        }
+    }
+
+    fn mark_last_extents(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
+        if report.incarnation == 0 || report.flags.contains(ReportFlags::IN_FILE) {
+            return;
+        }
+        let extents = self.update_agreement(v, |a| a.witness.last_extents.remove(&n)).flatten();
+        let Some(extents) = extents.filter(|_| report.flags.contains(ReportFlags::CRASHED)) else { return };
+        let size = self.devs.get(&v).map_or(0, |d| d.size);
+        let start = |extent: u64| (extent << AL_EXTENT_SHIFT).min(size);
+        for extent in extents.into_iter().map(u64::from) {
+            self.update_disk(v, |l| l.set_out_of_sync(n, start(extent)..start(extent + 1)));
+        }
+        self.write_bitmap(v);
+    }
+
+    /// Advances the serial before the peers' logs evict an extent that was written under the present one.
+    pub(crate) fn outpace_activity_log(&mut self, v: VolumeNr) {
+        if self.ldev(v).is_some_and(|l| l.al.has_turned_over()) {
+            let now = self.now;
+            self.update_agreement(v, |a| a.witness.due = Some(now));
+            self.roster_due(v);
         }
     }
 

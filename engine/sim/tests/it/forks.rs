@@ -229,3 +229,63 @@ fn a_forced_promotion_keeps_the_lineage_and_the_absent_disks() {
 fn a_forced_promotion_keeps_them_in_many_more_runs() {
     check(force, 200..5000);
 }
+
+/// `b` has missed a write and is forced, while `a` is down and loses its record.
+fn force_beside_damaged_record() -> Story {
+    let mut story = Story::with_roster(&NODES, &["c"]);
+    story.must(
+        "unchecked; promote a; write a 8k 4k fua; crash b; run 20s; write a 0 4k fua; crash a; lose-record a",
+    );
+    story.must("restart b; run 20s; promote b force; write b 4k 4k fua; demote b");
+    story
+}
+
+fn first_blocks_written(story: &mut Story) -> [[bool; 2]; 2] {
+    let nodes = &story.runner.world().nodes;
+    [0, 1].map(|n| [0, 8].map(|sector| nodes[n].drive(VOLUME).data.current[sector] != 0))
+}
+
+#[test]
+fn a_holder_that_misses_a_force_and_loses_its_record_keeps_its_data() {
+    for meeting in ["restart a", "promote b; restart a", "promote c; cut a b; restart a; run 30s; heal"] {
+        for (victim, survivor, kept) in [("a", "b", [false, true]), ("b", "a", [true, false])] {
+            let mut story = force_beside_damaged_record();
+            story.must(&format!("{meeting}; run 60s"));
+            if first_blocks_written(&mut story) != [[true, false], [false, true]] {
+                story.fail("a disk was overwritten");
+            }
+            story.must(&format!(
+                "demote b; demote c; connect {victim} {survivor} discard-my-data; connect {survivor} {victim}; run 30s"
+            ));
+            story.must(&format!("promote {survivor} force; wait uptodate; check"));
+            assert_eq!(first_blocks_written(&mut story), [kept; 2]);
+        }
+    }
+}
+
+#[test]
+fn a_record_that_is_lost_long_after_a_force_is_replaced() {
+    let mut story = Story::with_roster(&NODES, &["c"]);
+    story.must("crash a c; run 20s; promote b force; restart all; wait uptodate; run 5s; guarantee");
+    story.must("crash a; lose-record a; run 20s; write b 0 4k fua; restart a; wait uptodate; check");
+}
+
+#[test]
+fn a_copy_from_just_before_a_crash_is_not_taken_for_current() {
+    for (restored, offset) in [("a", "4k"), ("b", "4k"), ("a", "9M"), ("b", "9M")] {
+        let mut story = Story::with_roster_and_size(&NODES, &["c"], "12M");
+        story.must(&format!("promote a; write a 0 4k fua; run 1s; snapshot {restored}"));
+        story.must(&format!(
+            "write a {offset} 4k fua; run 300ms; crash {restored}; run 20s; restore {restored}"
+        ));
+        story.must(&format!("restart all; wait uptodate; check; promote a; read a {offset} 4k"));
+    }
+}
+
+#[test]
+fn nor_is_one_that_lacks_more_extents_than_the_activity_log_holds() {
+    let mut story = Story::with_roster_and_size(&NODES, &["c"], "300M");
+    story.must("option all al-extents 67; promote a; write a 0 4k fua; run 1s; snapshot b");
+    (1..72).for_each(|extent| story.must(&format!("write a {}M 4k fua", extent * 4)));
+    story.must("crash b; run 20s; restore b; restart b; wait uptodate; check");
+}

@@ -15,8 +15,12 @@ impl Story {
 
     /// A cluster with a majority quorum whose roster is in force. `clients` have no disk.
     pub fn with_roster(nodes: &[&str], clients: &[&str]) -> Self {
+        Self::with_roster_and_size(nodes, clients, "1M")
+    }
+
+    pub fn with_roster_and_size(nodes: &[&str], clients: &[&str], size: &str) -> Self {
         let mut story = Self::new();
-        story.must(&format!("nodes {}; size all 1M", nodes.join(" ")));
+        story.must(&format!("nodes {}; size all {size}", nodes.join(" ")));
         for client in clients {
             story.must(&format!("diskless {client}"));
         }
