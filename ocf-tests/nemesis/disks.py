@@ -14,6 +14,7 @@ from typing import Any
 import blocks
 from diskserver import Change
 from fusefile import Mode
+from plan import MIB
 from support import HERE, HarnessError, labsys, wait_until
 
 _LOOP_SET_CAPACITY = 0x4C07
@@ -65,6 +66,16 @@ class Disk:
 
     def read(self, first: int, count: int) -> bytes:
         return os.pread(self._data, count * blocks.SIZE, first * blocks.SIZE)
+
+    def copy(self) -> dict[int, bytes]:
+        """Return each MiB that is not all zeroes, by its offset."""
+        zeroes = bytes(MIB)
+        return {offset: data for offset in range(0, os.fstat(self._data).st_size, MIB)
+                if (data := os.pread(self._data, MIB, offset)) != zeroes}
+
+    def restore(self, copy: dict[int, bytes]) -> None:
+        for offset in self.copy().keys() | copy.keys():
+            self.overwrite(offset, copy.get(offset, bytes(MIB)))
 
     def overwrite(self, offset: int, data: bytes) -> None:
         """Change the medium behind the engine's back."""

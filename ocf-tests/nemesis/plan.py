@@ -67,6 +67,8 @@ class Plan:
     short_timeouts: bool
     steps: list[Step]
     roster: bool = True
+    # The replica whose disk is rolled back just before the first step.
+    restored: str | None = None
 
     def __str__(self) -> str:
         return f"seed={self.seed} layout={self.layout.name}{'' if self.roster else ' no-roster'}"
@@ -82,8 +84,11 @@ def create(seed: int, layout: Layout, seconds: float, kinds: list[str] | None = 
     # Without the roster, these two override what protects the data.
     steps = [step for step in _schedule(seed, layout, seconds, kinds)
              if roster or step.kind not in ("outdate", "invalidate")]
+    # With fencing, a restored node can fence its only witness, and then rightly serves its old data.
+    restorable = layout.replicas if roster and not kinds and not layout.fencing else ()
+    restored = random.Random(f"{seed} restore").choice([*restorable, *[None] * 6])
     return Plan(seed, layout, seconds, size, chunks, quorum=not layout.fencing, suspend_io=rng.random() < 0.25,
-                short_timeouts=rng.random() < 0.67, steps=steps, roster=roster)
+                short_timeouts=rng.random() < 0.67, steps=steps, roster=roster, restored=restored)
 
 
 def _schedule(seed: int, layout: Layout, seconds: float, kinds: list[str] | None) -> list[Step]:

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import random
 import re
 import time
 from collections.abc import Callable
@@ -61,10 +62,12 @@ class Trial:
             raise HarnessError("the new cluster has no roster")
         for node in layout.engines:
             self.clients.start(node)
-        if not wait_until(lambda: any(write.ok for write in self.history.writes), TIMEOUT):
+        if not self._await_write():
             raise HarnessError("no client can write to the new cluster")
 
     def follow_plan(self) -> None:
+        if self.cluster.plan.restored:
+            self._restore(self.cluster.plan.restored)
         began = self.cluster.now()
         for step in self.cluster.plan.steps:
             time.sleep(max(0, began + step.at - self.cluster.now()))
@@ -139,6 +142,26 @@ class Trial:
         for node, disk in cluster.disks.items():
             history.disks += (DiskChange(node, at - cluster.zero, block, number, by_power_cut)
                               for at, block, number, by_power_cut in disk.changes())
+
+    def _restore(self, node: str) -> None:
+        """Roll a disk back to before its last resync, which the other nodes have witnessed."""
+        rng, disk = random.Random(self.cluster.plan.seed), self.cluster.disks[node]
+        self.nodes.power_off([node], rng)
+        copy = disk.copy()
+        self.nodes.boot(node)
+        self.clients.order_all(Order.HOLD)
+        problems = self._await_recovery()
+        # Otherwise it may be the only holder. The checks after healing report a cluster that stays like this.
+        if not problems and self._await_write():
+            self.nodes.power_off([node], rng)
+            self.cluster.log(f"restore the disk of {node}")
+            disk.restore(copy)
+            self.faults.spawn(lambda: self.nodes.boot(node))
+        self.clients.order_all(Order.RUN)
+
+    def _await_write(self) -> bool:
+        first = len(self.history.writes)
+        return wait_until(lambda: any(write.ok for write in self.history.writes[first:]), TIMEOUT)
 
     def _await_recovery(self) -> list[str]:
         """Retry what is still to be undone until the cluster is healthy or stuck, and return its problems."""
