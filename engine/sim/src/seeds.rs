@@ -261,6 +261,7 @@ impl Run<'_> {
         self.heal();
         if !self.failed() {
             self.finale();
+            self.repeat_outage();
         }
     }
 

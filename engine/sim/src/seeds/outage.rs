@@ -54,6 +54,24 @@ impl Run<'_> {
         self.w.outage = None;
     }
 
+    /// A healed cluster owes recovery from the loss of any one node, whatever its records say.
+    pub(super) fn repeat_outage(&mut self) {
+        let lost = self.steps.iter().find_map(|step| match step.op {
+            Op::Outage(Outage::Node(n)) => Some(n),
+            _ => None,
+        });
+        if let Some(n) =
+            lost.filter(|n| self.has_majority_without(*n) && self.w.is_guaranteed() && !self.failed())
+        {
+            self.begin_outage(Outage::Node(n));
+            self.await_recovery(Outage::Node(n));
+        }
+    }
+
+    fn has_majority_without(&self, n: usize) -> bool {
+        self.count() > 2 && self.w.site_of(n).len() as usize == self.count()
+    }
+
     /// Whether the injected faults alone show that: the lost node has no disk, or nothing has happened before its loss that
     /// could have made it the only holder. Otherwise that depends on a race, and only the records tell.
     fn plan_leaves_a_holder(&self, outage: Outage) -> bool {
@@ -63,9 +81,7 @@ impl Run<'_> {
         let removes = |op: Op| op.is_fault() && !matches!(op, Op::Outage(_)) || matches!(op, Op::Resize(..));
         let is_first = self.plan.skip_initial_sync
             && !self.steps.iter().any(|step| step.at <= lost_at && removes(step.op));
-        self.count() > 2
-            && self.w.site_of(n).len() as usize == self.count()
-            && (is_first || !self.w.nodes[n].diskful())
+        self.has_majority_without(n) && (is_first || !self.w.nodes[n].diskful())
     }
 
     fn await_recovery(&mut self, outage: Outage) {
