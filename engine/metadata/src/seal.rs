@@ -165,6 +165,11 @@ impl Seal {
         put(block, AT, &bytes);
     }
 
+    /// Whether the block has a seal, valid or not.
+    pub(crate) fn is_in(block: &Block) -> bool {
+        block[AT..].starts_with(MAGIC)
+    }
+
     /// `None` if there is none, or if it or the superblock is damaged.
     pub(crate) fn read(block: &Block) -> Option<Self> {
         let bytes = block.get(AT..)?;

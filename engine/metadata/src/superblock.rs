@@ -283,10 +283,20 @@ impl Superblock {
                 }
                 sb.vote = vote::read(block, sb.device_uuid);
                 sb.seal = sb.vote.and_then(|_| Seal::read(block));
+                if sb.seal.is_none() && Seal::is_in(block) && sb.is_of_learner() {
+                    // Only this flag says whether its image is whole, and the flag may be what is damaged.
+                    sb.flags.remove(DeviceFlags::CONSISTENT);
+                }
                 sb.roster_dissolved = sb.vote.is_none() && vote::is_dissolved(block);
             }
         }
         Ok(sb)
+    }
+
+    /// Whether the recorded roster gives this disk's node no vote.
+    fn is_of_learner(&self) -> bool {
+        let roster = self.vote.and_then(|ledger| ledger.voter.roster());
+        roster.is_some_and(|roster| roster.voters.iter().all(|n| i32::from(n.get()) != self.node_id))
     }
 
     /// The block to write; unused bytes are zero.
