@@ -84,7 +84,10 @@ impl Core {
         let Some(l) = &d.ldev else {
             let told = present.iter().flat_map(|(_, p)| [p.d_size, p.c_size, p.u_size]);
             let size = told.filter(|s| *s > 0).min().unwrap_or(d.size);
-            return self.take_size(v, size, true);
+            // A replica that has missed a resize announces its old size first.
+            let current = present.iter().filter(|(disk, _)| *disk == DiskState::UpToDate);
+            let in_use = current.map(|(_, p)| p.c_size).min().unwrap_or(0).min(d.size);
+            return self.take_size(v, size.max(in_use), true);
         };
         let usable = l.layout.usable_sectors;
         let (disk, agreed) = (self.st.disk(v), l.sb.effective_size_sectors);

@@ -32,6 +32,10 @@ impl Leader {
         dropped.iter().for_each(|n| self.abort_round(n));
         self.targets = targets;
         self.sources.retain(|target, _| targets.has(*target));
+        let size = self.current().iter().map(|n| s.of(n).size).max().unwrap_or(0);
+        if std::mem::replace(&mut self.round_size, size) != size {
+            targets.iter().for_each(|n| self.abort_round(n));
+        }
         for n in targets.iter() {
             let Some(source) = self.source_for(n, s) else { continue };
             if self.sources.insert(n, source) != Some(source) {
@@ -50,7 +54,8 @@ impl Leader {
 
     fn tend_round(&mut self, n: NodeId, source: NodeId, s: &Situation, fx: &mut Effects) {
         let (filled, is_whole, learns) = (s.of(n).filled, s.whole.has(n), s.remote.has(n));
-        if s.drained.has(n) && !is_whole && self.feeds(n, || s.receptive.has(n)) {
+        let awaits_size = (1..self.round_size).contains(&s.of(source).size);
+        if s.drained.has(n) && !awaits_size && !is_whole && self.feeds(n, || s.receptive.has(n)) {
             self.rounds.entry(n).or_insert(Inquiry::Settling(s.position));
         }
         match self.rounds.get(&n).copied() {

@@ -48,6 +48,8 @@ pub struct Leader {
     pub(super) sources: BTreeMap<NodeId, NodeId>,
     /// The targets that get every write from some position on.
     pub(super) rounds: BTreeMap<NodeId, Inquiry>,
+    /// The size of the volume during these rounds. They do not cover space that is added later.
+    pub(super) round_size: u64,
     /// The last number that a round was given.
     pub(super) round: u64,
     /// The learners that are sent every write, and lack no earlier one.
@@ -90,6 +92,7 @@ impl Leader {
             targets: NodeMask::EMPTY,
             sources: BTreeMap::new(),
             rounds: BTreeMap::new(),
+            round_size: 0,
             round: 0,
             following: NodeMask::EMPTY,
             released: BTreeMap::new(),

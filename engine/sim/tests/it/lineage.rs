@@ -58,3 +58,10 @@ fn a_forced_survivor_keeps_the_guarantee() {
     assert!(story.runner.world().core(0).unwrap().roster(VOLUME).is_some());
     story.must("restart all; wait uptodate; run 5s; guarantee; crash a; run 20s; promote b; read b 0 8k");
 }
+
+#[test]
+fn a_replica_that_has_missed_a_resize_does_not_shrink_a_diskless_primary() {
+    let mut story = Story::with_roster(&["a", "b", "c"], &["c"]);
+    story.must("promote c; crash b; run 20s; grow a b 2M; resize a assume-peer-has-space; run 1s");
+    story.must("cut a b; restart b; run 20s; write c 1536k 4k fua; heal; wait uptodate; check");
+}
