@@ -19,10 +19,11 @@ const REPEATED_MAX: u32 = 60;
 
 impl World {
     /// A log that repeats itself hides what matters, and fills the disk.
-    pub(crate) fn logged(&mut self, n: usize, text: &str) {
+    pub(crate) fn logged(&mut self, n: usize, scope: &str, text: &str) {
         self.lines_logged += 1;
         let now = self.now;
-        let (since, count) = self.repeated.entry((n, text.to_owned())).or_insert((now, 0));
+        let volume = scope.split(' ').next().unwrap_or_default();
+        let (since, count) = self.repeated.entry((n, [volume, text].concat())).or_insert((now, 0));
         if now - *since > 10 * SECOND {
             (*since, *count) = (now, 0);
         }

@@ -41,7 +41,11 @@ impl World {
     pub fn begin_guarantee(&mut self) {
         self.rosters = Some(vec![None; self.histories.len()]);
         let size = |v| self.nodes.iter().map(|node| node.drive(v).size / 512).max().unwrap_or(0);
-        self.owners = self.volumes().map(|v| (v, Owners::new(size(v)))).collect();
+        // After a force, a resize may still be copying what it has added.
+        let first_size = |v| {
+            self.owners.get(&v).map(Owners::first_size).filter(|first| *first > 0).unwrap_or_else(|| size(v))
+        };
+        self.owners = self.volumes().map(|v| (v, Owners::new(first_size(v)))).collect();
     }
 
     pub(crate) fn is_guaranteed(&self) -> bool {

@@ -239,6 +239,11 @@ impl History {
         }
     }
 
+    /// Forgets the sectors from this one on.
+    pub fn truncate(&mut self, end: u64) {
+        self.0.retain(|sector, _| *sector < end);
+    }
+
     /// Judges a read of `stamp` that was issued and answered at these times.
     #[must_use]
     pub fn check(&self, sector: u64, stamp: u64, issued: u64, done: u64) -> Verdict {

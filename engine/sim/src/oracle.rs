@@ -278,6 +278,10 @@ impl World {
             self.tally.excuse(self.writers_excused.unwrap_or(Excuse::DiscardedByAdministrator));
         }
         self.histories[usize::from(v.0)].start_over(&self.nodes[n].drive(v).data.current, self.now);
+        // An Inconsistent disk may have returned to the size from before a resize.
+        if self.nodes[n].disk(v) == DiskState::Inconsistent {
+            self.histories[usize::from(v.0)].truncate(self.nodes[n].drive(v).size / 512);
+        }
         self.past_writers.clear();
         self.writer = (0, 0);
     }

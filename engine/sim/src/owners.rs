@@ -24,6 +24,10 @@ impl Owners {
     pub fn new(first_size: u64) -> Self {
         Self { first_size, ..Self::default() }
     }
+
+    pub fn first_size(&self) -> u64 {
+        self.first_size
+    }
 }
 
 impl World {

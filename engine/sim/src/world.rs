@@ -564,7 +564,7 @@ impl World {
                 self.check_image(n);
             }
             Output::Log { scope, text, .. } => {
-                self.logged(n, &text);
+                self.logged(n, &scope, &text);
                 self.check_not_dissolved(n, &text);
                 if text.starts_with(WHOLE_DISK) && self.whole_disk.is_none() {
                     self.whole_disk = Some(format!("{} {scope}: {text}", self.name(n)));
