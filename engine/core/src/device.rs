@@ -184,6 +184,8 @@ pub(crate) struct Guest {
     pub partners: NodeMask,
     /// The host was lost. Unless this node has a request, it leaves the volume to the host until then.
     pub awaits_host: Option<Time>,
+    /// It was outbid in an election, and does not stand before this time.
+    pub backs_off_until: Time,
     /// The unanswered requests, and where each was sent.
     pub forwarded: BTreeMap<u64, (NodeId, Waiting)>,
 }

@@ -161,7 +161,7 @@ impl Core {
             self.peer_writes.is_hot(id);
         }
         self.rewrites_are_logged(v, seq);
-        self.outpace_activity_log(v);
+        self.hurry_serial(v);
         self.todo(Todo::Kick(v));
         self.todo(Todo::KickPeers(v));
     }

@@ -61,8 +61,6 @@ pub struct ActivityLog {
     /// Changes for the next transaction: slot, new extent, old extent.
     pending: Vec<(u16, u32, u32)>,
     next_stamp: u64,
-    /// The first stamp since [`Self::has_turned_over`] was true, and how many extents have got one since.
-    lap: (u64, usize),
     /// Sequence of the transaction being collected.
     building: u64,
     committed: u64,
@@ -82,8 +80,7 @@ impl ActivityLog {
             idle: BTreeMap::new(),
             free: (0..slots).rev().collect(),
             pending: Vec::new(),
-            next_stamp: 1,
-            lap: (1, 0),
+            next_stamp: 0,
             building: 1,
             committed: 0,
             in_flight: None,
@@ -192,7 +189,6 @@ impl ActivityLog {
                 if x.refs == 0 && x.slot >= self.wanted {
                     self.leave(e);
                 } else if x.refs == 0 {
-                    self.lap.1 += usize::from(x.stamp < self.lap.0);
                     x.stamp = self.next_stamp;
                     self.idle.insert(self.next_stamp, e);
                     self.next_stamp += 1;
@@ -270,15 +266,6 @@ impl ActivityLog {
     /// The extents that were written since then, and are still in the log.
     pub fn written_since(&self, clock: u64) -> impl Iterator<Item = u32> {
         self.extents.iter().filter(move |(_, x)| x.refs > 0 || x.stamp >= clock).map(|(extent, _)| *extent)
-    }
-
-    /// Whether half as many extents as the log has slots were written since this last returned true.
-    pub fn has_turned_over(&mut self) -> bool {
-        let has = self.lap.1 * 2 >= self.slots.len();
-        if has {
-            self.lap = (self.next_stamp, 0);
-        }
-        has
     }
 
     /// Extents that writes hold.

@@ -31,6 +31,8 @@ pub(crate) struct Agreement {
     pub(super) used: bool,
     /// This Primary has users that have seen the data of that promotion, and is not elected yet.
     pub(super) continues: Option<u64>,
+    /// The roster on which this node was elected for those users. No other node has led as long as it is the newest.
+    pub(super) continued_from: Option<palisade_roster::Version>,
     /// This Primary can no longer keep that promise, and fails its I/O until it is demoted.
     pub(super) deposed: bool,
     /// Every voter is to answer an order with at least this serial.
@@ -145,8 +147,8 @@ pub(crate) struct Witness {
     pub(super) written: u64,
     /// When to look for something to store.
     pub(super) due: Option<Time>,
-    /// For each lost peer, the extents that were last written while it was connected.
-    pub(super) last_extents: BTreeMap<NodeId, Vec<u32>>,
+    /// For each lost peer, its incarnation and the extents that were last written while it was connected.
+    pub(super) last_extents: BTreeMap<NodeId, (u64, Vec<u32>)>,
     /// Every replica was restored, and this one has resumed voting.
     pub rolled_back: bool,
 }

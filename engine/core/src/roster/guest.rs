@@ -14,9 +14,12 @@ use bytes::Bytes;
 use palisade_roster::{Leader, Roster};
 use palisade_wire::enums::ConnState;
 use palisade_wire::{Forward, ForwardKind, Packet, ReportFlags};
+use std::time::Duration;
 
 /// Unanswered requests of one guest for one volume at most. It bounds the host's memory.
 pub(super) const FORWARDED_MAX: usize = 64;
+/// The shortest pause of a candidate that was outbid.
+const BACKOFF: Duration = Duration::from_millis(50);
 
 impl Core {
     /// Whether another node may use the volume beside a Primary.
@@ -79,7 +82,20 @@ impl Core {
         let until =
             until.filter(|until| primary && host.is_none() && d.waiting.is_empty() && self.now < *until);
         d.guest.awaits_host = until;
-        primary && (host.is_some() || withdraws) || until.is_some_and(|until| !self.has_come(v, until))
+        let until = until.unwrap_or_default().max(d.guest.backs_off_until);
+        primary && (host.is_some() || withdraws || !self.has_come(v, until))
+    }
+
+    /// Two Primaries that do not reach each other can each hold some votes, and would outbid each other for ever. So a candidate
+    /// that was outbid releases its votes for a random time. Returns whether this node is one.
+    pub(super) fn backs_off(&mut self, v: VolumeNr) -> bool {
+        let is_outbid = self.allows_guests()
+            && self.leadership(v).is_some_and(|lead| lead.serves() && lead.owner().is_none());
+        if is_outbid {
+            let until = self.now + BACKOFF * (1 + (self.rng.next_u64() % 8) as u32);
+            self.update_device(v, |d| d.guest.backs_off_until = until);
+        }
+        is_outbid
     }
 
     /// Sends the i-th waiting request to the host. `None` if there is none; else whether the request has left the queue.

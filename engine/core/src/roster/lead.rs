@@ -42,8 +42,10 @@ impl Core {
             self.with_leader(v, |leader, _| leader.demote());
         }
         let situation = self.leadership(v).map(|_| self.situation(v));
-        if let Some(Err(why)) =
-            self.leadership(v).zip(situation.as_ref()).map(|(l, s)| l.review(s, newest, used))
+        if let Some(Err(why)) = self
+            .leadership(v)
+            .zip(situation.as_ref())
+            .map(|(l, s)| l.review(s, newest, self.is_bound_to_tenure(v)))
         {
             self.end_term(v, why);
         }
@@ -62,6 +64,10 @@ impl Core {
             self.update_agreement(v, |a| a.lead = None);
             return self.roster_due(v);
         }
+        if needs_term && !self.is_bound_to_tenure(v) && self.backs_off(v) {
+            self.update_agreement(v, |a| a.lead = None);
+            return self.roster_due(v);
+        }
         if needs_term && self.could_be_elected(v, newest) {
             let promotion = match term {
                 Some(term) if used => term.promotion,
@@ -71,18 +77,18 @@ impl Core {
             self.stand(v, promotion, s.highest_term(newest).max(term.unwrap_or_default()).round);
         }
         match self.with_leader(v, |leader, fx| leader.step(&s, newest, fx)) {
-            Some(Ok(outcome)) => self.after_step(v, outcome),
+            Some(Ok(outcome)) => self.after_step(v, outcome, newest),
             Some(Err(why)) => self.end_term(v, why),
             None => {}
         }
     }
 
-    fn after_step(&mut self, v: VolumeNr, outcome: Outcome) {
+    fn after_step(&mut self, v: VolumeNr, outcome: Outcome, newest: Roster) {
         let serves = self.leadership(v).is_some_and(|leader| leader.serves() && leader.owner().is_some());
         let now = self.now;
         let next_step = self.update_agreement(v, |a| {
-            if outcome == Outcome::Elected {
-                a.used |= a.continues.take().is_some();
+            if outcome == Outcome::Elected && a.continues.take().is_some() {
+                (a.used, a.continued_from) = (true, Some(newest.version));
             }
             if outcome == Outcome::Elected || now >= a.next_step {
                 a.next_step = now + SERIAL_INTERVAL;
@@ -92,6 +98,12 @@ impl Core {
         if let Some(time) = next_step.filter(|_| serves) {
             self.has_come(v, time);
         }
+    }
+
+    /// Whether this node has users, and may therefore continue only from a roster of its own.
+    fn is_bound_to_tenure(&self, v: VolumeNr) -> bool {
+        let is_newest = |version| self.newest_roster(v).is_some_and(|newest| newest.version == version);
+        self.agreement(v).is_some_and(|a| a.used && !a.continued_from.is_some_and(is_newest))
     }
 
     fn end_term(&mut self, v: VolumeNr, why: Unfit) {
@@ -136,9 +148,10 @@ impl Core {
     pub(super) fn stand(&mut self, v: VolumeNr, promotion: u64, above: u64) {
         let term = Term { round: above.saturating_add(1), promotion };
         let (s, mut effects) = (self.situation(v), Effects::new(self.next_id));
+        let has_users = self.is_bound_to_tenure(v);
         self.update_agreement(v, |a| {
             a.needs_steward = None;
-            a.lead = Some(Leader::stand(a.lead.take(), term, a.used, &s, &mut effects));
+            a.lead = Some(Leader::stand(a.lead.take(), term, has_users, &s, &mut effects));
         });
         self.carry_out(v, effects);
     }

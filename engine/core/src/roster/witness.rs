@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// How often a disk that is being written advances its serial.
 pub(super) const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
+/// The same while writes reach new extents, each of which costs a write of metadata anyway.
+const NEW_EXTENT_DELAY: Duration = Duration::from_millis(250);
 /// How often a state file is rewritten only for the serials of others.
 const FILE_INTERVAL: Duration = Duration::from_secs(60);
 /// Begins the log line of a node that finds itself restored.
@@ -45,8 +47,8 @@ impl Core {
                 && self.is_witness(n, v)
                 && !self.is_client(n, v)
             {
-                let extents = l.al.written_since(seat.joined_at).collect();
-                self.update_agreement(v, |a| _ = a.witness.last_extents.entry(n).or_insert(extents));
+                let last = (self.report_of(n, v).incarnation, l.al.written_since(seat.joined_at).collect());
+                self.update_agreement(v, |a| _ = a.witness.last_extents.entry(n).or_insert(last));
             }
         }
     }
@@ -55,8 +57,15 @@ impl Core {
         if report.incarnation == 0 || report.flags.contains(ReportFlags::IN_FILE) {
             return;
         }
-        let extents = self.update_agreement(v, |a| a.witness.last_extents.remove(&n)).flatten();
-        let Some(extents) = extents.filter(|_| report.flags.contains(ReportFlags::CRASHED)) else { return };
+        let last = self.update_agreement(v, |a| a.witness.last_extents.remove(&n)).flatten();
+        let Some((incarnation, extents)) = last.filter(|(_, extents)| !extents.is_empty()) else { return };
+        // A peer that has become current without this node no longer says whether it had crashed.
+        let has_continued =
+            report.voter.roster().is_some_and(|r| r.holders.has(n) && !r.holders.has(self.me));
+        if report.incarnation == incarnation || !has_continued && !report.flags.contains(ReportFlags::CRASHED)
+        {
+            return;
+        }
         let size = self.devs.get(&v).map_or(0, |d| d.size);
         let start = |extent: u64| (extent << AL_EXTENT_SHIFT).min(size);
         for extent in extents.into_iter().map(u64::from) {
@@ -65,12 +74,14 @@ impl Core {
         self.write_bitmap(v);
     }
 
-    /// Advances the serial before the peers' logs evict an extent that was written under the present one.
-    pub(crate) fn outpace_activity_log(&mut self, v: VolumeNr) {
-        if self.ldev(v).is_some_and(|l| l.al.has_turned_over()) {
-            let now = self.now;
-            self.update_agreement(v, |a| a.witness.due = Some(now));
-            self.roster_due(v);
+    /// The activity log has a new extent. An earlier copy of this disk would not resync it, so that has to be recognisable soon.
+    pub(crate) fn hurry_serial(&mut self, v: VolumeNr) {
+        let soon = self.now + NEW_EXTENT_DELAY;
+        if self.roster_decides(v) {
+            self.update_agreement(v, |a| {
+                a.witness.due = Some(a.witness.due.map_or(soon, |due| due.min(soon)))
+            });
+            self.has_come(v, soon);
         }
     }
 

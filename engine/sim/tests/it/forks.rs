@@ -270,22 +270,35 @@ fn a_record_that_is_lost_long_after_a_force_is_replaced() {
     story.must("crash a; lose-record a; run 20s; write b 0 4k fua; restart a; wait uptodate; check");
 }
 
+/// `restored` crashes `delay` after a write to a new extent, and is restored to just before that write.
+fn restore_to_last_moment(clients: &[&str], restored: &str, delay: &str) -> Story {
+    let mut story = Story::with_roster_and_size(&NODES, clients, "12M");
+    story.must(&format!("promote a; write a 0 4k fua; run 1s; snapshot {restored}; write a 9M 4k fua"));
+    story.must(&format!("run {delay}; crash {restored}; restore {restored}"));
+    story
+}
+
 #[test]
-fn a_copy_from_just_before_a_crash_is_not_taken_for_current() {
-    for (restored, offset) in [("a", "4k"), ("b", "4k"), ("a", "9M"), ("b", "9M")] {
-        let mut story = Story::with_roster_and_size(&NODES, &["c"], "12M");
-        story.must(&format!("promote a; write a 0 4k fua; run 1s; snapshot {restored}"));
-        story.must(&format!(
-            "write a {offset} 4k fua; run 300ms; crash {restored}; run 20s; restore {restored}"
-        ));
-        story.must(&format!("restart all; wait uptodate; check; promote a; read a {offset} 4k"));
+fn a_survivor_resyncs_a_copy_that_no_serial_reveals() {
+    for restored in ["a", "b"] {
+        restore_to_last_moment(&["c"], restored, "150ms")
+            .must("run 20s; restart all; wait uptodate; check; promote a; read a 9M 4k");
     }
 }
 
 #[test]
-fn nor_is_one_that_lacks_more_extents_than_the_activity_log_holds() {
-    let mut story = Story::with_roster_and_size(&NODES, &["c"], "300M");
-    story.must("option all al-extents 67; promote a; write a 0 4k fua; run 1s; snapshot b");
-    (1..72).for_each(|extent| story.must(&format!("write a {}M 4k fua", extent * 4)));
-    story.must("crash b; run 20s; restore b; restart b; wait uptodate; check");
+fn the_replicas_are_equal_even_if_such_a_copy_has_taken_over() {
+    restore_to_last_moment(&["c"], "a", "150ms")
+        .must("unchecked; cut a b; restart a; run 15s; promote a; run 1s; heal; wait uptodate; check");
+}
+
+#[test]
+fn a_copy_that_lacks_a_new_extent_is_soon_recognisable() {
+    let mut story = restore_to_last_moment(&["c"], "a", "400ms");
+    story.must("cut a b; restart a; run 15s");
+    assert!(!story.does("promote a"));
+    story.must("heal; wait uptodate; check; promote a; read a 9M 4k");
+    restore_to_last_moment(&[], "b", "400ms").must(
+        "run 20s; demote a; run 1s; crash a; restart all; wait uptodate; check; promote b; read b 9M 4k",
+    );
 }
