@@ -77,7 +77,7 @@ impl Core {
             {
                 self.todo(Todo::Level(v));
             }
-            if self.st.peers_of(v).any(|(n, p)| has_data(p.pdsk) && !has_data(old.pdsk(n, v))) {
+            if self.st.peers_of(v).any(|(n, p)| has_data(p.pdsk) && p.pdsk != old.pdsk(n, v)) {
                 // The size of its data counts from here on.
                 self.determine_size(v);
             }

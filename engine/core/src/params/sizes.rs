@@ -101,8 +101,10 @@ impl Core {
                 let room = usable.min(smallest_disk).min(limit.filter(|s| *s > 0).min().unwrap_or(u64::MAX));
                 theirs.map_or(room, |theirs| theirs.min(room))
             }
-            // The size of data that is being replaced does not count.
-            Some(theirs) if disk == DiskState::Inconsistent => theirs,
+            // The size of data that is being replaced does not count. Nor does that of a stale peer which has grown without the source.
+            Some(theirs) if disk == DiskState::Inconsistent => {
+                in_use(|s| s == DiskState::UpToDate).max().unwrap_or(theirs)
+            }
             Some(theirs) => agreed.max(theirs),
             None if disk == DiskState::Inconsistent => {
                 in_use(|s| s == DiskState::Inconsistent).min().unwrap_or(agreed).min(agreed)

@@ -3,7 +3,7 @@
 use crate::core::Core;
 use crate::core::tags::Todo;
 use crate::resync::state::{Closing, Ending};
-use crate::state::is_verify;
+use crate::state::{is_target, is_verify};
 use crate::twopc::state::Change;
 use crate::types::{NodeId, VolumeNr};
 use palisade_wire::enums::{DiskState, ReplState};
@@ -169,6 +169,10 @@ impl Core {
     /// The resync has ended with this mark.
     pub(crate) fn is_filled(&mut self, v: VolumeNr, mark: u64) {
         self.update_agreement(v, |a| a.filled = mark);
+        // An `invalidate` may have begun a second resync, which would now overwrite a holder.
+        for n in self.peers_at(v, is_target).iter() {
+            self.connect_anew(n, "another peer has completed the resync");
+        }
         // The resync has replaced every marked block. A peer that still differs has marks of its own.
         self.towards_peers(v).for_each(|(_, p)| p.verify.forget_found());
         self.store_superblock(v);
