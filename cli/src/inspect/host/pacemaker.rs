@@ -11,6 +11,10 @@ use crate::manage::service::FENCE_PREFIX;
 const MANAGED: &str =
     " Pacemaker manages it, and starts nothing without quorum or until a lost node is fenced.";
 
+/// When two nodes meet, Pacemaker keeps the configuration with more changes, and with it the fence constraint.
+const OUTRANK_ABSENT: &str = "cibadmin --modify --xml-text '<cib admin_epoch=\"admin_epoch++\"/>'   \
+    # only after a forced promotion: keeps a lost node from bringing back its configuration";
+
 /// Pacemaker's configuration, if there is one and this user may read it.
 pub struct Configuration(Option<Cib>);
 
@@ -37,8 +41,7 @@ impl Configuration {
         }
         if let Some(constraint) = ban(cib, resource, &palisade_os::hostname()) {
             let lacks_peer = |problem: &&mut Problem| {
-                problem.short.ends_with(OFFLINE)
-                    || problem.remedy.iter().any(|line| line.contains("primary --force"))
+                problem.short.ends_with(OFFLINE) || problem.forcing_remedy().is_some()
             };
             if let Some(problem) = problems
                 .iter_mut()
@@ -48,6 +51,9 @@ impl Configuration {
                 explain_lost_fencer(problem, constraint);
             }
             problems.iter_mut().filter(|problem| problem.short == AWAITS_FENCING).for_each(explain_ban);
+        }
+        if let Some(problem) = problems.iter_mut().find(|problem| problem.forcing_remedy().is_some()) {
+            problem.remedy.push(OUTRANK_ABSENT.to_owned());
         }
         let standby =
             cib.nodes().filter(|node| matches!(node.attribute("standby"), Some("on" | "true" | "yes" | "1")));
@@ -135,6 +141,15 @@ mod tests {
             palisade_os::hostname()
         );
         Configuration(Some(Cib::parse(&cib).unwrap()))
+    }
+
+    #[test]
+    fn a_force_is_followed_by_a_new_admin_epoch() {
+        let force = vec!["palisade drbdadm primary --force r0".to_owned()];
+        let mut problems =
+            [crate::inspect::problem::problem(Level::Bad, "r0", "outdated", String::new(), force)];
+        banned_here().explain("r0", &mut problems);
+        assert_eq!(problems[0].remedy.last().unwrap(), OUTRANK_ABSENT);
     }
 
     #[test]

@@ -58,6 +58,11 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// The position of the remedy that forces a promotion.
+    pub(super) fn forcing_remedy(&self) -> Option<usize> {
+        self.remedy.iter().position(|line| line.contains("primary --force"))
+    }
+
     /// Whether it is about a resource, or about one of its volumes or peers.
     pub fn is_about(&self, resource: &str) -> bool {
         self.about.split([':', '/']).next() == Some(resource)

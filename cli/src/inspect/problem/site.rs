@@ -20,8 +20,9 @@ impl Diagnosis<'_> {
         }
         let learners =
             self.peers(|peer| is_connected(peer) && self.0.lags().any(|lag| lag.node == peer.peer_node_id));
-        for Problem { text, remedy, .. } in problems {
-            let Some(at) = remedy.iter().position(|line| line.contains("primary --force")) else { continue };
+        for problem in problems {
+            let Some(at) = problem.forcing_remedy() else { continue };
+            let Problem { text, remedy, .. } = problem;
             for ConnectionStatus { name, .. } in &learners {
                 *text += &format!(" The asynchronous replica {name} may have newer data.");
                 remedy.insert(

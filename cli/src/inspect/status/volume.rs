@@ -411,6 +411,10 @@ fn has_drbd_quorum(quorum: &str, all: &[&Host], left: &[&Host]) -> bool {
 /// Whether Pacemaker would run a service without a node.
 fn service_survives(cluster: &Cluster, name: &str, lost: &str, current: &[&Host]) -> bool {
     let Some(service) = cluster.services.iter().find(|service| service.name == name) else { return true };
+    // The volume is in use at another site.
+    if !current.is_empty() && current.iter().all(|host| !cluster.nodes.contains_key(&host.name)) {
+        return true;
+    }
     let online = cluster.nodes.iter().filter(|(node, state)| *node != lost && state.is_online).count();
     let can_run = |host: &&Host| {
         host.name != lost
