@@ -274,8 +274,8 @@ impl Core {
     /// Whether another node's resize has nothing against it here.
     pub(crate) fn may_resize(&self, t: &Transaction) -> Result<(), Refusal> {
         let (Some(size), Some(v)) = (&t.size, t.vnr) else { return Ok(()) };
-        if self.st.disk(v) == DiskState::Negotiating {
-            // The disk is being compared. The room on it counts, and a resync of it comes first.
+        if matches!(self.st.disk(v), DiskState::Attaching | DiskState::Negotiating) {
+            // The disk is being attached. The room on it counts, and a resync of it comes first.
             return Err(Refusal::InTransientState);
         }
         if self.st.peers_of(v).any(|(_, p)| p.repl > ReplState::Established) {

@@ -11,7 +11,9 @@ use palisade_wire::{DdsFlags, Packet, QueueLimits, Sizes};
 impl Core {
     pub(crate) fn send_sizes(&mut self, n: NodeId, v: VolumeNr) {
         let Some(d) = self.devs.get(&v) else { return };
-        let d_size = d.ldev.as_ref().map_or(0, |l| l.layout.usable_sectors);
+        // A peer would refuse the connection if the volume has outgrown a disk that is only waiting to be released.
+        let is_leaving = matches!(self.st.disk(v), DiskState::Failed | DiskState::Detaching);
+        let d_size = d.ldev.as_ref().filter(|_| !is_leaving).map_or(0, |l| l.layout.usable_sectors);
         let sizes = Sizes {
             d_size,
             u_size: d.cfg.size_sectors,
