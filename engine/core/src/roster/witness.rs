@@ -60,8 +60,10 @@ impl Core {
         let last = self.update_agreement(v, |a| a.witness.last_extents.remove(&n)).flatten();
         let Some((incarnation, extents)) = last.filter(|(_, extents)| !extents.is_empty()) else { return };
         // A peer that has become current without this node no longer says whether it had crashed.
-        let has_continued =
-            report.voter.roster().is_some_and(|r| r.holders.has(n) && !r.holders.has(self.me));
+        let has_continued = report
+            .voter
+            .roster()
+            .is_some_and(|r| r.holders.has(n) && r.voters.and(r.holders.not()).has(self.me));
         if report.incarnation == incarnation || !has_continued && !report.flags.contains(ReportFlags::CRASHED)
         {
             return;
