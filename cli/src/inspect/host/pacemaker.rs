@@ -13,7 +13,7 @@ const MANAGED: &str =
 
 /// When two nodes meet, Pacemaker keeps the configuration with more changes, and with it the fence constraint.
 const OUTRANK_ABSENT: &str = "cibadmin --modify --xml-text '<cib admin_epoch=\"admin_epoch++\"/>'   \
-    # only after a forced promotion: keeps a lost node from bringing back its configuration";
+    # only before a forced promotion: keeps a lost node from bringing back its configuration";
 
 /// Pacemaker's configuration, if there is one and this user may read it.
 pub struct Configuration(Option<Cib>);
@@ -52,8 +52,11 @@ impl Configuration {
             }
             problems.iter_mut().filter(|problem| problem.short == AWAITS_FENCING).for_each(explain_ban);
         }
-        if let Some(problem) = problems.iter_mut().find(|problem| problem.forcing_remedy().is_some()) {
-            problem.remedy.push(OUTRANK_ABSENT.to_owned());
+        // It comes first, because the problem and its remedies disappear with the force.
+        if let Some((at, problem)) =
+            problems.iter_mut().find_map(|problem| Some((problem.forcing_remedy()?, problem)))
+        {
+            problem.remedy.insert(at, OUTRANK_ABSENT.to_owned());
         }
         let standby =
             cib.nodes().filter(|node| matches!(node.attribute("standby"), Some("on" | "true" | "yes" | "1")));
@@ -144,12 +147,12 @@ mod tests {
     }
 
     #[test]
-    fn a_force_is_followed_by_a_new_admin_epoch() {
+    fn a_force_is_preceded_by_a_new_admin_epoch() {
         let force = vec!["palisade drbdadm primary --force r0".to_owned()];
         let mut problems =
             [crate::inspect::problem::problem(Level::Bad, "r0", "outdated", String::new(), force)];
         banned_here().explain("r0", &mut problems);
-        assert_eq!(problems[0].remedy.last().unwrap(), OUTRANK_ABSENT);
+        assert_eq!(problems[0].remedy[0], OUTRANK_ABSENT);
     }
 
     #[test]
