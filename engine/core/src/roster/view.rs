@@ -134,10 +134,10 @@ impl Core {
         self.known_rosters(v).reduce(Roster::newer)
     }
 
-    /// Whether this disk is the only one that has every write.
+    /// Whether this disk, which may still be attaching, is the only one that has every write.
     pub(crate) fn is_only_holder(&self, v: VolumeNr) -> bool {
         self.roster_judges(v)
-            && self.st.disk(v) > DiskState::Inconsistent
+            && self.st.disk(v) != DiskState::Inconsistent
             && self.newest_roster(v).is_some_and(|roster| roster.holders == self.me.mask())
     }
 
