@@ -81,7 +81,7 @@ impl Core {
         let soon = self.now + NEW_EXTENT_DELAY;
         if self.roster_decides(v) {
             self.update_agreement(v, |a| {
-                a.witness.due = Some(a.witness.due.map_or(soon, |due| due.min(soon)))
+                a.witness.due = Some(a.witness.due.map_or(soon, |due| due.min(soon)));
             });
             self.has_come(v, soon);
         }
