@@ -655,7 +655,14 @@ table bridge lab {{
         except (LabError, OSError, ValueError, KeyError) as error:
             reply({"ok": False, "error": str(error) or type(error).__name__})
 
+    def resume_commands(self) -> None:
+        """nsenter stops when its command does, as during a shutdown. The node cannot end until nsenter has reaped that."""
+        for node in self.nodes.values():
+            labsys.resume_childless(node.cgroup.pids(), b"nsenter")
+        self.after(5, self.resume_commands)
+
     def loop(self):
+        self.resume_commands()
         while self.running:
             timeout = None
             if self.timers:

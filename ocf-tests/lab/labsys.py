@@ -1,5 +1,6 @@
 """Thin wrappers over the kernel interfaces the lab needs (Python standard library only)."""
 
+import contextlib
 import ctypes
 import errno
 import fcntl
@@ -248,6 +249,21 @@ def _find_cgroup2():
         if os.path.exists(f"{path}/cgroup.procs") and os.path.exists(f"{path}/cgroup.controllers"):
             return path
     return None
+
+
+def resume_childless(pids: list[int], name: bytes) -> None:
+    """Continue each stopped process of that name that has no child among `pids`."""
+    stopped, parents = set(), set()
+    for pid in pids:
+        with contextlib.suppress(OSError, ValueError), open(f"/proc/{pid}/stat", "rb") as f:
+            head, _, tail = f.read().rpartition(b")")
+            state, parent = tail.split()[:2]
+            parents.add(int(parent))
+            if state == b"T" and head.endswith(b"(" + name):
+                stopped.add(pid)
+    for pid in stopped - parents:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGCONT)
 
 
 class Cgroup:

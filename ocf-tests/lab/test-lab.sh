@@ -403,7 +403,8 @@ test_systemd() {
     refute on bob systemctl is-active --quiet pacemaker
     lab cluster start bob
     lab wait >/dev/null
-    on charlie systemctl reboot || true
+    # systemd stops all processes before it kills them.
+    on charlie sh -c 'systemctl reboot --no-block; kill -STOP $$' 2>/dev/null &
     await 20 "charlie reboots" event "charlie: reboots itself"
     lab wait alice,bob,charlie >/dev/null
     lab stop bob
