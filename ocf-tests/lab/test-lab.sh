@@ -399,13 +399,14 @@ test_systemd() {
     await 15 "alice fenced" event "alice: fence reboot done for"
     lab wait alice,bob,charlie >/dev/null
     await 15 "systemd resource" runs_somewhere bob sleeper
+    # A stopped command must not block the reboot below: systemd stops all processes before it kills them.
+    on charlie sh -c 'kill -STOP $$' 2>/dev/null &
     lab cluster stop bob
     refute on bob systemctl is-active --quiet pacemaker
     lab cluster start bob
     lab wait >/dev/null
-    # systemd stops all processes before it kills them.
-    on charlie sh -c 'systemctl reboot --no-block; kill -STOP $$' 2>/dev/null &
-    await 20 "charlie reboots" event "charlie: reboots itself"
+    on charlie systemctl reboot || true
+    await 40 "charlie reboots" event "charlie: reboots itself"
     lab wait alice,bob,charlie >/dev/null
     lab stop bob
     event "bob: shut down"
