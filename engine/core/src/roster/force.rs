@@ -127,7 +127,8 @@ impl Core {
         }
     }
 
-    /// Whether `forced` has overridden the roster while `other` was connected to it. One of the two is this node.
+    /// Whether `forced` has overridden the roster of `other` while that node was connected to it. If neither is this node,
+    /// it is this node's connection that counts.
     pub(super) fn has_overridden(&self, forced: NodeId, other: NodeId, v: VolumeNr) -> bool {
         let says_so = match forced == self.me {
             true => self.seat(other, v).is_some_and(|seat| seat.is_overridden),

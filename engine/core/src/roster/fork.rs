@@ -154,13 +154,13 @@ impl Core {
             return Some(Ignored::Foreign);
         }
         let theirs = self.branch_of(n, v)?;
-        // The forced node's report can arrive before that of a peer which yields to it.
-        let overrides =
-            |one, other| self.reports(one, v, ReportFlags::OVERRIDES) && self.has_later_epoch(one, other, v);
         let beside = |m: NodeId| match theirs.fork(&self.branch_of(m, v)?)? {
             Fork::Yields => Some(Ignored::Yields),
-            Fork::Diverged if overrides(m, n) => Some(Ignored::Yields),
-            Fork::Diverged if self.st.connected(m) && !overrides(n, m) => Some(Ignored::DivergedFromPeer),
+            // The forced node's report can arrive before that of a peer which yields to it.
+            Fork::Diverged if self.has_overridden(m, n, v) => Some(Ignored::Yields),
+            Fork::Diverged if self.st.connected(m) && !self.has_overridden(n, m, v) => {
+                Some(Ignored::DivergedFromPeer)
+            }
             Fork::Diverged | Fork::Prevails => None,
         };
         let is_beside_own =
