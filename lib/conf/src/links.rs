@@ -202,6 +202,14 @@ impl Resource {
         connections
     }
 
+    /// The addresses of the host with this index: that of its section, then those in `connection` sections.
+    pub fn addresses_of(&self, host: usize) -> impl Iterator<Item = Cow<'_, Address>> {
+        let own = self.body.hosts.get(host).and_then(|host| host.address.as_ref()).map(Cow::Borrowed);
+        let paths = self.body.connections.iter().flat_map(|connection| &connection.paths);
+        let ends = paths.flat_map(|path| &path.endpoints).filter(move |end| end.host == Some(host));
+        own.into_iter().chain(ends.filter_map(|end| self.address_of(end)))
+    }
+
     /// The address of an endpoint: its own, else that of its host section.
     fn address_of<'a>(&'a self, endpoint: &'a Endpoint) -> Option<Cow<'a, Address>> {
         if let Some(own) = &endpoint.address {

@@ -21,7 +21,8 @@ impl Connection {
         has_protocol_a(&self.net)
     }
 
-    pub(crate) fn hosts(&self) -> impl Iterator<Item = usize> {
+    /// The index of the host section of each endpoint.
+    pub fn hosts(&self) -> impl Iterator<Item = usize> {
         self.paths.iter().flat_map(|path| &path.endpoints).filter_map(|endpoint| endpoint.host)
     }
 }

@@ -6,6 +6,7 @@ pub mod fstab;
 mod pools;
 pub mod snapshots;
 
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -144,6 +145,16 @@ impl Disk {
                 Err(why.context(format!("{shown} is not a logical volume, a zvol or a regular file")))
             }
         }
+    }
+
+    /// Whether a path is a partition, a whole drive or another block device that no pool can have.
+    pub fn is_outside_pools(path: &Path) -> bool {
+        let Ok(found) = path.metadata() else { return false };
+        let number = found.rdev();
+        let (major, minor) = (nix::sys::stat::major(number), nix::sys::stat::minor(number));
+        let sysfs = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
+        let is_lvm = std::fs::read(sysfs.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with(b"LVM-"));
+        found.file_type().is_block_device() && !is_lvm && Self::at(path).is_err()
     }
 
     /// Fails if its pool does not allow its name.

@@ -81,9 +81,14 @@ impl Member {
         SocketAddr::new(self.address, self.port)
     }
 
+    /// The same, as drbd.conf has it.
+    pub fn address_value(&self) -> String {
+        format!("{}{}", if self.address.is_ipv6() { "ipv6 " } else { "" }, self.endpoint())
+    }
+
     /// Its section of the file.
-    pub fn section(&self, minor: u32) -> String {
-        self.section_with(minor, |statements| format!("volume 0 {{ {statements} }}"))
+    pub fn section(&self, volume: u32, minor: u32) -> String {
+        self.section_with(minor, |statements| format!("volume {volume} {{ {statements} }}"))
     }
 
     /// For a resource whose nodes have no `volume` section.
@@ -92,11 +97,7 @@ impl Member {
     }
 
     fn section_with(&self, minor: u32, wrap: impl Fn(String) -> String) -> String {
-        let Self { host, id, address, port, disk, .. } = self;
-        let address = match address {
-            IpAddr::V4(address) => format!("{address}:{port}"),
-            IpAddr::V6(address) => format!("ipv6 [{address}]:{port}"),
-        };
+        let (Self { host, id, disk, .. }, address) = (self, self.address_value());
         let disk = match disk {
             Some(disk) => format!("disk {}; meta-disk internal;", quoted(&disk.to_string_lossy())),
             None => "disk none;".to_owned(),
@@ -126,7 +127,7 @@ impl Layout {
              net {{\n        cram-hmac-alg sha256;\n        shared-secret \"{secret}\";\n{migrates}    }}\n"
         );
         for member in members {
-            text += &member.section(*minor);
+            text += &member.section(0, *minor);
         }
         let hosts: Vec<String> = members.iter().map(|member| quoted(&member.host)).collect();
         let _ = writeln!(text, "    connection-mesh {{ hosts {}; }}\n}}", hosts.join(" "));
@@ -142,11 +143,12 @@ impl Layout {
         let remote = resource.asynchronous_hosts();
         for (index, host) in resource.body.hosts.iter().enumerate() {
             let names = host.names();
-            let ([called], Some(address), Some(id)) = (&names[..], &host.address, host.node_id) else {
-                return Err(other(
-                    "has a host section that names several hosts, or lacks a host name, address or node ID",
-                ));
+            let [called] = &names[..] else {
+                return Err(other(&format!("has one section for several hosts ({})", names.join(", "))));
             };
+            let address = resource.addresses_of(index).next();
+            let address = address.ok_or_else(|| other(&format!("has no address for {called}")))?;
+            let id = host.node_id.ok_or_else(|| other(&format!("has no node ID for {called}")))?;
             let [volume] = &host.volumes[..] else { return Err(other("has several volumes")) };
             minors.push(volume.minor.ok_or_else(|| other("has a volume without a minor number"))?);
             members.push(Member {

@@ -261,3 +261,8 @@ pub fn all_up_to_date(state: &ResourceStatus) -> bool {
     state.devices.iter().all(|device| good(device.disk_state, device.client))
         && peers.into_iter().all(|peer| good(peer.peer_disk_state, peer.peer_client))
 }
+
+/// The size of a running volume, if its engine knows it.
+fn device_bytes(state: &ResourceStatus) -> Option<u64> {
+    Some(state.devices.first()?.statistics?.size * 1024).filter(|bytes| *bytes > 0)
+}

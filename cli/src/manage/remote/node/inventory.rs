@@ -245,8 +245,11 @@ fn minors(config: Option<&Config>) -> BTreeSet<u32> {
 }
 
 fn ports(config: Option<&Config>) -> BTreeSet<u16> {
-    let hosts = config.into_iter().flat_map(Config::resources).flat_map(|resource| &resource.body.hosts);
-    let configured = hosts.filter_map(|host| Some(host.address.as_ref()?.port));
+    let configured = config.into_iter().flat_map(Config::resources).flat_map(|resource| {
+        (0..resource.body.hosts.len())
+            .flat_map(|host| resource.addresses_of(host))
+            .map(|address| address.port)
+    });
     let tables =
         ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| std::fs::read_to_string(table).unwrap_or_default());
     configured.chain(tables.iter().flat_map(|table| listening(table))).collect()

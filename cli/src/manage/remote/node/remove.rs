@@ -128,10 +128,10 @@ fn plan(name: &str, data: bool, config: Option<&Config>) -> Result<Option<Intent
     }
 }
 
-/// `None` if the disk is gone. An inactive logical volume has no path either, but LVM knows it.
+/// `None` if the disk is gone, or is in no pool. An inactive logical volume has no path either, but LVM knows it.
 fn disk_at(path: &Path) -> Result<Option<Disk>> {
     match Disk::at(path) {
-        Err(_) if !path.exists() => Ok(None),
+        Err(_) if !path.exists() || Disk::is_outside_pools(path) => Ok(None),
         disk => disk.map(Some),
     }
 }

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use anyhow::Result;
 
-use super::{Token, closing, resource, tokens};
+use super::statement::{self, Statement};
+use super::tokens;
 use crate::manage::volume::layout::quoted;
 
 /// They override what the resource sets for its own site. The thresholds are half of the engine's send queue and of the
@@ -15,33 +16,25 @@ const OPTIONS: [&str; 3] = [
     "timeout 60; ko-count 20; connect-int 10; ping-int 10; ping-timeout 50; socket-check-timeout 10;",
 ];
 
-/// A connection with protocol A.
-pub struct Link {
-    pub hosts: Vec<String>,
-    pub span: Range<usize>,
-}
-
 pub fn section(one: &str, other: &str) -> String {
     let (one, other, options) = (quoted(one), quoted(other), OPTIONS.join("\n              "));
     format!("\n    connection {{\n        host {one}; host {other};\n        net {{ {options} }}\n    }}")
 }
 
-pub fn of(name: &str, text: &str) -> Result<Vec<Link>> {
+/// Where the connections with protocol A are. If the resource has no others, they are not links.
+pub fn of(name: &str, text: &str) -> Result<Vec<Range<usize>>> {
     let tokens = tokens(text);
-    let link = |at: usize| {
-        let open = (at + 1..at + 3).find(|open| tokens.get(*open).is_some_and(|(word, _)| word == "{"))?;
-        let body: &[Token] = tokens.get(at..=closing(&tokens, open)?)?;
-        let values =
-            |keyword| body.windows(2).filter(move |two| two[0].0 == keyword).map(|two| two[1].0.clone());
-        let link = Link { hosts: values("host").collect(), span: body.first()?.1.start..body.last()?.1.end };
-        values("protocol").any(|protocol| protocol.eq_ignore_ascii_case("A")).then_some(link)
+    let is_link = |one: &Statement<'_>| {
+        let mut options = one.children().into_iter().flat_map(|section| section.children());
+        one.is("connection")
+            && options.any(|option| option.words().map(str::to_ascii_lowercase).eq(["protocol", "a"]))
     };
-    let is_section =
-        |at: &usize| tokens[*at].0 == "connection" && matches!(&*tokens[at - 1].0, "{" | "}" | ";");
-    Ok(resource(name, &tokens)?.skip(1).filter(is_section).filter_map(link).collect())
+    let (links, others): (Vec<_>, Vec<_>) =
+        statement::of_resource(name, &tokens)?.into_iter().filter(Statement::connects).partition(is_link);
+    Ok(links.into_iter().filter(|_| !others.is_empty()).map(|link| link.span).collect())
 }
 
 /// Whether one of the links contains this position.
-pub fn contain(links: &[Link], position: usize) -> bool {
-    links.iter().any(|link| link.span.contains(&position))
+pub fn contain(links: &[Range<usize>], position: usize) -> bool {
+    links.iter().any(|link| link.contains(&position))
 }

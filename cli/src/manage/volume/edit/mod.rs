@@ -1,15 +1,19 @@
 //! Changes the nodes, the size or the options in the file of a volume. Everything else in it stays as the administrator wrote it.
 
 mod links;
+mod nodes;
 mod options;
+mod statement;
 
 use std::ops::Range;
 
-use anyhow::{Context, Result, anyhow, ensure};
-use palisade_conf::{Config, MemorySource};
+use anyhow::{Context, Result, anyhow};
+use palisade_conf::{Config, MemorySource, Resource};
 use serde::{Deserialize, Serialize};
 
-use crate::manage::volume::layout::{HEADER, Layout, Member, quoted, size_value};
+use crate::manage::volume::layout::{HEADER, Layout, Member, size_value};
+use nodes::with;
+pub use nodes::{has_several_paths, without};
 
 /// One change of a resource. Each node applies it to its own file, and so keeps its own comments.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,9 +66,14 @@ pub fn apply(name: &str, text: &str, edits: &[Edit]) -> Result<String> {
 
 /// The volume of a text.
 pub fn read(name: &str, text: &str) -> Result<Layout> {
-    let source = MemorySource::new().with("/volume", section(name, text)?);
-    let config = Config::load("/volume", &source)?;
-    Layout::of(config.resource(name).with_context(|| format!("resource '{name}' not found in the file"))?)
+    Layout::of(&parse(name, text)?)
+}
+
+fn parse(name: &str, text: &str) -> Result<Resource> {
+    // Errors show this in place of a file name, and count the lines from the start of the resource.
+    let origin = format!("resource {name}");
+    let config = Config::load(&origin, &MemorySource::new().with(&origin, section(name, text)?))?;
+    config.resource(name).cloned().with_context(|| format!("resource '{name}' not found in the file"))
 }
 
 /// The text of one resource of a file.
@@ -80,70 +89,6 @@ pub fn words(name: &str, text: &str) -> Result<Vec<String>> {
 /// Whether `palisade volume create` wrote the file.
 pub fn is_generated(text: &str) -> bool {
     text.starts_with(HEADER)
-}
-
-/// The text with one more node, or with another section for a node that it has.
-fn with(name: &str, text: &str, minor: u32, member: &Member) -> Result<String> {
-    let mut new = with_mesh(name, text)?;
-    let parts = Parts::of(name, &new)?;
-    let is_explicit = words(name, text)?.windows(3).any(|three| three[0] == "volume" && three[2] == "{");
-    let section = if is_explicit { member.section(minor) } else { member.implicit_section(minor) };
-    if let Some((_, old)) = parts.sections.iter().find(|(named, _)| *named == member.host) {
-        new.replace_range(old.clone(), section.trim());
-    } else {
-        let remote = read(name, text)?.members.into_iter().filter(|other| other.is_async || member.is_async);
-        let links: String = remote.map(|other| links::section(&other.host, &member.host)).collect();
-        let mut insertions = [
-            (
-                parts.mesh.end,
-                if member.is_async { String::new() } else { format!(" {}", quoted(&member.host)) },
-            ),
-            (parts.hosts_end, format!("\n{}{links}", section.trim_end())),
-        ];
-        // From the end on, so that the earlier position stays valid.
-        insertions.sort();
-        insertions.iter().rev().for_each(|(at, added)| new.insert_str(*at, added));
-    }
-    checked(name, new, |found| found.member(&member.host) == Some(member))
-}
-
-/// Two nodes connect without being told to. A third one needs a mesh.
-fn with_mesh(name: &str, text: &str) -> Result<String> {
-    let (tokens, mut new) = (tokens(text), text.to_owned());
-    let resource = resource(name, &tokens)?;
-    if ["connection", "connection-mesh"]
-        .iter()
-        .all(|keyword| subsection(&tokens, &resource, keyword).is_none())
-    {
-        let hosts: Vec<String> =
-            read(name, text)?.members.iter().map(|member| quoted(&member.host)).collect();
-        new.insert_str(
-            tokens[resource.end].1.start,
-            &format!("    connection-mesh {{ hosts {}; }}\n", hosts.join(" ")),
-        );
-    }
-    Ok(new)
-}
-
-/// The text without a node.
-pub fn without(name: &str, text: &str, host: &str) -> Result<String> {
-    let parts = Parts::of(name, text)?;
-    let section = parts.sections.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
-    let section = section.with_context(|| format!("'{name}' has no separate 'on' section for {host}"))?;
-    let in_mesh = parts.named.iter().find(|(named, _)| named == host).map(|(_, range)| range.clone());
-    let links =
-        links::of(name, text)?.into_iter().filter(|link| link.hosts.iter().any(|named| named == host));
-    let mut ranges: Vec<_> = links.map(|link| link.span).chain(in_mesh).collect();
-    ensure!(!ranges.is_empty(), "{host} is not in the connection-mesh of '{name}'");
-    let mut new = text.to_owned();
-    ranges.push(section);
-    ranges.sort_by_key(|range| std::cmp::Reverse(range.start));
-    for range in ranges {
-        // With the blanks before it, and so with its line.
-        let begin = new.get(..range.start).map_or(range.start, |before| before.trim_end().len());
-        new.replace_range(begin..range.end, "");
-    }
-    checked(name, new, |found| found.member(host).is_none())
 }
 
 /// The text with another `size`. A hand-written resource that has none stays as it is: it takes what its disks have.
@@ -263,12 +208,11 @@ fn closing(tokens: &[Token], open: usize) -> Option<usize> {
 
 /// From the token `resource` to its closing brace.
 fn resource(name: &str, tokens: &[Token]) -> Result<Range<usize>> {
-    let opens = |three: &[Token]| three.iter().map(|(word, _)| word).eq(["resource", name, "{"]);
-    let begin = tokens
-        .windows(3)
-        .position(opens)
-        .with_context(|| format!("resource '{name}' not found in its configuration file"))?;
-    Ok(begin..closing(tokens, begin + 2).context("missing closing brace")?)
+    let found = statement::within(tokens, 0..tokens.len())?
+        .into_iter()
+        .find(|one| one.words().eq(["resource", name]))
+        .and_then(|one| Some(one.first..one.body?.end));
+    found.with_context(|| format!("resource '{name}' not found in its configuration file"))
 }
 
 fn checked(name: &str, text: String, is_right: impl Fn(&Layout) -> bool) -> Result<String> {
@@ -277,47 +221,6 @@ fn checked(name: &str, text: String, is_right: impl Fn(&Layout) -> bool) -> Resu
         Ok(text)
     } else {
         Err(anyhow!("cannot update the configuration file of '{name}'; edit it manually"))
-    }
-}
-
-/// Places in the text of a resource.
-struct Parts {
-    /// Host sections by name.
-    sections: Vec<(String, Range<usize>)>,
-    /// Where the last of them ends.
-    hosts_end: usize,
-    /// What the mesh names.
-    named: Vec<(String, Range<usize>)>,
-    /// From the first to the last of them.
-    mesh: Range<usize>,
-}
-
-impl Parts {
-    fn of(name: &str, text: &str) -> Result<Self> {
-        let tokens = tokens(text);
-        let (mut sections, mut named): (Vec<_>, Vec<_>) = (Vec::new(), Vec::new());
-        let is = |at: usize, wanted: &str| tokens.get(at).is_some_and(|(word, _)| word == wanted);
-        let Range { start: begin, end } = resource(name, &tokens)?;
-        let mut at = begin + 3;
-        while at < end {
-            let open = (at..end).find(|at| is(*at, "{") || is(*at, ";")).unwrap_or(end);
-            let close = if is(open, "{") { closing(&tokens, open).unwrap_or(end) } else { open };
-            if is(at, "on") && open == at + 2 {
-                sections.push((tokens[at + 1].0.clone(), tokens[at].1.start..tokens[close].1.end));
-            }
-            if is(at, "connection-mesh") && is(open + 1, "hosts") {
-                named.extend(tokens[open + 2..close].iter().take_while(|(word, _)| word != ";").cloned());
-            }
-            at = close + 1;
-        }
-        match (sections.last(), named.first(), named.last()) {
-            (Some((_, last)), Some((_, from)), Some((_, to))) => {
-                Ok(Self { hosts_end: last.end, mesh: from.start..to.end, sections, named })
-            }
-            _ => Err(anyhow!(
-                "'{name}' has no connection-mesh that lists its hosts; edit its configuration file manually"
-            )),
-        }
     }
 }
 
@@ -432,15 +335,7 @@ mod tests {
 
     #[test]
     fn a_file_of_another_kind_is_left_alone() {
-        let connections = TEXT.replace(
-            "connection-mesh { hosts alice bob; }",
-            "connection { host alice address 10.0.0.1:7790; host bob address 10.0.0.2:7790; }",
-        );
-        for (text, why) in [
-            (connections.as_str(), "edit its configuration file manually"),
-            ("resource other { }", "not found"),
-            ("resource web {", "brace"),
-        ] {
+        for (text, why) in [("resource other { }", "not found"), ("resource web {", "brace")] {
             let error = without("web", text, "bob").unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use anyhow::{Result, bail};
 
+use super::statement::{self, Statement};
 use super::{SERVICE_MARK, Token, checked, closing, links, resource, subsection, tokens};
 
 const INDENT: &str = "    ";
@@ -16,6 +17,7 @@ pub fn with_option(
     option: &str,
     value: Option<&str>,
 ) -> Result<String> {
+    let text = &without_uniform_overrides(name, text, section, option)?;
     let mut statement = value.map(|value| format!("{option} {value};"));
     let mut new = text.to_owned();
     for found in statements(name, text, section, option)?.into_iter().rev() {
@@ -29,6 +31,25 @@ pub fn with_option(
         new = inserted(name, &new, section, &statement)?;
     }
     checked(name, new, |_| true)
+}
+
+/// Removes an option from the connections within the site, if they all set it alike: then it is in effect one of the resource.
+fn without_uniform_overrides(name: &str, text: &str, section: &str, option: &str) -> Result<String> {
+    let (tokens, links, mut new) = (tokens(text), links::of(name, text)?, text.to_owned());
+    let mut connections = statement::of_resource(name, &tokens)?;
+    connections.retain(|one| one.connects() && !links::contain(&links, one.span.start));
+    let overrides = connections.iter().map(|one| {
+        one.children()
+            .iter()
+            .filter(|one| one.is(section))
+            .flat_map(Statement::children)
+            .find(|one| one.is(option))
+    });
+    let overrides = overrides.collect::<Option<Vec<_>>>().unwrap_or_default();
+    if overrides.windows(2).all(|two| two[0].words().eq(two[1].words())) {
+        overrides.into_iter().rev().for_each(|one| remove(&mut new, one.span));
+    }
+    Ok(new)
 }
 
 /// Where the resource sets an option. Fails if a host, a volume or a connection within the site overrides it.

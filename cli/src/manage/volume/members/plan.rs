@@ -24,7 +24,7 @@ use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES, disk_bytes, quoted};
 use crate::manage::volume::placement::{self, Network};
 use crate::manage::volume::view::View;
-use crate::manage::volume::{all_connected, delete, interrupted, is_connected};
+use crate::manage::volume::{all_connected, delete, device_bytes, interrupted, is_connected};
 use crate::manage::{notice, service, tls};
 
 /// A change of a volume's nodes.
@@ -259,7 +259,7 @@ impl Join {
         let mut replicas = view.replica_states();
         replicas.retain(|(_, state)| !state.is_asynchronous());
         all_connected(&name, &replicas)?;
-        let space: DiskSpace = view.nodes.get(source)?.request(&Task::PoolSpace { name: name.clone() })?;
+        let (volume_bytes, allocated) = size_on(view, source)?;
         let (facts, mut reasons) = inspect(view, newcomer, leaver)?;
         if is_async {
             reasons.ok(check_async(view, source, host, &facts));
@@ -276,7 +276,7 @@ impl Join {
             bail!("{host} already has a replica of '{name}'");
         }
         // The volume may have grown while that node was down.
-        let keeps_disk = facts.former_disk_bytes > Some(space.volume_bytes) && facts.volume.is_none();
+        let keeps_disk = facts.former_disk_bytes > Some(volume_bytes) && facts.volume.is_none();
         let needs_disk = newcomer.has_disk && !keeps_disk;
         let outgrown = former
             .and_then(|former| former.disk.as_ref())
@@ -298,6 +298,11 @@ impl Join {
         let Some(member) = reasons.ok(member(view, newcomer, &facts, disk, has_copy)) else { bail!(reasons) };
         reasons.check()?;
 
+        if former.is_none() && edit::has_several_paths(&name, &view.text) {
+            notice(&format!(
+                "warning: {host} gets one path to each node of '{name}'; add further 'path' sections by hand"
+            ));
+        }
         let mut edits = Vec::from_iter((former != Some(&member)).then_some(Edit::PutMember(member)));
         edits.extend(ousts.map(|old| Edit::RemoveMember(old.to_owned())));
         // The machine that had this place may come back.
@@ -312,14 +317,14 @@ impl Join {
         }
         let text = edit::apply(&name, &view.text, &[&preparation[..], &edits].concat())?;
         let text = file_for_newcomer(&name, &text)?;
-        let layout = Layout { bytes: space.volume_bytes, ..view.layout.clone() };
+        let layout = Layout { bytes: volume_bytes, ..view.layout.clone() };
         let record = IntentRecord {
             claim: planned.map(|_| random_hex()).transpose()?,
             replaces: leaver.map(str::to_owned),
             command: Some(request.command.clone()),
             ..IntentRecord::new(Change::Join, layout, text, planned.map(|planned| planned.disk.clone()))
         };
-        let need = space.allocated.filter(|_| is_thin).unwrap_or_else(|| disk_bytes(space.volume_bytes));
+        let need = allocated.filter(|_| is_thin).unwrap_or_else(|| disk_bytes(volume_bytes));
         Ok(Self {
             host: host.clone(),
             has_disk: newcomer.has_disk,
@@ -403,6 +408,15 @@ impl Join {
             can_roll_back,
             space: None,
         }
+    }
+}
+
+/// The bytes of the volume, and those that its disk on `source` occupies if it is thin.
+fn size_on(view: &View, source: &str) -> Result<(u64, Option<u64>)> {
+    match view.nodes.get(source)?.request::<DiskSpace>(&Task::PoolSpace { name: view.name().to_owned() }) {
+        Ok(space) => Ok((space.volume_bytes, space.allocated)),
+        // A partition is in no pool.
+        Err(why) => Ok((view.state(source).and_then(device_bytes).ok_or(why)?, None)),
     }
 }
 

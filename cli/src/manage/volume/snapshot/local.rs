@@ -83,6 +83,11 @@ impl From<Task> for message::Task {
 
 pub fn execute(task: Task) -> Result<Value> {
     Ok(match task {
+        Task::List { name }
+            if tasks::own_disk_path(&name)?.is_some_and(|path| Disk::is_outside_pools(&path)) =>
+        {
+            Ok(Value::Array(Vec::new()))
+        }
         Task::List { name } => serde_json::to_value(list(&name)?.1),
         Task::Delete { name, label, tag } => serde_json::to_value(delete(&name, &label, &[tag])?),
         Task::Mount { name, label, at } => serde_json::to_value(mount::mount_here(&name, &label, &at)?),
