@@ -305,6 +305,7 @@ sub alloc_image {
     $volname ||= $class->find_free_diskname($storeid, $scfg, $vmid, $fmt);
     $class->_check_owner($volname, $vmid);
 
+    # With --allow-degraded, the command fails if the volume exists.
     my @words = ($class->_name($storeid, $volname), "--size=${kibibytes}K", '--allow-degraded');
     push @words, '--on=' . join ',', _nodes($scfg, 'palisade-replicas');
     push @words, "--tiebreaker=$_" for _nodes($scfg, 'palisade-tiebreaker');

@@ -75,7 +75,9 @@ fn a_service_is_created_whole_or_not_at_all() {
     shows(&lab, "bob", "palisade explain", "palisade service create app --unit=app --size=200M");
     fails(&lab, "bob", &broken, &["another command for 'app' was interrupted"]);
     assert!(succeeds(&lab, "charlie", &create).contains("app: running on"));
-    fails(&lab, "alice", &create, &["service 'app' already exists"]);
+    assert!(succeeds(&lab, "alice", &create).contains("nothing was changed"));
+    let differences = ["--unit is app, not broken", "--ip is 10.43.70.100, not none", "--size is 200 MiB"];
+    fails(&lab, "alice", &broken.replace("200M", "300M"), &differences);
     let twin = format!("palisade service create twin --unit app --mount /srv/app/in {NEW} --ip 10.43.70.100");
     fails(&lab, "alice", &twin, &["uses this address", "uses this mount point", "uses this unit"]);
     fails(&lab, "alice", "palisade volume delete app --yes", &["belongs to a service"]);

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{NODES, booted, servers, shell, until};
+use crate::servers::{NODES, booted, fails, servers, shell, until};
 use palisade_ocf_tests::{Lab, Ran, Turn};
 use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant};
@@ -47,8 +47,21 @@ fn one_command_makes_a_volume_and_others_change_it() {
     lab.must_on("alice", &["sh", "-c", "tmux send-keys -t top q"]).unwrap();
     let list = done(&lab, "charlie", "list --json");
     assert!(list.contains(r#""primary": "alice""#), "{list}");
-    // Other names for the same disks and files would be in the way; a volume of the same name is.
-    assert!(!volume(&lab, "bob", create).success);
+    for words in [create, "add-replica web bob", "add-replica web charlie --tiebreaker"] {
+        assert!(done(&lab, "alice", words).contains("nothing was changed"));
+    }
+    assert!(shell(&lab, "alice", "palisade node add charlie").success);
+    let other = "palisade volume create web --size 8M --on alice,dave --mkfs xfs --mount /srv/other";
+    fails(
+        &lab,
+        "alice",
+        other,
+        &["--size is 100 MiB", "--on is", "--tiebreaker is charlie", "--mkfs is ext4", "not mounted at"],
+    );
+    fails(&lab, "bob", &format!("palisade volume {create}"), &["not mounted at /srv/web"]);
+    fails(&lab, "alice", "palisade volume add-replica web bob --tiebreaker", &["not a tiebreaker"]);
+    // Proxmox VE would give the disk to another guest.
+    fails(&lab, "alice", &format!("palisade volume {create} --allow-degraded"), &["already exists"]);
 
     assert!(done(&lab, "charlie", "move web bob dave").contains("moved from bob to dave"));
     assert!(is_clean(&lab, "bob"));

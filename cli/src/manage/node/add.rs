@@ -57,6 +57,10 @@ pub fn run(args: &Args) -> Result<()> {
     let add =
         add.and_then(|add| reasons.ok(cluster::add::Plan::new(&site.nodes, &add, None, Errors::default())));
     check_distinct(&reasons)?;
+    if add.is_none() && plans.is_empty() && !site.volumes(new, |_, hosts| hosts.contains(new)).is_empty() {
+        println!("{new}: already has its volumes; nothing was changed");
+        return Ok(());
+    }
     if add.is_none() && plans.is_empty() && option.is_empty() {
         bail!(
             "there is no cluster to join, and no volume lacks a third node; name volumes for {new} with --volumes"

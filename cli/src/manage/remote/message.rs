@@ -236,6 +236,8 @@ pub enum Task {
         /// Where.
         at: String,
     },
+    /// Fails unless the volume is mounted there. Answer: `()`.
+    CheckMounted { name: String, at: String },
     /// Grows a mounted file system to the size of its volume. Answer: where it is mounted, if it is.
     #[serde(rename = "Stretch")]
     GrowFilesystem {
@@ -463,6 +465,9 @@ pub struct PlannedDisk {
     pub is_zeroed: bool,
     /// Something has that name already.
     pub is_taken: bool,
+    /// The resource that uses it.
+    #[serde(default)]
+    pub user: Option<String>,
 }
 
 /// The size of a volume's disk and the free space in its pool.

@@ -1,10 +1,12 @@
 //! `palisade volume add-replica`.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 use super::members::{self, Newcomer, Plan, Request};
-use super::placement::Network;
+use super::placement::{self, Network};
 use super::view::View;
+use super::{is_up_to_date, notice};
+use crate::manage::remote::message::{DiskRequest, Task};
 
 /// Add a replica or a tiebreaker to a volume
 ///
@@ -45,6 +47,13 @@ pub fn command_line(name: &str, newcomer: &Newcomer) -> String {
 pub fn run(args: &Args) -> Result<()> {
     let Args { name, node, tiebreaker, .. } = args;
     let view = View::lock(name, &[node], &format!("add-replica {name}"))?;
+    if let Some(role) = present_role(&view, args)? {
+        println!("{name}: {node} is already {role}; nothing was changed");
+        if !tiebreaker && !view.state(node).is_some_and(is_up_to_date) {
+            notice(&format!("warning: its copy is not current; see 'palisade explain {name}' on {node}"));
+        }
+        return Ok(());
+    }
     let newcomer = Newcomer {
         host: node.clone(),
         has_disk: !tiebreaker,
@@ -65,4 +74,26 @@ pub fn run(args: &Args) -> Result<()> {
         }
     );
     Ok(())
+}
+
+/// What the node is, if nothing is left to add. Fails if that is not what was asked for.
+fn present_role(view: &View, args: &Args) -> Result<Option<&'static str>> {
+    let Args { name, node, pool, .. } = args;
+    let is_complete = view.has_volume(node) && !view.is_joining(node) && !view.has_lost_disk(node);
+    let member =
+        view.layout.member(node).filter(|member| is_complete && (member.disk.is_some() || args.tiebreaker));
+    let Some(member) = member else { return Ok(None) };
+    let role = |is_diskless, is_async| match (is_diskless, is_async) {
+        (true, _) => "a tiebreaker",
+        (_, true) => "an asynchronous replica",
+        _ => "a synchronous replica",
+    };
+    let (found, wanted) =
+        (role(member.disk.is_none(), member.is_async), role(args.tiebreaker, args.is_async));
+    if found != wanted {
+        bail!("{node} is already {found} of '{name}', not {wanted}; nothing was changed");
+    }
+    let disk = pool.is_some().then(|| DiskRequest { pool: pool.clone(), ..DiskRequest::default() });
+    let facts = view.nodes.get(node)?.request(&Task::Inspect { name: name.clone(), disk })?;
+    placement::check_placed(member, &facts, pool.as_deref(), args.network).map(|()| Some(found))
 }

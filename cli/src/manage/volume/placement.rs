@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Facts, PlannedDisk};
-use crate::manage::volume::layout::{Layout, disk_bytes};
+use crate::manage::volume::layout::{Layout, Member, disk_bytes};
 
 /// Clocks further apart make logs that cannot be read side by side.
 const CLOCK_MS_MAX: u64 = 2000;
@@ -132,7 +132,35 @@ pub fn check_fenceable<'f>(
 
 fn taken(name: &str, planned: &PlannedDisk) -> anyhow::Error {
     let path = planned.disk.path();
-    anyhow!("{name}: {} already exists; choose another name or pool, or remove it", path.display())
+    let rest = match &planned.user {
+        Some(user) => format!(" as the disk of '{user}'; choose another name or pool"),
+        // It may still be a snapshot, or belong to something other than a volume.
+        None => "; choose another name or pool, or rename that disk if nothing uses it".to_owned(),
+    };
+    anyhow!("{name}: {} already exists{rest}", path.display())
+}
+
+/// Fails unless a member is in the pool and the network, as far as they are given. `facts` have the disk for that pool.
+pub fn check_placed(
+    member: &Member,
+    facts: &Facts,
+    pool: Option<&str>,
+    network: Option<Network>,
+) -> Result<()> {
+    let (Member { host, address, .. }, mut reasons) = (member, Errors::default());
+    if let (Some(pool), Some(path), Some(planned)) = (pool, &member.disk, &facts.disk)
+        && !planned.as_ref().is_ok_and(|planned| planned.disk.path() == *path)
+    {
+        reasons.push(anyhow!("{host} uses {}, which is not in --pool {pool}", path.display()));
+    }
+    if let Some(network) = network.filter(|network| !network.has(*address)) {
+        reasons.push(anyhow!(
+            "{host} uses {address}, which is not in --network {}/{}",
+            network.address,
+            network.bits
+        ));
+    }
+    reasons.check()
 }
 
 /// Disks that somebody else made where an interrupted command had not come to yet.
@@ -200,7 +228,13 @@ mod tests {
             volume: None,
             config_error: None,
             name_conflict: None,
-            disk: Some(Ok(PlannedDisk { disk, free: 20 << 30, is_zeroed: true, is_taken: false })),
+            disk: Some(Ok(PlannedDisk {
+                disk,
+                free: 20 << 30,
+                is_zeroed: true,
+                is_taken: false,
+                user: None,
+            })),
             is_held: false,
             needs_majority: false,
             cluster_nodes: BTreeSet::new(),
@@ -224,6 +258,7 @@ mod tests {
                 free: 1 << 30,
                 is_zeroed,
                 is_taken: false,
+                user: None,
             };
             thin_disk("alice", &Facts { disk: Some(Ok(planned)), ..facts("alice") }, bytes).is_ok()
         };
@@ -258,6 +293,9 @@ mod tests {
                 .to_string()
                 .contains("already exists; choose another name")
         );
+        taken.disk.as_mut().unwrap().as_mut().unwrap().user = Some("db".to_owned());
+        let used = disk("bob", &taken, 1 << 30).unwrap_err().to_string();
+        assert!(used.ends_with("as the disk of 'db'; choose another name or pool"), "{used}");
         // An interrupted command goes on only where it made the disk itself.
         let known = Facts { volume: Some(Err("it has it".to_owned())), ..taken.clone() };
         let nodes = [("alice", known), ("bob", taken), ("dave", facts("dave"))];

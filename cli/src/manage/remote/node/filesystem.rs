@@ -106,6 +106,14 @@ pub fn mount(name: &str, at: &str) -> Result<()> {
     tool::run("mount", &["--", &device.to_string_lossy(), at]).map(drop)
 }
 
+pub fn check_mounted(name: &str, at: &str) -> Result<()> {
+    let device = device(name)?;
+    if !is_mounted_at(&device, Path::new(at))? {
+        bail!("{} is not mounted at {at}; mount it, or omit --mount", device.display());
+    }
+    Ok(())
+}
+
 /// The type of the file system on a backing disk, or on a snapshot of one.
 pub fn type_on(disk: &Path) -> Option<String> {
     // Without this choice, blkid reports the metadata at the end of the disk.

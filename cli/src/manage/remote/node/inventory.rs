@@ -199,8 +199,9 @@ fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Resul
     let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
     let disk = Disk { pool, name: name.to_owned() };
     disk.check_name()?;
-    let is_taken = disk.exists()? || users(config, &disk.path()).iter().any(|user| *user != name);
-    Ok(PlannedDisk { disk, free, is_zeroed, is_taken })
+    let users = users(config, &disk.path());
+    let is_taken = disk.exists()? || users.iter().any(|user| *user != name);
+    Ok(PlannedDisk { disk, free, is_zeroed, is_taken, user: users.first().map(ToString::to_string) })
 }
 
 /// The addresses to which no TCP connection can be opened, each with the error.

@@ -82,6 +82,7 @@ pub fn execute(task: Task) -> Result<()> {
         Task::CheckFilesystem { name, kind, at } => filesystem::check(&name, &kind, at.as_deref()),
         Task::Format { name, kind, is_new } => filesystem::format(&name, &kind, is_new),
         Task::Mount { name, at } => filesystem::mount(&name, &at),
+        Task::CheckMounted { name, at } => filesystem::check_mounted(&name, &at),
         Task::Finish { name, is_in_cluster } => {
             if !is_in_cluster {
                 tool::start_at_boot(&name)?;

@@ -1,5 +1,6 @@
 //! `palisade service create`: its arguments, and the changes in their order. [`plan`] has the checks.
 
+mod existing;
 mod plan;
 
 use std::path::PathBuf;
@@ -27,6 +28,7 @@ use plan::Plan;
 ///
 /// Checks all nodes before it changes any, and rolls back if the service does not start. If the command is interrupted,
 /// repeat it to resume, or clean up with 'palisade service delete'.
+/// If the service exists as described, the command changes nothing and succeeds.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the service and of its volume
@@ -102,7 +104,9 @@ struct Created {
 pub fn run(args: &Args) -> Result<()> {
     let local = Node::local()?;
     let pacemaker = Pacemaker(&local);
-    let (nodes, plan) = plan::check(args, pacemaker)?;
+    let Some((nodes, plan)) = plan::check(args, pacemaker)? else {
+        return existing::report(&args.name, pacemaker);
+    };
     if let Some(format) = &args.dry_run {
         let format = <Format as clap::ValueEnum>::from_str(format, false).map_err(|why| anyhow!(why))?;
         print(&example::configuration(&plan.configuration, pacemaker::roles(), format).unwrap_or_default());

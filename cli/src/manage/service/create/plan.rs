@@ -9,7 +9,7 @@ use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
 
-use super::Args;
+use super::{Args, existing};
 use crate::manage::errors::Errors;
 use crate::manage::example::cluster::Cluster;
 use crate::manage::example::params::{self, Address, Overrides, Params};
@@ -47,8 +47,8 @@ pub struct Plan {
     pub token_ms: u32,
 }
 
-/// Returns the locked nodes of the volume, and the plan.
-pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<(Nodes, Plan)> {
+/// Returns the locked nodes of the volume, and the plan; `None` if the service exists as it was asked for.
+pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Plan)>> {
     let name = &args.name;
     let mut question = question(args)?;
     pacemaker.cib()?;
@@ -72,7 +72,8 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<(Nodes, Plan)> {
     let is_resumed = is_resumed(&nodes, name, &command)?;
     let is_loaded = Service::find(&cib, name).is_ok();
     if is_loaded && !is_resumed {
-        bail!("service '{name}' already exists");
+        reasons.check()?;
+        return existing::check(args, &question, &cib, &nodes).map(|()| None);
     }
     reasons.ok(check_cluster(
         &cib,
@@ -131,7 +132,7 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<(Nodes, Plan)> {
         notice(&format!("{name}: resuming the interrupted command"));
     }
     let postgresql = findings.postgresql;
-    Ok((
+    Ok(Some((
         nodes,
         Plan {
             command,
@@ -144,7 +145,7 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<(Nodes, Plan)> {
             postgresql,
             token_ms,
         },
-    ))
+    )))
 }
 
 /// Checks the arguments themselves.

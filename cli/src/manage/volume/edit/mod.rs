@@ -157,6 +157,11 @@ pub fn has_option(name: &str, text: &str, option: &str) -> bool {
     values(name, text, option).is_ok_and(|found| !found.is_empty())
 }
 
+/// The first value that the resource itself gives an option, as it is written.
+pub fn value<'t>(name: &str, text: &'t str, option: &str) -> Option<&'t str> {
+    text.get(values(name, text, option).ok()?.into_iter().next()?)
+}
+
 /// The index of the opening brace of a section directly in a resource.
 fn subsection(tokens: &[Token], resource: &Range<usize>, keyword: &str) -> Option<usize> {
     let mut at = resource.start + 3;

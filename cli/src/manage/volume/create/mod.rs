@@ -1,5 +1,7 @@
 //! `palisade volume create`.
 
+mod existing;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,6 +22,7 @@ use crate::manage::remote::COMPATIBLE_VERSION;
 use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
 use crate::manage::volume::layout::{Layout, Member, check_volume_name};
+pub use existing::Existing;
 
 /// File systems that it can make.
 pub const KINDS: [&str; 2] = ["ext4", "xfs"];
@@ -30,6 +33,7 @@ const UNFINISHED: &str = "Repeat the command to continue, or run 'palisade volum
 ///
 /// An error is rolled back unless the volume may already hold data. If the command is interrupted (Ctrl-C, a signal,
 /// a lost node or a power failure), repeat it to resume, or clean up with 'palisade volume delete'.
+/// If the volume exists as described, the command changes nothing and succeeds.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume, also used as the resource name
@@ -61,7 +65,7 @@ pub struct Args {
     /// Mount the volume on this empty or new directory: locally, or on the first node if this one is not a member
     #[arg(long, value_name = "DIRECTORY", requires = "mkfs")]
     mount: Option<String>,
-    /// If some nodes are down, create the volume on the others, and add those nodes when they return
+    /// If some nodes are down, create the volume on the others, and add those nodes when they return; the name must be new
     #[arg(long)]
     allow_degraded: bool,
     /// The nodes that are down, and were taken out of `on` and `tiebreaker`.
@@ -180,6 +184,14 @@ pub fn run(args: &Args) -> Result<()> {
         (nodes, reasons, args.clone())
     };
     let args = &args;
+    // Proxmox VE, which always passes --allow-degraded, and container engines treat the result as empty and as theirs to delete.
+    let must_be_new = args.allow_degraded || args.for_containers;
+    if !must_be_new && let Some(existing) = Existing::find(&nodes, args)? {
+        reasons.check()?;
+        existing.check(&nodes, args)?;
+        println!("{}: already exists as /dev/drbd{}; nothing was changed", args.name, existing.layout.minor);
+        return Ok(());
+    }
     let plan = plan(&nodes, args, reasons)?;
     // First, so that no interruption leaves a volume that lacks a node for good.
     let joins = args.late.iter().map(|late| Join { volume: args.name.clone(), newcomer: late.clone() });
@@ -320,7 +332,7 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
         if facts.volume.is_some() {
             reasons.push(anyhow!("{name}: resource '{}' already exists", args.name));
         }
-        disks.push(if args.on.contains(name) {
+        disks.push(if args.on.contains(name) && facts.volume.is_none() {
             reasons.ok(place(name, facts, args.size)).map(|planned| planned.disk.path())
         } else {
             None
