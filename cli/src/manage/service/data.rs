@@ -1,4 +1,4 @@
-//! Creates the file system and the data directory of a service. It never changes or removes data that is there.
+//! Creates the file system and the data directory of a service. It never overwrites or removes data that is there.
 
 use std::fs;
 use std::io::Write;
@@ -11,6 +11,7 @@ use palisade_os::file::{self, failed};
 use serde::{Deserialize, Serialize};
 
 use super::kind::Kind;
+use super::pg_hba::{self, Access};
 use super::{requirements, selinux};
 use crate::manage::example::params::Address;
 use crate::manage::remote::node::{filesystem, tasks, tool};
@@ -31,6 +32,9 @@ pub struct Preparation {
     /// The directory of PostgreSQL's programs.
     pub postgresql: Option<String>,
     pub address: Option<Address>,
+    /// False for earlier releases, which accept only an empty answer.
+    #[serde(default)]
+    pub wants_remark: bool,
 }
 
 /// The type of the file system on this node's disk. Only the Primary could read the volume itself.
@@ -45,7 +49,8 @@ fn work_directory(name: &str) -> PathBuf {
     palisade_control::runtime_dir().join("prepare").join(name)
 }
 
-pub fn prepare(preparation: &Preparation) -> Result<()> {
+/// Returns what the administrator should know, if anything.
+pub fn prepare(preparation: &Preparation) -> Result<Option<String>> {
     let Preparation { name, fstype, is_new, .. } = preparation;
     let root = work_directory(name);
     let work = || {
@@ -54,11 +59,12 @@ pub fn prepare(preparation: &Preparation) -> Result<()> {
         filesystem::format(name, fstype, *is_new)?;
         filesystem::mount(name, &root.to_string_lossy())?;
         fill(&root, preparation)?;
-        selinux::label_data(&root, &preparation.kind)
+        let remark = admit_clients(&root, preparation)?;
+        selinux::label_data(&root, &preparation.kind).map(|()| remark.filter(|_| preparation.wants_remark))
     };
     let done = work();
     let released = release(name).and_then(|()| tool::demote(name));
-    done.and(released)
+    done.and_then(|remark| released.map(|()| remark))
 }
 
 /// Unmounts and demotes a volume that [`prepare`] has left mounted.
@@ -162,14 +168,9 @@ fn initdb(directory: &Path, programs: &str, preparation: &Preparation) -> Result
     let command =
         ["-u", "postgres", "--", "env", "--chdir=/", &initdb, "--pgdata", &directory.to_string_lossy()];
     tool::run_to_end("runuser", &[&command[..], &options].concat())?;
-    let append = |name: &str, text: String| {
-        let path = directory.join(name);
-        let appended =
-            fs::File::options().append(true).open(&path).and_then(|mut file| file.write_all(text.as_bytes()));
-        appended.map_err(failed("write", &path))
-    };
+    let append = |name: &str, text: String| append_to(&directory.join(name), &text);
     if let Some(address) = preparation.address {
-        append("pg_hba.conf", format!("host all all {} scram-sha-256\n", address.network()))?;
+        append("pg_hba.conf", format!("{}\n", pg_hba::own_line(&address.network())))?;
     }
     // Before a crash recovery, one syncfs is seconds faster than an fsync of each file.
     let release = requirements::release(&preparation.kind, Some(programs))?;
@@ -177,8 +178,33 @@ fn initdb(directory: &Path, programs: &str, preparation: &Preparation) -> Result
         append("postgresql.conf", "recovery_init_sync_method = syncfs\n".to_owned())?;
     }
     // The resource agent discards the server's standard error.
-    Ok(append(
+    append(
         "postgresql.conf",
         format!("log_destination = 'syslog'\nsyslog_ident = 'postgresql-{}'\n", preparation.name),
-    )?)
+    )
+}
+
+/// Only PostgreSQL has the network of its clients on the volume; the other kinds get it from the cluster.
+fn admit_clients(root: &Path, preparation: &Preparation) -> Result<Option<String>> {
+    let (Kind::Postgresql, Some(address)) = (&preparation.kind, preparation.address) else { return Ok(None) };
+    let (path, network) = (root.join("postgresql/pg_hba.conf"), address.network());
+    // With `hba_file`, the rules are elsewhere.
+    let Ok(text) = fs::read(&path) else { return Ok(None) };
+    Ok(match pg_hba::access(&String::from_utf8_lossy(&text), address) {
+        Access::Decided => None,
+        Access::Moved if !path.is_symlink() => {
+            append_to(&path, &format!("\n{}\n", pg_hba::own_line(&network)))?;
+            Some(format!("pg_hba.conf now also admits {network}, with a password"))
+        }
+        Access::Moved | Access::Restricted => Some(format!(
+            "warning: postgresql/pg_hba.conf on the volume has no rule for {network}; to admit its clients, add '{}' and run 'select pg_reload_conf()'",
+            pg_hba::rule(&network)
+        )),
+    })
+}
+
+fn append_to(path: &Path, text: &str) -> Result<()> {
+    let appended =
+        fs::File::options().append(true).open(path).and_then(|mut file| file.write_all(text.as_bytes()));
+    Ok(appended.map_err(failed("write", path))?)
 }

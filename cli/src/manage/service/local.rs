@@ -46,7 +46,7 @@ pub enum Task {
     ReadGuest(String),
     /// Removes the file of a guest, unless it is the administrator's.
     RemoveGuest(String),
-    /// Creates the file system and the data directory, unless the volume has them.
+    /// Creates the file system and the data directory, unless the volume has them. Answer: a remark, if any.
     Prepare(Preparation),
     /// Unmounts and demotes a volume whose preparation was interrupted.
     Release(String),
@@ -75,7 +75,7 @@ pub fn execute(task: Task) -> Result<Value> {
         Task::Install(question) => Ok(requirements::install(&question)?.into()),
         Task::ReadGuest(name) => Ok(requirements::read_guest(&name)?.into()),
         Task::RemoveGuest(name) => done(requirements::remove_guest(&name)),
-        Task::Prepare(preparation) => done(data::prepare(&preparation)),
+        Task::Prepare(preparation) => Ok(data::prepare(&preparation)?.into()),
         Task::Release(name) => done(data::release(&name)),
         Task::Up(name) => done(
             tool::drbdadm(&["adjust", &name])

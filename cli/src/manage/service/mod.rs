@@ -21,6 +21,7 @@ mod kind;
 pub mod list;
 pub mod local;
 pub mod move_service;
+mod pg_hba;
 pub mod placement;
 mod requirements;
 mod selinux;

@@ -151,14 +151,18 @@ fn execute(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &mut C
             installed.into_iter().filter(|(_, is_new)| *is_new).map(|(node, _)| node).collect();
         if let Some((_, fstype)) = &question.filesystem {
             notice(&format!("{}: preparing the file system and the data", plan.first));
-            nodes.get(&plan.first)?.request::<()>(&Task::Service(local::Task::Prepare(Preparation {
+            let task = Task::Service(local::Task::Prepare(Preparation {
                 name: name.clone(),
                 kind: question.kind.clone(),
                 fstype: fstype.clone(),
                 is_new: created.volume,
                 postgresql: plan.postgresql.clone(),
                 address: question.address,
-            })))?;
+                wants_remark: true,
+            }));
+            if let Some(remark) = nodes.get(&plan.first)?.request::<Option<String>>(&task)? {
+                notice(&remark);
+            }
         }
         notice("handing the volume and the service to Pacemaker");
         everywhere(nodes, local::Task::HandOver { name: name.clone(), token_ms: plan.token_ms })?;
