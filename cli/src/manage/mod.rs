@@ -42,6 +42,7 @@ pub mod upgrade_engine;
 pub mod view;
 pub mod volume;
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
 /// Prints progress or a warning to standard error. Results go to standard output.
@@ -52,6 +53,24 @@ fn notice(text: &str) {
 /// Describes a command, such as `volume delete web`, to others that wait for its lock.
 fn lock_holder(command: &str) -> String {
     format!("'palisade {command}' on {}", palisade_os::hostname())
+}
+
+/// Fails for each name that is a known node's, but with another case, or with or without its domain. It would count as a second
+/// node, and the command would wait for its own lock.
+fn check_spelling<'n>(
+    given: impl IntoIterator<Item = &'n String>,
+    known: &BTreeSet<String>,
+) -> anyhow::Result<()> {
+    let error = |name: &String| {
+        let right = known.iter().find(|known| palisade_conf::hostnames_equal(known, name))?;
+        Some(anyhow::anyhow!("{name}: that node is named '{right}'; use that name"))
+    };
+    given
+        .into_iter()
+        .filter(|name| !known.contains(*name))
+        .filter_map(error)
+        .collect::<errors::Errors>()
+        .check()
 }
 
 /// Asks for a name once more, which nobody types by mistake.
@@ -73,4 +92,18 @@ pub fn exit_status(command: &str, result: anyhow::Result<()>) -> i32 {
         eprintln!("palisade {command}: {reason}{}", if reason.ends_with('?') { "" } else { "." });
     }
     1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_spelling_of_a_node_is_not_a_new_node() {
+        let known = ["alice.example.test", "bob"].map(str::to_owned).into();
+        let check = |name: &str| check_spelling([&name.to_owned()], &known);
+        assert!(["bob", "dave", "alice.other.test"].into_iter().all(|name| check(name).is_ok()));
+        assert!(["Bob", "bob.example.test"].into_iter().all(|name| check(name).is_err()));
+        assert!(check("alice").unwrap_err().to_string().contains("'alice.example.test'"));
+    }
 }

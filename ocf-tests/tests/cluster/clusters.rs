@@ -41,6 +41,10 @@ fn a_cluster_is_created_changed_and_destroyed() {
     succeeds(&lab, "bob", theirs);
     remove_firewall(&lab, "charlie");
     succeeds(&lab, "charlie", "mv /root/key /root/.ssh/id_ed25519");
+    succeeds(&lab, "charlie", "hostname charlie.example.test");
+    let said = succeeds(&lab, "alice", &format!("! {CREATE} 2>&1"));
+    assert!(said.contains("'charlie.example.test'") && !said.contains("firewall"), "{said}");
+    succeeds(&lab, "charlie", "hostname charlie");
     fails(&lab, "alice", "palisade cluster create alice bob", &["--fence-devices", "add a third node"]);
 
     let create = format!("{CREATE} --network 10.43.70.0/24 --network 10.43.71.0/24");

@@ -15,7 +15,7 @@ use crate::manage::pacemaker::{Pacemaker, Tool, is_fence_device, primitives};
 use crate::manage::remote::node::inventory;
 use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::volume::placement::Network;
-use crate::manage::{fence_agent, lock_holder};
+use crate::manage::{check_spelling, fence_agent, lock_holder};
 
 /// Add a node to the cluster
 ///
@@ -48,6 +48,7 @@ pub struct Plan {
 
 pub fn run(args: &Args) -> Result<()> {
     Conf::check_ours()?;
+    check_spelling([&args.node], &Conf::member_names())?;
     let members = Conf::installed()?.node_names().into_iter().chain([args.node.clone()]).collect();
     let (nodes, reasons) = Nodes::reach(&members, &lock_holder(&format!("cluster add {}", args.node)));
     Plan::new(&nodes, args, None, reasons)?.execute()

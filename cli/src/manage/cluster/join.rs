@@ -104,8 +104,12 @@ pub fn check_ports(nodes: &Nodes, servers: &[Server], conf: &Conf) -> Result<()>
     nodes.each::<()>(|node| {
         step(local::Task::Send(others(&node.name).iter().flat_map(|other| ports(other)).collect()))
     })?;
+    // A datagram has the host name of its sender, which may not be the name that it was called by.
+    let senders = |node: &str| {
+        servers.iter().filter(|other| other.name != node).map(|other| other.facts.node.host.clone()).collect()
+    };
     let missing: Vec<(String, Vec<(SocketAddr, String)>)> =
-        nodes.each(|node| step(local::Task::Receive(others(&node.name))))?;
+        nodes.each(|node| step(local::Task::Receive(senders(&node.name))))?;
     let blocked =
         missing.iter().flat_map(|(node, missing)| missing.iter().map(move |(at, from)| (node, at, from)));
     let error = |(node, at, from): (&String, &SocketAddr, &String)| {

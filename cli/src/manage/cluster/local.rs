@@ -194,7 +194,7 @@ fn read(path: &str) -> Result<Option<Vec<u8>>> {
 }
 
 fn check_ssh(nodes: &BTreeSet<String>) -> Result<()> {
-    let others = nodes.iter().filter(|node| **node != palisade_os::hostname());
+    let others = nodes.iter().filter(|node| !palisade_conf::hostnames_equal(node, &palisade_os::hostname()));
     let login = |node| {
         child::Command::new("ssh", ssh::args(node, "true", CONNECT_TIMEOUT)).envs([("SSH_AUTH_SOCK", "")])
     };

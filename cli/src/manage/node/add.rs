@@ -3,8 +3,10 @@
 use anyhow::{Result, anyhow, bail};
 
 use super::site::{NewcomerArgs, Site, check_distinct};
+use crate::manage::check_spelling;
 use crate::manage::cluster;
 use crate::manage::errors::Errors;
+use crate::manage::remote::discover::Overview;
 use crate::manage::volume::members::{self, Plan, Request};
 
 /// Add a server to the cluster, and give it volumes
@@ -27,6 +29,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let new = &args.node;
+    check_spelling([new], &Overview::of_this_node().peers)?;
     let site = Site::lock(&[new], &format!("node add {new}"))?;
     let all = site.volumes(new, |_, _| true);
     let unknown = args.volumes.iter().filter(|wanted| all.iter().all(|(name, _)| name != wanted));

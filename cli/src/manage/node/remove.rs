@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use anyhow::{Result, anyhow, bail};
 
 use super::site::{Site, check_distinct};
+use crate::manage::check_spelling;
 use crate::manage::cluster::{self, corosync::Conf};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::Pacemaker;
+use crate::manage::remote::discover::Overview;
 use crate::manage::remote::nodes::{Node, is_local};
 use crate::manage::volume::members::{self, Newcomer, Plan, Request};
 
@@ -29,6 +31,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let old = &args.node;
+    check_spelling([old], &Overview::of_this_node().peers)?;
     if is_local(old) {
         bail!("a node cannot remove itself; run the command on another node");
     }

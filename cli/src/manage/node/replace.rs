@@ -3,9 +3,11 @@
 use anyhow::{Result, anyhow, bail};
 
 use super::site::{NewcomerArgs, Site, check_distinct};
+use crate::manage::check_spelling;
 use crate::manage::cluster::{self, corosync::Conf};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::Pacemaker;
+use crate::manage::remote::discover::Overview;
 use crate::manage::remote::nodes::{Node, is_local};
 use crate::manage::volume::members::{self, Plan, Request};
 
@@ -28,6 +30,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let (old, new) = (&args.old, args.new.as_ref().unwrap_or(&args.old));
+    check_spelling(std::iter::once(old).chain(&args.new), &Overview::of_this_node().peers)?;
     if is_local(old) {
         bail!("a node cannot replace itself; run the command on another node");
     }

@@ -5,7 +5,8 @@ use anyhow::{Result, bail};
 use super::members::{self, Newcomer, Plan, Request};
 use super::placement::{self, Network};
 use super::view::View;
-use super::{is_up_to_date, notice};
+use super::{is_up_to_date, load_layout, notice};
+use crate::manage::check_spelling;
 use crate::manage::remote::message::{DiskRequest, Task};
 
 /// Add a replica or a tiebreaker to a volume
@@ -46,6 +47,7 @@ pub fn command_line(name: &str, newcomer: &Newcomer) -> String {
 
 pub fn run(args: &Args) -> Result<()> {
     let Args { name, node, tiebreaker, .. } = args;
+    check_spelling([node], &load_layout(name)?.hosts())?;
     let view = View::lock(name, &[node], &format!("add-replica {name}"))?;
     if let Some(role) = present_role(&view, args)? {
         println!("{name}: {node} is already {role}; nothing was changed");

@@ -6,6 +6,7 @@ use super::members::{self, Newcomer, Plan, Request};
 use super::placement::Network;
 use super::view::View;
 use super::{edit, load_layout};
+use crate::manage::check_spelling;
 use crate::manage::remote::message::{Change, Facts, Task};
 use crate::manage::remote::nodes::Nodes;
 
@@ -35,6 +36,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<()> {
     let Args { name, from, to, .. } = args;
     let layout = load_layout(name)?;
+    check_spelling([from, to], &layout.hosts())?;
     if layout.member(from).is_none() && layout.member(to).is_none() {
         bail!("'{name}' has no replica on {from}");
     }

@@ -5,6 +5,7 @@ use anyhow::{Result, bail};
 use super::members::{self, Plan, Request};
 use super::notice;
 use super::view::View;
+use crate::manage::check_spelling;
 
 /// Remove a replica or a tiebreaker from a volume, and delete its copy
 ///
@@ -24,6 +25,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<()> {
     let Args { name, node, force } = args;
     let mut view = View::lock(name, &[], &format!("remove-replica {name}"))?;
+    check_spelling([node], &view.layout.hosts())?;
     if view.layout.member(node).is_none() {
         bail!("{node} is not a node of '{name}'");
     }

@@ -26,7 +26,7 @@ use crate::manage::service::requirements::{self, Findings, Question};
 use crate::manage::service::{Service, handover};
 use crate::manage::volume::layout::check_name;
 use crate::manage::volume::{create, is_open, is_up_to_date, load_layout, placement};
-use crate::manage::{cluster, fence_agent, lock_holder, notice};
+use crate::manage::{check_spelling, cluster, fence_agent, lock_holder, notice};
 
 const DEFINITION_BYTES_MAX: u64 = 1 << 20;
 
@@ -53,6 +53,10 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
     let mut question = question(args)?;
     pacemaker.cib()?;
     let status = pacemaker.quorate_status()?;
+    check_spelling(
+        args.on.iter().chain(&args.tiebreaker),
+        &status.nodes.iter().map(|node| node.name.clone()).collect(),
+    )?;
     let volume_args = args.size.map(|size| volume_arguments(args, size, &status));
     // They get the options of the service, but are not in the cluster.
     let mut remote = BTreeSet::new();
