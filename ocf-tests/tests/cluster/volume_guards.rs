@@ -254,6 +254,17 @@ fn snapshot(site: &PoolServers) {
 
 fn relocate(site: &PoolServers) {
     let before = site.files("web");
+    site.volume("snapshot web precious");
+    site.run("alice", "rm /var/lib/volumes/web.precious");
+    for words in [
+        "volume move web bob dave",
+        "volume remove-replica web bob",
+        "node replace bob dave",
+        "node remove bob",
+    ] {
+        site.refused(words, "bob has the only reachable copy of these snapshots of 'web': precious;");
+    }
+    site.volume("snapshots delete web precious --yes");
     for (to, why) in
         [("alice", "has a replica"), ("charlie", "diskless"), ("bob", "both the source and the destination")]
     {

@@ -17,7 +17,7 @@ pub struct Args {
     name: String,
     /// Node to remove
     node: String,
-    /// Even if only one copy remains, if the replicas have unresolved differences, or if the node is down and the volume does not use quorum
+    /// Even if only one copy remains, if the replicas have unresolved differences, if the last copy of a snapshot is lost, or if the node is down and the volume does not use quorum
     #[arg(long)]
     force: bool,
 }

@@ -23,6 +23,7 @@ use crate::manage::volume::create::random_hex;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES, disk_bytes, quoted};
 use crate::manage::volume::placement::{self, Network};
+use crate::manage::volume::snapshot::last_copy;
 use crate::manage::volume::view::View;
 use crate::manage::volume::{all_connected, delete, device_bytes, interrupted, is_connected};
 use crate::manage::{notice, service, tls};
@@ -35,7 +36,7 @@ pub struct Request {
     /// The node that leaves.
     pub leaver: Option<String>,
     /// The volume may be left with one copy, an unreachable leaver is known not to write, and differences between
-    /// the replicas need not be resolved first.
+    /// the replicas need not be resolved first. Snapshots that only the leaver has may be lost.
     pub force: bool,
     /// The command also moves services off the leaver, and adds the newcomer to the cluster.
     pub changes_cluster: bool,
@@ -156,6 +157,7 @@ impl Plan {
             }
             if view.has_volume(host) {
                 reasons.ok(delete::check(&view.nodes, name, |node| node == host));
+                reasons.ok(last_copy::check_leaver(view, host, request.force));
             }
             if self.join.as_ref().is_none_or(|join| matches!(join.start, Start::New(_))) {
                 let added = local.map(|join| (join.host.as_str(), join.has_disk));

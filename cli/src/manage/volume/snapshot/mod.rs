@@ -17,6 +17,7 @@ mod attach;
 mod compare;
 mod delete;
 pub mod hook;
+pub mod last_copy;
 mod list;
 pub mod local;
 mod mount;

@@ -1,0 +1,47 @@
+//! Snapshots are not replicated, so a replica that leaves can take the last copy of one with it.
+
+use anyhow::{Result, anyhow, bail};
+
+use super::survey;
+use crate::manage::errors::Errors;
+use crate::manage::notice;
+use crate::manage::storage::snapshots::Snapshot;
+use crate::manage::volume::view::View;
+
+/// Fails if only `host` has a snapshot; with `force`, it warns. A node that is down cannot be asked, and keeps its disk.
+pub fn check_leaver(view: &View, host: &str, force: bool) -> Result<()> {
+    let (name, replicas, mut reasons) = (view.name(), view.replicas(), Errors::default());
+    let own = survey(&replicas.only(|node| node == host), name, &mut reasons);
+    let has_disk = view.facts.iter().any(|(node, facts)| node == host && !facts.is_disk_missing);
+    if !reasons.is_empty() && has_disk && !force {
+        bail!(reasons.and(anyhow!(
+            "cannot tell whether {host} has the only copy of a snapshot of '{name}'; fix that, or use --force"
+        )));
+    }
+    if own.is_empty() {
+        return Ok(());
+    }
+    let others = survey(&replicas.only(|node| node != host), name, &mut Errors::default());
+    let labels = only_in(&own, &others).join(", ");
+    if labels.is_empty() {
+        return Ok(());
+    }
+    let loss = format!("{host} has the only reachable copy of these snapshots of '{name}': {labels}");
+    if !force {
+        bail!(
+            "{loss}; save what you need with 'palisade volume snapshots restore {name} LABEL --as NEW', then delete them or use --force"
+        );
+    }
+    notice(&format!("warning: {loss}; the volume loses them"));
+    Ok(())
+}
+
+fn only_in<'s>(own: &'s [(String, Snapshot)], others: &[(String, Snapshot)]) -> Vec<&'s str> {
+    let has_copy = |one: &Snapshot| {
+        others.iter().any(|(_, other)| !other.is_invalid && other.label == one.label && other.tag == one.tag)
+    };
+    own.iter()
+        .filter(|(_, one)| !one.is_invalid && !has_copy(one))
+        .map(|(_, one)| one.label.as_str())
+        .collect()
+}
