@@ -40,12 +40,14 @@ pub struct Record {
 pub type Records = BTreeMap<String, Record>;
 
 impl Record {
+    const DAMAGED: Self = Self { stamp: 0, state: State::Off };
+
     fn parse(text: &str) -> Self {
         let known = text.trim().split_once(' ').and_then(|(word, stamp)| {
             let (state, _) = WORDS.into_iter().find(|(_, known)| *known == word)?;
             Some(Self { stamp: stamp.parse().ok()?, state })
         });
-        known.unwrap_or(Self { stamp: 0, state: State::Off })
+        known.unwrap_or(Self::DAMAGED)
     }
 
     /// Whether the node is fenced.
@@ -94,6 +96,13 @@ pub fn all() -> Result<Records, FileError> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Records::new()),
         Err(error) => Err(file::failed("read", DIRECTORY.as_ref())(error)),
     }
+}
+
+/// The files that cannot be parsed.
+#[must_use]
+pub fn damaged() -> Vec<PathBuf> {
+    let records = all().unwrap_or_default();
+    records.iter().filter(|(_, record)| **record == Record::DAMAGED).map(|(node, _)| path(node)).collect()
 }
 
 /// Stores a record, or removes it, on stable storage. The caller has checked the name with [`is_valid_name`].

@@ -63,6 +63,16 @@ fn one_command_makes_a_volume_and_others_change_it() {
     // Proxmox VE would give the disk to another guest.
     fails(&lab, "alice", &format!("palisade volume {create} --allow-degraded"), &["already exists"]);
 
+    for (directory, run) in [("backups/settings", "backup run"), ("schedules", "volume snapshots run")] {
+        let path = format!("/var/lib/palisade/{directory}/web.json");
+        assert!(shell(&lab, "bob", &format!("install -D /dev/null {path}")).success);
+        for command in ["status", "doctor --no-ssh", run] {
+            let ran = shell(&lab, "bob", &format!("palisade {command} 2>&1"));
+            assert!(!ran.success && ran.out.contains(&format!("{path} is damaged")), "{}", ran.out);
+        }
+        lab.must_on("bob", &["rm", &path]).unwrap();
+    }
+
     assert!(done(&lab, "charlie", "move web bob dave").contains("moved from bob to dave"));
     assert!(is_clean(&lab, "bob"));
     // What has the same name there since then is not the rest of this volume.

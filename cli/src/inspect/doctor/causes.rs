@@ -4,7 +4,7 @@ use palisade_conf::view::HostView;
 use palisade_control::ResourceStatus;
 
 use super::report::Finding;
-use crate::inspect::host::{boot, devices, exports, links, pools};
+use crate::inspect::host::{boot, devices, exports, links, pools, records};
 
 pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
     let running: Vec<&ResourceStatus> = running.iter().collect();
@@ -13,6 +13,7 @@ pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<F
         ("boot", boot::problems(views, &running)),
         ("device", devices::problems(&running)),
         ("export", exports::problems(views)),
+        ("record", records::problems()),
         ("flapping", links::flapping(&running)),
         ("port-in-use", links::ports_in_use(views, &running)),
         ("firewall", links::one_way_firewalls(views, &running)),

@@ -9,6 +9,7 @@
 //! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID; tgt that cannot start or stop |
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
 //! | [`pacemaker`] | a resource that Pacemaker keeps down or frozen |
+//! | [`records`] | a stored record that cannot be read |
 //! | [`schedules`] | a snapshot or a backup that has failed, or is overdue; a damaged disk that a backup has found |
 
 pub mod boot;
@@ -17,6 +18,7 @@ pub mod exports;
 pub mod links;
 pub mod pacemaker;
 pub mod pools;
+pub mod records;
 pub mod schedules;
 
 use palisade_pacemaker::cib::Cib;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::drbd_tools::adm::this_host;
 use crate::engines::old;
 use crate::inspect::engines::{Answer, Engines, of_kernel};
-use crate::inspect::host::{self, boot, devices, exports, links, pools, schedules};
+use crate::inspect::host::{self, boot, devices, exports, links, pools, records, schedules};
 use crate::inspect::problem::{self, Problem};
 use crate::manage::backup::record;
 use crate::manage::cluster::{corosync::Conf, settings};
@@ -160,6 +160,7 @@ pub fn report(timeout: Duration) -> Report {
         exports::problems(&views),
         links::flapping(&running),
         schedules::of_snapshots(),
+        records::problems(),
     ];
     let mut backups = BTreeMap::from_iter(record::summaries());
     resources.iter_mut().for_each(|resource| resource.backup = backups.remove(&resource.name));

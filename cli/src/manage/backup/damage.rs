@@ -15,7 +15,7 @@ use super::catalog::{Backup, State};
 use super::record::{self, Record};
 use super::repository::Repository;
 use super::{identity, restic, runtime_dir, settings};
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 
 /// By the ID of the repository. It outlives the volumes, as their backups do.
 const DAMAGE: Store = Store("/var/lib/palisade/backups/damage");
@@ -202,6 +202,12 @@ fn edit(repository_id: &str, change: impl FnOnce(&mut Damage)) -> Result<()> {
     // For the metrics.
     let mut users = settings::all().into_iter().filter(|settings| settings.repository_id == repository_id);
     users.try_for_each(|settings| record::update(&settings.volume, Record::default()))
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    DAMAGE.damaged::<Damage>(
+        "remove it, then run 'palisade backup verify --all' for each volume in that repository",
+    )
 }
 
 #[cfg(test)]

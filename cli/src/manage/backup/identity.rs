@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 
 const IDENTITIES: Store = Store("/var/lib/palisade/backups/identities");
 
@@ -40,4 +40,8 @@ pub fn add(name: &str, ids: &Ids) -> Result<()> {
 
 pub fn remove(name: &str) -> Result<()> {
     IDENTITIES.remove(name)
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    IDENTITIES.damaged::<Identity>("remove it; the next backup writes it again")
 }

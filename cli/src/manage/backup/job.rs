@@ -15,7 +15,7 @@ use super::proof::Verdict;
 use super::runtime_dir;
 use super::source::Source;
 use super::upload::{Order, Upload};
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 use crate::manage::remote::node::tool;
 use crate::manage::view::call;
 use crate::manage::volume::{digest, volume_bytes};
@@ -182,4 +182,9 @@ fn remove_leftovers(name: &str, kept: Option<Moment>) -> Result<bool> {
         call(name, Command::DeleteCheckpoint { name: label(moment) })?;
     }
     Ok(!current.is_empty())
+}
+
+/// Only the syntax counts, because a file of an earlier release is not damaged.
+pub fn damaged_records() -> Vec<Damaged> {
+    LEDGERS.damaged::<serde::de::IgnoredAny>("remove it; the next backup then reads the whole volume")
 }

@@ -49,6 +49,7 @@ mod survey;
 mod upload;
 mod verify;
 
+use crate::manage::remote::node::intent::Damaged;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow};
@@ -122,4 +123,17 @@ fn runtime_dir() -> PathBuf {
 
 fn lock_holder(command: &str, name: &str) -> String {
     super::lock_holder(&format!("backup {command} {name}"))
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    [
+        settings::damaged_records(),
+        identity::damaged_records(),
+        record::damaged_records(),
+        job::damaged_records(),
+        damage::damaged_records(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }

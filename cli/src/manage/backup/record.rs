@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Backup, State};
 use super::damage;
 use super::settings::{self, Settings};
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 
 const RECORDS: Store = Store("/var/lib/palisade/backups/records");
 
@@ -244,4 +244,10 @@ pub fn summaries() -> Vec<(String, Summary)> {
         .into_iter()
         .map(|settings| (settings.volume.clone(), read(&settings).summary(&settings)))
         .collect()
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    let mut found = RECORDS.damaged::<Record>("remove it; the next backup writes it again");
+    found.extend(PUBLIC.damaged::<Public>("remove it; the next backup writes it again"));
+    found
 }

@@ -49,16 +49,19 @@ pub fn run(args: &Args) -> Result<Finished> {
         args.repository_id.as_ref().is_none_or(|id| settings.repository_id.starts_with(id))
     });
     due.retain(|settings| is_due(settings, &record::read(settings)));
+    // Their repository is unknown, so the run for all repositories reports them.
+    let damaged = if args.repository_id.is_none() { settings::damaged_records() } else { Vec::new() };
+    let damaged = damaged.into_iter().map(anyhow::Error::from);
     if args.in_units {
         let unit = |settings: &Settings| format!("palisade-backups@{:.8}.service", settings.repository_id);
         let start = |unit: String| tool::run("systemctl", &["start", "--no-block", "--", &unit]);
-        return Errors::try_collect(BTreeSet::from_iter(due.iter().map(unit)).into_iter().map(start))
-            .map(|_| Finished::Fully);
+        let started = BTreeSet::from_iter(due.iter().map(unit)).into_iter().map(start);
+        return Errors::try_collect(started.chain(damaged.map(Err))).map(|_| Finished::Fully);
     }
-    Errors::try_collect(
-        due.iter().map(|settings| run_one(&settings.volume).with_context(|| settings.volume.clone())),
-    )
-    .map(|all| all.into_iter().fold(Finished::Fully, Ord::max))
+    let results =
+        due.iter().map(|settings| run_one(&settings.volume).with_context(|| settings.volume.clone()));
+    Errors::try_collect(results.chain(damaged.map(Err)))
+        .map(|all| all.into_iter().fold(Finished::Fully, Ord::max))
 }
 
 /// A backup that was created by hand in this period does not count: retention would never run.

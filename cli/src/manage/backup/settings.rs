@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{self, Record};
 use super::repository::Repository;
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 use crate::manage::schedule::{self, Rules};
 use crate::manage::volume::layout::Layout;
 
@@ -93,10 +93,16 @@ pub fn store(name: &str, settings: Option<&Settings>) -> Result<Option<String>> 
         None => return Ok(None),
     }
     record::update(name, Record::default())?;
-    let is_needed = all().iter().any(|settings| settings.schedule.is_some());
+    let is_needed = all().iter().any(|settings| settings.schedule.is_some()) || !damaged_records().is_empty();
     let advice = schedule::switch_timer(TIMER, "backup run", is_needed)?;
     if settings.is_none() {
         super::job::stop_tracking(name)?;
     }
     Ok(advice.filter(|_| settings.is_some_and(|settings| settings.schedule.is_some())))
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    SETTINGS.damaged::<Settings>(
+        "copy it from another replica, or run 'palisade backup setup NAME' with all its options",
+    )
 }

@@ -10,7 +10,7 @@ use super::data::{self, Preparation};
 use super::handover;
 use super::requirements::{self, Question};
 use crate::manage::example::params::Address;
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 use crate::manage::remote::node::{abandoned, inventory, tool};
 use crate::manage::volume::interrupted::Interrupted;
 
@@ -109,4 +109,10 @@ pub fn interrupted() -> Vec<Interrupted> {
         }
     };
     abandoned(|| INTENTS.all()).into_iter().map(of).collect()
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    INTENTS.damaged::<Intent>(
+        "move it away, then repeat the 'palisade service' command for 'NAME' that was interrupted",
+    )
 }

@@ -27,6 +27,7 @@ mod requirements;
 mod selinux;
 mod start_stop;
 
+use crate::manage::remote::node::intent::Damaged;
 use anyhow::Result;
 
 use super::remote::message::Task;
@@ -74,4 +75,8 @@ pub fn run(args: &Args) -> i32 {
 /// Runs a task without an answer on all nodes at once.
 fn everywhere(nodes: &Nodes, task: local::Task) -> Result<()> {
     nodes.chosen::<()>(|_| true, &Task::Service(task)).map(drop)
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    [local::damaged_records(), requirements::damaged_records()].into_iter().flatten().collect()
 }

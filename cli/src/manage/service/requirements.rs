@@ -20,7 +20,7 @@ use crate::manage::errors::Errors;
 use crate::manage::example::params::Address;
 use crate::manage::example::{self, catalogue};
 use crate::manage::pacemaker::AGENT_PACKAGES;
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 use crate::manage::remote::node::{filesystem, inventory, tool};
 
 /// How long another host may take to answer for an address.
@@ -300,6 +300,10 @@ pub fn remove_guest(name: &str) -> Result<()> {
         file::remove(&guest_file(name))?;
     }
     GUESTS.remove(name)
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    GUESTS.damaged::<String>("copy it from another replica of 'NAME', or remove it")
 }
 
 #[cfg(test)]

@@ -17,6 +17,15 @@ const VOLUMES: Store = Store("/var/lib/palisade/volumes");
 #[derive(Clone, Copy)]
 pub struct Store(pub &'static str);
 
+/// A record that cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("{} is damaged ({why}); {remedy}", path.display())]
+pub struct Damaged {
+    pub path: PathBuf,
+    pub why: String,
+    pub remedy: String,
+}
+
 impl Store {
     fn path(self, name: &str) -> PathBuf {
         Path::new(self.0).join(format!("{name}.json"))
@@ -37,14 +46,35 @@ impl Store {
         }
     }
 
-    /// All readable records, sorted by name.
+    /// All readable records, sorted by name. [`Self::damaged`] has the others.
     pub fn all<T: DeserializeOwned>(self) -> Vec<T> {
+        self.names().iter().filter_map(|name| self.read(name).ok()?).collect()
+    }
+
+    /// The records that cannot be read. `NAME` in the remedy stands for the name of each.
+    pub fn damaged<T: DeserializeOwned>(self, remedy: &str) -> Vec<Damaged> {
+        let of = |name: &String| {
+            let error = self.read::<T>(name).err()?;
+            let path = self.path(name);
+            // Most records are only for root.
+            let is_private =
+                fs::File::open(&path).is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
+            (!is_private).then(|| Damaged {
+                path,
+                why: error.root_cause().to_string(),
+                remedy: remedy.replace("NAME", name),
+            })
+        };
+        self.names().iter().filter_map(of).collect()
+    }
+
+    fn names(self) -> Vec<String> {
         let files = fs::read_dir(self.0).into_iter().flatten().flatten();
         let mut names: Vec<String> = files
             .filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".json")?.to_owned()))
             .collect();
         names.sort();
-        names.iter().filter_map(|name| self.read(name).ok()?).collect()
+        names
     }
 
     pub fn write(self, name: &str, record: &impl Serialize) -> Result<()> {
@@ -81,4 +111,26 @@ pub fn write(record: &IntentRecord) -> Result<()> {
 
 pub fn remove(name: &str) -> Result<()> {
     VOLUMES.remove(name)
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    VOLUMES.damaged::<IntentRecord>("move it away, then repeat the command for 'NAME' that was interrupted")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_record_is_either_read_or_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store(directory.path().display().to_string().leak());
+        for (name, text) in [("good", "[1]"), ("short", "[1"), ("wrong", "{}")] {
+            fs::write(store.path(name), text).unwrap();
+        }
+        assert_eq!(store.all::<Vec<u8>>(), [[1]]);
+        let found: Vec<_> =
+            store.damaged::<Vec<u8>>("NAME").into_iter().map(|one| (one.path, one.remedy)).collect();
+        assert_eq!(found, ["short", "wrong"].map(|name| (store.path(name), name.to_owned())));
+    }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::blocks::Sectors;
 use crate::manage::guard;
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 
 const MERGES: Store = Store("/var/lib/palisade/merges");
 
@@ -93,4 +93,8 @@ pub fn refusal(name: &str) -> anyhow::Error {
     anyhow!(
         "a merge of '{name}' is unfinished; continue with 'palisade split-brain merge {name}', or undo it with --abort"
     )
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    MERGES.damaged::<Record>("'NAME' may be half merged: copy the file from another of its nodes, then run 'palisade split-brain merge NAME'")
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Kind;
 use crate::manage::guard;
 use crate::manage::remote::message::Task;
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::remote::pending::{Action, publish};
 use crate::manage::volume::view::View;
@@ -127,4 +127,12 @@ fn lift(name: &str, runs: &[String]) -> Result<()> {
 /// For a volume that has left this node.
 pub fn forget(name: &str) -> Result<()> {
     RESTORES.remove(name).and_then(|()| FINISHED.remove(name))
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    let mut found = RESTORES.damaged::<Restore>(
+        "'NAME' may be half restored: copy the file from another of its nodes, then repeat the restore",
+    );
+    found.extend(FINISHED.damaged::<Vec<String>>("copy it from another node of 'NAME', or remove it"));
+    found
 }

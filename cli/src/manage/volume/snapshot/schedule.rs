@@ -15,7 +15,7 @@ use super::local::{self, Change, Task};
 use super::take::take;
 use super::{publish, survey};
 use crate::manage::errors::Errors;
-use crate::manage::remote::node::intent::Store;
+use crate::manage::remote::node::intent::{Damaged, Store};
 use crate::manage::remote::node::tool;
 use crate::manage::schedule::{self, retention::Kept};
 use crate::manage::storage::snapshots::Snapshot;
@@ -152,7 +152,8 @@ pub fn run_due() -> Result<()> {
         }
         result.with_context(|| schedule.volume.clone())
     };
-    Errors::try_collect(SCHEDULES.all().into_iter().map(run)).map(drop)
+    let damaged = damaged_records().into_iter().map(|record| Err(record.into()));
+    Errors::try_collect(SCHEDULES.all().into_iter().map(run).chain(damaged)).map(drop)
 }
 
 fn run_one(schedule: &Schedule) -> Result<()> {
@@ -203,7 +204,13 @@ pub fn store(name: &str, schedule: Option<&Schedule>) -> Result<Option<String>> 
         None if SCHEDULES.has(name) => SCHEDULES.remove(name)?,
         None => return Ok(None),
     }
-    let advice =
-        schedule::switch_timer(TIMER, "volume snapshots run", !SCHEDULES.all::<Schedule>().is_empty())?;
+    let is_needed = !SCHEDULES.all::<Schedule>().is_empty() || !damaged_records().is_empty();
+    let advice = schedule::switch_timer(TIMER, "volume snapshots run", is_needed)?;
     Ok(schedule.and(advice))
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    SCHEDULES.damaged::<Schedule>(
+        "copy it from another replica, or run 'palisade volume snapshots schedule NAME' with all its options",
+    )
 }

@@ -1,0 +1,41 @@
+//! Records under `/var/lib/palisade` that cannot be read.
+
+use palisade_control::fenced;
+
+use crate::inspect::problem::{Level, Problem, problem};
+use crate::manage::remote::node::intent::{self, Damaged, Store};
+use crate::manage::remote::pending::Pending;
+use crate::manage::split_brain::merge;
+use crate::manage::volume::{restore, snapshot};
+use crate::manage::{backup, service};
+
+/// The remedy is in the text: it is no single command, and `status` prints only the text.
+pub fn problems() -> Vec<Problem> {
+    let fence = |path| Damaged {
+        path,
+        why: "that node counts as fenced".to_owned(),
+        remedy: "copy it from another node".to_owned(),
+    };
+    let damaged = [
+        intent::damaged_records(),
+        Store("/var/lib/palisade/pending").damaged::<Pending>(
+            "copy it from another node, or remove it and let 'palisade doctor' compare the nodes when all are up",
+        ),
+        snapshot::schedule::damaged_records(),
+        restore::record::damaged_records(),
+        merge::record::damaged_records(),
+        backup::damaged_records(),
+        service::damaged_records(),
+        fenced::damaged().into_iter().map(fence).collect(),
+    ];
+    let of = |record: Damaged| {
+        problem(
+            Level::Weak,
+            &record.path.to_string_lossy(),
+            "damaged record",
+            format!("{record}."),
+            Vec::new(),
+        )
+    };
+    damaged.into_iter().flatten().map(of).collect()
+}
