@@ -8,7 +8,7 @@
 //! | [`kind`] | the kinds, and the configuration of each |
 //! | [`in_cluster`] | a service as the CIB and the status have it |
 //! | [`placement`] | follows its volume to other nodes |
-//! | [`local`] | the tasks on each node: [`requirements`], [`data`], [`selinux`] and [`handover`] |
+//! | [`local`] | the tasks on each node: [`requirements`], [`data`], [`pg_hba`], [`selinux`] and [`handover`] |
 //!
 //! The other files each have one subcommand, except that `start` and `stop` share one.
 

@@ -9,6 +9,7 @@
 //! | [`list`], [`mount`], [`attach`], [`delete`], [`restore`] | the subcommands of their names |
 //! | [`schedule`] | stores a schedule, and runs it |
 //! | [`source`] | chooses the replica whose snapshot is restored |
+//! | [`last_copy`] | finds those that would leave with a replica |
 //! | [`local`] | the tasks on each node |
 //!
 //! [`crate::manage::storage::snapshots`] has what differs between LVM, ZFS and files.
