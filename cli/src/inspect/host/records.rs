@@ -28,14 +28,6 @@ pub fn problems() -> Vec<Problem> {
         service::damaged_records(),
         fenced::damaged().into_iter().map(fence).collect(),
     ];
-    let of = |record: Damaged| {
-        problem(
-            Level::Weak,
-            &record.path.to_string_lossy(),
-            "damaged record",
-            format!("{record}."),
-            Vec::new(),
-        )
-    };
+    let of = |record: Damaged| problem(Level::Weak, "", "damaged record", format!("{record}."), Vec::new());
     damaged.into_iter().flatten().map(of).collect()
 }
