@@ -87,7 +87,7 @@ impl Existing {
         match configured.or(running_bytes) {
             Some(bytes) if bytes == args.size => {}
             Some(bytes) => {
-                found.push(anyhow!("--size is {}, not {}", human::size(bytes), human::size(args.size)))
+                found.push(anyhow!("--size is {}, not {}", human::size(bytes), human::size(args.size)));
             }
             None => found.push(anyhow!("its size is unknown while it is down")),
         }
