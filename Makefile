@@ -7,7 +7,7 @@ export CARGO_TARGET_DIR ?= $(CURDIR)/target
 
 HELPERS := palisade-agents palisade-fence-peer palisade-snapshot palisade-notify
 SERVERS := palisade palisaded palisade-tiebreaker palisade-proxy
-BINARIES := $(SERVERS) $(HELPERS)
+BINARIES := $(SERVERS) $(HELPERS) palisade-manager
 # `make install PROFILE=dev` takes what tests use: built in a fraction of the time, and slower.
 export PROFILE ?= release
 PROFILE_DIR := $(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
@@ -52,13 +52,14 @@ BOOT_UNITS := palisade.service palisade@.service palisade@.target palisade-confi
 	$(addprefix palisade-,promote@.service wait-promotable@.service services@.target demote-or-escalate@.service \
 	lvchange@.service reconfigure-suspend-or-error@.service)
 UNITS := palisaded@.service palisade-outdater.service palisade-notify.service palisade-peers@.service \
-	palisade-proxy.service palisade-metrics.service \
+	palisade-manager.service palisade-proxy.service palisade-metrics.service \
 	palisade-catch-up.service palisade-pending.service palisade-doctor.service palisade-doctor.timer \
 	palisade-snapshots.service palisade-snapshots.timer \
 	palisade-backups.service palisade-backups@.service palisade-backups.timer \
 	palisade-volumes.service palisade-volumes.socket $(BOOT_UNITS)
-# It runs at every boot, without being enabled.
-CATCH_UP_LINK := $(ROOT)/lib/systemd/system/multi-user.target.wants/palisade-catch-up.service
+# These start at every boot, without being enabled.
+WANTED_UNITS := palisade-catch-up.service palisade-manager.service
+WANTS := $(ROOT)/lib/systemd/system/multi-user.target.wants
 # Once more beside the agent and the handlers, which may be installed without the engine.
 AGENT_PAGES := fencing.md notify.md snapshot.md
 FIREWALL_SERVICES := $(notdir $(wildcard packaging/firewalld/*))
@@ -95,7 +96,7 @@ install: build install-units install-firewall  ## install under $(DESTDIR)$(PREF
 	$(install_tiebreaker)
 	install -D -m 755 -t $(ROOT)/sbin $(addprefix $(RELEASE)/,$(filter-out palisade-tiebreaker,$(SERVERS)))
 	ln -sfn palisade $(ROOT)/sbin/fence_palisade
-	install -D -m 755 -t $(ROOT)/lib/palisade $(addprefix $(RELEASE)/,$(HELPERS))
+	install -D -m 755 -t $(ROOT)/lib/palisade $(addprefix $(RELEASE)/,$(HELPERS) palisade-manager)
 	install -m 755 -t $(ROOT)/lib/palisade packaging/xen/block-drbd
 	install -d $(ROOT)/lib/palisade/compat $(ROOT)/lib/ocf/resource.d/palisade
 	for name in $(REFERENCE_NAMES); do \
@@ -109,7 +110,7 @@ install: build install-units install-firewall  ## install under $(DESTDIR)$(PREF
 	install -m 755 -t $(ROOT)/lib/ocf/resource.d/palisade agents/scripts/iSCSITarget
 	install -D -m 644 -t $(SHARE)/doc/palisade packaging/notify.toml $(wildcard docs/*.md docs/*.svg docs/*.png)
 	install -D -m 644 -t $(SHARE)/doc/palisade-agents packaging/notify.toml $(addprefix docs/,$(AGENT_PAGES))
-	$(LICENCES) palisade palisaded > $(SHARE)/doc/palisade/licences.txt
+	$(LICENCES) palisade palisaded palisade-manager > $(SHARE)/doc/palisade/licences.txt
 	$(LICENCES) $(HELPERS) > $(SHARE)/doc/palisade-agents/licences.txt
 	install -D -m 644 -t $(SHARE)/doc/palisade-proxy docs/slow-lines.md
 	$(LICENCES) palisade-proxy > $(SHARE)/doc/palisade-proxy/licences.txt
@@ -148,8 +149,8 @@ install-units:
 	for file in $(UNITS:%=lib/systemd/system/%) $(UDEV_RULES) lib/palisade/palisade-boot; do \
 		$(call with_paths,$${file##*/}) > $(ROOT)/$$file || exit 1; done
 	chmod 755 $(ROOT)/lib/palisade/palisade-boot
-	install -d $(dir $(CATCH_UP_LINK))
-	ln -sfn ../palisade-catch-up.service $(CATCH_UP_LINK)
+	install -d $(WANTS)
+	ln -sf -t $(WANTS) $(WANTED_UNITS:%=../%)
 	install -D -m 644 packaging/tmpfiles.conf $(ROOT)/lib/tmpfiles.d/palisade.conf
 	install -D -m 644 packaging/sysctl.conf $(ROOT)/lib/sysctl.d/60-palisade.conf
 	ln -sfn ../palisade-boot $(ROOT)/lib/palisade/compat/drbd-service-shim.sh
@@ -193,7 +194,7 @@ install-cockpit:
 
 uninstall:  ## remove the installed files
 	rm -f $(addprefix $(ROOT)/sbin/,$(SERVERS)) $(addprefix $(ROOT)/lib/systemd/system/,$(UNITS) palisade-tiebreaker.service)
-	rm -f $(CATCH_UP_LINK) $(ROOT)/sbin/fence_palisade $(SHARE)/man/man8/fence_palisade.8
+	rm -f $(WANTED_UNITS:%=$(WANTS)/%) $(ROOT)/sbin/fence_palisade $(SHARE)/man/man8/fence_palisade.8
 	rm -f $(addprefix $(ROOT)/,$(UDEV_RULES)) $(ROOT)/lib/tmpfiles.d/palisade.conf $(ROOT)/lib/sysctl.d/60-palisade.conf
 	rm -f $(addprefix $(ROOT)/lib/firewalld/services/,$(FIREWALL_SERVICES))
 	rm -rf $(addprefix $(SHARE)/,palisade/ufw palisade-agents/ufw palisade-tiebreaker/ufw)

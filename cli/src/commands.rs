@@ -7,8 +7,8 @@ use crate::drbd_tools::{adm, client};
 use crate::inspect::problem::{self, Problem};
 use crate::inspect::{doctor, explain, fence, lint, metrics, report, status, top, watch};
 use crate::manage::{
-    backup, cluster, example, handlers, node, scrub, service, split_brain, tls, upgrade, upgrade_engine,
-    view, volume,
+    backup, cluster, example, handlers, manager, node, scrub, service, split_brain, tls, upgrade,
+    upgrade_engine, view, volume,
 };
 use crate::output::{print, suggestion};
 use crate::{EXIT_USAGE, generate, help};
@@ -37,6 +37,8 @@ enum Command {
     Cluster(cluster::Args),
     Service(service::Args),
     Node(node::Args),
+    Manager(manager::Args),
+    History(manager::history::Args),
     Volume(volume::Args),
     Backup(backup::Args),
     View(view::Args),
@@ -85,6 +87,8 @@ pub fn main(args: &[String]) -> i32 {
             Command::Metrics(args) => metrics::run(&args),
             Command::Cluster(args) => cluster::run(&args),
             Command::Service(args) => service::run(&args),
+            Command::Manager(args) => manager::run(&args),
+            Command::History(args) => manager::history::run(&args),
             Command::Node(args) => node::run(&args),
             Command::Volume(args) => volume::run(&args),
             Command::Backup(args) => backup::run(&args),

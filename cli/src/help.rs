@@ -10,8 +10,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Create and change volumes", &["volume", "example", "tls"]),
     ("Back up", &["backup", "view"]),
     ("Find and fix problems", &["explain", "doctor", "scrub", "split-brain", "lint", "fence", "report"]),
-    ("Monitor", &["status", "top", "watch", "metrics", "notify"]),
-    ("Maintain", &["upgrade", "upgrade-engine", "snapshot"]),
+    ("Monitor", &["status", "history", "top", "watch", "metrics", "notify"]),
+    ("Maintain", &["manager", "upgrade", "upgrade-engine", "snapshot"]),
     ("Use DRBD's commands and clients", &["drbdadm", "drbdsetup", "drbdmeta", "client"]),
 ];
 

@@ -31,15 +31,15 @@ build_image() {
     touch "$VMLAB_CACHE/$1.built"
 }
 
-# install_server VM PROGRAMS: installs palisade and palisaded from that directory, and lets root log in from the others.
+# install_server VM PROGRAMS: installs the programs from that directory, and lets root log in from the others.
 install_server() {
     local file
     if [[ ! -e $VMLAB_STATE/key ]]; then
         ssh-keygen -q -t ed25519 -N '' -f "$VMLAB_STATE/key"
         { printf '* '; cat "$VMLAB_STATE/key.pub"; } >"$VMLAB_STATE/known"
-        for file in palisade palisaded; do strip -o "$VMLAB_STATE/$file" "$2/$file"; done
+        for file in palisade palisaded palisade-manager; do strip -o "$VMLAB_STATE/$file" "$2/$file"; done
     fi
-    for file in palisade palisaded; do "$vmlab" push "$1" "$VMLAB_STATE/$file" "/usr/sbin/$file"; done
+    for file in palisade palisaded palisade-manager; do "$vmlab" push "$1" "$VMLAB_STATE/$file" "/usr/sbin/$file"; done
     for file in key key.pub known; do "$vmlab" push "$1" "$VMLAB_STATE/$file" "/root/$file"; done
     on "$1" 'mkdir -p -m 700 /root/.ssh /run/sshd; cd /root
         # The packages were unpacked, and their scripts did not run.

@@ -2,5 +2,5 @@
 <service>
   <short>Palisade replication</short>
   <description>Replicates block devices between the nodes of a cluster. Open it to those nodes only.</description>
-  <port protocol="tcp" port="7788-7999"/>
+  <port protocol="tcp" port="7787-7999"/>
 </service>

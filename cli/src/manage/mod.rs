@@ -5,6 +5,7 @@
 //! | `palisade cluster` | [`cluster`] |
 //! | `palisade service` | [`service`] |
 //! | `palisade node` | [`node`] |
+//! | `palisade manager`, `palisade history` | [`manager`] |
 //! | `fence_palisade` | [`fence_agent`] |
 //! | `palisade volume` | [`volume`], one file for each subcommand |
 //! | `palisade backup` | [`backup`] |
@@ -28,6 +29,7 @@ pub mod example;
 pub mod fence_agent;
 pub mod guard;
 pub mod handlers;
+pub mod manager;
 pub mod node;
 pub mod pacemaker;
 pub mod remote;
@@ -45,14 +47,16 @@ pub mod volume;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
+use remote::operation::{self, Holder};
+
 /// Prints progress or a warning to standard error. Results go to standard output.
 fn notice(text: &str) {
     eprintln!("{text}");
 }
 
-/// Describes a command, such as `volume delete web`, to others that wait for its lock.
-fn lock_holder(command: &str) -> String {
-    format!("'palisade {command}' on {}", palisade_os::hostname())
+/// Describes a command, such as `volume delete web`, for the history and for others that wait for its lock.
+fn lock_holder(command: &str) -> Holder {
+    Holder::new(command)
 }
 
 /// Fails for each name that is a known node's, but with another case, or with or without its domain. It would count as a second
@@ -84,9 +88,9 @@ fn confirmed(question: &str, name: &str) -> bool {
     std::io::stdin().read_line(&mut line).is_ok() && line.trim() == name
 }
 
-/// Prints a command's errors, if any, and returns its exit status.
+/// Records a command's outcome, prints its errors, if any, and returns its exit status.
 pub fn exit_status(command: &str, result: anyhow::Result<()>) -> i32 {
-    let Err(error) = result else { return 0 };
+    let Err(error) = operation::end(result) else { return 0 };
     for reason in errors::Errors::from(error).messages() {
         let reason = reason.trim_end().trim_end_matches('.');
         eprintln!("palisade {command}: {reason}{}", if reason.ends_with('?') { "" } else { "." });

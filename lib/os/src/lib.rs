@@ -74,3 +74,8 @@ pub fn random_bytes<const N: usize>() -> std::io::Result<[u8; N]> {
         .map_err(|e| std::io::Error::other(format!("cannot get random bytes: {e}")))?;
     Ok(bytes)
 }
+
+/// Returns 128 random bits in hex, for an ID or a secret.
+pub fn random_hex() -> std::io::Result<String> {
+    Ok(format!("{:032x}", u128::from_be_bytes(random_bytes()?)))
+}

@@ -50,6 +50,8 @@ pub struct Program {
 pub const CLI: Program = Program { name: "palisade", directory: "sbin", variable: Some("PALISADE_ADMIN") };
 /// The replication engine.
 pub const ENGINE: Program = Program { name: "palisaded", directory: "sbin", variable: Some("PALISADED") };
+/// The manager.
+pub const MANAGER: Program = Program { name: "palisade-manager", directory: "lib/palisade", variable: None };
 /// The fence handlers.
 pub const FENCE_PEER: Program =
     Program { name: "palisade-fence-peer", directory: "lib/palisade", variable: Some("PALISADE_FENCE_PEER") };

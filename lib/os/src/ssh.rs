@@ -22,6 +22,12 @@ pub fn palisade(arguments: &'static str) -> String {
     format!(r#"PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"; exec palisade {arguments}"#)
 }
 
+/// As [`palisade`], through sudo unless the user is root.
+#[must_use]
+pub fn palisade_as_root(arguments: &'static str) -> String {
+    format!(r#"[ "$(id -u)" = 0 ] || exec sudo -n palisade {arguments}; {}"#, palisade(arguments))
+}
+
 /// Why ssh or the remote command failed: the last line of standard error, after any banners and warnings.
 #[must_use]
 pub fn reason(stderr: &str) -> Option<&str> {

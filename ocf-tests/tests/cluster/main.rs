@@ -15,6 +15,7 @@ mod fencing;
 mod host;
 mod install;
 mod linstor;
+mod managers;
 mod migration;
 mod nodes;
 mod opening;

@@ -41,7 +41,7 @@ fn part(lab: &Lab, node: &str, name: &str) {
 /// Waits until a node's replica has what `create_one` wrote, and the volume all its nodes and quorum.
 #[track_caller]
 fn has_caught_up(lab: &Lab, node: &str, volume: &str, written: &str) {
-    shows(lab, "alice", "ls /var/lib/palisade/pending | wc -l", "0");
+    shows(lab, "alice", "palisade status --json", "\"pending\": []");
     healthy(lab, "alice");
     succeeds(lab, node, &format!("head -c 20 /var/lib/volumes/fast.{volume} | grep -a {written}"));
     succeeds(lab, "charlie", &format!("grep 'quorum majority' /etc/drbd.d/fast.{volume}.res"));

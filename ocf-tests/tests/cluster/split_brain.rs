@@ -9,7 +9,8 @@ fn must(lab: &Lab, node: &str, line: &str) -> String {
     lab.must_on(node, &["sh", "-c", line]).unwrap()
 }
 
-const DISABLE_SSH: &str = "mv /root/.ssh/authorized_keys /root/.ssh/disabled";
+const REFUSE_SESSIONS: &str =
+    "systemctl mask --now palisade-manager && mv /root/.ssh/authorized_keys /root/.ssh/disabled";
 
 /// This option resolves nothing by itself. But a forced promotion then dissolves the roster, and a node can be connected to both sides.
 const BY_GENERATIONS: &str = "palisade volume set web after-sb-1pri=consensus";
@@ -270,7 +271,7 @@ fn resolve_fails_while_a_neighbour_of_the_loser_keeps_the_discarded_data() {
     await_split_brain(&lab, "alice", "bob");
 
     // charlie replicates bob's data, but cannot be told to discard it.
-    must(&lab, "charlie", DISABLE_SSH);
+    must(&lab, "charlie", REFUSE_SESSIONS);
     let resolve = "palisade split-brain resolve web --keep alice --yes";
     fails(&lab, "alice", resolve, &["charlie: is on the losing side"]);
     assert!(shell(&lab, "alice", "palisade explain web").out.contains("Split brain"));
@@ -293,7 +294,7 @@ fn resolve_refuses_a_losing_side_that_it_cannot_stop_or_copy() {
     }
 
     until("a promotion", || shell(&lab, "charlie", "palisade drbdadm primary web").success);
-    must(&lab, "charlie", DISABLE_SSH);
+    must(&lab, "charlie", REFUSE_SESSIONS);
     fails(&lab, "alice", &format!("{resolve} --no-copy"), &["charlie: is the Primary of the losing side"]);
 }
 
@@ -355,7 +356,7 @@ fn a_diskless_primary_loses_with_the_side_that_it_uses() {
     });
     until("a promotion", || shell(&lab, "charlie", "palisade drbdadm primary web").success);
 
-    must(&lab, "charlie", DISABLE_SSH);
+    must(&lab, "charlie", REFUSE_SESSIONS);
     let resolve = "palisade split-brain resolve web --keep alice --yes";
     fails(&lab, "alice", resolve, &["charlie: is the Primary of the losing side"]);
 }

@@ -126,9 +126,7 @@ fn a_node_that_was_down_catches_up() {
     volume(&lab, "delete edited --yes");
     shows(&lab, "charlie", "palisade status", "bob: pending since");
 
-    // Only bob itself can fetch the changes.
-    succeeds(&lab, "charlie", "systemctl stop palisade-pending");
-    succeeds(&lab, "dave", "systemctl stop palisade-pending");
+    // bob has the changes before it starts any volume.
     power_on(&lab, "bob");
     shows(&lab, "bob", "systemctl is-active palisade-catch-up | grep -x active", "active");
     assert_eq!(
@@ -163,6 +161,7 @@ fn a_node_that_was_down_catches_up() {
     assert_eq!(load.finish().1, "");
 
     succeeds(&lab, "alice", "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
+    succeeds(&lab, "bob", "systemctl stop palisade-manager");
     refused(&lab, "delete big --yes", &["bob is unreachable", "it is up and replicates 'big'"]);
 }
 
@@ -267,6 +266,8 @@ fn one_side_of_a_partition_does_not_delete_what_the_other_writes() {
         );
     }
 
+    fails(&lab, "charlie", "palisade volume delete idle --yes", &["no majority without alice, bob"]);
+    succeeds(&lab, "charlie", "palisade manager recover --yes");
     succeeds(&lab, "charlie", "palisade volume delete written --yes && palisade volume delete idle --yes");
     shows(&lab, "alice", "palisade drbdadm cstate written", "Connecting");
     succeeds(&lab, "alice", "echo order | dd of=/dev/drbd101 conv=fsync");
@@ -291,6 +292,6 @@ fn one_side_of_a_partition_does_not_delete_what_the_other_writes() {
     succeeds(
         &lab,
         "charlie",
-        "palisade volume set web quorum=off --force && palisade volume delete web --yes",
+        "palisade manager recover --yes && palisade volume set web quorum=off --force && palisade volume delete web --yes",
     );
 }

@@ -1,6 +1,6 @@
 //! Whether the peers have the same configuration, the same time and the same version.
 //!
-//! The request goes to `palisade doctor --answer` on the peer, by ssh and on its standard input. It holds everything
+//! The request goes through a session to a member, and over ssh to `palisade doctor --answer` elsewhere. It holds everything
 //! that this node has configured, shared secrets included: the peer has the same. The answer holds no secret.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use palisade_conf::view::HostView;
 use palisade_conf::{Config, FileSource, HostIdentity};
 use palisade_os::child::{self, ChildError};
@@ -20,6 +20,9 @@ use serde::{Deserialize, Serialize};
 use super::configuration::Setup;
 use super::report::Finding;
 use super::settings::{self, Settings};
+use crate::manage::remote::message::Task;
+use crate::manage::remote::node::manager;
+use crate::manage::remote::nodes::Node;
 use crate::output::Failure;
 
 /// For one peer, logging in included.
@@ -81,7 +84,11 @@ pub fn look(setup: &Setup, findings: &mut Vec<Finding>) {
 
 fn ask(peer: &str, address: &str, request: &Request) -> Vec<Finding> {
     let begun = unix_millis();
-    let answer = send(&login(peer, address), request);
+    let answer = if manager::is_member(peer) {
+        send_to_member(peer, request)
+    } else {
+        send(&login(peer, address), request)
+    };
     let ended = unix_millis();
     match answer {
         Ok(answer) => judge(peer, &request.host, &answer, begun, ended),
@@ -89,7 +96,9 @@ fn ask(peer: &str, address: &str, request: &Request) -> Vec<Finding> {
             let text =
                 format!("cannot compare configuration and clock: {}.", palisade_os::error::report(&*why));
             let is_login = text.contains("Permission denied") || text.contains("Host key verification");
-            let command = if is_login {
+            let command = if manager::is_member(peer) {
+                "palisade manager status   #".to_owned()
+            } else if is_login {
                 format!("ssh-copy-id root@{peer}   #")
             } else {
                 format!("ssh root@{peer} true   # check that this works,")
@@ -105,6 +114,12 @@ fn login(peer: &str, address: &str) -> String {
     const SSH: u16 = 22;
     let known = (peer, SSH).to_socket_addrs().is_ok_and(|mut found| found.next().is_some());
     if known || address.parse::<IpAddr>().is_err() { peer.to_owned() } else { address.to_owned() }
+}
+
+fn send_to_member(peer: &str, request: &Request) -> Result<Response> {
+    let response: String =
+        Node::connect(peer, CONNECT_TIMEOUT)?.request(&Task::Compare(serde_json::to_string(request)?))?;
+    serde_json::from_str(&response).with_context(|| format!("invalid response from {peer}"))
 }
 
 fn send(to: &str, request: &Request) -> Result<Response> {
@@ -161,20 +176,20 @@ fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> V
 
 /// Compares the request with the configuration of this host; gives the answer as JSON.
 pub fn answer(request: impl Read, file: Option<&str>) -> Result<String, Failure> {
-    let broken = |why: String| Failure::new(crate::EXIT_USAGE, format!("palisade doctor: {why}."));
+    respond(request, file).map_err(|why| Failure::new(crate::EXIT_USAGE, format!("palisade doctor: {why}.")))
+}
+
+pub fn respond(request: impl Read, file: Option<&str>) -> Result<String> {
     let request: Request = serde_json::from_reader(request.take(MESSAGE_BYTES_MAX as u64))
-        .map_err(|e| broken(format!("invalid request: {e}")))?;
-    let file = file
-        .map(str::to_owned)
-        .or_else(|| palisade_conf::default_file("/etc", &FileSource))
-        .ok_or_else(|| broken("/etc/drbd.conf not found on this node".to_owned()))?;
-    let config = Config::load(&file, &FileSource).map_err(|e| broken(e.to_string()))?;
+        .map_err(|why| anyhow!("invalid request: {why}"))?;
+    let file = file.map(str::to_owned).or_else(|| palisade_conf::default_file("/etc", &FileSource));
+    let config = Config::load(&file.context("/etc/drbd.conf not found on this node")?, &FileSource)?;
     let answer = Response {
         version: palisade_os::version!().to_owned(),
         time_ms: unix_millis(),
         resources: compared(&request, &config),
     };
-    serde_json::to_string(&answer).map_err(|e| broken(e.to_string()))
+    Ok(serde_json::to_string(&answer)?)
 }
 
 fn compared(request: &Request, config: &Config) -> BTreeMap<String, Option<Vec<Difference>>> {

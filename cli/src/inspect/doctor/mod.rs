@@ -5,7 +5,7 @@
 
 mod causes;
 mod cluster;
-mod compare;
+pub mod compare;
 mod configuration;
 mod host;
 mod lvm;

@@ -24,6 +24,7 @@ pub fn look(
             .chain(host::schedules::of_backups(&Vec::from_iter(running)))
             .map(finding),
     );
+    findings.extend(host::manager::problems().into_iter().map(finding));
     let pacemaker = host::pacemaker::Configuration::load();
     for view in views {
         let name = view.resource.as_str();

@@ -16,6 +16,7 @@ pub mod boot;
 pub mod devices;
 pub mod exports;
 pub mod links;
+pub mod manager;
 pub mod pacemaker;
 pub mod pools;
 pub mod records;

@@ -3,8 +3,8 @@
 use palisade_control::fenced;
 
 use crate::inspect::problem::{Level, Problem, problem};
-use crate::manage::remote::node::intent::{self, Damaged, Store};
-use crate::manage::remote::pending::Pending;
+use crate::manage::remote::node::intent::{self, Damaged};
+use crate::manage::remote::node::pending;
 use crate::manage::split_brain::merge;
 use crate::manage::volume::{restore, snapshot};
 use crate::manage::{backup, service};
@@ -18,9 +18,7 @@ pub fn problems() -> Vec<Problem> {
     };
     let damaged = [
         intent::damaged_records(),
-        Store("/var/lib/palisade/pending").damaged::<Pending>(
-            "copy it from another node, or remove it and let 'palisade doctor' compare the nodes when all are up",
-        ),
+        pending::damaged_records(),
         snapshot::schedule::damaged_records(),
         restore::record::damaged_records(),
         merge::record::damaged_records(),

@@ -170,6 +170,7 @@ pub fn report(timeout: Duration) -> Report {
             None => problems.push(problem),
         }
     }
+    problems.extend(host::manager::problems());
     let pacemaker = host::pacemaker::Configuration::load();
     resources.iter_mut().for_each(|resource| pacemaker.explain(&resource.name, &mut resource.problems));
     let cluster = cluster.recv_timeout(deadline.left()).ok().flatten();
@@ -261,7 +262,11 @@ fn waiting() -> Vec<Waiting> {
             id: change.id.clone(),
             change: change.summary.clone(),
             since: change.stamp / 1000,
-            error: change.errors.get(&node).cloned(),
+            error: change
+                .check_no_conflict()
+                .err()
+                .map(|why| why.to_string())
+                .or_else(|| change.errors.get(&node).cloned()),
             node,
         })
     };

@@ -41,7 +41,7 @@ const EXIT_UNKNOWN: i32 = 3;
 
 /// Show all nodes, services and volumes, and whether they would survive a failure
 ///
-/// Asks the other nodes over ssh, as root. It does not wait for nodes that are down.
+/// Run it as root. It does not wait for nodes that are down.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Exit status: 0 ok, 1 warning, 2 critical, 3 unknown, as for monitoring plugins.")]
 pub struct Args {

@@ -19,7 +19,6 @@ use crate::manage::errors::Errors;
 use crate::manage::notice;
 use crate::manage::remote::message;
 use crate::manage::remote::nodes::{Node, is_local};
-use crate::manage::volume::create::random_hex;
 use crate::manage::volume::view::View;
 use crate::manage::volume::{digest, is_up_to_date, moment};
 use crate::progress::{self, Counter};
@@ -46,7 +45,7 @@ impl Attempt<'_> {
         let configured = self.survey.stored.as_ref().map(|(settings, _)| &settings.repository);
         let repository =
             self.other.as_ref().or(configured).ok_or_else(|| settings::missing(self.view.name()))?;
-        let volume_id = self.survey.ids.first().cloned().map_or_else(random_hex, Ok)?;
+        let volume_id = self.survey.ids.first().cloned().map_or_else(palisade_os::random_hex, Ok)?;
         let order = Order {
             repository: repository.clone(),
             schedule: self.schedule.clone(),

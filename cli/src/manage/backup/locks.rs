@@ -16,7 +16,6 @@ use serde::Deserialize;
 
 use super::repository::Repository;
 use super::restic;
-use crate::manage::volume::create::random_hex;
 
 /// One file for each host name that may have a lock. It is locked while its restic may run.
 const CLAIMS: &str = "/var/lib/palisade/backups/locks";
@@ -44,7 +43,7 @@ struct ResticLock {
 impl Claim {
     pub fn new() -> Result<Self> {
         remove_old_claims();
-        let host = format!("{:.32}{INFIX}{:.16}", palisade_os::hostname(), random_hex()?);
+        let host = format!("{:.32}{INFIX}{:.16}", palisade_os::hostname(), palisade_os::random_hex()?);
         // Without the file, as on a full disk, a lock that is left has to become stale.
         let _ = file::create_dirs(Path::new(CLAIMS));
         let lock = Lock::take(&path(&host), Duration::ZERO).ok();

@@ -54,6 +54,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, anyhow};
 
+use super::remote::operation::{self, Holder};
 use catalog::{Backup, State};
 
 /// Back up volumes incrementally to a directory, over SFTP or to S3
@@ -98,7 +99,8 @@ pub fn run(args: &Args) -> i32 {
         Command::Forget(args) => forget::run(args).map(fully),
         Command::Run(args) => run::run(args),
     };
-    result.map_or_else(|why| super::exit_status("backup", Err(why)), |finished| finished as i32)
+    operation::end(result)
+        .map_or_else(|why| super::exit_status("backup", Err(why)), |finished| finished as i32)
 }
 
 /// Prints what reading a backup cannot reveal. Returns the best result that such a read can have.
@@ -121,8 +123,8 @@ fn runtime_dir() -> PathBuf {
     palisade_control::runtime_dir().join("backups")
 }
 
-fn lock_holder(command: &str, name: &str) -> String {
-    super::lock_holder(&format!("backup {command} {name}"))
+fn lock_holder(command: &str, name: &str) -> Holder {
+    super::lock_holder(&format!("backup {command} {name}")).of(&[name])
 }
 
 pub fn damaged_records() -> Vec<Damaged> {

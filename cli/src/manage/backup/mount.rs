@@ -27,7 +27,6 @@ use super::pieces::{self, PER_DIRECTORY, Pieces};
 use super::repository::Repository;
 use super::restic::{self, Purpose};
 use crate::manage::remote::node::filesystem::is_mount_point;
-use crate::manage::volume::create::random_hex;
 
 /// Ubuntu's AppArmor profile for fusermount3 denies mounts below `/run/palisade`, also to root.
 const MOUNT_POINTS: &str = "/tmp";
@@ -116,7 +115,7 @@ impl Part {
 
 impl Mount {
     pub fn open(repository: &Repository) -> Result<Self> {
-        let at = Path::new(MOUNT_POINTS).join(format!("palisade-restic-{}", random_hex()?));
+        let at = Path::new(MOUNT_POINTS).join(format!("palisade-restic-{}", palisade_os::random_hex()?));
         fs::DirBuilder::new().mode(0o700).create(&at).map_err(failed("create", &at))?;
         let mounted = start(repository, &at)
             .and_then(|restic| Ok((File::open(&at).map_err(failed("open", &at))?, restic)));

@@ -130,7 +130,7 @@ impl<'v> Witnesses<'v> {
                     Proof::Undecided => self.findings.undecided.insert(self.pieces.range(piece)),
                 }
             }
-            self.ask::<()>(Task::Enter { first, verdicts, is_alone: self.nodes.0.len() == 1 })?;
+            self.ask::<()>(Task::Enter { first, verdicts, is_alone: self.nodes.sessions.len() == 1 })?;
         }
         self.ask::<()>(Task::SaveLedger).map(drop)
     }
@@ -195,7 +195,7 @@ impl<'v> Witnesses<'v> {
     /// Copies a piece to the reader, whose own copy is wrong. Returns whether any other replica has this content.
     pub fn supply(&mut self, piece: u64, wanted: Digest) -> Result<bool> {
         let range = self.pieces.range(piece);
-        let others = self.nodes.0.iter().filter(|node| node.name != self.reader);
+        let others = self.nodes.sessions.iter().filter(|node| node.name != self.reader);
         let mut copies = others.filter_map(|node| {
             let read = |bytes| node.request(&Task::Read { bytes }.into()).ok().map(|Bytes(data)| data);
             Some(digest::split(range.clone(), SCRUB_CHUNK).map(read).collect::<Option<Vec<_>>>()?.concat())

@@ -103,7 +103,7 @@ fn restore_volume(
     };
     let replicas = hosts.iter().filter(|host| is_replica(host)).cloned().collect();
     let source = source(args, repository, backup, &replicas, &|_| Ok(()))?;
-    new_volume::run(request, new, original.as_ref(), &Nodes::connect(&hosts, &holder)?, &source)
+    new_volume::run(request, new, original.as_ref(), &Nodes::connect(&hosts, &holder.of(&[new]))?, &source)
 }
 
 /// Chooses the one of `hosts` that downloads: this node if possible.

@@ -7,9 +7,11 @@ use anyhow::{Error, Result, anyhow, ensure};
 use palisade_conf::hostnames_equal;
 use serde::{Deserialize, Serialize};
 
+use super::local::{State, Task};
 use super::record::{self, Record};
 use super::repository::Repository;
 use crate::manage::remote::node::intent::{Damaged, Store};
+use crate::manage::remote::nodes::Node;
 use crate::manage::schedule::{self, Rules};
 use crate::manage::volume::layout::Layout;
 
@@ -30,6 +32,9 @@ pub struct Settings {
     pub schedule: Option<Rules>,
     /// When the schedule or the repository was set, in seconds since 1970.
     pub since: u64,
+    /// Random, and new with each change.
+    #[serde(default)]
+    pub revision: String,
 }
 
 impl Settings {
@@ -64,6 +69,12 @@ pub fn read(name: &str) -> Result<Option<Settings>> {
 
 pub fn all() -> Vec<Settings> {
     SETTINGS.all()
+}
+
+/// Asks a node for its settings of a volume.
+pub fn of(node: &Node, name: &str) -> Result<Option<Settings>> {
+    let state: State = node.request(&Task::Inspect { name: name.to_owned() }.into())?;
+    Ok(state.settings.map(|(settings, _)| settings))
 }
 
 /// The settings of a volume, if `repository` is its configured one.

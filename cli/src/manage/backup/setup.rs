@@ -75,6 +75,7 @@ impl Args {
                 scratch: old.as_ref().and_then(|old| old.scratch.clone()),
                 schedule: old.and_then(|old| old.schedule),
                 since: unix_seconds(),
+                revision: String::new(),
             },
         };
         if !self.on.is_empty() {
@@ -100,7 +101,7 @@ impl Args {
         if self.changes_access() {
             settings.repository_id = open_everywhere(view, &settings, self.repository.is_given())?;
         }
-        Ok(settings)
+        Ok(Settings { revision: palisade_os::random_hex()?, ..settings })
     }
 }
 
@@ -110,6 +111,7 @@ pub fn run(args: &Args) -> Result<()> {
     let mut settings = Survey::of(&view).stored.map(|(settings, _)| settings);
     if args.changes_any() {
         view.check_may_change()?;
+        view.claim()?;
         let is_new = settings.is_none();
         settings = if args.off { None } else { Some(args.apply_to(&view, settings)?) };
         distribute(
@@ -144,7 +146,7 @@ pub fn run(args: &Args) -> Result<()> {
 fn open_everywhere(view: &View, settings: &Settings, may_create: bool) -> Result<String> {
     let open = |may_create| Task::Open { repository: settings.repository.clone(), may_create }.into();
     let nodes = view.replicas().only(|host| settings.is_on(host));
-    let first = nodes.0.iter().min_by_key(|node| !is_local(&node.name));
+    let first = nodes.sessions.iter().min_by_key(|node| !is_local(&node.name));
     let first = first.with_context(|| {
         format!("{} is unreachable, so the repository cannot be checked", settings.places())
     })?;

@@ -12,6 +12,7 @@ use super::join::{self, Server};
 use super::{local, on, remove, watchdog};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{Pacemaker, Tool, is_fence_device, primitives};
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::node::inventory;
 use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::volume::placement::Network;
@@ -114,6 +115,7 @@ impl Plan {
         let (Self { nodes, conf, new, .. }, local) = (self, Node::local()?);
         let pacemaker = Pacemaker(&local);
         self.before.check_unchanged()?;
+        nodes.claim(None, &Parties::of_cluster(nodes))?;
         if let Some(old) = self.ousted.as_ref().filter(|old| self.before.node_names().contains(*old)) {
             remove::postpone_leaving(nodes, old, &self.before, self.key.clone())?;
         }

@@ -14,6 +14,7 @@ use super::{listed, local, on, watchdog};
 use crate::manage::errors::Errors;
 use crate::manage::example::cluster::Cluster;
 use crate::manage::pacemaker::{Pacemaker, is_fence_device, primitives};
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::placement::Network;
 use crate::manage::{lock_holder, notice};
@@ -63,6 +64,10 @@ pub fn run(args: &Args) -> Result<()> {
     let method = check_arguments(args, &members)?;
     let (nodes, mut reasons) = Nodes::reach(&members, &lock_holder("cluster create"));
     let servers = join::inspect(&nodes, &mut reasons);
+    // Before the check of the fence agent, which then needs no ssh between the other nodes.
+    if reasons.is_empty() {
+        nodes.claim(None, &Parties::of_cluster(&nodes))?;
+    }
     let existing = servers.iter().find(|server| server.conf.is_some());
     let method = reasons.ok(choose_fencing(method, &servers)).flatten();
     if let Some(method) = &method {
@@ -91,7 +96,7 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(Method::Watchdog(device)) = &method {
         on(&nodes, |_| true, local::Task::EnableWatchdog(device.clone()))?;
     }
-    let pacemaker = Pacemaker(nodes.0.first().context("no node was named")?);
+    let pacemaker = Pacemaker(nodes.sessions.first().context("no node was named")?);
     join::start(&nodes, pacemaker, &conf)?;
     finish_first_start(pacemaker)?;
     if let Some(method) = &method {

@@ -10,6 +10,7 @@ use super::local::{self, BACKUPS, Facts};
 use super::{listed, on};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{is_fence_device, primitives};
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Nodes, is_local};
 use crate::manage::service::Service;
@@ -79,6 +80,9 @@ pub fn run(args: &Args) -> Result<()> {
         bail!("aborted; nothing was removed");
     }
     let is_member = |node: &str| facts.iter().any(|(member, _)| member == node);
+    if !args.local {
+        nodes.claim(None, &Parties::loosely(&nodes.only(is_member)))?;
+    }
     notice("stopping Pacemaker and Corosync");
     on(&nodes, is_member, local::Task::Stop)?;
     // This node goes last. Until then it knows the others, and the same command can be repeated.

@@ -171,7 +171,7 @@ impl Method {
             }
             Self::Palisade => {
                 let mut reasons = Errors::default();
-                let reachable = nodes.0.iter().map(|node| node.name.clone()).collect();
+                let reachable = nodes.sessions.iter().map(|node| node.name.clone()).collect();
                 reasons.ok(super::on(nodes, |_| true, local::Task::CheckSsh(reachable)));
                 let task = Task::Fence(fence_agent::local::Task {
                     store: None,

@@ -97,7 +97,7 @@ pub fn check_ports(nodes: &Nodes, servers: &[Server], conf: &Conf) -> Result<()>
             .collect()
     };
     let others = |node: &str| -> BTreeSet<String> {
-        nodes.0.iter().map(|other| other.name.clone()).filter(|other| other != node).collect()
+        nodes.sessions.iter().map(|other| other.name.clone()).filter(|other| other != node).collect()
     };
     let step = |task: local::Task| Some(Task::Cluster(task));
     nodes.each::<()>(|node| step(local::Task::Listen(ports(&node.name))))?;
@@ -137,7 +137,7 @@ pub fn start(nodes: &Nodes, pacemaker: Pacemaker<'_>, conf: &Conf) -> Result<()>
     let mut missing = Vec::new();
     let joined = pacemaker.wait("the nodes to join", JOIN_TIMEOUT, |status| {
         missing = nodes
-            .0
+            .sessions
             .iter()
             .filter(|node| !status.node(&node.name).is_some_and(|node| node.is_online))
             .collect();

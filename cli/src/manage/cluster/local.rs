@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use nix::unistd::User;
 use palisade_os::file::{self, PRIVATE, PUBLIC, failed};
-use palisade_os::{Deadline, child, program, ssh};
+use palisade_os::{Deadline, child, program};
 use palisade_pacemaker::cib::xml::Element;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,7 +21,7 @@ use super::{corosync, watchdog};
 use crate::manage::pacemaker::{self, CIB_FILE};
 use crate::manage::remote::message;
 use crate::manage::remote::node::{inventory, tool};
-use crate::manage::remote::nodes::CONNECT_TIMEOUT;
+use crate::manage::remote::nodes::{CONNECT_TIMEOUT, failure_reason, transport};
 use crate::manage::{example, fence_agent};
 
 const KEY_FILE: &str = "/etc/corosync/authkey";
@@ -51,7 +51,7 @@ const DATAGRAMS: usize = 3;
 pub enum Task {
     /// Answer: [`Facts`].
     Inspect,
-    /// Fails if root cannot log in to one of these nodes without an ssh agent, as a fence agent must.
+    /// Fails if this node cannot open a session with one of these without an ssh agent, as a fence agent must.
     CheckSsh(BTreeSet<String>),
     /// Fails if sbd cannot be set up with this device.
     CheckWatchdog(String),
@@ -195,20 +195,21 @@ fn read(path: &str) -> Result<Option<Vec<u8>>> {
 
 fn check_ssh(nodes: &BTreeSet<String>) -> Result<()> {
     let others = nodes.iter().filter(|node| !palisade_conf::hostnames_equal(node, &palisade_os::hostname()));
-    let login = |node| {
-        child::Command::new("ssh", ssh::args(node, "true", CONNECT_TIMEOUT)).envs([("SSH_AUTH_SOCK", "")])
+    let login = |node: &str| {
+        let (program, args) = transport(node, CONNECT_TIMEOUT);
+        child::Command::new(program, args).envs([("SSH_AUTH_SOCK", "")])
     };
     let logins: Vec<_> = others.map(|node| (node, login(node).start())).collect();
     let mut refused = Vec::new();
     for (node, login) in logins {
         let output = login?.finish(tool::COMMAND_TIMEOUT)?;
         if !output.success() {
-            refused.push(format!("{node} ({})", ssh::reason(&output.stderr).unwrap_or("ssh failed")));
+            refused.push(format!("{node} ({})", failure_reason(&output.stderr)));
         }
     }
     if !refused.is_empty() {
         bail!(
-            "root cannot ssh to {} without a prompt or an agent, which fence_palisade needs; use ssh-keygen and ssh-copy-id there",
+            "root cannot ssh to {} without a prompt or an agent, and fence_palisade needs that or the managers; see 'palisade manager add'",
             refused.join(" and ")
         );
     }

@@ -12,6 +12,7 @@ use super::local::{self, BACKUPS, Facts};
 use super::{fencing, listed, on};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{Pacemaker, Tool};
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
 use crate::manage::remote::pending::{self, Action};
@@ -75,6 +76,7 @@ pub fn execute(nodes: &Nodes, absent: &Absent, old: &str) -> Result<()> {
     let conf = before.without_node(old)?;
     let nodes = &nodes.only(|node| node == old || conf.node_names().contains(node));
 
+    nodes.claim(None, &Parties::of_cluster(&nodes.only(|node| node != old)))?;
     // A node that was reinstalled under the same name may belong to another cluster by now.
     let ask = |node: &Node| node.request::<Facts>(&Task::Cluster(local::Task::Inspect));
     let own = ask(&local)?;
@@ -118,7 +120,7 @@ pub fn forget(nodes: &Nodes, pacemaker: Pacemaker<'_>, old: &str) -> Result<()> 
         list.lines().any(|line| line.split_whitespace().nth(1) == Some(old))
     };
     pacemaker.wait(&format!("Pacemaker to forget {old}"), FORGET_TIMEOUT, |status| {
-        if status.node(old).is_none() && !nodes.0.iter().any(lists_it) {
+        if status.node(old).is_none() && !nodes.sessions.iter().any(lists_it) {
             return Ok(Some(()));
         }
         pacemaker.run(Tool::CrmNode, &["--force", "--remove", old]).map(|_| None)

@@ -40,7 +40,7 @@ pub use verdict::unsuitable;
 const EXIT_OFF: i32 = 2;
 
 /// A failover waits this long for a further node that Corosync has not lost yet.
-const SSH_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Without a roster, disk states and quorum take a moment to settle after a peer is lost.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -93,7 +93,7 @@ impl Majority {
     fn ask(conf: &Conf, about: Option<&str>) -> Result<Self> {
         let (mut members, lost) = (conf.node_names(), conf.absent_nodes());
         members.retain(|node| !about.is_some_and(|about| node.eq_ignore_ascii_case(about)));
-        let (nodes, mut absent) = Nodes::unlocked(&(&members - &lost), SSH_TIMEOUT);
+        let (nodes, mut absent) = Nodes::unlocked(&(&members - &lost), CONNECT_TIMEOUT);
         absent.extend(members.intersection(&lost).map(|node| anyhow!("{node}: is offline")));
         let about = about.map(str::to_owned);
         let mut majority = Self { nodes, members: conf.node_names(), about, reports: Vec::new(), absent };
@@ -106,7 +106,7 @@ impl Majority {
         let task =
             Task::Fence(local::Task { store, about: self.about.clone(), members: self.members.clone() });
         self.reports = self.nodes.survey(&task, &mut self.absent);
-        self.nodes.0.retain(|node| self.reports.iter().any(|(name, _)| *name == node.name));
+        self.nodes.sessions.retain(|node| self.reports.iter().any(|(name, _)| *name == node.name));
         if self.reports.len() * 2 <= self.members.len() {
             let why = anyhow!(
                 "only {} of {} nodes can take part, which is not a majority",
@@ -234,7 +234,7 @@ fn monitor(conf: &Conf) -> Result<()> {
     let unsuitable: BTreeSet<&String> =
         majority.reports.iter().flat_map(|(_, report)| &report.unsuitable).collect();
     let mut reasons: Errors = unsuitable.into_iter().map(|name| verdict::unsuitable(name)).collect();
-    // The next fence may need a node that Corosync reaches and ssh does not.
+    // The next fence may need a node that Corosync reaches and a session does not.
     if lost.is_empty() && !majority.absent.is_empty() {
         reasons.push(majority.absent.into());
     }

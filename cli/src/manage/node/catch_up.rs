@@ -7,26 +7,25 @@ use anyhow::Result;
 
 use crate::manage::errors::Errors;
 use crate::manage::remote::discover::Overview;
-use crate::manage::remote::message::Task;
-use crate::manage::remote::node::pending::{self as stored, Task as Step};
-use crate::manage::remote::nodes::Nodes;
+use crate::manage::remote::node::pending as stored;
+use crate::manage::remote::nodes::{Nodes, is_local};
 use crate::manage::remote::pending::{self, Pending};
 use crate::manage::volume::degraded;
 use crate::manage::{lock_holder, notice};
 
 /// A boot waits this long for the peers that are down.
-const SSH_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause between attempts doubles from the first to the second.
 const RETRY_INTERVALS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
 
 /// Deliver the changes that were made while a node was down
 ///
-/// systemd runs this at boot, before any volume starts, and retries it while a change is pending. 'palisade status' lists
+/// systemd runs this at boot, before any volume starts, and the manager retries it while a change is pending. 'palisade status' lists
 /// the pending changes.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Repeat until this node stores no pending change, and add nodes to the volumes that were created without them
+    /// Repeat until no change of this node is pending, and add nodes to the volumes that were created without them
     #[arg(long)]
     retry: bool,
 }
@@ -38,7 +37,7 @@ pub fn run(args: &Args) -> Result<()> {
     let [mut interval, longest] = RETRY_INTERVALS;
     let (mut reported, mut count) = (Vec::new(), 0);
     loop {
-        let changes = stored::all().len();
+        let changes = own(stored::all()).count();
         if changes == 0 {
             return Ok(());
         }
@@ -56,21 +55,37 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// Asks these peers and the nodes of this node's own pending changes. It takes their locks only if there is something to do.
 fn attempt(mut names: BTreeSet<String>, adds_nodes: bool) -> Result<()> {
-    names.extend(stored::all().into_iter().flat_map(|change| change.nodes.into_iter().chain(change.holders)));
     names.insert(palisade_os::hostname());
-    let (nodes, _) = Nodes::unlocked(&names, SSH_TIMEOUT);
-    let lists = nodes.survey::<Vec<Pending>>(&Task::Pending(Step::List), &mut Errors::default());
-    let up = nodes.only(|node| lists.iter().any(|(answered, _)| answered == node));
-    let is_due = |(change, differs): &(Pending, bool)| {
-        change.action.is_deliverable() && (*differs || change.nodes.iter().any(|node| up.has(node)))
+    let (up, listings) = loop {
+        let (nodes, _) = Nodes::unlocked(&names, CONNECT_TIMEOUT);
+        let listings = pending::listings(&nodes);
+        // A change may bring nodes that this one does not know yet.
+        let named: BTreeSet<String> =
+            own(pending::combine(&listings)).flat_map(|change| change.participants).collect();
+        if named.is_subset(&names) {
+            break (nodes.only(|node| listings.iter().any(|(answered, _)| answered == node)), listings);
+        }
+        names.extend(named);
     };
+    let is_due = |change: &Pending| {
+        change.is_out_of_step
+            || change.action.is_deliverable()
+                && change.rival.is_none()
+                && change.nodes.iter().any(|node| up.has(node))
+    };
+    let changes = pending::combine(&listings);
     let mut reasons = Errors::default();
-    if pending::collect(&up).iter().any(is_due) {
-        let (locked, failures) = Nodes::lock(&up.names(), &lock_holder("node catch-up"));
+    if changes.iter().any(is_due) {
+        let (locked, failures) = Nodes::lock(&up.names(), &lock_holder("node catch-up").of(&[]));
         reasons.extend(failures.into_iter().chain(pending::deliver(&locked)));
     }
     if adds_nodes {
         reasons.extend(degraded::complete(|node| up.has(node)));
     }
+    reasons.extend(changes.iter().find_map(|change| change.check_no_conflict().err()));
     reasons.check()
+}
+
+fn own(changes: Vec<Pending>) -> impl Iterator<Item = Pending> {
+    changes.into_iter().filter(|change| change.participants.iter().any(|node| is_local(node)))
 }

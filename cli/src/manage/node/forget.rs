@@ -21,11 +21,11 @@ pub fn run(args: &Args) -> Result<()> {
     let node = &args.node;
     let site = Site::lock(&[], &format!("node forget {node}"))?;
     let mut changes = pending::collect(&site.nodes);
-    changes.retain(|(change, _)| change.nodes.contains(node));
+    changes.retain(|change| change.nodes.contains(node));
     if changes.is_empty() {
         bail!("no change is pending for {node}");
     }
-    for (mut change, _) in changes {
+    for mut change in changes {
         pending::withdraw(&site.nodes, &mut change, node)?;
         println!("{node}: discarded: {}", change.summary);
         if let Action::Update(update) = &change.action

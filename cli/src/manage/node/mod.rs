@@ -10,7 +10,7 @@ mod site;
 
 /// Add, replace, remove or maintain a server
 ///
-/// Connects to the other nodes over ssh, as root.
+/// Reaches the other nodes through their managers, and a new one over ssh as root.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]

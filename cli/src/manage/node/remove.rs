@@ -10,6 +10,7 @@ use crate::manage::cluster::{self, corosync::Conf};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::Pacemaker;
 use crate::manage::remote::discover::Overview;
+use crate::manage::remote::node::manager;
 use crate::manage::remote::nodes::{Node, is_local};
 use crate::manage::volume::members::{self, Newcomer, Plan, Request};
 
@@ -68,7 +69,7 @@ pub fn run(args: &Args) -> Result<()> {
         reasons.ok(cluster::remove::check(&site.absent, old, 0));
     }
     check_distinct(&reasons)?;
-    if plans.is_empty() && !is_in_cluster {
+    if plans.is_empty() && !is_in_cluster && !manager::is_member(old) {
         bail!("{old} is not a node of any volume or cluster; see 'palisade status'");
     }
 
@@ -78,7 +79,10 @@ pub fn run(args: &Args) -> Result<()> {
     plans.iter().try_for_each(members::start)?;
     members::complete(&plans)?;
     moves.iter().for_each(|line| println!("{line}"));
-    if is_in_cluster { cluster::remove::execute(&site.nodes, &site.absent, old) } else { Ok(()) }
+    if is_in_cluster {
+        cluster::remove::execute(&site.nodes, &site.absent, old)?;
+    }
+    site.revoke(old)
 }
 
 /// The plan for one volume, and the node that takes the old one's place.

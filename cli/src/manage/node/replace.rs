@@ -51,6 +51,9 @@ pub fn run(args: &Args) -> Result<()> {
         if site.overviews.get(new).is_none_or(|overview| overview.peers.is_empty()) {
             bail!("{old} is not a node of any volume or cluster; see 'palisade status'");
         }
+        if old != new {
+            site.revoke(old)?;
+        }
         println!("{new}: nothing is left to take over from {old}");
         return Ok(());
     }
@@ -67,6 +70,9 @@ pub fn run(args: &Args) -> Result<()> {
     members::complete(&plans)?;
     if let Some(ClusterStep::AddFirst(_)) = step {
         cluster::remove::execute(&site.nodes, &site.absent, old)?;
+    }
+    if old != new {
+        site.revoke(old)?;
     }
     let count = plans.len();
     let what = if old == new { "is back".to_owned() } else { format!("has taken over from {old}") };

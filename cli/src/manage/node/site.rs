@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
+use palisade_api::call;
 
 use crate::manage::cluster::{self, corosync::Conf};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::Pacemaker;
 use crate::manage::remote::discover::{self, Overview};
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::{Absent, Node, Nodes};
+use crate::manage::remote::node::manager;
+use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
 use crate::manage::service::{Service, move_service};
 use crate::manage::volume::members::{Newcomer, Plan};
 use crate::manage::volume::placement::Network;
@@ -139,6 +142,24 @@ impl Site {
             Some((node, _)) => bail!("this node is not in the cluster; run the command on {node}"),
             None => Ok(()),
         }
+    }
+
+    /// Ends the access of a node that has left all volumes.
+    pub fn revoke(&self, old: &str) -> Result<()> {
+        if !manager::is_member(old) {
+            return Ok(());
+        }
+        // Other commands could run during the resyncs.
+        let overviews = self.nodes.chosen::<Overview>(|node| node != old, &Task::Overview)?;
+        if let Some((name, _)) =
+            overviews.iter().flat_map(|(_, one)| &one.volumes).find(|(_, hosts)| hosts.contains(old))
+        {
+            bail!("{old} has got the volume '{name}' meanwhile; repeat the command");
+        }
+        self.nodes.claim(None, &Parties::loosely(&self.nodes.only(is_local)))?;
+        manager::send(&call::remove_node(old))?;
+        notice(&format!("{old}: removed from the managers' group"));
+        Ok(())
     }
 
     /// Moves the services that run on a node to other nodes.

@@ -32,7 +32,18 @@ pub enum Task {
         /// The command and node that hold the lock, for error messages.
         #[serde(rename = "who")]
         holder: String,
+        /// The volumes whose reservations it waits for; `None` stands for all.
+        volumes: Option<BTreeSet<String>>,
+        timeout: Option<std::time::Duration>,
     },
+    /// Releases the node's lock, but keeps others from these volumes until the next [`Task::Lock`]. Answer: `()`.
+    Reserve(BTreeSet<String>),
+    /// Passes a request to the node's manager.
+    Manager(palisade_api::call::Call<serde_json::Value>),
+    /// Answer: [`Candidate`](super::node::manager::Candidate), if the node may join a group.
+    Candidate,
+    /// The request of `palisade doctor --answer`. Answer: its response.
+    Compare(String),
     /// Answer: [`Facts`].
     #[serde(rename = "Look")]
     Inspect {
@@ -347,7 +358,7 @@ pub enum Task {
 }
 
 impl Task {
-    /// Whether its time grows with the volume, so that no timeout fits. ssh still notices a node that is gone.
+    /// Whether its time grows with the volume, so that no timeout fits. The transport still notices a node that is gone.
     pub fn is_unbounded(&self) -> bool {
         matches!(
             self,
@@ -403,7 +414,7 @@ pub struct Facts {
     pub time_ms: u64,
     /// Its addresses.
     pub addresses: Vec<IpAddr>,
-    /// The address of the asking node, and its own one, as ssh sees them.
+    /// The address of the asking node, and its own one, as the session has them.
     #[serde(rename = "reached")]
     pub ssh_endpoints: Option<(IpAddr, IpAddr)>,
     /// Minors that are taken.

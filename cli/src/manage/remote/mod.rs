@@ -1,4 +1,4 @@
-//! Runs tasks on the nodes of a volume, without a daemon or a database.
+//! Runs tasks on the nodes of a volume.
 //!
 //! | module | what it does |
 //! | --- | --- |
@@ -6,12 +6,15 @@
 //! | [`message`] | their protocol |
 //! | [`node`] | the other end: records each task, then executes it |
 //! | [`discover`] | finds all nodes, starting from this one |
+//! | [`operation`], [`enrol`] | enter the command in the cluster record, and its nodes in the group |
 //! | [`pending`] | changes that wait for a node that is down |
 
 pub mod discover;
+pub mod enrol;
 pub mod message;
 pub mod node;
 pub mod nodes;
+pub mod operation;
 pub mod pending;
 
 /// The version that nodes must share to create a volume or a cluster together. Release 0.2.0 reports 0.1.0 and refuses any

@@ -1,6 +1,7 @@
-//! Sessions with the nodes of a volume, each through `ssh`, and with this node through a process of its own.
+//! Sessions with the nodes of a volume, each through its manager or `ssh`, and with this node through a process of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -9,12 +10,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use palisade_os::ssh;
+use palisade_api::FALLBACK_PREFIX;
+use palisade_api::call::Call;
+use palisade_os::{Deadline, ssh};
 use serde::de::DeserializeOwned;
 
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
-use crate::manage::remote::node::HEARTBEAT_TIMEOUT;
+use crate::manage::remote::node::{HEARTBEAT_TIMEOUT, lock, manager};
+use crate::manage::remote::operation::{Holder, Operation};
 use crate::manage::remote::pending;
 
 /// Longest time for one task: programs on the other side have limits of their own.
@@ -26,10 +30,14 @@ const STDERR_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long ssh may take to connect.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a manager may take to accept the connection before ssh is tried. Long enough for three SYNs.
+const MANAGER_TIMEOUT: Duration = Duration::from_millis(3200);
+/// Hours of resync must not fail because some other command is slow.
+const RELOCK_TIMEOUT: Duration = Duration::from_secs(280);
 /// Maximum number of bytes read from ssh's standard error.
 const STDERR_BYTES_MAX: u64 = 64 << 10;
 
-/// A node that is down, or that ssh cannot log in to.
+/// A node that is down, or that refuses the session.
 #[derive(Debug, thiserror::Error)]
 #[error("{node}: {reason}")]
 pub struct Unreachable {
@@ -72,8 +80,9 @@ impl Node {
             command.args(["volume", "serve"]).process_group(0);
             command
         } else {
-            let mut command = Command::new("ssh");
-            command.args(ssh::KEEPALIVE).args(ssh::args(name, &ssh::palisade("volume serve"), timeout));
+            let (program, args) = transport(name, timeout);
+            let mut command = Command::new(program);
+            command.args(args);
             command
         };
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -116,6 +125,11 @@ impl Node {
         })
     }
 
+    /// Sends a request to the node's manager.
+    pub fn manager<T: DeserializeOwned>(&self, call: Call<T>) -> Result<T> {
+        self.request(&Task::Manager(call.untyped()))
+    }
+
     /// Has the node carry out a task.
     pub fn request<T: DeserializeOwned>(&self, task: &Task) -> Result<T> {
         let named = |why: &str| anyhow!("{}: {}", self.name, why.trim_end_matches('.'));
@@ -135,12 +149,42 @@ impl Node {
         .find_map(|line| serde_json::from_str::<Result<serde_json::Value, String>>(&line).ok());
         let Some(answer) = answer else {
             let stderr = session.stderr.recv_timeout(STDERR_TIMEOUT).unwrap_or_default();
-            let reason = ssh::reason(&stderr).unwrap_or("node stopped responding").trim_end_matches('.');
-            return Err(Unreachable { node: self.name.clone(), reason: reason.to_owned() }.into());
+            return Err(Unreachable { node: self.name.clone(), reason: failure_reason(&stderr) }.into());
         };
         serde_json::from_value(answer.map_err(|why| named(&why))?)
             .with_context(|| format!("{}: cannot parse the response", self.name))
     }
+}
+
+/// The program and arguments that open a session on another node: through its manager if it is a member, or else over ssh.
+pub fn transport(name: &str, timeout: Duration) -> (OsString, Vec<String>) {
+    let ssh = |timeout| {
+        ssh::KEEPALIVE.map(str::to_owned).into_iter().chain(ssh::args(
+            name,
+            &ssh::palisade("volume serve"),
+            timeout,
+        ))
+    };
+    let Some(program) = palisade_os::program::MANAGER.find().ok().filter(|_| manager::is_set_up()) else {
+        return ("ssh".into(), ssh(timeout).collect());
+    };
+    let first = MANAGER_TIMEOUT.min(timeout * 2 / 5);
+    let own =
+        ["session", &format!("--node={name}"), &format!("--timeout-ms={}", first.as_millis()), "--", "ssh"];
+    (program.into(), own.map(str::to_owned).into_iter().chain(ssh(timeout.saturating_sub(first))).collect())
+}
+
+/// Why a [`transport`] has failed, from its standard error.
+pub fn failure_reason(stderr: &str) -> String {
+    let (manager, rest) =
+        stderr.strip_prefix(FALLBACK_PREFIX).and_then(|rest| rest.split_once('\n')).unwrap_or(("", stderr));
+    let last = ssh::reason(rest).unwrap_or("node stopped responding").trim_end_matches('.');
+    if manager.is_empty() { last.to_owned() } else { format!("{manager}; {last}") }
+}
+
+/// Whether a task has failed because the node runs an earlier release.
+pub fn is_unsupported(error: &anyhow::Error) -> bool {
+    error.to_string().contains("cannot parse the request")
 }
 
 impl Drop for Session {
@@ -152,7 +196,11 @@ impl Drop for Session {
 }
 
 /// The nodes that a command is about.
-pub struct Nodes(pub Vec<Node>);
+#[derive(Default)]
+pub struct Nodes {
+    pub sessions: Vec<Node>,
+    operation: Arc<Operation>,
+}
 
 /// Whether a name is this node's.
 pub fn is_local(name: &str) -> bool {
@@ -161,13 +209,13 @@ pub fn is_local(name: &str) -> bool {
 
 impl Nodes {
     /// Opens a session with each, and takes their locks.
-    pub fn connect(names: &BTreeSet<String>, holder: &str) -> Result<Self> {
+    pub fn connect(names: &BTreeSet<String>, holder: &Holder) -> Result<Self> {
         let (nodes, reasons) = Self::reach(names, holder);
         reasons.check().map(|()| nodes)
     }
 
     /// As [`Self::connect`], but gives those that can be had, and why the others cannot.
-    pub fn reach(names: &BTreeSet<String>, holder: &str) -> (Self, Errors) {
+    pub fn reach(names: &BTreeSet<String>, holder: &Holder) -> (Self, Errors) {
         let (nodes, reasons) = Self::lock(names, holder);
         // A command must not find a node in the state that it had before it was down.
         pending::deliver(&nodes).warn();
@@ -175,7 +223,7 @@ impl Nodes {
     }
 
     /// As [`Self::connect`], but leaves out the nodes that are unreachable.
-    pub fn available(names: &BTreeSet<String>, holder: &str) -> Result<(Self, Absent)> {
+    pub fn available(names: &BTreeSet<String>, holder: &Holder) -> Result<(Self, Absent)> {
         let (nodes, reasons) = Self::reach(names, holder);
         let (mut absent, mut others) = (Absent::new(), Errors::default());
         for error in reasons {
@@ -188,17 +236,64 @@ impl Nodes {
     }
 
     /// As [`Self::reach`], without delivering the pending changes.
-    pub fn lock(names: &BTreeSet<String>, holder: &str) -> (Self, Errors) {
-        let (Self(mut nodes), mut reasons) = Self::unlocked(names, CONNECT_TIMEOUT);
+    pub fn lock(names: &BTreeSet<String>, holder: &Holder) -> (Self, Errors) {
+        let (Self { sessions: mut nodes, .. }, mut reasons) = Self::unlocked(names, CONNECT_TIMEOUT);
+        let mut timeout = lock::TIMEOUT;
         // In the order of their names: two commands at once never wait for each other.
-        let lock = Task::Lock { holder: holder.to_owned() };
-        nodes.retain(|node| reasons.ok(node.request::<()>(&lock)).is_some());
-        (Self(nodes), reasons)
+        nodes.retain(|node| {
+            let task = Task::Lock {
+                holder: holder.to_string(),
+                volumes: holder.volumes.clone(),
+                timeout: Some(timeout),
+            };
+            let locked = node.request::<()>(&task);
+            if locked.as_ref().is_err_and(|why| !why.is::<Unreachable>()) {
+                timeout = Duration::ZERO;
+            }
+            reasons.ok(locked).is_some()
+        });
+        (
+            Self { sessions: nodes.clone(), operation: Arc::new(Operation::new(holder.clone(), nodes)) },
+            reasons,
+        )
+    }
+
+    /// Lets other commands run during long `work`, unless they are about these volumes.
+    pub fn reserving<T>(&self, volumes: BTreeSet<String>, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let all = self.all();
+        // A node of release 0.2.0 keeps its lock.
+        let released = all.survey::<()>(&Task::Reserve(volumes), &mut Errors::default());
+        let (result, deadline) = (work()?, Deadline::after(RELOCK_TIMEOUT));
+        for (name, ()) in released {
+            let task = Task::Lock {
+                holder: self.operation.holder.to_string(),
+                volumes: Some(BTreeSet::new()),
+                timeout: Some(deadline.left()),
+            };
+            // A node that was lost meanwhile fails the next task that needs it.
+            all.get(&name)?
+                .request(&task)
+                .or_else(|why| if why.is::<Unreachable>() { Ok(()) } else { Err(why) })?;
+        }
+        pending::deliver(&all).warn();
+        Ok(result)
+    }
+
+    pub fn operation(&self) -> &Operation {
+        &self.operation
+    }
+
+    /// All nodes that the command has locked.
+    pub fn all(&self) -> Self {
+        Self { sessions: self.operation.sessions.clone(), operation: Arc::clone(&self.operation) }
     }
 
     /// The same sessions, with the chosen nodes only.
     pub fn only(&self, is_chosen: impl Fn(&str) -> bool) -> Self {
-        Self(self.0.iter().filter(|node| is_chosen(&node.name)).cloned().collect())
+        Self {
+            sessions: self.sessions.iter().filter(|node| is_chosen(&node.name)).cloned().collect(),
+            operation: Arc::clone(&self.operation),
+        }
     }
 
     pub fn has(&self, name: &str) -> bool {
@@ -206,19 +301,19 @@ impl Nodes {
     }
 
     pub fn names(&self) -> BTreeSet<String> {
-        self.0.iter().map(|node| node.name.clone()).collect()
+        self.sessions.iter().map(|node| node.name.clone()).collect()
     }
 
     /// Starts sessions without taking the locks. A node that is down fails its first task after `timeout`.
     pub fn unlocked(names: &BTreeSet<String>, timeout: Duration) -> (Self, Errors) {
         let mut reasons = Errors::default();
         let nodes = names.iter().filter_map(|name| reasons.ok(Node::connect(name, timeout))).collect();
-        (Self(nodes), reasons)
+        (Self { sessions: nodes, operation: Arc::default() }, reasons)
     }
 
     /// One of them.
     pub fn get(&self, name: &str) -> Result<&Node> {
-        let found = self.0.iter().find(|node| palisade_conf::hostnames_equal(&node.name, name));
+        let found = self.sessions.iter().find(|node| palisade_conf::hostnames_equal(&node.name, name));
         found.with_context(|| format!("{name}: no session with this node"))
     }
 
@@ -248,7 +343,7 @@ impl Nodes {
     pub fn results<T: DeserializeOwned + Send>(&self, task: &Task) -> Vec<(String, Result<T>)> {
         let answers =
             self.ask(|_| Some(task.clone())).into_iter().map(|answer| answer.map(|(_, value)| value));
-        self.0.iter().map(|node| node.name.clone()).zip(answers).collect()
+        self.sessions.iter().map(|node| node.name.clone()).zip(answers).collect()
     }
 
     fn ask<T: DeserializeOwned + Send>(
@@ -258,7 +353,7 @@ impl Nodes {
         std::thread::scope(|scope| {
             let task = &task;
             let ask = |node: &Node| task(node).map(|task| Ok((node.name.clone(), node.request(&task)?)));
-            let asked: Vec<_> = self.0.iter().map(|node| scope.spawn(move || ask(node))).collect();
+            let asked: Vec<_> = self.sessions.iter().map(|node| scope.spawn(move || ask(node))).collect();
             asked
                 .into_iter()
                 .filter_map(|asked| asked.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))

@@ -10,7 +10,6 @@ use palisade_os::human;
 use serde::{Deserialize, Serialize};
 
 use crate::manage::remote::node::tool;
-use crate::manage::volume::create::random_hex;
 use retention::{DAY_MS, Kept, Retention};
 
 #[derive(Debug, clap::Args)]
@@ -56,7 +55,7 @@ impl Options {
         let kept = old.map(|old| old.retention).unwrap_or_default();
         let every_seconds = self.every.map(|every| every.as_secs()).or(old.map(|old| old.every_seconds));
         Ok(Some(Rules {
-            id: old.map_or_else(random_hex, |old| Ok(old.id.clone()))?,
+            id: old.map_or_else(palisade_os::random_hex, |old| Ok(old.id.clone()))?,
             every_seconds: every_seconds.context(INCOMPLETE)?,
             retention: Retention {
                 last: self.keep.or(old.map(|_| kept.last)).context(INCOMPLETE)?,
@@ -89,7 +88,7 @@ impl std::fmt::Display for Rules {
     }
 }
 
-fn parse_interval(text: &str) -> Result<Duration> {
+pub fn parse_interval(text: &str) -> Result<Duration> {
     const LONGEST: Duration = Duration::from_millis(366 * DAY_MS);
     let seconds = [("m", 60), ("h", 3600), ("d", DAY_MS / 1000)]
         .into_iter()

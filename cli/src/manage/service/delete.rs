@@ -12,6 +12,7 @@ use super::{Service, everywhere};
 use crate::manage::errors::Errors;
 use crate::manage::guard;
 use crate::manage::pacemaker::Pacemaker;
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes};
 use crate::manage::remote::pending::Action;
@@ -71,6 +72,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     reasons.check()?;
 
+    nodes.claim(Some(name), &Parties::of_cluster(&nodes))?;
     let option = args.delete_volume.as_ref().map(|_| format!(" --delete-volume {name}")).unwrap_or_default();
     let command = format!("palisade service delete {name}{option}");
     everywhere(
@@ -106,7 +108,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// Locks the nodes of the service, and the asynchronous replicas of its volume, which the cluster does not know.
 fn lock(name: &str, members: &BTreeSet<String>) -> Result<(Nodes, Absent)> {
-    let holder = lock_holder(&format!("service delete {name}"));
+    let holder = lock_holder(&format!("service delete {name}")).of(&[name]);
     let (nodes, absent) = Nodes::available(members, &holder)?;
     let facts =
         nodes.survey::<Facts>(&Task::Inspect { name: name.to_owned(), disk: None }, &mut Errors::default());

@@ -38,8 +38,10 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{name}: already running on {from}");
         return Ok(());
     }
-    let nodes =
-        Nodes::connect(&BTreeSet::from([from.to_owned()]), &lock_holder(&format!("service move {name}")))?;
+    let nodes = Nodes::connect(
+        &BTreeSet::from([from.to_owned()]),
+        &lock_holder(&format!("service move {name}")).of(&[]),
+    )?;
     relocate(pacemaker, &service, &before, nodes.get(from)?, args.node.as_ref())
 }
 

@@ -42,7 +42,7 @@ fn demote(pacemaker: Pacemaker<'_>, service: &Service, nodes: &Nodes) -> Result<
     );
     service.set_role(pacemaker, &service.clone, "Unpromoted")?;
     pacemaker.wait(&format!("the demotion of '{name}'"), ACTION_TIMEOUT, |_| {
-        let replicas = nodes.0.iter().filter(|node| service.replicas.contains(&node.name));
+        let replicas = nodes.sessions.iter().filter(|node| service.replicas.contains(&node.name));
         let states: Vec<_> = replicas.map(|node| volume::state(node, name)).collect::<Result<_>>()?;
         Ok((!states.iter().flatten().any(volume::is_in_use)).then_some(()))
     })

@@ -64,10 +64,10 @@ impl Sides {
     /// Asks all nodes that the configuration of this one names.
     pub fn collect(name: &str, what: &str) -> Result<Self> {
         let hosts = hosts(name)?;
-        let holder = format!("'palisade split-brain {what} {name}'");
+        let holder = crate::manage::lock_holder(&format!("split-brain {what} {name}")).of(&[name]);
         let (nodes, mut errors) = Nodes::reach(&hosts, &holder);
         let mut reports = Vec::new();
-        for node in &nodes.0 {
+        for node in &nodes.sessions {
             match node.request::<Side>(&Task::SplitBrainInfo { name: name.to_owned() }) {
                 Ok(side) => reports.push((node.name.clone(), side)),
                 Err(why) => errors.push(why),
@@ -270,7 +270,7 @@ mod tests {
             serde_json::from_str::<Side>(&text).unwrap()
         };
         let sides = |split| Sides {
-            nodes: Nodes(Vec::new()),
+            nodes: Nodes::default(),
             reports: vec![("alice".into(), side("bob", 1, split)), ("bob".into(), side("alice", 0, false))],
             errors: Errors::default(),
         };

@@ -32,7 +32,7 @@ pub fn run(args: &Args) -> Result<()> {
     let own = known.keys().find(|name| is_local(name)).cloned().unwrap_or(own);
     let (reports, mut reasons) = if args.ssh {
         let all: BTreeSet<String> = known.into_keys().chain([own]).collect();
-        let (nodes, reasons) = Nodes::reach(&all, "'palisade tls'");
+        let (nodes, reasons) = Nodes::reach(&all, &crate::manage::lock_holder("tls").of(&[]));
         (nodes.each(|node| Some(Task::TlsShow { name: node.name.clone() }))?, reasons)
     } else {
         (vec![(own.clone(), node_files::report(&own))], Errors::default())

@@ -11,8 +11,9 @@ use palisade_os::Deadline;
 use super::errors::Errors;
 use super::node::maintenance;
 use super::remote::discover;
+use super::remote::enrol::Parties;
 use super::remote::message::Task;
-use super::remote::nodes::{Node, Nodes};
+use super::remote::nodes::{Node, Nodes, is_unsupported};
 use super::{lock_holder, notice};
 use crate::inspect::status::{self, Status};
 use local::{Engine, Facts};
@@ -55,11 +56,14 @@ fn upgrade(args: &Args) -> Result<()> {
         };
         match facts {
             Ok(facts) if facts.version == palisade_os::version!() => all.push((node, facts)),
-            Err(why) if !why.to_string().contains("cannot parse the request") => reasons.push(why),
+            Err(why) if !is_unsupported(&why) => reasons.push(why),
             _ => reasons.push(hint()),
         }
     }
     reasons.check()?;
+    if !args.dry_run {
+        nodes.claim(None, &Parties::loosely(&nodes))?;
+    }
     drop(nodes);
     all.retain(|(_, facts)| !facts.engines.is_empty() || !facts.daemons.is_empty());
     // A fault of the new version shows on a Secondary first.

@@ -48,8 +48,10 @@ pub fn command_line(name: &str, newcomer: &Newcomer) -> String {
 pub fn run(args: &Args) -> Result<()> {
     let Args { name, node, tiebreaker, .. } = args;
     check_spelling([node], &load_layout(name)?.hosts())?;
-    let view = View::lock(name, &[node], &format!("add-replica {name}"))?;
+    let view = View::lock(name, &[node], &format!("add-replica {name} {node}"))?;
     if let Some(role) = present_role(&view, args)? {
+        // An earlier command that was cut off must not roll this node back.
+        view.claim()?;
         println!("{name}: {node} is already {role}; nothing was changed");
         if !tiebreaker && !view.state(node).is_some_and(is_up_to_date) {
             notice(&format!("warning: its copy is not current; see 'palisade explain {name}' on {node}"));

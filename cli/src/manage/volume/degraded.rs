@@ -1,7 +1,7 @@
 //! `palisade volume create --allow-degraded`: creates a volume on the nodes that are up, and adds the others when they return.
 //!
 //! A node that is down is no member until then, because its pool, its address and its free ports are unknown. Each one is a
-//! pending change that `palisade-pending.service` carries out with `add-replica`. That waits for a resync, so neither a boot
+//! pending change that a manager carries out with `add-replica`. That waits for a resync, so neither a boot
 //! nor another command does it.
 
 use std::net::{IpAddr, UdpSocket};
@@ -13,9 +13,10 @@ use super::members::{self, Newcomer, Plan, Request};
 use super::view::View;
 use super::{add_replica, list, notice};
 use crate::manage::errors::Errors;
-use crate::manage::remote::node::intent;
+use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::node::pending as stored;
-use crate::manage::remote::nodes::{Absent, Nodes};
+use crate::manage::remote::nodes::{Absent, Nodes, is_local};
+use crate::manage::remote::operation;
 use crate::manage::remote::pending::{self, Action, Pending};
 
 /// Parts of what ssh reports about a node that is off, booting or hung.
@@ -38,7 +39,10 @@ impl Join {
 /// Fails unless a replica and at least half of the `wanted` nodes are up, and the others are really down.
 pub fn check(wanted: usize, replicas_up: usize, absent: &Absent) -> Result<()> {
     // A misspelt name or a refused login does not go away by waiting, and the volume would lack that node for good.
-    let is_down = |reason: &str| DOWN.iter().any(|words| reason.contains(words));
+    // ssh is tried after the manager, and so has the last word.
+    let is_down = |reason: &str| {
+        reason.rsplit("; ").next().is_some_and(|last| DOWN.iter().any(|words| last.contains(words)))
+    };
     let misconfigured = absent.iter().filter(|(_, reason)| !is_down(reason));
     misconfigured.map(|(node, reason)| anyhow!("{node}: {reason}")).collect::<Errors>().check()?;
     if replicas_up > 0 && absent.len() * 2 <= wanted {
@@ -57,7 +61,7 @@ pub fn own_address(towards: &str) -> Option<IpAddr> {
     })
 }
 
-/// Stores the joins on the nodes that are up.
+/// Records the joins.
 pub fn postpone(nodes: &Nodes, joins: Vec<Join>) -> Result<()> {
     joins.into_iter().try_for_each(|join| {
         let (summary, target) = (join.summary(), [join.newcomer.host.clone()].into());
@@ -65,24 +69,42 @@ pub fn postpone(nodes: &Nodes, joins: Vec<Join>) -> Result<()> {
     })
 }
 
-/// The joins that this node stores.
-fn stored_joins() -> impl Iterator<Item = (Pending, Join)> {
-    stored::all().into_iter().filter_map(|change| match change.action.clone() {
-        Action::Join(join) => Some((change, join)),
+fn joins(changes: Vec<Pending>) -> impl Iterator<Item = (Pending, Join)> {
+    changes.into_iter().filter_map(|change| match change.action.clone() {
+        Action::Join(join) if !change.nodes.is_empty() => Some((change, join)),
         _ => None,
     })
 }
 
-/// Drops this node's joins of a volume. A later volume of that name may be meant for other nodes.
+/// The joins of the volume that these nodes have under a name.
+fn joins_of(nodes: &Nodes, volume: &str) -> Vec<(Pending, Join)> {
+    let is_own = |change: &Pending| change.participants.difference(&change.nodes).any(|node| nodes.has(node));
+    joins(pending::collect(nodes)).filter(|(change, join)| join.volume == volume && is_own(change)).collect()
+}
+
+/// Drops the joins of a volume that is deleted, or whose name is reused.
+pub fn cancel(nodes: &Nodes, volume: &str) -> Result<()> {
+    joins_of(nodes, volume)
+        .into_iter()
+        .try_for_each(|(mut change, join)| pending::withdraw(nodes, &mut change, &join.newcomer.host))
+}
+
+/// Records the joins of a volume again under its new name. Whichever name then has no volume loses its joins in [`add`].
+pub fn copy(nodes: &Nodes, volume: &str, new: &str) -> Result<()> {
+    let recorded = joins_of(nodes, volume).into_iter().filter(|(change, _)| change.holders.is_empty());
+    postpone(nodes, recorded.map(|(_, join)| Join { volume: new.to_owned(), ..join }).collect())
+}
+
+/// Drops the joins of a volume that this node has in files. A later volume of that name may be meant for other nodes.
 pub fn forget(volume: &str) -> Result<()> {
-    stored_joins()
+    joins(stored::in_files())
         .filter(|(_, join)| join.volume == volume)
         .try_for_each(|(change, _)| stored::remove(&change))
 }
 
-/// Has this node's joins follow a renamed volume.
+/// Has the joins in this node's files follow a renamed volume.
 pub fn rename(volume: &str, new: &str) -> Result<()> {
-    stored_joins().filter(|(_, join)| join.volume == volume).try_for_each(|(change, join)| {
+    joins(stored::in_files()).filter(|(_, join)| join.volume == volume).try_for_each(|(change, join)| {
         let join = Join { volume: new.to_owned(), ..join };
         stored::store(&Pending { summary: join.summary(), action: Action::Join(join), ..change })
     })
@@ -90,9 +112,13 @@ pub fn rename(volume: &str, new: &str) -> Result<()> {
 
 /// Adds the nodes that have returned to the volumes that wait for them.
 pub fn complete(is_up: impl Fn(&str) -> bool) -> Errors {
-    let due = stored_joins().filter(|(_, join)| is_up(&join.newcomer.host));
+    let due = joins(stored::all()).filter(|(change, join)| {
+        is_up(&join.newcomer.host) && change.participants.difference(&change.nodes).any(|node| is_local(node))
+    });
     let attempt = |(change, join): (Pending, Join)| {
-        add(&change, &join).map_err(|why| why.context(format!("cannot {}", change.summary))).err()
+        operation::end(add(&change, &join))
+            .map_err(|why| why.context(format!("cannot {}", change.summary)))
+            .err()
     };
     due.filter_map(attempt).collect()
 }
@@ -101,14 +127,22 @@ fn add(change: &Pending, Join { volume, newcomer }: &Join) -> Result<()> {
     let host = &newcomer.host;
     if !list::names()?.contains(volume) {
         // The creation is still running, or was interrupted before it began.
-        let _lock = Nodes::connect(&[palisade_os::hostname()].into(), &super::lock_holder("add-replica"))?;
-        ensure!(intent::read(volume)?.is_none(), "'{volume}' is unfinished; see 'palisade explain {volume}'");
-        let is_void = !list::names()?.contains(volume) && is_stored(change, volume);
-        return if is_void { stored::remove(change) } else { Ok(()) };
+        let holder = super::lock_holder(&format!("add-replica {volume} {host}"), volume);
+        let nodes = Nodes::connect(&(&change.participants - &change.nodes), &holder)?;
+        let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: volume.clone(), disk: None }))?;
+        ensure!(
+            facts.iter().all(|(_, facts)| facts.unfinished.is_none()),
+            "'{volume}' is unfinished; see 'palisade explain {volume}'"
+        );
+        return if facts.iter().all(|(_, facts)| facts.volume.is_none()) {
+            cancel(&nodes, volume)
+        } else {
+            Ok(())
+        };
     }
-    let view = View::lock(volume, &[host], &format!("add-replica {volume}"))?;
+    let view = View::lock(volume, &[host], &format!("add-replica {volume} {host}"))?;
     // Another node may have done it, or deleted the volume, while this one waited for the locks.
-    if !is_stored(change, volume) {
+    if joins_of(&view.nodes, volume).iter().all(|(known, _)| known.id != change.id) {
         return Ok(());
     }
     let (nodes, mut change) = (view.nodes.only(|_| true), change.clone());
@@ -118,15 +152,11 @@ fn add(change: &Pending, Join { volume, newcomer }: &Join) -> Result<()> {
         let request = Request { newcomer: Some(newcomer.clone()), command, ..Request::default() };
         if let Err(why) = Plan::new(view, &request).and_then(members::execute) {
             change.errors.insert(host.clone(), format!("{why:#}"));
-            return pending::save(&nodes, &change).and(Err(why));
+            return pending::save(&nodes, &[change]).and(Err(why));
         }
         notice(&format!("{host}: caught up: {}", change.summary));
     }
     pending::withdraw(&nodes, &mut change, host)
-}
-
-fn is_stored(change: &Pending, volume: &str) -> bool {
-    stored_joins().any(|(stored, join)| stored.id == change.id && join.volume == volume)
 }
 
 #[cfg(test)]

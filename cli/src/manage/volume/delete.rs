@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use anyhow::{Result, anyhow, bail};
 
 use super::view::View;
-use super::{check_no_service, check_unused, load_layout, lock_holder, notice, placement};
+use super::{check_no_service, check_unused, degraded, load_layout, lock_holder, notice, placement};
 use crate::manage::confirmed;
 use crate::manage::errors::Errors;
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Change, Facts, Task};
 use crate::manage::remote::node::{holders, intent, interrupted_layout};
 use crate::manage::remote::nodes::{Nodes, is_local};
@@ -40,7 +41,15 @@ impl Args {
     }
 }
 
-pub fn run(args: &Args) -> Result<()> {
+/// The volume as this node knows it.
+#[derive(PartialEq)]
+struct Target {
+    noted: Option<Layout>,
+    layout: Option<Layout>,
+    names: BTreeSet<String>,
+}
+
+fn target(args: &Args) -> Result<Target> {
     let name = &args.name;
     // An interrupted command has noted the nodes.
     let noted = interrupted_layout(name);
@@ -58,17 +67,32 @@ pub fn run(args: &Args) -> Result<()> {
     if noted.is_some() && !names.iter().any(|node| is_local(node)) {
         names.insert(palisade_os::hostname());
     }
+    Ok(Target { noted, layout, names })
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let (name, mut known) = (&args.name, target(args)?);
     let question =
         format!("This destroys all data in '{name}' on all nodes. Type the volume name to confirm");
     if !args.yes && !confirmed(&question, name) {
         bail!("aborted; nothing was removed");
     }
-    let (mut nodes, mut absent) = Nodes::available(&names, &lock_holder(&format!("delete {name}")))?;
+    let (mut nodes, mut absent) = loop {
+        let locked = Nodes::available(&known.names, &lock_holder(&format!("delete {name}"), name))?;
+        // Another command may have moved a replica during the prompt or the wait.
+        match target(args) {
+            Ok(now) if now != known => known = now,
+            _ => break locked,
+        }
+    };
+    let Target { noted, layout, mut names } = known;
+    let mut is_leftover = false;
     if let Some(layout) = layout.as_ref().filter(|_| noted.is_none())
         && is_left_behind(&nodes, layout, &args.on)?
     {
         nodes = nodes.only(is_local);
         absent.clear();
+        is_leftover = true;
     }
     check_no_service(&nodes, name)?;
     let view = match (&layout, absent.first_key_value()) {
@@ -102,11 +126,16 @@ pub fn run(args: &Args) -> Result<()> {
         return holders::release(name);
     }
     let theirs = || facts.iter().find_map(|(_, facts)| facts.volume.clone()?.ok());
-    if let Some(layout) = layout.or_else(theirs) {
-        placement::check_same_volume(&layout, &facts)?;
+    let layout = layout.or_else(theirs);
+    if let Some(layout) = &layout {
+        placement::check_same_volume(layout, &facts)?;
     }
     check(&nodes, name, |node| names.contains(node))?;
     check_unused(&nodes.only(|node| names.contains(node)), name)?;
+    if let Some(layout) = layout.filter(|_| !is_leftover) {
+        nodes.claim(Some(name), &Parties::of_volume(&layout))?;
+        degraded::cancel(&nodes.only(|node| names.contains(node)), name)?;
+    }
     view.iter().try_for_each(View::postpone_deletion)?;
     notice(&format!("removing {name}"));
     // This node goes last. Until then it knows the others, and the same command can be given again.

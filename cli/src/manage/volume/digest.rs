@@ -61,7 +61,7 @@ pub fn compare(
     let (mut failures, counter) = (BTreeMap::new(), Counter::start(about, bytes));
     for batch in split(0..bytes, BATCH_BYTES) {
         let nodes = nodes.only(|host| !failures.contains_key(host));
-        if nodes.0.len() < 2 {
+        if nodes.sessions.len() < 2 {
             break;
         }
         let mut answers: Vec<(String, Vec<Option<Digest>>)> = Vec::new();

@@ -38,7 +38,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let (name, bytes) = (&args.name, args.size);
-    let view = View::lock(name, &[], &format!("grow {name}"))?;
+    let view = View::lock(name, &[], &format!("grow {name} {}", human::size(bytes).replace(' ', "")))?;
     view.check_finished()?;
     view.check_may_change()?;
     let (nodes, states) = (&view.nodes, view.replica_states());
@@ -96,6 +96,7 @@ pub fn run(args: &Args) -> Result<()> {
     if lacks_replica {
         view.current_replica(&[])?;
     }
+    view.claim()?;
     notice("growing the backing disks");
     nodes.chosen::<()>(replicas, &Task::GrowDisk { name: name.clone(), bytes })?;
     if !absent.is_empty() {

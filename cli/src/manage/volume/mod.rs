@@ -42,6 +42,7 @@ use super::notice;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::remote::operation::Holder;
 use crate::manage::volume::layout::{Layout, Member};
 
 /// Interval for polling the status of a volume.
@@ -58,7 +59,7 @@ const ASYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Create, change and delete replicated volumes on all their nodes
 ///
-/// Connects to the other nodes over ssh, as root. The configuration is written as ordinary drbd.conf resource files.
+/// Reaches the other nodes through their managers, and at first over ssh as root. The configuration is written as ordinary drbd.conf resource files.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -109,8 +110,8 @@ pub fn run(args: &Args) -> i32 {
     super::exit_status("volume", result)
 }
 
-fn lock_holder(what: &str) -> String {
-    super::lock_holder(&format!("volume {what}"))
+fn lock_holder(what: &str, name: &str) -> Holder {
+    super::lock_holder(&format!("volume {what}")).of(&[name])
 }
 
 /// A volume, as the configuration of this node has it.

@@ -48,7 +48,7 @@ pub fn run(args: &Args) -> Result<()> {
             "{to} is a diskless node of '{name}'; choose a node that is not yet a member, or give it a disk with 'palisade volume add-replica'"
         );
     }
-    let view = View::lock(name, &[to], &format!("move {name}"))?;
+    let view = View::lock(name, &[to], &format!("move {name} {from} {to}"))?;
     if view.layout.member(from).is_none() && view.has_volume(to) && !view.is_joining(to) {
         let text = view.text.clone();
         drop(view);
@@ -79,7 +79,8 @@ pub fn run(args: &Args) -> Result<()> {
 /// removed the disk there.
 fn remove_leftover(args: &Args, text: &str) -> Result<()> {
     let Args { name, from, .. } = args;
-    let (nodes, _) = Nodes::available(&[from.clone()].into(), &super::lock_holder(&format!("move {name}")))?;
+    let (nodes, _) =
+        Nodes::available(&[from.clone()].into(), &super::lock_holder(&format!("move {name}"), name))?;
     let Ok(old) = nodes.get(from) else { return Ok(()) };
     let facts: Facts = old.request(&Task::Inspect { name: name.clone(), disk: None })?;
     if facts.unfinished.is_none_or(|begun| begun.change != Change::Delete) {

@@ -22,6 +22,7 @@ use tiny_http::{Header, Request, Response, Server};
 
 use crate::manage::remote::message::for_wire;
 use crate::manage::remote::node::{filesystem, holders, interrupted_layout, tasks, tool};
+use crate::manage::remote::operation;
 use crate::manage::volume::layout::{CONTAINER_MARK, check_name};
 use crate::manage::volume::{DEMOTE_TIMEOUT, POLL_INTERVAL, create, delete, list, load_layout, size::parse};
 
@@ -121,7 +122,7 @@ impl Plugin {
         };
         let answer = params.and_then(|params| self.execute(request.url(), &params));
         // Podman looks at the status alone, and for the reason only if that is an error.
-        let (status, answer) = for_wire(answer).map_or_else(
+        let (status, answer) = for_wire(operation::end(answer)).map_or_else(
             |why| {
                 eprintln!("palisade volume plugin: {} {why}", request.url());
                 (500, json!({ "Err": why }))

@@ -24,7 +24,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let Args { name, node, force } = args;
-    let mut view = View::lock(name, &[], &format!("remove-replica {name}"))?;
+    let mut view = View::lock(name, &[], &format!("remove-replica {name} {node}"))?;
     check_spelling([node], &view.layout.hosts())?;
     if view.layout.member(node).is_none() {
         bail!("{node} is not a node of '{name}'");

@@ -46,7 +46,7 @@ pub struct Rename {
 
 pub fn run(Args { name, new }: &Args) -> Result<()> {
     check_volume_name(new)?;
-    let view = View::lock(name, &[], &format!("rename {name}"))?;
+    let view = View::lock(name, &[], &format!("rename {name} {new}"))?;
     check(&view)?;
     let task = Task::CheckRename { name: name.clone(), new: new.clone() };
     let disks = view.nodes.each::<Option<Disk>>(|_| Some(task.clone()))?;
@@ -54,6 +54,8 @@ pub fn run(Args { name, new }: &Args) -> Result<()> {
     let disks = disks.into_iter().filter_map(|(node, disk)| Some((node, disk?))).collect();
     let before = edit::words(name, &view.text)?;
     let rename = Rename { volume: name.clone(), new: new.clone(), before, disks };
+    view.claim()?;
+    degraded::copy(&view.nodes, name, new)?;
     let hint = || anyhow!("the rename is pending; fix the cause, then run 'palisade node catch-up'");
     pending::publish(
         &view.nodes,
@@ -62,6 +64,7 @@ pub fn run(Args { name, new }: &Args) -> Result<()> {
         view.layout.hosts(),
     )
     .map_err(|why| Errors::from(why).and(hint()))?;
+    degraded::cancel(&view.nodes, name)?;
     let layout = Layout { name: new.clone(), ..view.layout.clone() };
     let has_data = |state: &ResourceStatus| {
         let peers =
@@ -69,7 +72,7 @@ pub fn run(Args { name, new }: &Args) -> Result<()> {
         let mut disks = state.devices.iter().map(|device| device.disk_state).chain(peers);
         disks.any(|disk| disk == DiskState::UpToDate) && state.devices.iter().all(|device| device.quorum)
     };
-    for node in view.nodes.only(|host| view.state(host).is_some()).0 {
+    for node in view.nodes.only(|host| view.state(host).is_some()).sessions {
         wait_connected(&node, &layout, |_| true)?;
         wait(&node, new, "quorum and an UpToDate disk", Some(CONNECT_TIMEOUT), has_data)?;
     }

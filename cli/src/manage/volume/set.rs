@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use super::edit::{self, Edit};
 use super::layout::quoted;
 use super::view::View;
-use super::{CONNECT_TIMEOUT, is_connected, is_up_to_date, notice, wait};
+use super::{CONNECT_TIMEOUT, is_connected, is_up_to_date, lock_holder, notice, wait};
 use crate::inspect::lint;
 use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
-use crate::manage::remote::message::Task;
+use crate::manage::remote::message::{Change, Task};
 use crate::manage::remote::node::tasks;
 use crate::manage::{service, tls};
 use crate::output::suggestion;
@@ -60,17 +60,25 @@ struct Setting {
 pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
     let settings = Errors::try_collect(args.settings.iter().map(|text| Setting::parse(text)))?;
-    let view = View::lock(name, &[], &format!("set {name}"))?;
+    let edits: Vec<Edit> = settings.iter().map(Setting::edit).collect();
+    // The arguments have no secret: `Setting::parse` refuses one.
+    let holder = lock_holder(&format!("set {name} {}", args.settings.join(" ")), name);
+    let only_tunes = edits.iter().all(is_tuning);
+    let mut view = View::lock_as(name, &[], &if only_tunes { holder.of(&[]) } else { holder })?;
+    for (_, facts) in view.facts.iter_mut().filter(|(_, facts)| only_tunes && facts.volume.is_some()) {
+        facts.unfinished.take_if(|begun| begun.change == Change::Join && begun.has_metadata);
+    }
     view.check_finished()?;
     view.check_agreed()?;
     view.check_may_change()?;
-    let edits: Vec<Edit> = settings.iter().map(Setting::edit).collect();
     let text = edit::apply(name, &view.text, &edits)?;
     check(&view, &settings, &edits, &text, args.force)?;
     if args.dry_run {
         print_changes(&view.text, &text);
         return Ok(());
     }
+    // Also without a change: an earlier command that was cut off must not roll this value back.
+    view.claim()?;
     let keys: Vec<&str> = settings.iter().map(|setting| setting.spec.name).collect();
     let update = view.update(edits)?;
     let is_change = update.before != update.after;
@@ -92,6 +100,11 @@ pub fn run(args: &Args) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether an edit only changes the speed of a resync. That is allowed while another command waits for one.
+pub fn is_tuning(edit: &Edit) -> bool {
+    matches!(edit, Edit::Set { option, .. } if option == "resync-rate" || option.starts_with("c-"))
 }
 
 impl Setting {

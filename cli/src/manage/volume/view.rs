@@ -17,9 +17,11 @@ use super::{
 use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
 use crate::manage::guard;
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::node::pending::Task as Step;
 use crate::manage::remote::nodes::{Absent, Nodes, is_local};
+use crate::manage::remote::operation::Holder;
 use crate::manage::remote::pending::{self, Action, Update};
 
 /// With the default `ping-int`, an engine notices within this time that a peer has died.
@@ -44,11 +46,11 @@ pub struct View {
 impl View {
     /// Locks the nodes of a volume of this node, and `more`, which have to be up.
     pub fn lock(name: &str, more: &[&str], what: &str) -> Result<Self> {
-        Self::lock_as(name, more, &lock_holder(what))
+        Self::lock_as(name, more, &lock_holder(what, name))
     }
 
     /// The same for a command other than `palisade volume`.
-    pub fn lock_as(name: &str, more: &[&str], holder: &str) -> Result<Self> {
+    pub fn lock_as(name: &str, more: &[&str], holder: &Holder) -> Result<Self> {
         let mut hosts = load_layout(name)?.hosts();
         loop {
             let names = hosts.iter().cloned().chain(more.iter().map(|host| (*host).to_owned())).collect();
@@ -103,7 +105,7 @@ impl View {
         Self::of(&self.nodes, &self.unreachable, &layouts.next().unwrap_or_else(|| self.layout.clone()))
     }
 
-    /// Reads the states. Fails if a node that stores or uses the data is unreachable by ssh but still replicates.
+    /// Reads the states. Fails if a node that stores or uses the data is unreachable for commands but still replicates.
     fn await_losses(&mut self) -> Result<()> {
         let deadline = Deadline::after(LOSS_TIMEOUT);
         loop {
@@ -121,7 +123,7 @@ impl View {
             };
             if deadline.is_over() {
                 bail!(
-                    "{}, but it is up and replicates '{}'; fix ssh",
+                    "{}, but it is up and replicates '{}'; start its manager, or fix ssh",
                     self.why_absent(&alive.host),
                     self.name()
                 );
@@ -298,6 +300,11 @@ impl View {
         Ok(())
     }
 
+    /// Gets the majority's agreement that this command changes the volume.
+    pub fn claim(&self) -> Result<()> {
+        self.nodes.claim(Some(self.name()), &Parties::of_volume(&self.layout))
+    }
+
     /// Fails unless the resource is the same on all nodes, apart from comments and layout.
     pub fn check_agreed(&self) -> Result<()> {
         let (name, words) = (self.name(), edit::words(self.name(), &self.text)?);
@@ -309,7 +316,11 @@ impl View {
                 "{node}: the configuration of '{name}' differs from that on {first}; copy the correct file to all nodes"
             )
         };
-        others.map(error).collect::<Errors>().check()
+        others.map(error).collect::<Errors>().check().or_else(|why| {
+            let mut changes =
+                pending::collect(&self.nodes).into_iter().filter(|one| one.action.volume() == Some(name));
+            changes.try_for_each(|change| change.check_no_conflict()).and(Err(why))
+        })
     }
 
     /// Whether the resource or the `common` section has `tls yes`.
@@ -339,6 +350,7 @@ impl View {
             before: edit::words(name, &self.text)?,
             after: edit::words(name, &text)?,
             members: edit::read(name, &text)?.hosts(),
+            also_before: Vec::new(),
             keeps_disk: false,
             needs_certificates: self.uses_tls(&text),
             edits,
@@ -366,12 +378,19 @@ impl View {
         let mut change =
             pending::store(&self.nodes, summary, Action::Update(update), self.hosts_but(skipped))?;
         let Err(why) = pending::apply(&self.nodes, &mut change) else { return Ok(()) };
-        bail!(Errors::from(why).and(
-            match pending::revert(&self.nodes, change, undo, self.hosts_but(skipped)) {
-                Ok(()) => anyhow!("rolled back; '{name}' is unchanged"),
-                Err(why) => anyhow!("the rollback is pending ({why:#}); see 'palisade status'"),
-            }
-        ))
+        let summary = format!("undo '{summary}'");
+        let undo = pending::store_instead(
+            &self.nodes,
+            &summary,
+            Action::Update(undo),
+            self.hosts_but(skipped),
+            vec![change],
+        );
+        bail!(Errors::from(why).and(match undo.map(|mut undo| pending::apply(&self.nodes, &mut undo)) {
+            Ok(Ok(())) => anyhow!("rolled back; '{name}' is unchanged"),
+            Ok(Err(why)) => anyhow!("the rollback is pending ({why:#}); see 'palisade status'"),
+            Err(why) => anyhow!("the change stays pending, because it cannot be rolled back: {why:#}"),
+        }))
     }
 
     fn hosts_but(&self, skipped: Option<&str>) -> BTreeSet<String> {

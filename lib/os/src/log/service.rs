@@ -40,8 +40,14 @@ impl Log {
 /// Installs the log, filtered by `RUST_LOG`. `program` is the tag in syslog.
 #[must_use]
 pub fn start(program: &str) -> Log {
+    start_with(program, "info")
+}
+
+/// As [`start`], with another default for `RUST_LOG`.
+#[must_use]
+pub fn start_with(program: &str, default_filter: &str) -> Log {
     let (layer, filter) =
-        reload::Layer::new(EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into()));
+        reload::Layer::new(EnvFilter::try_from_default_env().unwrap_or_else(|_| default_filter.into()));
     let is_detached = std::fs::read_link("/proc/self/fd/2").is_ok_and(|path| path == Path::new("/dev/null"));
     let sender = is_detached.then(|| Sender::new(program, syslog::socket()).ok()).flatten();
     let descriptor = sender.as_ref().map(|sender| sender.socket.as_raw_fd());

@@ -58,7 +58,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         version: COMPATIBLE_VERSION.to_owned(),
         time_ms: unix_millis(),
         addresses: networks().iter().map(|network| network.address).collect(),
-        ssh_endpoints: std::env::var("SSH_CONNECTION").ok().and_then(|text| ssh_endpoints(&text)),
+        ssh_endpoints: session_endpoints(),
         minors: minors(config.as_ref()),
         ports: ports(config.as_ref()),
         volume: resource.map(Layout::of).map(for_wire),
@@ -228,6 +228,11 @@ pub fn networks() -> Vec<Network> {
         Some(Network { address: ip(interface.address?)?, bits })
     };
     nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(network).collect()
+}
+
+/// The addresses of the asking node and of this one. The manager passes them on as sshd does.
+pub fn session_endpoints() -> Option<(IpAddr, IpAddr)> {
+    ssh_endpoints(&std::env::var("SSH_CONNECTION").ok()?)
 }
 
 /// The asking node and this one, out of what sshd says: both addresses, each before its port.

@@ -9,6 +9,8 @@ mod generations;
 pub mod holders;
 pub mod intent;
 pub mod inventory;
+pub mod lock;
+pub mod manager;
 pub mod pending;
 pub mod remove;
 pub mod tasks;
@@ -21,10 +23,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use palisade_os::lock::{Lock, LockError};
 use serde_json::Value;
 
-use crate::inspect::{report, status};
+use crate::inspect::{doctor, report, status};
 use crate::manage::remote::discover;
 use crate::manage::remote::message::{IntentRecord, Task, for_wire};
 use crate::manage::split_brain::{merge, side};
@@ -38,9 +39,6 @@ use crate::manage::{backup, cluster, fence_agent, service, tls, upgrade};
 
 /// A session is closed after this long without input. The requesting node sends empty lines as heartbeats.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long to wait for another command's lock. A session whose node is down times out sooner.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// No task is longer.
 const LINE_BYTES_MAX: u64 = 4 << 20;
@@ -61,18 +59,13 @@ pub fn abandoned<T>(read: fn() -> Vec<T>) -> Vec<T> {
     if read().is_empty() {
         return Vec::new();
     }
-    let lock = Lock::take(&lock_dir().join("lock"), Duration::ZERO);
-    if matches!(lock, Err(LockError::Held { .. })) { Vec::new() } else { read() }
-}
-
-fn lock_dir() -> std::path::PathBuf {
-    palisade_control::runtime_dir().join("volume")
+    if lock::is_command_running() { Vec::new() } else { read() }
 }
 
 /// What this session holds.
 #[derive(Default)]
 struct Session {
-    lock: Option<Lock>,
+    lock: lock::Held,
     suspended: BTreeSet<String>,
     /// Mount points.
     frozen: Vec<String>,
@@ -132,7 +125,17 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Resul
 impl Session {
     fn execute(&mut self, task: Task) -> Result<Value> {
         let value = match task {
-            Task::Lock { holder } => return self.take_lock(&holder).map(|()| Value::Null),
+            Task::Lock { holder, volumes, timeout } => serde_json::to_value(self.lock.take(
+                holder,
+                volumes.as_ref(),
+                timeout.unwrap_or(lock::TIMEOUT),
+            )?),
+            Task::Reserve(volumes) => serde_json::to_value(self.lock.reserve(volumes)?),
+            Task::Manager(call) => return manager::send(&call),
+            Task::Candidate => serde_json::to_value(manager::candidate()?),
+            Task::Compare(request) => {
+                serde_json::to_value(doctor::compare::respond(request.as_bytes(), None)?)
+            }
             Task::Inspect { name, disk } => serde_json::to_value(inventory::facts(&name, disk.as_ref())),
             Task::Status { name } => serde_json::to_value(tool::state(&name)?),
             Task::CheckRemove { name } => serde_json::to_value(remove::check(&name)?),
@@ -147,7 +150,7 @@ impl Session {
             Task::SetGuard(restore) => serde_json::to_value(restore::record::set(&restore)?),
             Task::Transfer(step) => serde_json::to_value(transfer::execute(step, &mut self.transfer)?),
             Task::Unlock => {
-                self.lock = None;
+                self.lock = lock::Held::default();
                 Ok(Value::Null)
             }
             Task::Snapshot { name, label, tag } => {
@@ -235,24 +238,6 @@ impl Session {
             .collect::<Vec<_>>()
             .into_iter()
             .collect()
-    }
-
-    fn take_lock(&mut self, holder: &str) -> Result<()> {
-        let directory = lock_dir();
-        let owner = directory.join("owner");
-        match Lock::take(&directory.join("lock"), LOCK_TIMEOUT) {
-            Ok(lock) => {
-                self.lock = Some(lock);
-                // Only for the others' message.
-                let _ = std::fs::write(owner, holder);
-                Ok(())
-            }
-            Err(LockError::Held { .. }) => {
-                let owner = std::fs::read_to_string(owner).unwrap_or_else(|_| "another command".to_owned());
-                Err(anyhow!("locked by {owner}; retry when it finishes"))
-            }
-            Err(error) => Err(error.into()),
-        }
     }
 }
 

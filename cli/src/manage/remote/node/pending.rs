@@ -1,4 +1,4 @@
-//! Stores [pending changes](crate::manage::remote::pending) on this node, and applies those that are meant for it.
+//! Lists the [pending changes](crate::manage::remote::pending) that this node knows, and applies those that are meant for it.
 
 use std::path::Path;
 
@@ -9,20 +9,20 @@ use palisade_os::file;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::intent::{self, Store};
-use super::{generations, inventory, remove, tasks, tool};
-use crate::manage::remote::message::Change;
+use super::intent::{self, Damaged, Store};
+use super::{generations, inventory, manager, remove, tasks, tool};
+use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::remote::nodes::is_local;
-use crate::manage::remote::pending::{Action, Pending, Update};
+use crate::manage::remote::pending::{self, Action, Listing, Pending, Update};
 use crate::manage::storage::fstab;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::is_in_use;
 use crate::manage::volume::layout::disk_bytes;
 use crate::manage::volume::restore;
-use crate::manage::volume::{rename, snapshot};
+use crate::manage::volume::{rename, set, snapshot};
 use crate::manage::{backup, cluster, service};
 
-/// `palisade-pending.service` runs while this directory has files.
+/// Those of release 0.2.0. `palisade-pending.service` runs while this directory has files.
 const CHANGES: Store = Store("/var/lib/palisade/pending");
 
 /// The IDs of the changes that this node has applied. A holder that was down may offer one of them again.
@@ -31,9 +31,11 @@ const APPLIED_MAX: usize = 4096;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Task {
-    /// Answer: the stored changes.
+    /// Answer: a [`Listing`].
+    Survey,
+    /// From release 0.2.0. Answer: the changes that it can deliver.
     List,
-    /// Stores a change, or removes it if no node lacks it.
+    /// Stores a change of release 0.2.0, or removes it if no node lacks it.
     Store(Box<Pending>),
     /// Answer: what the administrator should know, if anything.
     Apply(Box<Pending>),
@@ -47,7 +49,19 @@ pub enum Task {
 
 pub fn execute(task: Task) -> Result<Value> {
     match task {
-        Task::List => return Ok(serde_json::to_value(all())?),
+        Task::Survey => {
+            // If it does not start, the other nodes have the changes too, and 'palisade status' warns.
+            let _ = manager::is_set_up().then(manager::start);
+            return Ok(serde_json::to_value(listing())?);
+        }
+        Task::List => {
+            let mut changes = all();
+            changes.retain(|one| {
+                one.rival.is_none()
+                    && !matches!(one.action, Action::CopyBackups { .. } | Action::Unknown { .. })
+            });
+            return Ok(serde_json::to_value(changes)?);
+        }
         Task::Generations(volume) => return Ok(generations::read(&volume)?.into()),
         Task::Apply(change) => return Ok(apply_once(&change)?.into()),
         Task::Store(change) if change.nodes.is_empty() => remove(&change)?,
@@ -58,8 +72,26 @@ pub fn execute(task: Task) -> Result<Value> {
     Ok(Value::Null)
 }
 
+fn listing() -> Listing {
+    let record = manager::peek(&palisade_api::call::changes()).unwrap_or_default();
+    let is_recorded = |id: &String| record.version::<palisade_record::change::Change>(id).is_some();
+    Listing { applied: applied().into_iter().filter(is_recorded).collect(), record, files: in_files() }
+}
+
+/// The changes that this node knows, oldest first.
 pub fn all() -> Vec<Pending> {
+    pending::combine(&[(palisade_os::hostname(), listing())])
+}
+
+/// The changes of release 0.2.0.
+pub fn in_files() -> Vec<Pending> {
     CHANGES.all()
+}
+
+pub fn damaged_records() -> Vec<Damaged> {
+    CHANGES.damaged::<Pending>(
+        "copy it from another node, or remove it and let 'palisade doctor' compare the nodes when all are up",
+    )
 }
 
 pub fn store(change: &Pending) -> Result<()> {
@@ -70,9 +102,9 @@ pub fn remove(change: &Pending) -> Result<()> {
     CHANGES.remove(&change.id)
 }
 
-/// Has systemd deliver what is still pending. Without it, the next command does.
+/// Has systemd deliver the changes in files. Without it, the next command does.
 pub fn start_retries() {
-    if tool::has_systemd() && !all().is_empty() {
+    if tool::has_systemd() && !in_files().is_empty() {
         let _ = tool::run("systemctl", &["start", "--no-block", "palisade-pending.service"]);
     }
 }
@@ -98,6 +130,20 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
         fstab::check_mounted(&disk)?;
     }
     let remark = match &change.action {
+        // A later volume of this name must not inherit them.
+        Action::Snapshots { volume, .. }
+        | Action::Backups { volume, .. }
+        | Action::CopyBackups { volume, .. }
+            if !is_configured(volume)? =>
+        {
+            None
+        }
+        Action::CopyBackups { volume, .. } => bail!(
+            "no reachable replica has the new settings; wait for one, or repeat 'palisade backup setup {volume}' with its options"
+        ),
+        Action::Unknown { .. } => {
+            bail!("a later release has made this change; upgrade Palisade on all nodes")
+        }
         Action::Update(update) => apply(update)?,
         Action::Delete { volume, before, generations } => {
             if let (Some(_), Some(known)) = (checked_file(volume, &[before])?, generations) {
@@ -117,9 +163,13 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
     Ok(remark)
 }
 
+fn is_configured(volume: &str) -> Result<bool> {
+    Ok(inventory::configuration()?.is_some_and(|config| config.resource(volume).is_some()))
+}
+
 /// The text of a volume's file; `None` if this node does not have the volume. Fails unless it has the expected words.
 fn checked_file(volume: &str, expected: &[&Vec<String>]) -> Result<Option<String>> {
-    if inventory::configuration()?.is_none_or(|config| config.resource(volume).is_none()) {
+    if !is_configured(volume)? {
         return Ok(None);
     }
     let (path, text) = tasks::file(volume)?;
@@ -135,7 +185,10 @@ fn checked_file(volume: &str, expected: &[&Vec<String>]) -> Result<Option<String
 
 fn apply(update: &Update) -> Result<Option<String>> {
     let name = &update.volume;
-    let text = checked_file(name, &[&update.before, &update.after])?;
+    let text = checked_file(
+        name,
+        &Vec::from_iter(update.also_before.iter().chain([&update.before, &update.after])),
+    )?;
     if !update.members.iter().any(|member| is_local(member)) {
         return leave(name, update.keeps_disk);
     }
@@ -154,8 +207,7 @@ fn apply(update: &Update) -> Result<Option<String>> {
     let is_attached = state
         .as_ref()
         .is_some_and(|state| state.devices.iter().all(|one| one.disk_state != DiskState::Diskless));
-    let size =
-        update.edits.iter().find_map(|edit| if let Edit::Size(bytes) = edit { Some(*bytes) } else { None });
+    let size = pending::new_size(edits);
     if let Some(bytes) = size
         && tasks::own_disk_path(name)?.is_some()
     {
@@ -167,6 +219,12 @@ fn apply(update: &Update) -> Result<Option<String>> {
         }
     }
     if new != old {
+        // Otherwise a new resync rate would make an interrupted join start over.
+        if let Some(begun) =
+            intent::read(name)?.filter(|begun| begun.text == old && edits.iter().all(set::is_tuning))
+        {
+            intent::write(&IntentRecord { text: new.clone(), ..begun })?;
+        }
         file::edit(&tasks::file(name)?.0, &new)?;
     }
     match state {

@@ -17,6 +17,7 @@ use crate::manage::errors::Errors;
 use crate::manage::example::{self, Format, catalogue};
 use crate::manage::notice;
 use crate::manage::pacemaker::{self, Pacemaker};
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::volume::placement::Network;
@@ -112,7 +113,8 @@ pub fn run(args: &Args) -> Result<()> {
         print(&example::configuration(&plan.configuration, pacemaker::roles(), format).unwrap_or_default());
         return Ok(());
     }
-    let (name, members) = (args.name.clone(), nodes.0.iter().map(|node| node.name.clone()).collect());
+    nodes.claim(Some(&args.name), &Parties::of_cluster(&nodes))?;
+    let (name, members) = (args.name.clone(), nodes.sessions.iter().map(|node| node.name.clone()).collect());
     everywhere(
         &nodes,
         local::Task::RecordIntent(Intent {

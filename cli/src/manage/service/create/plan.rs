@@ -71,7 +71,7 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
         }
     };
     let (nodes, mut reasons) =
-        Nodes::reach(&(&members | &remote), &lock_holder(&format!("service create {name}")));
+        Nodes::reach(&(&members | &remote), &lock_holder(&format!("service create {name}")).of(&[name]));
     let (cib, command) = (pacemaker.cib()?, command_line(args));
     let is_resumed = is_resumed(&nodes, name, &command)?;
     let is_loaded = Service::find(&cib, name).is_ok();

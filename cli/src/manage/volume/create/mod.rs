@@ -19,6 +19,7 @@ use super::size::parse;
 use super::{CONNECT_TIMEOUT, all_up_to_date, edit, lock_holder, notice, state, wait, wait_connected};
 use crate::manage::errors::Errors;
 use crate::manage::remote::COMPATIBLE_VERSION;
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
 use crate::manage::volume::layout::{Layout, Member, check_volume_name};
@@ -172,7 +173,7 @@ pub struct Plan {
 
 pub fn run(args: &Args) -> Result<()> {
     args.errors().check()?;
-    let holder = lock_holder(&format!("create {}", args.name));
+    let holder = lock_holder(&format!("create {}", args.name), &args.name);
     let (nodes, reasons, args) = if args.allow_degraded {
         let (nodes, absent) = Nodes::available(&args.nodes(), &holder)?;
         let reduced = args.without(&absent);
@@ -193,6 +194,7 @@ pub fn run(args: &Args) -> Result<()> {
         return Ok(());
     }
     let plan = plan(&nodes, args, reasons)?;
+    claim(&nodes, &plan)?;
     // First, so that no interruption leaves a volume that lacks a node for good.
     let joins = args.late.iter().map(|late| Join { volume: args.name.clone(), newcomer: late.clone() });
     degraded::postpone(&nodes, joins.collect())?;
@@ -236,6 +238,12 @@ pub fn plan(nodes: &Nodes, args: &Args, mut reasons: Errors) -> Result<Plan> {
     Ok(Plan { layout, facts, is_new })
 }
 
+/// Claims the name, before anything is stored under it.
+pub fn claim(nodes: &Nodes, plan: &Plan) -> Result<()> {
+    nodes.claim(Some(&plan.layout.name), &Parties::of_volume(&plan.layout))?;
+    if plan.is_new { degraded::cancel(nodes, &plan.layout.name) } else { Ok(()) }
+}
+
 /// Creates the volume. Returns whether its disks are equal without a resync.
 pub fn execute(nodes: &Nodes, args: &Args, plan: &Plan) -> Result<bool> {
     let (name, user) = (&args.name, args.user());
@@ -248,7 +256,7 @@ pub fn execute(nodes: &Nodes, args: &Args, plan: &Plan) -> Result<bool> {
             let is_used = |state: ResourceStatus| node.name != user && state.role == Role::Primary;
             state(node, name).is_ok_and(|state| !state.is_some_and(is_used))
         };
-        roll_back(nodes, name, plan.is_new && nodes.0.iter().all(is_idle));
+        roll_back(nodes, name, plan.is_new && nodes.sessions.iter().all(is_idle));
     })?;
     nodes
         .each::<()>(|_| Some(Task::Finish { name: name.clone(), is_in_cluster: false }))
@@ -360,7 +368,7 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
         port: numbers.1,
         disk,
     });
-    let secret = random_hex()?;
+    let secret = palisade_os::random_hex()?;
     let (name, bytes, minor) = (args.name.clone(), args.size, numbers.0);
     let layout = Layout {
         name,
@@ -376,18 +384,13 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
     Ok(layout)
 }
 
-/// 128 random bits as text.
-pub fn random_hex() -> Result<String> {
-    Ok(palisade_os::random_bytes::<16>()?.iter().map(|byte| format!("{byte:02x}")).collect())
-}
-
 /// Brings the volume up on all nodes. Returns whether the disks are equal without a resync.
 fn provision(nodes: &Nodes, layout: &Layout, text: String, facts: &[(String, Facts)]) -> Result<bool> {
     let name = &layout.name;
     let one = |task: fn(String) -> Task| move |_: &_| Some(task(name.clone()));
     let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
     notice(&format!("{}: creating disks, configuration and metadata", hosts.join(", ")));
-    let claim = random_hex()?;
+    let claim = palisade_os::random_hex()?;
     // The file must be identical on all nodes, even if another version began this command and words its comments differently.
     let begun = facts.iter().find_map(|(_, facts)| facts.unfinished.as_ref());
     let text = begun.map_or(text, |record| record.text.clone());

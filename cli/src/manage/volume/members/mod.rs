@@ -24,6 +24,7 @@ use super::view::View;
 use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
 use crate::manage::backup;
 use crate::manage::errors::Errors;
+use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::pending::Task as Step;
 use crate::manage::service::placement::ServiceNodes;
@@ -42,6 +43,11 @@ pub fn execute(plan: Plan) -> Result<()> {
 /// Adds the new node to the volume and brings it up there. Its resync then runs by itself.
 pub fn start(plan: &Plan) -> Result<()> {
     let (view, name) = (&plan.view, plan.view.name());
+    let mut parties = Parties::of_volume(&view.layout);
+    if let Some(join) = &plan.join {
+        if join.has_disk { &mut parties.core } else { &mut parties.others }.insert(join.host.clone());
+    }
+    view.nodes.claim(Some(name), &parties)?;
     let Some(join) = &plan.join else { return Ok(()) };
     let new = view.nodes.get(&join.host)?;
     let prepared;
@@ -105,7 +111,11 @@ pub fn complete(plans: &[Plan]) -> Result<()> {
     joins().try_for_each(|(view, _)| votes::wait_quorum(view))?;
     let replicas = joins().filter(|(_, join)| join.has_disk);
     let replicas = replicas.map(|(view, join)| Ok((view.nodes.get(&join.host)?, view.name())));
-    progress::wait_synced(Errors::try_collect(replicas)?)?;
+    let replicas = Errors::try_collect(replicas)?;
+    if let Some(first) = plans.first().filter(|_| !replicas.is_empty()) {
+        let volumes = plans.iter().map(|plan| plan.view.name().to_owned()).collect();
+        first.view.nodes.reserving(volumes, || progress::wait_synced(replicas))?;
+    }
     Errors::try_collect(plans.iter().map(finish)).map(drop)
 }
 
@@ -122,6 +132,7 @@ fn wait_joined(view: &View, layout: &Layout, host: &str) -> Result<()> {
 
 fn finish(plan: &Plan) -> Result<()> {
     let name = plan.view.name().to_owned();
+    plan.view.claim()?;
     let new = plan.join.as_ref().map(|join| plan.view.nodes.get(&join.host)).transpose()?;
     new.iter().try_for_each(|new| new.request::<()>(&Task::Commit { name: name.clone() }))?;
     let view = plan.view.again()?;
@@ -175,7 +186,7 @@ fn finish(plan: &Plan) -> Result<()> {
     if let Some(member) = leaver.and_then(|host| view.layout.member(host)) {
         let stays =
             |host: &str| host != member.host && view.state(host).is_some() && view.layout.is_replica(host);
-        for node in view.nodes.only(stays).0 {
+        for node in view.nodes.only(stays).sessions {
             node.request::<()>(&Task::ForgetPeer { name: name.clone(), id: member.id })?;
         }
     }

@@ -19,7 +19,6 @@ use crate::manage::remote::message::{
     Change, DiskRequest, DiskSpace, Facts, IntentRecord, PlannedDisk, Task,
 };
 use crate::manage::service::placement::ServiceNodes;
-use crate::manage::volume::create::random_hex;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES, disk_bytes, quoted};
 use crate::manage::volume::placement::{self, Network};
@@ -321,7 +320,7 @@ impl Join {
         let text = file_for_newcomer(&name, &text)?;
         let layout = Layout { bytes: volume_bytes, ..view.layout.clone() };
         let record = IntentRecord {
-            claim: planned.map(|_| random_hex()).transpose()?,
+            claim: planned.map(|_| palisade_os::random_hex()).transpose()?,
             replaces: leaver.map(str::to_owned),
             command: Some(request.command.clone()),
             ..IntentRecord::new(Change::Join, layout, text, planned.map(|planned| planned.disk.clone()))
@@ -561,7 +560,7 @@ pub(super) fn new_secret(view: &View, old: &str) -> Result<Option<Edit>> {
     if is_deaf || !edit::has_option(view.name(), &view.text, "shared-secret") {
         return Ok(None);
     }
-    Ok(Some(Edit::set("net", "shared-secret", quoted(&random_hex()?))))
+    Ok(Some(Edit::set("net", "shared-secret", quoted(&palisade_os::random_hex()?))))
 }
 
 /// The edits that give a volume the quorum that `volume create` and `service create` choose for its new number of nodes.

@@ -33,7 +33,7 @@ use crate::manage::backup::repository::Repository;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::nodes::Node;
-use crate::manage::volume::create::random_hex;
+use crate::manage::remote::operation::Holder;
 use crate::manage::volume::placement::Network;
 use crate::manage::volume::view::View;
 use crate::manage::volume::{
@@ -135,13 +135,13 @@ impl Request<'_> {
             label: self.label.to_owned(),
             command: format!("palisade {}", shlex::try_join(words.iter().map(String::as_str))?),
             is_in_cluster: facts.iter().any(|(_, facts)| facts.is_in_cluster),
-            runs: earlier.into_iter().chain([random_hex()?]).collect(),
+            runs: earlier.into_iter().chain([palisade_os::random_hex()?]).collect(),
         })
     }
 }
 
 /// Asks for confirmation of a restore in place, and locks the volume.
-pub fn confirm(request: &Request<'_>, holder: &str) -> Result<View> {
+pub fn confirm(request: &Request<'_>, holder: &Holder) -> Result<View> {
     let Request { name, kind, label, options, .. } = *request;
     load_layout(name)?;
     let risk = if options.abandon {
@@ -205,6 +205,7 @@ pub fn abandon(request: &Request<'_>, view: &View) -> Result<()> {
         "no restore of '{label}' to '{name}' is in progress"
     );
     let record = request.record(name, &view.facts)?;
+    view.claim()?;
     if record.is_in_cluster {
         cluster::Users::find(view.nodes.get(view.current_replica(&[])?)?, name)?.unban()?;
     }
@@ -246,25 +247,33 @@ fn overwrite(view: &View, record: &Restore, source: &Source, is_new: bool) -> Re
     let unfinished = |why| anyhow::Error::from(Errors::from(why).and(record.refusal()));
     let failed = |why| if view.restore().is_some() { unfinished(why) } else { why };
     let users = record.is_in_cluster.then(|| cluster::Users::find(node, name)).transpose().map_err(failed)?;
+    view.claim().map_err(failed)?;
+    let reserved = || [name.to_owned(), origin.clone()].into();
     let open = Step::Open {
         restore: record.clone(),
         bytes: source.bytes,
         backup: source.backup.clone(),
         allows_damage: source.allows_damage,
-        rewritten: if is_new { RangeSet::new() } else { replicas::differences(view, source.bytes) },
+        rewritten: if is_new {
+            RangeSet::new()
+        } else {
+            view.nodes.reserving(reserved(), || Ok(replicas::differences(view, source.bytes)))?
+        },
     };
     step(node, open).map_err(failed)?;
     let differing = if is_new {
         step(node, Step::SkipCompare).map(|all| all.differing)
     } else {
-        compare(node, record, source)
+        view.nodes.reserving(reserved(), || compare(node, record, source))
     };
     let differing = differing.map_err(failed)?;
     let finish = || {
         record::set_everywhere(&view.nodes, &view.layout.hosts(), record)?;
         users.iter().try_for_each(cluster::Users::ban)?;
         notice(&format!("{}: restoring {}", node.name, human::size(differing)));
-        let Position { damaged, .. } = advance(node, &Step::Write, format!("{name}: restoring"), differing)?;
+        let Position { damaged, .. } = view
+            .nodes
+            .reserving(reserved(), || advance(node, &Step::Write, format!("{name}: restoring"), differing))?;
         wait_replicated(node, name)?;
         step(node, Step::Close)?;
         // A replica that has dropped out has half of it, and without quorum nothing else would keep it from serving that.

@@ -48,6 +48,7 @@ pub fn run(
         None => {
             let wanted = creation(options, new, original, source.bytes.next_multiple_of(BLOCK_BYTES));
             let plan = create::plan(nodes, &wanted, Errors::default())?;
+            create::claim(nodes, &plan)?;
             // First, so that it is never served empty, and a repeated command knows it for its own.
             record::set_everywhere(nodes, &hosts, &record)?;
             create::execute(nodes, &wanted, &plan)?;

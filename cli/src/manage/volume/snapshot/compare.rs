@@ -39,7 +39,7 @@ pub fn rejected(
             "check them with 'palisade volume snapshots mount {name} {label} DIRECTORY' on each node, and choose one with --from"
         )));
     }
-    if let [only] = &nodes.only(|host| !rejected.contains_key(host)).0[..] {
+    if let [only] = &nodes.only(|host| !rejected.contains_key(host)).sessions[..] {
         notice(&format!("warning: the snapshot on {} is not compared with a second copy", only.name));
     }
     for (node, ranges) in wrong {

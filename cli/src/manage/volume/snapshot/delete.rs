@@ -29,7 +29,7 @@ pub fn run(args: &Args) -> Result<()> {
     if !args.yes && !confirmed(&question, label) {
         bail!("aborted; nothing was removed");
     }
-    let view = View::lock(name, &[], &format!("snapshots delete {name}"))?;
+    let view = View::lock(name, &[], &format!("snapshots delete {name} {label}"))?;
     view.check_may_destroy()?;
     if let Some(restore) = view.restore().filter(|restore| restore.is_from(name, label)) {
         return Err(restore.refusal());
@@ -39,6 +39,7 @@ pub fn run(args: &Args) -> Result<()> {
         copies.iter().flat_map(|(node, copy)| copy.mounts.iter().map(move |at| (node, at.display())));
     let hint = format!("run 'palisade volume snapshots unmount {name} {label}' there");
     mounted.map(|(node, at)| anyhow!("{node}: it is mounted at {at}; {hint}")).collect::<Errors>().check()?;
+    view.claim()?;
     view.nodes.each::<()>(|node| {
         let (_, copy) = copies.iter().find(|(host, _)| *host == node.name)?;
         Some(Task::Delete { name: name.clone(), label: label.clone(), tag: copy.tag.clone() }.into())

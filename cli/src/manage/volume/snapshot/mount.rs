@@ -50,7 +50,8 @@ pub fn unmount(Named { name, label }: &Named) -> Result<()> {
 pub(super) fn request<T: serde::de::DeserializeOwned>(name: &str, task: Task) -> Result<T> {
     load_layout(name)?;
     let host = palisade_os::hostname();
-    let nodes = Nodes::connect(&BTreeSet::from([host.clone()]), &lock_holder(&format!("snapshots {name}")))?;
+    let nodes =
+        Nodes::connect(&BTreeSet::from([host.clone()]), &lock_holder(&format!("snapshots {name}"), name))?;
     nodes.get(&host)?.request(&task.into())
 }
 

@@ -28,7 +28,7 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(new) = &args.options.new {
         return as_new(args, &request, new);
     }
-    let view = restore::confirm(&request, &lock_holder(&format!("snapshots restore {name}")))?;
+    let view = restore::confirm(&request, &lock_holder(&format!("snapshots restore {name}"), name))?;
     if args.options.abandon {
         return restore::abandon(&request, &view);
     }
@@ -43,7 +43,11 @@ fn as_new(args: &Args, request: &Request<'_>, new: &str) -> Result<()> {
     let original = load_layout(name)?;
     let hosts = new_volume::hosts(&args.options, new, Some(&original))?;
     let more: Vec<&str> = hosts.iter().map(String::as_str).collect();
-    let view = View::lock(name, &more, &format!("snapshots restore {name} --as {new}"))?;
+    let view = View::lock_as(
+        name,
+        &more,
+        &lock_holder(&format!("snapshots restore {name} --as {new}"), name).of(&[name, new]),
+    )?;
     let source = source::choose(&view, copies(&view, label)?, args.from.as_deref(), |host| {
         ensure!(hosts.contains(host), "it is no node of '{new}'; add it to --on");
         Ok(())

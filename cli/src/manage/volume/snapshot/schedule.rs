@@ -73,7 +73,7 @@ impl Schedule {
     fn prune(&self, view: &View) {
         let (name, nodes, mut reasons) = (view.name(), view.replicas(), Errors::default());
         let snapshots = survey(&nodes, name, &mut reasons);
-        for node in &nodes.0 {
+        for node in &nodes.sessions {
             let own = snapshots.iter().filter(|(host, _)| *host == node.name).map(|(_, snapshot)| snapshot);
             for expired in self.rules.expired(own) {
                 let (label, tag) = (expired.label.clone(), expired.tag.clone());
@@ -105,6 +105,7 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(rules) = args.options.rules(schedule.as_ref().map(|old| &old.rules))? {
         let new = Schedule { volume: name.clone(), rules };
         view.check_may_change()?;
+        view.claim()?;
         // First, so that a pool without snapshots fails here and not in a timer.
         new.take_if_due(&view).map_err(|why| Errors::from(why).and(anyhow!("the schedule is unchanged")))?;
         schedule = Some(new);

@@ -1,0 +1,35 @@
+//! `palisade manager recover`.
+
+use anyhow::{Result, ensure};
+use palisade_api::call;
+
+use crate::manage::cluster::listed;
+use crate::manage::remote::node::manager;
+use crate::manage::{confirmed, notice};
+
+/// Let the reachable managers continue without a majority that is lost for good
+///
+/// Run it on one survivor. It changes no volume and gives none quorum. If the other nodes return, their record is merged.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Do not prompt for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let group = manager::send(&call::group())?;
+    let lost =
+        listed(group.members.iter().filter(|member| member.error.is_some()).map(|member| &member.name));
+    let question = format!(
+        "If {lost} are only cut off, both sides can then change the same volumes. Type 'recover' to confirm"
+    );
+    ensure!(group.writable || args.yes || confirmed(&question, "recover"), "aborted; nothing was changed");
+    if (args.yes || !group.writable) && manager::send(&call::recover())? {
+        println!("The managers continue in a new epoch.");
+        notice("Use 'palisade node replace' or 'palisade node remove' for each lost node.");
+    } else {
+        println!("The record is writable; there is nothing to recover.");
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! `palisade manager resolve`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result};
+
+use crate::manage::errors::Errors;
+use crate::manage::remote::discover::Overview;
+use crate::manage::remote::enrol::Parties;
+use crate::manage::remote::message::Task;
+use crate::manage::remote::node::pending as stored;
+use crate::manage::remote::nodes::Nodes;
+use crate::manage::remote::pending::{self, Action, Pending, Topic, Update};
+use crate::manage::volume::edit::{self, Edit};
+use crate::manage::volume::snapshot::local as snapshot;
+use crate::manage::{backup, lock_holder, notice};
+
+/// Choose one side's settings for a volume that was changed on both sides of a partition
+///
+/// All its nodes must be up. No disk is deleted or shrunk. If both sides also wrote data, see 'palisade split-brain'.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the volume
+    name: String,
+    /// The node whose settings all nodes get
+    #[arg(long, value_name = "NODE")]
+    keep: String,
+}
+
+pub fn run(Args { name, keep }: &Args) -> Result<()> {
+    let is_about = |change: &Pending| change.action.volume() == Some(name);
+    let mut names = Overview::of_this_node().volumes.remove(name).unwrap_or_default();
+    names.extend(stored::all().into_iter().filter(is_about).flat_map(|change| change.participants));
+    names.extend([keep.clone(), palisade_os::hostname()]);
+    let holder = lock_holder(&format!("manager resolve {name} --keep {keep}")).of(&[name]);
+    let nodes = Nodes::connect(&names, &holder)?;
+    let changes: Vec<Pending> = pending::collect(&nodes).into_iter().filter(is_about).collect();
+    let topics: BTreeSet<Topic> =
+        changes.iter().filter(|one| one.rival.is_some()).filter_map(|one| one.action.topic()).collect();
+    if topics.is_empty() {
+        println!("{name}: no conflicting changes");
+        return Ok(());
+    }
+    let files =
+        nodes.survey::<(String, String)>(&Task::ReadConfig { name: name.clone() }, &mut Errors::default());
+    let files: BTreeMap<String, String> = files.into_iter().map(|(node, (_, text))| (node, text)).collect();
+    let text = files.get(keep).with_context(|| {
+        format!("{keep} does not have '{name}'; keep another node, then delete the volume if you want to")
+    })?;
+    let (layout, keeper) = (edit::read(name, text)?, nodes.get(keep)?);
+    anyhow::ensure!(layout.is_replica(keep), "{keep} has no replica of '{name}'; keep a node that has one");
+    let parties = Parties::of_volume(&layout);
+    let mut resolutions = Vec::new();
+    for topic in topics {
+        let old: Vec<Pending> =
+            changes.iter().filter(|one| one.action.topic() == Some(topic)).cloned().collect();
+        let volume = name.clone();
+        let (action, targets) = match topic {
+            Topic::Configuration => {
+                (Action::Update(update(name, text, &files, &old)?), files.keys().cloned().collect())
+            }
+            Topic::Backups => (
+                Action::Backups { volume, settings: backup::settings::of(keeper, name)? },
+                parties.core.clone(),
+            ),
+            Topic::Schedule => {
+                let schedule = keeper.request(&snapshot::Task::ReadSchedule { name: name.clone() }.into())?;
+                (
+                    Action::Snapshots { volume, change: snapshot::Change::Schedule(schedule) },
+                    parties.core.clone(),
+                )
+            }
+        };
+        resolutions.push((action, targets, old));
+    }
+    nodes.claim_unchecked(Some(name), &parties)?;
+    for (action, targets, old) in resolutions {
+        pending::store_instead(&nodes, &format!("give {name} the settings of {keep}"), action, targets, old)?;
+    }
+    pending::deliver(&nodes).check()?;
+    println!("{name}: all nodes have the settings of {keep}");
+    for node in layout.hosts().iter().filter(|node| !files.contains_key(*node)) {
+        notice(&format!(
+            "{node} has deleted its copy; restore it with 'palisade volume add-replica {name} {node}'"
+        ));
+    }
+    Ok(())
+}
+
+/// The change that gives every node the resource in `text`, with the largest size that either side has chosen.
+fn update(name: &str, text: &str, files: &BTreeMap<String, String>, old: &[Pending]) -> Result<Update> {
+    let updates = old.iter().filter_map(|change| match &change.action {
+        Action::Update(update) => Some((update, &change.nodes)),
+        _ => None,
+    });
+    let grown =
+        updates.clone().filter_map(|(update, nodes)| Some((pending::new_size(&update.edits)?, nodes))).max();
+    let text = grown.map_or_else(|| Ok(text.to_owned()), |(bytes, _)| edit::with_size(name, text, bytes))?;
+    let (layout, after) = (edit::read(name, &text)?, edit::words(name, &text)?);
+    let is_recreated = |node: &String| {
+        old.iter().any(|one| matches!(one.action, Action::Delete { .. }) && !one.nodes.contains(node))
+    };
+    if let Some(node) = files.keys().find(|node| is_recreated(node)) {
+        anyhow::bail!(
+            "{node} has deleted '{name}' and has a new volume of that name; run 'palisade node forget' for both sides to keep both volumes"
+        );
+    }
+    let restore = Edit::Restore(edit::section(name, &text)?.to_owned());
+    let smaller = grown.into_iter().flat_map(|(bytes, nodes)| nodes.iter().map(move |node| (node, bytes)));
+    Ok(Update {
+        volume: name.to_owned(),
+        own_edits: smaller
+            .map(|(node, bytes)| (node.clone(), vec![restore.clone(), Edit::Size(bytes)]))
+            .collect(),
+        edits: vec![restore],
+        before: after.clone(),
+        also_before: files.values().map(|text| edit::words(name, text)).collect::<Result<_>>()?,
+        members: layout.hosts(),
+        keeps_disk: true,
+        needs_certificates: updates.clone().any(|(update, _)| update.needs_certificates),
+        after,
+    })
+}

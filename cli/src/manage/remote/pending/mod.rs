@@ -1,0 +1,191 @@
+//! Changes that take effect on several nodes, of which some may be down.
+//!
+//! A change is first committed to the cluster record, and then applied. It stays there until the last node has it. Whoever
+//! meets that node next delivers it: the node itself when it boots, a manager, or any command that locks it. A node applies a
+//! change once, and only to the exact resource that it was made for.
+
+mod action;
+mod delivery;
+mod listing;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, bail};
+use palisade_api::call;
+use palisade_api::types::Publication;
+use palisade_os::clock::unix_millis;
+use palisade_record::change::{Change, Progress};
+use serde::{Deserialize, Serialize};
+
+use super::enrol::Parties;
+use super::message::Task;
+use super::node::pending::Task as Step;
+use super::nodes::{Nodes, Unreachable};
+use crate::manage::errors::Errors;
+pub use action::{Action, Topic, Update, new_size};
+pub use delivery::{apply, deliver};
+pub use listing::{Listing, collect, combine, listings};
+
+/// A change that some node does not have yet. It is stored as JSON, and contains secrets.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Pending {
+    pub id: String,
+    /// Milliseconds since 1970, or more if an earlier change has a later time. It orders the changes.
+    pub stamp: u64,
+    /// For people, as in `grow web to 20 GiB`.
+    pub summary: String,
+    pub action: Action,
+    /// The nodes that do not have it.
+    pub nodes: BTreeSet<String>,
+    /// The nodes that store it in a file. Only a change of release 0.2.0 has any.
+    pub holders: BTreeSet<String>,
+    /// Why the last attempt failed, for the nodes that were up.
+    pub errors: BTreeMap<String, String>,
+    /// The ID of the change that this one undoes, and that no node may apply any more.
+    pub reverts: Option<String>,
+    /// The IDs of the overlapping changes that its command knew of.
+    #[serde(default)]
+    pub follows: BTreeSet<String>,
+    /// The nodes that deliver it.
+    #[serde(skip)]
+    pub participants: BTreeSet<String>,
+    /// The nodes in whose copy of the record it was found.
+    #[serde(skip)]
+    pub recorded_on: BTreeSet<String>,
+    /// It is stored as waiting for a node that no longer needs it.
+    #[serde(skip)]
+    pub is_out_of_step: bool,
+    /// The summary of a change that conflicts with it. Neither is delivered.
+    #[serde(skip)]
+    pub rival: Option<String>,
+}
+
+impl Pending {
+    fn new(id: String, summary: &str, action: Action, nodes: BTreeSet<String>) -> Self {
+        Self {
+            id,
+            stamp: unix_millis(),
+            summary: summary.to_owned(),
+            action,
+            nodes,
+            holders: BTreeSet::new(),
+            errors: BTreeMap::new(),
+            reverts: None,
+            follows: BTreeSet::new(),
+            participants: BTreeSet::new(),
+            recorded_on: BTreeSet::new(),
+            is_out_of_step: false,
+            rival: None,
+        }
+    }
+
+    fn of(Change { id, volume, nodes, participants, errors, body }: Change) -> Self {
+        let unknown = |_| Self {
+            stamp: body["stamp"].as_u64().unwrap_or(0),
+            ..Self::new(
+                id,
+                body["summary"].as_str().unwrap_or_default(),
+                Action::Unknown { volume },
+                BTreeSet::new(),
+            )
+        };
+        Self { nodes, participants, errors, ..Self::deserialize(&body).unwrap_or_else(unknown) }
+    }
+
+    fn progress(&self) -> Progress {
+        Progress { id: self.id.clone(), nodes: self.nodes.clone(), errors: self.errors.clone() }
+    }
+
+    pub fn check_no_conflict(&self) -> Result<()> {
+        let (Some(rival), Some(volume)) = (&self.rival, self.action.volume()) else { return Ok(()) };
+        bail!(
+            "'{}' conflicts with '{rival}' from another node; choose a side with 'palisade manager resolve {volume} --keep NODE'",
+            self.summary
+        )
+    }
+}
+
+/// Records a change for `targets`, and applies nothing yet.
+pub fn store(nodes: &Nodes, summary: &str, action: Action, targets: BTreeSet<String>) -> Result<Pending> {
+    store_instead(nodes, summary, action, targets, Vec::new())
+}
+
+/// As [`store`], and drops the `old` changes in the same transaction.
+pub fn store_instead(
+    nodes: &Nodes,
+    summary: &str,
+    action: Action,
+    targets: BTreeSet<String>,
+    mut old: Vec<Pending>,
+) -> Result<Pending> {
+    nodes.claim(action.volume(), &Parties { others: targets.clone(), ..Parties::default() })?;
+    let (home, operation) = nodes.operation().home()?;
+    let mut change = Pending::new(palisade_os::random_hex()?, summary, action, targets);
+    // A node that gets the new one first then refuses the old one from an outdated copy.
+    change.reverts = old.first().map(|old| old.id.clone());
+    old.iter_mut().for_each(|old| old.nodes.clear());
+    for earlier in collect(&nodes.all()) {
+        change.stamp = change.stamp.max(earlier.stamp.saturating_add(1));
+        if earlier.action.overlaps(&change.action) {
+            change.follows.insert(earlier.id.clone());
+            if change.action.is_absolute() && old.iter().all(|old| old.id != earlier.id) {
+                old.push(Pending { nodes: &earlier.nodes - &change.nodes, ..earlier });
+            }
+        }
+    }
+    change.recorded_on.insert(home.name.clone());
+    let recorded = Change {
+        id: change.id.clone(),
+        volume: change.action.volume().map(str::to_owned),
+        nodes: change.nodes.clone(),
+        participants: &(&change.nodes | &nodes.names()) | &change.recorded_on,
+        errors: BTreeMap::new(),
+        body: serde_json::to_value(Pending {
+            action: change.action.without_backup_secrets(),
+            ..change.clone()
+        })?,
+    };
+    home.manager(call::publish(&Publication {
+        operation,
+        change: recorded,
+        replaces: old.iter().map(Pending::progress).collect(),
+    }))?;
+    old.retain(|old| !old.recorded_on.contains(&home.name));
+    save(nodes, &old).map(|()| change)
+}
+
+/// Applies a change on the `targets` that are up, and keeps it for the others.
+pub fn publish(nodes: &Nodes, summary: &str, action: Action, targets: BTreeSet<String>) -> Result<()> {
+    if targets.is_empty() {
+        return Ok(());
+    }
+    apply(nodes, &mut store(nodes, summary, action, targets)?)
+}
+
+/// Drops a change for one node. If that node is up, it also refuses the change from a node that is down now.
+pub fn withdraw(nodes: &Nodes, change: &mut Pending, node: &str) -> Result<()> {
+    nodes.claim(None, &Parties { others: change.recorded_on.clone(), ..Parties::default() })?;
+    nodes.chosen::<()>(|name| name == node, &Task::Pending(Step::Skip(change.id.clone())))?;
+    change.nodes.remove(node);
+    save(nodes, std::slice::from_ref(change))
+}
+
+/// Stores which nodes still lack these changes, wherever they were found.
+pub fn save(nodes: &Nodes, changes: &[Pending]) -> Result<()> {
+    let (nodes, mut reasons) = (nodes.all(), Errors::default());
+    for change in changes {
+        let task = Task::Pending(Step::Store(Box::new(change.clone())));
+        let answers = nodes.only(|node| change.holders.contains(node)).results::<()>(&task);
+        // `collect` merges the copy of a holder that was lost meanwhile.
+        reasons.extend(
+            answers.into_iter().filter_map(|(_, answer)| answer.err()).filter(|why| !why.is::<Unreachable>()),
+        );
+    }
+    let progress: Vec<Progress> = changes.iter().map(Pending::progress).collect();
+    let sources = nodes.only(|node| changes.iter().any(|change| change.recorded_on.contains(node)));
+    let mut failures = Errors::default();
+    if sources.survey::<()>(&Task::Manager(call::advance(&progress).untyped()), &mut failures).is_empty() {
+        reasons.extend(failures);
+    }
+    reasons.check()
+}

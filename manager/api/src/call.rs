@@ -1,0 +1,148 @@
+//! The requests, each with the type of its response. Those below `/local` are served only on the socket.
+
+use std::marker::PhantomData;
+
+use palisade_record::Record;
+use palisade_record::change::Progress;
+use palisade_record::operation::Operation;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::types::{End, Group, Invite, NewToken, Publication, Secret, TokenInfo};
+
+/// The header in which a client of the socket names its user, for the history.
+pub const USER_HEADER: &str = "palisade-user";
+
+/// A request that returns a `T`.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Call<T> {
+    pub(crate) method: String,
+    pub(crate) path: String,
+    pub(crate) user: String,
+    pub(crate) body: Value,
+    #[serde(skip)]
+    response: PhantomData<fn() -> T>,
+}
+
+impl<T> Call<T> {
+    fn new(method: &str, path: &str, body: impl Serialize) -> Self {
+        // Our bodies have only strings as map keys, so this cannot fail.
+        let body = serde_json::to_value(body).unwrap_or_default();
+        Self { method: method.to_owned(), path: path.to_owned(), user: user(), body, response: PhantomData }
+    }
+
+    /// Returns the same request for a node that only passes it on.
+    #[must_use]
+    pub fn untyped(self) -> Call<Value> {
+        Call { method: self.method, path: self.path, user: self.user, body: self.body, response: PhantomData }
+    }
+}
+
+/// Without the body, which may be secret.
+impl<T> std::fmt::Debug for Call<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.method, self.path)
+    }
+}
+
+/// Returns who runs this process, for the history.
+#[must_use]
+pub fn user() -> String {
+    let mut names = ["SUDO_USER", "LOGNAME"].into_iter().filter_map(|name| std::env::var(name).ok());
+    let name = names.find(|name| !name.is_empty()).unwrap_or_else(|| "root".to_owned());
+    name.chars().take(80).map(|c| if c.is_ascii_graphic() { c } else { '?' }).collect()
+}
+
+fn segment(text: &str) -> String {
+    text.bytes().map(|byte| format!("%{byte:02X}")).collect()
+}
+
+/// Asks all members how they are.
+#[must_use]
+pub fn group() -> Call<Group> {
+    Call::new("GET", "/v1/group", ())
+}
+
+/// As [`group`], but returns at once what this node knows.
+#[must_use]
+pub fn known_group() -> Call<Group> {
+    Call::new("GET", "/local/group", ())
+}
+
+/// Returns the operations, oldest first.
+#[must_use]
+pub fn history() -> Call<Vec<Operation>> {
+    Call::new("GET", "/v1/history", ())
+}
+
+/// Lists the tokens.
+#[must_use]
+pub fn tokens() -> Call<Vec<TokenInfo>> {
+    Call::new("GET", "/v1/tokens", ())
+}
+
+/// Creates an API token.
+#[must_use]
+pub fn create_token(token: &NewToken) -> Call<Secret> {
+    Call::new("POST", "/v1/tokens", token)
+}
+
+/// Deletes a token.
+#[must_use]
+pub fn delete_token(name: &str) -> Call<()> {
+    Call::new("DELETE", &format!("/v1/tokens/{}", segment(name)), ())
+}
+
+/// Creates a join token.
+#[must_use]
+pub fn invite(invite: &Invite) -> Call<Secret> {
+    Call::new("POST", "/local/invite", invite)
+}
+
+/// Joins the group that has created the token. The other nodes of this node's group follow.
+#[must_use]
+pub fn join(token: &Secret) -> Call<Group> {
+    Call::new("POST", "/local/join", token)
+}
+
+/// Ends the access of a node. Returns whether it was a member.
+#[must_use]
+pub fn remove_node(name: &str) -> Call<bool> {
+    Call::new("POST", "/local/remove", name)
+}
+
+/// Begins a new epoch, unless there is a majority. Returns whether it did.
+#[must_use]
+pub fn recover() -> Call<bool> {
+    Call::new("POST", "/local/recover", ())
+}
+
+/// Returns this node's copy of the changes. It needs no majority.
+#[must_use]
+pub fn changes() -> Call<Record> {
+    Call::new("GET", "/local/changes", ())
+}
+
+/// Records an operation and claims its volumes.
+#[must_use]
+pub fn begin(operation: &Operation) -> Call<()> {
+    Call::new("POST", "/local/begin", operation)
+}
+
+/// Records how an operation ended.
+#[must_use]
+pub fn end(end: &End) -> Call<()> {
+    Call::new("POST", "/local/end", end)
+}
+
+/// Records a change.
+#[must_use]
+pub fn publish(publication: &Publication) -> Call<()> {
+    Call::new("POST", "/local/changes", publication)
+}
+
+/// Records which nodes still lack some changes. Without a majority it fails quickly, because a boot may be waiting.
+#[must_use]
+pub fn advance(progress: &[Progress]) -> Call<()> {
+    Call::new("POST", "/local/progress", progress)
+}

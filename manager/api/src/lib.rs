@@ -1,0 +1,31 @@
+//! The manager's HTTP API: its [requests](call), their [bodies](types), and a [client] for the local socket.
+
+pub mod call;
+pub mod client;
+mod error;
+pub mod types;
+
+use std::path::{Path, PathBuf};
+
+pub use error::{Code, Error};
+
+/// The TCP port of every manager. It is below the range from which volumes get theirs.
+pub const PORT: u16 = 7787;
+/// The systemd unit.
+pub const UNIT: &str = "palisade-manager.service";
+/// The start of the line on standard error with which a session says why it falls back to ssh.
+pub const FALLBACK_PREFIX: &str = "palisade-manager: ";
+
+/// Returns the directory of this node's manager. It exists once a command has needed the manager.
+///
+/// It is named after the host, so that a renamed clone of a server does not take the place of the original.
+#[must_use]
+pub fn directory() -> PathBuf {
+    Path::new("/var/lib/palisade/manager").join(palisade_os::hostname().to_lowercase().replace('/', "_"))
+}
+
+/// Returns the path of the socket, which only root can reach.
+#[must_use]
+pub fn socket() -> PathBuf {
+    palisade_control::runtime_dir().join("manager/api.sock")
+}

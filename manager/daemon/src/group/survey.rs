@@ -1,0 +1,117 @@
+//! Asks the other members how they are.
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use palisade_api::Code;
+use palisade_api::types::{Group, Member, MemberRole};
+use palisade_record::epoch::Survey;
+use palisade_record::node::Node;
+use tokio::time::timeout;
+use tracing::info;
+
+use crate::link::{Greeting, Request};
+use crate::manager::Manager;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The news that this node was removed.
+pub struct Removal {
+    /// The group still has changes to deliver here.
+    pub is_awaited: bool,
+}
+
+/// Asks all members.
+pub async fn all(manager: &Manager) -> Survey {
+    ask(manager, false).await.0
+}
+
+/// As [`all`], but a follower asks only its leader and the silent nodes, so that traffic grows linearly with the group.
+pub async fn routine(manager: &Manager) -> (Survey, Option<Removal>) {
+    ask(manager, true).await
+}
+
+async fn ask(manager: &Manager, is_routine: bool) -> (Survey, Option<Removal>) {
+    let (own, mut nodes) = (manager.standing(), manager.other_members());
+    let leader = own.leader.clone().filter(|_| is_routine && !own.is_leader());
+    if let Some(leader) = &leader {
+        nodes.retain(|node| {
+            node.fingerprint == *leader || manager.state().silent.contains_key(&node.fingerprint)
+        });
+    }
+    let answers = join_all(
+        nodes.iter().map(|node| timeout(TIMEOUT, manager.links.request(&node.fingerprint, &Request::Hello))),
+    )
+    .await;
+    let (mut found, mut removal) = (Survey { own, peers: Vec::new(), absent: Vec::new() }, None);
+    for (node, answer) in nodes.into_iter().zip(answers) {
+        let why =
+            match answer.unwrap_or_else(|_| Err(Code::Unavailable.with("its manager is not responding"))) {
+                Ok(Greeting::Member(peer)) => {
+                    manager.nodes().learn(&peer.nodes, &peer.seen);
+                    note(manager, &node, peer.seat.is_none().then(|| "its store is not usable".to_owned()));
+                    found.peers.push(peer);
+                    continue;
+                }
+                Ok(Greeting::Removed { version, is_awaited }) => {
+                    // That node may not know yet that this one has joined again.
+                    if !found.own.seen.has(version) || !manager.is_member(manager.fingerprint()) {
+                        removal = Some(Removal {
+                            is_awaited: is_awaited || removal.is_some_and(|other: Removal| other.is_awaited),
+                        });
+                    }
+                    "it has removed this node".to_owned()
+                }
+                Err(error) => error.message,
+            };
+        note(manager, &node, Some(why.clone()));
+        found.absent.push((node, why));
+    }
+    if manager.standing().seat == found.own.seat {
+        let mut state = manager.state();
+        state.lacks_majority = leader.is_none() && !found.has_majority();
+        state.is_removed |= removal.is_some();
+    }
+    (found, removal)
+}
+
+/// Remembers whether a node takes part, and logs when that changes.
+pub fn note(manager: &Manager, node: &Node, failure: Option<String>) {
+    let silent = &mut manager.state().silent;
+    let since = silent.remove(&node.fingerprint).map(|(since, _)| since);
+    match (since, &failure) {
+        (Some(_), None) => info!("{} is back", node.name),
+        (None, Some(why)) => info!("lost {}: {why}", node.name),
+        _ => {}
+    }
+    silent.extend(failure.map(|why| (node.fingerprint.clone(), (since.unwrap_or_else(Instant::now), why))));
+}
+
+/// Describes the group as the last survey found it.
+pub fn describe(manager: &Manager) -> Group {
+    let (own, nodes) = (manager.standing(), manager.nodes().nodes());
+    let state = manager.state();
+    let member = |node: Node| Member {
+        role: match node.seat {
+            _ if own.leader.as_ref() == Some(&node.fingerprint) => MemberRole::Leader,
+            Some(seat) if own.voters.iter().any(|voters| voters.contains(&seat.id)) => MemberRole::Voter,
+            _ => MemberRole::Learner,
+        },
+        error: state.silent.get(&node.fingerprint).map(|(_, why)| why.clone()),
+        address: node.address.map(|address| address.to_string()),
+        fingerprint: node.fingerprint,
+        name: node.name,
+    };
+    let removed =
+        state.is_removed || nodes.iter().any(|node| node.is_removed && node.fingerprint == own.fingerprint);
+    let mut members: Vec<Member> = nodes.into_iter().filter(|node| !node.is_removed).map(member).collect();
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    Group {
+        epoch: own.epoch().map(|epoch| epoch.number),
+        writable: own.seat.is_some() && !removed && (!state.lacks_majority || members.len() <= 2),
+        problems: state.problems.values().cloned().collect(),
+        fingerprint: own.fingerprint,
+        removed,
+        members,
+    }
+}

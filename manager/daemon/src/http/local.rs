@@ -1,0 +1,137 @@
+//! The routes below `/local`, for `palisade` itself. [`palisade_api::call`] describes them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use palisade_api::Code;
+use palisade_api::types::{End, Group, Invite, Publication, Secret};
+use palisade_conf::hostnames_equal;
+use palisade_record::Record;
+use palisade_record::change::{self, Change, Progress};
+use palisade_record::node::{self, Node};
+use palisade_record::operation::{self, Operation};
+use palisade_record::token::Role;
+
+use super::extract::{Body, Result, Shared, User};
+use super::public;
+use crate::agree;
+use crate::group::invitation::Invitation;
+use crate::group::{moves, survey, votes};
+use crate::link::CONNECT_TIMEOUT;
+use crate::manager::Manager;
+
+pub fn routes() -> Router<Arc<Manager>> {
+    Router::new()
+        .route("/local/group", get(group))
+        .route("/local/invite", post(invite))
+        .route("/local/join", post(join))
+        .route("/local/remove", post(remove))
+        .route("/local/recover", post(recover))
+        .route("/local/begin", post(begin))
+        .route("/local/end", post(end))
+        .route("/local/changes", get(changes).post(publish))
+        .route("/local/progress", post(advance))
+}
+
+async fn group(manager: Shared) -> Json<Group> {
+    Json(survey::describe(&manager))
+}
+
+async fn invite(
+    manager: Shared,
+    Extension(user): Extension<User>,
+    Body(invite): Body<Invite>,
+) -> Result<Json<Secret>> {
+    check_other(&manager, &invite.node)?;
+    let operation = manager.operation(&user.0, format!("manager invite {}", invite.node))?;
+    let invitation = Invitation {
+        secret: public::issue(&manager, &operation, invite.node, Role::Join, Some(invite.lifetime.into()))
+            .await?,
+        name: manager.name.clone(),
+        fingerprint: manager.fingerprint().to_owned(),
+        addresses: invite.addresses.into_iter().map(|ip| SocketAddr::new(ip, manager.port)).collect(),
+    };
+    Ok(Json(Secret { token: invitation.encode()? }))
+}
+
+async fn join(manager: Shared, Body(token): Body<Secret>) -> Result<Json<Group>> {
+    let Invitation { name, fingerprint, addresses, secret } = Invitation::decode(&token.token)?;
+    if fingerprint == manager.fingerprint() {
+        return Err(Code::Conflict
+            .with("this node has created the token; use it on the node that is to join")
+            .into());
+    }
+    let _moving = manager.moving.lock().await;
+    let found = survey::all(&manager).await;
+    if found.peers.iter().all(|peer| peer.fingerprint != fingerprint) {
+        let inviter = Node { name, fingerprint, address: addresses.first().copied(), ..Node::default() };
+        let stream = manager
+            .links
+            .connect(&inviter, addresses.get(1..).unwrap_or_default(), 2 * CONNECT_TIMEOUT)
+            .await;
+        let stream = stream.map_err(|why| {
+            why.code.with(format!("{why}; is its manager stopped, or a firewall blocking that port?"))
+        })?;
+        moves::join(&manager, stream, Some(secret)).await?;
+    }
+    Ok(Json(survey::describe(&manager)))
+}
+
+async fn remove(manager: Shared, Body(name): Body<String>) -> Result<Json<bool>> {
+    check_other(&manager, &name)?;
+    let was_member = agree::commit(&manager, |draft| Ok(node::remove(draft, &name))).await?;
+    // It may have been the leader.
+    if was_member && agree::writable(&manager).await.is_ok() {
+        votes::rebalance(&manager).await;
+    }
+    Ok(Json(was_member))
+}
+
+fn check_other(manager: &Manager, name: &str) -> Result<()> {
+    if hostnames_equal(name, &manager.name) {
+        return Err(Code::Conflict
+            .with(format!("{name} is this node; run the command on another one"))
+            .into());
+    }
+    Ok(())
+}
+
+async fn recover(manager: Shared, Extension(user): Extension<User>) -> Result<Json<bool>> {
+    let is_new = agree::recover(&manager).await?;
+    if is_new {
+        let operation = manager.operation(&user.0, "manager recover".to_owned())?;
+        begin(manager, Body(operation)).await?;
+    }
+    Ok(Json(is_new))
+}
+
+async fn begin(manager: Shared, Body(operation): Body<Operation>) -> Result<()> {
+    let begun = agree::commit(&manager, |draft| {
+        operation::begin(draft, &operation);
+        Ok(())
+    });
+    Ok(begun.await?)
+}
+
+async fn end(manager: Shared, Body(end): Body<End>) -> Result<()> {
+    Ok(agree::commit_quickly(&manager, |draft| operation::end(draft, &end.operation, end.outcome)).await?)
+}
+
+async fn changes(manager: Shared) -> Json<Record> {
+    Json(manager.record.borrow().only::<Change>())
+}
+
+async fn publish(manager: Shared, Body(new): Body<Publication>) -> Result<()> {
+    let published = agree::commit(&manager, |draft| {
+        new.replaces.iter().for_each(|rest| change::advance(draft, rest));
+        change::publish(draft, &new.operation, &new.change)
+    });
+    Ok(published.await?)
+}
+
+async fn advance(manager: Shared, Body(progress): Body<Vec<Progress>>) -> Result<()> {
+    Ok(agree::commit_quickly(&manager, |draft| progress.iter().for_each(|one| change::advance(draft, one)))
+        .await?)
+}

@@ -1,0 +1,71 @@
+//! The HTTP API over TLS, with curl.
+
+use std::process::Command;
+
+use palisade_api::call;
+use palisade_api::types::NewToken;
+
+use crate::node::{Node, group};
+
+/// Returns the body, followed by the status.
+fn curl(node: &Node, token: &str, path: &str, more: &[&str]) -> String {
+    let host = format!("{}:{}", node.name, node.port());
+    let mut command = Command::new("curl");
+    command.args([
+        "-sS",
+        "--noproxy",
+        "*",
+        "-w",
+        "%{http_code}",
+        "--resolve",
+        &format!("{host}:127.0.0.1"),
+        "--oauth2-bearer",
+        token,
+    ]);
+    let output = command
+        .arg("--cacert")
+        .arg(node.path("ca.crt"))
+        .args(more)
+        .arg(format!("https://{host}{path}"))
+        .output()
+        .unwrap();
+    String::from_utf8([output.stderr, output.stdout].concat()).unwrap()
+}
+
+#[test]
+fn tokens_limit_access_on_every_member_and_cannot_be_read() {
+    let nodes = group(&["alice", "bob"]);
+    let (alice, bob) = (&nodes[0], &nodes[1]);
+    let reader = alice.create("reader").unwrap();
+    let admin = alice
+        .call(&call::create_token(&NewToken { name: "ops".to_owned(), admin: true, lifetime: None }))
+        .unwrap()
+        .token;
+    std::fs::write(bob.path("large"), vec![b' '; 2 << 20]).unwrap();
+    let large = format!("@{}", bob.path("large").display());
+    let cases: [(&str, &str, &[&str], &str); 9] = [
+        ("wrong", "/v1/history", &[], "401"),
+        (&reader, "/v1/group", &[], "200"),
+        (&reader, "/v1/tokens", &["-d", r#"{"name":"x"}"#], "403"),
+        (&admin, "/v1/tokens", &["-d", r#"{"name":"x"}"#], "201"),
+        (&admin, "/v1/tokens", &["-d", r#"{"name":"y","admn":true}"#], "400"),
+        (&admin, "/v1/tokens", &["-d", &large], "413"),
+        (&admin, "/local/changes", &[], "404"),
+        (&admin, "/v1/tokens/reader", &["-X", "DELETE"], "204"),
+        (&reader, "/v1/group", &[], "401"),
+    ];
+    for (token, path, more, status) in cases {
+        let answer = curl(bob, token, path, more);
+        assert!(answer.ends_with(status), "{path} {more:?}: {answer}");
+    }
+    assert!(
+        curl(alice, &admin, "/v1/history", &[])
+            .contains(r#""user":"token:ops","command":"manager token create x""#)
+    );
+    for file in ["record.redb", "log"] {
+        assert!(
+            !String::from_utf8_lossy(&std::fs::read(alice.path(file)).unwrap()).contains(&admin),
+            "{file}"
+        );
+    }
+}

@@ -1,0 +1,20 @@
+//! The cluster record: what the nodes of a group have agreed on. This crate does no I/O and reads no clock.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`record`] | versioned objects, and the transactions that change them |
+//! | [`merge`] | unites two records that were changed apart |
+//! | [`node`], [`token`], [`operation`], [`change`] | the kinds of object, each with its rules |
+//! | [`epoch`] | when a node leaves its Raft group for another one, or starts one |
+//! | [`voters`] | which nodes vote |
+
+pub mod change;
+pub mod epoch;
+pub mod merge;
+pub mod node;
+pub mod operation;
+pub mod record;
+pub mod token;
+pub mod voters;
+
+pub use record::{Draft, Kind, Record, Refusal};

@@ -1,0 +1,105 @@
+//! The nodes of a group.
+
+use std::net::SocketAddr;
+
+use palisade_conf::hostnames_equal;
+use serde::{Deserialize, Serialize};
+
+use crate::change::Change;
+use crate::epoch::Seat;
+use crate::merge::merge;
+use crate::token::{self, Credential};
+use crate::{Draft, Kind, Record, Refusal};
+
+/// One installation. A server that was reinstalled is another node with the same name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    /// The SHA-256 of its CA certificate, in hex.
+    pub fingerprint: String,
+    /// As `uname -n` prints it.
+    pub name: String,
+    /// Where its manager was last reached by a node that joined, or joined from.
+    pub address: Option<SocketAddr>,
+    /// Its place in a Raft group.
+    pub seat: Option<Seat>,
+    /// It has no access any more. The object stays, so that the node can still be sent its last changes.
+    pub is_removed: bool,
+}
+
+impl Kind for Node {
+    const PREFIX: &'static str = "node/";
+
+    fn id(&self) -> &str {
+        &self.fingerprint
+    }
+}
+
+impl Node {
+    pub(crate) fn unite(self, other: &Self) -> Self {
+        Self {
+            is_removed: self.is_removed || other.is_removed,
+            address: self.address.or(other.address),
+            ..self
+        }
+    }
+}
+
+/// Returns the nodes that were not removed.
+pub fn members(record: &Record) -> impl Iterator<Item = Node> {
+    record.list::<Node>().filter(|node| !node.is_removed)
+}
+
+/// Gives a node a seat, and merges its record. Without a token, the caller has checked that some member knows it.
+///
+/// A member with the same name is removed: the token names it, and so says that the server was reinstalled.
+pub fn admit(
+    draft: &mut Draft<'_>,
+    node: &Node,
+    theirs: &Record,
+    token: Option<&Credential>,
+) -> Result<(), Refusal> {
+    let ours = draft.record;
+    match token {
+        Some(credential) => token::redeem(draft, credential, &node.name)?,
+        None if ours.get::<Node>(&node.fingerprint).is_none_or(|known| !known.is_removed) => {}
+        None => return Err(Refusal::NotMember(node.name.clone())),
+    }
+    let is_new = |other: &Node| {
+        other.fingerprint != node.fingerprint && ours.get::<Node>(&other.fingerprint).is_none()
+    };
+    let clashes =
+        |other: &Node| named(ours, &other.name).any(|own| theirs.get::<Node>(&own.fingerprint).is_none());
+    if let Some(other) = members(theirs).filter(is_new).find(clashes).filter(|_| token.is_some()) {
+        return Err(Refusal::NameClash(other.name));
+    }
+    merge(draft, theirs);
+    if token.is_some() {
+        mark_removed(draft, &node.name);
+    }
+    draft.put(node);
+    Ok(())
+}
+
+/// Ends the access of a node. Returns whether it was a member.
+pub fn remove(draft: &mut Draft<'_>, name: &str) -> bool {
+    token::withdraw_invitations(draft, name);
+    mark_removed(draft, name);
+    named(draft.record, name).next().is_some()
+}
+
+fn mark_removed(draft: &mut Draft<'_>, name: &str) {
+    for node in named(draft.record, name) {
+        draft.put(&Node { is_removed: true, ..node });
+    }
+}
+
+/// Whether a removed node has to keep trusting the group, because a change still waits for it.
+#[must_use]
+pub fn is_awaited(record: &Record, node: &Node) -> bool {
+    let mut awaited = record.list::<Change>().flat_map(|change| change.nodes);
+    named(record, &node.name).next().is_none() && awaited.any(|name| hostnames_equal(&name, &node.name))
+}
+
+fn named(record: &Record, name: &str) -> impl Iterator<Item = Node> {
+    members(record).filter(move |node| hostnames_equal(&node.name, name))
+}

@@ -1,0 +1,106 @@
+//! The history of commands, and their claims on volumes.
+//!
+//! A claim is a fencing token, not a lock: the latest command gets it, and earlier ones can no longer record a change. So a
+//! command that was cut off cannot roll back what its successor has reported as done.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{Draft, Kind, Record, Refusal};
+
+/// Older operations are deleted.
+pub const HISTORY_MAX: usize = 1000;
+
+/// One run of a command that changes something.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Operation {
+    /// Random, and never reused.
+    pub id: String,
+    /// Orders the history. Operations of two sides that were merged may share a number.
+    pub number: u64,
+    /// When it began, in seconds since 1970 by the clock of its node.
+    pub time: u64,
+    /// Where it ran.
+    pub node: String,
+    /// A login name, or `token:NAME`.
+    pub user: String,
+    /// The command, without secrets.
+    pub command: String,
+    /// The volumes that it is about.
+    pub volumes: BTreeSet<String>,
+    /// How it ended.
+    pub outcome: Outcome,
+}
+
+/// How an operation ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outcome {
+    /// It is running, was interrupted, or lost the majority before its end.
+    #[default]
+    Unfinished,
+    /// It succeeded.
+    Done,
+    /// It reported an error.
+    Failed,
+}
+
+impl Kind for Operation {
+    const PREFIX: &'static str = "operation/";
+
+    fn id(&self) -> &str {
+        &self.id
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Claim {
+    volume: String,
+    operation: String,
+}
+
+impl Kind for Claim {
+    const PREFIX: &'static str = "claim/";
+
+    fn id(&self) -> &str {
+        &self.volume
+    }
+}
+
+/// Returns the operations, oldest first.
+#[must_use]
+pub fn history(record: &Record) -> Vec<Operation> {
+    let mut all: Vec<Operation> = record.list().collect();
+    all.sort_by_key(|operation| (operation.number, operation.time));
+    all
+}
+
+/// Adds an operation to the history, or more volumes to one that is there, and claims its volumes.
+pub fn begin(draft: &mut Draft<'_>, operation: &Operation) {
+    let stored = draft.record.get(&operation.id).unwrap_or_else(|| {
+        let all = history(draft.record);
+        all.iter().rev().skip(HISTORY_MAX - 1).for_each(|old| draft.delete::<Operation>(&old.id));
+        Operation { number: all.last().map_or(1, |last| last.number.saturating_add(1)), ..operation.clone() }
+    });
+    draft.put(&Operation { volumes: &stored.volumes | &operation.volumes, ..stored });
+    for volume in &operation.volumes {
+        draft.put(&Claim { volume: volume.clone(), operation: operation.id.clone() });
+    }
+}
+
+/// Records the outcome, and releases the claims that the operation still has.
+pub fn end(draft: &mut Draft<'_>, id: &str, outcome: Outcome) {
+    if let Some(operation) = draft.record.get(id) {
+        draft.put(&Operation { outcome, ..operation });
+    }
+    for claim in draft.record.list::<Claim>().filter(|claim| claim.operation == id) {
+        draft.delete::<Claim>(&claim.volume);
+    }
+}
+
+pub(crate) fn check_claim(record: &Record, operation: &str, volume: &str) -> Result<(), Refusal> {
+    let claim = record.get::<Claim>(volume).filter(|claim| claim.operation == operation);
+    claim.map(drop).ok_or_else(|| Refusal::ClaimLost(volume.to_owned()))
+}

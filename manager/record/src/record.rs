@@ -1,0 +1,255 @@
+//! Versioned objects, and the transactions that change them.
+//!
+//! The node that proposes a transaction computes its writes. Applying it only copies them, so nodes of different releases
+//! stay identical.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Identifies a transaction, in any record and for ever.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    /// Random, and new each time that a node opens its store.
+    pub writer: u64,
+    /// It rises with each transaction of that writer.
+    pub counter: u64,
+}
+
+/// A version vector: the transactions that a record includes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seen(BTreeMap<u64, u64>);
+
+impl Seen {
+    /// Whether it includes a transaction.
+    #[must_use]
+    pub fn has(&self, version: Version) -> bool {
+        self.0.get(&version.writer).is_some_and(|counter| *counter >= version.counter)
+    }
+
+    /// Whether it includes all transactions of `other`.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        other.versions().all(|version| self.has(version))
+    }
+
+    fn versions(&self) -> impl Iterator<Item = Version> {
+        self.0.iter().map(|(&writer, &counter)| Version { writer, counter })
+    }
+
+    fn add(&mut self, version: Version) {
+        let counter = self.0.entry(version.writer).or_default();
+        *counter = version.counter.max(*counter);
+    }
+}
+
+/// A type of object in the record. A field that is added later needs a default.
+pub trait Kind: Serialize + DeserializeOwned {
+    /// The start of its keys, with a final slash.
+    const PREFIX: &'static str;
+
+    /// The rest of its key.
+    fn id(&self) -> &str;
+}
+
+/// An object of any kind, with its versions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Object {
+    pub(crate) created: Version,
+    pub(crate) modified: Version,
+    pub(crate) value: Value,
+}
+
+/// Where a record is in its history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The latest transaction.
+    pub last: Option<Version>,
+    /// All transactions, including those of merged records.
+    pub seen: Seen,
+}
+
+impl Position {
+    /// Moves past a transaction. Returns false, and stays, if the transaction was computed from another state.
+    pub fn advance(&mut self, transaction: &Transaction) -> bool {
+        if transaction.after != self.last {
+            return false;
+        }
+        self.last = Some(transaction.version);
+        transaction.merged.versions().chain(self.last).for_each(|version| self.seen.add(version));
+        true
+    }
+}
+
+/// All objects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// Where it is in its history.
+    pub position: Position,
+    /// The objects by key.
+    pub objects: BTreeMap<String, Object>,
+}
+
+impl Record {
+    /// Returns one object.
+    #[must_use]
+    pub fn get<K: Kind>(&self, id: &str) -> Option<K> {
+        K::deserialize(&self.objects.get(&key::<K>(id))?.value).ok()
+    }
+
+    /// Returns the transaction that last changed an object.
+    #[must_use]
+    pub fn version<K: Kind>(&self, id: &str) -> Option<Version> {
+        Some(self.objects.get(&key::<K>(id))?.modified)
+    }
+
+    /// Returns the objects of one kind, ordered by ID.
+    pub fn list<K: Kind>(&self) -> impl Iterator<Item = K> {
+        self.with_prefix(K::PREFIX).filter_map(|(_, object)| K::deserialize(&object.value).ok())
+    }
+
+    /// Returns a copy with the objects of one kind. Merge it only with copies of the same kind.
+    #[must_use]
+    pub fn only<K: Kind>(&self) -> Self {
+        let objects = self.with_prefix(K::PREFIX).map(|(key, object)| (key.clone(), object.clone()));
+        Self { position: self.position.clone(), objects: objects.collect() }
+    }
+
+    fn with_prefix(&self, prefix: &'static str) -> impl Iterator<Item = (&String, &Object)> {
+        self.objects.range(prefix.to_owned()..).take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// Begins a transaction.
+    #[must_use]
+    pub fn draft(&self, version: Version) -> Draft<'_> {
+        let transaction = Transaction {
+            after: self.position.last,
+            version,
+            writes: BTreeMap::new(),
+            merged: Seen::default(),
+        };
+        Draft { record: self, transaction }
+    }
+
+    /// Applies a transaction, unless it was computed from another state.
+    pub fn apply(&mut self, transaction: Transaction) {
+        if !self.position.advance(&transaction) {
+            return;
+        }
+        for (key, object) in transaction.writes {
+            match object {
+                Some(object) => self.objects.insert(key, object),
+                None => self.objects.remove(&key),
+            };
+        }
+    }
+
+    /// Changes a record that is not replicated.
+    pub fn update<T>(&mut self, version: Version, change: impl FnOnce(&mut Draft<'_>) -> T) -> T {
+        let mut draft = self.draft(version);
+        let result = change(&mut draft);
+        if let Some(transaction) = draft.finish() {
+            self.apply(transaction);
+        }
+        result
+    }
+}
+
+fn key<K: Kind>(id: &str) -> String {
+    format!("{}{id}", K::PREFIX)
+}
+
+/// Writes that take effect together, and only on the state that they were computed from.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Transaction {
+    /// The transaction before it.
+    pub after: Option<Version>,
+    /// Its identity.
+    pub version: Version,
+    /// The new objects by key; `None` deletes one.
+    pub writes: BTreeMap<String, Option<Object>>,
+    pub(crate) merged: Seen,
+}
+
+/// Without the values, which may be secret.
+impl fmt::Display for Transaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.writes.keys()).finish()
+    }
+}
+
+impl fmt::Debug for Transaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// A transaction that is being computed.
+pub struct Draft<'r> {
+    /// The state before it. Reads do not see the draft's own writes.
+    pub record: &'r Record,
+    pub(crate) transaction: Transaction,
+}
+
+impl Draft<'_> {
+    /// Creates or replaces an object.
+    pub fn put<K: Kind>(&mut self, object: &K) {
+        // Our kinds have only strings as map keys, so this cannot fail.
+        self.put_value(key::<K>(object.id()), serde_json::to_value(object).unwrap_or_default());
+    }
+
+    pub(crate) fn put_value(&mut self, key: String, value: Value) {
+        let modified = self.transaction.version;
+        let created = self.record.objects.get(&key).map_or(modified, |old| old.created);
+        self.transaction.writes.insert(key, Some(Object { created, modified, value }));
+    }
+
+    /// Deletes an object, if it exists.
+    pub fn delete<K: Kind>(&mut self, id: &str) {
+        let key = key::<K>(id);
+        if self.record.objects.contains_key(&key) {
+            self.transaction.writes.insert(key, None);
+        }
+    }
+
+    /// Returns the transaction, unless it would change nothing.
+    #[must_use]
+    pub fn finish(self) -> Option<Transaction> {
+        Some(self.transaction)
+            .filter(|done| !done.writes.is_empty() || !self.record.position.seen.covers(&done.merged))
+    }
+}
+
+/// Why the record does not allow a change.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// A later command has claimed the volume.
+    #[error("another command has taken over '{0}'; see 'palisade history'")]
+    ClaimLost(String),
+    /// No token has this secret.
+    #[error("the token is unknown, was deleted or has been used; create a new one")]
+    UnknownToken,
+    /// Its time is over.
+    #[error("the token has expired; create a new one")]
+    ExpiredToken,
+    /// The token admits a node of another name.
+    #[error("the token is for {expected}, but this node is {actual} (uname -n)")]
+    WrongNode {
+        /// The name in the token.
+        expected: String,
+        /// The name of the node.
+        actual: String,
+    },
+    /// Another token has the name.
+    #[error("token '{0}' already exists; delete it, or choose another name")]
+    TokenExists(String),
+    /// Two groups cannot be united.
+    #[error("both groups have a node named {0}; rename or remove one of them")]
+    NameClash(String),
+    /// The node has no token and is not in the group.
+    #[error("{0} is not a member of the group; see 'palisade manager status'")]
+    NotMember(String),
+}

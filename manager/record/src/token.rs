@@ -1,0 +1,99 @@
+//! Tokens for joining and for the API. The record has only their digests.
+
+use palisade_conf::hostnames_equal;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{Draft, Kind, Record, Refusal};
+
+/// What a token allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// GET requests.
+    ReadOnly,
+    /// All requests.
+    Admin,
+    /// The node with the token's name may join, once.
+    Join,
+}
+
+/// A stored token.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Token {
+    /// The SHA-256 of its secret, in hex.
+    pub digest: String,
+    /// Who or what it is for.
+    pub name: String,
+    /// What it allows.
+    pub role: Role,
+    /// Seconds since 1970.
+    pub expires: Option<u64>,
+}
+
+impl Kind for Token {
+    const PREFIX: &'static str = "token/";
+
+    fn id(&self) -> &str {
+        &self.digest
+    }
+}
+
+/// A token as someone presents it.
+pub struct Credential {
+    /// The SHA-256 of the secret, in hex.
+    pub digest: String,
+    /// Seconds since 1970, on the node that checks it.
+    pub now: u64,
+}
+
+/// Stores a token. A join token replaces the earlier one for its node.
+pub fn create(draft: &mut Draft<'_>, token: &Token) -> Result<(), Refusal> {
+    if token.role == Role::Join {
+        withdraw_invitations(draft, &token.name);
+    } else if draft.record.list::<Token>().any(|old| old.name == token.name && old.role != Role::Join) {
+        return Err(Refusal::TokenExists(token.name.clone()));
+    }
+    draft.put(token);
+    Ok(())
+}
+
+/// Deletes the tokens with a name. Returns whether there was any.
+pub fn delete(draft: &mut Draft<'_>, name: &str) -> bool {
+    let tokens: Vec<Token> = draft.record.list::<Token>().filter(|token| token.name == name).collect();
+    tokens.iter().for_each(|token| draft.delete::<Token>(&token.digest));
+    !tokens.is_empty()
+}
+
+/// Returns the token, if it is valid.
+pub fn check(record: &Record, credential: &Credential) -> Result<Token, Refusal> {
+    let token: Token = record.get(&credential.digest).ok_or(Refusal::UnknownToken)?;
+    if token.expires.is_some_and(|end| end <= credential.now) {
+        Err(Refusal::ExpiredToken)
+    } else {
+        Ok(token)
+    }
+}
+
+/// Fails unless the token admits this node.
+pub fn check_invitation(record: &Record, credential: &Credential, node: &str) -> Result<(), Refusal> {
+    match check(record, credential)? {
+        Token { role: Role::Join, name, .. } if hostnames_equal(&name, node) => Ok(()),
+        Token { role: Role::Join, name, .. } => {
+            Err(Refusal::WrongNode { expected: name, actual: node.to_owned() })
+        }
+        _ => Err(Refusal::UnknownToken),
+    }
+}
+
+pub(crate) fn redeem(draft: &mut Draft<'_>, credential: &Credential, node: &str) -> Result<(), Refusal> {
+    check_invitation(draft.record, credential, node).map(|()| draft.delete::<Token>(&credential.digest))
+}
+
+pub(crate) fn withdraw_invitations(draft: &mut Draft<'_>, node: &str) {
+    for token in
+        draft.record.list::<Token>().filter(|old| old.role == Role::Join && hostnames_equal(&old.name, node))
+    {
+        draft.delete::<Token>(&token.digest);
+    }
+}

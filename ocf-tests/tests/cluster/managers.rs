@@ -1,0 +1,111 @@
+//! Commands with the cluster record: without ssh, across partitions, and beside long work.
+
+#![allow(clippy::unwrap_used)]
+
+use crate::servers::{
+    SHORT_TIMEOUTS, add_firewall, fails, healthy, power_on, remove_firewall, servers, shell, shows,
+    some_servers, succeeds,
+};
+use palisade_ocf_tests::{Lab, Turn};
+
+const CREATE: &str = "palisade volume create web --size 16M --on alice,bob --tiebreaker charlie";
+const FILE: &str = "cat /etc/drbd.d/web.res";
+
+fn join(lab: &Lab, node: &str) {
+    let token = succeeds(lab, "alice", &format!("palisade manager invite {node}"));
+    let joined = lab.on(node, &["palisade", "manager", "join"], &token).unwrap();
+    assert!(joined.success, "{}", joined.err);
+}
+
+#[test]
+fn nodes_work_without_ssh_until_they_are_removed() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    succeeds(&lab, "alice", "palisade manager add bob && palisade manager add bob");
+    for node in ["alice", "bob", "charlie", "dave"] {
+        succeeds(&lab, node, "systemctl stop ssh");
+    }
+    ["charlie", "dave"].into_iter().for_each(|node| join(&lab, node));
+    succeeds(&lab, "bob", &format!("SUDO_USER=kim {CREATE}"));
+    shows(&lab, "dave", "palisade history web | tr -s ' '", "kim bob done volume create web");
+    healthy(&lab, "charlie");
+    assert!(!shell(&lab, "alice", "palisade doctor").out.contains("cannot compare"));
+
+    // A resync blocks neither other volumes, nor a change of its own speed.
+    succeeds(&lab, "alice", "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=16 conv=fsync status=none");
+    succeeds(&lab, "alice", "palisade volume set web resync-rate=50k c-plan-ahead=0 --force");
+    let replace = lab.begin("alice", &["palisade", "node", "replace", "bob", "dave"]).unwrap();
+    shows(&lab, "dave", "palisade drbdadm status web", "SyncTarget");
+    succeeds(&lab, "charlie", "palisade volume create mail --size 16M --on alice,dave --tiebreaker charlie");
+    shows(&lab, "dave", "palisade drbdadm status web", "SyncTarget");
+    succeeds(&lab, "charlie", "palisade volume set web resync-rate=100M --force");
+    let replaced = replace.wait_with_output().unwrap();
+    assert!(replaced.status.success(), "{}", String::from_utf8_lossy(&replaced.stderr));
+    fails(&lab, "bob", "palisade volume delete web --yes --on alice,dave", &["alice: "]);
+
+    // Data needs no manager.
+    for node in ["alice", "charlie", "dave"] {
+        succeeds(&lab, node, "systemctl mask --now palisade-manager && sync");
+    }
+    lab.power_cut("dave").unwrap();
+    power_on(&lab, "dave");
+    shows(
+        &lab,
+        "dave",
+        "echo x | dd of=/dev/drbd100 conv=fsync && palisade drbdadm dstate web | cut -d/ -f1",
+        "UpToDate",
+    );
+    shows(&lab, "dave", "palisade status", "manager: not responding");
+}
+
+#[test]
+fn a_command_that_was_cut_off_does_not_undo_its_successor() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    succeeds(&lab, "alice", &format!("{CREATE} && {SHORT_TIMEOUTS}"));
+    // While another drbdadm seems to be at work there, the command cannot finish.
+    let hold = "import fcntl, signal; file = open('/run/palisade/drbdadm.lock', 'a'); fcntl.lockf(file, fcntl.LOCK_EX); open('/run/held', 'w'); signal.pause()";
+    succeeds(&lab, "charlie", &format!("systemd-run --unit hold python3 -c \"{hold}\""));
+    shows(&lab, "charlie", "ls /run", "held");
+    let first = lab.begin("alice", &["palisade", "volume", "set", "web", "ko-count=5"]).unwrap();
+    shows(&lab, "bob", FILE, "ko-count 5;");
+    lab.partition(&["alice"]).unwrap();
+    succeeds(&lab, "charlie", "systemctl stop hold");
+    let errors = String::from_utf8(first.wait_with_output().unwrap().stderr).unwrap();
+    assert!(errors.contains("cannot be rolled back") && errors.contains("no majority"), "{errors}");
+    succeeds(&lab, "bob", "palisade volume set web ko-count=5");
+    lab.order("heal", &[]).unwrap();
+    healthy(&lab, "alice");
+    for node in ["alice", "bob", "charlie"] {
+        assert!(succeeds(&lab, node, FILE).contains("ko-count 5;"), "{node}");
+    }
+}
+
+#[test]
+fn two_nodes_merge_their_changes_and_hold_back_conflicts() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(2);
+    add_firewall(&lab, "bob", &["tcp dport 7787"]);
+    let created = succeeds(&lab, "alice", "palisade volume create web --size 16M --on alice,bob 2>&1");
+    assert!(created.contains("still reached over ssh") && created.contains("firewall"), "{created}");
+    remove_firewall(&lab, "bob");
+    succeeds(&lab, "alice", "palisade volume create mail --size 16M --on alice,bob");
+    lab.partition(&["alice"]).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            succeeds(&lab, "alice", "palisade volume grow web 32M && palisade volume set mail ko-count=4")
+        });
+        succeeds(&lab, "bob", "palisade volume set web ko-count=5");
+    });
+    lab.order("heal", &[]).unwrap();
+    shows(&lab, "bob", "cat /etc/drbd.d/mail.res", "ko-count 4;");
+    shows(&lab, "bob", "palisade status", "palisade manager resolve web");
+    fails(&lab, "alice", "palisade volume delete web --yes", &["conflicts with"]);
+    succeeds(&lab, "alice", "palisade manager resolve web --keep bob");
+    healthy(&lab, "alice");
+    let file = succeeds(&lab, "alice", FILE);
+    assert!(
+        file.contains("ko-count 5;") && file.contains("size 32768K;") && file == succeeds(&lab, "bob", FILE),
+        "{file}"
+    );
+}
