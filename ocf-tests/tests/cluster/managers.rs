@@ -55,7 +55,7 @@ fn nodes_work_without_ssh_until_they_are_removed() {
         "echo x | dd of=/dev/drbd100 conv=fsync && palisade drbdadm dstate web | cut -d/ -f1",
         "UpToDate",
     );
-    shows(&lab, "dave", "palisade status", "manager: not responding");
+    shows(&lab, "dave", "palisade status", "dave: The manager is stopped");
 }
 
 #[test]
