@@ -26,6 +26,8 @@ pub enum Code {
     Forbidden,
     /// There is no such object or path.
     NotFound,
+    /// The path does not support the method.
+    WrongMethod,
     /// The state of the cluster does not allow the request.
     Conflict,
     /// The body exceeds the limit.
@@ -52,6 +54,7 @@ impl Code {
             Self::Unauthorized => 401,
             Self::Forbidden => 403,
             Self::NotFound => 404,
+            Self::WrongMethod => 405,
             Self::Conflict => 409,
             Self::TooLarge => 413,
             Self::Internal => 500,

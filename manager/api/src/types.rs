@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use palisade_record::change::{Change, Progress};
 use palisade_record::operation::Outcome;
 use palisade_record::token::Role;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use utoipa::ToSchema;
 
 /// The nodes that share a record, as one of them sees them.
@@ -65,7 +65,18 @@ pub struct NewToken {
     pub admin: bool,
     /// For how many seconds it is valid. Without this, it does not expire.
     #[schema(minimum = 1, maximum = 2_147_483_647)]
+    #[serde(default, deserialize_with = "whole_number")]
     pub lifetime: Option<i32>,
+}
+
+/// In JSON Schema, `60.0` is an integer too.
+fn whole_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<i32>, D::Error> {
+    let whole = |number: f64| {
+        Some(number as i32)
+            .filter(|whole| f64::from(*whole) == number)
+            .ok_or_else(|| de::Error::custom("expected a 32-bit integer"))
+    };
+    Option::deserialize(from)?.map(whole).transpose()
 }
 
 /// A token, without its secret.

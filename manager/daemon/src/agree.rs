@@ -10,7 +10,7 @@ use palisade_store::{Store, TransactError};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::group::{moves, survey};
-use crate::manager::Manager;
+use crate::manager::{Manager, NO_LEADER};
 
 /// How long a reachable majority may take to elect a leader, or to commit.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -107,7 +107,7 @@ pub async fn recover(manager: &Manager) -> Result<bool, Error> {
 }
 
 fn check_not_removed(manager: &Manager) -> Result<(), Error> {
-    if manager.state().is_removed {
+    if manager.is_removed() {
         return Err(Code::Conflict.with("this node was removed from its group; run the command on a member"));
     }
     Ok(())
@@ -124,7 +124,9 @@ fn no_majority(found: &Survey) -> Error {
 
 fn explain(manager: &Manager, error: TransactError) -> Error {
     let failure = manager.store().map_or_else(|closed| Some(closed.message), |store| store.view().failure);
-    let why = failure.unwrap_or_else(|| "no majority of the managers has answered".to_owned());
+    let why = failure
+        .or_else(|| manager.state().problems.get(NO_LEADER).cloned())
+        .unwrap_or_else(|| "no majority of the managers has answered".to_owned());
     match error {
         TransactError::Refused(refusal) => refusal.into(),
         TransactError::Unavailable => Code::Unavailable.with(format!("{why}; see 'palisade manager status'")),

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::Router;
+use palisade_conf::{Config, FileSource, Resource};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -50,7 +51,10 @@ pub async fn tcp(manager: Arc<Manager>, address: Option<SocketAddr>) {
     let any = [(Ipv6Addr::UNSPECIFIED, manager.port).into(), (Ipv4Addr::UNSPECIFIED, manager.port).into()];
     let addresses = if address.is_some() { address.as_slice() } else { &any[..] };
     let listener = loop {
-        let bound = TcpListener::bind(addresses).await;
+        let bound = match resource_on(manager.port) {
+            Some(name) => Err(io::Error::other(format!("resource '{name}' uses it; give that another port"))),
+            None => TcpListener::bind(addresses).await,
+        };
         manager.report(
             "port",
             bound
@@ -60,7 +64,7 @@ pub async fn tcp(manager: Arc<Manager>, address: Option<SocketAddr>) {
         );
         match bound {
             Ok(listener) => break listener,
-            Err(_) => sleep(RETRY_INTERVAL).await,
+            Err(_) => sleep(10 * RETRY_INTERVAL).await,
         }
     };
     let (router, mut strangers) =
@@ -74,6 +78,17 @@ pub async fn tcp(manager: Arc<Manager>, address: Option<SocketAddr>) {
         strangers.push_back(tokio::spawn(serve(Arc::clone(&manager), socket, router.clone())));
         strangers.drain(..strangers.len().saturating_sub(STRANGERS_MAX)).for_each(|task| task.abort());
     }
+}
+
+/// The manager starts before the volumes, and must not take the port of one.
+fn resource_on(port: u16) -> Option<String> {
+    let config = Config::load(&palisade_conf::default_file("/etc", &FileSource)?, &FileSource).ok()?;
+    let uses_it = |resource: &&Resource| {
+        (0..resource.body.hosts.len())
+            .flat_map(|host| resource.addresses_of(host))
+            .any(|address| address.port == port)
+    };
+    config.resources().iter().find(uses_it).map(|resource| resource.name.to_string())
 }
 
 async fn serve(manager: Arc<Manager>, socket: TcpStream, router: Router) -> io::Result<()> {

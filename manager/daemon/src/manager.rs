@@ -24,6 +24,8 @@ use crate::link::Links;
 
 /// The exit status of `palisade-manager check` if it cannot tell. Any other failure, also a panic, means damage.
 const EXIT_UNREADABLE: u8 = 3;
+/// The key in [`State::problems`] of a node that hears from no leader, although it reaches a majority.
+pub const NO_LEADER: &str = "leader";
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Manager {
@@ -108,6 +110,11 @@ impl Manager {
 
     pub fn is_member(&self, fingerprint: &str) -> bool {
         self.nodes().get(fingerprint).is_some_and(|node| !node.is_removed)
+    }
+
+    /// Whether a member or this node's own record says that it was removed.
+    pub fn is_removed(&self) -> bool {
+        self.nodes().get(self.fingerprint()).is_some_and(|own| own.is_removed) || self.state().is_removed
     }
 
     pub fn other_members(&self) -> Vec<Node> {

@@ -9,6 +9,7 @@ use palisade_api::{Code, Error};
 use palisade_record::Record;
 use palisade_record::epoch::Seat;
 use palisade_record::node::{self, Node};
+use palisade_record::operation::{self, Operation};
 use palisade_record::token::{self, Credential};
 use palisade_store::Image;
 use serde_json::{Value, to_value};
@@ -132,8 +133,15 @@ impl Peer {
         let store = agree::writable(manager).await?;
         let seat = Seat { epoch: store.seat.epoch, id: random_id()? };
         let node = Node { seat: Some(seat), ..node };
+        let joined = Operation {
+            node: node.name.clone(),
+            ..manager.operation(&format!("token:{}", node.name), "manager join".to_owned())?
+        };
         agree::commit(manager, |draft| {
             node::admit(draft, &node, theirs, token.as_ref())?;
+            if token.is_some() {
+                operation::begin(draft, &joined);
+            }
             if let Some(own) =
                 draft.record.get::<Node>(manager.fingerprint()).filter(|own| own.address.is_none())
             {

@@ -93,23 +93,35 @@ impl Survey {
             .any(|node| !node.voters.is_empty() && node.voters.iter().all(is_majority))
     }
 
+    fn leader(&self) -> Option<&Standing> {
+        self.peers.iter().filter(|peer| peer.is_leader()).max_by_key(|peer| peer.epoch())
+    }
+
+    /// Whether another node leads, but Raft has not brought this one any closer to it since its record was at `before`.
+    #[must_use]
+    pub fn is_left_out(&self, before: &Seen) -> bool {
+        let lags = |leader: &Standing| leader.epoch() == self.own.epoch() && !before.covers(&leader.seen);
+        self.own.seen == *before
+            && self.leader().is_some_and(|leader| self.own.leader.is_none() || lags(leader))
+    }
+
     /// Returns the leader whose group this node has to join.
     ///
     /// `settled` is what its record included some seconds ago, so that any true leader has applied it since. `is_stranded`
-    /// says that it has had no leader for longer than an election takes.
+    /// says that it [was left out](Self::is_left_out) for longer than an election takes. That happens when its own group has
+    /// no majority, or when its log is from before the majority was restored from backups.
     #[must_use]
     pub fn destination(&self, settled: &Seen, is_stranded: bool) -> Option<&Standing> {
-        let own = &self.own;
-        let leader = self.peers.iter().filter(|peer| peer.is_leader()).max_by_key(|peer| peer.epoch())?;
+        let (own, leader) = (&self.own, self.leader()?);
         let must_move = if leader.epoch() == own.epoch() {
             let was_restored = !leader.seen.covers(settled);
             let is_unseated =
                 leader.seen.covers(&own.seen) && leader.nodes.iter().all(|node| node.seat != own.seat);
             was_restored || is_unseated
         } else {
-            leader.epoch() > own.epoch() || is_stranded
+            leader.epoch() > own.epoch()
         };
-        must_move.then_some(leader)
+        (must_move || is_stranded).then_some(leader)
     }
 
     /// Whether this node begins an epoch by itself: all members answer, yet Raft cannot continue, as after lost stores.

@@ -18,7 +18,7 @@ pub const HISTORY_MAX: usize = 1000;
 pub struct Operation {
     /// Random, and never reused.
     pub id: String,
-    /// Orders the history. Operations of two sides that were merged may share a number.
+    /// Orders the history. It follows the time, but never decreases when a clock does.
     pub number: u64,
     /// When it began, in seconds since 1970 by the clock of its node.
     pub time: u64,
@@ -82,7 +82,13 @@ pub fn begin(draft: &mut Draft<'_>, operation: &Operation) {
     let stored = draft.record.get(&operation.id).unwrap_or_else(|| {
         let all = history(draft.record);
         all.iter().rev().skip(HISTORY_MAX - 1).for_each(|old| draft.delete::<Operation>(&old.id));
-        Operation { number: all.last().map_or(1, |last| last.number.saturating_add(1)), ..operation.clone() }
+        Operation {
+            number: all
+                .last()
+                .map_or(0, |last| last.number.saturating_add(1))
+                .max(operation.time.saturating_mul(1000)),
+            ..operation.clone()
+        }
     });
     draft.put(&Operation { volumes: &stored.volumes | &operation.volumes, ..stored });
     for volume in &operation.volumes {

@@ -132,7 +132,7 @@ impl Store {
 
     /// On the leader, adds the nodes that Raft lacks. Each Raft ID comes with its fingerprint.
     ///
-    /// Returns the nodes that have not acknowledged any entry.
+    /// Returns the nodes that lack a committed entry.
     pub async fn add_learners(&self, nodes: &BTreeMap<u64, String>) -> io::Result<Vec<u64>> {
         let current = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         for (id, fingerprint) in nodes.iter().filter(|(id, _)| current.membership().get_node(id).is_none()) {
@@ -140,11 +140,11 @@ impl Store {
             let _ = self
                 .raft
                 .wait(Some(CONTACT_TIMEOUT))
-                .metrics(|metrics| has_acknowledged(metrics, *id), "learner")
+                .metrics(|metrics| has_caught_up(metrics, *id), "learner")
                 .await;
         }
         let metrics = self.raft.metrics();
-        Ok(nodes.keys().copied().filter(|id| !has_acknowledged(&metrics.borrow_watched(), *id)).collect())
+        Ok(nodes.keys().copied().filter(|id| !has_caught_up(&metrics.borrow_watched(), *id)).collect())
     }
 
     /// On the leader, sets the voters, and drops the learners that are not among `nodes`.
@@ -293,8 +293,8 @@ impl Store {
     }
 }
 
-fn has_acknowledged(metrics: &RaftMetrics<Types>, id: u64) -> bool {
-    metrics.replication.as_ref().and_then(|all| *all.get(&id)?).is_some()
+fn has_caught_up(metrics: &RaftMetrics<Types>, id: u64) -> bool {
+    metrics.replication.as_ref().and_then(|all| *all.get(&id)?) >= metrics.last_applied
 }
 
 fn diverged() -> io::Error {

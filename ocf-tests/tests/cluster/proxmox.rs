@@ -132,7 +132,7 @@ fn a_rename_replaces_nothing_and_survives_a_power_cut() {
 
     // bob renames its disk, cannot write its file, and then loses power.
     succeeds(&lab, "bob", "mount --bind -o ro /etc/drbd.d /etc/drbd.d");
-    fails(&lab, "alice", rename, &["bob: ", "the rename is pending"]);
+    fails(&lab, "alice", rename, &["bob: ", "is recorded, and is retried"]);
     succeeds(&lab, "bob", "test -e /var/lib/volumes/www && test -e /etc/drbd.d/web.res");
     lab.power_cut("bob").unwrap();
     power_on(&lab, "bob");

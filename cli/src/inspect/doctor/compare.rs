@@ -83,12 +83,10 @@ pub fn look(setup: &Setup, findings: &mut Vec<Finding>) {
 }
 
 fn ask(peer: &str, address: &str, request: &Request) -> Vec<Finding> {
+    // Sessions work without the local manager.
+    let is_member = manager::is_member(peer).unwrap_or(true);
     let begun = unix_millis();
-    let answer = if manager::is_member(peer) {
-        send_to_member(peer, request)
-    } else {
-        send(&login(peer, address), request)
-    };
+    let answer = if is_member { send_to_member(peer, request) } else { send(&login(peer, address), request) };
     let ended = unix_millis();
     match answer {
         Ok(answer) => judge(peer, &request.host, &answer, begun, ended),
@@ -96,7 +94,7 @@ fn ask(peer: &str, address: &str, request: &Request) -> Vec<Finding> {
             let text =
                 format!("cannot compare configuration and clock: {}.", palisade_os::error::report(&*why));
             let is_login = text.contains("Permission denied") || text.contains("Host key verification");
-            let command = if manager::is_member(peer) {
+            let command = if is_member {
                 "palisade manager status   #".to_owned()
             } else if is_login {
                 format!("ssh-copy-id root@{peer}   #")

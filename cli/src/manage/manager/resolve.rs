@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::manage::errors::Errors;
 use crate::manage::remote::discover::Overview;
@@ -48,7 +48,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
         format!("{keep} does not have '{name}'; keep another node, then delete the volume if you want to")
     })?;
     let (layout, keeper) = (edit::read(name, text)?, nodes.get(keep)?);
-    anyhow::ensure!(layout.is_replica(keep), "{keep} has no replica of '{name}'; keep a node that has one");
+    ensure!(layout.is_replica(keep), "{keep} has no replica of '{name}'; keep a node that has one");
     let parties = Parties::of_volume(&layout);
     let mut resolutions = Vec::new();
     for topic in topics {
@@ -77,7 +77,13 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     for (action, targets, old) in resolutions {
         pending::store_instead(&nodes, &format!("give {name} the settings of {keep}"), action, targets, old)?;
     }
-    pending::deliver(&nodes).check()?;
+    pending::deliver(&nodes).warn();
+    let is_left =
+        |change: &Pending| is_about(change) && change.action.topic().is_some() && !change.nodes.is_empty();
+    ensure!(
+        !pending::collect(&nodes).iter().any(is_left),
+        "the choice is recorded, but is still pending; see 'palisade status'"
+    );
     println!("{name}: all nodes have the settings of {keep}");
     for node in layout.hosts().iter().filter(|node| !files.contains_key(*node)) {
         notice(&format!(
@@ -101,7 +107,7 @@ fn update(name: &str, text: &str, files: &BTreeMap<String, String>, old: &[Pendi
         old.iter().any(|one| matches!(one.action, Action::Delete { .. }) && !one.nodes.contains(node))
     };
     if let Some(node) = files.keys().find(|node| is_recreated(node)) {
-        anyhow::bail!(
+        bail!(
             "{node} has deleted '{name}' and has a new volume of that name; run 'palisade node forget' for both sides to keep both volumes"
         );
     }

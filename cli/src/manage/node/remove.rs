@@ -69,7 +69,7 @@ pub fn run(args: &Args) -> Result<()> {
         reasons.ok(cluster::remove::check(&site.absent, old, 0));
     }
     check_distinct(&reasons)?;
-    if plans.is_empty() && !is_in_cluster && !manager::is_member(old) {
+    if plans.is_empty() && !is_in_cluster && !manager::is_member(old)? {
         bail!("{old} is not a node of any volume or cluster; see 'palisade status'");
     }
 

@@ -146,7 +146,7 @@ impl Site {
 
     /// Ends the access of a node that has left all volumes.
     pub fn revoke(&self, old: &str) -> Result<()> {
-        if !manager::is_member(old) {
+        if !manager::is_member(old).with_context(|| format!("cannot end the access of {old}"))? {
             return Ok(());
         }
         // Other commands could run during the resyncs.

@@ -70,8 +70,13 @@ pub fn choose_home(candidates: &Candidates, parties: &Parties) -> Result<Node> {
         )
     };
     let failure = candidates.iter().find_map(|(_, answer)| answer.as_ref().err());
-    match (running.max_by_key(rank), failure) {
-        (Some((node, group)), _) if group.members.len() > 1 || failure.is_none() => Ok(node.clone()),
+    match (running.clone().max_by_key(rank), failure) {
+        (Some((node, group)), _) if group.members.len() > 1 || failure.is_none() => {
+            let mut fellows = running.filter(|(_, other)| {
+                !group.writable && other.writable && knows(group, other) && knows(other, group)
+            });
+            Ok(fellows.next().map_or(node, |(fellow, _)| fellow).clone())
+        }
         // The manager that fails may be the only one that knows the group.
         (_, Some(why)) => Err(anyhow!("{why:#}")),
         _ => Node::local(),
@@ -83,9 +88,6 @@ pub fn unite(home: &Node, candidates: Candidates, parties: &Parties) -> Errors {
     let unite = |(node, candidate): (Node, Result<Candidate>)| {
         let candidate = candidate?;
         let own: Candidate = home.request(&Task::Candidate)?;
-        let knows = |one: &Group, other: &Group| {
-            one.members.iter().any(|member| member.fingerprint == other.fingerprint)
-        };
         let is_member = knows(&own.group, &candidate.group) && knows(&candidate.group, &own.group);
         let is_taken = candidate.group.members.len() > 1
             && !candidate.group.removed
@@ -110,4 +112,8 @@ pub fn unite(home: &Node, candidates: Candidates, parties: &Parties) -> Errors {
         .filter(|(node, _)| node.name != home.name)
         .filter_map(|one| unite(one).err())
         .collect()
+}
+
+fn knows(one: &Group, other: &Group) -> bool {
+    one.members.iter().any(|member| member.fingerprint == other.fingerprint)
 }

@@ -171,7 +171,13 @@ pub fn transport(name: &str, timeout: Duration) -> (OsString, Vec<String>) {
     let first = MANAGER_TIMEOUT.min(timeout * 2 / 5);
     let own =
         ["session", &format!("--node={name}"), &format!("--timeout-ms={}", first.as_millis()), "--", "ssh"];
-    (program.into(), own.map(str::to_owned).into_iter().chain(ssh(timeout.saturating_sub(first))).collect())
+    (
+        program.into(),
+        own.map(str::to_owned)
+            .into_iter()
+            .chain(ssh(timeout.saturating_sub(first).max(timeout.min(MANAGER_TIMEOUT))))
+            .collect(),
+    )
 }
 
 /// Why a [`transport`] has failed, from its standard error.
@@ -179,7 +185,13 @@ pub fn failure_reason(stderr: &str) -> String {
     let (manager, rest) =
         stderr.strip_prefix(FALLBACK_PREFIX).and_then(|rest| rest.split_once('\n')).unwrap_or(("", stderr));
     let last = ssh::reason(rest).unwrap_or("node stopped responding").trim_end_matches('.');
-    if manager.is_empty() { last.to_owned() } else { format!("{manager}; {last}") }
+    match manager {
+        "" if last.contains("Connection refused") || last.contains("Permission denied") => {
+            format!("{last} (to join it without root ssh, see 'palisade manager --help')")
+        }
+        "" => last.to_owned(),
+        _ => format!("{manager}; {last}"),
+    }
 }
 
 /// Whether a task has failed because the node runs an earlier release.

@@ -19,7 +19,7 @@ use crate::manage::remote::nodes::{Absent, Nodes, is_local};
 use crate::manage::remote::operation;
 use crate::manage::remote::pending::{self, Action, Pending};
 
-/// Parts of what ssh reports about a node that is off, booting or hung.
+/// Parts of what ssh and the manager report about a node that is off, booting or hung.
 const DOWN: [&str; 5] =
     ["connect to host", "timed out", "responding", "Connection reset", "Connection closed"];
 
@@ -39,10 +39,7 @@ impl Join {
 /// Fails unless a replica and at least half of the `wanted` nodes are up, and the others are really down.
 pub fn check(wanted: usize, replicas_up: usize, absent: &Absent) -> Result<()> {
     // A misspelt name or a refused login does not go away by waiting, and the volume would lack that node for good.
-    // ssh is tried after the manager, and so has the last word.
-    let is_down = |reason: &str| {
-        reason.rsplit("; ").next().is_some_and(|last| DOWN.iter().any(|words| last.contains(words)))
-    };
+    let is_down = |reason: &str| DOWN.iter().any(|words| reason.contains(words));
     let misconfigured = absent.iter().filter(|(_, reason)| !is_down(reason));
     misconfigured.map(|(node, reason)| anyhow!("{node}: {reason}")).collect::<Errors>().check()?;
     if replicas_up > 0 && absent.len() * 2 <= wanted {
@@ -89,6 +86,16 @@ pub fn cancel(nodes: &Nodes, volume: &str) -> Result<()> {
         .try_for_each(|(mut change, join)| pending::withdraw(nodes, &mut change, &join.newcomer.host))
 }
 
+/// Drops the joins of a volume that was never created.
+pub fn cancel_if_void(nodes: &Nodes, volume: &str) -> Result<()> {
+    let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: volume.to_owned(), disk: None }))?;
+    ensure!(
+        facts.iter().all(|(_, facts)| facts.unfinished.is_none()),
+        "'{volume}' is unfinished; see 'palisade explain {volume}'"
+    );
+    if facts.iter().all(|(_, facts)| facts.volume.is_none()) { cancel(nodes, volume) } else { Ok(()) }
+}
+
 /// Records the joins of a volume again under its new name. Whichever name then has no volume loses its joins in [`add`].
 pub fn copy(nodes: &Nodes, volume: &str, new: &str) -> Result<()> {
     let recorded = joins_of(nodes, volume).into_iter().filter(|(change, _)| change.holders.is_empty());
@@ -129,16 +136,7 @@ fn add(change: &Pending, Join { volume, newcomer }: &Join) -> Result<()> {
         // The creation is still running, or was interrupted before it began.
         let holder = super::lock_holder(&format!("add-replica {volume} {host}"), volume);
         let nodes = Nodes::connect(&(&change.participants - &change.nodes), &holder)?;
-        let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: volume.clone(), disk: None }))?;
-        ensure!(
-            facts.iter().all(|(_, facts)| facts.unfinished.is_none()),
-            "'{volume}' is unfinished; see 'palisade explain {volume}'"
-        );
-        return if facts.iter().all(|(_, facts)| facts.volume.is_none()) {
-            cancel(&nodes, volume)
-        } else {
-            Ok(())
-        };
+        return cancel_if_void(&nodes, volume);
     }
     let view = View::lock(volume, &[host], &format!("add-replica {volume} {host}"))?;
     // Another node may have done it, or deleted the volume, while this one waited for the locks.

@@ -16,7 +16,6 @@ use super::snapshot::{self, schedule};
 use super::view::View;
 use super::{CONNECT_TIMEOUT, all_connected, check_unused, degraded, edit, is_in_use, wait, wait_connected};
 use crate::manage::backup;
-use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::{holders, intent, inventory, remove, tasks, tool};
 use crate::manage::remote::pending::{self, Action};
@@ -56,14 +55,12 @@ pub fn run(Args { name, new }: &Args) -> Result<()> {
     let rename = Rename { volume: name.clone(), new: new.clone(), before, disks };
     view.claim()?;
     degraded::copy(&view.nodes, name, new)?;
-    let hint = || anyhow!("the rename is pending; fix the cause, then run 'palisade node catch-up'");
     pending::publish(
         &view.nodes,
         &format!("rename {name} to {new}"),
         Action::Rename(rename),
         view.layout.hosts(),
-    )
-    .map_err(|why| Errors::from(why).and(hint()))?;
+    )?;
     degraded::cancel(&view.nodes, name)?;
     let layout = Layout { name: new.clone(), ..view.layout.clone() };
     let has_data = |state: &ResourceStatus| {

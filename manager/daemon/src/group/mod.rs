@@ -12,7 +12,7 @@ use palisade_api::Error;
 use palisade_record::record::Seen;
 
 use crate::link::CONNECT_TIMEOUT;
-use crate::manager::Manager;
+use crate::manager::{Manager, NO_LEADER};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 const INTERVAL_WITHOUT_LEADER: Duration = Duration::from_secs(1);
@@ -28,23 +28,50 @@ pub async fn start(manager: &Manager) {
     }
 }
 
+/// What one round remembers for the next.
+struct Memory {
+    /// What the record included.
+    settled: Seen,
+    /// When this node last had a leader.
+    led: Instant,
+    /// When it last had a leader, or a known reason to have none.
+    explained: Instant,
+    /// When it was last not left out by a leader.
+    included: Instant,
+}
+
 pub async fn maintain(manager: Arc<Manager>) {
-    let (mut settled, mut last_led) = (Seen::default(), Instant::now());
+    let now = Instant::now();
+    let mut last = Memory { settled: Seen::default(), led: now, explained: now, included: now };
     loop {
-        let result = step(&manager, &settled, last_led.elapsed()).await;
+        let result = step(&manager, &mut last).await;
         let own = manager.standing();
         let is_calm = own.leader.is_some() || result.is_err();
         manager.report("group", result.map_err(|why| format!("cannot rejoin the group: {why}")));
-        settled = own.seen;
+        last.settled = own.seen;
         if own.leader.is_some() {
-            last_led = Instant::now();
+            last.led = Instant::now();
         }
+        if own.leader.is_some() || own.seat.is_none() || manager.state().lacks_majority {
+            last.explained = Instant::now();
+        }
+        let unreached = format!(
+            "this node reaches a majority, but no leader reaches it; is a firewall blocking TCP port {} here?",
+            manager.port
+        );
+        manager.report(
+            NO_LEADER,
+            if last.explained.elapsed() > STRANDED_AFTER { Err(unreached) } else { Ok(()) },
+        );
         tokio::time::sleep(if is_calm { INTERVAL } else { INTERVAL_WITHOUT_LEADER }).await;
     }
 }
 
-async fn step(manager: &Manager, settled: &Seen, leaderless_for: Duration) -> Result<(), Error> {
+async fn step(manager: &Manager, last: &mut Memory) -> Result<(), Error> {
     let (found, removal) = survey::routine(manager).await;
+    if !found.is_left_out(&last.settled) {
+        last.included = Instant::now();
+    }
     let moving = manager.moving.lock().await;
     manager.reopen().await;
     if manager.is_store_closed() || manager.standing().seat != found.own.seat {
@@ -54,13 +81,15 @@ async fn step(manager: &Manager, settled: &Seen, leaderless_for: Duration) -> Re
         manager.state().is_removed = true;
         return if removal.is_awaited { Ok(()) } else { moves::start_alone(manager).await };
     }
-    let is_stranded = leaderless_for > STRANDED_AFTER && found.own.leader.is_none();
-    let destination =
-        found.destination(settled, is_stranded).and_then(|leader| manager.nodes().get(&leader.fingerprint));
+    let is_stranded = last.included.elapsed() > STRANDED_AFTER;
+    let destination = found
+        .destination(&last.settled, is_stranded)
+        .and_then(|leader| manager.nodes().get(&leader.fingerprint));
     if let Some(leader) = destination {
         let stream = manager.links.connect(&leader, &[], CONNECT_TIMEOUT).await?;
         moves::join(manager, stream, None).await?;
-    } else if found.own.leader.is_none() && leaderless_for > INTERVAL && found.must_found() {
+        last.included = Instant::now();
+    } else if found.own.leader.is_none() && last.led.elapsed() > INTERVAL && found.must_found() {
         moves::found(manager, &found).await?;
     } else if found.own.is_leader() {
         drop(moving);

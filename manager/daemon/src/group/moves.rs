@@ -23,7 +23,7 @@ pub async fn join(manager: &Manager, mut stream: Stream, secret: Option<String>)
     // The old group must not commit anything with this node's vote after the record was sent. If the rest fails, the old
     // store is opened again.
     let mut record = manager.close().await;
-    if manager.state().is_removed {
+    if manager.is_removed() {
         // Otherwise it would lead its former group into the new one.
         record = Record::default();
     }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::link::{Greeting, Request};
-use crate::manager::Manager;
+use crate::manager::{Manager, NO_LEADER};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -89,7 +89,7 @@ pub fn note(manager: &Manager, node: &Node, failure: Option<String>) {
 
 /// Describes the group as the last survey found it.
 pub fn describe(manager: &Manager) -> Group {
-    let (own, nodes) = (manager.standing(), manager.nodes().nodes());
+    let (own, nodes, removed) = (manager.standing(), manager.nodes().nodes(), manager.is_removed());
     let state = manager.state();
     let member = |node: Node| Member {
         role: match node.seat {
@@ -102,13 +102,14 @@ pub fn describe(manager: &Manager) -> Group {
         fingerprint: node.fingerprint,
         name: node.name,
     };
-    let removed =
-        state.is_removed || nodes.iter().any(|node| node.is_removed && node.fingerprint == own.fingerprint);
     let mut members: Vec<Member> = nodes.into_iter().filter(|node| !node.is_removed).map(member).collect();
     members.sort_by(|a, b| a.name.cmp(&b.name));
     Group {
         epoch: own.epoch().map(|epoch| epoch.number),
-        writable: own.seat.is_some() && !removed && (!state.lacks_majority || members.len() <= 2),
+        writable: own.seat.is_some()
+            && !removed
+            && !state.problems.contains_key(NO_LEADER)
+            && (!state.lacks_majority || members.len() <= 2),
         problems: state.problems.values().cloned().collect(),
         fingerprint: own.fingerprint,
         removed,

@@ -27,12 +27,13 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const HEADER_BYTES_MAX: usize = 16 << 10;
 
 pub fn socket_router(manager: Arc<Manager>) -> Router {
-    let routes = public::routes().merge(local::routes()).fallback(not_found);
+    let routes =
+        public::routes().merge(local::routes()).fallback(not_found).method_not_allowed_fallback(wrong_method);
     routes.layer(from_fn_with_state(Arc::clone(&manager), as_root)).with_state(manager)
 }
 
 pub fn network_router(manager: Arc<Manager>) -> Router {
-    let routes = public::routes().fallback(not_found);
+    let routes = public::routes().fallback(not_found).method_not_allowed_fallback(wrong_method);
     routes.layer(from_fn_with_state(Arc::clone(&manager), with_token)).with_state(manager)
 }
 
@@ -45,6 +46,10 @@ pub async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 
 async fn not_found() -> Result<()> {
     Err(Code::NotFound.with("no such path; see /v1/openapi.json").into())
+}
+
+async fn wrong_method() -> Result<()> {
+    Err(Code::WrongMethod.with("this path does not support the method; see /v1/openapi.json").into())
 }
 
 async fn as_root(State(manager): State<Arc<Manager>>, request: Request, next: Next) -> Result<Response> {

@@ -67,8 +67,8 @@ fn damaged_stores_are_kept_and_replaced_from_the_last_good_one() {
 
 #[test]
 fn a_restored_majority_does_not_undo_what_another_node_knows() {
-    for writes in [0, 9] {
-        let mut nodes = group(&["alice", "bob", "carol"]);
+    for writes in [0, 2, 9] {
+        let mut nodes = group(&["alice", "bob", "carol", "dave"]);
         nodes[0].create("deleted").unwrap();
         converged(&nodes);
         let copy = |nodes: &mut [Node], from, to| {
@@ -79,9 +79,10 @@ fn a_restored_majority_does_not_undo_what_another_node_knows() {
             }
         };
         copy(&mut nodes, "record.redb", "backup");
-        nodes[2].start();
+        nodes.iter_mut().for_each(Node::start);
         nodes[2].create("kept").unwrap();
         nodes[2].call(&call::delete_token("deleted")).unwrap();
+        converged(&nodes);
         copy(&mut nodes, "backup", "record.redb");
         let mut expected = vec!["kept".to_owned()];
         expected.extend(
@@ -91,6 +92,9 @@ fn a_restored_majority_does_not_undo_what_another_node_knows() {
         );
         assert!(!nodes[0].call(&call::recover()).unwrap());
         nodes[2].start();
+        assert_eq!(converged(&nodes[..3]), expected);
+        // The leader now has all that dave knows, but in another log.
+        nodes[3].start();
         assert_eq!(converged(&nodes), expected);
     }
 }

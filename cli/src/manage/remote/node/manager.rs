@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use palisade_api::call::{self, Call};
 use palisade_api::types::Group;
-use palisade_api::{UNIT, client, directory, socket};
+use palisade_api::{Code, Error, UNIT, client, directory, socket};
 use palisade_conf::hostnames_equal;
 use palisade_os::{Deadline, file, program};
 use serde::de::DeserializeOwned;
@@ -35,10 +36,10 @@ pub fn is_set_up() -> bool {
     directory().exists()
 }
 
-/// Whether a node is in this node's group of managers.
-pub fn is_member(name: &str) -> bool {
-    peek(&call::known_group())
-        .is_ok_and(|group| group.members.iter().any(|member| hostnames_equal(&member.name, name)))
+/// Whether a node is in this node's group.
+pub fn is_member(name: &str) -> Result<bool> {
+    Ok(is_set_up()
+        && peek(&call::known_group())?.members.iter().any(|member| hostnames_equal(&member.name, name)))
 }
 
 /// `None` for a node that joins no group by itself. `palisade-tiebreaker` may serve several clusters.
@@ -69,7 +70,16 @@ pub fn send<T: DeserializeOwned>(call: &Call<T>) -> Result<T> {
 
 /// Asks a running manager for what it knows by itself.
 pub fn peek<T: DeserializeOwned>(call: &Call<T>) -> Result<T> {
-    Ok(client::send(&socket(), call, PEEK_TIMEOUT)?)
+    // One report asks several times, and must not wait each time for a manager that hangs.
+    static HANG: Mutex<Option<(Deadline, Error)>> = Mutex::new(None);
+    let mut hang = HANG.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((_, error)) = hang.as_ref().filter(|(until, _)| !until.is_over()) {
+        return Err(error.clone().into());
+    }
+    let answer = client::send(&socket(), call, PEEK_TIMEOUT);
+    let timeout = answer.as_ref().err().filter(|error| error.code == Code::Unconfirmed);
+    *hang = timeout.map(|error| (Deadline::after(2 * PEEK_TIMEOUT), error.clone()));
+    Ok(answer?)
 }
 
 pub fn start() -> Result<()> {

@@ -67,9 +67,8 @@ pub fn combine(listings: &[(String, Listing)]) -> Vec<Pending> {
             .entry(id)
             .and_modify(|change| (change.nodes, change.is_out_of_step) = (BTreeSet::new(), true));
     }
-    let rival = |change: &Pending| {
-        changes.values().find(|other| are_rivals(change, other)).map(|other| other.summary.clone())
-    };
+    let rival =
+        |change: &Pending| changes.values().find(|other| are_rivals(change, other)).map(Pending::describe);
     let mut all: Vec<Pending> =
         changes.values().map(|change| Pending { rival: rival(change), ..change.clone() }).collect();
     all.sort_by_key(|change| change.stamp);

@@ -10,7 +10,7 @@ mod listing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use palisade_api::call;
 use palisade_api::types::Publication;
 use palisade_os::clock::unix_millis;
@@ -55,7 +55,7 @@ pub struct Pending {
     /// It is stored as waiting for a node that no longer needs it.
     #[serde(skip)]
     pub is_out_of_step: bool,
-    /// The summary of a change that conflicts with it. Neither is delivered.
+    /// Describes a change that conflicts with it. Neither is delivered.
     #[serde(skip)]
     pub rival: Option<String>,
 }
@@ -96,11 +96,15 @@ impl Pending {
         Progress { id: self.id.clone(), nodes: self.nodes.clone(), errors: self.errors.clone() }
     }
 
+    fn describe(&self) -> String {
+        format!("'{}' on {}", self.summary, Vec::from_iter(&self.participants - &self.nodes).join(" and "))
+    }
+
     pub fn check_no_conflict(&self) -> Result<()> {
         let (Some(rival), Some(volume)) = (&self.rival, self.action.volume()) else { return Ok(()) };
         bail!(
-            "'{}' conflicts with '{rival}' from another node; choose a side with 'palisade manager resolve {volume} --keep NODE'",
-            self.summary
+            "{} conflicts with {rival}; see 'palisade history {volume}', and choose a side with 'palisade manager resolve {volume} --keep NODE'",
+            self.describe()
         )
     }
 }
@@ -159,7 +163,10 @@ pub fn publish(nodes: &Nodes, summary: &str, action: Action, targets: BTreeSet<S
     if targets.is_empty() {
         return Ok(());
     }
+    let hint =
+        anyhow!("'{summary}' is recorded, and is retried until all nodes have it; see 'palisade status'");
     apply(nodes, &mut store(nodes, summary, action, targets)?)
+        .map_err(|why| Errors::from(why).and(hint).into())
 }
 
 /// Drops a change for one node. If that node is up, it also refuses the change from a node that is down now.

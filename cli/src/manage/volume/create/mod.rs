@@ -198,7 +198,8 @@ pub fn run(args: &Args) -> Result<()> {
     // First, so that no interruption leaves a volume that lacks a node for good.
     let joins = args.late.iter().map(|late| Join { volume: args.name.clone(), newcomer: late.clone() });
     degraded::postpone(&nodes, joins.collect())?;
-    let assume_clean = execute(&nodes, args, &plan)?;
+    let assume_clean =
+        execute(&nodes, args, &plan).inspect_err(|_| drop(degraded::cancel_if_void(&nodes, &args.name)))?;
     report(args, &plan.layout, assume_clean);
     Ok(())
 }
