@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    SHORT_TIMEOUTS, add_firewall, fails, healthy, power_on, remove_firewall, servers, shell, shows,
-    some_servers, succeeds,
+    SHORT_TIMEOUTS, add_firewall, fails, healthy, interrupt, power_on, remove_firewall, servers, shell,
+    shows, some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -79,6 +79,35 @@ fn a_command_that_was_cut_off_does_not_undo_its_successor() {
     for node in ["alice", "bob", "charlie"] {
         assert!(succeeds(&lab, node, FILE).contains("ko-count 5;"), "{node}");
     }
+
+    // As on a node that was restored from a backup.
+    succeeds(
+        &lab,
+        "alice",
+        "(umask 077; echo word >/root/secret); palisade backup setup web --repository /srv/repository --on alice --password-file /root/secret",
+    );
+    succeeds(&lab, "bob", "tar cPf /root/old.tar /etc/drbd.d /var/lib/palisade/backups");
+    succeeds(
+        &lab,
+        "bob",
+        "palisade backup setup web --off && palisade volume set web ko-count=6 && tar xPf /root/old.tar",
+    );
+    shows(&lab, "alice", "palisade status", "backup settings differ");
+    succeeds(
+        &lab,
+        "bob",
+        "palisade manager resolve web --keep alice && grep 'ko-count 6' /etc/drbd.d/web.res",
+    );
+    healthy(&lab, "alice");
+
+    interrupt(&lab, "alice", "palisade volume delete web --yes", "removing");
+    shows(
+        &lab,
+        "bob",
+        "test ! -e /etc/drbd.d/web.res && palisade volume delete web --yes",
+        "already deleted",
+    );
+    fails(&lab, "bob", "palisade volume delete wbe --yes", &["not found"]);
 }
 
 #[test]

@@ -1,12 +1,55 @@
-//! Snapshots and backups that fail, and damage that a backup has found.
+//! Snapshots and backups that fail or differ between replicas, and damage that a backup has found.
 
 use palisade_control::ResourceStatus;
+use serde::{Deserialize, Serialize};
 
 use crate::inspect::problem::{Level, Problem, problem};
 use crate::manage::backup::record::{self, DiskDamage, Summary};
+use crate::manage::backup::settings;
 use crate::manage::cluster::listed;
+use crate::manage::schedule::Rules;
 use crate::manage::volume::snapshot::schedule;
 use crate::output::local_time;
+
+/// A replica's snapshot schedule and backup settings, without secrets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored {
+    snapshots: Option<schedule::Schedule>,
+    /// The repository's ID, the nodes that use it, and the schedule.
+    backups: Option<(String, String, Option<Rules>)>,
+}
+
+impl Stored {
+    /// `None` for a damaged file, which has a warning of its own.
+    pub fn read(name: &str) -> Option<Self> {
+        let backups = settings::read(name)
+            .ok()?
+            .map(|found| (found.repository_id.clone(), found.places(), found.schedule));
+        Some(Self { snapshots: schedule::read(name).ok()?, backups })
+    }
+}
+
+/// Finds a replica that disagrees with the first one.
+pub fn difference<'r>(
+    name: &str,
+    mut replicas: impl Iterator<Item = (&'r str, &'r Stored)>,
+) -> Option<(&'r str, Problem)> {
+    let (first, expected) = replicas.next()?;
+    let (node, found) = replicas.find(|(_, found)| *found != expected)?;
+    let what = if found.backups == expected.backups { "snapshot schedules" } else { "backup settings" };
+    let remedy = format!("palisade manager resolve {name} --keep NODE");
+    let text = format!("{first} and {node} have different {what}.");
+    Some((
+        node,
+        problem(
+            Level::Weak,
+            name,
+            &format!("{what} differ; see 'palisade manager resolve'"),
+            text,
+            vec![remedy],
+        ),
+    ))
+}
 
 /// Of the snapshot schedules of this node.
 pub fn of_snapshots() -> Vec<Problem> {

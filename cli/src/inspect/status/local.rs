@@ -64,6 +64,9 @@ pub struct Resource {
     /// It is not served until a restore or a merge has finished.
     #[serde(default, rename = "is_restoring", skip_serializing_if = "std::ops::Not::not")]
     pub is_half_written: bool,
+    /// What all replicas must have alike. Release 0.2.0 and diskless nodes report none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedules: Option<schedules::Stored>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -121,6 +124,7 @@ impl Resource {
             problems: state.iter().flat_map(problem::of).collect(),
             state,
             backup: None,
+            schedules: None,
             is_half_written: guard::is_set(&view.resource),
         }
     }
@@ -163,7 +167,14 @@ pub fn report(timeout: Duration) -> Report {
         records::problems(),
     ];
     let mut backups = BTreeMap::from_iter(record::summaries());
-    resources.iter_mut().for_each(|resource| resource.backup = backups.remove(&resource.name));
+    for resource in &mut resources {
+        resource.backup = backups.remove(&resource.name);
+        resource.schedules = resource
+            .hosts
+            .first()
+            .filter(|own| own.has_disk)
+            .and_then(|_| schedules::Stored::read(&resource.name));
+    }
     for problem in found.into_iter().flatten().chain(crate::commands::interrupted_commands()) {
         match resources.iter_mut().find(|resource| problem.is_about(&resource.name)) {
             Some(resource) => resource.problems.push(problem),

@@ -510,6 +510,13 @@ impl Volume {
             // The name of the reporting node would blame a good disk.
             Some(NodeProblem { node: found.nodes.first().map_or(node, String::as_str).to_owned(), problem })
         }));
+        // A new replica gets them at the end of its resync.
+        let settled = reports.iter().filter(|report| current.iter().any(|host| host.name == own(report)));
+        let differing = schedules::difference(
+            &name,
+            settled.filter_map(|report| Some((own(report), report.schedules.as_ref()?))),
+        );
+        problems.extend(differing.map(|(node, problem)| NodeProblem { node: node.to_owned(), problem }));
         problems.sort_by_key(|one| std::cmp::Reverse(one.problem.level));
         let sizes = evidence.running().map(|(_, state)| {
             state.devices.iter().filter_map(|device| device.statistics).map(|one| one.size * 1024).sum()
@@ -578,6 +585,7 @@ mod tests {
         Resource {
             backup: None,
             is_half_written: false,
+            schedules: None,
             name: "web".to_owned(),
             hosts,
             quorum: Some("majority".to_owned()),

@@ -9,14 +9,17 @@ use crate::manage::remote::discover::Overview;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::pending as stored;
-use crate::manage::remote::nodes::Nodes;
+use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::remote::pending::{self, Action, Pending, Topic, Update};
 use crate::manage::volume::edit::{self, Edit};
+use crate::manage::volume::size;
 use crate::manage::volume::snapshot::local as snapshot;
+use crate::manage::volume::snapshot::schedule::Schedule;
 use crate::manage::{backup, lock_holder, notice};
 
-/// Choose one side's settings for a volume that was changed on both sides of a partition
+/// Give all nodes of a volume the resource, backup settings and snapshot schedule of one
 ///
+/// Use it after conflicting changes on both sides of a partition, or after a node was restored from a backup.
 /// All its nodes must be up. No disk is deleted or shrunk. If both sides also wrote data, see 'palisade split-brain'.
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -35,12 +38,6 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     let holder = lock_holder(&format!("manager resolve {name} --keep {keep}")).of(&[name]);
     let nodes = Nodes::connect(&names, &holder)?;
     let changes: Vec<Pending> = pending::collect(&nodes).into_iter().filter(is_about).collect();
-    let topics: BTreeSet<Topic> =
-        changes.iter().filter(|one| one.rival.is_some()).filter_map(|one| one.action.topic()).collect();
-    if topics.is_empty() {
-        println!("{name}: no conflicting changes");
-        return Ok(());
-    }
     let files =
         nodes.survey::<(String, String)>(&Task::ReadConfig { name: name.clone() }, &mut Errors::default());
     let files: BTreeMap<String, String> = files.into_iter().map(|(node, (_, text))| (node, text)).collect();
@@ -50,6 +47,22 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     let (layout, keeper) = (edit::read(name, text)?, nodes.get(keep)?);
     ensure!(layout.is_replica(keep), "{keep} has no replica of '{name}'; keep a node that has one");
     let parties = Parties::of_volume(&layout);
+    let mut topics: BTreeSet<Topic> =
+        changes.iter().filter(|one| one.rival.is_some()).filter_map(|one| one.action.topic()).collect();
+    if !topics.contains(&Topic::Configuration) {
+        for (node, other) in &files {
+            ensure!(
+                layout.is_same(&edit::read(name, other)?),
+                "{node}: '{name}' is a different volume on that node; refusing to modify it"
+            );
+        }
+    }
+    let replicas = nodes.only(|node| layout.is_replica(node) && files.contains_key(node));
+    topics.extend(differing(name, &files, &replicas));
+    if topics.is_empty() {
+        println!("{name}: all its nodes have the same settings");
+        return Ok(());
+    }
     let mut resolutions = Vec::new();
     for topic in topics {
         let old: Vec<Pending> =
@@ -64,7 +77,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
                 parties.core.clone(),
             ),
             Topic::Schedule => {
-                let schedule = keeper.request(&snapshot::Task::ReadSchedule { name: name.clone() }.into())?;
+                let schedule = schedule_of(keeper, name)?;
                 (
                     Action::Snapshots { volume, change: snapshot::Change::Schedule(schedule) },
                     parties.core.clone(),
@@ -93,14 +106,42 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     Ok(())
 }
 
+/// What the nodes disagree on, as after one was restored from a backup.
+fn differing(name: &str, files: &BTreeMap<String, String>, replicas: &Nodes) -> Vec<Topic> {
+    fn varies<T: PartialEq>(mut values: impl Iterator<Item = Result<T>>) -> bool {
+        let first = values.next().and_then(Result::ok);
+        values.any(|value| value.ok() != first)
+    }
+    let all = [
+        (Topic::Configuration, varies(files.values().map(|text| edit::words(name, text)))),
+        (Topic::Backups, varies(replicas.sessions.iter().map(|node| backup::settings::of(node, name)))),
+        (Topic::Schedule, varies(replicas.sessions.iter().map(|node| schedule_of(node, name)))),
+    ];
+    all.into_iter().filter_map(|(topic, differs)| differs.then_some(topic)).collect()
+}
+
+fn schedule_of(node: &Node, name: &str) -> Result<Option<Schedule>> {
+    node.request(&snapshot::Task::ReadSchedule { name: name.to_owned() }.into())
+}
+
 /// The change that gives every node the resource in `text`, with the largest size that either side has chosen.
 fn update(name: &str, text: &str, files: &BTreeMap<String, String>, old: &[Pending]) -> Result<Update> {
     let updates = old.iter().filter_map(|change| match &change.action {
         Action::Update(update) => Some((update, &change.nodes)),
         _ => None,
     });
-    let grown =
-        updates.clone().filter_map(|(update, nodes)| Some((pending::new_size(&update.edits)?, nodes))).max();
+    // A hand-written resource has no size, and then only its change tells who has grown.
+    let pending_sizes =
+        updates.clone().filter_map(|(update, nodes)| Some((pending::new_size(&update.edits)?, nodes)));
+    let size_of = |text: &String| size::parse(edit::value(name, text, "size")?).ok();
+    let largest = files.values().filter_map(size_of).max();
+    let behind =
+        files.iter().filter(|(_, text)| size_of(text) < largest).map(|(node, _)| node.clone()).collect();
+    ensure!(
+        largest.is_none() || files.values().all(|text| size_of(text).is_some()),
+        "only some nodes limit the 'size' of '{name}', so it could shrink; make that option equal by hand"
+    );
+    let grown = pending_sizes.chain(largest.map(|bytes| (bytes, &behind))).max_by_key(|(bytes, _)| *bytes);
     let text = grown.map_or_else(|| Ok(text.to_owned()), |(bytes, _)| edit::with_size(name, text, bytes))?;
     let (layout, after) = (edit::read(name, &text)?, edit::words(name, &text)?);
     let is_recreated = |node: &String| {

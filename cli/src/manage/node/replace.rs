@@ -37,7 +37,7 @@ pub fn run(args: &Args) -> Result<()> {
     let command = format!("node replace {old}{}", if old == new { String::new() } else { format!(" {new}") });
     let site = Site::lock(&[new], &command).map_err(|why| match args.new {
         None => Errors::from(why)
-            .and(anyhow!("to replace it with another server, run 'palisade node replace {old} NEW'"))
+            .and(anyhow!("without ssh, first join it with 'palisade manager invite {old}'; to replace it with another server, run 'palisade node replace {old} NEW'"))
             .into(),
         Some(_) => why,
     })?;

@@ -84,7 +84,7 @@ pub fn run(args: &Args) -> Result<()> {
         remove_from_cluster(pacemaker, service)?;
     }
     if args.delete_volume.is_some() {
-        view.iter().try_for_each(View::postpone_deletion)?;
+        view.iter().try_for_each(|view| view.postpone(&format!("delete {name}"), view.deletion()?))?;
         if is_guest {
             everywhere(&nodes, local::Task::RemoveGuest(name.clone()))?;
         }

@@ -4,20 +4,24 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
+use palisade_api::call;
+use palisade_record::operation::Outcome;
 
-use super::view::View;
+use super::view::{View, report_pending};
 use super::{check_no_service, check_unused, degraded, load_layout, lock_holder, notice, placement};
 use crate::manage::confirmed;
 use crate::manage::errors::Errors;
+use crate::manage::remote::discover::Overview;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Change, Facts, Task};
-use crate::manage::remote::node::{holders, intent, interrupted_layout};
-use crate::manage::remote::nodes::{Nodes, is_local};
+use crate::manage::remote::node::{holders, intent, interrupted_layout, manager, pending as stored};
+use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes, is_local};
+use crate::manage::remote::pending::{self, Action};
 use crate::manage::volume::layout::Layout;
 
 /// Delete a volume and its data from all its nodes
 ///
-/// If it fails or is interrupted, repeat the command to finish it. A node that is down deletes its copy when it returns.
+/// Once it has begun to remove the volume, an interruption does not stop that. A node that is down deletes its copy when it returns.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
@@ -71,7 +75,11 @@ fn target(args: &Args) -> Result<Target> {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let (name, mut known) = (&args.name, target(args)?);
+    let name = &args.name;
+    let mut known = match target(args) {
+        Err(_) if report_if_deleted(name) => return Ok(()),
+        found => found?,
+    };
     let question =
         format!("This destroys all data in '{name}' on all nodes. Type the volume name to confirm");
     if !args.yes && !confirmed(&question, name) {
@@ -82,6 +90,7 @@ pub fn run(args: &Args) -> Result<()> {
         // Another command may have moved a replica during the prompt or the wait.
         match target(args) {
             Ok(now) if now != known => known = now,
+            Err(_) if report_if_deleted(name) => return Ok(()),
             _ => break locked,
         }
     };
@@ -132,17 +141,26 @@ pub fn run(args: &Args) -> Result<()> {
     }
     check(&nodes, name, |node| names.contains(node))?;
     check_unused(&nodes.only(|node| names.contains(node)), name)?;
+    let mut recorded = None;
     if let Some(layout) = layout.filter(|_| !is_leftover) {
         nodes.claim(Some(name), &Parties::of_volume(&layout))?;
         degraded::cancel(&nodes.only(|node| names.contains(node)), name)?;
+        // From here on, the managers finish it. An unfinished volume has no file to identify it by.
+        if let Some(view) =
+            view.or_else(|| View::of(&nodes, &absent, &layout).ok().filter(|_| noted.is_none()))
+        {
+            let targets = names.iter().chain(absent.keys()).cloned().collect();
+            recorded = Some(pending::store(&nodes, &format!("delete {name}"), view.deletion()?, targets)?);
+            report_pending(absent.keys());
+        }
     }
-    view.iter().try_for_each(View::postpone_deletion)?;
     notice(&format!("removing {name}"));
     // This node goes last. Until then it knows the others, and the same command can be given again.
     for last in [false, true] {
         let is_due = |node: &str| names.contains(node) && is_local(node) == last;
         nodes.chosen::<()>(is_due, &Task::Remove { name: name.clone(), data: true })?;
     }
+    recorded.iter_mut().try_for_each(|change| pending::apply(&nodes, change))?;
     let names = names.into_iter().collect::<Vec<_>>().join(", ");
     if facts.iter().all(|(_, facts)| facts.volume.is_none() && facts.unfinished.is_none()) {
         println!("{name}: no such volume on {names}; nothing was removed");
@@ -150,6 +168,33 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{name}: removed from {names}");
     }
     Ok(())
+}
+
+/// Whether an earlier run of this command has done the work. The history tells that from a mistyped name.
+fn report_if_deleted(name: &str) -> bool {
+    let history =
+        manager::is_set_up().then(|| manager::send(&call::history()).ok()).flatten().unwrap_or_default();
+    let last = history
+        .into_iter()
+        .rfind(|one| one.volumes.contains(name))
+        .filter(|one| one.command == format!("volume delete {name}"));
+    let (Some(last), Ok(group)) = (last, manager::peek(&call::known_group())) else { return false };
+    let changes = stored::all()
+        .into_iter()
+        .filter(|one| matches!(&one.action, Action::Delete { volume, .. } if volume == name));
+    let awaited: BTreeSet<String> = changes.flat_map(|change| change.nodes).collect();
+    let (nodes, _) =
+        Nodes::unlocked(&group.members.into_iter().map(|member| member.name).collect(), CONNECT_TIMEOUT);
+    let is_deleted =
+        nodes.results::<Overview>(&Task::Overview).into_iter().all(|(node, answer)| match answer {
+            Ok(overview) => !overview.volumes.contains_key(name),
+            Err(_) => last.outcome == Outcome::Done || awaited.contains(&node),
+        });
+    if is_deleted {
+        report_pending(&awaited);
+        println!("{name}: already deleted");
+    }
+    is_deleted
 }
 
 /// Whether this node was removed or replaced while it was down. The volume then lives on, and is no longer its to delete.

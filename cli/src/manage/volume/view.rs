@@ -313,7 +313,7 @@ impl View {
             self.files.iter().filter(|(_, text)| edit::words(name, text).ok().as_ref() != Some(&words));
         let error = |(node, _): &(String, String)| {
             anyhow!(
-                "{node}: the configuration of '{name}' differs from that on {first}; copy the correct file to all nodes"
+                "{node}: the configuration of '{name}' differs from that on {first}; copy the correct file to all nodes, or run 'palisade manager resolve {name} --keep NODE'"
             )
         };
         others.map(error).collect::<Errors>().check().or_else(|why| {
@@ -407,13 +407,14 @@ impl View {
         Ok(())
     }
 
-    pub fn postpone_deletion(&self) -> Result<()> {
+    /// The change that deletes the volume as it is now.
+    pub fn deletion(&self) -> Result<Action> {
         let (volume, before) = (self.name().to_owned(), edit::words(self.name(), &self.text)?);
         // A replica that cannot answer only makes the absent nodes more careful.
         let task = Task::Pending(Step::Generations(volume.clone()));
         let known = self.replicas().survey::<Vec<u64>>(&task, &mut Errors::default());
         let generations = Some(known.into_iter().flat_map(|(_, uuids)| uuids).collect());
-        self.postpone(&format!("delete {volume}"), Action::Delete { volume, before, generations })
+        Ok(Action::Delete { volume, before, generations })
     }
 
     pub fn report_pending(&self) {

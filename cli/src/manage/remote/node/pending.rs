@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use palisade_conf::hostnames_equal;
-use palisade_control::{ConnectionState, DiskState};
+use palisade_control::{ConnectionState, DiskState, Role};
 use palisade_os::file;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -148,6 +148,10 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
         Action::Delete { volume, before, generations } => {
             if let (Some(_), Some(known)) = (checked_file(volume, &[before])?, generations) {
                 generations::check_known(volume, known)?;
+            }
+            let peers = tool::state(volume)?.map(|state| state.connections).unwrap_or_default();
+            if let Some(user) = peers.iter().find(|peer| peer.peer_role == Role::Primary) {
+                bail!("'{volume}' is in use on {}; unmount it or stop its users there", user.name);
             }
             forget_service_command(volume)?;
             leave(volume, false)?
