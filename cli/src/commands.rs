@@ -7,7 +7,7 @@ use crate::drbd_tools::{adm, client};
 use crate::inspect::problem::{self, Problem};
 use crate::inspect::{doctor, explain, fence, lint, metrics, report, status, top, watch};
 use crate::manage::{
-    backup, cluster, example, handlers, manager, node, scrub, service, split_brain, tls, upgrade,
+    apply, backup, cluster, example, handlers, manager, node, scrub, service, split_brain, tls, upgrade,
     upgrade_engine, view, volume,
 };
 use crate::output::{print, suggestion};
@@ -40,6 +40,8 @@ enum Command {
     Manager(manager::Args),
     History(manager::history::Args),
     Volume(volume::Args),
+    Apply(apply::Args),
+    Export(apply::export::Args),
     Backup(backup::Args),
     View(view::Args),
     Scrub(scrub::Args),
@@ -91,6 +93,8 @@ pub fn main(args: &[String]) -> i32 {
             Command::History(args) => manager::history::run(&args),
             Command::Node(args) => node::run(&args),
             Command::Volume(args) => volume::run(&args),
+            Command::Apply(args) => apply::run(&args),
+            Command::Export(_) => apply::export::run(),
             Command::Backup(args) => backup::run(&args),
             Command::View(args) => view::run(&args),
             Command::Scrub(args) => scrub::run(&args),

@@ -8,6 +8,7 @@ use clap::Command;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Run services that fail over", &["cluster", "service", "node"]),
     ("Create and change volumes", &["volume", "example", "tls"]),
+    ("Keep the configuration in a file", &["export", "apply"]),
     ("Back up", &["backup", "view"]),
     ("Find and fix problems", &["explain", "doctor", "scrub", "split-brain", "lint", "fence", "report"]),
     ("Monitor", &["status", "history", "top", "watch", "metrics", "notify"]),

@@ -8,6 +8,7 @@
 //! | `palisade manager`, `palisade history` | [`manager`] |
 //! | `fence_palisade` | [`fence_agent`] |
 //! | `palisade volume` | [`volume`], one file for each subcommand |
+//! | `palisade apply`, `palisade export` | [`apply`] |
 //! | `palisade backup` | [`backup`] |
 //! | `palisade view` | [`view`] |
 //! | `palisade scrub` | [`scrub`] |
@@ -21,6 +22,7 @@
 //! They reach the other nodes through [`remote`] and the cluster through [`pacemaker`], get their disks from [`storage`], and
 //! report through [`errors`]. Snapshots and backups share [`schedule`].
 
+pub mod apply;
 pub mod backup;
 pub mod cluster;
 mod engine_reply;

@@ -9,6 +9,7 @@ use palisade_os::clock::{unix_millis, unix_seconds, unix_time};
 use super::catalog::State;
 use super::ledger::Moment;
 use super::local::Task;
+use super::manifest::Manifest;
 use super::proof::{Findings, Witnesses};
 use super::record::{Failure, Record, Success};
 use super::repository::Repository;
@@ -46,11 +47,19 @@ impl Attempt<'_> {
         let repository =
             self.other.as_ref().or(configured).ok_or_else(|| settings::missing(self.view.name()))?;
         let volume_id = self.survey.ids.first().cloned().map_or_else(palisade_os::random_hex, Ok)?;
+        // The data matters more than its description.
+        let manifest = Manifest::of(self.view).and_then(|manifest| manifest.encode()).inspect_err(|why| {
+            notice(&format!(
+                "{}: the backup will have the data, but no definition: {why:#}",
+                self.view.name()
+            ));
+        });
         let order = Order {
             repository: repository.clone(),
             schedule: self.schedule.clone(),
             volume_id,
             state: State::Good,
+            manifest: manifest.ok(),
         };
         let (start, mut reader, mut disk_damage) = (unix_seconds(), None, None);
         let result = self.begin(&order).and_then(|mut witnesses| {

@@ -43,6 +43,9 @@ pub struct Backup {
     /// The state in its tag, which damage does not hide.
     #[serde(skip)]
     pub initial_state: State,
+    /// It has a [`super::manifest`].
+    #[serde(skip)]
+    pub has_manifest: bool,
 }
 
 /// The first three are known when a backup is created, and the others come from [`damage`].
@@ -95,6 +98,7 @@ impl Backup {
         tags.extend(self.volume_id.iter().map(|id| format!(",volume-id={id}")));
         tags.extend(self.sequence.map(|number| format!(",sequence={number}")));
         tags.extend(self.schedule.iter().map(|id| format!(",schedule={id}")));
+        tags.extend(self.has_manifest.then_some(",definition=1"));
         tags
     }
 
@@ -114,6 +118,7 @@ impl Backup {
             schedule: tag("schedule").map(str::to_owned),
             state: state.unwrap_or_default(),
             initial_state: state.unwrap_or_default(),
+            has_manifest: tag("definition").is_some(),
         })
     }
 

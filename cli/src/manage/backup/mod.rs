@@ -10,6 +10,7 @@
 //! | [`ledger`], [`proof`] | the digests of the last backup, and how the replicas agree on the new ones |
 //! | [`job`], [`source`], [`upload`] | one node's view, its checked data, and the restic that reads it |
 //! | [`catalog`], [`identity`], [`latest`] | the backups in a repository, and the volume that each belongs to |
+//! | [`manifest`] | the definition of the volume and its service in each backup |
 //! | [`mount`], [`image`] | read a backup again |
 //! | [`damage`], [`repair`] | what a read has found, and what is done about it |
 //! | [`repository`], [`restic`], [`locks`] | where the backups are, and the calls of the program |
@@ -33,10 +34,12 @@ mod ledger;
 mod list;
 pub mod local;
 mod locks;
+mod manifest;
 mod mount;
 mod pieces;
 mod proof;
 pub mod record;
+mod recover;
 mod repair;
 pub mod repository;
 mod restic;
@@ -73,6 +76,7 @@ enum Command {
     Create(create::Args),
     List(list::Args),
     Restore(restore::Args),
+    Recover(recover::Args),
     Verify(verify::Args),
     Forget(forget::Args),
     Run(run::Args),
@@ -95,6 +99,7 @@ pub fn run(args: &Args) -> i32 {
         Command::Create(args) => create::run(args),
         Command::List(args) => list::run(args).map(fully),
         Command::Restore(args) => restore::run(args),
+        Command::Recover(args) => recover::run(args),
         Command::Verify(args) => verify::run(args),
         Command::Forget(args) => forget::run(args).map(fully),
         Command::Run(args) => run::run(args),

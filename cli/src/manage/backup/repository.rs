@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result, bail, ensure};
 use palisade_conf::text::read_text;
 use palisade_os::file::failed;
+use palisade_plan::definition;
 use serde::{Deserialize, Serialize};
 
 use super::{restic, settings};
@@ -19,18 +20,18 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 const SCHEMES: [&str; 8] = ["sftp", "s3", "rest", "b2", "azure", "gs", "swift", "rclone"];
 
 /// A repository on the command line.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 #[group(id = "access")]
 pub struct Options {
     /// A directory, sftp:USER@HOST:/PATH or s3:https://HOST/BUCKET (default: that of 'backup setup')
     #[arg(long, value_name = "LOCATION", requires = "password_file")]
-    repository: Option<String>,
+    pub repository: Option<String>,
     /// File with the password that encrypts the repository
     #[arg(long, value_name = "FILE", requires = "repository")]
-    password_file: Option<PathBuf>,
+    pub password_file: Option<PathBuf>,
     /// File with NAME=VALUE lines for restic, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
     #[arg(long, value_name = "FILE", requires = "repository")]
-    env_file: Option<PathBuf>,
+    pub env_file: Option<PathBuf>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +43,24 @@ pub struct Repository {
 }
 
 impl Options {
+    /// None is given unless the definition has a password file.
+    pub fn of(backup: &definition::Backup) -> Self {
+        let definition::Backup { repository, password_file, env_file, .. } = backup.clone();
+        Self { repository: password_file.is_some().then_some(repository), password_file, env_file }
+    }
+
+    /// The password file and the environment file, unless one of them cannot be read again, as with a pipe.
+    pub fn lasting_files(&self) -> (Option<PathBuf>, Option<PathBuf>) {
+        let [password, env] =
+            [&self.password_file, &self.env_file].map(|path| std::path::absolute(path.as_ref()?).ok());
+        let lasts = |path: &PathBuf| {
+            path.is_file()
+                && path.to_str().is_some()
+                && !["/dev/stdin", "/dev/fd", "/proc"].iter().any(|own| path.starts_with(own))
+        };
+        if password.iter().chain(&env).all(lasts) { (password, env) } else { (None, None) }
+    }
+
     pub fn is_given(&self) -> bool {
         self.repository.is_some()
     }
@@ -133,7 +152,7 @@ fn read<T>(path: &Path, parse: fn(&str) -> Result<T>) -> Result<T> {
         .with_context(|| path.display().to_string())
 }
 
-fn parse_location(text: &str) -> Result<String> {
+pub fn parse_location(text: &str) -> Result<String> {
     const FORMS: &str = "use a directory, sftp:USER@HOST:/PATH or s3:https://HOST/BUCKET";
     ensure!(!text.is_empty() && !text.contains(char::is_control), "invalid repository; {FORMS}");
     let authority = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));

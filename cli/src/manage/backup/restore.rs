@@ -21,25 +21,25 @@ use crate::manage::volume::{digest, load_layout};
 ///
 /// In place, it replaces the data of the volume on all replicas, and the volume must not be in use. If the command is
 /// interrupted, no node serves the volume until you have repeated it.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Args {
     /// Name of the volume that was backed up
-    name: String,
+    pub name: String,
     /// ID of the backup, or 'latest'
-    id: String,
+    pub id: String,
     #[command(flatten)]
-    options: Options,
+    pub options: Options,
     /// Copy only this file or directory, given from the root of the volume's file system; may be repeated
     #[arg(long, value_name = "PATH", requires = "to", conflicts_with_all = NEW_VOLUME, conflicts_with_all = ["abandon", "yes"])]
-    file: Vec<PathBuf>,
+    pub file: Vec<PathBuf>,
     /// Empty or new directory for the files
     #[arg(long, value_name = "DIRECTORY", requires = "file", conflicts_with_all = NEW_VOLUME, conflicts_with_all = ["abandon", "yes"])]
-    to: Option<PathBuf>,
+    pub to: Option<PathBuf>,
     /// Continue past damage in the backup, list the damaged ranges, and exit with status 3
     #[arg(long, conflicts_with = "abandon")]
-    allow_damage: bool,
+    pub allow_damage: bool,
     #[command(flatten)]
-    repository: repository::Options,
+    pub repository: repository::Options,
 }
 
 pub fn run(args: &Args) -> Result<Finished> {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Error, Result, anyhow, ensure};
 use palisade_conf::hostnames_equal;
+use palisade_plan::definition;
 use serde::{Deserialize, Serialize};
 
 use super::local::{State, Task};
@@ -35,9 +36,26 @@ pub struct Settings {
     /// Random, and new with each change.
     #[serde(default)]
     pub revision: String,
+    /// Where the secrets were read. Earlier releases did not store that.
+    #[serde(default)]
+    pub password_file: Option<PathBuf>,
+    #[serde(default)]
+    pub env_file: Option<PathBuf>,
 }
 
 impl Settings {
+    /// The settings without their secrets.
+    pub fn definition(&self) -> definition::Backup {
+        definition::Backup {
+            repository: self.repository.location.clone(),
+            password_file: self.password_file.clone(),
+            env_file: self.env_file.clone(),
+            nodes: self.nodes.iter().cloned().collect(),
+            scratch_dir: self.scratch.clone(),
+            schedule: self.schedule.as_ref().map(Rules::definition),
+        }
+    }
+
     pub fn is_on(&self, host: &str) -> bool {
         self.nodes.is_empty() || self.nodes.iter().any(|node| hostnames_equal(node, host))
     }

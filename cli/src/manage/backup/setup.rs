@@ -20,26 +20,29 @@ use crate::manage::{notice, schedule};
 ///
 /// Creates the repository if it does not exist, checks that the replicas can open it, and stores the settings on them.
 /// Settings that you do not name stay as they are. Without options, the command shows them.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Args {
     /// Name of the volume
-    name: String,
+    pub name: String,
     #[command(flatten)]
-    repository: repository::Options,
+    pub repository: repository::Options,
     #[command(flatten)]
-    schedule: schedule::Options,
+    pub schedule: schedule::Options,
     /// Remove the schedule, and keep its backups
     #[arg(long, conflicts_with = "schedule")]
-    no_schedule: bool,
+    pub no_schedule: bool,
     /// The replicas that can reach the repository (default for a new repository: all)
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
-    on: Vec<String>,
+    pub on: Vec<String>,
     /// Directory for the blocks that are overwritten during a backup (default: /var/lib/drbd)
     #[arg(long, value_name = "DIRECTORY")]
-    scratch_dir: Option<PathBuf>,
+    pub scratch_dir: Option<PathBuf>,
     /// Remove all settings from the nodes, and keep the backups
     #[arg(long, conflicts_with_all = ["access", "schedule", "no_schedule", "on", "scratch_dir"])]
-    off: bool,
+    pub off: bool,
+    /// The nodes to ask if this one does not have the volume.
+    #[arg(skip)]
+    pub via: Vec<String>,
 }
 
 impl Args {
@@ -76,8 +79,13 @@ impl Args {
                 schedule: old.and_then(|old| old.schedule),
                 since: unix_seconds(),
                 revision: String::new(),
+                password_file: None,
+                env_file: None,
             },
         };
+        if self.repository.is_given() {
+            (settings.password_file, settings.env_file) = self.repository.lasting_files();
+        }
         if !self.on.is_empty() {
             let is_all = view.layout.replicas().all(|member| self.on.contains(&member.host));
             settings.nodes = self.on.iter().filter(|_| !is_all).cloned().collect();
@@ -107,7 +115,7 @@ impl Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
-    let view = View::lock_as(name, &[], &lock_holder("setup", name))?;
+    let view = View::lock_via(name, &args.via, &[], &lock_holder("setup", name))?;
     let mut settings = Survey::of(&view).stored.map(|(settings, _)| settings);
     if args.changes_any() {
         view.check_may_change()?;

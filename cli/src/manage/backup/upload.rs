@@ -18,8 +18,8 @@ use super::ledger::Moment;
 use super::locks::{self, Claim};
 use super::repository::Repository;
 use super::restic::{self, Purpose};
-use super::runtime_dir;
 use super::source::{Checked, Source, Wanted};
+use super::{manifest, runtime_dir};
 
 pub const STEP_DURATION: Duration = Duration::from_millis(100);
 
@@ -37,6 +37,9 @@ pub struct Order {
     pub schedule: Option<String>,
     pub volume_id: String,
     pub state: State,
+    /// An encoded [`manifest::Manifest`].
+    #[serde(default)]
+    pub manifest: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -99,6 +102,7 @@ struct Summary {
 
 impl Upload {
     pub fn start(source: &Arc<Source>, moment: Moment, digests: Vec<Digest>, order: Order) -> Result<Self> {
+        manifest::stage(&parent(&source.name), order.manifest.as_deref())?;
         let backup = Backup {
             volume: source.name.clone(),
             volume_id: Some(order.volume_id),
@@ -107,6 +111,7 @@ impl Upload {
             node: palisade_os::hostname(),
             schedule: order.schedule,
             state: order.state,
+            has_manifest: order.manifest.is_some(),
             ..Backup::default()
         };
         let (data, requests) = Checked::new(Arc::clone(source), digests);
@@ -224,6 +229,7 @@ impl Upload {
             None => args.push("--force"),
         }
         args.extend(["--", volume]);
+        args.extend(self.backup.has_manifest.then_some(manifest::DIRECTORY));
         let purpose = Purpose::Upload(self.claim.insert(Claim::new()?));
         Ok(restic::command(&self.repository, purpose, &args)?.current_dir(&parent(volume)).start()?)
     }

@@ -343,6 +343,8 @@ pub enum Task {
         /// How far back the logs reach.
         hours: u32,
     },
+    /// Describes one volume, or all. Answer: [`Description`](crate::manage::apply::local::Description).
+    Describe(Option<String>),
     /// A step of `palisade upgrade`.
     Upgrade(upgrade::local::Task),
     /// A step in the delivery of a pending change.

@@ -2,17 +2,19 @@
 
 pub mod retention;
 
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use palisade_os::clock::unix_millis;
-use palisade_os::human;
+use palisade_plan::definition::Schedule;
+use palisade_plan::units::Interval;
 use serde::{Deserialize, Serialize};
 
 use crate::manage::remote::node::tool;
-use retention::{DAY_MS, Kept, Retention};
+use retention::{Kept, Retention};
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[group(id = "schedule")]
 pub struct Options {
     /// Interval, such as 15m, 1h or 1d
@@ -67,7 +69,27 @@ impl Options {
     }
 }
 
+impl From<Schedule> for Options {
+    fn from(Schedule { every, keep, keep_daily, keep_weekly, keep_monthly }: Schedule) -> Self {
+        Self {
+            every: Some(Duration::from_secs(every.0)),
+            keep: Some(keep.get()),
+            keep_daily,
+            keep_weekly,
+            keep_monthly,
+        }
+    }
+}
+
 impl Rules {
+    pub fn definition(&self) -> Schedule {
+        let Retention { last, daily, weekly, monthly } = self.retention;
+        let [keep_daily, keep_weekly, keep_monthly] =
+            [daily, weekly, monthly].map(|count| (count > 0).then_some(count));
+        let keep = NonZeroU16::new(last).unwrap_or(NonZeroU16::MIN);
+        Schedule { every: Interval(self.every_seconds), keep, keep_daily, keep_weekly, keep_monthly }
+    }
+
     /// The number of the period that contains a time.
     pub fn period(&self, time_ms: u64) -> u64 {
         time_ms / 1000 / self.every_seconds.max(1)
@@ -81,20 +103,12 @@ impl Rules {
 
 impl std::fmt::Display for Rules {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let minutes = self.every_seconds / 60;
-        let units = [(24 * 60, "d"), (60, "h")].into_iter().find(|(unit, _)| minutes.is_multiple_of(*unit));
-        let (unit, suffix) = units.unwrap_or((1, "m"));
-        write!(f, "every {}{suffix}; keeps {}", minutes / unit, self.retention)
+        write!(f, "every {}; keeps {}", Interval(self.every_seconds), self.retention)
     }
 }
 
 pub fn parse_interval(text: &str) -> Result<Duration> {
-    const LONGEST: Duration = Duration::from_millis(366 * DAY_MS);
-    let seconds = [("m", 60), ("h", 3600), ("d", DAY_MS / 1000)]
-        .into_iter()
-        .find_map(|(suffix, unit)| text.strip_suffix(suffix)?.parse::<u64>().ok()?.checked_mul(unit));
-    let interval = seconds.map(Duration::from_secs).filter(|found| !found.is_zero() && *found <= LONGEST);
-    interval.with_context(|| format!("use a value such as 15m, 1h or 1d, up to {}", human::duration(LONGEST)))
+    Ok(Duration::from_secs(text.parse::<Interval>()?.0))
 }
 
 /// Enables or disables the timer that runs `palisade COMMAND`. Without systemd, returns what to do instead.

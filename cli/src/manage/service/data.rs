@@ -11,6 +11,7 @@ use palisade_os::file::{self, failed};
 use serde::{Deserialize, Serialize};
 
 use super::kind::Kind;
+use super::owner::Owner;
 use super::pg_hba::{self, Access};
 use super::{requirements, selinux};
 use crate::manage::example::params::Address;
@@ -35,6 +36,9 @@ pub struct Preparation {
     /// False for earlier releases, which accept only an empty answer.
     #[serde(default)]
     pub wants_remark: bool,
+    /// The files with these IDs are given to the user of the service.
+    #[serde(default)]
+    pub former_owner: Option<Owner>,
 }
 
 /// The type of the file system on this node's disk. Only the Primary could read the volume itself.
@@ -58,6 +62,9 @@ pub fn prepare(preparation: &Preparation) -> Result<Option<String>> {
         tool::drbdadm(&["primary", name])?;
         filesystem::format(name, fstype, *is_new)?;
         filesystem::mount(name, &root.to_string_lossy())?;
+        if let Some(former) = preparation.former_owner {
+            former.pass_on(&root, &preparation.kind)?;
+        }
         fill(&root, preparation)?;
         let remark = admit_clients(&root, preparation)?;
         selinux::label_data(&root, &preparation.kind).map(|()| remark.filter(|_| preparation.wants_remark))

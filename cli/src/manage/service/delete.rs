@@ -34,10 +34,10 @@ const MEMBERS: [&str; 11] =
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the service
-    name: String,
+    pub name: String,
     /// Also delete the volume with all its data; type its name to confirm
     #[arg(long, value_name = "NAME")]
-    delete_volume: Option<String>,
+    pub delete_volume: Option<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -176,7 +176,7 @@ fn constraints<'c>(cib: &'c Cib, service: &'c Service) -> impl Iterator<Item = (
 }
 
 /// Fails for what an administrator has attached to the service, and would lose with it.
-fn check_unshared(cib: &Cib, service: &Service) -> Result<()> {
+pub fn check_unshared(cib: &Cib, service: &Service) -> Result<()> {
     let is_own = |id: &&String| MEMBERS.iter().any(|what| **id == example::volume::id(what, &service.name));
     let members = service.members.iter().filter(|id| !is_own(id));
     let members = members

@@ -7,9 +7,11 @@ use anyhow::{Result, anyhow, bail};
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::{Failure, Status};
+use palisade_plan::definition;
 
 use super::kind;
 use crate::manage::errors::Errors;
+use crate::manage::example::catalogue;
 use crate::manage::pacemaker::{Pacemaker, Tool, meta};
 use crate::output::suggestion;
 
@@ -98,6 +100,24 @@ impl Service {
             replicas: nodes(id)?,
             is_stopped: is_stopped(group) || is_stopped(clone),
         })
+    }
+
+    /// What `palisade service create` would need to create it again.
+    pub fn definition(&self, cib: &Cib) -> definition::Service {
+        let members = || self.members.iter().filter_map(|id| cib.resource(id));
+        let parameter = |name| members().find_map(|member| cib.parameter(member, name));
+        let prefix = parameter("cidr_netmask").and_then(|bits| bits.parse::<u8>().ok());
+        let unit = members()
+            .find(|member| member.get("class") == Some(self.kind.as_str()))
+            .and_then(|member| member.get("type"));
+        definition::Service {
+            kind: self.kind.clone(),
+            ip: self.address.map(|ip| prefix.map_or_else(|| ip.to_string(), |bits| format!("{ip}/{bits}"))),
+            mount: self.mount.as_ref().map(|at| at.trim_end_matches('/').to_owned()),
+            fstype: parameter("fstype").map(str::to_owned),
+            unit: unit.map(|unit| unit.trim_end_matches(".service").to_owned()),
+            guest: (self.kind == "kvm").then(|| catalogue::guest_file(&self.name).into()),
+        }
     }
 
     /// The ID of the constraint that `palisade service move` adds for a moment.

@@ -96,6 +96,11 @@ pub fn execute(task: Task) -> Result<Value> {
     }
 }
 
+/// Whether a command has begun to create or delete a service, and has not ended.
+pub fn is_unfinished(name: &str) -> bool {
+    INTENTS.has(name)
+}
+
 /// The commands that were interrupted on this node, for `palisade explain` and `palisade doctor`.
 pub fn interrupted() -> Vec<Interrupted> {
     let of = |Intent { name, command, .. }| {

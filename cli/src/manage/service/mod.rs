@@ -8,19 +8,20 @@
 //! | [`kind`] | the kinds, and the configuration of each |
 //! | [`in_cluster`] | a service as the CIB and the status have it |
 //! | [`placement`] | follows its volume to other nodes |
-//! | [`local`] | the tasks on each node: [`requirements`], [`data`], [`pg_hba`], [`selinux`] and [`handover`] |
+//! | [`local`] | the tasks on each node: [`requirements`], [`data`], [`owner`], [`pg_hba`], [`selinux`] and [`handover`] |
 //!
 //! The other files each have one subcommand, except that `start` and `stop` share one.
 
-mod create;
+pub mod create;
 mod data;
-mod delete;
+pub mod delete;
 mod handover;
 mod in_cluster;
 mod kind;
 pub mod list;
 pub mod local;
 pub mod move_service;
+pub mod owner;
 mod pg_hba;
 pub mod placement;
 mod requirements;

@@ -17,7 +17,7 @@ use palisade_storage::zfs::{self, Zfs};
 use palisade_storage::{Space, files};
 use serde::{Deserialize, Serialize};
 
-pub use pools::{Usage, all, choose, no_pool, usage};
+pub use pools::{Usage, all, choose, name_of, no_pool, usage};
 
 /// For what LVM notes about a snapshot.
 const SNAPSHOT_BYTES_MIN: u64 = 16 << 20;

@@ -93,6 +93,12 @@ pub fn all() -> Result<BTreeMap<String, Pool>> {
     Ok(pools)
 }
 
+/// The name by which [`choose`] finds a pool. A directory has one only if it is configured.
+pub fn name_of(pool: &Pool) -> Option<String> {
+    let configured = configured().ok()?.into_iter().find(|(_, other)| other == pool).map(|(name, _)| name);
+    configured.or_else(|| (!matches!(pool, Pool::Files { .. })).then(|| pool.to_string()))
+}
+
 /// How full a pool is. Sizes are bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

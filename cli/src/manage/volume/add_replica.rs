@@ -4,8 +4,8 @@ use anyhow::{Result, bail};
 
 use super::members::{self, Newcomer, Plan, Request};
 use super::placement::{self, Network};
-use super::view::View;
-use super::{is_up_to_date, load_layout, notice};
+use super::view::{View, find_layout};
+use super::{is_up_to_date, lock_holder, notice};
 use crate::manage::check_spelling;
 use crate::manage::remote::message::{DiskRequest, Task};
 
@@ -16,21 +16,24 @@ use crate::manage::remote::message::{DiskRequest, Task};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
-    name: String,
+    pub name: String,
     /// Node to add
-    node: String,
+    pub node: String,
     /// Add the node without a disk, only for its vote
     #[arg(long, conflicts_with = "pool")]
-    tiebreaker: bool,
+    pub tiebreaker: bool,
     /// Replicate to the node asynchronously, as a second site: it does not vote, and no write waits for it
     #[arg(long = "async", conflicts_with = "tiebreaker")]
-    is_async: bool,
+    pub is_async: bool,
     /// Pool for the new backing disk, as for 'create'
     #[arg(long)]
-    pool: Option<String>,
+    pub pool: Option<String>,
     /// Replication network on the new node (default: that of the other nodes)
     #[arg(long)]
-    network: Option<Network>,
+    pub network: Option<Network>,
+    /// The nodes to ask if this one does not have the volume.
+    #[arg(skip)]
+    pub via: Vec<String>,
 }
 
 /// The command that resumes the addition of a node.
@@ -47,8 +50,9 @@ pub fn command_line(name: &str, newcomer: &Newcomer) -> String {
 
 pub fn run(args: &Args) -> Result<()> {
     let Args { name, node, tiebreaker, .. } = args;
-    check_spelling([node], &load_layout(name)?.hosts())?;
-    let view = View::lock(name, &[node], &format!("add-replica {name} {node}"))?;
+    check_spelling([node], &find_layout(name, &args.via)?.hosts())?;
+    let view =
+        View::lock_via(name, &args.via, &[node], &lock_holder(&format!("add-replica {name} {node}"), name))?;
     if let Some(role) = present_role(&view, args)? {
         // An earlier command that was cut off must not roll this node back.
         view.claim()?;

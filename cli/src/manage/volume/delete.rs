@@ -25,17 +25,17 @@ use crate::manage::volume::layout::Layout;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
-    name: String,
+    pub name: String,
     /// Do not prompt for confirmation
     #[arg(long)]
-    yes: bool,
+    pub yes: bool,
     /// Nodes to delete from if the volume is not configured on this node, as after an interrupted 'create'. On a node
     /// that was replaced, its own name deletes only its old copy
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
-    on: Vec<String>,
+    pub on: Vec<String>,
     /// Keep the volume if a container engine of another node has it.
     #[arg(skip)]
-    unless_held: bool,
+    pub unless_held: bool,
 }
 
 impl Args {

@@ -10,7 +10,7 @@ use super::edit::{self, Edit};
 use super::placement::thin_bytes;
 use super::size::parse;
 use super::view::View;
-use super::{all_connected, notice};
+use super::{all_connected, lock_holder, notice};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{DiskSpace, Task};
 use crate::manage::remote::nodes::Nodes;
@@ -27,18 +27,22 @@ const STEP_MAX: u64 = 64 << 20;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
-    name: String,
+    pub name: String,
     /// New size, such as 20G
     #[arg(value_parser = parse)]
-    size: u64,
+    pub size: u64,
     /// Allow a size above the free space, if every disk is thin
     #[arg(long)]
-    sparse: bool,
+    pub sparse: bool,
+    /// The nodes to ask if this one does not have the volume.
+    #[arg(skip)]
+    pub via: Vec<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     let (name, bytes) = (&args.name, args.size);
-    let view = View::lock(name, &[], &format!("grow {name} {}", human::size(bytes).replace(' ', "")))?;
+    let holder = lock_holder(&format!("grow {name} {}", human::size(bytes).replace(' ', "")), name);
+    let view = View::lock_via(name, &args.via, &[], &holder)?;
     view.check_finished()?;
     view.check_may_change()?;
     let (nodes, states) = (&view.nodes, view.replica_states());

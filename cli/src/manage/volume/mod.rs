@@ -6,7 +6,7 @@
 //! Each subcommand has a file of its name. [`view`] reads a volume from the nodes that are up, and [`members`] changes which
 //! nodes it has. Snapshots and backups share [`moment`], [`digest`] and [`restore`].
 
-mod add_replica;
+pub mod add_replica;
 pub mod create;
 pub mod degraded;
 pub mod delete;
@@ -23,7 +23,7 @@ pub mod placement;
 mod plugin;
 pub mod pools;
 mod promote;
-mod remove_replica;
+pub mod remove_replica;
 pub mod rename;
 pub mod restore;
 pub mod set;

@@ -3,8 +3,8 @@
 use anyhow::{Result, bail};
 
 use super::members::{self, Plan, Request};
-use super::notice;
 use super::view::View;
+use super::{lock_holder, notice};
 use crate::manage::check_spelling;
 
 /// Remove a replica or a tiebreaker from a volume, and delete its copy
@@ -14,17 +14,21 @@ use crate::manage::check_spelling;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
-    name: String,
+    pub name: String,
     /// Node to remove
-    node: String,
+    pub node: String,
     /// Even if only one copy remains, if the replicas have unresolved differences, if the last copy of a snapshot is lost, or if the node is down and the volume does not use quorum
     #[arg(long)]
-    force: bool,
+    pub force: bool,
+    /// The nodes to ask if this one does not have the volume.
+    #[arg(skip)]
+    pub via: Vec<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let Args { name, node, force } = args;
-    let mut view = View::lock(name, &[], &format!("remove-replica {name} {node}"))?;
+    let Args { name, node, force, via } = args;
+    let mut view =
+        View::lock_via(name, via, &[], &lock_holder(&format!("remove-replica {name} {node}"), name))?;
     check_spelling([node], &view.layout.hosts())?;
     if view.layout.member(node).is_none() {
         bail!("{node} is not a node of '{name}'");

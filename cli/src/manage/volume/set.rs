@@ -31,17 +31,20 @@ const SECRET_BYTES_MAX: u64 = 4096;
 #[command(after_help = "See 'man palisade-drbd.conf' for the options.")]
 pub struct Args {
     /// Name of the volume
-    name: String,
+    pub name: String,
     /// An option and its value, such as tls=yes or c-max-rate=200M. 'KEY=' removes the option, and 'shared-secret=-' reads
     /// the value from standard input
     #[arg(required = true, value_name = "KEY=VALUE")]
-    settings: Vec<String>,
+    pub settings: Vec<String>,
     /// Apply the change even if lint warns about it, or if it ends the guarantee
     #[arg(long)]
-    force: bool,
+    pub force: bool,
     /// Run the checks and print the changed lines, but change nothing
     #[arg(long)]
-    dry_run: bool,
+    pub dry_run: bool,
+    /// The nodes to ask if this one does not have the volume.
+    #[arg(skip)]
+    pub via: Vec<String>,
 }
 
 /// What lint says about the changed configuration, and did not say before.
@@ -57,14 +60,20 @@ struct Setting {
     value: Option<String>,
 }
 
-pub fn run(args: &Args) -> Result<()> {
+/// Runs the checks, and changes nothing.
+pub fn rehearse(args: &Args) -> Result<()> {
+    prepare(args).map(drop)
+}
+
+/// Returns the locked volume, the checked settings, and the file with them.
+fn prepare(args: &Args) -> Result<(View, Vec<Setting>, String)> {
     let name = &args.name;
     let settings = Errors::try_collect(args.settings.iter().map(|text| Setting::parse(text)))?;
     let edits: Vec<Edit> = settings.iter().map(Setting::edit).collect();
     // The arguments have no secret: `Setting::parse` refuses one.
     let holder = lock_holder(&format!("set {name} {}", args.settings.join(" ")), name);
     let only_tunes = edits.iter().all(is_tuning);
-    let mut view = View::lock_as(name, &[], &if only_tunes { holder.of(&[]) } else { holder })?;
+    let mut view = View::lock_via(name, &args.via, &[], &if only_tunes { holder.of(&[]) } else { holder })?;
     for (_, facts) in view.facts.iter_mut().filter(|(_, facts)| only_tunes && facts.volume.is_some()) {
         facts.unfinished.take_if(|begun| begun.change == Change::Join && begun.has_metadata);
     }
@@ -73,6 +82,11 @@ pub fn run(args: &Args) -> Result<()> {
     view.check_may_change()?;
     let text = edit::apply(name, &view.text, &edits)?;
     check(&view, &settings, &edits, &text, args.force)?;
+    Ok((view, settings, text))
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let (name, (view, settings, text)) = (&args.name, prepare(args)?);
     if args.dry_run {
         print_changes(&view.text, &text);
         return Ok(());
@@ -80,7 +94,7 @@ pub fn run(args: &Args) -> Result<()> {
     // Also without a change: an earlier command that was cut off must not roll this value back.
     view.claim()?;
     let keys: Vec<&str> = settings.iter().map(|setting| setting.spec.name).collect();
-    let update = view.update(edits)?;
+    let update = view.update(settings.iter().map(Setting::edit).collect())?;
     let is_change = update.before != update.after;
     if is_change {
         view.change_or_revert(&format!("set {} of {name}", keys.join(", ")), update, None)?;
@@ -145,6 +159,23 @@ impl Setting {
             None => format!("{} is not set", self.spec.name),
         }
     }
+}
+
+/// The shortest key that names an option.
+pub fn key_of(spec: &OptionSpec) -> String {
+    if find(spec.name).is_ok() {
+        spec.name.to_owned()
+    } else {
+        format!("{}.{}", spec.class.section(), spec.name)
+    }
+}
+
+/// Checks a setting of a definition, and returns its shortest key.
+pub fn checked_key(key: &str, value: &str) -> Result<String> {
+    if find(key)?.is_secret() {
+        bail!("a definition has no secrets; set '{key}' with 'palisade volume set'");
+    }
+    Ok(key_of(Setting::parse(&format!("{key}={value}"))?.spec))
 }
 
 /// The option that `NAME` or `SECTION.NAME` stands for.

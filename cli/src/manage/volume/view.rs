@@ -20,7 +20,7 @@ use crate::manage::guard;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::node::pending::Task as Step;
-use crate::manage::remote::nodes::{Absent, Nodes, is_local};
+use crate::manage::remote::nodes::{Absent, CONNECT_TIMEOUT, Node, Nodes, is_local};
 use crate::manage::remote::operation::Holder;
 use crate::manage::remote::pending::{self, Action, Update};
 
@@ -51,7 +51,12 @@ impl View {
 
     /// The same for a command other than `palisade volume`.
     pub fn lock_as(name: &str, more: &[&str], holder: &Holder) -> Result<Self> {
-        let mut hosts = load_layout(name)?.hosts();
+        Self::lock_via(name, &[], more, holder)
+    }
+
+    /// The same for a volume of this node or of one of the nodes `via`.
+    pub fn lock_via(name: &str, via: &[String], more: &[&str], holder: &Holder) -> Result<Self> {
+        let mut hosts = find_layout(name, via)?.hosts();
         loop {
             let names = hosts.iter().cloned().chain(more.iter().map(|host| (*host).to_owned())).collect();
             let (nodes, absent) = Nodes::available(&names, holder)?;
@@ -59,7 +64,7 @@ impl View {
                 bail!("{node}: {reason}");
             }
             // Another command may have changed it while this one waited for the locks.
-            let layout = load_layout(name)?;
+            let layout = find_layout(name, via)?;
             if layout.hosts().is_subset(&hosts) {
                 check_not_left_behind(&nodes, &layout)?;
                 let view = Self::of(&nodes, &absent, &layout)?;
@@ -420,6 +425,15 @@ impl View {
     pub fn report_pending(&self) {
         report_pending(self.absent().map(|member| &member.host));
     }
+}
+
+/// The volume as this node has it, or else as the first of the nodes `via` does.
+pub fn find_layout(name: &str, via: &[String]) -> Result<Layout> {
+    let ask = |host: &String| {
+        let task = Task::Inspect { name: name.to_owned(), disk: None };
+        Node::connect(host, CONNECT_TIMEOUT).ok()?.request::<Facts>(&task).ok()?.volume?.ok()
+    };
+    load_layout(name).or_else(|why| via.iter().find_map(ask).ok_or(why))
 }
 
 pub fn report_pending<'h>(hosts: impl IntoIterator<Item = &'h String>) {

@@ -175,6 +175,11 @@ pub fn snapshots(repository: &Repository, tag: &str) -> Result<(String, Vec<Stri
     Ok((checked(repository, output)?, unreadable))
 }
 
+/// A small directory of a snapshot, as a tar archive. Only ASCII survives.
+pub fn dump(repository: &Repository, id: &str, directory: &str) -> Result<String> {
+    checked(repository, run(repository, &["dump", id, directory], LIST_TIMEOUT)?)
+}
+
 /// The IDs of the files of one kind, such as `packs`.
 pub fn list(repository: &Repository, kind: &str) -> Result<BTreeSet<String>> {
     let ids = checked(repository, run(repository, &["list", "--quiet", kind], LIST_TIMEOUT)?)?;

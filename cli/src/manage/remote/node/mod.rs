@@ -202,6 +202,9 @@ impl Session {
             }
             Task::Resume { .. } => return self.release().map(|()| Value::Null),
             Task::LintEdits { name, edits } => serde_json::to_value(set::lint(&name, &edits)?),
+            Task::Describe(name) => {
+                serde_json::to_value(crate::manage::apply::local::describe(name.as_deref())?)
+            }
             Task::Overview => serde_json::to_value(discover::Overview::of_this_node()),
             Task::Report { timeout } => serde_json::to_value(status::local::report(timeout)),
             Task::Collect { hours } => serde_json::to_value(report::collect::files(hours)),

@@ -1,5 +1,6 @@
 //! `palisade service create`: its arguments, and the changes in their order. [`plan`] has the checks.
 
+mod defined;
 mod existing;
 mod plan;
 
@@ -12,6 +13,7 @@ use super::data::Preparation;
 use super::delete::{delete_volume, remove_from_cluster};
 use super::kind::Kind;
 use super::local::{self, Intent};
+use super::owner::Owner;
 use super::{Service, everywhere};
 use crate::manage::errors::Errors;
 use crate::manage::example::{self, Format, catalogue};
@@ -30,7 +32,7 @@ use plan::Plan;
 /// Checks all nodes before it changes any, and rolls back if the service does not start. If the command is interrupted,
 /// repeat it to resume, or clean up with 'palisade service delete'.
 /// If the service exists as described, the command changes nothing and succeeds.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Args {
     /// Name of the service and of its volume
     name: String,
@@ -64,9 +66,15 @@ pub struct Args {
     #[arg(long, value_name = "FORMAT", num_args = 0..=1, require_equals = true, default_missing_value = "crmsh",
           value_parser = ["crmsh", "pcs", "xml"])]
     dry_run: Option<String>,
+    /// The nodes to ask if this one does not have the volume.
+    #[arg(skip)]
+    pub via: Vec<String>,
+    /// The IDs that the user of the service had where its data comes from.
+    #[arg(skip)]
+    pub former_owner: Option<Owner>,
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[group(required = true, multiple = false)]
 #[command(next_help_heading = "Kind of service")]
 struct KindArgs {
@@ -161,6 +169,7 @@ fn execute(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &mut C
                 postgresql: plan.postgresql.clone(),
                 address: question.address,
                 wants_remark: true,
+                former_owner: plan.former_owner,
             }));
             if let Some(remark) = nodes.get(&plan.first)?.request::<Option<String>>(&task)? {
                 notice(&remark);

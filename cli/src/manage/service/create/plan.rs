@@ -22,10 +22,12 @@ use crate::manage::remote::node::tasks;
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::service::kind::Kind;
 use crate::manage::service::local::{self, Intent};
+use crate::manage::service::owner::Owner;
 use crate::manage::service::requirements::{self, Findings, Question};
 use crate::manage::service::{Service, handover};
 use crate::manage::volume::layout::check_name;
-use crate::manage::volume::{create, is_open, is_up_to_date, load_layout, placement};
+use crate::manage::volume::view::find_layout;
+use crate::manage::volume::{create, is_open, is_up_to_date, placement};
 use crate::manage::{check_spelling, cluster, fence_agent, lock_holder, notice};
 
 const DEFINITION_BYTES_MAX: u64 = 1 << 20;
@@ -45,6 +47,7 @@ pub struct Plan {
     pub configuration: Cluster,
     pub postgresql: Option<String>,
     pub token_ms: u32,
+    pub former_owner: Option<Owner>,
 }
 
 /// Returns the locked nodes of the volume, and the plan; `None` if the service exists as it was asked for.
@@ -63,7 +66,7 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
     let (members, replicas) = match &volume_args {
         Some(volume) => volume.errors().check().map(|()| (volume.nodes(), args.on.clone()))?,
         None => {
-            let layout = load_layout(name)
+            let layout = find_layout(name, &args.via)
                 .map_err(|why| Errors::from(why).and(anyhow!("to create it, add --size and --on")))?;
             let site = layout.main_site();
             remote = &layout.hosts() - &site.hosts();
@@ -115,7 +118,9 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
 
     let (volume, text) = match &new_volume {
         Some((_, plan)) => (Volume::of_text(name, &plan.layout.text())?, plan.layout.text()),
-        None if args.size.is_none() => (example::configured(name, None)?, tasks::file(name)?.1),
+        None if args.size.is_none() && tasks::file(name).is_ok() => {
+            (example::configured(name, None)?, tasks::file(name)?.1)
+        }
         // This node need not be one of the volume's.
         None => {
             let (_, text): (String, String) =
@@ -148,12 +153,13 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
             configuration,
             postgresql,
             token_ms,
+            former_owner: args.former_owner,
         },
     )))
 }
 
 /// Checks the arguments themselves.
-fn question(args: &Args) -> Result<Question> {
+pub fn question(args: &Args) -> Result<Question> {
     let (name, given, mut reasons) = (&args.name, &args.kind, Errors::default());
     reasons.ok(check_name(name));
     let kind = match (&given.unit, &given.guest, given.iscsi.as_deref()) {

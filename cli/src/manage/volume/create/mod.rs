@@ -62,7 +62,7 @@ pub struct Args {
     live_migration: bool,
     /// Create a file system on the volume
     #[arg(long, value_name = "TYPE", value_parser = KINDS)]
-    mkfs: Option<String>,
+    pub mkfs: Option<String>,
     /// Mount the volume on this empty or new directory: locally, or on the first node if this one is not a member
     #[arg(long, value_name = "DIRECTORY", requires = "mkfs")]
     mount: Option<String>,

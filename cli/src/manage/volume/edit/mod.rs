@@ -3,6 +3,7 @@
 mod links;
 mod nodes;
 mod options;
+mod plain;
 mod statement;
 
 use std::ops::Range;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::manage::volume::layout::{HEADER, Layout, Member, size_value};
 use nodes::with;
 pub use nodes::{has_several_paths, without};
+pub use plain::plain_options;
 
 /// One change of a resource. Each node applies it to its own file, and so keeps its own comments.
 #[derive(Clone, Debug, Serialize, Deserialize)]

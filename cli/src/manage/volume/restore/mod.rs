@@ -49,7 +49,7 @@ use transfer::{Position, Step};
 /// The options for a new volume. clap waives `requires` if the required option conflicts with another that is given.
 pub const NEW_VOLUME: [&str; 5] = ["new", "on", "tiebreaker", "pool", "network"];
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Options {
     /// Create this volume, and leave the original as it is
     #[arg(long = "as", value_name = "NEW")]
@@ -59,19 +59,19 @@ pub struct Options {
     pub on: Vec<String>,
     /// Tiebreaker of the new volume
     #[arg(long, value_name = "NODE", requires = "on")]
-    tiebreaker: Option<String>,
+    pub tiebreaker: Option<String>,
     /// Pool of the new volume (default: that of the original)
     #[arg(long, requires = "new")]
-    pool: Option<String>,
+    pub pool: Option<String>,
     /// Replication network of the new volume, such as 10.0.1.0/24
     #[arg(long, requires = "new")]
-    network: Option<Network>,
+    pub network: Option<Network>,
     /// Give up an interrupted restore, and make the volume available as it is, even if it is half-restored
     #[arg(long, conflicts_with_all = NEW_VOLUME)]
     pub abandon: bool,
     /// Do not prompt for confirmation
     #[arg(long, conflicts_with_all = NEW_VOLUME)]
-    yes: bool,
+    pub yes: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

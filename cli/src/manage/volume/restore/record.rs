@@ -71,6 +71,11 @@ pub fn is_set(volume: &str) -> bool {
     RESTORES.has(volume)
 }
 
+/// Whether a restore has ever ended on this very volume, and not on an earlier one of its name.
+pub fn has_ended(volume: &str) -> bool {
+    FINISHED.has(volume)
+}
+
 pub fn read(volume: &str) -> Result<Option<Restore>> {
     if is_set(volume) { RESTORES.read(volume) } else { Ok(None) }
 }

@@ -19,8 +19,8 @@ use crate::manage::remote::node::intent::{Damaged, Store};
 use crate::manage::remote::node::tool;
 use crate::manage::schedule::{self, retention::Kept};
 use crate::manage::storage::snapshots::Snapshot;
-use crate::manage::volume::is_up_to_date;
 use crate::manage::volume::view::{View, report_pending};
+use crate::manage::volume::{is_up_to_date, lock_holder};
 
 const SCHEDULES: Store = Store("/var/lib/palisade/schedules");
 
@@ -33,19 +33,22 @@ const TIMER: &str = "palisade-snapshots.timer";
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
-    name: String,
+    pub name: String,
     #[command(flatten)]
-    options: schedule::Options,
+    pub options: schedule::Options,
     /// Remove the schedule, and keep its snapshots
     #[arg(long, conflicts_with = "schedule")]
-    off: bool,
+    pub off: bool,
+    /// The nodes to ask if this one does not have the volume.
+    #[arg(skip)]
+    pub via: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     volume: String,
     #[serde(flatten)]
-    rules: schedule::Rules,
+    pub rules: schedule::Rules,
 }
 
 impl Schedule {
@@ -100,7 +103,8 @@ impl Kept for Snapshot {
 
 pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
-    let view = View::lock(name, &[], &format!("snapshots schedule {name}"))?;
+    let view =
+        View::lock_via(name, &args.via, &[], &lock_holder(&format!("snapshots schedule {name}"), name))?;
     let mut schedule = of_view(&view);
     if let Some(rules) = args.options.rules(schedule.as_ref().map(|old| &old.rules))? {
         let new = Schedule { volume: name.clone(), rules };

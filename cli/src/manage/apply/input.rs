@@ -1,0 +1,95 @@
+//! Reads a definition, checks what needs no node, and gives each value the spelling that the nodes report.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use palisade_conf::text;
+use palisade_plan::definition::{Definition, Service, Volume};
+
+use crate::manage::backup::repository::parse_location;
+use crate::manage::errors::Errors;
+use crate::manage::example::params::{self, Address};
+use crate::manage::service;
+use crate::manage::volume::layout::{PEERS_MAX, check_volume_name};
+use crate::manage::volume::placement::Network;
+use crate::manage::volume::set;
+
+pub const FILE_BYTES_MAX: u64 = 1 << 20;
+
+pub fn read(path: &Path) -> Result<Definition> {
+    let (origin, text) = if path == Path::new("-") {
+        ("standard input".to_owned(), standard_input())
+    } else {
+        (path.display().to_string(), text::read_text(path, FILE_BYTES_MAX).map_err(Into::into))
+    };
+    checked(text.and_then(|text| Ok(Definition::parse(&text)?)).context(origin)?)
+}
+
+/// Without a timeout, because `palisade export` may be waiting for a node.
+fn standard_input() -> Result<String> {
+    let mut bytes = Vec::new();
+    std::io::stdin().take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "file is larger than {FILE_BYTES_MAX} bytes");
+    Ok(text::utf8(bytes)?)
+}
+
+pub fn checked(mut definition: Definition) -> Result<Definition> {
+    let mut reasons = Errors::default();
+    for (name, volume) in &mut definition.volumes {
+        reasons.ok(check_volume(name, volume).with_context(|| format!("volumes.{}", name.escape_debug())));
+    }
+    for (name, service) in &mut definition.services {
+        reasons.ok(check_service(name, service).with_context(|| format!("services.{}", name.escape_debug())));
+    }
+    reasons.check().map(|()| definition)
+}
+
+pub fn network(text: Option<&str>) -> Result<Option<Network>> {
+    text.map(str::parse).transpose().map_err(anyhow::Error::msg)
+}
+
+fn check_volume(name: &str, volume: &mut Volume) -> Result<()> {
+    check_volume_name(name)?;
+    ensure!(!volume.nodes.is_empty(), "'nodes' is empty");
+    let mut seen = BTreeSet::new();
+    for (node, _) in volume.members() {
+        let is_plain = node.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+        ensure!(is_plain && !node.is_empty(), "invalid node name '{}'", node.escape_debug());
+        ensure!(seen.insert(node), "{node} is named twice");
+        network(volume.place(node).network.as_deref())?;
+    }
+    ensure!(seen.len() <= PEERS_MAX as usize + 1, "a volume cannot have more than {} nodes", PEERS_MAX + 1);
+    for (key, value) in std::mem::take(&mut volume.options) {
+        let earlier = volume.options.insert(set::checked_key(&key, &value)?, value);
+        ensure!(earlier.is_none(), "the option '{key}' is set twice");
+    }
+    let Some(backup) = &mut volume.backup else { return Ok(()) };
+    let location = parse_location(&backup.repository)?;
+    if location.starts_with('/') {
+        check_absolute([&Some(backup.repository.trim_start_matches("local:").into())])?;
+    }
+    backup.repository = location;
+    ensure!(backup.password_file.is_some() || backup.env_file.is_none(), "'env-file' needs 'password-file'");
+    check_absolute([&backup.password_file, &backup.env_file, &backup.scratch_dir])
+}
+
+fn check_service(name: &str, service: &mut Service) -> Result<()> {
+    service::create::Args::of(name, service)?;
+    if let Some(text) = &mut service.ip {
+        let Address { ip, prefix } = Address::parse(text)?;
+        *text = prefix.map_or_else(|| ip.to_string(), |bits| format!("{ip}/{bits}"));
+    }
+    service.mount = service.mount.as_deref().map(params::mount_point).transpose()?;
+    service.unit = service.unit.as_deref().map(params::unit_name).transpose()?;
+    check_absolute([&service.guest])
+}
+
+/// A file means the same in every working directory.
+fn check_absolute<const N: usize>(paths: [&Option<PathBuf>; N]) -> Result<()> {
+    for path in paths.into_iter().flatten() {
+        ensure!(path.is_absolute(), "'{}' must be an absolute path", path.display());
+    }
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! `palisade apply` and `palisade export` (`docs/apply.md`). [`palisade_plan`] decides, and the other commands do the work.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | [`input`] | reads a definition, and checks what needs no node |
+//! | [`local`], [`observe`] | what one node has, and what all have together |
+//! | [`check`] | asks the nodes whether a plan can succeed |
+//! | [`execute`] | carries out its steps |
+
+mod check;
+pub mod execute;
+pub mod export;
+pub mod input;
+pub mod local;
+pub mod observe;
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use palisade_plan::definition::Definition;
+use palisade_plan::observed::Observed;
+use palisade_plan::planner::{self, Extras, Plan};
+use palisade_plan::step::Action;
+
+use super::errors::Errors;
+use super::{confirmed, exit_status, notice};
+use crate::output::print;
+use execute::Executor;
+
+/// Create and change volumes and services so that they match a file
+///
+/// Prints the differences and checks them before it changes anything. Nothing is removed without --prune. If the command
+/// is interrupted, repeat it to continue. 'palisade export' writes such a file.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The definition in TOML, or '-' for standard input
+    #[arg(value_hint = clap::ValueHint::FilePath)]
+    file: PathBuf,
+    /// Print the differences and run the checks, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Also remove the volumes, replicas, services, schedules and backup settings that are not in the file
+    #[arg(long)]
+    prune: bool,
+    /// Do not prompt; these are the volumes that may be deleted or lose a part
+    #[arg(long, value_delimiter = ',', value_name = "NAME,NAME", requires = "prune")]
+    confirm: Vec<String>,
+    /// Set options even if lint warns about them, as 'palisade volume set --force' does
+    #[arg(long)]
+    force: bool,
+}
+
+/// Runs the command, and returns its exit status.
+pub fn run(args: &Args) -> i32 {
+    exit_status("apply", apply(args))
+}
+
+fn apply(args: &Args) -> Result<()> {
+    let wanted = input::read(&args.file)?;
+    let extras = if args.prune { Extras::Remove } else { Extras::Keep };
+    let observed = observe::cluster(&wanted, "apply")?;
+    let planned = plan(&wanted, &observed, extras)?;
+    planned.notes.iter().for_each(|note| notice(note));
+    planned.steps.iter().for_each(|step| print(&format!("{step}\n")));
+    let executor = Executor { wanted: &wanted, observed: &observed, force: args.force, former_owner: None };
+    executor.check(&planned.steps)?;
+    if planned.steps.is_empty() {
+        notice("Nothing to change.");
+    }
+    if args.dry_run {
+        return Ok(());
+    }
+    let removals = planned.steps.iter().filter(|step| matches!(step.action, Action::Remove(_)));
+    let losers: BTreeSet<&str> = removals.map(|step| step.name.as_str()).collect();
+    if !losers.iter().all(|name| args.confirm.iter().any(|confirmed| confirmed == name)) {
+        let names = Vec::from_iter(losers).join(",");
+        let may_ask = args.confirm.is_empty() && std::io::stdin().is_terminal();
+        ensure!(may_ask, "nothing was changed; to remove what is marked with '-', use --confirm {names}");
+        let question = format!("This removes what is marked with '-'. Type '{names}' to confirm");
+        ensure!(confirmed(&question, &names), "aborted; nothing was changed");
+        let now = plan(&wanted, &observe::cluster(&wanted, "apply")?, extras)?;
+        ensure!(now.steps == planned.steps, "the cluster has changed meanwhile; repeat the command");
+    }
+    executor.run(&planned.steps)
+}
+
+/// Plans, also for the contents of the files that the definition refers to.
+pub fn plan(wanted: &Definition, observed: &Observed, extras: Extras) -> Result<Plan> {
+    let mut observed = observed.clone();
+    observe::compare_files(wanted, &mut observed)?;
+    planner::plan(wanted, &observed, extras)
+        .map_err(|refusals| refusals.into_iter().map(anyhow::Error::msg).collect::<Errors>().into())
+}

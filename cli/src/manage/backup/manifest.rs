@@ -1,0 +1,108 @@
+//! The definition of a volume and its service, as each backup carries it.
+//!
+//! It is stored in the targets of symbolic links. A file would become part of the image in `restic dump ID / | tar -xO`, and
+//! a tag would put the definition of a guest, which may have a password, on restic's command line.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE;
+use palisade_os::file::{self, failed};
+use palisade_plan::definition::Definition;
+use palisade_plan::observed::Resource;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::Backup;
+use super::repository::Repository;
+use super::restic;
+use crate::manage::apply::observe::{self, Descriptions};
+use crate::manage::errors::Errors;
+use crate::manage::remote::message::Task;
+use crate::manage::service::{self, owner::Owner};
+use crate::manage::volume::view::View;
+
+/// Beside the pieces. No volume has a name that starts with a dot.
+pub const DIRECTORY: &str = ".definition";
+
+/// `restic restore` can create such a link on XFS too.
+const LINK_BYTES_MAX: usize = 1000;
+
+#[derive(Serialize, Deserialize)]
+pub struct Manifest {
+    /// As `palisade export` prints it, with this volume only.
+    pub definition: String,
+    pub owner: Option<Owner>,
+    /// The contents of the service's file `guest`.
+    pub guest: Option<String>,
+}
+
+impl Manifest {
+    pub fn of(view: &View) -> Result<Self> {
+        let (name, nodes, mut reasons) = (view.name().to_owned(), view.replicas(), Errors::default());
+        let all = Descriptions::from_iter(nodes.survey(&Task::Describe(Some(name.clone())), &mut reasons));
+        let found = match observe::merge(&name, &all) {
+            Some(Resource::Volume(found)) => found,
+            Some(Resource::Foreign(why) | Resource::Unsettled(why)) => bail!(why),
+            None if !reasons.is_empty() => bail!(reasons),
+            _ => bail!("a command was interrupted"),
+        };
+        ensure!(found.service.is_some() || !view.is_service(), "no reachable replica knows its service");
+        let mut guest = None;
+        if found.service.as_ref().is_some_and(|service| service.guest.is_some()) {
+            let mut copies =
+                nodes.survey(&Task::Service(service::local::Task::ReadGuest(name.clone())), &mut reasons);
+            guest = Some(copies.pop().ok_or(reasons)?.1);
+        }
+        let owner = all.values().find_map(|description| description.parts.get(&name)?.owner);
+        let definition = Definition {
+            services: found.service.map(|service| (name.clone(), service)).into_iter().collect(),
+            volumes: [(name, found.volume)].into(),
+            ..Definition::default()
+        };
+        Ok(Self { definition: definition.text()?, owner, guest })
+    }
+
+    pub fn encode(&self) -> Result<String> {
+        Ok(URL_SAFE.encode(serde_json::to_vec(self)?))
+    }
+
+    pub fn read(repository: &Repository, backup: &Backup) -> Result<Self> {
+        let read = || {
+            ensure!(backup.has_manifest, "it has none");
+            let (archive, mut links) =
+                (restic::dump(repository, &backup.id, &format!("/{DIRECTORY}"))?, BTreeMap::new());
+            for entry in tar::Archive::new(archive.as_bytes()).entries()? {
+                let entry = entry?;
+                links.insert(
+                    entry.path_bytes().into_owned(),
+                    entry.link_name_bytes().unwrap_or_default().into_owned(),
+                );
+            }
+            Ok(serde_json::from_slice(&URL_SAFE.decode(Vec::from_iter(links.into_values().flatten()))?)?)
+        };
+        read().with_context(|| format!("cannot read the definition in backup {}", backup.id))
+    }
+}
+
+/// Puts an encoded manifest where restic reads it, in place of the last one.
+pub fn stage(parent: &Path, encoded: Option<&str>) -> Result<()> {
+    let directory = parent.join(DIRECTORY);
+    if file::exists(&directory) {
+        fs::remove_dir_all(&directory).map_err(failed("remove", &directory))?;
+    }
+    let Some(encoded) = encoded else { return Ok(()) };
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&directory)
+        .map_err(failed("create", &directory))?;
+    for (index, part) in encoded.as_bytes().chunks(LINK_BYTES_MAX).enumerate() {
+        let link = directory.join(format!("{index:06}"));
+        symlink(&*String::from_utf8_lossy(part), &link).map_err(failed("create", &link))?;
+    }
+    Ok(())
+}
