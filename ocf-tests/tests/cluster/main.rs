@@ -5,6 +5,7 @@ mod backups;
 mod boot;
 mod clients;
 mod clusters;
+mod definitions;
 mod demo;
 mod doctor;
 mod encryption;

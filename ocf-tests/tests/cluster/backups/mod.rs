@@ -39,7 +39,7 @@ fn servers() -> Lab {
 }
 
 /// A command that creates an empty repository. Its key has a trivial scrypt cost, which saves half a second in each call.
-fn new_repository(at: &str) -> String {
+pub fn new_repository(at: &str) -> String {
     let template = top().join("ocf-tests/tests/cluster/backups/repository");
     let archive = palisade_ocf_tests::must(&[
         "sh",
