@@ -3,10 +3,10 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    SHORT_TIMEOUTS, add_firewall, fails, healthy, interrupt, power_on, remove_firewall, servers, shell,
+    Load, SHORT_TIMEOUTS, add_firewall, fails, healthy, interrupt, power_on, remove_firewall, servers, shell,
     shows, some_servers, succeeds,
 };
-use palisade_ocf_tests::{Lab, Turn};
+use palisade_ocf_tests::{Lab, Turn, staged};
 
 const CREATE: &str = "palisade volume create web --size 16M --on alice,bob --tiebreaker charlie";
 const FILE: &str = "cat /etc/drbd.d/web.res";
@@ -137,4 +137,67 @@ fn two_nodes_merge_their_changes_and_hold_back_conflicts() {
         file.contains("ko-count 5;") && file.contains("size 32768K;") && file == succeeds(&lab, "bob", FILE),
         "{file}"
     );
+}
+
+#[test]
+#[ignore = "needs release 0.2.0: part of ocf-tests/soak"]
+fn a_released_cluster_with_pending_changes_is_upgraded_node_by_node() {
+    let _turn = Turn::take().unwrap();
+    let released = std::env::var("PALISADE_RELEASED_STAGE").unwrap();
+    let lab = Lab::servers_with(
+        3,
+        released.as_ref(),
+        &["--bind", &format!("{}:/mnt/new:ro", staged().unwrap().display())],
+    )
+    .unwrap();
+    let install = |node| {
+        succeeds(
+            &lab,
+            node,
+            "cp -a --remove-destination /mnt/new/usr/sbin /mnt/new/usr/lib /usr && systemctl daemon-reload",
+        )
+    };
+    succeeds(
+        &lab,
+        "alice",
+        &format!("palisade cluster create alice bob charlie --token 8000 && {CREATE} && {SHORT_TIMEOUTS}"),
+    );
+    succeeds(
+        &lab,
+        "alice",
+        "palisade service create db --postgresql --size 128M --on alice,bob --ip 10.43.70.50/24 && palisade service move db bob",
+    );
+    let query = "runuser -u postgres -- psql -Ath /run/postgresql_db -c";
+    succeeds(&lab, "bob", &format!("{query} 'create table rows (n int)'"));
+
+    // One node of each version fences the third, and each leaves a change for it.
+    install("alice");
+    succeeds(&lab, "alice", "palisade volume set web ko-count=4");
+    lab.power_cut("bob").unwrap();
+    shows(&lab, "alice", &format!("{query} 'select count(*) from rows'"), "0");
+    let load = Load::start(&lab, "alice", &format!("{query} \"insert into rows values ($n)\""));
+    succeeds(&lab, "charlie", "palisade volume set web ko-count=5");
+    succeeds(&lab, "alice", "palisade volume grow web 32M");
+    install("charlie");
+    succeeds(&lab, "charlie", "palisade volume set web ko-count=6");
+    power_on(&lab, "bob");
+    assert_eq!(healthy(&lab, "alice")["pending"], serde_json::json!([]));
+    succeeds(&lab, "bob", "grep 'ko-count 6;' /etc/drbd.d/web.res && grep 32768K /etc/drbd.d/web.res");
+    install("bob");
+    let (rows, errors) = load.finish();
+    assert_eq!(errors, "");
+
+    succeeds(&lab, "bob", "palisade upgrade");
+    for node in ["alice", "bob", "charlie"] {
+        succeeds(&lab, node, "systemctl stop ssh");
+    }
+    healthy(&lab, "charlie");
+    succeeds(&lab, "charlie", "palisade service move db bob");
+    assert_eq!(
+        succeeds(&lab, "bob", &format!("{query} 'select count(*) from rows'")),
+        format!("{}\n", rows.len())
+    );
+    install("bob");
+    shows(&lab, "bob", "journalctl -u palisade-manager", "restarting");
+    healthy(&lab, "bob");
 }

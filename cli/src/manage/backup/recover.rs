@@ -135,9 +135,6 @@ impl Args {
             wanted.volumes.get_mut(name).context("the definition in the backup is of another volume")?;
         volume.size = Size(backup.size.next_multiple_of(4096));
         self.place(volume)?;
-        if volume.options.get("tls").is_some_and(|value| value == "yes") {
-            notice(&format!("warning: {name}: replication is encrypted only once the data is restored"));
-        }
         volume.backup = volume.backup.take().map(|old| self.settings(old, repository));
         match wanted.services.get_mut(name) {
             Some(service) => {
@@ -221,6 +218,7 @@ impl Args {
                 tiebreaker: volume.tiebreakers.first().cloned(),
                 pool: volume.pool.clone(),
                 network: input::network(volume.network.as_deref())?,
+                uses_tls: volume.options.get("tls").is_some_and(|value| value == "yes"),
                 ..Options::default()
             },
             ..restore::Args::default()

@@ -41,7 +41,7 @@ pub fn plan(wanted: &Definition, observed: &Observed, extras: Extras) -> Result<
             None | Some(Resource::HalfCreated) => planner.create(volume, service),
             Some(Resource::Volume(found)) => planner.change(volume, service, found),
             Some(Resource::HalfDeleted(_)) => {
-                planner.refuse("its deletion was interrupted; finish that first")
+                planner.refuse("its deletion was interrupted; finish that first");
             }
             Some(Resource::Unsettled(why)) => planner.refuse(why),
             Some(Resource::Foreign(why)) => planner.refuse(&format!("{why}; remove it from the file")),

@@ -22,6 +22,7 @@ use crate::manage::remote::COMPATIBLE_VERSION;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
+use crate::manage::tls;
 use crate::manage::volume::layout::{Layout, Member, check_volume_name};
 pub use existing::Existing;
 
@@ -74,6 +75,8 @@ pub struct Args {
     late: Vec<Newcomer>,
     #[arg(skip)]
     for_containers: bool,
+    #[arg(skip)]
+    pub uses_tls: bool,
     /// Among several pools, a node chooses the one that gives the disk one of these paths.
     #[arg(skip)]
     pub like: Vec<PathBuf>,
@@ -102,6 +105,7 @@ impl Args {
             allow_degraded: false,
             late: Vec::new(),
             for_containers: false,
+            uses_tls: false,
             like: Vec::new(),
         }
     }
@@ -248,7 +252,11 @@ pub fn claim(nodes: &Nodes, plan: &Plan) -> Result<()> {
 /// Creates the volume. Returns whether its disks are equal without a resync.
 pub fn execute(nodes: &Nodes, args: &Args, plan: &Plan) -> Result<bool> {
     let (name, user) = (&args.name, args.user());
-    let text = args.text(&plan.layout)?;
+    let mut text = args.text(&plan.layout)?;
+    if args.uses_tls {
+        tls::provide::run(nodes, |_| true)?;
+        text = edit::apply(name, &text, &[Edit::set("net", "tls", "yes")])?;
+    }
     let assume_clean =
         provision(nodes, &plan.layout, text, &plan.facts).inspect_err(|_| roll_back(nodes, name, false))?;
     format_and_mount(nodes.get(user)?, args, plan.is_new).inspect_err(|_| {

@@ -72,6 +72,9 @@ pub struct Options {
     /// Do not prompt for confirmation
     #[arg(long, conflicts_with_all = NEW_VOLUME)]
     pub yes: bool,
+    /// The new volume is encrypted before it gets the data.
+    #[arg(skip)]
+    pub uses_tls: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -80,6 +80,7 @@ fn creation(options: &Options, new: &str, original: Option<&Layout>, bytes: u64)
         (options.on.clone(), options.tiebreaker.clone())
     };
     let mut creation = create::Args::new(new, bytes, on, tiebreaker, options.pool.clone());
+    creation.uses_tls = options.uses_tls;
     creation.network = options.network;
     creation.like = original
         .into_iter()
