@@ -98,7 +98,7 @@ async fn serve(manager: Arc<Manager>, socket: TcpStream, router: Router) -> io::
     let tls = stream.get_ref().1;
     match identity::peer_fingerprint(tls).filter(|_| tls.alpn_protocol() == Some(PEER_PROTOCOL)) {
         Some(member) if manager.is_member(&member) => {
-            drop(tokio::spawn(peer::serve(manager, stream, member)))
+            drop(tokio::spawn(peer::serve(manager, stream, member)));
         }
         Some(stranger) => peer::serve(manager, stream, stranger).await?,
         None => http::serve(stream, router).await,

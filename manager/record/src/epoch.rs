@@ -93,8 +93,12 @@ impl Survey {
             .any(|node| !node.voters.is_empty() && node.voters.iter().all(is_majority))
     }
 
+    /// The node that speaks for the greatest working epoch. In another epoch a follower can, because this node's record may
+    /// say that the leader there was removed.
     fn leader(&self) -> Option<&Standing> {
-        self.peers.iter().filter(|peer| peer.is_leader()).max_by_key(|peer| peer.epoch())
+        let speaks =
+            |peer: &&Standing| peer.is_leader() || peer.leader.is_some() && peer.epoch() != self.own.epoch();
+        self.peers.iter().filter(speaks).max_by_key(|peer| (peer.epoch(), peer.is_leader()))
     }
 
     /// Whether another node leads, but Raft has not brought this one any closer to it since its record was at `before`.
@@ -105,7 +109,7 @@ impl Survey {
             && self.leader().is_some_and(|leader| self.own.leader.is_none() || lags(leader))
     }
 
-    /// Returns the leader whose group this node has to join.
+    /// Returns the node whose group this node has to join.
     ///
     /// `settled` is what its record included some seconds ago, so that any true leader has applied it since. `is_stranded`
     /// says that it [was left out](Self::is_left_out) for longer than an election takes. That happens when its own group has

@@ -53,10 +53,10 @@ impl RaftStateMachine<Types> for Machine {
             responders.extend(responder);
             match entry.payload {
                 EntryPayload::Normal(transaction) if position.advance(&transaction) => {
-                    accepted.push(transaction)
+                    accepted.push(transaction);
                 }
                 EntryPayload::Membership(nodes) => {
-                    applied.last_membership = StoredMembership::new(Some(entry.log_id), nodes)
+                    applied.last_membership = StoredMembership::new(Some(entry.log_id), nodes);
                 }
                 _ => {}
             }

@@ -128,7 +128,7 @@ fn postgresql_is_recovered_with_other_names_addresses_and_user_ids() {
     let sql = "alter user postgres password 'pw'; create table t as select 4711 as n";
     succeeds(&old, "alice", "palisade service move web alice");
     succeeds(&old, "alice", &format!("runuser -u postgres -- psql -h /run/postgresql_web -c \"{sql}\""));
-    succeeds(&old, "alice", "palisade backup create web");
+    succeeds(&old, "alice", "palisade volume set web tls=yes && palisade backup create web");
     let archive = succeeds(&old, "alice", "tar -C /srv/backups -cz . | base64");
     drop(old);
 
@@ -148,6 +148,7 @@ fn postgresql_is_recovered_with_other_names_addresses_and_user_ids() {
     assert_eq!(succeeds(&lab, "xena", "palisade export"), "version = 1\n");
     for step in ["xena: restoring", "preparing the file system"] {
         interrupt(&lab, "xena", &recover, step);
+        succeeds(&lab, "yuri", "grep 'tls yes' /etc/drbd.d/web.res");
     }
     succeeds(&lab, "xena", &recover);
     succeeds(&lab, "xena", "palisade service move web && palisade backup create web");

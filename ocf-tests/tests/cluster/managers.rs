@@ -1,6 +1,6 @@
 //! Commands with the cluster record: without ssh, across partitions, and beside long work.
 
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 use crate::servers::{
     Load, SHORT_TIMEOUTS, add_firewall, fails, healthy, interrupt, power_on, remove_firewall, servers, shell,
@@ -150,6 +150,11 @@ fn a_released_cluster_with_pending_changes_is_upgraded_node_by_node() {
         &["--bind", &format!("{}:/mnt/new:ro", staged().unwrap().display())],
     )
     .unwrap();
+    // The lab mounts each program. A running engine counts as old only if its file is deleted, as a package manager does.
+    let unmount = r"for file in $(findmnt -rno TARGET | grep '^/usr/.*palisade'); do cp -p $file /root/copy && umount -l $file && mv /root/copy $file; done";
+    for node in ["alice", "bob", "charlie"] {
+        succeeds(&lab, node, unmount);
+    }
     let install = |node| {
         succeeds(
             &lab,
@@ -183,6 +188,7 @@ fn a_released_cluster_with_pending_changes_is_upgraded_node_by_node() {
     power_on(&lab, "bob");
     assert_eq!(healthy(&lab, "alice")["pending"], serde_json::json!([]));
     succeeds(&lab, "bob", "grep 'ko-count 6;' /etc/drbd.d/web.res && grep 32768K /etc/drbd.d/web.res");
+    succeeds(&lab, "bob", unmount);
     install("bob");
     let (rows, errors) = load.finish();
     assert_eq!(errors, "");

@@ -11,7 +11,7 @@ pub fn problems() -> Vec<Problem> {
         return Vec::new();
     }
     let warning = |summary, text: &str| {
-        let text = format!("{text}. Volumes keep working.");
+        let text = format!("{text}.");
         problem(
             Level::Weak,
             "manager",
@@ -25,10 +25,14 @@ pub fn problems() -> Vec<Problem> {
             "not responding",
             "The manager is stopped or hangs, so other nodes reach this one only over ssh",
         )],
+        Ok(group) if group.removed => vec![warning(
+            "removed",
+            "This node was removed from its group, and its volumes may have been replaced; run 'palisade status' on a member",
+        )],
         Ok(group) if !group.problems.is_empty() => {
             vec![warning("failing", &format!("The manager reports: {}", group.problems.join("; ")))]
         }
-        Ok(group) if !group.writable && !group.removed && group.epoch.is_some() => {
+        Ok(group) if !group.writable && group.epoch.is_some() => {
             vec![warning(
                 "no majority",
                 "The manager reaches no majority, so this node refuses to change the configuration",

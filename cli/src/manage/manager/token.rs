@@ -59,10 +59,10 @@ pub fn run(args: &Args) -> Result<()> {
             );
         }
         Command::List { json: true } => {
-            print(&(serde_json::to_string_pretty(&manager::send(&call::tokens())?)? + "\n"))
+            print(&(serde_json::to_string_pretty(&manager::send(&call::tokens())?)? + "\n"));
         }
         Command::List { json: false } => {
-            print(&table(["NAME", "ROLE", "EXPIRES"], manager::send(&call::tokens())?.into_iter().map(row)))
+            print(&table(["NAME", "ROLE", "EXPIRES"], manager::send(&call::tokens())?.into_iter().map(row)));
         }
         Command::Delete { name } => {
             manager::send(&call::delete_token(name))?;

@@ -89,9 +89,8 @@ pub fn unite(home: &Node, candidates: Candidates, parties: &Parties) -> Errors {
         let candidate = candidate?;
         let own: Candidate = home.request(&Task::Candidate)?;
         let is_member = knows(&own.group, &candidate.group) && knows(&candidate.group, &own.group);
-        let is_taken = candidate.group.members.len() > 1
-            && !candidate.group.removed
-            && !knows(&candidate.group, &own.group);
+        // This includes a removed node that still has its old record.
+        let is_taken = candidate.group.members.len() > 1 && !knows(&own.group, &candidate.group);
         if is_member || is_taken && !parties.core.contains(&node.name) {
             return Ok(());
         }

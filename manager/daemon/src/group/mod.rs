@@ -16,6 +16,8 @@ use crate::manager::{Manager, NO_LEADER};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 const INTERVAL_WITHOUT_LEADER: Duration = Duration::from_secs(1);
+/// A follower may be the only node that another epoch still accepts, so it asks all members once in so many rounds.
+const FULL_SURVEY_EVERY: u32 = 10;
 /// Several elections fit into this time.
 const STRANDED_AFTER: Duration = Duration::from_secs(10);
 
@@ -30,6 +32,7 @@ pub async fn start(manager: &Manager) {
 
 /// What one round remembers for the next.
 struct Memory {
+    round: u32,
     /// What the record included.
     settled: Seen,
     /// When this node last had a leader.
@@ -42,7 +45,7 @@ struct Memory {
 
 pub async fn maintain(manager: Arc<Manager>) {
     let now = Instant::now();
-    let mut last = Memory { settled: Seen::default(), led: now, explained: now, included: now };
+    let mut last = Memory { round: 0, settled: Seen::default(), led: now, explained: now, included: now };
     loop {
         let result = step(&manager, &mut last).await;
         let own = manager.standing();
@@ -68,7 +71,8 @@ pub async fn maintain(manager: Arc<Manager>) {
 }
 
 async fn step(manager: &Manager, last: &mut Memory) -> Result<(), Error> {
-    let (found, removal) = survey::routine(manager).await;
+    let (found, removal) = survey::ask(manager, last.round != 0).await;
+    last.round = (last.round + 1) % FULL_SURVEY_EVERY;
     if !found.is_left_out(&last.settled) {
         last.included = Instant::now();
     }

@@ -60,7 +60,7 @@ async fn begin(manager: &Manager, seat: Seat, mut record: Record, nodes: &[Node]
         is_removed: false,
     };
     record.update(Version { writer: seat.id, counter: 1 }, |draft| {
-        nodes.iter().chain([&own]).for_each(|node| draft.put(node))
+        nodes.iter().chain([&own]).for_each(|node| draft.put(node));
     });
     manager.replace(seat, record.into()).await?;
     info!("began epoch {}", seat.epoch.number);

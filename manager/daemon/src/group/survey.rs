@@ -26,12 +26,8 @@ pub async fn all(manager: &Manager) -> Survey {
     ask(manager, false).await.0
 }
 
-/// As [`all`], but a follower asks only its leader and the silent nodes, so that traffic grows linearly with the group.
-pub async fn routine(manager: &Manager) -> (Survey, Option<Removal>) {
-    ask(manager, true).await
-}
-
-async fn ask(manager: &Manager, is_routine: bool) -> (Survey, Option<Removal>) {
+/// In a routine survey, a follower asks only its leader and the silent nodes, so that traffic grows linearly with the group.
+pub async fn ask(manager: &Manager, is_routine: bool) -> (Survey, Option<Removal>) {
     let (own, mut nodes) = (manager.standing(), manager.other_members());
     let leader = own.leader.clone().filter(|_| is_routine && !own.is_leader());
     if let Some(leader) = &leader {
@@ -49,7 +45,12 @@ async fn ask(manager: &Manager, is_routine: bool) -> (Survey, Option<Removal>) {
             match answer.unwrap_or_else(|_| Err(Code::Unavailable.with("its manager is not responding"))) {
                 Ok(Greeting::Member(peer)) => {
                     manager.nodes().learn(&peer.nodes, &peer.seen);
-                    note(manager, &node, peer.seat.is_none().then(|| "its store is not usable".to_owned()));
+                    let failure = match peer.epoch() {
+                        None => Some("its store is not usable"),
+                        epoch => (found.own.seat.is_some() && epoch != found.own.epoch())
+                            .then_some("it is in another epoch"),
+                    };
+                    note(manager, &node, failure.map(str::to_owned));
                     found.peers.push(peer);
                     continue;
                 }

@@ -41,6 +41,26 @@ fn each_of_two_nodes_continues_alone() {
 }
 
 #[test]
+fn two_epochs_merge_although_each_has_removed_the_leader_of_the_other() {
+    let mut nodes = group(&["alice", "bob", "carol", "dave"]);
+    for (side, other) in [(0, 1), (1, 0)] {
+        [other, other + 2].into_iter().for_each(|at| nodes[at].kill());
+        [side, side + 2].into_iter().for_each(|at| nodes[at].start());
+        nodes[side].call(&call::recover()).unwrap();
+        // It keeps the removed node from discarding its record.
+        let change =
+            Change { id: side.to_string(), nodes: [nodes[other].name.clone()].into(), ..Change::default() };
+        nodes[side]
+            .call(&call::publish(&Publication { operation: String::new(), change, replaces: Vec::new() }))
+            .unwrap();
+        nodes[side].call(&call::remove_node(&nodes[other].name)).unwrap();
+        nodes[side + 2].create(&format!("side-{side}")).unwrap();
+    }
+    nodes.iter_mut().for_each(Node::start);
+    assert_eq!(converged(&nodes[2..]), ["side-0", "side-1"]);
+}
+
+#[test]
 fn damaged_stores_are_kept_and_replaced_from_the_last_good_one() {
     let mut nodes = group(&["alice", "bob", "carol"]);
     nodes[0].create("precious").unwrap();
