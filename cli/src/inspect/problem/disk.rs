@@ -104,6 +104,23 @@ impl Diagnosis<'_> {
         }
     }
 
+    /// A state that passes by itself, such as the exchange of bitmaps. Without a problem, the disk would be called UpToDate.
+    pub(super) fn settling(&self, device: &DeviceStatus) -> Option<Problem> {
+        use ReplicationState::{StartingSyncS, StartingSyncT, WFBitMapS, WFBitMapT, WFSyncUUID};
+        let mut states = self.replicas(device.volume).map(|(_, replica)| replica.replication_state);
+        let (short, rest) = if states
+            .any(|state| matches!(state, StartingSyncS | StartingSyncT | WFBitMapS | WFBitMapT | WFSyncUUID))
+        {
+            ("resync starting", ", and a resync is starting")
+        } else if !device.client && device.disk_state != DiskState::UpToDate {
+            ("disk not UpToDate", "")
+        } else {
+            return None;
+        };
+        let text = format!("The local disk is {}{rest}.", device.disk_state);
+        Some(problem(Level::Busy, &format!("{}/{}", self.0.name, device.volume), short, text, Vec::new()))
+    }
+
     /// All nodes are connected, and none is a source for this disk.
     fn is_left_alone(&self, device: &DeviceStatus) -> bool {
         let rests = |(_, replica): (_, &PeerDeviceStatus)| {

@@ -103,6 +103,9 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
     found.extend(diagnosis.forced_io_failures());
     found.extend(resource.devices.iter().filter_map(|device| diagnosis.undecided(device)));
     found.extend(resource.devices.iter().filter_map(|device| diagnosis.repaired(device)));
+    if found.is_empty() {
+        found.extend(resource.devices.iter().filter_map(|device| diagnosis.settling(device)));
+    }
     found.sort_by_key(|problem| std::cmp::Reverse(problem.level));
     // They matter least.
     found.extend(diagnosis.readers());

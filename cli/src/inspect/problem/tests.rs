@@ -19,6 +19,26 @@ fn a_healthy_resource_has_no_problem() {
 }
 
 #[test]
+fn a_stale_disk_is_reported_before_its_resync_has_begun() {
+    use palisade_control::ReplicationState::{Established, StartingSyncT, WFBitMapT};
+    for (disk, replication) in [
+        (DiskState::Outdated, WFBitMapT),
+        (DiskState::UpToDate, WFBitMapT),
+        (DiskState::Inconsistent, StartingSyncT),
+        (DiskState::Negotiating, Established),
+    ] {
+        let found = told(|r| {
+            (r.role, r.devices[0].disk_state) = (Role::Secondary, disk);
+            r.connections[0].peer_devices[0].replication_state = replication;
+        });
+        assert!(
+            matches!(&found[..], [only] if only.text.starts_with(&format!("The local disk is {disk}")) && only.level == Level::Busy),
+            "{found:?}"
+        );
+    }
+}
+
+#[test]
 fn a_peer_that_resyncs_from_another_node_is_reported() {
     let found = told(|r| r.connections[0].peer_devices[0].peer_disk_state = DiskState::Inconsistent);
     assert_eq!(Vec::from_iter(found.iter().map(|problem| problem.short.as_str())), ["bob is Inconsistent"]);
