@@ -107,6 +107,9 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     succeeds(&lab, "alice", "echo version = 1 | palisade apply - --prune --confirm web,mine,odd");
     succeeds(&lab, "bob", "cd /var/lib/volumes && test -e mine -a -e odd -a ! -e web");
 
+    interrupt(&lab, "alice", &recover, "connecting the nodes");
+    // As on another replica, which has only the record of the restore.
+    succeeds(&lab, "alice", "rm /var/lib/palisade/backups/recoveries/web.json");
     succeeds(&lab, "alice", &recover);
     assert_eq!(succeeds(&lab, "bob", checksum), data);
     assert!(succeeds(&lab, "bob", "palisade export").contains("[volumes.web.snapshots]"));

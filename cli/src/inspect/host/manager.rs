@@ -11,7 +11,7 @@ pub fn problems() -> Vec<Problem> {
         return Vec::new();
     }
     let warning = |summary, text: &str| {
-        let text = format!("{text}.");
+        let text = if text.ends_with('?') { text.to_owned() } else { format!("{text}.") };
         problem(
             Level::Weak,
             "manager",

@@ -71,7 +71,15 @@ pub fn run(args: &Args) -> Result<Finished> {
     // Without a restore, the volume of this name is not the one that was begun.
     let begun: Option<String> =
         if record::is_set(name) || record::has_ended(name) { BEGUN.read(name)? } else { None };
-    let exists = || anyhow!("'{name}' already exists; to replace its data, use 'palisade backup restore'");
+    // Another node may have begun it.
+    let elsewhere =
+        record::read(name)?.filter(|restore| restore.command.starts_with("palisade backup recover "));
+    let begun = elsewhere.map(|restore| restore.label).or(begun);
+    let exists = || {
+        anyhow!(
+            "'{name}' already exists; if its recovery was interrupted, repeat the command on that node (see 'palisade history {name}'); to replace its data, use 'palisade backup restore'"
+        )
+    };
     ensure!(begun.is_some() || inventory::facts(name, None).volume.is_none(), exists());
     let peers = Peers::of(name, &repository, &[])?;
     let catalog = peers.catalog(&repository)?;

@@ -60,7 +60,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     let replicas = nodes.only(|node| layout.is_replica(node) && files.contains_key(node));
     topics.extend(differing(name, &files, &replicas));
     if topics.is_empty() {
-        println!("{name}: all its nodes have the same settings");
+        println!("{name}: the nodes that have it agree on its settings");
         return Ok(());
     }
     let mut resolutions = Vec::new();

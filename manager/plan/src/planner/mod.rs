@@ -111,6 +111,12 @@ impl Planner<'_> {
         self.remove_nodes(wanted, found, service.is_some(), |node| !is_joining(node));
         let has_moved = self.plan.steps.len() > before || wanted.members().any(|(node, _)| is_joining(node));
         self.set(wanted, found, |key, differs| QUORUM_OPTIONS.contains(&key) && (differs || has_moved));
+        let is_pair = self.extras == Extras::Remove && wanted.nodes.len() + wanted.tiebreakers.len() == 2;
+        if has_moved && is_pair && service.is_none() && !wanted.options.contains_key("quorum") {
+            self.note(
+                "warning: it may be left with quorum on two nodes, and then stops if either is lost; add a tiebreaker, or the option quorum = \"off\"",
+            );
+        }
         self.add_nodes(wanted, old, |node, role| role == Role::Async && is_new(node, role));
         for (key, value) in &old.options {
             if !value.is_empty() && !wanted.options.contains_key(key) {
