@@ -107,11 +107,25 @@ fn a_file_is_applied_and_only_what_it_could_describe_is_pruned() {
     succeeds(&lab, "alice", "echo version = 1 | palisade apply - --prune --confirm web,mine,odd");
     succeeds(&lab, "bob", "cd /var/lib/volumes && test -e mine -a -e odd -a ! -e web");
 
+    // A pair stays without quorum when it moves, and every member sees it.
+    let pair = |nodes| {
+        format!(
+            "echo \"version = 1\nvolumes.pair = {{ size = '8M', nodes = {nodes} }}\" | palisade apply - --prune --confirm pair"
+        )
+    };
+    succeeds(&lab, "bob", &format!("{} && {}", pair("['bob', 'charlie']"), pair("['dave', 'charlie']")));
+    succeeds(&lab, "dave", "grep 'quorum off' /etc/drbd.d/pair.res");
+    assert!(succeeds(&lab, "alice", "palisade export").contains("[volumes.pair]"));
+
+    succeeds(&lab, "dave", "systemctl stop ssh palisade-manager");
     interrupt(&lab, "alice", &recover, "connecting the nodes");
     // As on another replica, which has only the record of the restore.
     succeeds(&lab, "alice", "rm /var/lib/palisade/backups/recoveries/web.json");
+    interrupt(&lab, "alice", &recover, "[1/");
+    shows(&lab, "alice", "palisade explain", "palisade backup recover web");
     succeeds(&lab, "alice", &recover);
     assert_eq!(succeeds(&lab, "bob", checksum), data);
+    succeeds(&lab, "dave", "systemctl start palisade-manager");
     assert!(succeeds(&lab, "bob", "palisade export").contains("[volumes.web.snapshots]"));
 }
 

@@ -130,6 +130,8 @@ fn a_replacement_does_not_succeed_without_quorum() {
     fails(&lab, "alice", replace, &["is a firewall blocking"]);
     lab.power_cut("bob").unwrap();
     remove_firewall(&lab, "dave");
+    fails(&lab, "alice", replace, &["the managers have no majority"]);
+    succeeds(&lab, "alice", "palisade manager recover --yes");
     fails(&lab, "alice", replace, &["'web' is unavailable without bob"]);
 
     succeeds(&lab, "alice", "palisade drbdadm primary --force web");

@@ -36,7 +36,7 @@ impl Executor<'_> {
     pub fn run(&self, steps: &[Step]) -> Result<()> {
         for (step, number) in steps.iter().zip(1..) {
             notice(&format!("[{number}/{}] {step}", steps.len()));
-            operation::end(self.step(step)).map_err(|why| {
+            operation::end(self.step(step, steps)).map_err(|why| {
                 Errors::from(why).and(anyhow!(
                     "stopped at step {number} of {}; fix the cause, and repeat the command to continue",
                     steps.len()
@@ -46,7 +46,7 @@ impl Executor<'_> {
         Ok(())
     }
 
-    fn step(&self, step: &Step) -> Result<()> {
+    fn step(&self, step: &Step, plan: &[Step]) -> Result<()> {
         let (name, via) = (step.name.clone(), self.nodes(&step.name));
         let options = |schedule: Option<Schedule>| schedule.map(Into::into).unwrap_or_default();
         match step.action.clone() {
@@ -63,6 +63,10 @@ impl Executor<'_> {
             }
             Action::Set(_, new) => set::run(&self.setting(&name, &new)),
             Action::AddNode(node, role, place) => add_replica::run(&add_replica::Args {
+                is_swap: self.wanted.volumes.get(&name).is_some_and(|volume| volume.members().count() == 2)
+                    && plan.iter().any(|other| {
+                        other.name == name && matches!(other.action, Action::Remove(Part::Node(..)))
+                    }),
                 name,
                 node,
                 tiebreaker: role == Role::Tiebreaker,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use palisade_api::call;
 use palisade_conf::text::read_text;
 use palisade_plan::definition::{Definition, Place, Role, Volume};
 use palisade_plan::observed::{Found, Observed, Resource, Work};
@@ -13,20 +14,30 @@ use super::{execute, input};
 use crate::manage::backup::{repository, settings};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
+use crate::manage::remote::node::manager;
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes, is_local, is_unsupported};
 use crate::manage::{check_spelling, lock_holder, service};
 
 pub type Descriptions = BTreeMap<String, Description>;
 
-/// The volumes of this node, of its cluster and of the definition, and those that share a replica's node with them. Fails
+/// The volumes of this node, of its cluster and group, and of the definition, and those that share a replica's node with them. Fails
 /// unless all their nodes answer.
 pub fn cluster(wanted: &Definition, command: &str) -> Result<Observed> {
+    observe(wanted, command, |_| true)
+}
+
+/// As [`cluster`], but only the nodes of the definition must answer. Do not remove anything because of the result.
+pub fn reachable(wanted: &Definition, command: &str) -> Result<Observed> {
+    observe(wanted, command, |node| wanted.volumes.values().any(|volume| volume.role(node).is_some()))
+}
+
+fn observe(wanted: &Definition, command: &str, is_needed: impl Fn(&str) -> bool) -> Result<Observed> {
     ensure!(nix::unistd::geteuid().is_root(), "must run as root");
     let own = super::local::describe(None)?;
     let mut all = Descriptions::from([(own.host.clone(), own)]);
     let (mut hosts, _) = scope(wanted, &all)?;
     loop {
-        all = ask(&hosts, command)?;
+        all = ask(&hosts, command, &is_needed)?;
         let (more, names) = scope(wanted, &all)?;
         if more.is_subset(&hosts) {
             return Ok(names
@@ -39,9 +50,14 @@ pub fn cluster(wanted: &Definition, command: &str) -> Result<Observed> {
 }
 
 /// The locks wait for a running command, and deliver what a node has missed.
-fn ask(hosts: &BTreeSet<String>, command: &str) -> Result<Descriptions> {
-    let nodes = Nodes::connect(hosts, &lock_holder(command).of(&[]))
-        .map_err(|why| Errors::from(why).and(anyhow!("this command needs all nodes")))?;
+fn ask(hosts: &BTreeSet<String>, command: &str, is_needed: &impl Fn(&str) -> bool) -> Result<Descriptions> {
+    let (nodes, absent) = Nodes::available(hosts, &lock_holder(command).of(&[]))?;
+    let missing: Errors = absent
+        .iter()
+        .filter(|(node, _)| is_needed(node))
+        .map(|(node, why)| anyhow!("{node}: {why}"))
+        .collect();
+    ensure!(missing.is_empty(), missing.and(anyhow!("this command needs all nodes that it is about")));
     let answers = nodes.results::<Description>(&Task::Describe(None)).into_iter().map(|(node, answer)| {
         ensure!(!answer.as_ref().is_err_and(is_unsupported), "{node}: its Palisade is too old; upgrade it");
         let answer = answer?;
@@ -51,11 +67,14 @@ fn ask(hosts: &BTreeSet<String>, command: &str) -> Result<Descriptions> {
     Ok(Errors::try_collect(answers)?.into_iter().collect())
 }
 
-/// The nodes to ask, and the names that count. A tiebreaker or a second site may serve other clusters, whose volumes do not.
+/// The nodes to ask, and the names that count. A tiebreaker or a second site outside the group may serve other clusters, whose volumes do not.
 fn scope(wanted: &Definition, all: &Descriptions) -> Result<(BTreeSet<String>, BTreeSet<String>)> {
     let local = all.values().filter(|one| is_local(&one.host));
     let mut core: BTreeSet<String> =
         local.flat_map(|one| one.cluster_nodes.iter().chain([&one.host])).cloned().collect();
+    if manager::is_set_up() {
+        core.extend(manager::send(&call::known_group())?.members.into_iter().map(|member| member.name));
+    }
     let (mut hosts, mut names) = (core.clone(), BTreeSet::from_iter(wanted.volumes.keys().cloned()));
     // Each round reaches at least one more node, or is the last that matters.
     for _ in 0..all.len() {

@@ -39,7 +39,7 @@ mod mount;
 mod pieces;
 mod proof;
 pub mod record;
-mod recover;
+pub mod recover;
 mod repair;
 pub mod repository;
 mod restic;

@@ -62,7 +62,12 @@ pub struct Args {
     dry_run: bool,
 }
 
-pub fn run(args: &Args) -> Result<Finished> {
+/// The volumes that have their data back, but not yet their settings.
+pub fn unfinished() -> Vec<String> {
+    BEGUN.names().into_iter().filter(|name| record::has_ended(name) && !record::is_set(name)).collect()
+}
+
+pub(super) fn run(args: &Args) -> Result<Finished> {
     let (name, repository) = (&args.name, args.repository.or_of(&args.name)?);
     ensure!(
         args.repository.lasting_files().0.is_some(),
@@ -104,7 +109,7 @@ pub fn run(args: &Args) -> Result<Finished> {
     let executor =
         Executor { wanted: &wanted, observed: &Observed::new(), force: true, former_owner: manifest.owner };
     if begun.is_none() {
-        ensure!(!observe::cluster(&wanted, "backup recover")?.contains_key(name), exists());
+        ensure!(!observe::reachable(&wanted, "backup recover")?.contains_key(name), exists());
         executor.check(&apply::plan(&wanted, executor.observed, Extras::Keep)?.steps)?;
     }
     if args.dry_run {
@@ -117,7 +122,7 @@ pub fn run(args: &Args) -> Result<Finished> {
         }
         None => warn_of_state(backup),
     };
-    let observed = observe::cluster(&wanted, "backup recover")?;
+    let observed = observe::reachable(&wanted, "backup recover")?;
     let (steps, executor) =
         (apply::plan(&wanted, &observed, Extras::Keep)?.steps, Executor { observed: &observed, ..executor });
     executor.check(&steps)?;

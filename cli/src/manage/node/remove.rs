@@ -105,6 +105,7 @@ fn plan<'s>(
         leaver: Some(old.clone()),
         force: args.force,
         changes_cluster: true,
+        is_swap: false,
         command: format!("palisade node remove {old}"),
     };
     let cluster = Conf::member_names();

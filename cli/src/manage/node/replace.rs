@@ -101,6 +101,7 @@ fn plan_volumes(site: &Site, args: &Args, command: &str, reasons: &mut Errors) -
             leaver: Some(old.clone()),
             force: args.force,
             changes_cluster: true,
+            is_swap: false,
             command: command.to_owned(),
         };
         Plan::new(view, &request).map(Some)

@@ -34,6 +34,9 @@ pub struct Args {
     /// The nodes to ask if this one does not have the volume.
     #[arg(skip)]
     pub via: Vec<String>,
+    /// See [`Request::is_swap`].
+    #[arg(skip)]
+    pub is_swap: bool,
 }
 
 /// The command that resumes the addition of a node.
@@ -70,7 +73,10 @@ pub fn run(args: &Args) -> Result<()> {
         is_async: args.is_async,
     };
     let command = command_line(name, &newcomer);
-    members::execute(Plan::new(view, &Request { newcomer: Some(newcomer), command, ..Request::default() })?)?;
+    members::execute(Plan::new(
+        view,
+        &Request { newcomer: Some(newcomer), command, is_swap: args.is_swap, ..Request::default() },
+    )?)?;
     println!(
         "{name}: {node} {}",
         if *tiebreaker {

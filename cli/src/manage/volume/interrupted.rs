@@ -2,6 +2,7 @@
 
 use palisade_conf::hostnames_equal;
 
+use crate::manage::backup::recover;
 use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::remote::node;
 use crate::manage::split_brain::merge;
@@ -43,11 +44,19 @@ pub fn interrupted() -> Vec<Interrupted> {
             remedy: vec![command, undo],
         }
     });
+    let recoveries = node::abandoned(recover::unfinished).into_iter().map(|name| Interrupted {
+        what: "'palisade backup recover'",
+        remedy: vec![format!(
+            "palisade backup recover {name}   # on this node, with the same options as before"
+        )],
+        name,
+    });
     records
         .iter()
         .map(|record| Interrupted::of(&palisade_os::hostname(), record))
         .chain(restores)
         .chain(merges)
+        .chain(recoveries)
         .collect()
 }
 

@@ -112,9 +112,10 @@ impl Planner<'_> {
         let has_moved = self.plan.steps.len() > before || wanted.members().any(|(node, _)| is_joining(node));
         self.set(wanted, found, |key, differs| QUORUM_OPTIONS.contains(&key) && (differs || has_moved));
         let is_pair = self.extras == Extras::Remove && wanted.nodes.len() + wanted.tiebreakers.len() == 2;
-        if has_moved && is_pair && service.is_none() && !wanted.options.contains_key("quorum") {
+        let has_quorum = found.all_options.get("quorum").is_some_and(|value| value != "off");
+        if has_moved && is_pair && has_quorum && service.is_none() && !wanted.options.contains_key("quorum") {
             self.note(
-                "warning: it may be left with quorum on two nodes, and then stops if either is lost; add a tiebreaker, or the option quorum = \"off\"",
+                "warning: it is left with quorum on two nodes, and then stops if either is lost; add a tiebreaker, or the option quorum = \"off\"",
             );
         }
         self.add_nodes(wanted, old, |node, role| role == Role::Async && is_new(node, role));
@@ -240,6 +241,11 @@ impl Planner<'_> {
             self.refuse("a new repository needs a 'password-file'");
         } else if let Some(node) = wanted.nodes.iter().find(|node| differs && !replicas.contains(node)) {
             self.refuse(&format!("{node} is not a replica, so it cannot run backups"));
+        } else if !is_moved
+            && (if wanted.nodes.is_empty() { users } else { wanted.nodes.iter().collect() })
+                .is_disjoint(&replicas)
+        {
+            self.refuse("no replica would run its backups; name one in 'backup.nodes'");
         } else if differs {
             let new = Backup {
                 password_file: wanted.password_file.clone().filter(|_| opens),

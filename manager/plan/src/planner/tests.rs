@@ -125,3 +125,14 @@ fn unfinished_work_is_repeated() {
     ];
     assert_eq!(lines(DB, &found, Extras::Keep), steps);
 }
+
+#[test]
+fn the_last_node_that_runs_backups_is_not_removed() {
+    let only_on_a = observed(|found| found.volume.backup.as_mut().unwrap().nodes = vec!["a".to_owned()]);
+    let moved = DB.replace(r#"["a", "b"]"#, r#"["d", "b"]"#);
+    assert_eq!(
+        lines(&moved, &only_on_a, Extras::Remove),
+        ["db: no replica would run its backups; name one in 'backup.nodes'"]
+    );
+    assert_eq!(lines(&moved, &only_on_a, Extras::Keep), ["+ db: replica d"]);
+}

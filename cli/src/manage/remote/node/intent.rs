@@ -68,7 +68,7 @@ impl Store {
         self.names().iter().filter_map(of).collect()
     }
 
-    fn names(self) -> Vec<String> {
+    pub fn names(self) -> Vec<String> {
         let files = fs::read_dir(self.0).into_iter().flatten().flatten();
         let mut names: Vec<String> = files
             .filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".json")?.to_owned()))

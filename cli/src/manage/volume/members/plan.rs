@@ -39,6 +39,8 @@ pub struct Request {
     pub force: bool,
     /// The command also moves services off the leaver, and adds the newcomer to the cluster.
     pub changes_cluster: bool,
+    /// A later command removes another node, so a third one does not turn quorum on.
+    pub is_swap: bool,
     /// The command line that resumes it.
     pub command: String,
 }
@@ -59,6 +61,7 @@ pub struct Plan {
     pub(super) join: Option<Join>,
     /// The node that leaves at the end.
     pub(super) leaver: Option<String>,
+    is_swap: bool,
 }
 
 pub(super) struct Join {
@@ -109,7 +112,8 @@ impl Plan {
             |host: &String| request.newcomer.as_ref().is_none_or(|newcomer| newcomer.host != *host);
         let leaver =
             request.leaver.clone().filter(|host| view.layout.member(host).is_some() && is_other(host));
-        let plan = Self { leaver: leaver.clone().filter(|_| !is_ousted), view, join };
+        let plan =
+            Self { leaver: leaver.clone().filter(|_| !is_ousted), view, join, is_swap: request.is_swap };
         plan.check_result(request, leaver.as_deref())?;
         Ok(plan)
     }
@@ -575,7 +579,7 @@ pub(super) fn quorum_edits(view: &View, plan: &Plan, leaver: Option<&str>) -> Re
     }
     let has_grown =
         plan.join.as_ref().is_some_and(|join| join.nodes_before == 2) && plan.leaver.is_none() && count == 3;
-    if !has_grown || view.uses_quorum() || !edit::is_generated(&view.text) {
+    if !has_grown || plan.is_swap || view.uses_quorum() || !edit::is_generated(&view.text) {
         return Ok(Vec::new());
     }
     // Quorum would stop the volume: a node that has just arrived does not break a tie.
