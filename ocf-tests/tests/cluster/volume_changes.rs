@@ -161,7 +161,7 @@ fn a_node_that_was_down_catches_up() {
     assert_eq!(load.finish().1, "");
 
     succeeds(&lab, "alice", "printf 'Host bob\\nProxyCommand false\\n' >/root/.ssh/config");
-    succeeds(&lab, "bob", "systemctl stop palisade-manager");
+    succeeds(&lab, "bob", "systemctl mask --now palisade-manager");
     refused(&lab, "delete big --yes", &["bob is unreachable", "it is up and replicates 'big'"]);
 }
 

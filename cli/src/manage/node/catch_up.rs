@@ -46,6 +46,10 @@ pub fn run(args: &Args) -> Result<()> {
         }
         count = changes;
         std::thread::sleep(interval);
+        // An attempt would restart a manager that was stopped meanwhile.
+        if own(stored::all()).next().is_none() {
+            return Ok(());
+        }
         interval = longest.min(2 * interval);
         let errors = attempt(BTreeSet::new(), true).err().into_iter().collect::<Errors>().messages();
         errors.iter().filter(|why| !reported.contains(*why)).for_each(|why| notice(why));
