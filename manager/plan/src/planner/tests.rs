@@ -115,7 +115,7 @@ fn impossible_changes_are_refused() {
 #[test]
 fn unfinished_work_is_repeated() {
     let found = observed(|found| {
-        found.unfinished = [Work::Grow, Work::Tls, Work::Service, Work::Join("b".into())].into()
+        found.unfinished = [Work::Grow, Work::Tls, Work::Service, Work::Join("b".into())].into();
     });
     let steps = [
         "+ db: replica b",
