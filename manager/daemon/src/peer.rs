@@ -54,7 +54,10 @@ pub async fn serve(
         timeout(IDLE_TIMEOUT, link::write_frame(&mut stream, &answer)).await??;
         if is_session && answer.is_ok() {
             let _active = peer.manager.activity.read().await;
-            return session::serve(stream, remote, local, || peer.is_member()).await;
+            // This node forgets its group after its own removal. That must not end a command that adds it again.
+            let is_allowed =
+                || peer.manager.nodes().get(&peer.fingerprint).is_none_or(|node| !node.is_removed);
+            return session::serve(stream, remote, local, is_allowed).await;
         }
     }
 }

@@ -168,6 +168,8 @@ fn the_corosync_of_proxmox_is_neither_used_nor_changed() {
     healthy(&lab, "alice");
     for command in ["upgrade", "node replace bob charlie", "node add bob", "node remove bob"] {
         succeeds(&lab, "alice", &format!("palisade {command}"));
+        let is_member = succeeds(&lab, "alice", "palisade manager status").contains("bob");
+        assert_eq!(is_member, ["upgrade", "node add bob"].contains(&command), "{command}");
     }
     for node in &NODES[..3] {
         assert_eq!(succeeds(&lab, node, "! pidof corosync && cat /etc/corosync/corosync.conf"), conf);

@@ -89,9 +89,10 @@ pub fn unite(home: &Node, candidates: Candidates, parties: &Parties) -> Errors {
         let candidate = candidate?;
         let own: Candidate = home.request(&Task::Candidate)?;
         let is_member = knows(&own.group, &candidate.group) && knows(&candidate.group, &own.group);
-        // This includes a removed node that still has its old record.
+        // A removed node may still have its old record. It returns only as a node of a volume, not to get a last change.
+        let returns = knows(&candidate.group, &own.group) && !parties.core.is_empty();
         let is_taken = candidate.group.members.len() > 1 && !knows(&own.group, &candidate.group);
-        if is_member || is_taken && !parties.core.contains(&node.name) {
+        if is_member || is_taken && !returns && !parties.core.contains(&node.name) {
             return Ok(());
         }
         let used = own.endpoints.map(|(_, own)| own).or(candidate.endpoints.map(|(asking, _)| asking));
