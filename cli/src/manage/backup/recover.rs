@@ -82,7 +82,8 @@ pub(super) fn run(args: &Args) -> Result<Finished> {
     let begun = elsewhere.map(|restore| restore.label).or(begun);
     let exists = || {
         anyhow!(
-            "'{name}' already exists; if its recovery was interrupted, repeat the command on that node (see 'palisade history {name}'); to replace its data, use 'palisade backup restore'"
+            "'{name}' already exists; if its recovery was interrupted, repeat the command on that node \
+             (see 'palisade history {name}'); to replace its data, use 'palisade backup restore'"
         )
     };
     ensure!(begun.is_some() || inventory::facts(name, None).volume.is_none(), exists());

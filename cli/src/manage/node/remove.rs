@@ -25,7 +25,8 @@ pub struct Args {
     /// Pool for the new backing disks (default: the only one, or the one that the other replicas use)
     #[arg(long)]
     pool: Option<String>,
-    /// Even if only one copy of a volume remains, if the replicas have unresolved differences, if the last copy of a snapshot is lost, or if the node is down and a volume does not use quorum
+    /// Even if only one copy of a volume remains, if the replicas have unresolved differences, if the last copy of a
+    /// snapshot is lost, or if the node is down and a volume does not use quorum
     #[arg(long)]
     force: bool,
 }

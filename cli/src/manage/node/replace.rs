@@ -23,7 +23,8 @@ pub struct Args {
     new: Option<String>,
     #[command(flatten)]
     newcomer: NewcomerArgs,
-    /// Even if the replicas have unresolved differences, if the last copy of a snapshot is lost, or if the old node is down and a volume does not use quorum
+    /// Even if the replicas have unresolved differences, if the last copy of a snapshot is lost, or if the old node is
+    /// down and a volume does not use quorum
     #[arg(long)]
     force: bool,
 }

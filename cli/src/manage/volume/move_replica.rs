@@ -28,7 +28,8 @@ pub struct Args {
     /// Replication network on the new node (default: that of the other nodes)
     #[arg(long)]
     network: Option<Network>,
-    /// Even if only one copy remains, if the replicas have unresolved differences, if the last copy of a snapshot is lost, or if the source node is down and the volume does not use quorum
+    /// Even if only one copy remains, if the replicas have unresolved differences, if the last copy of a snapshot is
+    /// lost, or if the source node is down and the volume does not use quorum
     #[arg(long)]
     force: bool,
 }

@@ -17,7 +17,8 @@ pub struct Args {
     pub name: String,
     /// Node to remove
     pub node: String,
-    /// Even if only one copy remains, if the replicas have unresolved differences, if the last copy of a snapshot is lost, or if the node is down and the volume does not use quorum
+    /// Even if only one copy remains, if the replicas have unresolved differences, if the last copy of a snapshot is
+    /// lost, or if the node is down and the volume does not use quorum
     #[arg(long)]
     pub force: bool,
     /// The nodes to ask if this one does not have the volume.

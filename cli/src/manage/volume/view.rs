@@ -318,7 +318,8 @@ impl View {
             self.files.iter().filter(|(_, text)| edit::words(name, text).ok().as_ref() != Some(&words));
         let error = |(node, _): &(String, String)| {
             anyhow!(
-                "{node}: the configuration of '{name}' differs from that on {first}; copy the correct file to all nodes, or run 'palisade manager resolve {name} --keep NODE'"
+                "{node}: the configuration of '{name}' differs from that on {first}; copy the correct file to all nodes, \
+                 or run 'palisade manager resolve {name} --keep NODE'"
             )
         };
         others.map(error).collect::<Errors>().check().or_else(|why| {

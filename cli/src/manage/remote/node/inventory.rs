@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use nix::sys::socket::SockaddrStorage;
+use palisade_conf::model::Body;
+use palisade_conf::options::SetOption;
 use palisade_conf::{Config, FileSource, MetaDisk, Resource, Source};
 use palisade_os::clock::unix_millis;
 use palisade_os::error::report;
@@ -167,9 +169,15 @@ pub fn has_metadata(path: &Path) -> bool {
 }
 
 fn common(config: Option<&Config>) -> BTreeSet<(String, String)> {
-    let Some(body) = config.and_then(|config| config.common.as_ref()).map(|common| &common.body) else {
-        return BTreeSet::new();
-    };
+    let options = config
+        .and_then(|config| config.common.as_ref())
+        .into_iter()
+        .flat_map(|common| options_of(&common.body));
+    options.map(|option| (option.name().to_owned(), option.value().to_owned())).collect()
+}
+
+/// The options that a resource or the `common` section sets for all its nodes.
+pub fn options_of(body: &Body) -> impl Iterator<Item = &SetOption> {
     let disk = &body.disk;
     let lists = [
         &body.options,
@@ -180,7 +188,7 @@ fn common(config: Option<&Config>) -> BTreeSet<(String, String)> {
         &disk.device,
         &disk.peer_device,
     ];
-    lists.into_iter().flatten().map(|option| (option.name().to_owned(), option.value().to_owned())).collect()
+    lists.into_iter().flatten()
 }
 
 fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Result<PlannedDisk> {

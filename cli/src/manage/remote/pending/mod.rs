@@ -1,7 +1,7 @@
 //! Changes that take effect on several nodes, of which some may be down.
 //!
-//! A change is first committed to the cluster record, and then applied. It stays there until the last node has it. Whoever
-//! meets that node next delivers it: the node itself when it boots, a manager, or any command that locks it. A node applies a
+//! A change is first committed to the cluster record, and then applied. It stays there until the last node has it. It is
+//! delivered by that node when it boots, by a manager, or by any command that locks the node. A node applies a
 //! change once, and only to the exact resource that it was made for.
 
 mod action;

@@ -5,6 +5,7 @@ use palisade_conf::options::SetOption;
 
 use super::statement::{self, Statement};
 use super::{links, parse, tokens};
+use crate::manage::remote::node::inventory::options_of;
 use crate::manage::volume::layout::Layout;
 
 /// The options of the resource itself. Fails if these and its [`Layout`] are not all that it has.
@@ -26,15 +27,5 @@ pub fn plain_options(name: &str, text: &str) -> Result<Vec<SetOption>> {
     if let Some(other) = statement::of_resource(name, &tokens)?.iter().find(|one| !is_plain(one)) {
         bail!("its section '{}' was edited by hand", Vec::from_iter(other.words()).join(" "));
     }
-    let (body, disk) = (&resource.body, &resource.body.disk);
-    let lists = [
-        &body.options,
-        &body.net,
-        &body.startup,
-        &body.handlers,
-        &disk.attach,
-        &disk.device,
-        &disk.peer_device,
-    ];
-    Ok(lists.into_iter().flatten().cloned().collect())
+    Ok(options_of(&resource.body).cloned().collect())
 }
