@@ -159,9 +159,7 @@ fn interrupt(lab: &Lab, victim: &str, at: &str, words: &str) {
     let last = loop {
         let ran = volume(lab, "alice", words);
         let last = format!("{said:?}\n{}{}", ran.out, ran.err);
-        // It may have ended before the power was gone.
-        let ended = ["already", "has no replica on", "not found on this node"];
-        if ran.success || ended.iter().any(|why| ran.err.contains(why)) {
+        if ran.success {
             break last;
         }
         assert!(Instant::now() < end, "{words}, {victim} off at '{at}': {last}");

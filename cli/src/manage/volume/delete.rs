@@ -16,7 +16,7 @@ use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Change, Facts, Task};
 use crate::manage::remote::node::{holders, intent, interrupted_layout, manager, pending as stored};
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes, is_local};
-use crate::manage::remote::pending::{self, Action};
+use crate::manage::remote::pending::{self, Action, Pending};
 use crate::manage::volume::layout::Layout;
 
 /// Delete a volume and its data from all its nodes
@@ -90,7 +90,10 @@ pub fn run(args: &Args) -> Result<()> {
         // Another command may have moved a replica during the prompt or the wait.
         match target(args) {
             Ok(now) if now != known => known = now,
-            Err(_) if report_if_deleted(name) => return Ok(()),
+            Err(why) => {
+                drop(locked);
+                return if report_if_deleted(name) { Ok(()) } else { Err(why) };
+            }
             _ => break locked,
         }
     };
@@ -179,10 +182,17 @@ fn report_if_deleted(name: &str) -> bool {
         .rfind(|one| one.volumes.contains(name))
         .filter(|one| one.command == format!("volume delete {name}"));
     let (Some(last), Ok(group)) = (last, manager::peek(&call::known_group())) else { return false };
-    let changes = stored::all()
-        .into_iter()
-        .filter(|one| matches!(&one.action, Action::Delete { volume, .. } if volume == name));
-    let awaited: BTreeSet<String> = changes.flat_map(|change| change.nodes).collect();
+    let awaited = || -> BTreeSet<String> {
+        let is_it = |one: &Pending| matches!(&one.action, Action::Delete { volume, .. } if volume == name);
+        stored::all().into_iter().filter(is_it).flat_map(|change| change.nodes).collect()
+    };
+    let mut names = awaited();
+    if !names.is_empty() {
+        // This delivers the deletion to the nodes that have returned.
+        names.insert(palisade_os::hostname());
+        Nodes::reach(&names, &lock_holder(&format!("delete {name}"), name));
+    }
+    let awaited = awaited();
     let (nodes, _) =
         Nodes::unlocked(&group.members.into_iter().map(|member| member.name).collect(), CONNECT_TIMEOUT);
     let is_deleted =

@@ -1,5 +1,6 @@
 //! `palisade volume create`.
 
+mod execute;
 mod existing;
 
 use std::collections::BTreeSet;
@@ -7,7 +8,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow, bail};
-use palisade_control::{ResourceStatus, Role};
 use palisade_os::clock::unix_millis;
 use palisade_os::human;
 
@@ -16,20 +16,18 @@ use super::edit::Edit;
 use super::members::Newcomer;
 use super::placement::{self, Network};
 use super::size::parse;
-use super::{CONNECT_TIMEOUT, all_up_to_date, edit, lock_holder, notice, state, wait, wait_connected};
+use super::{edit, lock_holder, notice};
 use crate::manage::errors::Errors;
 use crate::manage::remote::COMPATIBLE_VERSION;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
-use crate::manage::tls;
 use crate::manage::volume::layout::{Layout, Member, check_volume_name};
+pub use execute::execute;
 pub use existing::Existing;
 
 /// File systems that it can make.
 pub const KINDS: [&str; 2] = ["ext4", "xfs"];
-
-const UNFINISHED: &str = "Repeat the command to continue, or run 'palisade volume delete' to clean up.";
 
 /// Create a replicated volume on two or more nodes
 ///
@@ -249,30 +247,6 @@ pub fn claim(nodes: &Nodes, plan: &Plan) -> Result<()> {
     if plan.is_new { degraded::cancel(nodes, &plan.layout.name) } else { Ok(()) }
 }
 
-/// Creates the volume. Returns whether its disks are equal without a resync.
-pub fn execute(nodes: &Nodes, args: &Args, plan: &Plan) -> Result<bool> {
-    let (name, user) = (&args.name, args.user());
-    let mut text = args.text(&plan.layout)?;
-    if args.uses_tls {
-        tls::provide::run(nodes, |_| true)?;
-        text = edit::apply(name, &text, &[Edit::set("net", "tls", "yes")])?;
-    }
-    let assume_clean =
-        provision(nodes, &plan.layout, text, &plan.facts).inspect_err(|_| roll_back(nodes, name, false))?;
-    format_and_mount(nodes.get(user)?, args, plan.is_new).inspect_err(|_| {
-        // A volume that an earlier command began may have been used since. With a node gone, the command can be repeated.
-        let is_idle = |node: &Node| {
-            let is_used = |state: ResourceStatus| node.name != user && state.role == Role::Primary;
-            state(node, name).is_ok_and(|state| !state.is_some_and(is_used))
-        };
-        roll_back(nodes, name, plan.is_new && nodes.sessions.iter().all(is_idle));
-    })?;
-    nodes
-        .each::<()>(|_| Some(Task::Finish { name: name.clone(), is_in_cluster: false }))
-        .inspect_err(|_| notice(UNFINISHED))?;
-    Ok(assume_clean)
-}
-
 /// Fails if two nodes cannot reach each other's port in either direction. One direction is enough for a connection.
 fn check_ports(nodes: &Nodes, layout: &Layout) -> Result<()> {
     let others = |node: &Node| {
@@ -393,67 +367,6 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
     Ok(layout)
 }
 
-/// Brings the volume up on all nodes. Returns whether the disks are equal without a resync.
-fn provision(nodes: &Nodes, layout: &Layout, text: String, facts: &[(String, Facts)]) -> Result<bool> {
-    let name = &layout.name;
-    let one = |task: fn(String) -> Task| move |_: &_| Some(task(name.clone()));
-    let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
-    notice(&format!("{}: creating disks, configuration and metadata", hosts.join(", ")));
-    let claim = palisade_os::random_hex()?;
-    // The file must be identical on all nodes, even if another version began this command and words its comments differently.
-    let begun = facts.iter().find_map(|(_, facts)| facts.unfinished.as_ref());
-    let text = begun.map_or(text, |record| record.text.clone());
-    nodes.each::<()>(|node| {
-        let (_, facts) = facts.iter().find(|(name, _)| *name == node.name)?;
-        // Its own note says how far it came.
-        if facts.unfinished.is_some() {
-            return None;
-        }
-        let disk = facts.disk.as_ref().and_then(|planned| Some(planned.as_ref().ok()?.disk.clone()));
-        let (layout, text) = (layout.clone(), text.clone());
-        // An interrupted command had ended on a node that has the volume without a note.
-        let is_finished = facts.volume.is_some();
-        Some(Task::RecordIntent(Box::new(IntentRecord {
-            claim: (!is_finished).then(|| claim.clone()),
-            has_metadata: is_finished,
-            is_committed: is_finished,
-            ..IntentRecord::new(Change::Create, layout, text, disk)
-        })))
-    })?;
-    nodes.each::<()>(one(|name| Task::Provision { name, starts_at_boot: false }))?;
-
-    notice("connecting the nodes");
-    let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
-    let first = nodes.get(replicas.first().copied().unwrap_or_default())?;
-    wait_connected(first, layout, |_| true)?;
-
-    // From here on it may hold data.
-    nodes.each::<()>(one(|name| Task::Commit { name }))?;
-    // A volume without any peer gets its first generation by a forced promotion.
-    let assume_clean = layout.members.len() > 1
-        && facts
-            .iter()
-            .filter_map(|(_, facts)| facts.disk.as_ref()?.as_ref().ok())
-            .all(|planned| planned.is_zeroed);
-    first.request::<()>(&Task::InitialSync { name: name.clone(), assume_clean })?;
-    if assume_clean {
-        wait(first, name, "all disks to become UpToDate", Some(CONNECT_TIMEOUT), all_up_to_date)?;
-    }
-    Ok(assume_clean)
-}
-
-fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Result<()> {
-    let name = &args.name;
-    if let Some(kind) = &args.mkfs {
-        notice(&format!("{}: creating a file system ({kind})", user.name));
-        user.request::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new })?;
-    }
-    if let Some(at) = &args.mount {
-        user.request::<()>(&Task::Mount { name: name.clone(), at: at.clone() })?;
-    }
-    Ok(())
-}
-
 fn report(args: &Args, layout: &Layout, assume_clean: bool) {
     let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
     let Layout { name, minor, bytes, .. } = layout;
@@ -475,17 +388,5 @@ fn report(args: &Args, layout: &Layout, assume_clean: bool) {
             "With two nodes, a network partition can cause a split brain. Use --tiebreaker with a third \
              node to prevent that.",
         );
-    }
-}
-
-/// Undoes the creation. An unreachable node keeps its intent record, from which the same command resumes.
-fn roll_back(nodes: &Nodes, name: &str, data: bool) {
-    let removed = nodes.each::<()>(|_| Some(Task::Remove { name: name.to_owned(), data }));
-    match removed {
-        Ok(_) => notice("Rolled back; the volume was not created."),
-        Err(why) => {
-            Errors::from(why).messages().iter().for_each(|why| notice(&format!("rollback failed: {why}")));
-            notice(UNFINISHED);
-        }
     }
 }

@@ -1,0 +1,112 @@
+//! Creates a planned volume on its nodes, or rolls it back.
+
+use anyhow::Result;
+use palisade_control::{ResourceStatus, Role};
+
+use super::{Args, Plan};
+use crate::manage::errors::Errors;
+use crate::manage::remote::message::{Change, Facts, IntentRecord, Task};
+use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::volume::edit::{self, Edit};
+use crate::manage::volume::layout::Layout;
+use crate::manage::volume::{CONNECT_TIMEOUT, all_up_to_date, state, wait, wait_connected};
+use crate::manage::{notice, tls};
+
+const UNFINISHED: &str = "Repeat the command to continue, or run 'palisade volume delete' to clean up.";
+
+/// Creates the volume. Returns whether its disks are equal without a resync.
+pub fn execute(nodes: &Nodes, args: &Args, plan: &Plan) -> Result<bool> {
+    let (name, user) = (&args.name, args.user());
+    let mut text = args.text(&plan.layout)?;
+    if args.uses_tls {
+        tls::provide::run(nodes, |_| true)?;
+        text = edit::apply(name, &text, &[Edit::set("net", "tls", "yes")])?;
+    }
+    let assume_clean =
+        provision(nodes, &plan.layout, text, &plan.facts).inspect_err(|_| roll_back(nodes, name, false))?;
+    format_and_mount(nodes.get(user)?, args, plan.is_new).inspect_err(|_| {
+        // A volume that an earlier command began may have been used since. With a node gone, the command can be repeated.
+        let is_idle = |node: &Node| {
+            let is_used = |state: ResourceStatus| node.name != user && state.role == Role::Primary;
+            state(node, name).is_ok_and(|state| !state.is_some_and(is_used))
+        };
+        roll_back(nodes, name, plan.is_new && nodes.sessions.iter().all(is_idle));
+    })?;
+    nodes
+        .each::<()>(|_| Some(Task::Finish { name: name.clone(), is_in_cluster: false }))
+        .inspect_err(|_| notice(UNFINISHED))?;
+    Ok(assume_clean)
+}
+
+/// Brings the volume up on all nodes. Returns whether the disks are equal without a resync.
+fn provision(nodes: &Nodes, layout: &Layout, text: String, facts: &[(String, Facts)]) -> Result<bool> {
+    let name = &layout.name;
+    let one = |task: fn(String) -> Task| move |_: &_| Some(task(name.clone()));
+    let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
+    notice(&format!("{}: creating disks, configuration and metadata", hosts.join(", ")));
+    let claim = palisade_os::random_hex()?;
+    // The file must be identical on all nodes, even if another version began this command and words its comments differently.
+    let begun = facts.iter().find_map(|(_, facts)| facts.unfinished.as_ref());
+    let text = begun.map_or(text, |record| record.text.clone());
+    nodes.each::<()>(|node| {
+        let (_, facts) = facts.iter().find(|(name, _)| *name == node.name)?;
+        // Its own note says how far it came.
+        if facts.unfinished.is_some() {
+            return None;
+        }
+        let disk = facts.disk.as_ref().and_then(|planned| Some(planned.as_ref().ok()?.disk.clone()));
+        let (layout, text) = (layout.clone(), text.clone());
+        // An interrupted command had ended on a node that has the volume without a note.
+        let is_finished = facts.volume.is_some();
+        Some(Task::RecordIntent(Box::new(IntentRecord {
+            claim: (!is_finished).then(|| claim.clone()),
+            has_metadata: is_finished,
+            is_committed: is_finished,
+            ..IntentRecord::new(Change::Create, layout, text, disk)
+        })))
+    })?;
+    nodes.each::<()>(one(|name| Task::Provision { name, starts_at_boot: false }))?;
+
+    notice("connecting the nodes");
+    let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
+    let first = nodes.get(replicas.first().copied().unwrap_or_default())?;
+    wait_connected(first, layout, |_| true)?;
+
+    // From here on it may hold data.
+    nodes.each::<()>(one(|name| Task::Commit { name }))?;
+    // A volume without any peer gets its first generation by a forced promotion.
+    let assume_clean = layout.members.len() > 1
+        && facts
+            .iter()
+            .filter_map(|(_, facts)| facts.disk.as_ref()?.as_ref().ok())
+            .all(|planned| planned.is_zeroed);
+    first.request::<()>(&Task::InitialSync { name: name.clone(), assume_clean })?;
+    if assume_clean {
+        wait(first, name, "all disks to become UpToDate", Some(CONNECT_TIMEOUT), all_up_to_date)?;
+    }
+    Ok(assume_clean)
+}
+
+fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Result<()> {
+    let name = &args.name;
+    if let Some(kind) = &args.mkfs {
+        notice(&format!("{}: creating a file system ({kind})", user.name));
+        user.request::<()>(&Task::Format { name: name.clone(), kind: kind.clone(), is_new })?;
+    }
+    if let Some(at) = &args.mount {
+        user.request::<()>(&Task::Mount { name: name.clone(), at: at.clone() })?;
+    }
+    Ok(())
+}
+
+/// Undoes the creation. An unreachable node keeps its intent record, from which the same command resumes.
+fn roll_back(nodes: &Nodes, name: &str, data: bool) {
+    let removed = nodes.each::<()>(|_| Some(Task::Remove { name: name.to_owned(), data }));
+    match removed {
+        Ok(_) => notice("Rolled back; the volume was not created."),
+        Err(why) => {
+            Errors::from(why).messages().iter().for_each(|why| notice(&format!("rollback failed: {why}")));
+            notice(UNFINISHED);
+        }
+    }
+}
