@@ -1,12 +1,13 @@
 //! Disks that are sparse files. Every change is synced before its function returns.
 
 use std::fs::{self, File};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
 use palisade_os::file::{self, PRIVATE, failed};
-use rustix::fs::XattrFlags;
+use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
 use crate::tool::{self, COMMAND_TIMEOUT};
@@ -69,6 +70,48 @@ pub fn reflink(path: &Path, target: &Path) -> Result<()> {
         .map_err(|source| StorageError::Reflink { path: path.to_owned(), source: source.into() })
 }
 
+/// As [`reflink`], but the copy appears only when it is complete and has the extended attribute.
+pub fn reflink_with_attribute(path: &Path, target: &Path, name: &str, value: &str) -> Result<()> {
+    let failure = |e: Errno| failed("create", target)(e.into());
+    let copy = unnamed(target.parent().unwrap_or(Path::new("/"))).map_err(failure)?;
+    rustix::fs::fsetxattr(&copy, name, value.as_bytes(), XattrFlags::empty()).map_err(failure)?;
+    share(path, &copy)?;
+    let link = format!("/proc/self/fd/{}", copy.as_raw_fd());
+    rustix::fs::linkat(CWD, link, CWD, target, AtFlags::SYMLINK_FOLLOW).map_err(failure)?;
+    Ok(file::sync_parent(target)?)
+}
+
+/// Creates an empty file. Fails if the name is taken.
+pub fn create_new(path: &Path) -> Result<File> {
+    let created = File::options().create_new(true).write(true).mode(PRIVATE).open(path);
+    let created = created.map_err(failed("create", path))?;
+    file::sync_parent(path)?;
+    Ok(created)
+}
+
+/// Makes an empty file share all blocks of the one at `path`.
+pub fn share(path: &Path, target: &File) -> Result<()> {
+    let origin = File::open(path).map_err(failed("open", path))?;
+    let shared =
+        rustix::fs::ioctl_ficlone(target, origin).map_err(Into::into).and_then(|()| target.sync_all());
+    Ok(shared.map_err(failed("reflink", path))?)
+}
+
+/// Whether the files in a directory can share blocks.
+pub fn has_reflinks(directory: &Path) -> bool {
+    unnamed(directory).and_then(|one| rustix::fs::ioctl_ficlone(one, unnamed(directory)?)).is_ok()
+}
+
+fn unnamed(directory: &Path) -> rustix::io::Result<File> {
+    rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::from(PRIVATE))
+        .map(File::from)
+}
+
+/// Frees a range of a file or device, which then reads as zeroes. Returns whether that was possible. The caller syncs.
+pub fn punch_hole(file: &File, at: u64, bytes: u64) -> bool {
+    rustix::fs::fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, at, bytes).is_ok()
+}
+
 /// Sets an extended attribute. Returns false if the file system has none.
 pub fn set_attribute(path: &Path, name: &str, value: &str) -> Result<bool> {
     let file = File::open(path).map_err(failed("open", path))?;
@@ -89,8 +132,7 @@ pub fn attribute(path: &Path, name: &str) -> Option<String> {
 
 fn cp(path: &Path, target: &Path, how: &str, timeout: Duration) -> Result<()> {
     // cp overwrites. Creating the file first makes sure that it is ours to fill, and to remove after a failure.
-    let copy = File::options().create_new(true).write(true).mode(PRIVATE).open(target);
-    let copy = copy.map_err(failed("create", target))?;
+    let copy = create_new(target)?;
     let fill = || {
         let args = [how, "--", &path.to_string_lossy(), &target.to_string_lossy()];
         tool::checked("cp", &args, tool::run("cp", &args, timeout)?)?;

@@ -4,6 +4,7 @@ mod agent;
 mod backups;
 mod boot;
 mod clients;
+mod clones;
 mod clusters;
 mod definitions;
 mod demo;

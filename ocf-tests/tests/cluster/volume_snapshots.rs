@@ -43,7 +43,7 @@ fn list(lab: &Lab, node: &str) -> Vec<Value> {
 }
 
 /// Each snapshot as `LABEL:NODE,NODE`.
-fn labels(lab: &Lab, node: &str) -> Vec<String> {
+pub fn labels(lab: &Lab, node: &str) -> Vec<String> {
     let of = |row: &Value| {
         let nodes = row["replicas"].as_array().unwrap().iter().map(|one| one["node"].as_str().unwrap());
         format!("{}:{}", row["label"].as_str().unwrap(), nodes.collect::<Vec<_>>().join(","))
@@ -53,7 +53,7 @@ fn labels(lab: &Lab, node: &str) -> Vec<String> {
 
 /// The checksum of the data in a file of the pool.
 #[track_caller]
-fn digest(lab: &Lab, node: &str, file: &str) -> String {
+pub fn digest(lab: &Lab, node: &str, file: &str) -> String {
     succeeds(
         lab,
         node,

@@ -71,6 +71,7 @@ impl Executor<'_> {
                 node,
                 tiebreaker: role == Role::Tiebreaker,
                 is_async: role == Role::Async,
+                with_snapshots: false,
                 network: input::network(place.network.as_deref())?,
                 pool: place.pool,
                 via,

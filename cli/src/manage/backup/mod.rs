@@ -47,7 +47,7 @@ mod restore;
 mod run;
 pub mod settings;
 pub mod setup;
-mod source;
+pub mod source;
 mod survey;
 mod upload;
 mod verify;

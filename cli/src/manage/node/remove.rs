@@ -107,6 +107,7 @@ fn plan<'s>(
         force: args.force,
         changes_cluster: true,
         is_swap: false,
+        copies_snapshots: false,
         command: format!("palisade node remove {old}"),
     };
     let cluster = Conf::member_names();

@@ -103,6 +103,7 @@ fn plan_volumes(site: &Site, args: &Args, command: &str, reasons: &mut Errors) -
             force: args.force,
             changes_cluster: true,
             is_swap: false,
+            copies_snapshots: false,
             command: command.to_owned(),
         };
         Plan::new(view, &request).map(Some)

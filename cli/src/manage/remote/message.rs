@@ -16,7 +16,7 @@ use crate::manage::volume::edit::Edit;
 use crate::manage::volume::layout::Layout;
 use crate::manage::volume::placement::Network;
 use crate::manage::volume::restore::{record::Restore, transfer};
-use crate::manage::volume::snapshot;
+use crate::manage::volume::{reader, seed, snapshot};
 use crate::manage::{cluster, fence_agent, pacemaker, service, tls, upgrade};
 
 /// Turns an error into the text that is sent to the other node.
@@ -214,6 +214,10 @@ pub enum Task {
     SetGuard(Restore),
     /// A step of a restore. Answer: [`transfer::Position`].
     Transfer(transfer::Step),
+    /// Reads a snapshot or a view.
+    Reader(reader::Task),
+    /// A step in filling a new disk.
+    Seed { name: String, step: seed::Step },
     /// Releases the node's lock, and keeps the session. Answer: `()`.
     Unlock,
     /// Fails if [`Task::Format`] lacks its program, or if [`Task::Mount`] would hide something. Answer: `()`.
@@ -369,6 +373,7 @@ impl Task {
                 | Self::CopyDisks { .. }
                 | Self::Freeze { .. }
                 | Self::Transfer(_)
+                | Self::Seed { .. }
                 | Self::Merge { .. }
                 | Self::Backups(backup::local::Task::Expire { .. } | backup::local::Task::Wait)
                 | Self::Upgrade(_)
@@ -533,6 +538,9 @@ pub struct IntentRecord {
     /// Of [`Change::Join`]: the command line that resumes it.
     #[serde(default)]
     pub command: Option<String>,
+    /// Set if the disk gets data before it gets metadata.
+    #[serde(default)]
+    pub seed: Option<seed::Seed>,
     /// The metadata has been created.
     #[serde(rename = "is_made")]
     pub has_metadata: bool,
@@ -552,6 +560,7 @@ impl IntentRecord {
             claim: None,
             replaces: None,
             command: None,
+            seed: None,
             has_metadata: false,
             is_committed: false,
         }

@@ -107,6 +107,7 @@ mod tests {
             time_ms: Some(time_ms),
             is_invalid: false,
             is_of_earlier_disk: false,
+            device_uuid: None,
             percent_full: None,
             mounts: Vec::new(),
         }

@@ -4,6 +4,7 @@
 
 pub mod fstab;
 mod pools;
+pub mod seed;
 pub mod snapshots;
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};

@@ -21,7 +21,7 @@ use palisade_storage::files;
 use palisade_storage::lvm::{LogicalVolume, NewSnapshot, SnapshotSize};
 use serde::{Deserialize, Serialize};
 
-use super::{Disk, Pool, lvm, zfs};
+use super::{CLAIM_TAG, Disk, Pool, SNAPSHOT_BYTES_MIN, lvm, zfs};
 
 /// Part of a volume that may change before its thick snapshot overflows, in percent.
 const SNAPSHOT_PERCENT: u32 = 20;
@@ -63,6 +63,9 @@ pub struct Snapshot {
     /// The disk's metadata was created after it, so it may be of a deleted volume of the same name.
     #[serde(default)]
     pub is_of_earlier_disk: bool,
+    /// That of the disk, according to its tag. It has no meaning on other nodes.
+    #[serde(skip)]
+    pub device_uuid: Option<u64>,
     /// How full a thick snapshot is.
     pub percent_full: Option<f64>,
     pub mounts: Vec<PathBuf>,
@@ -97,6 +100,11 @@ impl Tag {
 }
 
 impl Snapshot {
+    /// Whether both are copies of one snapshot.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.label == other.label && self.tag == other.tag
+    }
+
     /// Whether that schedule created it. A snapshot that was renamed or copied since belongs to the administrator.
     pub fn is_of_schedule(&self, id: &str) -> bool {
         self.schedule() == Some(id)
@@ -134,7 +142,49 @@ impl Disk {
         tag: Option<&Tag>,
         size: SnapshotSize,
     ) -> Result<String> {
-        let (snapshot, text) = (self.snapshot_of(label), tag.map(|tag| tag.text(self.device_uuid())));
+        self.create_snapshot(label, tag, self.device_uuid(), size)
+    }
+
+    /// Fails if [`Self::snapshot_copy`] is impossible, or if a thin pool has less than `bytes` free.
+    pub fn check_snapshot_copy(&self, bytes: u64) -> Result<()> {
+        let pool = &self.pool;
+        ensure!(pool.has_snapshots(), "pool {pool} cannot keep snapshots, because it has no reflinks");
+        let (free, needed) =
+            (pool.space()?.free, if pool.is_thin() { bytes } else { self.full_snapshot_bytes()? });
+        ensure!(
+            free >= needed,
+            "not enough space: pool {pool} has {} free, {} needed",
+            human::size(free),
+            human::size(needed)
+        );
+        Ok(())
+    }
+
+    /// Creates a snapshot of a disk that is yet to get metadata with `device_uuid`. It survives a full resync, and never exists
+    /// without its tag.
+    pub fn snapshot_copy(&self, label: &str, tag: &Tag, device_uuid: u64) -> Result<()> {
+        if let Pool::Files { .. } = self.pool {
+            let (copy, text) = (self.snapshot_of(label).path(), tag.text(Some(device_uuid)));
+            return Ok(files::reflink_with_attribute(&self.path(), &copy, FILE_ATTRIBUTE, &text)?);
+        }
+        let size = SnapshotSize::Kib(self.full_snapshot_bytes()? >> 10);
+        self.create_snapshot(label, Some(tag), Some(device_uuid), size).map(drop)
+    }
+
+    /// The size of a thick snapshot that cannot overflow. LVM reduces it to what its tables need.
+    fn full_snapshot_bytes(&self) -> Result<u64> {
+        let bytes = self.bytes()?.unwrap_or(0);
+        Ok(bytes + bytes / 32 + SNAPSHOT_BYTES_MIN)
+    }
+
+    fn create_snapshot(
+        &self,
+        label: &str,
+        tag: Option<&Tag>,
+        device_uuid: Option<u64>,
+        size: SnapshotSize,
+    ) -> Result<String> {
+        let (snapshot, text) = (self.snapshot_of(label), tag.map(|tag| tag.text(device_uuid)));
         snapshot.check_name()?;
         match &self.pool {
             Pool::Lvm { thin, .. } => lvm()?.create_snapshot(&NewSnapshot {
@@ -183,7 +233,8 @@ impl Disk {
 
     fn found(&self, label: &str, tag: Option<&str>, created_ms: Option<u64>) -> Snapshot {
         let is_other = |then| self.device_uuid().is_some_and(|now| now != then);
-        let is_of_earlier_disk = tag.and_then(Tag::device_uuid_in).is_some_and(is_other);
+        let device_uuid = tag.and_then(Tag::device_uuid_in);
+        let is_of_earlier_disk = device_uuid.is_some_and(is_other);
         let tag = tag.and_then(Tag::parse);
         Snapshot {
             label: label.to_owned(),
@@ -192,6 +243,7 @@ impl Disk {
             tag,
             is_invalid: false,
             is_of_earlier_disk,
+            device_uuid,
             percent_full: None,
             mounts: Vec::new(),
         }
@@ -209,7 +261,8 @@ impl Disk {
             let tag = volume.tags.iter().find_map(|tag| tag.strip_prefix(LVM_TAG));
             // A thin snapshot outlives its origin, and then has only its tag.
             let is_own = volume.origin == self.name || volume.is_thin && tag.is_some();
-            (is_own && !volume.is_merging).then(|| Snapshot {
+            let is_clone = volume.tags.iter().any(|tag| tag.starts_with(CLAIM_TAG));
+            (is_own && !is_clone && !volume.is_merging).then(|| Snapshot {
                 is_invalid: volume.is_invalid,
                 percent_full: volume.data_percent.filter(|_| !volume.is_thin),
                 ..self.found(label, tag, created_ms(&volume.name))

@@ -31,6 +31,9 @@ pub struct Args {
     /// Replication network on the new node (default: that of the other nodes)
     #[arg(long)]
     pub network: Option<Network>,
+    /// Also copy the volume's snapshots to the new replica
+    #[arg(long, conflicts_with = "tiebreaker")]
+    pub with_snapshots: bool,
     /// The nodes to ask if this one does not have the volume.
     #[arg(skip)]
     pub via: Vec<String>,
@@ -72,10 +75,16 @@ pub fn run(args: &Args) -> Result<()> {
         network: args.network,
         is_async: args.is_async,
     };
-    let command = command_line(name, &newcomer);
+    let command = command_line(name, &newcomer) + if args.with_snapshots { " --with-snapshots" } else { "" };
     members::execute(Plan::new(
         view,
-        &Request { newcomer: Some(newcomer), command, is_swap: args.is_swap, ..Request::default() },
+        &Request {
+            newcomer: Some(newcomer),
+            command,
+            is_swap: args.is_swap,
+            copies_snapshots: args.with_snapshots,
+            ..Request::default()
+        },
     )?)?;
     println!(
         "{name}: {node} {}",

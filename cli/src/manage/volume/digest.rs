@@ -20,8 +20,8 @@ use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
 use crate::progress::Counter;
 
-/// For each request of [`compare`], which opens the file again.
-const BATCH_BYTES: u64 = 1 << 30;
+/// For each request, which opens the file again.
+pub const BATCH_BYTES: u64 = 1 << 30;
 
 /// In a message.
 const RANGES_MAX: usize = 8;

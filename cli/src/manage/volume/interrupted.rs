@@ -30,6 +30,7 @@ pub fn interrupted() -> Vec<Interrupted> {
     let restores = restores.into_iter().map(|restore| Interrupted {
         what: match restore.kind {
             Kind::Snapshot => "'palisade volume snapshots restore'",
+            Kind::Clone => "'palisade volume clone'",
             Kind::Backup => "'palisade backup restore'",
         },
         name: restore.volume,

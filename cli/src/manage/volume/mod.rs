@@ -7,6 +7,7 @@
 //! nodes it has. Snapshots and backups share [`moment`], [`digest`] and [`restore`].
 
 pub mod add_replica;
+mod clone;
 pub mod create;
 pub mod degraded;
 pub mod delete;
@@ -23,9 +24,11 @@ pub mod placement;
 mod plugin;
 pub mod pools;
 mod promote;
+pub mod reader;
 pub mod remove_replica;
 pub mod rename;
 pub mod restore;
+pub mod seed;
 pub mod set;
 pub mod size;
 pub mod snapshot;
@@ -80,6 +83,7 @@ enum Command {
     Promote(promote::Args),
     Snapshot(snapshot::take::Args),
     Snapshots(snapshot::Args),
+    Clone(clone::Args),
     Delete(delete::Args),
     Plugin(plugin::Args),
     /// Execute requests from another node, read from standard input
@@ -103,6 +107,7 @@ pub fn run(args: &Args) -> i32 {
         Command::Promote(args) => promote::run(args),
         Command::Snapshot(args) => snapshot::take::run(args),
         Command::Snapshots(args) => snapshot::run(args),
+        Command::Clone(args) => clone::run(args),
         Command::Delete(args) => delete::run(args),
         Command::Plugin(args) => plugin::run(args),
         Command::Serve => super::remote::node::serve(std::io::stdin(), std::io::stdout()),

@@ -28,6 +28,9 @@ pub struct Args {
     /// Replication network on the new node (default: that of the other nodes)
     #[arg(long)]
     network: Option<Network>,
+    /// Also copy the volume's snapshots to the new replica
+    #[arg(long)]
+    with_snapshots: bool,
     /// Even if only one copy remains, if the replicas have unresolved differences, if the last copy of a snapshot is
     /// lost, or if the source node is down and the volume does not use quorum
     #[arg(long)]
@@ -63,11 +66,13 @@ pub fn run(args: &Args) -> Result<()> {
             network: args.network,
             is_async: false,
         };
+        let option = if args.with_snapshots { " --with-snapshots" } else { "" };
         let request = Request {
             newcomer: Some(newcomer),
             leaver: Some(from.clone()),
             force: args.force,
-            command: format!("palisade volume move {name} {from} {to}"),
+            copies_snapshots: args.with_snapshots,
+            command: format!("palisade volume move {name} {from} {to}{option}"),
             ..Request::default()
         };
         members::execute(Plan::new(view, &request)?)?;

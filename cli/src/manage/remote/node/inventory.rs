@@ -54,6 +54,9 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
     let members =
         resource.and_then(|resource| Layout::of(resource).ok()).into_iter().flat_map(|layout| layout.members);
     let own_disk = members.filter(|member| is_local(&member.host)).find_map(|member| member.disk);
+    // A new replica is not in the configuration while it gets the snapshots.
+    let begun =
+        Vec::from_iter(intent::all().into_iter().map(|one| one.layout).filter(|one| one.name != name));
     Facts {
         supports_async: true,
         host: palisade_os::hostname(),
@@ -61,8 +64,9 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         time_ms: unix_millis(),
         addresses: networks().iter().map(|network| network.address).collect(),
         ssh_endpoints: session_endpoints(),
-        minors: minors(config.as_ref()),
-        ports: ports(config.as_ref()),
+        minors: &minors(config.as_ref()) | &begun.iter().map(|layout| layout.minor).collect(),
+        ports: &ports(config.as_ref())
+            | &begun.iter().flat_map(|layout| &layout.members).map(|one| one.port).collect(),
         volume: resource.map(Layout::of).map(for_wire),
         config_error,
         name_conflict: (resource.is_none() && unfinished.is_none()).then(|| name_conflict(name)).flatten(),

@@ -34,7 +34,7 @@ use crate::manage::volume::layout::Layout;
 use crate::manage::volume::restore;
 use crate::manage::volume::restore::transfer::{self, Transfer};
 use crate::manage::volume::snapshot::hook::Hook;
-use crate::manage::volume::{rename, set, snapshot};
+use crate::manage::volume::{reader, rename, seed, set, snapshot};
 use crate::manage::{backup, cluster, fence_agent, service, tls, upgrade};
 
 /// A session is closed after this long without input. The requesting node sends empty lines as heartbeats.
@@ -65,6 +65,9 @@ pub fn abandoned<T>(read: fn() -> Vec<T>) -> Vec<T> {
 /// What this session holds.
 #[derive(Default)]
 struct Session {
+    /// These two come first, so that they are closed before the next command gets the lock.
+    reader: Option<reader::Reader>,
+    seeded: Option<std::fs::File>,
     lock: lock::Held,
     suspended: BTreeSet<String>,
     /// Mount points.
@@ -148,7 +151,11 @@ impl Session {
                 serde_json::to_value(restore::replicas::digests(&name, bytes)?)
             }
             Task::SetGuard(restore) => serde_json::to_value(restore::record::set(&restore)?),
-            Task::Transfer(step) => serde_json::to_value(transfer::execute(step, &mut self.transfer)?),
+            Task::Transfer(step) => {
+                serde_json::to_value(transfer::execute(step, &mut self.transfer, &mut self.reader)?)
+            }
+            Task::Reader(task) => return reader::execute(task, &mut self.reader),
+            Task::Seed { name, step } => return seed::execute(&name, step, &mut self.seeded),
             Task::Unlock => {
                 self.lock = lock::Held::default();
                 Ok(Value::Null)

@@ -84,7 +84,15 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
         file::remove(&inventory::file_of(name))?;
     }
     match &record.disk {
-        Some(disk) => snapshot::detach_all(disk, name).and_then(|()| disk.remove())?,
+        Some(disk) => {
+            snapshot::detach_all(disk, name)?;
+            record
+                .seed
+                .iter()
+                .filter(|_| !record.is_committed)
+                .try_for_each(|seed| seed.delete_copies(disk))?;
+            disk.remove()?;
+        }
         None if !runs => drop(tool::reload_tiebreaker()?),
         None => {}
     }

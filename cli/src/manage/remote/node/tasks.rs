@@ -14,8 +14,8 @@ use crate::manage::split_brain::side;
 use crate::manage::storage::Disk;
 use crate::manage::tls;
 use crate::manage::volume::edit::{self, Edit};
-use crate::manage::volume::is_up_to_date;
 use crate::manage::volume::layout::{Layout, Member, disk_bytes};
+use crate::manage::volume::{is_up_to_date, seed};
 
 /// The data generation of new metadata.
 const JUST_CREATED: &str = "0000000000000004:";
@@ -93,17 +93,24 @@ pub fn execute(task: Task) -> Result<()> {
     }
 }
 
-fn provision(name: &str) -> Result<()> {
-    let mut record = intent::require(name)?;
+/// Creates the recorded disk, unless it exists.
+pub fn create_disk(record: &mut IntentRecord) -> Result<()> {
     if let Some(disk) = &record.disk {
         if record.has_foreign_disk()? {
             bail!("{} was not created by this command; refusing to overwrite it", disk.path().display());
         }
         disk.create(disk_bytes(record.layout.bytes), record.claim.as_deref())?;
         if record.claim.take().is_some() {
-            intent::write(&record)?;
+            intent::write(record)?;
         }
     }
+    Ok(())
+}
+
+fn provision(name: &str) -> Result<()> {
+    let mut record = intent::require(name)?;
+    create_disk(&mut record)?;
+    seed::seal(&mut record)?;
     let path = inventory::file_of(name);
     if let Some(member) = gets_a_disk(&record) {
         let (path, text) = file(name)?;

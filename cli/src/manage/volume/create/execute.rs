@@ -7,6 +7,7 @@ use super::{Args, Plan};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Change, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::storage::Disk;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::Layout;
 use crate::manage::volume::{CONNECT_TIMEOUT, all_up_to_date, state, wait, wait_connected};
@@ -14,32 +15,62 @@ use crate::manage::{notice, tls};
 
 const UNFINISHED: &str = "Repeat the command to continue, or run 'palisade volume delete' to clean up.";
 
+/// Runs once the nodes have recorded their disks. Returns whether it has created them, all with the same data.
+type Seeding<'s> = &'s dyn Fn() -> Result<bool>;
+
 /// Creates the volume. Returns whether its disks are equal without a resync.
 pub fn execute(nodes: &Nodes, args: &Args, plan: &Plan) -> Result<bool> {
-    let (name, user) = (&args.name, args.user());
-    let mut text = args.text(&plan.layout)?;
-    if args.uses_tls {
-        tls::provide::run(nodes, |_| true)?;
-        text = edit::apply(name, &text, &[Edit::set("net", "tls", "yes")])?;
+    plan.execute_with(nodes, args, None, &|| Ok(false))
+}
+
+impl Plan {
+    /// The disk that each replica gets.
+    pub fn disks(&self) -> impl Iterator<Item = (&String, &Disk)> {
+        self.facts.iter().filter_map(|(node, facts)| Some((node, &facts.disk.as_ref()?.as_ref().ok()?.disk)))
     }
-    let assume_clean =
-        provision(nodes, &plan.layout, text, &plan.facts).inspect_err(|_| roll_back(nodes, name, false))?;
-    format_and_mount(nodes.get(user)?, args, plan.is_new).inspect_err(|_| {
-        // A volume that an earlier command began may have been used since. With a node gone, the command can be repeated.
-        let is_idle = |node: &Node| {
-            let is_used = |state: ResourceStatus| node.name != user && state.role == Role::Primary;
-            state(node, name).is_ok_and(|state| !state.is_some_and(is_used))
-        };
-        roll_back(nodes, name, plan.is_new && nodes.sessions.iter().all(is_idle));
-    })?;
-    nodes
-        .each::<()>(|_| Some(Task::Finish { name: name.clone(), is_in_cluster: false }))
-        .inspect_err(|_| notice(UNFINISHED))?;
-    Ok(assume_clean)
+
+    /// As [`execute`], with a `comment` as the second line of the file.
+    pub fn execute_with(
+        &self,
+        nodes: &Nodes,
+        args: &Args,
+        comment: Option<&str>,
+        seed: Seeding<'_>,
+    ) -> Result<bool> {
+        let (name, user) = (&args.name, args.user());
+        let mut text = args.text(&self.layout)?;
+        if let Some(comment) = comment {
+            text = text.replacen('\n', &format!("\n{comment}\n"), 1);
+        }
+        if args.uses_tls {
+            tls::provide::run(nodes, |_| true)?;
+            text = edit::apply(name, &text, &[Edit::set("net", "tls", "yes")])?;
+        }
+        let assume_clean = provision(nodes, &self.layout, text, &self.facts, seed)
+            .inspect_err(|_| roll_back(nodes, name, false))?;
+        format_and_mount(nodes.get(user)?, args, self.is_new).inspect_err(|_| {
+            // A volume that an earlier command began may have been used since. With a node gone, the command can be repeated.
+            let is_idle = |node: &Node| {
+                let is_used = |state: ResourceStatus| node.name != user && state.role == Role::Primary;
+                state(node, name).is_ok_and(|state| !state.is_some_and(is_used))
+            };
+            roll_back(nodes, name, self.is_new && nodes.sessions.iter().all(is_idle));
+        })?;
+        nodes
+            .each::<()>(|_| Some(Task::Finish { name: name.clone(), is_in_cluster: false }))
+            .inspect_err(|_| notice(UNFINISHED))?;
+        Ok(assume_clean)
+    }
 }
 
 /// Brings the volume up on all nodes. Returns whether the disks are equal without a resync.
-fn provision(nodes: &Nodes, layout: &Layout, text: String, facts: &[(String, Facts)]) -> Result<bool> {
+fn provision(
+    nodes: &Nodes,
+    layout: &Layout,
+    text: String,
+    facts: &[(String, Facts)],
+    seed: Seeding<'_>,
+) -> Result<bool> {
     let name = &layout.name;
     let one = |task: fn(String) -> Task| move |_: &_| Some(task(name.clone()));
     let hosts: Vec<&str> = layout.members.iter().map(|member| member.host.as_str()).collect();
@@ -65,6 +96,7 @@ fn provision(nodes: &Nodes, layout: &Layout, text: String, facts: &[(String, Fac
             ..IntentRecord::new(Change::Create, layout, text, disk)
         })))
     })?;
+    let is_seeded = seed()?;
     nodes.each::<()>(one(|name| Task::Provision { name, starts_at_boot: false }))?;
 
     notice("connecting the nodes");
@@ -79,7 +111,7 @@ fn provision(nodes: &Nodes, layout: &Layout, text: String, facts: &[(String, Fac
         && facts
             .iter()
             .filter_map(|(_, facts)| facts.disk.as_ref()?.as_ref().ok())
-            .all(|planned| planned.is_zeroed);
+            .all(|planned| planned.is_zeroed || is_seeded);
     first.request::<()>(&Task::InitialSync { name: name.clone(), assume_clean })?;
     if assume_clean {
         wait(first, name, "all disks to become UpToDate", Some(CONNECT_TIMEOUT), all_up_to_date)?;

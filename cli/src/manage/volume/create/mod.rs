@@ -52,7 +52,7 @@ pub struct Args {
     pool: Option<String>,
     /// Allow a size above the free space; every pool must be thin, and the volume reads as zeroes
     #[arg(long)]
-    sparse: bool,
+    pub sparse: bool,
     /// Replication network, such as 10.0.1.0/24
     #[arg(long)]
     pub network: Option<Network>,

@@ -18,7 +18,7 @@ pub use nodes::{has_several_paths, without};
 pub use plain::plain_options;
 
 /// One change of a resource. Each node applies it to its own file, and so keeps its own comments.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Edit {
     /// Sets an option to a value as it is to be written, or removes it.
     Set {

@@ -8,10 +8,12 @@
 //! | --- | --- |
 //! | [`plan`] | the checks, and what the new node gets; changes nothing |
 //! | [`progress`] | waits for the resyncs |
+//! | [`snapshots`] | copies the snapshots before the new node joins |
 //! | [`votes`] | whether the volume has quorum after a node has joined, and keeps it when a running node leaves |
 
 mod plan;
 mod progress;
+mod snapshots;
 mod votes;
 
 use anyhow::{Result, anyhow, bail};
@@ -19,7 +21,7 @@ use palisade_control::Role;
 
 use super::edit::{self, Edit};
 use super::layout::Layout;
-use super::snapshot::schedule;
+use super::snapshot::{last_copy, schedule};
 use super::view::View;
 use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
 use crate::manage::backup;
@@ -29,9 +31,11 @@ use crate::manage::remote::message::Task;
 use crate::manage::remote::node::pending::Task as Step;
 use crate::manage::service::placement::ServiceNodes;
 use crate::manage::tls;
-use plan::{Join, Start};
+use plan::{Join, Snapshots, Start};
 pub use plan::{Newcomer, Plan, Request, check_space};
 pub use progress::wait_synced;
+
+const RESUMABLE: &str = "fix the cause, and repeat the command to continue";
 
 /// Carries out one plan.
 pub fn execute(plan: Plan) -> Result<()> {
@@ -76,6 +80,15 @@ pub fn start(plan: &Plan) -> Result<()> {
         _ => "creating a new replica",
     };
     notice(&format!("{}: {what} of {name}", join.host));
+    let seeded;
+    let view = if join.snapshots == Snapshots::Due {
+        // No rollback: the other members have not changed, and the copies may have taken hours.
+        let copied = snapshots::copy(view, join).and_then(|()| snapshots::finish(view, join));
+        seeded = copied.map_err(|why| Errors::from(why).and(anyhow!("{RESUMABLE}")))?;
+        &seeded
+    } else {
+        view
+    };
     let begin = || {
         if view.uses_tls(&view.text) {
             tls::provide::run(&view.nodes, |node| node == join.host || view.layout.member(node).is_some())?;
@@ -148,6 +161,9 @@ fn finish(plan: &Plan) -> Result<()> {
     // Unless the copy on another node is known to be as good, this may be the last chance to get at the data.
     let mut keeps_disk = !is_up || view.has_undecided_data() || view.verify_difference().is_some();
     if let Some(host) = leaver {
+        if plan.copies_snapshots() {
+            last_copy::check_leaver(&view, host, plan.force)?;
+        }
         keeps_disk |= !view.has_equal_copy(host)?;
         votes::wait_dispensable(&view, view.current_replica(&[host])?, host)?;
         if !is_up {
@@ -239,7 +255,7 @@ fn roll_back(view: &View, join: &Join, why: anyhow::Error) -> anyhow::Error {
     let last = match join.can_roll_back.then(undo) {
         Some(Ok(())) => anyhow!("rolled back; {host} was not added to '{name}'"),
         Some(Err(why)) => anyhow!("rollback failed: {why:#}; repeat the command to continue"),
-        None => anyhow!("fix the cause, and repeat the command to continue"),
+        None => anyhow!("{RESUMABLE}"),
     };
     Errors::from(why).and(last).into()
 }

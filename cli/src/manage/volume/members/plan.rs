@@ -22,6 +22,7 @@ use crate::manage::service::placement::ServiceNodes;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES, disk_bytes, quoted};
 use crate::manage::volume::placement::{self, Network};
+use crate::manage::volume::seed::Seed;
 use crate::manage::volume::snapshot::last_copy;
 use crate::manage::volume::view::View;
 use crate::manage::volume::{all_connected, delete, device_bytes, interrupted, is_connected};
@@ -41,6 +42,8 @@ pub struct Request {
     pub changes_cluster: bool,
     /// A later command removes another node, so a third one does not turn quorum on.
     pub is_swap: bool,
+    /// A newcomer that gets a new disk also gets the volume's snapshots.
+    pub copies_snapshots: bool,
     /// The command line that resumes it.
     pub command: String,
 }
@@ -61,6 +64,7 @@ pub struct Plan {
     pub(super) join: Option<Join>,
     /// The node that leaves at the end.
     pub(super) leaver: Option<String>,
+    pub(super) force: bool,
     is_swap: bool,
 }
 
@@ -76,15 +80,25 @@ pub(super) struct Join {
     /// The node that leaves with these edits, because it is down.
     pub ousts: Option<String>,
     pub can_roll_back: bool,
+    pub snapshots: Snapshots,
     /// How many nodes the volume had when the command began.
     nodes_before: usize,
     /// The new disk, and the bytes that it needs.
     pub space: Option<(PlannedDisk, u64)>,
 }
 
+/// Whether the newcomer gets them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Snapshots {
+    Omitted,
+    Due,
+    /// By an interrupted command.
+    Copied,
+}
+
 pub(super) enum Start {
     New(Box<IntentRecord>),
-    /// An interrupted command has changed the other members already.
+    /// An interrupted command has changed the other members already, or was copying the snapshots.
     Resume,
     /// It had also finished the resync.
     Synced,
@@ -112,10 +126,19 @@ impl Plan {
             |host: &String| request.newcomer.as_ref().is_none_or(|newcomer| newcomer.host != *host);
         let leaver =
             request.leaver.clone().filter(|host| view.layout.member(host).is_some() && is_other(host));
-        let plan =
-            Self { leaver: leaver.clone().filter(|_| !is_ousted), view, join, is_swap: request.is_swap };
+        let plan = Self {
+            leaver: leaver.clone().filter(|_| !is_ousted),
+            view,
+            join,
+            is_swap: request.is_swap,
+            force: request.force,
+        };
         plan.check_result(request, leaver.as_deref())?;
         Ok(plan)
+    }
+
+    pub(super) fn copies_snapshots(&self) -> bool {
+        self.join.as_ref().is_some_and(|join| join.snapshots != Snapshots::Omitted)
     }
 
     fn check_result(&self, request: &Request, leaver: Option<&str>) -> Result<()> {
@@ -160,9 +183,15 @@ impl Plan {
             }
             if view.has_volume(host) {
                 reasons.ok(delete::check(&view.nodes, name, |node| node == host));
-                reasons.ok(last_copy::check_leaver(view, host, request.force));
+                let check =
+                    if self.copies_snapshots() { last_copy::check_uncopied } else { last_copy::check_leaver };
+                reasons.ok(check(view, host, request.force));
             }
-            if self.join.as_ref().is_none_or(|join| matches!(join.start, Start::New(_))) {
+            if self
+                .join
+                .as_ref()
+                .is_none_or(|join| matches!(join.start, Start::New(_)) || join.snapshots == Snapshots::Due)
+            {
                 let added = local.map(|join| (join.host.as_str(), join.has_disk));
                 reasons.ok(votes::check_planned(view, host, added));
             }
@@ -323,7 +352,9 @@ impl Join {
         let text = edit::apply(&name, &view.text, &[&preparation[..], &edits].concat())?;
         let text = file_for_newcomer(&name, &text)?;
         let layout = Layout { bytes: volume_bytes, ..view.layout.clone() };
+        let is_seeded = request.copies_snapshots && planned.is_some();
         let record = IntentRecord {
+            seed: is_seeded.then(|| Seed::new(edits.clone())).transpose()?,
             claim: planned.map(|_| palisade_os::random_hex()).transpose()?,
             replaces: leaver.map(str::to_owned),
             command: Some(request.command.clone()),
@@ -335,6 +366,7 @@ impl Join {
             has_disk: newcomer.has_disk,
             is_async,
             start: Start::New(Box::new(record)),
+            snapshots: if is_seeded { Snapshots::Due } else { Snapshots::Omitted },
             can_roll_back: former.is_none() && ousts.is_none() && !has_copy,
             nodes_before: view.layout.main_site().members.len(),
             ousts: ousts.map(str::to_owned),
@@ -364,6 +396,9 @@ impl Join {
             *view = view.again()?;
         }
         view.check_agreed()?;
+        if let Some(copying) = Self::copying(view, host, begun, &joined)? {
+            return Ok(Some(copying));
+        }
         let was_member = begun.layout.member(host).is_some();
         let is_current = file_for_newcomer(&name, &view.text)? == begun.text;
         let start = match view.layout.member(host) {
@@ -393,6 +428,26 @@ impl Join {
         Ok(Some(Self::continued(host, begun, &joined, start, can_roll_back)))
     }
 
+    /// Continues a join that was interrupted while it copied the snapshots, if its plan still fits the volume.
+    fn copying(view: &View, host: &str, begun: &IntentRecord, joined: &Layout) -> Result<Option<Self>> {
+        let Some(seed) = begun.seed.as_ref().filter(|seed| !seed.is_sealed) else { return Ok(None) };
+        let ousts = begun
+            .replaces
+            .clone()
+            .filter(|old| joined.member(old).is_none() && view.layout.member(old).is_some());
+        if view.layout.members != begun.layout.members
+            || ousts.as_ref().is_some_and(|old| view.state(old).is_some())
+            || size_on(view, view.current_replica(&[host])?)?.0 != begun.layout.bytes
+        {
+            return Ok(None);
+        }
+        let facts: Facts =
+            view.nodes.get(host)?.request(&Task::Inspect { name: view.name().to_owned(), disk: None })?;
+        let can_roll_back = view.layout.member(host).is_none() && ousts.is_none() && facts.volume.is_none();
+        let join = Self::continued(host, begun, joined, Start::Resume, can_roll_back);
+        Ok(Some(Self { edits: seed.edits.clone(), ousts, snapshots: Snapshots::Due, ..join }))
+    }
+
     fn continued(
         host: &str,
         begun: &IntentRecord,
@@ -412,12 +467,13 @@ impl Join {
             nodes_before: begun.layout.main_site().members.len(),
             can_roll_back,
             space: None,
+            snapshots: if begun.seed.is_some() { Snapshots::Copied } else { Snapshots::Omitted },
         }
     }
 }
 
 /// The bytes of the volume, and those that its disk on `source` occupies if it is thin.
-fn size_on(view: &View, source: &str) -> Result<(u64, Option<u64>)> {
+pub(super) fn size_on(view: &View, source: &str) -> Result<(u64, Option<u64>)> {
     match view.nodes.get(source)?.request::<DiskSpace>(&Task::PoolSpace { name: view.name().to_owned() }) {
         Ok(space) => Ok((space.volume_bytes, space.allocated)),
         // A partition is in no pool.
@@ -551,7 +607,7 @@ fn check_common(view: &View, source: &str, host: &str, facts: &Facts) -> Result<
 }
 
 /// The whole file, unless it has other sections.
-fn file_for_newcomer(name: &str, text: &str) -> Result<String> {
+pub(super) fn file_for_newcomer(name: &str, text: &str) -> Result<String> {
     Ok(match edit::without_resource(name, text)? {
         Some(_) => format!("{}\n", edit::section(name, text)?),
         None => text.to_owned(),

@@ -110,9 +110,8 @@ impl Blocks {
     pub fn compare_next(&mut self) -> Result<Position> {
         let chunk = self.chunk(self.differs.len());
         if chunk.is_empty() {
-            for end in self.ends.clone() {
-                self.differing += self.read_source(&end)?.len() as u64;
-            }
+            let [first, last] = self.ends.clone();
+            self.differing += (self.read_source(&first)?.len() + self.read_source(&last)?.len()) as u64;
         } else {
             let differs = self.read_source(&chunk)? != self.read_volume(&chunk)? || self.must_rewrite(&chunk);
             self.differs.push(differs);
@@ -163,7 +162,7 @@ impl Blocks {
     }
 
     fn position(&self, done: u64, is_finished: bool) -> Position {
-        Position { done, differing: self.differing, is_finished, damaged: RangeSet::new() }
+        Position { done, differing: self.differing, is_finished, ..Position::default() }
     }
 
     fn must_rewrite(&self, range: &Range<u64>) -> bool {

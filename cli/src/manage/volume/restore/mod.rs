@@ -17,6 +17,7 @@ mod blocks;
 mod cluster;
 pub mod new_volume;
 pub mod record;
+mod relay;
 pub mod replicas;
 pub mod transfer;
 
@@ -37,8 +38,8 @@ use crate::manage::remote::operation::Holder;
 use crate::manage::volume::placement::Network;
 use crate::manage::volume::view::View;
 use crate::manage::volume::{
-    all_connected, check_unused, is_open, is_up_to_date, load_layout, state, volume_bytes, wait_replicated,
-    wait_unused,
+    all_connected, check_unused, is_open, is_up_to_date, load_layout, reader, state, volume_bytes,
+    wait_replicated, wait_unused,
 };
 use crate::manage::{confirmed, notice};
 use crate::progress::Counter;
@@ -82,6 +83,8 @@ pub enum Kind {
     #[default]
     Snapshot,
     Backup,
+    /// `palisade volume clone`, of a snapshot or of the current data.
+    Clone,
 }
 
 impl std::fmt::Display for Kind {
@@ -89,6 +92,7 @@ impl std::fmt::Display for Kind {
         f.write_str(match self {
             Self::Snapshot => "snapshot",
             Self::Backup => "backup",
+            Self::Clone => "original",
         })
     }
 }
@@ -122,7 +126,7 @@ pub type Check<'c> = &'c dyn Fn(&str) -> Result<()>;
 
 impl Request<'_> {
     /// The record of this run. `facts` are those of the nodes about `volume`.
-    fn record(&self, volume: &str, facts: &[(String, Facts)]) -> Result<Restore> {
+    pub fn record(&self, volume: &str, facts: &[(String, Facts)]) -> Result<Restore> {
         let words = std::env::args_os().skip(1).map(|word| word.display().to_string());
         // The stored command is printed as a hint, and must prompt for confirmation again.
         let mut words: Vec<String> = words.filter(|word| word != "--yes").collect();
@@ -190,7 +194,7 @@ pub fn in_place(
         human::size(size)
     );
     let source = Source { bytes: source.bytes.min(size), ..source };
-    let damaged = overwrite(view, &record, &source, false)?;
+    let damaged = overwrite(view, &record, &source, None, false)?;
     if source.bytes < size {
         notice(&format!(
             "The volume has grown since the {kind}. To grow its file system again, mount it and run 'palisade volume grow {name} {}M'.",
@@ -202,6 +206,10 @@ pub fn in_place(
 
 pub fn abandon(request: &Request<'_>, view: &View) -> Result<()> {
     let Request { name, label, .. } = *request;
+    ensure!(
+        view.restore().is_none_or(|begun| begun.kind != Kind::Clone),
+        "'{name}' is an unfinished clone; to give up, run 'palisade volume delete {name}'"
+    );
     let is_begun = |facts: &Facts| facts.restore.as_ref().is_some_and(|begun| begun.label == label);
     ensure!(
         view.facts.iter().any(|(_, facts)| is_begun(facts)),
@@ -243,8 +251,15 @@ fn release(view: &View, record: &Restore) -> Result<Option<String>> {
     check_unused(&nodes, name).map(|()| None)
 }
 
-/// Gives a volume that is not in use the data of the source. One that `is_new` has nothing to lose.
-fn overwrite(view: &View, record: &Restore, source: &Source, is_new: bool) -> Result<RangeSet<u64>> {
+/// Gives a volume that is not in use the data of the source. One that `is_new` has nothing to lose. `reader` has the
+/// origin of a clone open.
+fn overwrite(
+    view: &View,
+    record: &Restore,
+    source: &Source,
+    reader: Option<&Node>,
+    is_new: bool,
+) -> Result<RangeSet<u64>> {
     let (name, node) = (view.name(), view.nodes.get(&source.node)?);
     let Restore { origin, kind, label, .. } = record;
     let unfinished = |why| anyhow::Error::from(Errors::from(why).and(record.refusal()));
@@ -267,16 +282,17 @@ fn overwrite(view: &View, record: &Restore, source: &Source, is_new: bool) -> Re
     let differing = if is_new {
         step(node, Step::SkipCompare).map(|all| all.differing)
     } else {
-        view.nodes.reserving(reserved(), || compare(node, record, source))
+        view.nodes.reserving(reserved(), || compare(node, reader, record, source))
     };
     let differing = differing.map_err(failed)?;
     let finish = || {
         record::set_everywhere(&view.nodes, &view.layout.hosts(), record)?;
         users.iter().try_for_each(cluster::Users::ban)?;
-        notice(&format!("{}: restoring {}", node.name, human::size(differing)));
-        let Position { damaged, .. } = view
-            .nodes
-            .reserving(reserved(), || advance(node, &Step::Write, format!("{name}: restoring"), differing))?;
+        let verb = if *kind == Kind::Clone { "copying" } else { "restoring" };
+        notice(&format!("{}: {verb} {}", node.name, human::size(differing)));
+        let Position { damaged, .. } = view.nodes.reserving(reserved(), || {
+            advance(node, reader, &Step::Write, format!("{name}: {verb}"), differing)
+        })?;
         wait_replicated(node, name)?;
         step(node, Step::Close)?;
         // A replica that has dropped out has half of it, and without quorum nothing else would keep it from serving that.
@@ -285,7 +301,9 @@ fn overwrite(view: &View, record: &Restore, source: &Source, is_new: bool) -> Re
     };
     let damaged = finish().map_err(unfinished)?;
     record::lift_everywhere(view, record)?;
-    println!("{name}: restored from {kind} '{label}' of '{origin}' on {}", node.name);
+    if *kind != Kind::Clone {
+        println!("{name}: restored from {kind} '{label}' of '{origin}' on {}", node.name);
+    }
     for member in view.layout.replicas().filter(|member| view.state(&member.host).is_none()) {
         notice(&format!("{}: gets the restored data by a resync when it returns", member.host));
     }
@@ -293,7 +311,7 @@ fn overwrite(view: &View, record: &Restore, source: &Source, is_new: bool) -> Re
 }
 
 /// Reads the source and the volume. Returns how many bytes are in chunks that differ.
-fn compare(node: &Node, record: &Restore, source: &Source) -> Result<u64> {
+fn compare(node: &Node, reader: Option<&Node>, record: &Restore, source: &Source) -> Result<u64> {
     let Restore { volume: name, kind, .. } = record;
     let written = || {
         let of = |state: ResourceStatus| Some(state.devices.first()?.statistics?.written);
@@ -302,7 +320,7 @@ fn compare(node: &Node, record: &Restore, source: &Source) -> Result<u64> {
     let before = written()?;
     notice(&format!("{}: comparing the {kind} with '{name}'", node.name));
     let Position { differing, .. } =
-        advance(node, &Step::Compare, format!("{name}: comparing"), source.bytes)?;
+        advance(node, reader, &Step::Compare, format!("{name}: comparing"), source.bytes)?;
     // An exclusive open keeps out mounts, but not a guest.
     if written()? != before {
         return Err(anyhow!("{}: a program has written to '{name}' meanwhile; stop it", node.name));
@@ -315,7 +333,13 @@ fn step(node: &Node, step: Step) -> Result<Position> {
 }
 
 /// Repeats a step until its pass is finished, and shows the progress.
-fn advance(node: &Node, repeated: &Step, about: String, bytes: u64) -> Result<Position> {
+fn advance(
+    node: &Node,
+    reader: Option<&Node>,
+    repeated: &Step,
+    about: String,
+    bytes: u64,
+) -> Result<Position> {
     let counter = Counter::start(about, bytes);
     loop {
         let position = step(node, repeated.clone())?;
@@ -323,5 +347,9 @@ fn advance(node: &Node, repeated: &Step, about: String, bytes: u64) -> Result<Po
             return Ok(position);
         }
         counter.set(position.done);
+        if let Some(bytes) = position.missing {
+            let reader = reader.context("no node has the source open")?;
+            step(node, Step::Supply(reader.request(&reader::Task::Read(bytes).into())?))?;
+        }
     }
 }

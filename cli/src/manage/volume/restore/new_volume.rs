@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use anyhow::{Result, anyhow, bail, ensure};
 use rangemap::RangeSet;
 
-use super::{Options, Request, Source, overwrite, record, release};
+use super::record::Restore;
+use super::{Kind, Options, Request, Source, overwrite, record, release};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::{Absent, Nodes};
+use crate::manage::remote::nodes::{Absent, Node, Nodes};
 use crate::manage::volume::layout::Layout;
 use crate::manage::volume::view::View;
 use crate::manage::volume::{create, wait_connected};
 
 /// The size of a volume is a multiple of this.
-const BLOCK_BYTES: u64 = 4096;
+pub const BLOCK_BYTES: u64 = 4096;
 
 /// The nodes of the new volume. Fails if the options are invalid.
 pub fn hosts(options: &Options, new: &str, original: Option<&Layout>) -> Result<BTreeSet<String>> {
@@ -37,7 +38,9 @@ pub fn run(
     let facts = nodes.each::<Facts>(|_| Some(Task::Inspect { name: new.to_owned(), disk: None }))?;
     let record = request.record(new, &facts)?;
     let exists = |facts: &Facts| facts.volume.is_some() || facts.unfinished.is_some();
-    let is_own = |facts: &Facts| facts.restore.as_ref().is_some_and(|begun| begun.is_from(name, label));
+    let is_own = |facts: &Facts| {
+        facts.restore.as_ref().is_some_and(|begun| begun.kind != Kind::Clone && begun.is_from(name, label))
+    };
     if let Some((node, other)) = facts.iter().find(|(_, facts)| exists(facts) && !is_own(facts)) {
         other.restore.as_ref().map_or(Ok(()), |begun| Err(begun.refusal()))?;
         bail!("{node}: resource '{new}' already exists; choose another name");
@@ -59,22 +62,34 @@ pub fn run(
         layout.hosts() == hosts,
         "'{new}' was begun on other nodes; repeat the command with the same --on"
     );
-    wait_connected(nodes.get(&source.node)?, &layout, |_| true)?;
-    let view = View::of(nodes, &Absent::new(), &layout)?;
-    release(&view, &record)?;
-    let hint = || anyhow!("to give up, run 'palisade volume delete {new}'");
-    let damaged = overwrite(&view, &record, source, true).map_err(|why| Errors::from(why).and(hint()))?;
+    let damaged = fill(nodes, &layout, &record, source, None, true)?;
     println!("{new}: /dev/drbd{} on each node", layout.minor);
     Ok(damaged)
 }
 
+/// Writes the source to a volume that was created under the guard, and lifts that. See [`overwrite`].
+pub fn fill(
+    nodes: &Nodes,
+    layout: &Layout,
+    record: &Restore,
+    source: &Source,
+    reader: Option<&Node>,
+    is_new: bool,
+) -> Result<RangeSet<u64>> {
+    wait_connected(nodes.get(&source.node)?, layout, |_| true)?;
+    let view = View::of(nodes, &Absent::new(), layout)?;
+    release(&view, record)?;
+    let hint = || anyhow!("to give up, run 'palisade volume delete {}'", layout.name);
+    Ok(overwrite(&view, record, source, reader, is_new).map_err(|why| Errors::from(why).and(hint()))?)
+}
+
 /// The arguments of `palisade volume create` for the new volume.
-fn creation(options: &Options, new: &str, original: Option<&Layout>, bytes: u64) -> create::Args {
+pub fn creation(options: &Options, new: &str, original: Option<&Layout>, bytes: u64) -> create::Args {
     let (on, tiebreaker) = if let Some(original) = original.filter(|_| options.on.is_empty()) {
         let diskless = original.members.iter().find(|member| member.disk.is_none());
         (
             original.main_site().replicas().map(|member| member.host.clone()).collect(),
-            diskless.map(|member| member.host.clone()),
+            options.tiebreaker.clone().or_else(|| diskless.map(|member| member.host.clone())),
         )
     } else {
         (options.on.clone(), options.tiebreaker.clone())

@@ -29,7 +29,7 @@ pub struct Restore {
     pub origin: String,
     #[serde(default)]
     pub kind: Kind,
-    /// The label of the snapshot, or the ID of the backup.
+    /// The label of the snapshot, or the ID of the backup. Empty for a clone of the current data.
     pub label: String,
     /// The command line that continues it.
     pub command: String,
@@ -60,6 +60,9 @@ impl Restore {
 
     pub fn refusal(&self) -> anyhow::Error {
         let Self { volume, kind, label, command, .. } = self;
+        if *kind == Kind::Clone {
+            return anyhow!("'{volume}' is unavailable until it is fully cloned; continue with '{command}'");
+        }
         anyhow!(
             "'{volume}' is unavailable until {kind} '{label}' is fully restored; continue with '{command}'"
         )

@@ -3,7 +3,9 @@
 //! The work comes in short steps, so a command that was interrupted stops writing within a second.
 
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
+use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -13,8 +15,10 @@ use palisade_os::file::failed;
 use rangemap::RangeSet;
 use serde::{Deserialize, Serialize};
 
+use super::Kind;
 use super::blocks::{Blocks, MARKER_BYTES, Original};
 use super::record::Restore;
+use super::relay::{Missing, Relay, Supplied};
 use crate::drbd_tools::setup;
 use crate::manage::backup::catalog::Backup;
 use crate::manage::backup::image::Image;
@@ -22,13 +26,15 @@ use crate::manage::backup::repository::Repository;
 use crate::manage::remote::node::{filesystem, tool};
 use crate::manage::storage::Disk;
 use crate::manage::volume::digest;
+use crate::manage::volume::reader::{Chunk, Reader};
 use crate::manage::volume::snapshot::local;
 
 const STEP_DURATION: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Step {
-    /// `bytes` of the backup, or else of this node's snapshot, are restored.
+    /// `bytes` of the backup, or else of this node's snapshot, are restored. A clone has the session's [`Reader`], or else a
+    /// [`Relay`].
     Open {
         restore: Restore,
         bytes: u64,
@@ -45,6 +51,8 @@ pub enum Step {
     SkipCompare,
     /// Continues to write that.
     Write,
+    /// What [`Position::missing`] has asked for.
+    Supply(Chunk),
     Close,
 }
 
@@ -59,6 +67,9 @@ pub struct Position {
     /// After the last write: the bytes that are damaged in the source.
     #[serde(default)]
     pub damaged: RangeSet<u64>,
+    /// The pass continues when it has these bytes from another node.
+    #[serde(default)]
+    pub missing: Option<Range<u64>>,
 }
 
 pub struct Transfer {
@@ -67,19 +78,39 @@ pub struct Transfer {
     origin: Option<Disk>,
     is_promoted: bool,
     blocks: Option<Blocks>,
+    relay: Option<Sender<Supplied>>,
 }
 
-pub fn execute(step: Step, transfer: &mut Option<Transfer>) -> Result<Position> {
+pub fn execute(step: Step, transfer: &mut Option<Transfer>, reader: &mut Option<Reader>) -> Result<Position> {
     let pass: fn(&mut Blocks) -> Result<Position> = match step {
         Step::Open { restore, bytes, backup, allows_damage, rewritten } => {
             // From here on the session undoes whatever was done.
-            let transfer =
-                transfer.insert(Transfer { restore, origin: None, is_promoted: false, blocks: None });
+            let transfer = transfer.insert(Transfer {
+                restore,
+                origin: None,
+                is_promoted: false,
+                blocks: None,
+                relay: None,
+            });
             let source: Box<dyn Original> = match backup.as_deref() {
                 Some((repository, backup)) => Box::new(Image::open(repository, backup, allows_damage)?),
+                None if transfer.restore.kind == Kind::Clone => match reader.take() {
+                    Some(reader) => Box::new(reader),
+                    None => {
+                        let (sender, relay) = Relay::new();
+                        transfer.relay = Some(sender);
+                        Box::new(relay)
+                    }
+                },
                 None => Box::new(transfer.open_snapshot(bytes, digest::total_bytes(&rewritten))?),
             };
             return transfer.open_volume(source, bytes, rewritten).map(|()| Position::default());
+        }
+        Step::Supply(chunk) => {
+            let relay =
+                transfer.as_ref().and_then(|open| open.relay.as_ref()).context("no data is awaited")?;
+            relay.send((chunk.range.start, chunk.into_data()?))?;
+            return Ok(Position::default());
         }
         Step::Close => return transfer.take().map_or(Ok(()), Transfer::close).map(|()| Position::default()),
         Step::Compare => Blocks::compare_next,
@@ -88,8 +119,14 @@ pub fn execute(step: Step, transfer: &mut Option<Transfer>) -> Result<Position> 
     };
     let blocks = transfer.as_mut().and_then(|open| open.blocks.as_mut()).context("no restore is open")?;
     let deadline = Deadline::after(STEP_DURATION);
+    let mut position = Position::default();
     loop {
-        let position = pass(blocks)?;
+        position = match pass(blocks) {
+            Ok(next) => next,
+            Err(why) => {
+                return why.downcast().map(|Missing(bytes)| Position { missing: Some(bytes), ..position });
+            }
+        };
         if position.is_finished || deadline.is_over() {
             return Ok(position);
         }

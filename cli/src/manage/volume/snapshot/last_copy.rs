@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow, bail};
 
-use super::survey;
+use super::{copy, survey};
 use crate::manage::errors::Errors;
 use crate::manage::notice;
 use crate::manage::storage::snapshots::Snapshot;
@@ -10,8 +10,18 @@ use crate::manage::volume::view::View;
 
 /// Fails if only `host` has a snapshot; with `force`, it warns. A node that is down cannot be asked, and keeps its disk.
 pub fn check_leaver(view: &View, host: &str, force: bool) -> Result<()> {
+    check(view, host, force, |_| true)
+}
+
+/// The same for the snapshots that its successor will not get. Whether it has got the others has to be checked afterwards.
+pub fn check_uncopied(view: &View, host: &str, force: bool) -> Result<()> {
+    check(view, host, force, |one| copy::proven_tag(one).is_none())
+}
+
+fn check(view: &View, host: &str, force: bool, is_at_risk: fn(&Snapshot) -> bool) -> Result<()> {
     let (name, replicas, mut reasons) = (view.name(), view.replicas(), Errors::default());
-    let own = survey(&replicas.only(|node| node == host), name, &mut reasons);
+    let mut own = survey(&replicas.only(|node| node == host), name, &mut reasons);
+    own.retain(|(_, one)| is_at_risk(one));
     let has_disk = view.facts.iter().any(|(node, facts)| node == host && !facts.is_disk_missing);
     if !reasons.is_empty() && has_disk && !force {
         bail!(reasons.and(anyhow!(
@@ -37,9 +47,7 @@ pub fn check_leaver(view: &View, host: &str, force: bool) -> Result<()> {
 }
 
 fn only_in<'s>(own: &'s [(String, Snapshot)], others: &[(String, Snapshot)]) -> Vec<&'s str> {
-    let has_copy = |one: &Snapshot| {
-        others.iter().any(|(_, other)| !other.is_invalid && other.label == one.label && other.tag == one.tag)
-    };
+    let has_copy = |one: &Snapshot| others.iter().any(|(_, other)| !other.is_invalid && other.is_same(one));
     own.iter()
         .filter(|(_, one)| !one.is_invalid && !has_copy(one))
         .map(|(_, one)| one.label.as_str())

@@ -70,8 +70,9 @@ fn rows(snapshots: Vec<(String, Snapshot)>) -> Vec<Row> {
     let mut rows = BTreeMap::new();
     for (node, snapshot) in snapshots {
         let scheduled = snapshot.schedule().is_some();
-        let Snapshot { label, name, tag, time_ms, is_invalid, is_of_earlier_disk, percent_full, mounts } =
-            snapshot;
+        let Snapshot {
+            label, name, tag, time_ms, is_invalid, is_of_earlier_disk, percent_full, mounts, ..
+        } = snapshot;
         let row = rows.entry((label.clone(), tag.as_ref().map(|tag| tag.time_ms))).or_insert(Row {
             label,
             created: time_ms.map(|ms| ms / 1000),

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::schedule::{self, Schedule};
 use super::{attach, compare, mount, not_found, source};
 use crate::manage::remote::message;
-use crate::manage::remote::node::{inventory, tasks};
+use crate::manage::remote::node::{intent, inventory, tasks};
 use crate::manage::storage::snapshots::{Snapshot, Tag};
 use crate::manage::storage::{Disk, Pool};
 use crate::manage::volume::layout::{Layout, check_name};
@@ -116,6 +116,10 @@ pub fn list(name: &str) -> Result<(Disk, Vec<Snapshot>)> {
     let (disk, config) = (tasks::own_disk(name)?, inventory::configuration()?);
     let others = other_disks(config.as_ref(), &disk);
     let mut snapshots = disk.snapshots()?;
+    // A clone named 'web.test' has its disk before it has a configuration.
+    let begun = Vec::from_iter(intent::all().into_iter().filter_map(|record| record.disk));
+    snapshots
+        .retain(|snapshot| snapshot.tag.is_some() || !begun.contains(&disk.snapshot_of(&snapshot.label)));
     snapshots.retain(|snapshot| {
         let path = disk.snapshot_of(&snapshot.label).path();
         let is_own = match (&snapshot.tag, &disk.pool) {

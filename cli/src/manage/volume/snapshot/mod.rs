@@ -9,6 +9,7 @@
 //! | [`list`], [`mount`], [`attach`], [`delete`], [`restore`] | the subcommands of their names |
 //! | [`schedule`] | stores a schedule, and runs it |
 //! | [`source`] | chooses the replica whose snapshot is restored |
+//! | [`copy`] | gives them to a new replica |
 //! | [`last_copy`] | finds those that would leave with a replica |
 //! | [`local`] | the tasks on each node |
 //!
@@ -16,6 +17,7 @@
 
 mod attach;
 mod compare;
+pub mod copy;
 mod delete;
 pub mod hook;
 pub mod last_copy;
@@ -100,7 +102,7 @@ fn survey(nodes: &Nodes, name: &str, reasons: &mut Errors) -> Vec<(String, Snaps
 }
 
 /// The snapshot with that label on each replica that has it; at least one.
-fn copies(view: &View, label: &str) -> Result<Vec<(String, Snapshot)>> {
+pub fn copies(view: &View, label: &str) -> Result<Vec<(String, Snapshot)>> {
     let mut reasons = Errors::default();
     let mut copies = survey(&view.replicas(), view.name(), &mut reasons);
     copies.retain(|(_, snapshot)| snapshot.label == label);

@@ -51,6 +51,16 @@ pub fn choose(
     from: Option<&str>,
     check: impl Fn(&str) -> Result<()>,
 ) -> Result<Source> {
+    confirmed(view, copies, from, check).map(|(source, _)| source)
+}
+
+/// As [`choose`], with all usable nodes whose copies equal the chosen one.
+pub fn confirmed(
+    view: &View,
+    copies: Vec<(String, Snapshot)>,
+    from: Option<&str>,
+    check: impl Fn(&str) -> Result<()>,
+) -> Result<(Source, Vec<String>)> {
     let mut reasons = Errors::default();
     let mut probed = Vec::new();
     let label = copies.first().map(|(_, copy)| copy.label.clone()).unwrap_or_default();
@@ -71,22 +81,22 @@ pub fn choose(
     });
     let Some((_, first)) = usable.first() else { return Err(reasons.into()) };
     let rejected = compare::rejected(&witnesses, view.name(), &label, first.bytes)?;
-    let Some((node, Contents { bytes, data })) =
-        usable.into_iter().find(|(node, _)| !rejected.contains_key(node))
-    else {
+    usable.retain(|(node, _)| !rejected.contains_key(node));
+    let Some((node, Contents { bytes, data })) = usable.first() else {
         reasons.extend(rejected.into_values());
         return Err(reasons
             .and(anyhow!("--from NODE restores a node's snapshot without comparing it"))
             .into());
     };
     Errors::from_iter(rejected.into_values()).warn();
-    Ok(Source {
+    let source = Source {
         node: node.clone(),
         bytes: *bytes,
         is_size_known: *data != Data::Unknown,
         backup: None,
         allows_damage: false,
-    })
+    };
+    Ok((source, usable.iter().map(|(node, _)| node.clone()).collect()))
 }
 
 /// The snapshots that have the point in time of their label. Why the others do not is added to `reasons`.
