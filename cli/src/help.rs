@@ -11,7 +11,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Keep the configuration in a file", &["export", "apply"]),
     ("Back up", &["backup", "view"]),
     ("Find and fix problems", &["explain", "doctor", "scrub", "split-brain", "lint", "fence", "report"]),
-    ("Monitor", &["status", "history", "top", "watch", "metrics", "notify"]),
+    ("Monitor", &["status", "job", "history", "top", "watch", "metrics", "notify"]),
     ("Maintain", &["manager", "upgrade", "upgrade-engine", "snapshot"]),
     ("Use DRBD's commands and clients", &["drbdadm", "drbdsetup", "drbdmeta", "client"]),
 ];

@@ -4,7 +4,7 @@
 //! | module | commands |
 //! | --- | --- |
 //! | [`drbd_tools`] | `drbdadm`, `drbdsetup`, `drbdmeta`, `client` |
-//! | [`manage`] | `cluster`, `service`, `node`, `manager`, `history`, `apply`, `export`, `fence_palisade`, `volume`, `split-brain`, `tls`, `example`, `upgrade`, `upgrade-engine`, `notify`, `snapshot` |
+//! | [`manage`] | `cluster`, `service`, `node`, `manager`, `history`, `job`, `apply`, `export`, `fence_palisade`, `volume`, `split-brain`, `tls`, `example`, `upgrade`, `upgrade-engine`, `notify`, `snapshot` |
 //! | [`inspect`] | `status`, `explain`, `doctor`, `report`, `lint`, `fence test`, `top`, `watch`, `metrics` |
 //! | [`generate`] | manual pages and shell completions |
 
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
         args.remove(0);
         return exit(run(&args));
     }
-    exit(commands::main(&args))
+    exit(manage::as_attempt(|| commands::main(&args)))
 }
 
 fn tool(name: &str) -> Option<&'static Tool> {

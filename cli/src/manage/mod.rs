@@ -5,7 +5,7 @@
 //! | `palisade cluster` | [`cluster`] |
 //! | `palisade service` | [`service`] |
 //! | `palisade node` | [`node`] |
-//! | `palisade manager`, `palisade history` | [`manager`] |
+//! | `palisade manager`, `palisade history`, `palisade job` | [`manager`] |
 //! | `fence_palisade` | [`fence_agent`] |
 //! | `palisade volume` | [`volume`], one file for each subcommand |
 //! | `palisade apply`, `palisade export` | [`apply`] |
@@ -49,10 +49,12 @@ pub mod volume;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
+use remote::attempt;
 use remote::operation::{self, Holder};
 
 /// Prints progress or a warning to standard error. Results go to standard output.
 fn notice(text: &str) {
+    attempt::echo(text);
     eprintln!("{text}");
 }
 
@@ -81,6 +83,9 @@ fn check_spelling<'n>(
 
 /// Asks for a name once more, which nobody types by mistake.
 fn confirmed(question: &str, name: &str) -> bool {
+    if attempt::is_unattended() {
+        return true;
+    }
     if !std::io::stdin().is_terminal() {
         notice("Standard input is not a terminal; use --yes to confirm.");
         return false;
@@ -90,12 +95,19 @@ fn confirmed(question: &str, name: &str) -> bool {
     std::io::stdin().read_line(&mut line).is_ok() && line.trim() == name
 }
 
+/// Runs a command that may be a job or become one, and returns its exit status.
+pub fn as_attempt(command: impl FnOnce() -> i32) -> i32 {
+    let status = attempt::begin().map_or_else(|why| exit_status("job", Err(why)), |()| command());
+    attempt::end(status);
+    status
+}
+
 /// Records a command's outcome, prints its errors, if any, and returns its exit status.
 pub fn exit_status(command: &str, result: anyhow::Result<()>) -> i32 {
     let Err(error) = operation::end(result) else { return 0 };
     for reason in errors::Errors::from(error).messages() {
         let reason = reason.trim_end().trim_end_matches('.');
-        eprintln!("palisade {command}: {reason}{}", if reason.ends_with('?') { "" } else { "." });
+        notice(&format!("palisade {command}: {reason}{}", if reason.ends_with('?') { "" } else { "." }));
     }
     1
 }

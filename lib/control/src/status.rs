@@ -596,6 +596,24 @@ impl ResourceStatus {
         self.lags().any(|lag| lag.node == self.node_id)
     }
 
+    /// The peers that are disconnected, or have lost their disk. `None` unless this node is current and has quorum.
+    #[must_use]
+    pub fn lost_peers(&self) -> Option<std::collections::BTreeSet<String>> {
+        let is_current =
+            self.devices.iter().all(|device| device.disk_state == DiskState::UpToDate && device.quorum);
+        let is_lost = |peer: &&ConnectionStatus| {
+            peer.connection_state != ConnectionState::Connected
+                || peer
+                    .peer_devices
+                    .iter()
+                    .any(|one| one.peer_disk_state == DiskState::Diskless && !one.peer_client)
+        };
+        let local =
+            self.connections.iter().filter(|peer| self.lags().all(|lag| lag.node != peer.peer_node_id));
+        (is_current && !self.is_asynchronous())
+            .then(|| local.filter(is_lost).map(|peer| peer.name.clone()).collect())
+    }
+
     /// A resource without volumes or peers, whose I/O is not suspended.
     #[must_use]
     pub fn new(name: String, node_id: i32, role: Role) -> Self {

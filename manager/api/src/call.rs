@@ -4,11 +4,14 @@ use std::marker::PhantomData;
 
 use palisade_record::Record;
 use palisade_record::change::Progress;
-use palisade_record::operation::Operation;
+use palisade_record::job::{Job, Status};
+use palisade_record::operation::{Operation, Request};
+use palisade_record::volume::{Update, Volume};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::types::{End, Group, Invite, NewToken, Publication, Secret, TokenInfo};
+use crate::action::Action;
+use crate::types::{End, Group, Invite, NewToken, NodeChange, Publication, Secret, TokenInfo};
 
 /// The header in which a client of the socket names its user, for the history.
 pub const USER_HEADER: &str = "palisade-user";
@@ -125,8 +128,8 @@ pub fn changes() -> Call<Record> {
 
 /// Records an operation and claims its volumes.
 #[must_use]
-pub fn begin(operation: &Operation) -> Call<()> {
-    Call::new("POST", "/local/begin", operation)
+pub fn begin(request: &Request) -> Call<()> {
+    Call::new("POST", "/local/begin", request)
 }
 
 /// Records how an operation ended.
@@ -145,4 +148,76 @@ pub fn publish(publication: &Publication) -> Call<()> {
 #[must_use]
 pub fn advance(progress: &[Progress]) -> Call<()> {
     Call::new("POST", "/local/progress", progress)
+}
+
+/// Lists the volumes in the record.
+#[must_use]
+pub fn volumes() -> Call<Vec<Volume>> {
+    Call::new("GET", "/v1/volumes", ())
+}
+
+/// As [`volumes`], but returns at once what this node knows.
+#[must_use]
+pub fn known_volumes() -> Call<Vec<Volume>> {
+    Call::new("GET", "/local/volumes", ())
+}
+
+/// Changes the entry of a volume that an operation has claimed.
+#[must_use]
+pub fn update_volume(operation: &str, update: &Update) -> Call<()> {
+    Call::new("POST", "/local/volumes", (operation, update))
+}
+
+/// Changes the settings of a member.
+#[must_use]
+pub fn set_node(change: &NodeChange) -> Call<()> {
+    Call::new("POST", "/local/node", change)
+}
+
+/// Lists the jobs, oldest first.
+#[must_use]
+pub fn jobs() -> Call<Vec<Status>> {
+    Call::new("GET", "/v1/jobs", ())
+}
+
+/// Returns at once the unfinished jobs that this node knows.
+#[must_use]
+pub fn known_jobs() -> Call<Vec<Status>> {
+    Call::new("GET", "/local/jobs", ())
+}
+
+/// Queues a job.
+#[must_use]
+pub fn create_job(action: &Action) -> Call<Status> {
+    Call::new("POST", "/v1/jobs", action)
+}
+
+/// Returns a job.
+#[must_use]
+pub fn job(id: &str) -> Call<Status> {
+    Call::new("GET", &format!("/v1/jobs/{}", segment(id)), ())
+}
+
+/// Returns a job once it has ended or changed, or after some seconds.
+#[must_use]
+pub fn wait_for_job(id: &str) -> Call<Status> {
+    Call::new("GET", &format!("/v1/jobs/{}/wait", segment(id)), ())
+}
+
+/// Asks a job to stop.
+#[must_use]
+pub fn cancel_job(id: &str) -> Call<Status> {
+    Call::new("POST", &format!("/v1/jobs/{}/cancel", segment(id)), ())
+}
+
+/// Stores the job of a command that runs on this node.
+#[must_use]
+pub fn register_job(job: &Job, operation: &str) -> Call<()> {
+    Call::new("POST", "/local/jobs", (job, operation))
+}
+
+/// Has the manager read the journals now.
+#[must_use]
+pub fn reconcile() -> Call<()> {
+    Call::new("POST", "/local/reconcile", ())
 }

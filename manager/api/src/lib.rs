@@ -1,11 +1,18 @@
 //! The manager's HTTP API: its [requests](call), their [bodies](types), and a [client] for the local socket.
+//!
+//! Each change of a volume, a service or a node is an [action], which becomes a job that reports through a [journal].
 
+pub mod action;
 pub mod call;
 pub mod client;
 mod error;
+pub mod journal;
+pub mod text;
 pub mod types;
 
 use std::path::{Path, PathBuf};
+
+use palisade_record::job::Status;
 
 pub use error::{Code, Error};
 
@@ -28,4 +35,11 @@ pub fn directory() -> PathBuf {
 #[must_use]
 pub fn socket() -> PathBuf {
     palisade_control::runtime_dir().join("manager/api.sock")
+}
+
+/// Returns the status of a new job, with an ID that is short enough to type.
+pub fn new_job(node: &str, user: &str) -> std::io::Result<Status> {
+    let (id, time) =
+        (palisade_os::random_hex()?.chars().take(12).collect(), palisade_os::clock::unix_seconds());
+    Ok(Status { id, time, node: node.to_owned(), user: user.to_owned(), ..Status::default() })
 }

@@ -37,6 +37,10 @@ pub struct Member {
     pub address: Option<String>,
     /// Its part in Raft.
     pub role: MemberRole,
+    /// The rack, room or host with which it fails.
+    pub domain: Option<String>,
+    /// Whether automatic placement may choose it.
+    pub placement: bool,
     /// Why it does not take part.
     pub error: Option<String>,
 }
@@ -117,6 +121,19 @@ pub struct Publication {
     pub change: Change,
     /// What remains of the earlier ones.
     pub replaces: Vec<Progress>,
+    /// What it means for the entry of its volume.
+    pub volume: Option<palisade_record::volume::Update>,
+}
+
+/// A change of a node's settings. `None` keeps a value.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeChange {
+    /// The member.
+    pub node: String,
+    /// Its failure domain; empty for none.
+    pub domain: Option<String>,
+    /// Whether automatic placement may choose it.
+    pub placement: Option<bool>,
 }
 
 /// The end of an operation.

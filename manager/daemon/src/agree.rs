@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use palisade_api::{Code, Error};
 use palisade_record::epoch::Survey;
+use palisade_record::record::Version;
 use palisade_record::{Draft, Refusal};
 use palisade_store::{Store, TransactError};
 use tokio::time::{Instant, sleep, timeout};
@@ -34,16 +35,28 @@ pub async fn commit<T>(
 }
 
 /// As [`commit`], for bookkeeping that is not worth a long wait or a new epoch.
-pub async fn commit_quickly(manager: &Manager, change: impl Fn(&mut Draft<'_>)) -> Result<(), Error> {
+pub async fn commit_quickly<T>(manager: &Manager, change: impl Fn(&mut Draft<'_>) -> T) -> Result<T, Error> {
     let store = manager.store()?;
     if store.view().leader.is_none() && manager.state().lacks_majority {
         return Err(explain(manager, TransactError::Unavailable));
     }
-    let change = |draft: &mut Draft<'_>| {
-        change(draft);
-        Ok(())
+    store.transact(SHORT_TIMEOUT, |draft| Ok(change(draft))).await.map_err(|error| explain(manager, error))
+}
+
+/// As [`commit_quickly`], for periodic work. It asks no other node if it would not change this node's copy.
+pub async fn commit_if_changed<T>(
+    manager: &Manager,
+    change: impl Fn(&mut Draft<'_>) -> T,
+) -> Result<T, Error> {
+    let unchanged = {
+        let record = manager.record.borrow();
+        let mut draft = record.draft(Version { writer: 0, counter: 0 });
+        Some(change(&mut draft)).filter(|_| draft.finish().is_none())
     };
-    store.transact(SHORT_TIMEOUT, change).await.map_err(|error| explain(manager, error))
+    match unchanged {
+        Some(result) => Ok(result),
+        None => commit_quickly(manager, change).await,
+    }
 }
 
 /// Brings this node's copy up to date, if there is a leader.

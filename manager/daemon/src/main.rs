@@ -11,6 +11,7 @@
 //! | [`agree`] | changes the record, or says why it cannot |
 //! | [`listen`], [`peer`], [`http`] | accept connections; answer other managers; answer API clients |
 //! | [`session`] | carries the sessions of commands and of `fence_palisade` |
+//! | [`jobs`], [`repair`] | start and resume jobs; queue rebuilds |
 //! | [`upkeep`] | delivers pending changes, renews the certificate, and restarts after an upgrade |
 
 mod agree;
@@ -18,10 +19,12 @@ mod directory;
 mod group;
 mod http;
 mod identity;
+mod jobs;
 mod link;
 mod listen;
 mod manager;
 mod peer;
+mod repair;
 mod session;
 mod upkeep;
 
@@ -111,6 +114,8 @@ fn run(options: &Options) -> Result<()> {
         group::start(&manager).await;
         tokio::spawn(listen::unix(Arc::clone(&manager), listen::bind_unix(&options.socket)?));
         tokio::spawn(group::maintain(Arc::clone(&manager)));
+        tokio::spawn(jobs::maintain(Arc::clone(&manager)));
+        tokio::spawn(repair::maintain(Arc::clone(&manager)));
         palisade_os::systemd::ready(None);
         upkeep::run(&manager).await
     })

@@ -12,6 +12,7 @@ use palisade_api::{Code, Error};
 use palisade_os::{child, file};
 use palisade_record::Record;
 use palisade_record::epoch::{Seat, Standing};
+use palisade_record::job;
 use palisade_record::node::Node;
 use palisade_record::operation::{Operation, Outcome};
 use palisade_store::{Image, Store};
@@ -20,6 +21,7 @@ use tracing::warn;
 
 use crate::directory::Directory;
 use crate::identity::Identity;
+use crate::jobs::Runner;
 use crate::link::Links;
 
 /// The exit status of `palisade-manager check` if it cannot tell. Any other failure, also a panic, means damage.
@@ -40,7 +42,9 @@ pub struct Manager {
     pub balancing: tokio::sync::Mutex<()>,
     /// Requests and sessions hold it for reading, and a restart for writing.
     pub activity: RwLock<()>,
-    directory: PathBuf,
+    pub runner: tokio::sync::Mutex<Runner>,
+    pub directory: PathBuf,
+    started: Instant,
     state: Mutex<State>,
 }
 
@@ -69,6 +73,8 @@ impl Manager {
             moving: tokio::sync::Mutex::default(),
             balancing: tokio::sync::Mutex::default(),
             activity: RwLock::default(),
+            runner: tokio::sync::Mutex::default(),
+            started: Instant::now(),
             state: Mutex::default(),
             name,
             port,
@@ -123,6 +129,17 @@ impl Manager {
         nodes
     }
 
+    /// Returns the members that do not take part, by name, and since when.
+    pub fn silent_members(&self) -> BTreeMap<String, Instant> {
+        let since = |node: Node| Some((node.name, self.state().silent.get(&node.fingerprint)?.0));
+        self.other_members().into_iter().filter_map(since).collect()
+    }
+
+    /// In seconds.
+    pub fn uptime(&self) -> u64 {
+        self.started.elapsed().as_secs()
+    }
+
     pub fn standing(&self) -> Standing {
         let store = self.store().ok();
         let view = store.as_ref().map(|store| store.view()).unwrap_or_default();
@@ -148,6 +165,11 @@ impl Manager {
             outcome: Outcome::Done,
             ..Operation::default()
         })
+    }
+
+    /// Returns the status of a new job on this node.
+    pub fn job_status(&self, user: &str) -> io::Result<job::Status> {
+        palisade_api::new_job(&self.name, user)
     }
 
     fn store_path(&self) -> PathBuf {

@@ -1,5 +1,6 @@
 //! Changes that were agreed on, and that some nodes have not applied yet.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -27,8 +28,8 @@ pub struct Change {
 impl Kind for Change {
     const PREFIX: &'static str = "change/";
 
-    fn id(&self) -> &str {
-        &self.id
+    fn id(&self) -> Cow<'_, str> {
+        (&self.id).into()
     }
 }
 

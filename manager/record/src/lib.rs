@@ -4,17 +4,19 @@
 //! | --- | --- |
 //! | [`record`] | versioned objects, and the transactions that change them |
 //! | [`merge`] | unites two records that were changed apart |
-//! | [`node`], [`token`], [`operation`], [`change`] | the kinds of object, each with its rules |
+//! | [`node`], [`token`], [`volume`], [`operation`], [`change`], [`job`] | the kinds of object, each with its rules |
 //! | [`epoch`] | when a node leaves its Raft group for another one, or starts one |
 //! | [`voters`] | which nodes vote |
 
 pub mod change;
 pub mod epoch;
+pub mod job;
 pub mod merge;
 pub mod node;
 pub mod operation;
 pub mod record;
 pub mod token;
+pub mod volume;
 pub mod voters;
 
 pub use record::{Draft, Kind, Record, Refusal};

@@ -6,6 +6,7 @@
 use serde_json::Value;
 
 use crate::change::Change;
+use crate::job::Job;
 use crate::node::Node;
 use crate::record::Version;
 use crate::{Draft, Kind, Record};
@@ -23,7 +24,8 @@ pub fn merge(draft: &mut Draft<'_>, theirs: &Record) {
             None if ours.position.seen.has(other.created) => {}
             Some(own) if !theirs.position.seen.has(own.modified) => {
                 let united = unite(key, &own.value, &other.value, Node::unite)
-                    .or_else(|| unite(key, &own.value, &other.value, Change::unite));
+                    .or_else(|| unite(key, &own.value, &other.value, Change::unite))
+                    .or_else(|| unite(key, &own.value, &other.value, Job::unite));
                 draft.put_value(key.clone(), united.unwrap_or_else(|| own.value.clone()));
             }
             _ => drop(draft.transaction.writes.insert(key.clone(), Some(other.clone()))),

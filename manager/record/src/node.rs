@@ -1,5 +1,6 @@
 //! The nodes of a group.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use palisade_conf::hostnames_equal;
@@ -29,8 +30,8 @@ pub struct Node {
 impl Kind for Node {
     const PREFIX: &'static str = "node/";
 
-    fn id(&self) -> &str {
-        &self.fingerprint
+    fn id(&self) -> Cow<'_, str> {
+        (&self.fingerprint).into()
     }
 }
 
@@ -41,6 +42,25 @@ impl Node {
             address: self.address.or(other.address),
             ..self
         }
+    }
+}
+
+/// What the administrator has said about a server. It outlasts a reinstallation.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Settings {
+    /// As `uname -n` prints it.
+    pub name: String,
+    /// The rack, room or host with which it fails.
+    pub domain: Option<String>,
+    /// Automatic placement gives it nothing.
+    pub is_excluded: bool,
+}
+
+impl Kind for Settings {
+    const PREFIX: &'static str = "node-settings/";
+
+    fn id(&self) -> Cow<'_, str> {
+        (&self.name).into()
     }
 }
 
@@ -83,6 +103,7 @@ pub fn admit(
 /// Ends the access of a node. Returns whether it was a member.
 pub fn remove(draft: &mut Draft<'_>, name: &str) -> bool {
     token::withdraw_invitations(draft, name);
+    draft.delete::<Settings>(name);
     mark_removed(draft, name);
     named(draft.record, name).next().is_some()
 }

@@ -3,12 +3,14 @@
 //! A claim is a fencing token, not a lock: the latest command gets it, and earlier ones can no longer record a change. So a
 //! command that was cut off cannot roll back what its successor has reported as done.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Draft, Kind, Record, Refusal};
+use crate::job::{self, Ticket};
+use crate::{Draft, Kind, Record, Refusal, volume};
 
 /// Older operations are deleted.
 pub const HISTORY_MAX: usize = 1000;
@@ -50,8 +52,8 @@ pub enum Outcome {
 impl Kind for Operation {
     const PREFIX: &'static str = "operation/";
 
-    fn id(&self) -> &str {
-        &self.id
+    fn id(&self) -> Cow<'_, str> {
+        (&self.id).into()
     }
 }
 
@@ -64,8 +66,8 @@ struct Claim {
 impl Kind for Claim {
     const PREFIX: &'static str = "claim/";
 
-    fn id(&self) -> &str {
-        &self.volume
+    fn id(&self) -> Cow<'_, str> {
+        (&self.volume).into()
     }
 }
 
@@ -94,6 +96,39 @@ pub fn begin(draft: &mut Draft<'_>, operation: &Operation) {
     for volume in &operation.volumes {
         draft.put(&Claim { volume: volume.clone(), operation: operation.id.clone() });
     }
+}
+
+/// What a command asks for before it changes anything.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Request {
+    /// The command, and the volumes that it claims.
+    pub operation: Operation,
+    /// What it has found, or is about to create.
+    pub volume: Option<volume::Update>,
+    /// The attempt that it is.
+    pub ticket: Option<Ticket>,
+    /// An earlier request of this attempt was granted.
+    pub has_claimed: bool,
+    /// It may run beside a job, as a change of the resync rate does.
+    pub is_compatible: bool,
+}
+
+/// As [`begin`], for a command.
+pub fn claim(draft: &mut Draft<'_>, request: &Request) -> Result<(), Refusal> {
+    let Request { operation, ticket, .. } = request;
+    ticket
+        .iter()
+        .try_for_each(|ticket| job::admit(draft, ticket, request.has_claimed, &operation.volumes))?;
+    if !request.is_compatible {
+        job::overtake(draft, &operation.volumes, ticket.as_ref());
+    }
+    begin(draft, operation);
+    request.volume.iter().try_for_each(|update| volume::update(draft, update))
+}
+
+/// Changes the entry of a volume, if the operation still has the claim on it.
+pub fn update_volume(draft: &mut Draft<'_>, operation: &str, update: &volume::Update) -> Result<(), Refusal> {
+    check_claim(draft.record, operation, &update.name).and_then(|()| volume::update(draft, update))
 }
 
 /// Records the outcome, and releases the claims that the operation still has.

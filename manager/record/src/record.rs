@@ -3,6 +3,7 @@
 //! The node that proposes a transaction computes its writes. Applying it only copies them, so nodes of different releases
 //! stay identical.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -52,7 +53,7 @@ pub trait Kind: Serialize + DeserializeOwned {
     const PREFIX: &'static str;
 
     /// The rest of its key.
-    fn id(&self) -> &str;
+    fn id(&self) -> Cow<'_, str>;
 }
 
 /// An object of any kind, with its versions.
@@ -108,18 +109,29 @@ impl Record {
 
     /// Returns the objects of one kind, ordered by ID.
     pub fn list<K: Kind>(&self) -> impl Iterator<Item = K> {
-        self.with_prefix(K::PREFIX).filter_map(|(_, object)| K::deserialize(&object.value).ok())
+        self.list_from("")
+    }
+
+    /// Returns the objects of one kind whose ID starts with a text.
+    pub fn list_from<K: Kind>(&self, start: &str) -> impl Iterator<Item = K> + use<'_, K> {
+        self.with_prefix(key::<K>(start)).filter_map(|(_, object)| K::deserialize(&object.value).ok())
+    }
+
+    /// As [`Self::list`], but decodes only the objects whose JSON is chosen.
+    pub(crate) fn list_where<K: Kind>(&self, is_chosen: fn(&Value) -> bool) -> impl Iterator<Item = K> {
+        let values = self.with_prefix(key::<K>("")).map(|(_, object)| &object.value);
+        values.filter(move |value| is_chosen(value)).filter_map(|value| K::deserialize(value).ok())
     }
 
     /// Returns a copy with the objects of one kind. Merge it only with copies of the same kind.
     #[must_use]
     pub fn only<K: Kind>(&self) -> Self {
-        let objects = self.with_prefix(K::PREFIX).map(|(key, object)| (key.clone(), object.clone()));
+        let objects = self.with_prefix(key::<K>("")).map(|(key, object)| (key.clone(), object.clone()));
         Self { position: self.position.clone(), objects: objects.collect() }
     }
 
-    fn with_prefix(&self, prefix: &'static str) -> impl Iterator<Item = (&String, &Object)> {
-        self.objects.range(prefix.to_owned()..).take_while(move |(key, _)| key.starts_with(prefix))
+    fn with_prefix(&self, prefix: String) -> impl Iterator<Item = (&String, &Object)> {
+        self.objects.range(prefix.clone()..).take_while(move |(key, _)| key.starts_with(&prefix))
     }
 
     /// Begins a transaction.
@@ -198,13 +210,20 @@ impl Draft<'_> {
     /// Creates or replaces an object.
     pub fn put<K: Kind>(&mut self, object: &K) {
         // Our kinds have only strings as map keys, so this cannot fail.
-        self.put_value(key::<K>(object.id()), serde_json::to_value(object).unwrap_or_default());
+        self.put_value(key::<K>(&object.id()), serde_json::to_value(object).unwrap_or_default());
     }
 
     pub(crate) fn put_value(&mut self, key: String, value: Value) {
         let modified = self.transaction.version;
         let created = self.record.objects.get(&key).map_or(modified, |old| old.created);
         self.transaction.writes.insert(key, Some(Object { created, modified, value }));
+    }
+
+    /// Returns an ID that no other transaction gets.
+    #[must_use]
+    pub fn new_id(&self) -> String {
+        let Version { writer, counter } = self.transaction.version;
+        format!("{writer:016x}{counter:x}")
     }
 
     /// Deletes an object, if it exists.
@@ -229,6 +248,33 @@ pub enum Refusal {
     /// A later command has claimed the volume.
     #[error("another command has taken over '{0}'; see 'palisade history'")]
     ClaimLost(String),
+    /// A node that was not asked may have a volume of this name.
+    #[error(
+        "volume '{name}' already exists on {node}, which is unreachable; bring it back, or choose another name"
+    )]
+    VolumeExists {
+        /// The name.
+        name: String,
+        /// One of its nodes.
+        node: String,
+    },
+    /// The name does not identify a volume.
+    #[error("several volumes are named '{0}'; use a node of the one that you mean")]
+    Ambiguous(String),
+    /// The volume has an unfinished job.
+    #[error("job {job} ('{command}') is not finished; wait for it, or cancel it")]
+    Busy {
+        /// Its ID.
+        job: String,
+        /// What it does.
+        command: String,
+    },
+    /// The queue is full.
+    #[error("{} jobs are not finished; retry later", crate::job::UNFINISHED_MAX)]
+    TooManyJobs,
+    /// This attempt must not go on.
+    #[error("job {0} was cancelled, superseded, or taken over by another node; see 'palisade job show {0}'")]
+    JobStopped(String),
     /// No token has this secret.
     #[error("the token is unknown, was deleted or has been used; create a new one")]
     UnknownToken,

@@ -1,5 +1,7 @@
 //! Tokens for joining and for the API. The record has only their digests.
 
+use std::borrow::Cow;
+
 use palisade_conf::hostnames_equal;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -34,8 +36,8 @@ pub struct Token {
 impl Kind for Token {
     const PREFIX: &'static str = "token/";
 
-    fn id(&self) -> &str {
-        &self.digest
+    fn id(&self) -> Cow<'_, str> {
+        (&self.digest).into()
     }
 }
 

@@ -24,6 +24,7 @@ mod opening;
 mod options;
 mod outdating;
 mod paths;
+mod placement;
 mod problems;
 mod proxmox;
 mod second_site;

@@ -77,10 +77,12 @@ pub fn shows(lab: &Lab, node: &str, line: &str, text: &str) {
     });
 }
 
-/// Kills a command as soon as it reports a step.
+/// Kills a command as soon as it reports a step. The managers do not resume it.
 #[track_caller]
 pub fn interrupt(lab: &Lab, node: &str, command: &str, step: &str) {
-    let mut running = lab.begin(node, &["sh", "-c", &format!("echo $$ > /tmp/pid; exec {command}")]).unwrap();
+    let mut running = lab
+        .begin(node, &["sh", "-c", &format!("echo $$ > /tmp/pid; export PALISADE_RESUME=no; exec {command}")])
+        .unwrap();
     let mut lines = BufReader::new(running.stderr.take().unwrap()).lines().map(Result::unwrap);
     let mut seen = Vec::new();
     let is_reached = lines.by_ref().inspect(|line| seen.push(line.clone())).any(|line| line.contains(step));

@@ -91,7 +91,7 @@ impl Executor<'_> {
             }),
             Action::Remove(Part::Volume(on)) => {
                 BEGUN.remove(&name)?;
-                delete::run(&delete::Args { name, yes: true, on, unless_held: false })
+                delete::run(&delete::Args { name, yes: true, on, id: None, unless_held: false })
             }
             Action::Remove(Part::Node(node, _)) => {
                 remove_replica::run(&remove_replica::Args { name, node, force: false, via })

@@ -92,6 +92,9 @@ enum Finished {
 
 /// Runs a command, and returns its exit status.
 pub fn run(args: &Args) -> i32 {
+    if matches!(&args.command, Command::Restore(args) if !args.options.abandon) {
+        super::remote::attempt::resume_here();
+    }
     let fully = |()| Finished::Fully;
     let result: Result<Finished> = match &args.command {
         _ if !nix::unistd::geteuid().is_root() => Err(anyhow!("must run as root")),

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use palisade_api::call;
 use palisade_record::operation::{Operation, Outcome};
+use serde::de::DeserializeOwned;
 
 use crate::manage::notice;
 use crate::manage::remote::node::manager;
@@ -27,14 +28,20 @@ pub fn run(args: &Args) -> i32 {
     crate::manage::exit_status("history", show(args))
 }
 
-fn show(args: &Args) -> Result<()> {
-    let mut history = Vec::new();
-    if manager::is_set_up() {
-        history = manager::send(&call::history())?;
-        if !manager::peek(&call::known_group())?.writable {
-            notice("warning: this node's copy may be out of date; see 'palisade manager status'");
-        }
+/// Returns a list from the record, with a warning if it may be out of date.
+pub(super) fn read<T: DeserializeOwned>(request: &call::Call<Vec<T>>) -> Result<Vec<T>> {
+    if !manager::is_set_up() {
+        return Ok(Vec::new());
     }
+    let list = manager::send(request)?;
+    if !manager::peek(&call::known_group())?.writable {
+        notice("warning: this node's copy may be out of date; see 'palisade manager status'");
+    }
+    Ok(list)
+}
+
+fn show(args: &Args) -> Result<()> {
+    let mut history = read(&call::history())?;
     history.retain(|one| args.volume.as_ref().is_none_or(|name| one.volumes.contains(name)));
     if args.json {
         print(&(serde_json::to_string_pretty(&history)? + "\n"));

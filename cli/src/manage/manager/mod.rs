@@ -1,6 +1,7 @@
-//! `palisade manager` and `palisade history`: clients of this node's manager (`docs/manager.md`).
+//! `palisade manager`, `palisade job` and `palisade history`: clients of this node's manager (`docs/manager.md`).
 
 pub mod history;
+pub mod job;
 mod join;
 mod recover;
 mod resolve;

@@ -30,8 +30,10 @@ pub fn run(args: &Args) -> Result<()> {
             MemberRole::Learner => "learner",
         };
         [
-            &member.name,
+            member.name.as_str(),
             member.address.as_deref().unwrap_or("-"),
+            member.domain.as_deref().unwrap_or("-"),
+            if member.placement { "on" } else { "off" },
             role,
             member.error.as_deref().unwrap_or("up"),
         ]
@@ -40,7 +42,10 @@ pub fn run(args: &Args) -> Result<()> {
     if args.json {
         print(&(serde_json::to_string_pretty(&group)? + "\n"));
     } else {
-        print(&table(["NODE", "ADDRESS", "ROLE", "STATE"], group.members.iter().map(row)));
+        print(&table(
+            ["NODE", "ADDRESS", "DOMAIN", "PLACEMENT", "ROLE", "STATE"],
+            group.members.iter().map(row),
+        ));
     }
     let mut reasons: Errors = group.problems.into_iter().map(anyhow::Error::msg).collect();
     if group.removed {

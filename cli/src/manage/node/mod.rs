@@ -6,6 +6,7 @@ mod forget;
 pub mod maintenance;
 mod remove;
 mod replace;
+mod set;
 mod site;
 
 /// Add, replace, remove or maintain a server
@@ -23,6 +24,7 @@ enum Command {
     Replace(replace::Args),
     Remove(remove::Args),
     Maintenance(maintenance::Args),
+    Set(set::Args),
     CatchUp(catch_up::Args),
     Forget(forget::Args),
 }
@@ -30,11 +32,15 @@ enum Command {
 /// Runs a command, and returns the exit status.
 #[must_use]
 pub fn run(args: &Args) -> i32 {
+    if matches!(args.command, Command::Add(_) | Command::Replace(_) | Command::Remove(_)) {
+        super::remote::attempt::resume_here();
+    }
     let result = match &args.command {
         Command::Add(args) => add::run(args),
         Command::Replace(args) => replace::run(args),
         Command::Remove(args) => remove::run(args),
         Command::Maintenance(args) => maintenance::run(args),
+        Command::Set(args) => set::run(args),
         Command::CatchUp(args) => catch_up::run(args),
         Command::Forget(args) => forget::run(args),
     };

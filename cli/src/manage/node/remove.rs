@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 
 use super::site::{Site, check_distinct};
 use crate::manage::check_spelling;
 use crate::manage::cluster::{self, corosync::Conf};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::Pacemaker;
+use crate::manage::remote::catalog;
 use crate::manage::remote::discover::Overview;
 use crate::manage::remote::node::manager;
 use crate::manage::remote::nodes::{Node, is_local};
+use crate::manage::volume::candidates::Group;
 use crate::manage::volume::members::{self, Newcomer, Plan, Request};
 
 /// Move all volumes and services off a server, and remove it from the cluster
@@ -37,7 +39,14 @@ pub fn run(args: &Args) -> Result<()> {
     if is_local(old) {
         bail!("a node cannot remove itself; run the command on another node");
     }
-    let site = Site::lock(&[], &format!("node remove {old}"))?;
+    // A member without volumes is no peer of any node, but can take those that were placed.
+    let group = catalog::known()
+        .iter()
+        .any(|one| one.policy.is_some() && one.nodes.contains(old))
+        .then(Group::read)
+        .transpose()?;
+    let spares: Vec<String> = group.iter().flat_map(Group::up).collect();
+    let site = Site::lock(&Vec::from_iter(spares.iter().map(String::as_str)), &format!("node remove {old}"))?;
     let members = Conf::member_names();
     // An interrupted command may have come as far as corosync.conf.
     let is_in_cluster = members.contains(old)
@@ -54,7 +63,7 @@ pub fn run(args: &Args) -> Result<()> {
     };
     let (mut plans, mut moves, mut reasons) = (Vec::new(), Vec::new(), Errors::default());
     for (name, node) in site.volumes(old, |name, hosts| hosts.contains(old) || successor(name).is_some()) {
-        let planned = plan(&site, args, (name, node), successor(name), &load);
+        let planned = plan(&site, args, (name, node), successor(name), &load, group.as_ref());
         if let Some((plan, to)) = reasons.ok(planned) {
             to.iter().for_each(|to| *load.entry(to).or_default() += 1);
             moves.push(to.map_or_else(
@@ -71,7 +80,12 @@ pub fn run(args: &Args) -> Result<()> {
     }
     check_distinct(&reasons)?;
     if plans.is_empty() && !is_in_cluster && !manager::is_member(old)? {
-        bail!("{old} is not a node of any volume or cluster; see 'palisade status'");
+        ensure!(
+            catalog::has_run(&format!("node remove {old}")),
+            "{old} is not a node of any volume or cluster; see 'palisade status'"
+        );
+        println!("{old}: already removed");
+        return Ok(());
     }
 
     if is_in_cluster {
@@ -93,6 +107,7 @@ fn plan<'s>(
     (name, node): (&str, &str),
     successor: Option<&'s str>,
     load: &BTreeMap<&'s str, usize>,
+    group: Option<&Group>,
 ) -> Result<(Plan, Option<&'s str>)> {
     let (old, layout) = (&args.node, site.view(name, node)?.layout);
     let request = |to: Option<&str>| Request {
@@ -115,6 +130,16 @@ fn plan<'s>(
         |host: &&str| layout.member(host).is_none() && (cluster.is_empty() || cluster.contains(*host));
     let mut candidates: Vec<&str> =
         successor.map_or_else(|| load.keys().copied().filter(is_candidate).collect(), |to| vec![to]);
+    let entry = catalog::find(&layout)?;
+    if entry.clients.contains(old) && !layout.is_replica(old) {
+        candidates.clear();
+    } else if let Some(group) = group.filter(|_| entry.policy.is_some() && successor.is_none()) {
+        let others = || {
+            layout.replicas().map(|member| &member.host).filter(|host| *host != old && layout.is_replica(old))
+        };
+        candidates
+            .retain(|host| group.allowed().contains(*host) && !group.domains().is_shared(host, others()));
+    }
     candidates.sort_by_key(|host| load.get(host));
     if candidates.is_empty() {
         return Ok((Plan::new(site.view(name, node)?, &request(None))?, None));

@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, anyhow};
 use palisade_api::call;
 use palisade_api::types::{Group, Invite};
+use palisade_record::volume::{Edit, Update};
 
+use super::catalog;
 use super::message::Task;
 use super::node::manager::Candidate;
 use super::nodes::{Node, Nodes, is_local, is_unsupported};
@@ -24,11 +26,17 @@ pub struct Parties {
     pub core: BTreeSet<String>,
     /// These join only if they are in no other group, because a diskless node may serve several clusters.
     pub others: BTreeSet<String>,
+    /// Enters their volume in the record.
+    pub volume: Option<Update>,
 }
 
 impl Parties {
     pub fn of_volume(layout: &Layout) -> Self {
-        Self { core: layout.replicas().map(|member| member.host.clone()).collect(), others: layout.hosts() }
+        Self {
+            core: layout.replicas().map(|member| member.host.clone()).collect(),
+            others: layout.hosts(),
+            volume: Some(catalog::update(layout, Edit::Adopt(catalog::entry(layout)))),
+        }
     }
 
     pub fn of_cluster(nodes: &Nodes) -> Self {

@@ -426,6 +426,9 @@ pub struct Facts {
     pub ssh_endpoints: Option<(IpAddr, IpAddr)>,
     /// Minors that are taken.
     pub minors: BTreeSet<u32>,
+    /// How many resources have a disk there.
+    #[serde(default)]
+    pub replicas: usize,
     /// TCP ports that are taken.
     pub ports: BTreeSet<u16>,
     /// The volume, if it is configured there.

@@ -7,8 +7,12 @@
 //! | [`node`] | the other end: records each task, then executes it |
 //! | [`discover`] | finds all nodes, starting from this one |
 //! | [`operation`], [`enrol`] | enter the command in the cluster record, and its nodes in the group |
+//! | [`attempt`] | makes the command a job, which the managers resume |
+//! | [`catalog`] | the volumes in the record |
 //! | [`pending`] | changes that wait for a node that is down |
 
+pub mod attempt;
+pub mod catalog;
 pub mod discover;
 pub mod enrol;
 pub mod message;

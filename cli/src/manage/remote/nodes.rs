@@ -148,6 +148,7 @@ impl Node {
         })
         .find_map(|line| serde_json::from_str::<Result<serde_json::Value, String>>(&line).ok());
         let Some(answer) = answer else {
+            super::attempt::lost_node();
             let stderr = session.stderr.recv_timeout(STDERR_TIMEOUT).unwrap_or_default();
             return Err(Unreachable { node: self.name.clone(), reason: failure_reason(&stderr) }.into());
         };
@@ -250,7 +251,8 @@ impl Nodes {
     /// As [`Self::reach`], without delivering the pending changes.
     pub fn lock(names: &BTreeSet<String>, holder: &Holder) -> (Self, Errors) {
         let (Self { sessions: mut nodes, .. }, mut reasons) = Self::unlocked(names, CONNECT_TIMEOUT);
-        let mut timeout = lock::TIMEOUT;
+        // Many jobs may be queueing, and nobody is there to retry.
+        let mut timeout = if super::attempt::is_unattended() { RELOCK_TIMEOUT } else { lock::TIMEOUT };
         // In the order of their names: two commands at once never wait for each other.
         nodes.retain(|node| {
             let task = Task::Lock {
@@ -275,7 +277,12 @@ impl Nodes {
         let all = self.all();
         // A node of release 0.2.0 keeps its lock.
         let released = all.survey::<()>(&Task::Reserve(volumes), &mut Errors::default());
-        let (result, deadline) = (work()?, Deadline::after(RELOCK_TIMEOUT));
+        // Cancelled work is rolled back, which needs the locks too.
+        let result = match work() {
+            Err(why) if !why.is::<super::attempt::Cancelled>() => return Err(why),
+            result => result,
+        };
+        let deadline = Deadline::after(RELOCK_TIMEOUT);
         for (name, ()) in released {
             let task = Task::Lock {
                 holder: self.operation.holder.to_string(),
@@ -288,7 +295,7 @@ impl Nodes {
                 .or_else(|why| if why.is::<Unreachable>() { Ok(()) } else { Err(why) })?;
         }
         pending::deliver(&all).warn();
-        Ok(result)
+        result
     }
 
     pub fn operation(&self) -> &Operation {

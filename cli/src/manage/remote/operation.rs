@@ -11,7 +11,9 @@ use anyhow::{Context, Result, bail};
 use palisade_api::call;
 use palisade_api::types::End;
 use palisade_record::operation::{self, Outcome};
+use palisade_record::volume::{Edit, Update};
 
+use super::attempt;
 use super::enrol::{self, Parties};
 use super::nodes::{CONNECT_TIMEOUT, Node, Nodes};
 use super::pending::{self, Pending};
@@ -62,6 +64,8 @@ struct State {
     /// The node through which it changes the record, and its ID there.
     home: Option<(Node, String)>,
     claimed: BTreeSet<Option<String>>,
+    /// The volumes that it has entered in the record. Later claims may bring a layout from before its own changes.
+    entered: BTreeSet<String>,
     /// The nodes that it has tried to bring into the group.
     enrolled: BTreeSet<String>,
     /// The IDs of the changes that were pending when it took the locks.
@@ -118,23 +122,44 @@ impl Nodes {
             None => (enrol::choose_home(&candidates, parties)?, palisade_os::random_hex()?),
         };
         let is_new = !state.claimed.contains(&volume);
-        if is_new {
-            home.manager(call::begin(&operation::Operation {
-                id: id.clone(),
-                time: palisade_os::clock::unix_seconds(),
-                node: palisade_os::hostname(),
-                user: call::user(),
-                command: self.operation().holder.command.clone(),
-                volumes: volume.iter().cloned().collect(),
-                ..operation::Operation::default()
+        let operation = operation::Operation {
+            id: id.clone(),
+            time: palisade_os::clock::unix_seconds(),
+            node: palisade_os::hostname(),
+            user: call::user(),
+            command: self.operation().holder.command.clone(),
+            volumes: volume.iter().cloned().collect(),
+            ..operation::Operation::default()
+        };
+        let entry = parties.volume.clone().filter(|update| !state.entered.contains(&update.name));
+        if is_new || entry.is_some() {
+            home.manager(call::begin(&operation::Request {
+                operation: operation.clone(),
+                volume: entry.clone(),
+                ticket: attempt::ticket(),
+                has_claimed: attempt::has_claimed(),
+                is_compatible: self.operation().holder.volumes.as_ref().is_some_and(BTreeSet::is_empty),
             }))?;
+            state.entered.extend(entry.map(|update| update.name));
             BEGUN.with_borrow_mut(|begun| begun.insert((home.name.clone(), id.clone())));
             state.claimed.insert(volume);
         }
         enrol::unite(&home, candidates, parties).warn();
         state.enrolled.extend(new.names());
         state.home = Some((home, id));
+        attempt::claimed(&operation);
         Ok(is_new)
+    }
+
+    /// Changes the entry of a volume that the command has claimed.
+    pub fn update_entry(&self, update: &Update) -> Result<()> {
+        let (home, operation) = self.operation().home()?;
+        home.manager(call::update_volume(&operation, update))
+    }
+
+    /// Removes the entry of a volume that these nodes no longer have. If that fails, the next volume of its name replaces it.
+    pub fn remove_entry(&self, name: &str) {
+        let _ = self.update_entry(&Update { name: name.to_owned(), among: self.names(), edit: Edit::Delete });
     }
 }
 

@@ -6,12 +6,14 @@ use anyhow::{Result, anyhow, bail};
 use palisade_control::ResourceStatus;
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
+use palisade_record::operation::Outcome;
 
 use super::local::{self, Intent};
 use super::{Service, everywhere};
 use crate::manage::errors::Errors;
 use crate::manage::guard;
 use crate::manage::pacemaker::Pacemaker;
+use crate::manage::remote::catalog;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes};
@@ -52,6 +54,10 @@ pub fn run(args: &Args) -> Result<()> {
     let (is_loaded, is_guest, members) = match (Service::find(&cib, name), begun) {
         (Ok(service), _) => (true, service.kind == "kvm", service.nodes),
         (Err(_), Some(begun)) => (false, begun.is_guest, begun.nodes),
+        (Err(_), None) if is_deleted(args) => {
+            println!("{name}: already deleted");
+            return Ok(());
+        }
         (Err(why), None) => bail!("{why}. After an interruption, run this on a node of its volume"),
     };
     let (nodes, absent) = lock(name, &members.iter().cloned().collect())?;
@@ -106,6 +112,13 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
+/// Whether an earlier run of this command has done all the work.
+fn is_deleted(Args { name, delete_volume }: &Args) -> bool {
+    let last = catalog::history().into_iter().rfind(|one| one.volumes.contains(name));
+    last.is_some_and(|last| last.command == format!("service delete {name}") && last.outcome == Outcome::Done)
+        && (delete_volume.is_none() || volume::view::find_layout(name, &[]).is_err())
+}
+
 /// Locks the nodes of the service, and the asynchronous replicas of its volume, which the cluster does not know.
 fn lock(name: &str, members: &BTreeSet<String>) -> Result<(Nodes, Absent)> {
     let holder = lock_holder(&format!("service delete {name}")).of(&[name]);
@@ -154,7 +167,9 @@ fn check_unused(nodes: &Nodes, name: &str) -> Result<()> {
 
 pub fn delete_volume(nodes: &Nodes, name: &str) -> Result<()> {
     check_unused(nodes, name)?;
-    nodes.chosen::<()>(|_| true, &Task::Remove { name: name.to_owned(), data: true }).map(drop)
+    nodes
+        .chosen::<()>(|_| true, &Task::Remove { name: name.to_owned(), data: true })
+        .map(|_| nodes.remove_entry(name))
 }
 
 /// The constraints that name a part of the service, each with whether it belongs to the service.

@@ -62,6 +62,9 @@ enum Command {
 /// Runs a command, and returns the exit status.
 #[must_use]
 pub fn run(args: &Args) -> i32 {
+    if matches!(args.command, Command::Create(_) | Command::Delete(_)) {
+        super::remote::attempt::resume_here();
+    }
     let result = match &args.command {
         Command::Create(args) => create::run(args),
         Command::List(args) => list::run(args),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 use palisade_api::call;
 use palisade_record::operation::Outcome;
 
@@ -11,6 +11,7 @@ use super::view::{View, report_pending};
 use super::{check_no_service, check_unused, degraded, load_layout, lock_holder, notice, placement};
 use crate::manage::confirmed;
 use crate::manage::errors::Errors;
+use crate::manage::remote::catalog;
 use crate::manage::remote::discover::Overview;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Change, Facts, Task};
@@ -33,6 +34,9 @@ pub struct Args {
     /// that was replaced, its own name deletes only its old copy
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
     pub on: Vec<String>,
+    /// Refuse unless the volume has this ID, as the API lists it
+    #[arg(long)]
+    pub id: Option<String>,
     /// Keep the volume if a container engine of another node has it.
     #[arg(skip)]
     pub unless_held: bool,
@@ -41,7 +45,7 @@ pub struct Args {
 impl Args {
     /// The removal of a volume by a container engine of this node.
     pub fn of(name: &str) -> Self {
-        Self { name: name.to_owned(), yes: true, on: Vec::new(), unless_held: true }
+        Self { name: name.to_owned(), yes: true, on: Vec::new(), id: None, unless_held: true }
     }
 }
 
@@ -59,7 +63,11 @@ fn target(args: &Args) -> Result<Target> {
     let noted = interrupted_layout(name);
     let layout = match load_layout(name).or_else(|why| noted.clone().ok_or(why)) {
         Err(why) if args.on.is_empty() => {
-            bail!(Errors::from(why).and(anyhow!("if it exists on other nodes, specify them with --on")))
+            // On a node that was replaced, the same command has deleted only the old copy.
+            bail!(Errors::from(why).and(match Vec::from_iter(catalog::locate(name)).join(",").as_str() {
+                "" => anyhow!("if it exists on other nodes, specify them with --on"),
+                nodes => anyhow!("to delete it from the other nodes, specify them with --on {nodes}"),
+            }))
         }
         layout => layout.ok(),
     };
@@ -142,11 +150,14 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(layout) = &layout {
         placement::check_same_volume(layout, &facts)?;
     }
+    if let Some((id, layout)) = args.id.as_ref().zip(layout.as_ref()) {
+        ensure!(catalog::find(layout)?.id == *id, "'{name}' does not have the ID {id}; nothing was removed");
+    }
     check(&nodes, name, |node| names.contains(node))?;
     check_unused(&nodes.only(|node| names.contains(node)), name)?;
     let mut recorded = None;
     if let Some(layout) = layout.filter(|_| !is_leftover) {
-        nodes.claim(Some(name), &Parties::of_volume(&layout))?;
+        nodes.claim(Some(name), &Parties { volume: None, ..Parties::of_volume(&layout) })?;
         degraded::cancel(&nodes.only(|node| names.contains(node)), name)?;
         // From here on, the managers finish it. An unfinished volume has no file to identify it by.
         if let Some(view) =
@@ -164,6 +175,14 @@ pub fn run(args: &Args) -> Result<()> {
         nodes.chosen::<()>(is_due, &Task::Remove { name: name.clone(), data: true })?;
     }
     recorded.iter_mut().try_for_each(|change| pending::apply(&nodes, change))?;
+    if recorded.is_none()
+        && !is_leftover
+        && catalog::known().iter().any(|one| one.name == *name && one.nodes.is_subset(&names))
+    {
+        let nodes = nodes.only(|node| names.contains(node));
+        nodes.claim(Some(name), &Parties::loosely(&nodes))?;
+        nodes.remove_entry(name);
+    }
     let names = names.into_iter().collect::<Vec<_>>().join(", ");
     if facts.iter().all(|(_, facts)| facts.volume.is_none() && facts.unfinished.is_none()) {
         println!("{name}: no such volume on {names}; nothing was removed");
@@ -175,9 +194,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// Whether an earlier run of this command has done the work. The history tells that from a mistyped name.
 fn report_if_deleted(name: &str) -> bool {
-    let history =
-        manager::is_set_up().then(|| manager::send(&call::history()).ok()).flatten().unwrap_or_default();
-    let last = history
+    let last = catalog::history()
         .into_iter()
         .rfind(|one| one.volumes.contains(name))
         .filter(|one| one.command == format!("volume delete {name}"));

@@ -7,6 +7,8 @@
 //! nodes it has. Snapshots and backups share [`moment`], [`digest`] and [`restore`].
 
 pub mod add_replica;
+mod attach;
+pub mod candidates;
 mod clone;
 pub mod create;
 pub mod degraded;
@@ -22,9 +24,11 @@ pub mod moment;
 pub mod move_replica;
 pub mod placement;
 mod plugin;
+pub mod policy;
 pub mod pools;
 mod promote;
 pub mod reader;
+mod rebuild;
 pub mod remove_replica;
 pub mod rename;
 pub mod restore;
@@ -32,6 +36,7 @@ pub mod seed;
 pub mod set;
 pub mod size;
 pub mod snapshot;
+pub mod stale_disk;
 pub mod view;
 
 use std::time::{Duration, Instant};
@@ -43,6 +48,7 @@ use palisade_os::Deadline;
 
 use super::notice;
 use crate::manage::errors::Errors;
+use crate::manage::remote::attempt;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::remote::operation::Holder;
@@ -80,6 +86,11 @@ enum Command {
     AddReplica(add_replica::Args),
     RemoveReplica(remove_replica::Args),
     Move(move_replica::Args),
+    Attach(attach::AttachArgs),
+    /// Undo 'attach'; a replica or a tiebreaker stays
+    Detach(attach::Target),
+    Policy(policy::Args),
+    Rebuild(rebuild::Args),
     Promote(promote::Args),
     Snapshot(snapshot::take::Args),
     Snapshots(snapshot::Args),
@@ -94,6 +105,17 @@ enum Command {
 /// Runs a command; prints, and gives the exit status.
 #[must_use]
 pub fn run(args: &Args) -> i32 {
+    match &args.command {
+        Command::Create(args) if args.mount.is_some() => attempt::resume_here(),
+        // With --allow-degraded, a repeated command takes its own volume for somebody else's.
+        Command::Create(args) if !args.allow_degraded => attempt::resume_anywhere(),
+        Command::Clone(_)
+        | Command::Grow(_)
+        | Command::AddReplica(_)
+        | Command::RemoveReplica(_)
+        | Command::Move(_) => attempt::resume_anywhere(),
+        _ => {}
+    }
     let result = match &args.command {
         Command::Create(args) => create::run(args),
         Command::List(args) => list::run(args),
@@ -104,6 +126,10 @@ pub fn run(args: &Args) -> i32 {
         Command::AddReplica(args) => add_replica::run(args),
         Command::RemoveReplica(args) => remove_replica::run(args),
         Command::Move(args) => move_replica::run(args),
+        Command::Attach(args) => attach::attach(args),
+        Command::Detach(args) => attach::detach(args),
+        Command::Policy(args) => policy::run(args),
+        Command::Rebuild(args) => rebuild::run(args),
         Command::Promote(args) => promote::run(args),
         Command::Snapshot(args) => snapshot::take::run(args),
         Command::Snapshots(args) => snapshot::run(args),

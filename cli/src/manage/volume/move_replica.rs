@@ -2,10 +2,10 @@
 
 use anyhow::{Result, bail};
 
+use super::edit;
 use super::members::{self, Newcomer, Plan, Request};
 use super::placement::Network;
-use super::view::View;
-use super::{edit, load_layout};
+use super::view::{View, find_layout};
 use crate::manage::check_spelling;
 use crate::manage::remote::message::{Change, Facts, Task};
 use crate::manage::remote::nodes::Nodes;
@@ -39,7 +39,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let Args { name, from, to, .. } = args;
-    let layout = load_layout(name)?;
+    let layout = find_layout(name, &[])?;
     check_spelling([from, to], &layout.hosts())?;
     if layout.member(from).is_none() && layout.member(to).is_none() {
         bail!("'{name}' has no replica on {from}");

@@ -182,13 +182,27 @@ pub fn check_same_volume(layout: &Layout, nodes: &[(String, Facts)]) -> Result<(
         .check()
 }
 
-/// A minor and a port that are free on all nodes.
-pub fn free_numbers<'f>(nodes: impl Iterator<Item = &'f Facts> + Clone) -> Result<(u32, u16)> {
-    let minors: BTreeSet<u32> = nodes.clone().flat_map(|facts| &facts.minors).copied().collect();
-    let ports: BTreeSet<u16> = nodes.flat_map(|facts| &facts.ports).copied().collect();
-    let minor = (MINORS_FROM..1 << 20).find(|minor| !minors.contains(minor));
-    let port = (PORTS_FROM..u16::MAX).find(|port| !ports.contains(port));
-    minor.zip(port).context("cannot find a minor number and a port that are free on all nodes")
+/// The minors and ports that a new volume must not get.
+#[derive(Clone, Debug, Default)]
+pub struct Taken {
+    pub minors: BTreeSet<u32>,
+    pub ports: BTreeSet<u16>,
+}
+
+impl Taken {
+    pub fn add<'f>(&mut self, nodes: impl Iterator<Item = &'f Facts>) {
+        for facts in nodes {
+            self.minors.extend(&facts.minors);
+            self.ports.extend(&facts.ports);
+        }
+    }
+
+    /// The first minor and port that are free.
+    pub fn next(&self) -> Result<(u32, u16)> {
+        let minor = (MINORS_FROM..1 << 20).find(|minor| !self.minors.contains(minor));
+        let port = (PORTS_FROM..u16::MAX).find(|port| !self.ports.contains(port));
+        minor.zip(port).context("cannot find a minor number and a port that are free on all nodes")
+    }
 }
 
 /// Where each node replicates: in that network, or where the others reach it.
@@ -224,6 +238,7 @@ mod tests {
             addresses: ["127.0.0.1", "192.168.0.1", "10.0.1.1"].map(|a| a.parse().unwrap()).into(),
             ssh_endpoints: None,
             minors: [100, 102].into(),
+            replicas: 0,
             ports: [7790].into(),
             volume: None,
             config_error: None,
@@ -310,7 +325,9 @@ mod tests {
     fn numbers_and_addresses_suit_all_nodes() {
         let bob = Facts { minors: [101].into(), ports: [7791].into(), ..facts("bob") };
         let both = [facts("alice"), bob];
-        assert_eq!(free_numbers(both.iter()).unwrap(), (103, 7792));
+        let mut taken = Taken::default();
+        taken.add(both.iter());
+        assert_eq!(taken.next().unwrap(), (103, 7792));
 
         let ssh_endpoints = |own: &str| Some(("10.0.1.1".parse().unwrap(), own.parse().unwrap()));
         let nodes = [

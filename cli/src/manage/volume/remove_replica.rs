@@ -1,11 +1,12 @@
 //! `palisade volume remove-replica`.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 
 use super::members::{self, Plan, Request};
 use super::view::View;
 use super::{lock_holder, notice};
 use crate::manage::check_spelling;
+use crate::manage::remote::catalog;
 
 /// Remove a replica or a tiebreaker from a volume, and delete its copy
 ///
@@ -32,10 +33,14 @@ pub fn run(args: &Args) -> Result<()> {
         View::lock_via(name, via, &[], &lock_holder(&format!("remove-replica {name} {node}"), name))?;
     check_spelling([node], &view.layout.hosts())?;
     if view.layout.member(node).is_none() {
-        bail!("{node} is not a node of '{name}'");
+        ensure!(
+            catalog::has_run(&format!("volume remove-replica {name} {node}")),
+            "{node} is not a node of '{name}'"
+        );
+        println!("{name}: already removed from {node}");
+        return Ok(());
     }
-    // This is also the way to abandon a node that an interrupted command was adding.
-    view.facts.iter_mut().filter(|(host, _)| host == node).for_each(|(_, facts)| facts.unfinished = None);
+    view.abandon_join(node);
     let (left, is_service) =
         (view.layout.main_site().hosts().iter().filter(|host| *host != node).count(), view.is_service());
     let request = Request { leaver: Some(node.clone()), force: *force, ..Request::default() };

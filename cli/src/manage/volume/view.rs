@@ -17,6 +17,7 @@ use super::{
 use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
 use crate::manage::guard;
+use crate::manage::remote::catalog;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::node::pending::Task as Step;
@@ -310,6 +311,16 @@ impl View {
         self.nodes.claim(Some(self.name()), &Parties::of_volume(&self.layout))
     }
 
+    /// Claims the volume, and changes its entry in the record.
+    pub fn edit_entry(&self, edit: palisade_record::volume::Edit) -> Result<()> {
+        self.claim().and_then(|()| self.nodes.update_entry(&catalog::update(&self.layout, edit)))
+    }
+
+    /// Lets a node be removed that an interrupted command was adding.
+    pub fn abandon_join(&mut self, node: &str) {
+        self.facts.iter_mut().filter(|(host, _)| host == node).for_each(|(_, facts)| facts.unfinished = None);
+    }
+
     /// Fails unless the resource is the same on all nodes, apart from comments and layout.
     pub fn check_agreed(&self) -> Result<()> {
         let (name, words) = (self.name(), edit::words(self.name(), &self.text)?);
@@ -416,11 +427,17 @@ impl View {
     /// The change that deletes the volume as it is now.
     pub fn deletion(&self) -> Result<Action> {
         let (volume, before) = (self.name().to_owned(), edit::words(self.name(), &self.text)?);
-        // A replica that cannot answer only makes the absent nodes more careful.
-        let task = Task::Pending(Step::Generations(volume.clone()));
-        let known = self.replicas().survey::<Vec<u64>>(&task, &mut Errors::default());
-        let generations = Some(known.into_iter().flat_map(|(_, uuids)| uuids).collect());
-        Ok(Action::Delete { volume, before, generations })
+        Ok(Action::Delete { volume, before, generations: Some(self.generations()) })
+    }
+
+    /// The data generations that the replicas know. One that cannot answer only makes the absent nodes more careful.
+    pub fn generations(&self) -> BTreeSet<u64> {
+        let task = Task::Pending(Step::Generations(self.name().to_owned()));
+        self.replicas()
+            .survey::<Vec<u64>>(&task, &mut Errors::default())
+            .into_iter()
+            .flat_map(|(_, uuids)| uuids)
+            .collect()
     }
 
     pub fn report_pending(&self) {
@@ -428,13 +445,15 @@ impl View {
     }
 }
 
-/// The volume as this node has it, or else as the first of the nodes `via` does.
+/// The volume as this node has it, or else as the first of the nodes `via` or of those in the record does.
 pub fn find_layout(name: &str, via: &[String]) -> Result<Layout> {
     let ask = |host: &String| {
         let task = Task::Inspect { name: name.to_owned(), disk: None };
         Node::connect(host, CONNECT_TIMEOUT).ok()?.request::<Facts>(&task).ok()?.volume?.ok()
     };
-    load_layout(name).or_else(|why| via.iter().find_map(ask).ok_or(why))
+    load_layout(name).or_else(|why| {
+        via.iter().find_map(ask).or_else(|| catalog::locate(name).iter().find_map(ask)).ok_or(why)
+    })
 }
 
 pub fn report_pending<'h>(hosts: impl IntoIterator<Item = &'h String>) {

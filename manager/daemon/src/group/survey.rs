@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use palisade_api::Code;
 use palisade_api::types::{Group, Member, MemberRole};
 use palisade_record::epoch::Survey;
-use palisade_record::node::Node;
+use palisade_record::node::{Node, Settings};
 use tokio::time::timeout;
 use tracing::info;
 
@@ -91,6 +91,8 @@ pub fn note(manager: &Manager, node: &Node, failure: Option<String>) {
 /// Describes the group as the last survey found it.
 pub fn describe(manager: &Manager) -> Group {
     let (own, nodes, removed) = (manager.standing(), manager.nodes().nodes(), manager.is_removed());
+    let settings: Vec<Settings> = manager.record.borrow().list().collect();
+    let of = |node: &Node| settings.iter().find(|one| one.name == node.name);
     let state = manager.state();
     let member = |node: Node| Member {
         role: match node.seat {
@@ -98,6 +100,8 @@ pub fn describe(manager: &Manager) -> Group {
             Some(seat) if own.voters.iter().any(|voters| voters.contains(&seat.id)) => MemberRole::Voter,
             _ => MemberRole::Learner,
         },
+        domain: of(&node).and_then(|own| own.domain.clone()),
+        placement: of(&node).is_none_or(|own| !own.is_excluded),
         error: state.silent.get(&node.fingerprint).map(|(_, why)| why.clone()),
         address: node.address.map(|address| address.to_string()),
         fingerprint: node.fingerprint,

@@ -6,21 +6,23 @@ use std::sync::Arc;
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use palisade_api::Code;
-use palisade_api::types::{End, Group, Invite, Publication, Secret};
+use palisade_api::types::{End, Group, Invite, NodeChange, Publication, Secret};
 use palisade_conf::hostnames_equal;
-use palisade_record::Record;
 use palisade_record::change::{self, Change, Progress};
-use palisade_record::node::{self, Node};
-use palisade_record::operation::{self, Operation};
+use palisade_record::job::{self, Job, Status};
+use palisade_record::node::{self, Node, Settings};
+use palisade_record::operation::{self, Request};
 use palisade_record::token::Role;
+use palisade_record::volume::{self, Update, Volume};
+use palisade_record::{Record, Refusal};
 
-use super::extract::{Body, Result, Shared, User};
+use super::extract::{Body, Result, Shared, User, check_name};
 use super::public;
-use crate::agree;
 use crate::group::invitation::Invitation;
 use crate::group::{moves, survey, votes};
 use crate::link::CONNECT_TIMEOUT;
 use crate::manager::Manager;
+use crate::{agree, jobs};
 
 pub fn routes() -> Router<Arc<Manager>> {
     Router::new()
@@ -33,6 +35,10 @@ pub fn routes() -> Router<Arc<Manager>> {
         .route("/local/end", post(end))
         .route("/local/changes", get(changes).post(publish))
         .route("/local/progress", post(advance))
+        .route("/local/volumes", get(volumes).post(update_volume))
+        .route("/local/node", post(set_node))
+        .route("/local/jobs", get(unfinished_jobs).post(register_job))
+        .route("/local/reconcile", post(reconcile))
 }
 
 async fn group(manager: Shared) -> Json<Group> {
@@ -102,17 +108,13 @@ async fn recover(manager: Shared, Extension(user): Extension<User>) -> Result<Js
     let is_new = agree::recover(&manager).await?;
     if is_new {
         let operation = manager.operation(&user.0, "manager recover".to_owned())?;
-        begin(manager, Body(operation)).await?;
+        begin(manager, Body(Request { operation, ..Request::default() })).await?;
     }
     Ok(Json(is_new))
 }
 
-async fn begin(manager: Shared, Body(operation): Body<Operation>) -> Result<()> {
-    let begun = agree::commit(&manager, |draft| {
-        operation::begin(draft, &operation);
-        Ok(())
-    });
-    Ok(begun.await?)
+async fn begin(manager: Shared, Body(request): Body<Request>) -> Result<()> {
+    Ok(agree::commit(&manager, |draft| operation::claim(draft, &request)).await?)
 }
 
 async fn end(manager: Shared, Body(end): Body<End>) -> Result<()> {
@@ -126,6 +128,7 @@ async fn changes(manager: Shared) -> Json<Record> {
 async fn publish(manager: Shared, Body(new): Body<Publication>) -> Result<()> {
     let published = agree::commit(&manager, |draft| {
         new.replaces.iter().for_each(|rest| change::advance(draft, rest));
+        new.volume.iter().try_for_each(|update| volume::update(draft, update))?;
         change::publish(draft, &new.operation, &new.change)
     });
     Ok(published.await?)
@@ -134,4 +137,44 @@ async fn publish(manager: Shared, Body(new): Body<Publication>) -> Result<()> {
 async fn advance(manager: Shared, Body(progress): Body<Vec<Progress>>) -> Result<()> {
     Ok(agree::commit_quickly(&manager, |draft| progress.iter().for_each(|one| change::advance(draft, one)))
         .await?)
+}
+
+async fn volumes(manager: Shared) -> Json<Vec<Volume>> {
+    Json(manager.record.borrow().list().collect())
+}
+
+async fn update_volume(manager: Shared, Body((operation, update)): Body<(String, Update)>) -> Result<()> {
+    Ok(agree::commit(&manager, |draft| operation::update_volume(draft, &operation, &update)).await?)
+}
+
+async fn set_node(
+    manager: Shared,
+    Extension(user): Extension<User>,
+    Body(change): Body<NodeChange>,
+) -> Result<()> {
+    let domain = change.domain.map(|name| Some(name).filter(|name| !name.is_empty()));
+    domain.iter().flatten().try_for_each(|name| check_name(name))?;
+    let entry = manager.operation(&user.0, format!("node set {}", change.node))?;
+    let stored = agree::commit(&manager, |draft| {
+        let member = node::members(draft.record).find(|member| hostnames_equal(&member.name, &change.node));
+        let name = member.ok_or_else(|| Refusal::NotMember(change.node.clone()))?.name;
+        let old: Settings = draft.record.get(&name).unwrap_or_default();
+        let is_excluded = change.placement.map_or(old.is_excluded, |is_allowed| !is_allowed);
+        draft.put(&Settings { name, domain: domain.clone().unwrap_or(old.domain), is_excluded });
+        operation::begin(draft, &entry);
+        Ok(())
+    });
+    Ok(stored.await?)
+}
+
+async fn unfinished_jobs(manager: Shared) -> Json<Vec<Status>> {
+    Json(job::unfinished(&manager.record.borrow()).into_iter().map(|job| job.status).collect())
+}
+
+async fn register_job(manager: Shared, Body((job, operation)): Body<(Job, String)>) -> Result<()> {
+    Ok(agree::commit_quickly(&manager, |draft| job::register(draft, &job, &operation)).await??)
+}
+
+async fn reconcile(manager: Shared) {
+    jobs::reconcile(&manager).await;
 }

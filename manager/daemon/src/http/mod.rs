@@ -1,8 +1,10 @@
 //! The HTTP server: authentication, limits and errors. [`public`] and [`local`] have the routes.
 
 mod extract;
+mod jobs;
 mod local;
 mod public;
+mod volumes;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,28 +1,32 @@
-//! The routes below `/v1`. Their comments become the OpenAPI document.
+//! The routes below `/v1`, and the handlers for the group and its tokens. The comments of handlers become the OpenAPI document.
 
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use axum::routing::{delete, get};
+use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use palisade_api::types::{Group, NewToken, Secret, TokenInfo};
 use palisade_api::{Code, Error};
 use palisade_record::operation::{self, Operation};
 use palisade_record::token::{self, Role, Token};
 use serde_json::Value;
-use tokio::sync::Semaphore;
 use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 
 use super::extract::{Body, Name, Result, Shared, User, check_name};
+use super::{jobs, volumes};
 use crate::group::survey;
 use crate::manager::Manager;
-use crate::{agree, peer, session};
+use crate::{agree, peer};
 
 #[derive(OpenApi)]
 #[openapi(
     info(title = "Palisade", description = "The API of the manager on each node.", version = "1"),
-    paths(status, group, history, list_tokens, create_token, delete_token),
+    paths(
+        volumes::status, volumes::list_volumes, volumes::list_snapshots,
+        jobs::list_jobs, jobs::create_job, jobs::show_job, jobs::wait_for_job, jobs::cancel_job,
+        group, history, list_tokens, create_token, delete_token,
+    ),
     security(("token" = []))
 )]
 struct Document;
@@ -30,32 +34,28 @@ struct Document;
 pub fn routes() -> Router<Arc<Manager>> {
     Router::new()
         .route("/v1/openapi.json", get(document))
-        .route("/v1/status", get(status))
+        .route("/v1/status", get(volumes::status))
+        .route("/v1/volumes", get(volumes::list_volumes))
+        .route("/v1/volumes/{name}/snapshots", get(volumes::list_snapshots))
+        .route("/v1/jobs", get(jobs::list_jobs).post(jobs::create_job))
+        .route("/v1/jobs/{id}", get(jobs::show_job))
+        .route("/v1/jobs/{id}/wait", get(jobs::wait_for_job))
+        .route("/v1/jobs/{id}/cancel", post(jobs::cancel_job))
         .route("/v1/group", get(group))
         .route("/v1/history", get(history))
         .route("/v1/tokens", get(list_tokens).post(create_token))
         .route("/v1/tokens/{name}", delete(delete_token))
 }
 
-async fn document() -> Json<utoipa::openapi::OpenApi> {
+async fn document() -> Result<Json<Value>> {
     let mut document = Document::openapi();
     let scheme = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
     document.components.get_or_insert_default().add_security_scheme("token", scheme);
-    Json(document)
-}
-
-/// Show all nodes, services and volumes
-#[utoipa::path(get, path = "/v1/status", responses(
-    (status = 200, description = "As 'palisade status --json' prints it", body = Object),
-    (status = "default", description = "An error", body = Error),
-))]
-async fn status() -> Result<Json<Value>> {
-    // Each run starts a process on every node.
-    static RUNS: Semaphore = Semaphore::const_new(2);
-    let _permit = RUNS.acquire().await;
-    let output = session::cli(&["status", "--json"])?.output().await?;
-    let failed = |_| Code::Internal.with(String::from_utf8_lossy(&output.stderr).trim());
-    Ok(Json(serde_json::from_slice(&output.stdout).map_err(failed)?))
+    let mut document = serde_json::to_value(document)?;
+    // utoipa ignores `deny_unknown_fields` on an enum.
+    let actions = document.pointer_mut("/components/schemas/Action/oneOf").and_then(Value::as_array_mut);
+    actions.into_iter().flatten().for_each(|action| action["additionalProperties"] = false.into());
+    Ok(Json(document))
 }
 
 /// Show the managers

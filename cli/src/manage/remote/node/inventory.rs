@@ -67,6 +67,11 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
         minors: &minors(config.as_ref()) | &begun.iter().map(|layout| layout.minor).collect(),
         ports: &ports(config.as_ref())
             | &begun.iter().flat_map(|layout| &layout.members).map(|one| one.port).collect(),
+        replicas: config
+            .iter()
+            .flat_map(Config::resources)
+            .filter_map(|one| super::tasks::own_path(&Layout::of(one).ok()?))
+            .count(),
         volume: resource.map(Layout::of).map(for_wire),
         config_error,
         name_conflict: (resource.is_none() && unfinished.is_none()).then(|| name_conflict(name)).flatten(),

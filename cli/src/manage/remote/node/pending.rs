@@ -58,7 +58,10 @@ pub fn execute(task: Task) -> Result<Value> {
             let mut changes = all();
             changes.retain(|one| {
                 one.rival.is_none()
-                    && !matches!(one.action, Action::CopyBackups { .. } | Action::Unknown { .. })
+                    && !matches!(
+                        one.action,
+                        Action::CopyBackups { .. } | Action::DeleteDisk(_) | Action::Unknown { .. }
+                    )
             });
             return Ok(serde_json::to_value(changes)?);
         }
@@ -157,6 +160,7 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
             leave(volume, false)?
         }
         Action::Rename(change) => rename::apply(change).map(|()| None)?,
+        Action::DeleteDisk(stale) => stale.apply()?,
         Action::Join(_) => bail!("a node cannot add itself to a volume"),
         Action::Snapshots { volume, change } => snapshot::local::apply(volume, change)?,
         Action::Restore { volume, change } => restore::record::apply(volume, change).map(|()| None)?,

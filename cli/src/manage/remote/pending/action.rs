@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use palisade_record::volume as entry;
 use serde::{Deserialize, Serialize};
 
 use crate::manage::backup;
 use crate::manage::volume::degraded::Join;
 use crate::manage::volume::edit::Edit;
 use crate::manage::volume::rename::Rename;
+use crate::manage::volume::stale_disk::StaleDisk;
 use crate::manage::volume::{restore, snapshot};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -21,6 +23,7 @@ pub enum Action {
         generations: Option<BTreeSet<u64>>,
     },
     Rename(Rename),
+    DeleteDisk(StaleDisk),
     /// Adds a node to a volume. It is not delivered like the others: see [`crate::manage::volume::degraded`].
     Join(Join),
     /// Changes what a node stores about the snapshots of a volume.
@@ -93,6 +96,17 @@ impl Action {
         }
     }
 
+    /// What it means for the entry of its volume in the record.
+    pub fn entry_update(&self, targets: &BTreeSet<String>) -> Option<entry::Update> {
+        let edit = match self {
+            Self::Update(update) => entry::Edit::Nodes(update.members.clone()),
+            Self::Rename(rename) => entry::Edit::Rename(rename.new.clone()),
+            Self::Delete { .. } => entry::Edit::Delete,
+            _ => return None,
+        };
+        Some(entry::Update { name: self.volume()?.to_owned(), among: targets.clone(), edit })
+    }
+
     /// Whether both set the same part of the same volume.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.topic().is_some() && (self.topic(), self.volume()) == (other.topic(), other.volume())
@@ -123,6 +137,7 @@ impl Action {
             Self::Update(Update { volume, .. })
             | Self::Delete { volume, .. }
             | Self::Rename(Rename { volume, .. })
+            | Self::DeleteDisk(StaleDisk { volume, .. })
             | Self::Join(Join { volume, .. })
             | Self::Restore { volume, .. }
             | Self::Backups { volume, .. }

@@ -151,6 +151,7 @@ pub fn store_instead(
     };
     home.manager(call::publish(&Publication {
         operation,
+        volume: change.action.entry_update(&change.nodes),
         change: recorded,
         replaces: old.iter().map(Pending::progress).collect(),
     }))?;

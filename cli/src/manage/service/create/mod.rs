@@ -122,6 +122,7 @@ pub fn run(args: &Args) -> Result<()> {
         return Ok(());
     }
     nodes.claim(Some(&args.name), &Parties::of_cluster(&nodes))?;
+    plan.new_volume.iter().try_for_each(|(_, volume)| volume::create::claim(&nodes, volume))?;
     let (name, members) = (args.name.clone(), nodes.sessions.iter().map(|node| node.name.clone()).collect());
     everywhere(
         &nodes,

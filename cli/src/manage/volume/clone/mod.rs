@@ -12,12 +12,14 @@ use anyhow::{Context, Result, ensure};
 
 use super::layout::{Layout, check_name, check_volume_name};
 use super::placement::Network;
+use super::policy::Delay;
 use super::restore::record::{self, Restore};
 use super::restore::{Kind, Options, Request, Source, new_volume};
-use super::view::View;
-use super::{check_unused, create, load_layout, lock_holder, notice};
+use super::view::{View, find_layout};
+use super::{check_unused, create, lock_holder, notice};
 use crate::manage::check_spelling;
 use crate::manage::errors::Errors;
+use crate::manage::remote::catalog;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::nodes::{Absent, Nodes};
@@ -93,7 +95,7 @@ pub fn run(args: &Args) -> Result<()> {
             return Ok(());
         }
     }
-    let (original, options) = (load_layout(name)?, args.options());
+    let (original, options) = (find_layout(name, &[])?, args.options());
     let hosts = new_volume::hosts(&options, new, Some(&original))?;
     check_spelling(&hosts, &original.hosts())?;
     let view = View::lock_as(name, &Vec::from_iter(hosts.iter().map(String::as_str)), &holder)?;
@@ -119,6 +121,11 @@ pub fn run(args: &Args) -> Result<()> {
             }
             let mut wanted = new_volume::creation(&options, new, Some(&original), size);
             (wanted.uses_tls, wanted.sparse) = (view.uses_tls(&view.text), args.sparse);
+            if let Some(policy) = catalog::find(&view.layout)?.policy.filter(|_| args.on.is_empty()) {
+                (wanted.replicas, wanted.rebuild_after) =
+                    (Some(policy.replicas), Some(Delay(policy.rebuild_after)));
+                wanted.pool = wanted.pool.or(policy.pool);
+            }
             create(args, &nodes, &wanted, &origin, &record)?
         }
     };

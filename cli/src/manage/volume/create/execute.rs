@@ -135,7 +135,10 @@ fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Result<()> {
 fn roll_back(nodes: &Nodes, name: &str, data: bool) {
     let removed = nodes.each::<()>(|_| Some(Task::Remove { name: name.to_owned(), data }));
     match removed {
-        Ok(_) => notice("Rolled back; the volume was not created."),
+        Ok(_) => {
+            nodes.remove_entry(name);
+            notice("Rolled back; the volume was not created.");
+        }
         Err(why) => {
             Errors::from(why).messages().iter().for_each(|why| notice(&format!("rollback failed: {why}")));
             notice(UNFINISHED);

@@ -10,6 +10,7 @@ use super::{Args, inspect_nodes};
 use crate::manage::cluster::listed;
 use crate::manage::errors::Errors;
 use crate::manage::example::volume::Volume;
+use crate::manage::remote::catalog;
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::layout::Layout;
@@ -59,7 +60,9 @@ impl Existing {
     }
 
     fn check_nodes(&self, args: &Args) -> Result<()> {
-        let (site, mut found) = (self.layout.main_site(), Errors::default());
+        let (mut site, mut found) = (self.layout.main_site(), Errors::default());
+        let clients = catalog::find(&site)?.clients;
+        site.members.retain(|member| member.disk.is_some() || !clients.contains(&member.host));
         let shown =
             |hosts: &BTreeSet<&String>| if hosts.is_empty() { "none".to_owned() } else { listed(hosts) };
         for (option, has_disk, wanted) in

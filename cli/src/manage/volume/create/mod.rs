@@ -2,6 +2,7 @@
 
 mod execute;
 mod existing;
+mod placed;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,15 +11,18 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_os::clock::unix_millis;
 use palisade_os::human;
+use palisade_record::volume::{self as entry, Policy};
 
 use super::degraded::{self, Join};
 use super::edit::Edit;
 use super::members::Newcomer;
-use super::placement::{self, Network};
+use super::placement::{self, Network, Taken};
+use super::policy::{self, Delay};
 use super::size::parse;
 use super::{edit, lock_holder, notice};
 use crate::manage::errors::Errors;
 use crate::manage::remote::COMPATIBLE_VERSION;
+use crate::manage::remote::catalog;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
@@ -42,14 +46,20 @@ pub struct Args {
     #[arg(long, value_parser = parse)]
     size: u64,
     /// Nodes that store the data, named as in 'uname -n'
-    #[arg(long, value_delimiter = ',', required = true, value_name = "NODE,NODE")]
+    #[arg(long, value_delimiter = ',', required_unless_present = "replicas", value_name = "NODE,NODE")]
     on: Vec<String>,
+    /// Instead of --on: choose this many members of the group by free space and failure domain, and a tiebreaker
+    #[arg(long, value_name = "COUNT", value_parser = policy::replicas_parser(), conflicts_with_all = ["on", "tiebreaker"])]
+    pub replicas: Option<usize>,
+    /// With --replicas: replace a node that has been lost for this long, or 'never' (default: 30m)
+    #[arg(long, value_name = "INTERVAL", conflicts_with = "on")]
+    pub rebuild_after: Option<Delay>,
     /// Diskless node that decides which side keeps quorum in a network partition
     #[arg(long, value_name = "NODE")]
     tiebreaker: Option<String>,
     /// Pool for the backing disks: a name from /etc/palisade/pools.toml, a volume group, VG/THINPOOL or a ZFS dataset
     #[arg(long)]
-    pool: Option<String>,
+    pub pool: Option<String>,
     /// Allow a size above the free space; every pool must be thin, and the volume reads as zeroes
     #[arg(long)]
     pub sparse: bool,
@@ -64,10 +74,13 @@ pub struct Args {
     pub mkfs: Option<String>,
     /// Mount the volume on this empty or new directory: locally, or on the first node if this one is not a member
     #[arg(long, value_name = "DIRECTORY", requires = "mkfs")]
-    mount: Option<String>,
+    pub mount: Option<String>,
     /// If some nodes are down, create the volume on the others, and add those nodes when they return; the name must be new
     #[arg(long)]
-    allow_degraded: bool,
+    pub allow_degraded: bool,
+    /// On the nodes that were not chosen.
+    #[arg(skip)]
+    taken: Taken,
     /// The nodes that are down, and were taken out of `on` and `tiebreaker`.
     #[arg(skip)]
     late: Vec<Newcomer>,
@@ -95,6 +108,9 @@ impl Args {
             on,
             tiebreaker,
             pool,
+            replicas: None,
+            rebuild_after: None,
+            taken: Taken::default(),
             sparse: false,
             network: None,
             live_migration: false,
@@ -115,6 +131,15 @@ impl Args {
 
     pub fn nodes(&self) -> BTreeSet<String> {
         self.on.iter().chain(&self.tiebreaker).cloned().collect()
+    }
+
+    fn policy(&self) -> Option<Policy> {
+        Some(Policy {
+            replicas: self.replicas?,
+            pool: self.pool.clone(),
+            network: self.network.map(|network| format!("{}/{}", network.address, network.bits)),
+            rebuild_after: self.rebuild_after.unwrap_or(policy::DEFAULT_DELAY).0,
+        })
     }
 
     /// The same volume on the nodes that are up.
@@ -154,7 +179,7 @@ impl Args {
         if self.nodes().len() != self.on.len() + self.tiebreaker.iter().count() {
             reasons.push(anyhow!("each node may be specified only once"));
         }
-        if self.on.len() < 2 {
+        if self.on.len() < 2 && self.replicas.is_none() {
             reasons
                 .push(anyhow!("a volume needs at least two nodes with a disk, for example --on alice,bob"));
         }
@@ -171,12 +196,16 @@ pub struct Plan {
     facts: Vec<(String, Facts)>,
     /// No interrupted command has begun it.
     pub is_new: bool,
+    policy: Option<Policy>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     args.errors().check()?;
     let holder = lock_holder(&format!("create {}", args.name), &args.name);
-    let (nodes, reasons, args) = if args.allow_degraded {
+    let (nodes, reasons, args) = if let Some(policy) = args.policy() {
+        let (nodes, chosen) = placed::choose(args, &policy, &holder)?;
+        (nodes, Errors::default(), chosen)
+    } else if args.allow_degraded {
         let (nodes, absent) = Nodes::available(&args.nodes(), &holder)?;
         let reduced = args.without(&absent);
         degraded::check(args.nodes().len(), reduced.on.len(), &absent)?;
@@ -197,6 +226,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let plan = plan(&nodes, args, reasons)?;
     claim(&nodes, &plan)?;
+    placed::release_others(&nodes);
     // First, so that no interruption leaves a volume that lacks a node for good.
     let joins = args.late.iter().map(|late| Join { volume: args.name.clone(), newcomer: late.clone() });
     degraded::postpone(&nodes, joins.collect())?;
@@ -238,12 +268,21 @@ pub fn plan(nodes: &Nodes, args: &Args, mut reasons: Errors) -> Result<Plan> {
     if is_new {
         check_ports(nodes, &layout)?;
     }
-    Ok(Plan { layout, facts, is_new })
+    Ok(Plan { layout, facts, is_new, policy: args.policy() })
 }
 
 /// Claims the name, before anything is stored under it.
 pub fn claim(nodes: &Nodes, plan: &Plan) -> Result<()> {
-    nodes.claim(Some(&plan.layout.name), &Parties::of_volume(&plan.layout))?;
+    let mut parties = Parties::of_volume(&plan.layout);
+    if let Some(update) = parties.volume.as_mut().filter(|_| plan.is_new) {
+        update.edit = entry::Edit::Create(entry::Volume {
+            policy: plan.policy.clone(),
+            ..catalog::entry(&plan.layout)
+        });
+        // Placement has found the name on none of the members that are up.
+        update.among.extend(plan.policy.iter().flat_map(|_| nodes.all().names()));
+    }
+    nodes.claim(Some(&plan.layout.name), &parties)?;
     if plan.is_new { degraded::cancel(nodes, &plan.layout.name) } else { Ok(()) }
 }
 
@@ -339,8 +378,17 @@ fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
     };
     let addresses = own.map_or_else(|| placement::addresses(facts, args.network), |own| Ok(vec![own]));
     let addresses = reasons.ok(addresses).unwrap_or_default();
-    let numbers =
-        reasons.ok(placement::free_numbers(facts.iter().map(|(_, facts)| facts))).unwrap_or_default();
+    let mut taken = args.taken.clone();
+    taken.add(facts.iter().map(|(_, facts)| facts));
+    // So that any member of the group can get any volume later.
+    for other in catalog::known()
+        .iter()
+        .filter(|other| other.name != args.name && other.nodes.is_disjoint(&args.nodes()))
+    {
+        taken.minors.insert(other.minor);
+        taken.ports.insert(other.port);
+    }
+    let numbers = reasons.ok(taken.next()).unwrap_or_default();
     reasons.check()?;
     let nodes = facts.iter().zip(disks).zip(addresses).zip(0..);
     let members = nodes.map(|((((name, _), disk), address), id)| Member {
@@ -371,6 +419,9 @@ fn report(args: &Args, layout: &Layout, assume_clean: bool) {
     let replicas: Vec<&str> = layout.replicas().map(|member| member.host.as_str()).collect();
     let Layout { name, minor, bytes, .. } = layout;
     println!("{name}: {} on {}, /dev/drbd{minor} on each node", human::size(*bytes), replicas.join(" and "));
+    if let Some(node) = args.tiebreaker.as_ref().filter(|_| args.replicas.is_some()) {
+        println!("{name}: {node} is the tiebreaker");
+    }
     if let Some(at) = &args.mount {
         println!("{name}: mounted on {} at {at}", args.user());
     }

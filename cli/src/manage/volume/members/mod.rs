@@ -26,6 +26,7 @@ use super::view::View;
 use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
 use crate::manage::backup;
 use crate::manage::errors::Errors;
+use crate::manage::remote::attempt::Cancelled;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::pending::Task as Step;
@@ -84,7 +85,10 @@ pub fn start(plan: &Plan) -> Result<()> {
     let view = if join.snapshots == Snapshots::Due {
         // No rollback: the other members have not changed, and the copies may have taken hours.
         let copied = snapshots::copy(view, join).and_then(|()| snapshots::finish(view, join));
-        seeded = copied.map_err(|why| Errors::from(why).and(anyhow!("{RESUMABLE}")))?;
+        seeded = copied.map_err(|why| match why.is::<Cancelled>() {
+            true => roll_back(view, join, why),
+            false => Errors::from(why).and(anyhow!("{RESUMABLE}")).into(),
+        })?;
         &seeded
     } else {
         view
@@ -127,7 +131,10 @@ pub fn complete(plans: &[Plan]) -> Result<()> {
     let replicas = Errors::try_collect(replicas)?;
     if let Some(first) = plans.first().filter(|_| !replicas.is_empty()) {
         let volumes = plans.iter().map(|plan| plan.view.name().to_owned()).collect();
-        first.view.nodes.reserving(volumes, || progress::wait_synced(replicas))?;
+        first.view.nodes.reserving(volumes, || progress::wait_synced(replicas)).map_err(|why| {
+            let is_cancelled = why.is::<Cancelled>();
+            joins().filter(|_| is_cancelled).fold(why, |why, (view, join)| roll_back(view, join, why))
+        })?;
     }
     Errors::try_collect(plans.iter().map(finish)).map(drop)
 }

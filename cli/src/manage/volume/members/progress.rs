@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use palisade_os::{Deadline, human};
 
 use crate::manage::notice;
+use crate::manage::remote::attempt;
 use crate::manage::remote::nodes::Node;
 use crate::manage::volume::{POLL_INTERVAL, is_up_to_date, state, volume_bytes};
 use crate::progress::{Progress, Work, resyncs};
@@ -55,6 +56,7 @@ pub fn wait_synced(mut replicas: Vec<(&Node, &str)>) -> Result<()> {
             progress.beside(|| notice(&format!("{reported} % of {} resynced, {volumes}", human::size(all))));
         }
         *shown.lock().unwrap_or_else(PoisonError::into_inner) = running;
+        attempt::check_cancelled()?;
         std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -32,17 +32,17 @@ use serde::{Deserialize, Serialize};
 use crate::manage::backup::catalog::Backup;
 use crate::manage::backup::repository::Repository;
 use crate::manage::errors::Errors;
+use crate::manage::remote::attempt::{self, Meter};
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::nodes::Node;
 use crate::manage::remote::operation::Holder;
 use crate::manage::volume::placement::Network;
-use crate::manage::volume::view::View;
+use crate::manage::volume::view::{View, find_layout};
 use crate::manage::volume::{
-    all_connected, check_unused, is_open, is_up_to_date, load_layout, reader, state, volume_bytes,
-    wait_replicated, wait_unused,
+    all_connected, check_unused, is_open, is_up_to_date, reader, state, volume_bytes, wait_replicated,
+    wait_unused,
 };
 use crate::manage::{confirmed, notice};
-use crate::progress::Counter;
 pub use blocks::Original;
 use record::Restore;
 use transfer::{Position, Step};
@@ -150,7 +150,7 @@ impl Request<'_> {
 /// Asks for confirmation of a restore in place, and locks the volume.
 pub fn confirm(request: &Request<'_>, holder: &Holder) -> Result<View> {
     let Request { name, kind, label, options, .. } = *request;
-    load_layout(name)?;
+    find_layout(name, &[])?;
     let risk = if options.abandon {
         format!("'{name}' may be a mix of its own data and {kind} '{label}'")
     } else {
@@ -169,6 +169,16 @@ pub fn in_place(
     choose: impl FnOnce(Check<'_>) -> Result<Source>,
 ) -> Result<RangeSet<u64>> {
     let Request { name, kind, .. } = *request;
+    // An earlier attempt may have finished, or not begun. Either way, the volume may have been written since.
+    let is_guarded =
+        |facts: &Facts| facts.restore.as_ref().is_some_and(|begun| begun.is_from(name, request.label));
+    if attempt::is_retry() && !view.facts.iter().all(|(_, facts)| facts.volume.is_none() || is_guarded(facts))
+    {
+        attempt::give_up();
+        bail!(
+            "the restore was interrupted, and '{name}' has been available since; check its data, and repeat the command if you need to"
+        );
+    }
     view.check_no_intent()?;
     view.check_may_change()?;
     view.current_replica(&[])?;
@@ -340,13 +350,13 @@ fn advance(
     about: String,
     bytes: u64,
 ) -> Result<Position> {
-    let counter = Counter::start(about, bytes);
+    let mut meter = Meter::start(about, bytes);
     loop {
         let position = step(node, repeated.clone())?;
         if position.is_finished {
             return Ok(position);
         }
-        counter.set(position.done);
+        meter.set(position.done)?;
         if let Some(bytes) = position.missing {
             let reader = reader.context("no node has the source open")?;
             step(node, Step::Supply(reader.request(&reader::Task::Read(bytes).into())?))?;

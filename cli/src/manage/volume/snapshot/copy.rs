@@ -14,13 +14,13 @@ use palisade_os::human;
 use super::{local, survey};
 use crate::manage::errors::Errors;
 use crate::manage::notice;
+use crate::manage::remote::attempt::{Cancelled, Meter};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{Node, Unreachable};
 use crate::manage::storage::snapshots::{Snapshot, Tag};
 use crate::manage::volume::seed::Step;
 use crate::manage::volume::view::View;
 use crate::manage::volume::{digest, reader};
-use crate::progress::Counter;
 
 /// In a thin pool that does not zero new blocks, a write changes its neighbours, and a second pass corrects them.
 const PASSES_MAX: usize = 2;
@@ -60,7 +60,7 @@ pub fn run(view: &View, node: &Node, bytes: u64, reserved: u64) -> Result<()> {
     for copies in all.chunk_by(|(_, a), (_, b)| a.is_same(b)) {
         let Some((_, Snapshot { label, .. })) = copies.first() else { continue };
         match target.copy(label, copies, bytes) {
-            Err(why) if why.is::<Unreachable>() => return Err(why),
+            Err(why) if why.is::<Unreachable>() || why.is::<Cancelled>() => return Err(why),
             Err(why) => notice(&format!("warning: snapshot '{label}' of '{name}' is not copied: {why:#}")),
             Ok(()) => {}
         }
@@ -123,7 +123,7 @@ impl<'t> Target<'t> {
         for (host, _) in copies.iter().filter(|(_, one)| proven_tag(one).is_some()) {
             let node = self.view.nodes.get(host)?;
             match digests(node, bytes, task) {
-                Err(why) if why.is::<Unreachable>() => return Err(why),
+                Err(why) if why.is::<Unreachable>() || why.is::<Cancelled>() => return Err(why),
                 Err(why) => Errors::from(why).warn(),
                 Ok(found) => readable.extend((!found.contains(&None)).then_some((node, found))),
             }
@@ -135,12 +135,12 @@ impl<'t> Target<'t> {
 
     fn write(&self, source: &Node, label: &str, chunks: Vec<Range<u64>>) -> Result<()> {
         let name = self.view.name();
-        let counter = Counter::start(format!("{name}: copying '{label}'"), chunks.len() as u64 * SCRUB_CHUNK);
+        let mut meter = Meter::start(format!("{name}: copying '{label}'"), chunks.len() as u64 * SCRUB_CHUNK);
         source.request::<()>(
             &reader::Task::OpenSnapshot { name: name.to_owned(), label: label.to_owned() }.into(),
         )?;
         let written = chunks.into_iter().zip(0..).try_for_each(|(chunk, done)| {
-            counter.set(done * SCRUB_CHUNK);
+            meter.set(done * SCRUB_CHUNK)?;
             self.node.request::<()>(&Step::Write(source.request(&reader::Task::Read(chunk).into())?).of(name))
         });
         written.and(source.request(&reader::Task::Close.into()))
@@ -148,9 +148,9 @@ impl<'t> Target<'t> {
 }
 
 fn digests(node: &Node, bytes: u64, task: impl Fn(Range<u64>) -> Task) -> Result<Digests> {
-    let (mut all, counter) = (Digests::new(), Counter::start(format!("{}: comparing", node.name), bytes));
+    let (mut all, mut meter) = (Digests::new(), Meter::start(format!("{}: comparing", node.name), bytes));
     for batch in digest::split(0..bytes, digest::BATCH_BYTES) {
-        counter.set(batch.start);
+        meter.set(batch.start)?;
         all.extend(node.request::<Digests>(&task(batch))?);
     }
     Ok(all)

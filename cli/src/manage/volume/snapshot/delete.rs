@@ -6,8 +6,7 @@ use super::local::{Change, Task};
 use super::{Named, copies, publish};
 use crate::manage::confirmed;
 use crate::manage::errors::Errors;
-use crate::manage::volume::load_layout;
-use crate::manage::volume::view::{View, report_pending};
+use crate::manage::volume::view::{View, find_layout, report_pending};
 
 /// Delete a snapshot from all replicas
 ///
@@ -23,7 +22,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let Named { name, label } = &args.snapshot;
-    load_layout(name)?;
+    find_layout(name, &[])?;
     let question =
         format!("This destroys snapshot '{label}' of '{name}' on all nodes. Type the label to confirm");
     if !args.yes && !confirmed(&question, label) {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::survey;
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes};
 use crate::manage::storage::snapshots::Snapshot;
-use crate::manage::volume::load_layout;
+use crate::manage::volume::view::find_layout;
 
 /// List the snapshots of a volume on all its replicas, oldest first
 #[derive(Debug, clap::Args)]
@@ -50,7 +50,7 @@ struct Replica {
 }
 
 pub fn run(args: &Args) -> Result<()> {
-    let hosts = load_layout(&args.name)?.replicas().map(|member| member.host.clone()).collect();
+    let hosts = find_layout(&args.name, &[])?.replicas().map(|member| member.host.clone()).collect();
     let (nodes, mut reasons) = Nodes::unlocked(&hosts, CONNECT_TIMEOUT);
     let rows = rows(survey(&nodes, &args.name, &mut reasons));
     if reasons.messages().len() >= hosts.len() {

@@ -3,9 +3,10 @@
 use anyhow::{Result, ensure};
 
 use super::{Named, copies, source};
+use crate::manage::remote::attempt;
+use crate::manage::volume::lock_holder;
 use crate::manage::volume::restore::{self, Kind, Options, Request, new_volume};
-use crate::manage::volume::view::View;
-use crate::manage::volume::{load_layout, lock_holder};
+use crate::manage::volume::view::{View, find_layout};
 
 /// Restore a snapshot, in place or as a new volume
 ///
@@ -25,6 +26,9 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<()> {
     let Named { name, label } = &args.snapshot;
     let request = Request { name, kind: Kind::Snapshot, label, typed: label, options: &args.options };
+    if !args.options.abandon {
+        attempt::resume_anywhere();
+    }
     if let Some(new) = &args.options.new {
         return as_new(args, &request, new);
     }
@@ -40,7 +44,7 @@ pub fn run(args: &Args) -> Result<()> {
 fn as_new(args: &Args, request: &Request<'_>, new: &str) -> Result<()> {
     let Named { name, label } = &args.snapshot;
     ensure!(new != name, "'{new}' is the original; to restore it in place, leave out --as");
-    let original = load_layout(name)?;
+    let original = find_layout(name, &[])?;
     let hosts = new_volume::hosts(&args.options, new, Some(&original))?;
     let more: Vec<&str> = hosts.iter().map(String::as_str).collect();
     let view = View::lock_as(

@@ -1,0 +1,108 @@
+//! `palisade volume policy`.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use palisade_os::human;
+use palisade_plan::units::Interval;
+use palisade_record::volume::{Edit, Policy};
+
+use super::layout::PEERS_MAX;
+use super::notice;
+use super::view::{View, find_layout};
+use crate::manage::remote::catalog;
+
+/// Longer than a reboot with a firmware update.
+pub const DEFAULT_DELAY: Delay = Delay(Some(30 * 60));
+
+/// The seconds after which a lost node is replaced; `None` for never.
+#[derive(Clone, Copy, Debug)]
+pub struct Delay(pub Option<u64>);
+
+impl std::str::FromStr for Delay {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        match text.strip_suffix('s').and_then(|number| number.parse::<u32>().ok()) {
+            Some(seconds @ 1..) => Ok(Self(Some(seconds.into()))),
+            _ if text == "never" => Ok(Self(None)),
+            _ => Ok(Self(Some(text.parse::<Interval>().map_err(|why| anyhow!("{why}, or 'never'"))?.0))),
+        }
+    }
+}
+
+pub fn replicas_parser() -> clap::builder::RangedU64ValueParser<usize> {
+    (2..=u64::from(PEERS_MAX)).into()
+}
+
+/// Show or set how many replicas a volume keeps, and when a lost node is replaced
+///
+/// A volume that was created with --replicas has a policy. Any other gets one with --replicas here. The command moves nothing:
+/// see 'palisade volume rebuild'.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the volume
+    name: String,
+    /// The number of replicas that a rebuild restores
+    #[arg(long, value_name = "COUNT", value_parser = replicas_parser())]
+    replicas: Option<usize>,
+    /// Replace a node that has been lost for this long, such as 10m, or 'never' (at first: 30m)
+    #[arg(long, value_name = "INTERVAL")]
+    rebuild_after: Option<Delay>,
+    /// Pool for new replicas
+    #[arg(long)]
+    pool: Option<String>,
+    /// Remove the policy
+    #[arg(long, conflicts_with_all = ["replicas", "rebuild_after", "pool"])]
+    off: bool,
+}
+
+pub fn run(args: &Args) -> Result<()> {
+    let name = &args.name;
+    let is_change =
+        args.off || args.replicas.is_some() || args.rebuild_after.is_some() || args.pool.is_some();
+    let policy = if is_change { store(args)? } else { catalog::find(&find_layout(name, &[])?)?.policy };
+    let Some(Policy { replicas, pool, rebuild_after, .. }) = policy else {
+        println!("{name}: no policy; its nodes are chosen by hand");
+        return Ok(());
+    };
+    let when = rebuild_after.map_or_else(
+        || "only by 'palisade volume rebuild'".to_owned(),
+        |seconds| format!("after {}", human::duration(Duration::from_secs(seconds))),
+    );
+    println!(
+        "{name}: {replicas} replicas{}; a lost node is replaced {when}",
+        pool.map(|pool| format!(" in pool {pool}")).unwrap_or_default()
+    );
+    Ok(())
+}
+
+fn store(args: &Args) -> Result<Option<Policy>> {
+    let name = &args.name;
+    let view = View::lock(name, &[], &format!("policy {name}"))?;
+    let first = args.replicas.map(|replicas| Policy {
+        replicas,
+        rebuild_after: DEFAULT_DELAY.0,
+        ..Policy::default()
+    });
+    let changed = || {
+        let old = catalog::find(&view.layout)?
+            .policy
+            .or(first)
+            .with_context(|| format!("'{name}' has no policy; give it one with --replicas"))?;
+        anyhow::Ok(Policy {
+            replicas: args.replicas.unwrap_or(old.replicas),
+            rebuild_after: args.rebuild_after.map_or(old.rebuild_after, |delay| delay.0),
+            pool: args.pool.clone().or(old.pool),
+            network: old.network,
+        })
+    };
+    let policy = (!args.off).then(changed).transpose()?;
+    view.edit_entry(Edit::Policy(policy.clone()))?;
+    if policy.as_ref().is_some_and(|policy| policy.replicas > view.layout.main_site().replicas().count()) {
+        notice(&format!(
+            "It has fewer replicas than that; run 'palisade volume rebuild {name}' to add them."
+        ));
+    }
+    Ok(policy)
+}

@@ -1,0 +1,116 @@
+//! The volumes that a command has created or changed. Their resource files have the configuration. The record has what no
+//! file does: an ID, the policy, and where to find the volume from any node.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{Draft, Kind, Record, Refusal};
+
+/// A volume. Two of them can have the same name if they share no node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Volume {
+    /// Never reused, and kept by a rename.
+    pub id: String,
+    /// Also the name of its resource.
+    pub name: String,
+    /// Of `/dev/drbdN`.
+    pub minor: u32,
+    /// The TCP port on which it replicates.
+    pub port: u16,
+    /// All its nodes, with and without a disk.
+    pub nodes: BTreeSet<String>,
+    /// The diskless nodes that were attached only to use it.
+    pub clients: BTreeSet<String>,
+    /// Null if the administrator chooses its nodes.
+    pub policy: Option<Policy>,
+    /// An automatic rebuild has begun, and has not succeeded yet.
+    pub rebuilding: bool,
+}
+
+/// How the nodes of a volume are chosen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub struct Policy {
+    /// How many copies it needs.
+    pub replicas: usize,
+    /// The pool of new replicas.
+    pub pool: Option<String>,
+    /// The replication network of new nodes.
+    pub network: Option<String>,
+    /// After how many seconds a lost node is replaced. Null means never.
+    pub rebuild_after: Option<u64>,
+}
+
+impl Kind for Volume {
+    const PREFIX: &'static str = "volume/";
+
+    fn id(&self) -> Cow<'_, str> {
+        format!("{}/{}", self.name, self.id).into()
+    }
+}
+
+/// A change to the volume of a name on any of some nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Update {
+    /// The name.
+    pub name: String,
+    /// The nodes.
+    pub among: BTreeSet<String>,
+    /// The change.
+    pub edit: Edit,
+}
+
+/// What changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Edit {
+    /// None of the nodes has a volume of this name, so any entry for them is stale. The ID is assigned here.
+    Create(Volume),
+    /// The nodes have this volume. Its entry is created, or follows their files.
+    Adopt(Volume),
+    /// It gets these nodes.
+    Nodes(BTreeSet<String>),
+    /// Whether a node is only a client.
+    Client(String, bool),
+    /// It gets this policy.
+    Policy(Option<Policy>),
+    /// It gets this name.
+    Rename(String),
+    /// It no longer exists.
+    Delete,
+}
+
+/// Returns the volumes with a name.
+#[must_use]
+pub fn named(record: &Record, name: &str) -> Vec<Volume> {
+    record.list_from(&format!("{name}/")).collect()
+}
+
+/// Applies an update. One for a volume without an entry changes nothing.
+pub fn update(draft: &mut Draft<'_>, Update { name, among, edit }: &Update) -> Result<(), Refusal> {
+    let mut found = named(draft.record, name);
+    if let Edit::Create(Volume { policy: Some(_), .. }) = edit
+        && let Some(node) = found.iter().find_map(|other| other.nodes.difference(among).next())
+    {
+        return Err(Refusal::VolumeExists { name: name.clone(), node: node.clone() });
+    }
+    // Two epochs may each have adopted it.
+    found.retain(|volume| !volume.nodes.is_disjoint(among));
+    found.iter().for_each(|volume| draft.delete::<Volume>(&volume.id()));
+    let new = match (edit.clone(), found.into_iter().max_by_key(|volume| volume.policy.is_some())) {
+        (Edit::Create(new), _) | (Edit::Adopt(new), None) => Volume { id: draft.new_id(), ..new },
+        (Edit::Delete, _) | (_, None) => return Ok(()),
+        (Edit::Adopt(Volume { minor, port, nodes, .. }), Some(old)) => {
+            Volume { minor, port, clients: &old.clients & &nodes, nodes, ..old }
+        }
+        (Edit::Nodes(nodes), Some(old)) => Volume { clients: &old.clients & &nodes, nodes, ..old },
+        (Edit::Client(node, true), Some(old)) => Volume { clients: &old.clients | &[node].into(), ..old },
+        (Edit::Client(node, false), Some(old)) => Volume { clients: &old.clients - &[node].into(), ..old },
+        (Edit::Policy(policy), Some(old)) => Volume { policy, ..old },
+        (Edit::Rename(name), Some(old)) => Volume { name, ..old },
+    };
+    draft.put(&new);
+    Ok(())
+}

@@ -1,0 +1,159 @@
+//! Volumes whose nodes Palisade chooses, and jobs that the managers finish.
+
+#![allow(clippy::unwrap_used)]
+
+use crate::servers::{SHORT_TIMEOUTS, fails, healthy, power_on, servers, shows, succeeds};
+use crate::volume_snapshots::pools;
+use palisade_ocf_tests::{Lab, Turn};
+use serde_json::{Value, json};
+
+const FILL: &str = "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=8 oflag=direct conv=fsync status=none";
+const CURL: &str = "curl -sS --unix-socket /run/palisade/manager/api.sock";
+
+fn digest(lab: &Lab, node: &str, path: &str) -> String {
+    succeeds(
+        lab,
+        node,
+        &format!("test -e {path} && dd if={path} bs=1M count=8 iflag=direct status=none | sha256sum"),
+    )
+}
+
+fn get(lab: &Lab, node: &str, path: &str) -> Value {
+    serde_json::from_str(&succeeds(lab, node, &format!("{CURL} http://localhost/v1/{path}"))).unwrap()
+}
+
+fn post(lab: &Lab, node: &str, action: &Value) -> Value {
+    serde_json::from_str(&succeeds(lab, node, &format!("{CURL} -d '{action}' http://localhost/v1/jobs")))
+        .unwrap()
+}
+
+#[track_caller]
+fn run(lab: &Lab, node: &str, action: &Value) {
+    succeeds(lab, node, &format!("palisade job wait {}", post(lab, node, action)["id"]));
+}
+
+#[test]
+fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(4);
+    succeeds(&lab, "charlie", "rm /etc/palisade/pools.toml");
+    succeeds(&lab, "dave", "fallocate -l 12M /var/lib/volumes/filler");
+    succeeds(
+        &lab,
+        "alice",
+        "palisade manager add bob charlie dave && palisade node set bob --domain rack && palisade node set dave --domain rack",
+    );
+    fails(
+        &lab,
+        "dave",
+        "palisade volume create web --size 8M --replicas 3",
+        &["charlie: no pool", "found only 2"],
+    );
+    let create = "palisade volume create web --size 8M --replicas 2 --rebuild-after 5s";
+    assert!(succeeds(&lab, "dave", create).contains("charlie is the tiebreaker"));
+    succeeds(
+        &lab,
+        "dave",
+        &format!(
+            "{SHORT_TIMEOUTS} && palisade volume attach web && {FILL} && palisade volume snapshot web old && {FILL}"
+        ),
+    );
+    assert!(succeeds(&lab, "bob", create).contains("nothing was changed"));
+    assert!(succeeds(&lab, "dave", "palisade volume detach web charlie").contains("stays"));
+    succeeds(
+        &lab,
+        "dave",
+        "palisade volume detach web && test ! -e /dev/drbd100 && palisade volume clone web copy",
+    );
+    succeeds(&lab, "bob", "echo mine >/var/lib/volumes/copy.notes && sync");
+    let id = get(&lab, "dave", "volumes")[1]["id"].clone();
+
+    lab.power_cut("bob").unwrap();
+    shows(&lab, "alice", "palisade job list --all | tee /dev/stderr | grep -c 'done .*volume rebuild'", "2");
+    for file in ["web", "web.old", "copy"].map(|name| format!("/var/lib/volumes/{name}")) {
+        assert_eq!(digest(&lab, "dave", &file), digest(&lab, "alice", &file), "{file}");
+    }
+    let entry = &get(&lab, "charlie", "volumes")[1];
+    assert_eq!((&entry["id"], &entry["nodes"]), (&id, &json!(["alice", "charlie", "dave"])));
+
+    power_on(&lab, "bob");
+    shows(&lab, "alice", "palisade status --json", r#""pending": []"#);
+    assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "copy\ncopy.notes\n");
+    assert_eq!(healthy(&lab, "bob")["volumes"].as_array().unwrap().len(), 2);
+}
+
+#[test]
+fn a_job_can_be_cancelled_and_outlives_its_terminal() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    run_with_slow_resync(&lab);
+    let add = json!({"action": "add-replica", "name": "web", "node": "dave"});
+    let id = post(&lab, "dave", &add)["id"].clone();
+    assert_eq!(post(&lab, "bob", &add)["id"], id);
+    assert_eq!(post(&lab, "bob", &json!({"action": "delete-volume", "name": "web"}))["code"], "conflict");
+    shows(&lab, "dave", "palisade drbdadm status web", "SyncTarget");
+    assert!(succeeds(&lab, "charlie", &format!("palisade job cancel {id}")).contains("cancelled"));
+    succeeds(&lab, "dave", "test ! -e /var/lib/volumes/web && test ! -e /etc/drbd.d/web.res");
+
+    for (signal, state) in [("TERM", "Attempt:  1, on alice"), ("HUP", "Attempt:  2, on alice")] {
+        let line = "echo $$ >/tmp/pid; exec env --default-signal palisade volume move web bob dave";
+        let mut command = lab.begin("alice", &["sh", "-c", line]).unwrap();
+        shows(&lab, "bob", "palisade job list", "volume move web");
+        shows(&lab, "dave", "palisade drbdadm status web", "SyncTarget");
+        let show = format!("palisade job show {}", last_job(&lab));
+        succeeds(&lab, "alice", &format!("kill -{signal} $(cat /tmp/pid)"));
+        command.wait().unwrap();
+        shows(&lab, "bob", &show, state);
+        shows(&lab, "bob", &show, if signal == "TERM" { "cancelled" } else { "resuming" });
+    }
+    finish_move(&lab, "alice");
+
+    let secret = json!({"action": "set-options", "name": "web", "options": {"shared-secret": "hunter2"}});
+    run(&lab, "bob", &secret);
+    succeeds(&lab, "dave", "grep -q hunter2 /etc/drbd.d/web.res");
+    assert!(
+        ["jobs", "history", "volumes", "status"]
+            .iter()
+            .all(|path| !get(&lab, "bob", path).to_string().contains("hunter2"))
+    );
+    fails(&lab, "alice", "palisade volume delete web --yes --id 123", &["nothing was removed"]);
+    run(
+        &lab,
+        "bob",
+        &json!({"action": "delete-volume", "name": "web", "id": get(&lab, "bob", "volumes")[0]["id"]}),
+    );
+    assert_eq!(get(&lab, "bob", "volumes"), json!([]));
+}
+
+#[test]
+#[ignore = "waits for the takeover: part of ocf-tests/soak"]
+fn a_job_outlives_its_node() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    run_with_slow_resync(&lab);
+    let mut command = lab.begin("bob", &["palisade", "volume", "move", "web", "bob", "dave"]).unwrap();
+    shows(&lab, "dave", "palisade drbdadm status web", "SyncTarget");
+    lab.power_cut("bob").unwrap();
+    command.wait().unwrap();
+    finish_move(&lab, "charlie");
+}
+
+fn run_with_slow_resync(lab: &Lab) {
+    succeeds(lab, "alice", "palisade manager add bob charlie dave");
+    run(
+        lab,
+        "dave",
+        &json!({"action": "create-volume", "name": "web", "size": "8M", "on": ["alice", "bob"], "tiebreaker": "charlie"}),
+    );
+    succeeds(lab, "alice", &format!("{FILL} && {SHORT_TIMEOUTS} resync-rate=40k c-plan-ahead=0 --force"));
+}
+
+fn last_job(lab: &Lab) -> Value {
+    get(lab, "alice", "jobs").as_array().unwrap().last().unwrap()["id"].clone()
+}
+
+fn finish_move(lab: &Lab, node: &str) {
+    succeeds(lab, node, "palisade volume set web resync-rate=100M --force");
+    succeeds(lab, node, &format!("palisade job wait {} && ! grep bob /etc/drbd.d/web.res", last_job(lab)));
+    assert_eq!(digest(lab, "dave", "/var/lib/volumes/web"), digest(lab, "alice", "/var/lib/volumes/web"));
+}
