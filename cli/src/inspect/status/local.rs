@@ -20,6 +20,7 @@ use crate::manage::backup::record;
 use crate::manage::cluster::{corosync::Conf, settings};
 use crate::manage::guard;
 use crate::manage::pacemaker::{Call, Tool};
+use crate::manage::remote::catalog;
 use crate::manage::remote::discover::Overview;
 use crate::manage::remote::node::{inventory, pending};
 use crate::manage::remote::pending::{Action, Pending};
@@ -197,6 +198,11 @@ pub fn report(timeout: Duration) -> Report {
     // No configuration names these nodes yet, but their volumes miss them.
     let joins = pending::all().into_iter().filter(|change| matches!(change.action, Action::Join(_)));
     peers.extend(joins.flat_map(|change| change.nodes));
+    // A placed volume belongs to the whole group, and a member without volumes would otherwise show nothing.
+    let is_empty = peers.is_empty();
+    peers.extend(
+        catalog::known().into_iter().filter(|one| is_empty || one.policy.is_some()).flat_map(|one| one.nodes),
+    );
     Report {
         version: palisade_os::version!().to_owned(),
         peers,
