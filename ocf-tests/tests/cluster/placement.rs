@@ -78,7 +78,7 @@ fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
 
     power_on(&lab, "bob");
     shows(&lab, "alice", "palisade status --json", r#""pending": []"#);
-    assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "copy\ncopy.notes\n");
+    assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "copy\ncopy.notes\n", "{}", succeeds(&lab, "bob", "journalctl -u palisade-catch-up -u palisade-manager"));
     assert_eq!(healthy(&lab, "bob")["volumes"].as_array().unwrap().len(), 2);
 }
 
