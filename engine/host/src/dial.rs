@@ -1,9 +1,9 @@
 //! The connect loop of one peer (`spec/wire-protocol.md` §2.3), without an event loop: it is told what happened
 //! and says what to do.
 //!
-//! It departs from the kernel's loop in two harmless ways: after a failed attempt it waits for an incoming
-//! connection only 0.1 s at first, twice as long each time up to connect-int; and an outgoing attempt that
-//! hangs is given up when the peer calls.
+//! It departs from the kernel's loop in three harmless ways: after a failed attempt it waits for an incoming
+//! connection only 0.1 s at first, twice as long each time up to connect-int; an outgoing attempt that
+//! hangs is given up when the peer calls; and the first connection may skip a pause ([`Timing::is_eager`]).
 
 use crate::options::Transport;
 use crate::sockets;
@@ -45,6 +45,8 @@ pub struct Timing {
     pub connect_int: Duration,
     /// `socket-check-timeout`, or `ping-timeout` when that is 0.
     pub check: Duration,
+    /// No pause precedes the check if each node has opened one socket on the only path: that shows a peer, not just a proxy.
+    pub is_eager: bool,
     /// `sndbuf-size`, 0 for the system's choice.
     pub sndbuf: u32,
     /// `rcvbuf-size`, 0 for the system's choice.
@@ -53,9 +55,12 @@ pub struct Timing {
     pub balanced: bool,
 }
 
-impl From<&Transport> for Timing {
-    fn from(transport: &Transport) -> Self {
+impl Timing {
+    /// Only the first loop for a peer is eager, because the pause also paces a handshake that keeps failing.
+    #[must_use]
+    pub fn new(transport: &Transport, is_first: bool) -> Self {
         Self {
+            is_eager: is_first && transport.is_check_default && !transport.balanced,
             connect_int: transport.connect_int,
             check: transport.check,
             sndbuf: transport.sndbuf,
@@ -272,8 +277,10 @@ impl Dialer {
 
     /// Step 3: with both sockets, plans the check whether both are alive.
     fn check_later(&mut self, now: Time) -> Option<Action> {
-        if self.data.is_some() && self.control.is_some() {
-            self.step = Step::Check { until: now + self.timing.check };
+        if let (Some(data), Some(control)) = (&self.data, &self.control) {
+            let is_mutual = data.accepted != control.accepted && self.paths.len() == 1;
+            let skips = std::mem::take(&mut self.timing.is_eager) && is_mutual;
+            self.step = Step::Check { until: if skips { now } else { now + self.timing.check } };
             return None;
         }
         self.wait_incoming(now)
@@ -445,6 +452,7 @@ mod tests {
     const TIMING: Timing = Timing {
         connect_int: Duration::from_secs(10),
         check: Duration::from_millis(500),
+        is_eager: false,
         sndbuf: 0,
         rcvbuf: 0,
         balanced: false,
@@ -541,8 +549,23 @@ mod tests {
     fn configured(options: &[(&str, &str)]) -> Dialer {
         let (_, transport) = crate::options::net(&options.iter().copied().collect(), true).unwrap();
         let mut d = dialer("127.0.0.1:7788", "127.0.0.2:7788");
-        d.timing = Timing::from(&transport);
+        d.timing = Timing::new(&transport, true);
         d
+    }
+
+    #[test]
+    fn the_pause_is_skipped_once_if_each_node_opened_a_socket() {
+        let pauses = |d: &mut Dialer, accepted: [bool; 2]| {
+            [d.data, d.control] = accepted.map(|accepted| Some(Socket { fd: pair().0, path: 0, accepted }));
+            d.check_later(at(1));
+            d.deadline() > at(1)
+        };
+        let mut first = configured(&[]);
+        assert!(!pauses(&mut first, [true, false]));
+        assert!(pauses(&mut first, [true, false]));
+        assert!(pauses(&mut configured(&[]), [false, false]), "a proxy accepts without a peer");
+        assert!(pauses(&mut configured(&[("socket-check-timeout", "5")]), [true, false]));
+        assert!(pauses(&mut configured(&[("load-balance-paths", "yes")]), [true, false]));
     }
 
     #[test]

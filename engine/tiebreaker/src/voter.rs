@@ -165,6 +165,7 @@ impl Voter {
             securing: None,
             trouble: None,
             search_at: None,
+            is_new: true,
             link: None,
             established: None,
             paused: false,
