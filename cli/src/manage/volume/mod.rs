@@ -198,7 +198,8 @@ fn wait(
         if limit.is_some_and(|limit| began.elapsed() >= limit) {
             bail!("{}: timed out after {} s waiting for {what}", node.name, began.elapsed().as_secs());
         }
-        std::thread::sleep(POLL_INTERVAL);
+        // Most waits end within a few round trips.
+        std::thread::sleep((began.elapsed() / 4).clamp(POLL_INTERVAL / 10, POLL_INTERVAL));
     }
 }
 

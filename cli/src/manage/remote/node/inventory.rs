@@ -1,6 +1,6 @@
 //! Takes inventory of this node: its configuration, addresses, and the minors and ports in use.
 
-use std::cell::RefCell;
+use std::cell::{LazyCell, RefCell};
 use std::collections::BTreeSet;
 use std::io::{Seek, SeekFrom};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -57,6 +57,7 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
     // A new replica is not in the configuration while it gets the snapshots.
     let begun =
         Vec::from_iter(intent::all().into_iter().map(|one| one.layout).filter(|one| one.name != name));
+    let has_tiebreaker = LazyCell::new(tool::tiebreaker_shares_configuration);
     Facts {
         supports_async: true,
         host: palisade_os::hostname(),
@@ -74,8 +75,10 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
             .count(),
         volume: resource.map(Layout::of).map(for_wire),
         config_error,
-        name_conflict: (resource.is_none() && unfinished.is_none()).then(|| name_conflict(name)).flatten(),
-        disk: disk.map(|wanted| for_wire(plan_disk(name, wanted, config.as_ref()))),
+        name_conflict: (resource.is_none() && unfinished.is_none())
+            .then(|| conflict(name, *has_tiebreaker))
+            .flatten(),
+        disk: disk.map(|wanted| for_wire(plan_disk(name, wanted, config.as_ref(), *has_tiebreaker))),
         is_held: holders::is_held(name),
         needs_majority: cib.as_ref().is_some_and(fence_agent::is_used),
         cluster_nodes: Conf::member_names(),
@@ -105,6 +108,10 @@ pub fn file_of(name: &str) -> PathBuf {
 
 /// What uses a name that no configured resource has, or will at the next boot.
 pub fn name_conflict(name: &str) -> Option<String> {
+    conflict(name, tool::tiebreaker_shares_configuration())
+}
+
+fn conflict(name: &str, has_tiebreaker: bool) -> Option<String> {
     let file = file_of(name);
     if file::exists(&file) {
         return Some(format!("{} already exists; choose another name", file.display()));
@@ -112,7 +119,7 @@ pub fn name_conflict(name: &str) -> Option<String> {
     if !may_include(&file) {
         return Some(NOT_INCLUDED.to_owned());
     }
-    if !tool::tiebreaker_runs() && tool::tiebreaker_shares_configuration() {
+    if has_tiebreaker && !tool::tiebreaker_runs() {
         return Some("palisade-tiebreaker is enabled but not running; start it or disable it".to_owned());
     }
     (!matches!(tool::state(name), Ok(None)))
@@ -200,9 +207,14 @@ pub fn options_of(body: &Body) -> impl Iterator<Item = &SetOption> {
     lists.into_iter().flatten()
 }
 
-fn plan_disk(name: &str, wanted: &DiskRequest, config: Option<&Config>) -> Result<PlannedDisk> {
+fn plan_disk(
+    name: &str,
+    wanted: &DiskRequest,
+    config: Option<&Config>,
+    has_tiebreaker: bool,
+) -> Result<PlannedDisk> {
     ensure!(
-        !tool::tiebreaker_shares_configuration(),
+        !has_tiebreaker,
         "palisade-tiebreaker reads drbd.conf on this node, and would not start with a replica in it; choose another \
          node, or disable that service and run engines for its resources"
     );

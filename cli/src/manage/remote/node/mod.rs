@@ -111,8 +111,12 @@ pub fn serve(input: impl Read + Send + 'static, mut output: impl Write) -> Resul
             continue;
         }
         let task = serde_json::from_slice(&line).context("cannot parse the request");
-        let answer = task.and_then(|task| session.execute(task));
-        let mut text = serde_json::to_vec(&for_wire(answer)).unwrap_or_default();
+        let mut text = match task {
+            // It can have megabytes, and the detour through a `Value` costs more than collecting it.
+            Ok(Task::Report { timeout }) => serde_json::to_vec(&for_wire(Ok(status::local::report(timeout)))),
+            task => serde_json::to_vec(&for_wire(task.and_then(|task| session.execute(task)))),
+        }
+        .unwrap_or_default();
         text.push(b'\n');
         if output.write_all(&text).and_then(|()| output.flush()).is_err() {
             break Ok(());
@@ -213,7 +217,6 @@ impl Session {
                 serde_json::to_value(crate::manage::apply::local::describe(name.as_deref())?)
             }
             Task::Overview => serde_json::to_value(discover::Overview::of_this_node()),
-            Task::Report { timeout } => serde_json::to_value(status::local::report(timeout)),
             Task::Collect { hours } => serde_json::to_value(report::collect::files(hours)),
             Task::Tls(task) => return tls::provide::execute(task),
             Task::Upgrade(task) => return upgrade::local::execute(task),

@@ -103,12 +103,21 @@ pub fn systemctl(verb: &str, name: &str) -> Result<()> {
     if !has_systemd() {
         return Ok(());
     }
-    change_units(verb, &[&format!("palisade@{}.target", systemd_escape(name))])
+    change_units(verb, &[&target(name)])
+}
+
+fn target(name: &str) -> String {
+    format!("palisade@{}.target", systemd_escape(name))
 }
 
 /// Has systemd start the engine of a volume at boot, unless `palisade-tiebreaker` takes its place.
 pub fn start_at_boot(name: &str) -> Result<()> {
-    if tiebreaker_serves(name) { Ok(()) } else { systemctl("enable", name) }
+    if !has_systemd() || tiebreaker_serves(name) {
+        return Ok(());
+    }
+    // Only the next boot needs the links, and a reload takes longer with every unit. With --root, systemctl creates them
+    // itself and leaves the running systemd alone.
+    change_units("enable", &["--root=/", &target(name)])
 }
 
 /// Has systemd start or stop a volume, without waiting. It has planned a boot before any change is applied.

@@ -1,7 +1,9 @@
 //! Creates a planned volume on its nodes, or rolls it back.
 
+use std::time::Duration;
+
 use anyhow::Result;
-use palisade_control::{ResourceStatus, Role};
+use palisade_control::{Guarantee, ResourceStatus, Role};
 
 use super::{Args, Plan};
 use crate::manage::errors::Errors;
@@ -13,6 +15,7 @@ use crate::manage::volume::layout::Layout;
 use crate::manage::volume::{CONNECT_TIMEOUT, all_up_to_date, state, wait, wait_connected};
 use crate::manage::{notice, tls};
 
+const GUARANTEE_TIMEOUT: Duration = Duration::from_secs(2);
 const UNFINISHED: &str = "Repeat the command to continue, or run 'palisade volume delete' to clean up.";
 
 /// Runs once the nodes have recorded their disks. Returns whether it has created them, all with the same data.
@@ -115,8 +118,18 @@ fn provision(
     first.request::<()>(&Task::InitialSync { name: name.clone(), assume_clean })?;
     if assume_clean {
         wait(first, name, "all disks to become UpToDate", Some(CONNECT_TIMEOUT), all_up_to_date)?;
+        wait_guaranteed(first, name);
     }
     Ok(assume_clean)
+}
+
+/// The guarantee follows the last connection between the peers, which the first write should not overtake.
+fn wait_guaranteed(node: &Node, name: &str) {
+    let is_decided = |state: &ResourceStatus| {
+        state.devices.iter().all(|device| device.guarantee != Some(Guarantee::Waiting))
+    };
+    // The volume works without it, and `status` shows that it is missing.
+    let _ = wait(node, name, "the guarantee", Some(GUARANTEE_TIMEOUT), is_decided);
 }
 
 fn format_and_mount(user: &Node, args: &Args, is_new: bool) -> Result<()> {
