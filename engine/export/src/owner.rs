@@ -117,6 +117,12 @@ pub(crate) fn owner_of(tag: &str, label: Label) -> Option<Owner> {
     Owner::parse(tag.strip_prefix(&format!("palisade-{label}."))?)
 }
 
+/// The label in a [`tag`], as text.
+pub(crate) fn label_of(tag: &str) -> Option<&str> {
+    let (label, owner) = tag.strip_prefix("palisade-")?.split_once('.')?;
+    Owner::parse(owner).map(|_| label)
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -126,6 +132,7 @@ mod tests {
     fn owners_live_and_die() {
         let me = Owner::current().unwrap();
         assert_eq!(Owner::parse(&me.tag()), Some(me));
+        assert_eq!(label_of(&tag(Label { minor: 7, is_view: false }, me)), Some("drbd7"));
         assert!(!me.is_dead());
         assert!(Owner { started: me.started + 1, ..me }.is_dead(), "the number was used again");
         assert!(!Owner { namespace: me.namespace + 1, pid: 1, ..me }.is_dead(), "not ours to judge");

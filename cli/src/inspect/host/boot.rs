@@ -37,14 +37,14 @@ fn not_started(views: &[HostView]) -> Vec<Problem> {
     }
     let (cib, fstab) = (super::cib(), fs::read_to_string("/etc/fstab").unwrap_or_default());
     let voted = if has_service("palisade-tiebreaker") { tiebreaker::resources() } else { Vec::new() };
+    let voted: BTreeSet<String> = voted.into_iter().map(|state| state.name).collect();
     let of = |view: &HostView| {
         let (name, instance) = (&view.resource, systemd_escape(&view.resource));
         let units = ["palisade", "drbd", "palisade-promoter"]
             .into_iter()
             .flat_map(|unit| ["target", "service"].map(|kind| format!("{unit}@{instance}.{kind}")));
         let is_mounted = |unit: &str| fstab.lines().any(|line| !line.starts_with('#') && line.contains(unit));
-        if units.into_iter().any(|unit| enabled.contains(&unit) || is_mounted(&unit))
-            || voted.iter().any(|state| state.name == *name)
+        if units.into_iter().any(|unit| enabled.contains(&unit) || is_mounted(&unit)) || voted.contains(name)
         {
             return None;
         }

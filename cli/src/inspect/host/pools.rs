@@ -1,5 +1,6 @@
 //! Thin pools that are full or soon will be, and backing disks that are gone.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use palisade_conf::HostView;
@@ -31,10 +32,9 @@ pub fn usage(disks: &[(String, PathBuf)]) -> Vec<Usage> {
 /// A pool is a problem only if its volumes could still fill it.
 pub fn problems(pools: &[Usage], running: &[&ResourceStatus]) -> Vec<Problem> {
     let of = |pool: &Usage| {
-        let own = running
-            .iter()
-            .filter(|state| pool.volumes.contains(&state.name))
-            .flat_map(|state| &state.devices);
+        let volumes = BTreeSet::from_iter(&pool.volumes);
+        let own =
+            running.iter().filter(|state| volumes.contains(&state.name)).flat_map(|state| &state.devices);
         let promised: u64 =
             own.filter_map(|device| device.statistics).map(|statistics| statistics.size * 1024).sum();
         let (name, free) = (&pool.name, human::size(pool.free));

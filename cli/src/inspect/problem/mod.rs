@@ -65,7 +65,13 @@ impl Problem {
 
     /// Whether it is about a resource, or about one of its volumes or peers.
     pub fn is_about(&self, resource: &str) -> bool {
-        self.about.split([':', '/']).next() == Some(resource)
+        self.resource() == resource
+    }
+
+    /// What it is about, without the peer and the volume.
+    #[must_use]
+    pub fn resource(&self) -> &str {
+        self.about.split([':', '/']).next().unwrap_or_default()
     }
 }
 

@@ -176,9 +176,11 @@ pub fn report(timeout: Duration) -> Report {
             .filter(|own| own.has_disk)
             .and_then(|_| schedules::Stored::read(&resource.name));
     }
+    let mut by_name: BTreeMap<&str, _> =
+        resources.iter_mut().map(|one| (&*one.name, &mut one.problems)).collect();
     for problem in found.into_iter().flatten().chain(crate::commands::interrupted_commands()) {
-        match resources.iter_mut().find(|resource| problem.is_about(&resource.name)) {
-            Some(resource) => resource.problems.push(problem),
+        match by_name.get_mut(problem.resource()) {
+            Some(own) => own.push(problem),
             None => problems.push(problem),
         }
     }

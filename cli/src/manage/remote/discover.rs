@@ -82,7 +82,10 @@ pub fn ask_all<T: DeserializeOwned + Send + 'static>(
         let (sender, task, timeout) = (sender.clone(), task.clone(), timeouts.seen.min(CONNECT_TIMEOUT));
         // It is not joined: a node that is down must not hold up the command.
         std::thread::spawn(move || {
+            // Closing the session waits for its process, so that comes after the answer is passed on.
+            let mut session = None;
             let answer = Node::connect(&name, timeout).and_then(|node| {
+                let node = session.insert(node);
                 node.request::<()>(&Task::Listen(None))?;
                 let _ = sender.send((name.clone(), Event::LoggedIn));
                 node.request(&task)

@@ -146,14 +146,24 @@ impl Node {
             Some(end) => session.answers.recv_timeout(end.saturating_duration_since(Instant::now())).ok(),
             None => session.answers.recv().ok(),
         })
-        .find_map(|line| serde_json::from_str::<Result<serde_json::Value, String>>(&line).ok());
+        .find_map(|line| parse_answer(&line));
         let Some(answer) = answer else {
             super::attempt::lost_node();
             let stderr = session.stderr.recv_timeout(STDERR_TIMEOUT).unwrap_or_default();
             return Err(Unreachable { node: self.name.clone(), reason: failure_reason(&stderr) }.into());
         };
-        serde_json::from_value(answer.map_err(|why| named(&why))?)
+        answer
+            .map_err(|why| named(&why))?
             .with_context(|| format!("{}: cannot parse the response", self.name))
+    }
+}
+
+/// `None` if the line is no answer. The outer error is the node's; the inner one means that its result is not a `T`.
+fn parse_answer<T: DeserializeOwned>(line: &str) -> Option<Result<serde_json::Result<T>, String>> {
+    // A report has megabytes, and the detour through a `Value` costs several times as much.
+    match serde_json::from_str::<Result<T, String>>(line) {
+        Ok(answer) => Some(answer.map(Ok)),
+        Err(_) => Some(serde_json::from_str::<Result<_, String>>(line).ok()?.map(serde_json::from_value)),
     }
 }
 

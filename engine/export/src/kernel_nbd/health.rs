@@ -1,8 +1,9 @@
 //! Faults of nbd devices that the engine's state does not show. It reads /sys and /proc, and never opens a device.
 
 use super::{backend, device_number, numbers};
-use crate::owner::owner_of;
+use crate::owner::label_of;
 use crate::{DeviceParams, User, sys, users};
+use std::collections::BTreeMap;
 use std::fs;
 
 /// What is wrong with the device `nbdN` of a volume.
@@ -24,9 +25,9 @@ pub enum NbdFault {
 /// The faults of these volumes, each with the minor.
 #[must_use]
 pub fn nbd_faults(volumes: &[DeviceParams]) -> Vec<(u32, NbdFault)> {
+    let volumes = BTreeMap::from_iter(volumes.iter().map(|volume| (volume.label().to_string(), volume)));
     let of = |number| {
-        let backend = backend(number)?;
-        let volume = volumes.iter().find(|volume| owner_of(&backend, volume.label()).is_some())?;
+        let volume = volumes.get(label_of(&backend(number)?)?)?;
         Some((volume.minor, fault(number, volume)?))
     };
     numbers().filter_map(of).collect()
