@@ -546,10 +546,10 @@ mod tests {
     }
 
     /// The same, as net options say.
-    fn configured(options: &[(&str, &str)]) -> Dialer {
+    fn configured(options: &[(&str, &str)], is_first: bool) -> Dialer {
         let (_, transport) = crate::options::net(&options.iter().copied().collect(), true).unwrap();
         let mut d = dialer("127.0.0.1:7788", "127.0.0.2:7788");
-        d.timing = Timing::new(&transport, true);
+        d.timing = Timing::new(&transport, is_first);
         d
     }
 
@@ -560,17 +560,17 @@ mod tests {
             d.check_later(at(1));
             d.deadline() > at(1)
         };
-        let mut first = configured(&[]);
+        let mut first = configured(&[], true);
         assert!(!pauses(&mut first, [true, false]));
         assert!(pauses(&mut first, [true, false]));
-        assert!(pauses(&mut configured(&[]), [false, false]), "a proxy accepts without a peer");
-        assert!(pauses(&mut configured(&[("socket-check-timeout", "5")]), [true, false]));
-        assert!(pauses(&mut configured(&[("load-balance-paths", "yes")]), [true, false]));
+        assert!(pauses(&mut configured(&[], true), [false, false]), "a proxy accepts without a peer");
+        assert!(pauses(&mut configured(&[("socket-check-timeout", "5")], true), [true, false]));
+        assert!(pauses(&mut configured(&[("load-balance-paths", "yes")], true), [true, false]));
     }
 
     #[test]
     fn sockets_have_the_configured_buffers_whoever_opened_them() {
-        let mut d = configured(&[("sndbuf-size", "20000"), ("rcvbuf-size", "30000")]);
+        let mut d = configured(&[("sndbuf-size", "20000"), ("rcvbuf-size", "30000")], false);
         let Some(Action::Dial { fd: opened, .. }) = d.tick(at(0)) else { panic!("dial") };
         let (accepted, _far) = pair();
         let _ = d.incoming(at(1), Rc::clone(&accepted), 0, Stream::Data);
@@ -588,7 +588,7 @@ mod tests {
             (&[("ping-timeout", "7")][..], 700),
             (&[("ping-timeout", "7"), ("socket-check-timeout", "20")], 2000),
         ] {
-            let mut d = configured(options);
+            let mut d = configured(options, false);
             let ((data, _far), (control, _far2)) = (pair(), pair());
             d.control = Some(Socket { fd: control, path: 0, accepted: false });
             let _ = d.incoming(at(0), data, 0, Stream::Data);
@@ -612,7 +612,7 @@ mod tests {
 
     #[test]
     fn retries_slow_down_to_connect_int() {
-        let mut d = configured(&[("connect-int", "5")]);
+        let mut d = configured(&[("connect-int", "5")], false);
         let mut now = at(0);
         for _ in 0..12 {
             let Some(Action::Dial { serial, .. }) = d.tick(now) else { panic!("dial") };
