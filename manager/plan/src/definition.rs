@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::units::{Interval, Size};
+use crate::units::{Delay, Interval, Size};
 
 /// The version of the format.
 pub const VERSION: u32 = 1;
@@ -34,7 +34,12 @@ pub struct Definition {
 pub struct Volume {
     /// It can only grow.
     pub size: Size,
-    /// The synchronous replicas.
+    /// How many synchronous replicas its policy keeps.
+    pub replicas: Option<usize>,
+    /// When its policy replaces a lost node.
+    pub rebuild_after: Option<Delay>,
+    /// The synchronous replicas. Without any, they and the tiebreakers are chosen by the policy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
     /// The diskless nodes. There are two while one replaces another.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::definition::{Backup, Options, Place, Role, Schedule, Service, Volume};
-use crate::units::Size;
+use crate::units::{Delay, Size};
 
 /// One change. If it is interrupted, the next plan has it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub enum Action {
     Set(Options, Options),
     /// Adds a node, or gives a tiebreaker a disk.
     AddNode(String, Role, Place),
+    /// Sets its policy, and adds the replicas that this asks for.
+    Policy(usize, Option<Delay>),
     /// Runs a service on it.
     CreateService(Service),
     /// Sets the snapshot schedule.
@@ -57,7 +59,13 @@ impl fmt::Display for Step {
         let name = &self.name;
         match &self.action {
             Action::Create(volume, _) => {
-                write!(f, "+ {name}: volume of {} on {}", volume.size, volume.nodes.join(", "))?;
+                let chosen = volume.replicas.map(|count| format!("{count} nodes"));
+                write!(
+                    f,
+                    "+ {name}: volume of {} on {}",
+                    volume.size,
+                    chosen.unwrap_or_else(|| volume.nodes.join(", "))
+                )?;
                 detail(f, "tiebreaker", volume.tiebreakers.first())?;
                 detail(f, "pool", volume.pool.as_ref())?;
                 detail(f, "network", volume.network.as_ref())
@@ -77,6 +85,10 @@ impl fmt::Display for Step {
                 write!(f, "~ {name}: {}", changes.collect::<Vec<_>>().join("; "))
             }
             Action::AddNode(node, role, _) => write!(f, "+ {name}: {role} {node}"),
+            Action::Policy(replicas, delay) => {
+                write!(f, "~ {name}: policy of {replicas} replicas")?;
+                detail(f, "rebuild-after", *delay)
+            }
             Action::CreateService(service) => write!(f, "+ {name}: service {service}"),
             Action::Snapshots(None, new) => write!(f, "+ {name}: snapshots {new}"),
             Action::Snapshots(Some(old), new) => write!(f, "~ {name}: snapshots {old} -> {new}"),

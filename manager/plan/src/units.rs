@@ -18,6 +18,10 @@ pub struct Size(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interval(pub u64);
 
+/// The seconds after which a lost node is replaced, written as an [`Interval`], as `90s`, or as `never`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Delay(pub Option<u64>);
+
 /// A text that is not a value of its type.
 #[derive(Debug, thiserror::Error)]
 pub enum Invalid {
@@ -27,6 +31,9 @@ pub enum Invalid {
     /// Not an [`Interval`].
     #[error("use a value such as 15m, 1h or 1d, up to 366 days")]
     Interval,
+    /// Not a [`Delay`].
+    #[error("use a value such as 90s, 15m or 1d, or 'never'")]
+    Delay,
 }
 
 impl FromStr for Size {
@@ -56,6 +63,28 @@ impl FromStr for Interval {
     }
 }
 
+impl FromStr for Delay {
+    type Err = Invalid;
+
+    fn from_str(text: &str) -> Result<Self, Invalid> {
+        match text.strip_suffix('s').and_then(|number| number.parse::<u16>().ok()) {
+            Some(seconds @ 1..) => Ok(Self(Some(seconds.into()))),
+            _ if text == "never" => Ok(Self(None)),
+            _ => text.parse().map(|Interval(seconds)| Self(Some(seconds))).map_err(|_| Invalid::Delay),
+        }
+    }
+}
+
+impl fmt::Display for Delay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(seconds) if seconds.is_multiple_of(60) => Interval(seconds).fmt(f),
+            Some(seconds) => write!(f, "{seconds}s"),
+            None => f.write_str("never"),
+        }
+    }
+}
+
 macro_rules! as_text {
     ($type:ty, $units:expr) => {
         impl fmt::Display for $type {
@@ -67,6 +96,9 @@ macro_rules! as_text {
             }
         }
 
+        as_text!($type);
+    };
+    ($type:ty) => {
         impl Serialize for $type {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.collect_str(self)
@@ -81,5 +113,6 @@ macro_rules! as_text {
     };
 }
 
+as_text!(Delay);
 as_text!(Size, SIZES);
 as_text!(Interval, INTERVALS);

@@ -194,6 +194,11 @@ fn a_released_cluster_with_pending_changes_is_upgraded_node_by_node() {
     assert_eq!(errors, "");
 
     succeeds(&lab, "bob", "palisade upgrade");
+    succeeds(
+        &lab,
+        "bob",
+        r#"curl -s --unix-socket /run/palisade/manager/api.sock http://localhost/v1/volumes | grep '"db"'"#,
+    );
     for node in ["alice", "bob", "charlie"] {
         succeeds(&lab, node, "systemctl stop ssh");
     }

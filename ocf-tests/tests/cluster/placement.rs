@@ -59,6 +59,14 @@ fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
         ),
     );
     assert!(succeeds(&lab, "bob", create).contains("nothing was changed"));
+    assert_eq!(
+        succeeds(
+            &lab,
+            "bob",
+            "palisade export | tee /root/all | palisade apply - --prune --dry-run && grep replicas /root/all"
+        ),
+        "replicas = 2\n"
+    );
     assert!(succeeds(&lab, "dave", "palisade volume detach web charlie").contains("stays"));
     succeeds(
         &lab,
@@ -77,8 +85,13 @@ fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
     assert_eq!((&entry["id"], &entry["nodes"]), (&id, &json!(["alice", "charlie", "dave"])));
 
     power_on(&lab, "bob");
-    shows(&lab, "alice", "palisade status --json", r#""pending": []"#);
-    assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "copy\ncopy.notes\n", "{}", succeeds(&lab, "bob", "journalctl -u palisade-catch-up -u palisade-manager"));
+    shows(&lab, "alice", "palisade status --all", "copy.notes may be");
+    succeeds(
+        &lab,
+        "bob",
+        "test -e /var/lib/volumes/copy && rm /var/lib/volumes/copy.notes && palisade node catch-up",
+    );
+    assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "");
     assert_eq!(healthy(&lab, "bob")["volumes"].as_array().unwrap().len(), 2);
 }
 

@@ -12,7 +12,7 @@ use super::{input, observe};
 use crate::manage::backup::repository;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{DiskRequest, Facts, Task};
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes};
+use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node};
 use crate::manage::volume::{create, placement, set};
 use crate::manage::{lock_holder, service};
 
@@ -79,15 +79,13 @@ impl Executor<'_> {
         }
         let has_site = self.wanted.volumes.get(name).is_some_and(|volume| !volume.async_replicas.is_empty());
         ensure!(
-            !has_site || args.nodes().len() > 2,
+            !has_site || volume.replicas.is_some() || args.nodes().len() > 2,
             "an asynchronous replica needs three other nodes; add a tiebreaker"
         );
-        create::plan(
-            &Nodes::connect(&args.nodes(), &lock_holder("apply").of(&[name]))?,
-            &args,
-            Errors::default(),
-        )?;
-        service.map_or(Ok(()), |service| self.service(name, service)?.on_new(volume, args.network).rehearse())
+        create::rehearse(&args, &lock_holder("apply").of(&[name]))?;
+        service
+            .filter(|_| volume.replicas.is_none())
+            .map_or(Ok(()), |service| self.service(name, service)?.on_new(volume, args.network).rehearse())
     }
 }
 

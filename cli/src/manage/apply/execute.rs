@@ -16,7 +16,7 @@ use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node};
 use crate::manage::remote::operation;
 use crate::manage::service::owner::Owner;
 use crate::manage::volume::snapshot::schedule;
-use crate::manage::volume::{self, add_replica, create, delete, grow, remove_replica, set};
+use crate::manage::volume::{self, add_replica, create, delete, grow, policy, rebuild, remove_replica, set};
 use crate::manage::{notice, service};
 
 /// The work that this node has begun, and that looks done on the nodes before it is.
@@ -76,6 +76,17 @@ impl Executor<'_> {
                 pool: place.pool,
                 via,
             }),
+            Action::Policy(replicas, rebuild_after) => {
+                let pool = self.wanted.volumes.get(&name).and_then(|volume| volume.pool.clone());
+                policy::run(&policy::Args {
+                    name: name.clone(),
+                    replicas: Some(replicas),
+                    rebuild_after,
+                    pool,
+                    off: false,
+                })?;
+                rebuild::run(&rebuild::Args { name, only: Some(Vec::new()) })
+            }
             Action::CreateService(service) => service::create::run(&self.service(&name, &service)?),
             Action::Snapshots(_, new) => {
                 schedule::run(&schedule::Args { name, options: new.into(), off: false, via })
@@ -144,6 +155,7 @@ impl Executor<'_> {
 pub(super) fn creation(name: &str, volume: &Volume, service: Option<&Service>) -> Result<create::Args> {
     let Volume { size, nodes, tiebreakers, pool, network, .. } = volume.clone();
     let mut args = create::Args::new(name, size.0, nodes, tiebreakers.into_iter().next(), pool);
+    (args.replicas, args.rebuild_after) = (volume.replicas, volume.rebuild_after);
     args.network = input::network(network.as_deref())?;
     if let Some(service) = service {
         args.mkfs = service::create::Args::of(name, service)?.filesystem()?;
@@ -156,7 +168,7 @@ pub(super) fn creation(name: &str, volume: &Volume, service: Option<&Service>) -
 /// The node that has created the file system stays Primary for a moment. If it is longer, the next step reports that.
 fn wait_demoted(name: &str, created: &Volume) -> Result<()> {
     let deadline = Deadline::after(volume::DEMOTE_TIMEOUT);
-    for (host, _) in created.members() {
+    for host in &volume::view::find_layout(name, &created.nodes)?.hosts() {
         let node = Node::connect(host, CONNECT_TIMEOUT)?;
         while volume::state(&node, name)?.as_ref().is_some_and(volume::is_in_use) && !deadline.is_over() {
             deadline.sleep(volume::POLL_INTERVAL);

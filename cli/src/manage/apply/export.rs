@@ -25,7 +25,10 @@ fn export() -> Result<()> {
     let (mut definition, mut reasons) = (Definition::default(), Errors::default());
     for (name, resource) in observe::cluster(&definition, "export")? {
         match resource {
-            Resource::Volume(found) => {
+            Resource::Volume(mut found) => {
+                if found.volume.replicas.is_some() {
+                    (found.volume.nodes, found.volume.tiebreakers) = Default::default();
+                }
                 if found.attachment.is_some() {
                     notice(&format!(
                         "{name}: exported without what was attached to its service in Pacemaker"

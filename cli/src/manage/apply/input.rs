@@ -52,7 +52,19 @@ pub fn network(text: Option<&str>) -> Result<Option<Network>> {
 
 fn check_volume(name: &str, volume: &mut Volume) -> Result<()> {
     check_volume_name(name)?;
-    ensure!(!volume.nodes.is_empty(), "'nodes' is empty");
+    ensure!(
+        !volume.nodes.is_empty() || volume.replicas.is_some(),
+        "'nodes' is empty; name some, or set 'replicas'"
+    );
+    ensure!(
+        volume.replicas.is_none() || volume.nodes.is_empty() && volume.tiebreakers.is_empty(),
+        "with 'replicas', leave out 'nodes' and 'tiebreakers'"
+    );
+    ensure!(
+        volume.replicas.is_none_or(|count| (2..=PEERS_MAX as usize).contains(&count)),
+        "'replicas' must be from 2 to {PEERS_MAX}"
+    );
+    ensure!(volume.replicas.is_some() || volume.rebuild_after.is_none(), "'rebuild-after' needs 'replicas'");
     let mut seen = BTreeSet::new();
     for (node, _) in volume.members() {
         let is_plain = node.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));

@@ -7,12 +7,13 @@ use palisade_api::call;
 use palisade_conf::text::read_text;
 use palisade_plan::definition::{Definition, Place, Role, Volume};
 use palisade_plan::observed::{Found, Observed, Resource, Work};
-use palisade_plan::units::Size;
+use palisade_plan::units::{Delay, Size};
 
 use super::local::{Description, Part};
 use super::{execute, input};
 use crate::manage::backup::{repository, settings};
 use crate::manage::errors::Errors;
+use crate::manage::remote::catalog;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::manager;
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes, is_local, is_unsupported};
@@ -40,13 +41,26 @@ fn observe(wanted: &Definition, command: &str, is_needed: impl Fn(&str) -> bool)
         all = ask(&hosts, command, &is_needed)?;
         let (more, names) = scope(wanted, &all)?;
         if more.is_subset(&hosts) {
-            return Ok(names
-                .into_iter()
-                .filter_map(|name| merge(&name, &all).map(|one| (name, one)))
-                .collect());
+            let mut observed =
+                names.into_iter().filter_map(|name| merge(&name, &all).map(|one| (name, one))).collect();
+            return add_entries(&mut observed).map(|()| observed);
         }
         hosts.extend(more);
     }
+}
+
+/// Adds the policies. Attached nodes are no part of a definition.
+fn add_entries(observed: &mut Observed) -> Result<()> {
+    for entry in catalog::current()? {
+        if let Some(Resource::Volume(found)) = observed.get_mut(&entry.name)
+            && found.volume.nodes.iter().any(|node| entry.nodes.contains(node))
+        {
+            found.volume.tiebreakers.retain(|node| !entry.clients.contains(node));
+            (found.volume.replicas, found.volume.rebuild_after) =
+                entry.policy.map(|policy| (policy.replicas, Delay(policy.rebuild_after))).unzip();
+        }
+    }
+    Ok(())
 }
 
 /// The locks wait for a running command, and deliver what a node has missed.

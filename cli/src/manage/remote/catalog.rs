@@ -22,14 +22,15 @@ pub fn locate(name: &str) -> BTreeSet<String> {
     found.next().filter(|_| found.next().is_none()).map(|volume| volume.nodes).unwrap_or_default()
 }
 
-/// The entry of a volume. It is empty if there is none.
-pub fn find(layout: &Layout) -> Result<Volume> {
-    let all = if manager::is_set_up() { manager::send(&call::volumes())? } else { Vec::new() };
-    Ok(among(&all, layout).cloned().unwrap_or_default())
+/// The volumes, as the majority has them if it answers.
+pub fn current() -> Result<Vec<Volume>> {
+    if manager::is_set_up() { manager::send(&call::volumes()) } else { Ok(Vec::new()) }
 }
 
-pub fn among<'v>(all: &'v [Volume], layout: &Layout) -> Option<&'v Volume> {
-    all.iter().find(|volume| volume.name == layout.name && !volume.nodes.is_disjoint(&layout.hosts()))
+/// The entry of a volume. It is empty if there is none.
+pub fn find(layout: &Layout) -> Result<Volume> {
+    let is_it = |volume: &Volume| volume.name == layout.name && !volume.nodes.is_disjoint(&layout.hosts());
+    Ok(current()?.into_iter().find(is_it).unwrap_or_default())
 }
 
 /// A new entry for a volume.

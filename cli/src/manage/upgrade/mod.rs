@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
+use palisade_api::call;
 use palisade_os::Deadline;
 
 use super::errors::Errors;
 use super::node::maintenance;
+use super::remote::catalog;
 use super::remote::discover;
 use super::remote::enrol::Parties;
-use super::remote::message::Task;
+use super::remote::message::{self, Task};
 use super::remote::nodes::{Node, Nodes, is_unsupported};
 use super::{lock_holder, notice};
 use crate::inspect::status::{self, Status};
@@ -63,6 +65,7 @@ fn upgrade(args: &Args) -> Result<()> {
     reasons.check()?;
     if !args.dry_run {
         nodes.claim(None, &Parties::loosely(&nodes))?;
+        import_volumes(&nodes)?;
     }
     drop(nodes);
     all.retain(|(_, facts)| !facts.engines.is_empty() || !facts.daemons.is_empty());
@@ -173,4 +176,29 @@ fn redundant() -> Result<Status> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Enters the volumes of earlier releases in the record. One that commands cannot change, or of another group, stays out.
+fn import_volumes(nodes: &Nodes) -> Result<()> {
+    let (home, _) = nodes.operation().home()?;
+    let (group, mut known) = (home.manager(call::known_group())?, home.manager(call::volumes())?);
+    let is_member = |node: &str| group.members.iter().any(|member| member.name == node);
+    for (node, overview) in nodes.chosen::<discover::Overview>(is_member, &Task::Overview)? {
+        for name in overview.volumes.into_keys() {
+            if known.iter().any(|entry| entry.name == name && entry.nodes.contains(&node)) {
+                continue;
+            }
+            let facts: message::Facts =
+                nodes.get(&node)?.request(&Task::Inspect { name: name.clone(), disk: None })?;
+            if let Some(layout) = facts.volume.and_then(Result::ok).filter(|layout| layout.is_replica(&node))
+            {
+                nodes.claim_unchecked(
+                    Some(&name),
+                    &Parties { volume: Parties::of_volume(&layout).volume, ..Parties::default() },
+                )?;
+                known.push(catalog::entry(&layout));
+            }
+        }
+    }
+    Ok(())
 }

@@ -28,7 +28,7 @@ pub mod policy;
 pub mod pools;
 mod promote;
 pub mod reader;
-mod rebuild;
+pub mod rebuild;
 pub mod remove_replica;
 pub mod rename;
 pub mod restore;
@@ -109,7 +109,8 @@ pub fn run(args: &Args) -> i32 {
         Command::Create(args) if args.mount.is_some() => attempt::resume_here(),
         // With --allow-degraded, a repeated command takes its own volume for somebody else's.
         Command::Create(args) if !args.allow_degraded => attempt::resume_anywhere(),
-        Command::Clone(_)
+        Command::Rebuild(_)
+        | Command::Clone(_)
         | Command::Grow(_)
         | Command::AddReplica(_)
         | Command::RemoveReplica(_)

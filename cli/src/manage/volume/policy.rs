@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use palisade_os::human;
-use palisade_plan::units::Interval;
+use palisade_plan::units::Delay;
 use palisade_record::volume::{Edit, Policy};
 
 use super::layout::PEERS_MAX;
@@ -14,22 +14,6 @@ use crate::manage::remote::catalog;
 
 /// Longer than a reboot with a firmware update.
 pub const DEFAULT_DELAY: Delay = Delay(Some(30 * 60));
-
-/// The seconds after which a lost node is replaced; `None` for never.
-#[derive(Clone, Copy, Debug)]
-pub struct Delay(pub Option<u64>);
-
-impl std::str::FromStr for Delay {
-    type Err = anyhow::Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        match text.strip_suffix('s').and_then(|number| number.parse::<u32>().ok()) {
-            Some(seconds @ 1..) => Ok(Self(Some(seconds.into()))),
-            _ if text == "never" => Ok(Self(None)),
-            _ => Ok(Self(Some(text.parse::<Interval>().map_err(|why| anyhow!("{why}, or 'never'"))?.0))),
-        }
-    }
-}
 
 pub fn replicas_parser() -> clap::builder::RangedU64ValueParser<usize> {
     (2..=u64::from(PEERS_MAX)).into()
@@ -42,19 +26,19 @@ pub fn replicas_parser() -> clap::builder::RangedU64ValueParser<usize> {
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
-    name: String,
+    pub name: String,
     /// The number of replicas that a rebuild restores
     #[arg(long, value_name = "COUNT", value_parser = replicas_parser())]
-    replicas: Option<usize>,
+    pub replicas: Option<usize>,
     /// Replace a node that has been lost for this long, such as 10m, or 'never' (at first: 30m)
     #[arg(long, value_name = "INTERVAL")]
-    rebuild_after: Option<Delay>,
+    pub rebuild_after: Option<Delay>,
     /// Pool for new replicas
     #[arg(long)]
-    pool: Option<String>,
+    pub pool: Option<String>,
     /// Remove the policy
     #[arg(long, conflicts_with_all = ["replicas", "rebuild_after", "pool"])]
-    off: bool,
+    pub off: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {

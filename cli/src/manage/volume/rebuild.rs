@@ -13,9 +13,9 @@ use super::placement::untaken_disk;
 use super::view::View;
 use super::{is_in_use, notice, stale_disk};
 use crate::manage::errors::Errors;
+use crate::manage::remote::catalog;
 use crate::manage::remote::message::{Change, DiskRequest, Task};
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes};
-use crate::manage::remote::{attempt, catalog};
 
 /// Replace the lost nodes of a volume now, and add the replicas that its policy asks for
 ///
@@ -24,15 +24,14 @@ use crate::manage::remote::{attempt, catalog};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
-    name: String,
+    pub name: String,
     /// Replace no lost node other than these
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
-    only: Option<Vec<String>>,
+    pub only: Option<Vec<String>>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
     let name = &args.name;
-    attempt::resume_anywhere();
     for _ in 0..=2 * PEERS_MAX {
         let group = Group::read()?;
         let (view, mut reasons) = (args.lock(None)?, Errors::default());
@@ -183,6 +182,7 @@ fn execute(plan: Plan, Remedy { new, has_disk, old }: &Remedy) -> Result<()> {
     let earlier = plan.view.facts.iter().filter_map(|(_, facts)| Some(&facts.unfinished.as_ref()?.layout));
     let gone = earlier.chain([&plan.view.layout]).find_map(|layout| layout.member(old.as_ref()?)).cloned();
     let view = plan.view.again()?;
+    let generations = view.generations();
     members::execute(plan)?;
     if let Some(new) = new {
         view.edit_entry(palisade_record::volume::Edit::Client(new.clone(), false))?;
@@ -195,5 +195,5 @@ fn execute(plan: Plan, Remedy { new, has_disk, old }: &Remedy) -> Result<()> {
     let view = view.again()?;
     gone.iter()
         .filter(|old| view.layout.member(&old.host).is_none())
-        .try_for_each(|old| stale_disk::discard(&view, old))
+        .try_for_each(|old| stale_disk::discard(&view, old, &generations))
 }

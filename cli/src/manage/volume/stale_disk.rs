@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use palisade_metadata::{Kind, image};
 use serde::{Deserialize, Serialize};
 
@@ -29,8 +29,8 @@ pub struct StaleDisk {
     snapshots: Vec<Tag>,
 }
 
-/// Records the deletion for a former member.
-pub fn discard(view: &View, old: &Member) -> Result<()> {
+/// Records the deletion for a former member. The replicas forget its generation with it, so `earlier` has theirs from before.
+pub fn discard(view: &View, old: &Member, earlier: &BTreeSet<u64>) -> Result<()> {
     let is_trusted = !view.has_undecided_data() && view.verify_difference().is_none();
     let Some(path) = old.disk.clone().filter(|_| is_trusted) else { return Ok(()) };
     let volume = view.name().to_owned();
@@ -45,23 +45,26 @@ pub fn discard(view: &View, old: &Member) -> Result<()> {
         .collect();
     notice(&format!("{}: then deletes that disk, unless it has anything that {volume} lacks", old.host));
     let summary = format!("delete the old disk of {volume}");
-    let stale = StaleDisk { volume, path, generations: view.generations(), snapshots };
+    let stale = StaleDisk { volume, path, generations: earlier | &view.generations(), snapshots };
     pending::publish(&view.nodes, &summary, Action::DeleteDisk(stale), [old.host.clone()].into())
 }
 
 impl StaleDisk {
-    /// Runs on the old node. Returns why the disk stays, if it does.
-    pub fn apply(&self) -> Result<Option<String>> {
+    /// Runs on the old node. It fails if the disk has to stay, so that `palisade status` shows that.
+    pub fn apply(&self) -> Result<()> {
         fstab::check_mounted(&self.path)?;
-        let Ok(disk) = Disk::at(&self.path) else { return Ok(None) };
-        Ok(self.delete(&disk).err().map(|why| format!("{} was kept: {why:#}", self.path.display())))
+        let is_unused = inventory::users(inventory::configuration()?.as_ref(), &self.path).is_empty();
+        let Some(disk) = Disk::at(&self.path).ok().filter(|_| is_unused) else { return Ok(()) };
+        self.delete(&disk).map_err(|why| {
+            anyhow!(
+                "{} was kept: {why:#}; remove it by hand, or run 'palisade node forget {}' to keep it",
+                self.path.display(),
+                palisade_os::hostname()
+            )
+        })
     }
 
     fn delete(&self, disk: &Disk) -> Result<()> {
-        ensure!(
-            inventory::users(inventory::configuration()?.as_ref(), &self.path).is_empty(),
-            "a resource uses it"
-        );
         let (superblock, ..) = image::read_superblock(&File::open(&self.path)?, Kind::Internal, None)
             .ok()
             .context("it has no metadata")?;

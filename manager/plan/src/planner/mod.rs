@@ -39,6 +39,10 @@ pub fn plan(wanted: &Definition, observed: &Observed, extras: Extras) -> Result<
         let service = wanted.services.get(name);
         match observed.get(name) {
             None | Some(Resource::HalfCreated) => planner.create(volume, service),
+            Some(Resource::Volume(found)) if volume.nodes.is_empty() => {
+                let Volume { nodes, tiebreakers, .. } = found.volume.clone();
+                planner.change(&Volume { nodes, tiebreakers, ..volume.clone() }, service, found);
+            }
             Some(Resource::Volume(found)) => planner.change(volume, service, found),
             Some(Resource::HalfDeleted(_)) => {
                 planner.refuse("its deletion was interrupted; finish that first");
@@ -72,6 +76,8 @@ impl Planner<'_> {
     fn create(&mut self, wanted: &Volume, service: Option<&Service>) {
         let volume = Volume {
             size: wanted.size,
+            replicas: wanted.replicas,
+            rebuild_after: wanted.rebuild_after,
             nodes: wanted.nodes.clone(),
             tiebreakers: wanted.tiebreakers.iter().take(1).cloned().collect(),
             pool: wanted.pool.clone(),
@@ -119,6 +125,15 @@ impl Planner<'_> {
             );
         }
         self.add_nodes(wanted, old, |node, role| role == Role::Async && is_new(node, role));
+        if let Some(replicas) = wanted.replicas {
+            let is_short = (1..replicas).contains(&wanted.nodes.len());
+            if is_short
+                || wanted.replicas != old.replicas
+                || wanted.rebuild_after.or(old.rebuild_after) != old.rebuild_after
+            {
+                self.push(Action::Policy(replicas, wanted.rebuild_after));
+            }
+        }
         for (key, value) in &old.options {
             if !value.is_empty() && !wanted.options.contains_key(key) {
                 self.note(&format!("keeping the option {key}; to remove it, set it to \"\""));
@@ -239,7 +254,9 @@ impl Planner<'_> {
         }
         if is_moved && wanted.password_file.is_none() {
             self.refuse("a new repository needs a 'password-file'");
-        } else if let Some(node) = wanted.nodes.iter().find(|node| differs && !replicas.contains(node)) {
+        } else if let Some(node) =
+            wanted.nodes.iter().find(|node| differs && !replicas.is_empty() && !replicas.contains(node))
+        {
             self.refuse(&format!("{node} is not a replica, so it cannot run backups"));
         } else if !is_moved
             && (if wanted.nodes.is_empty() { users } else { wanted.nodes.iter().collect() })

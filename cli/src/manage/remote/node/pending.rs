@@ -160,7 +160,7 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
             leave(volume, false)?
         }
         Action::Rename(change) => rename::apply(change).map(|()| None)?,
-        Action::DeleteDisk(stale) => stale.apply()?,
+        Action::DeleteDisk(stale) => stale.apply().map(|()| None)?,
         Action::Join(_) => bail!("a node cannot add itself to a volume"),
         Action::Snapshots { volume, change } => snapshot::local::apply(volume, change)?,
         Action::Restore { volume, change } => restore::record::apply(volume, change).map(|()| None)?,

@@ -50,7 +50,7 @@ pub fn deliver(nodes: &Nodes) -> Errors {
                 if let Action::Rename(rename) = &change.action {
                     stuck.insert((node.clone(), Some(rename.new.clone())));
                 }
-                if !change.action.is_absolute() {
+                if !change.action.is_absolute() && !matches!(change.action, Action::DeleteDisk(_)) {
                     stuck.insert((node, volume.clone()));
                 }
             } else {

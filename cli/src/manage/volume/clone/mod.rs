@@ -9,10 +9,10 @@ mod earlier;
 mod origin;
 
 use anyhow::{Context, Result, ensure};
+use palisade_plan::units::Delay;
 
 use super::layout::{Layout, check_name, check_volume_name};
 use super::placement::Network;
-use super::policy::Delay;
 use super::restore::record::{self, Restore};
 use super::restore::{Kind, Options, Request, Source, new_volume};
 use super::view::{View, find_layout};

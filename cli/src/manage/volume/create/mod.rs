@@ -11,13 +11,14 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_os::clock::unix_millis;
 use palisade_os::human;
+use palisade_plan::units::Delay;
 use palisade_record::volume::{self as entry, Policy};
 
 use super::degraded::{self, Join};
 use super::edit::Edit;
 use super::members::Newcomer;
 use super::placement::{self, Network, Taken};
-use super::policy::{self, Delay};
+use super::policy;
 use super::size::parse;
 use super::{edit, lock_holder, notice};
 use crate::manage::errors::Errors;
@@ -26,6 +27,7 @@ use crate::manage::remote::catalog;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
+use crate::manage::remote::operation::Holder;
 use crate::manage::volume::layout::{Layout, Member, check_volume_name};
 pub use execute::execute;
 pub use existing::Existing;
@@ -234,6 +236,15 @@ pub fn run(args: &Args) -> Result<()> {
         execute(&nodes, args, &plan).inspect_err(|_| drop(degraded::cancel_if_void(&nodes, &args.name)))?;
     report(args, &plan.layout, assume_clean);
     Ok(())
+}
+
+/// Runs all checks of a new volume, and changes nothing.
+pub fn rehearse(args: &Args, holder: &Holder) -> Result<()> {
+    let (nodes, args) = match args.policy() {
+        Some(policy) => placed::choose(args, &policy, holder)?,
+        None => (Nodes::connect(&args.nodes(), holder)?, args.clone()),
+    };
+    plan(&nodes, &args, Errors::default()).map(drop)
 }
 
 /// Runs all checks, and changes nothing. It fails with its own errors and the earlier `reasons`, all at once.
