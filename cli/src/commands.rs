@@ -207,4 +207,23 @@ mod tests {
         ]);
         assert_eq!(waived(&faulty), ["x --on=x --yes=x"]);
     }
+
+    #[test]
+    fn each_action_of_the_api_matches_its_command() {
+        let palisade = describe();
+        for (words, operands, options) in palisade_api::action::Action::SYNTAX {
+            let (fixed, path): (Vec<&str>, Vec<&str>) =
+                words.split(' ').partition(|word| word.starts_with("--"));
+            let command = path.iter().fold(&palisade, |parent, word| parent.find_subcommand(word).unwrap());
+            assert_eq!(command.get_positionals().count(), *operands, "{words}");
+            for option in
+                fixed.iter().chain(*options).map(|name| name.trim_start_matches('-').replace('_', "-"))
+            {
+                assert!(
+                    command.get_arguments().any(|arg| arg.get_long() == Some(&option)),
+                    "{words}: {option}"
+                );
+            }
+        }
+    }
 }

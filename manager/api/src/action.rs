@@ -25,6 +25,9 @@ macro_rules! actions {
         }
 
         impl Action {
+            /// Each command with its number of operands and its options, for a test against the parser.
+            pub const SYNTAX: &[(&str, usize, &[&str])] = &[$(($command, [$(stringify!($operand)),*].len(), &[$(stringify!($option)),*])),+];
+
             /// Returns the command, its options and its operands.
             fn words(&self) -> (&'static str, Vec<Vec<String>>, Vec<Vec<String>>) {
                 match self {
