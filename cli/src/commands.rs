@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn each_action_of_the_api_matches_its_command() {
-        let palisade = describe();
+        let palisade = super::describe();
         for (words, operands, options) in palisade_api::action::Action::SYNTAX {
             let (fixed, path): (Vec<&str>, Vec<&str>) =
                 words.split(' ').partition(|word| word.starts_with("--"));

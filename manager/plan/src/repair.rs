@@ -38,6 +38,12 @@ impl Watch {
             let old = before.remove(&volume.id).unwrap_or_default();
             let since = |node: &String| (node.clone(), *old.lost.get(node).unwrap_or(&now));
             let lost: BTreeMap<String, u64> = lost.difference(&volume.clients).map(since).collect();
+            // A node has returned, so the next rebuild may succeed.
+            let old = if old.lost.keys().any(|node| !lost.contains_key(node) && volume.nodes.contains(node)) {
+                Case { job: old.job.map(|(id, _)| (id, 0)), retries: 0, ..old }
+            } else {
+                old
+            };
             if !lost.is_empty() || volume.rebuilding {
                 self.cases.insert(volume.id.clone(), Case { key: volume.id().into(), lost, ..old });
             }

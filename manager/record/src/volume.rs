@@ -108,7 +108,7 @@ pub fn update(draft: &mut Draft<'_>, Update { name, among, edit }: &Update) -> R
         (Edit::Nodes(nodes), Some(old)) => Volume { clients: &old.clients & &nodes, nodes, ..old },
         (Edit::Client(node, true), Some(old)) => Volume { clients: &old.clients | &[node].into(), ..old },
         (Edit::Client(node, false), Some(old)) => Volume { clients: &old.clients - &[node].into(), ..old },
-        (Edit::Policy(policy), Some(old)) => Volume { policy, ..old },
+        (Edit::Policy(policy), Some(old)) => Volume { policy, rebuilding: false, ..old },
         (Edit::Rename(name), Some(old)) => Volume { name, ..old },
     };
     draft.put(&new);

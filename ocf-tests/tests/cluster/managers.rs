@@ -93,6 +93,7 @@ fn a_command_that_was_cut_off_does_not_undo_its_successor() {
         "palisade backup setup web --off && palisade volume set web ko-count=6 && tar xPf /root/old.tar",
     );
     shows(&lab, "alice", "palisade status", "backup settings differ");
+    shows(&lab, "alice", "palisade status --json", "resource files differ");
     succeeds(
         &lab,
         "bob",

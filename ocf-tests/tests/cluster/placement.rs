@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{SHORT_TIMEOUTS, fails, healthy, power_on, servers, shows, succeeds};
+use crate::servers::{SHORT_TIMEOUTS, fails, power_on, servers, shows, status, succeeds};
 use crate::volume_snapshots::pools;
 use palisade_ocf_tests::{Lab, Turn};
 use serde_json::{Value, json};
@@ -92,7 +92,8 @@ fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
         "test -e /var/lib/volumes/copy && rm /var/lib/volumes/copy.notes && palisade node catch-up",
     );
     assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "");
-    assert_eq!(healthy(&lab, "bob")["volumes"].as_array().unwrap().len(), 2);
+    assert_eq!(status(&lab, "bob")["pending"], json!([]));
+    shows(&lab, "bob", "palisade status", "2 of 2 volumes redundant");
 }
 
 #[test]

@@ -7,6 +7,8 @@
 //! | [`boot`] | a resource that nothing starts at boot; a boot that waits |
 //! | [`devices`] | an nbd device that is lost, or has an I/O scheduler |
 //! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID; tgt that cannot start or stop |
+//! | [`files`] | a resource file that differs between nodes |
+//! | [`manager`] | a manager that fails, or cannot rebuild a volume |
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
 //! | [`pacemaker`] | a resource that Pacemaker keeps down or frozen |
 //! | [`records`] | a stored record that cannot be read |
@@ -15,6 +17,7 @@
 pub mod boot;
 pub mod devices;
 pub mod exports;
+pub mod files;
 pub mod links;
 pub mod manager;
 pub mod pacemaker;

@@ -68,6 +68,9 @@ pub struct Resource {
     /// What all replicas must have alike. Release 0.2.0 and diskless nodes report none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedules: Option<schedules::Stored>,
+    /// Of its file, unless that was written by hand.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checksum: Option<u32>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -126,6 +129,7 @@ impl Resource {
             state,
             backup: None,
             schedules: None,
+            checksum: None,
             is_half_written: guard::is_set(&view.resource),
         }
     }
@@ -168,7 +172,9 @@ pub fn report(timeout: Duration) -> Report {
         records::problems(),
     ];
     let mut backups = BTreeMap::from_iter(record::summaries());
+    let checksums = config.as_ref().map(host::files::checksums).unwrap_or_default();
     for resource in &mut resources {
+        resource.checksum = checksums.get(&resource.name).copied();
         resource.backup = backups.remove(&resource.name);
         resource.schedules = resource
             .hosts
@@ -200,11 +206,12 @@ pub fn report(timeout: Duration) -> Report {
     // No configuration names these nodes yet, but their volumes miss them.
     let joins = pending::all().into_iter().filter(|change| matches!(change.action, Action::Join(_)));
     peers.extend(joins.flat_map(|change| change.nodes));
+    let entries = catalog::known();
+    problems.extend(host::manager::failed_rebuilds(&entries));
     // A placed volume belongs to the whole group, and a member without volumes would otherwise show nothing.
     let is_empty = peers.is_empty();
-    peers.extend(
-        catalog::known().into_iter().filter(|one| is_empty || one.policy.is_some()).flat_map(|one| one.nodes),
-    );
+    peers
+        .extend(entries.into_iter().filter(|one| is_empty || one.policy.is_some()).flat_map(|one| one.nodes));
     Report {
         version: palisade_os::version!().to_owned(),
         peers,

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::Health;
 use super::local::{Cluster, Host, Report, Resource};
-use crate::inspect::host::{exports, schedules};
+use crate::inspect::host::{exports, files, schedules};
 use crate::inspect::lag::has_image;
 use crate::inspect::problem::{Level, Problem};
 use crate::inspect::scrub::Summary;
@@ -516,6 +516,11 @@ impl Volume {
             &name,
             settled.filter_map(|report| Some((own(report), report.schedules.as_ref()?))),
         );
+        let checksums = reports
+            .iter()
+            .filter(|_| state == State::Ok)
+            .filter_map(|report| Some((own(report), report.checksum?)));
+        let differing = differing.into_iter().chain(files::difference(&name, checksums));
         problems.extend(differing.map(|(node, problem)| NodeProblem { node: node.to_owned(), problem }));
         problems.sort_by_key(|one| std::cmp::Reverse(one.problem.level));
         let sizes = evidence.running().map(|(_, state)| {
@@ -586,6 +591,7 @@ mod tests {
             backup: None,
             is_half_written: false,
             schedules: None,
+            checksum: None,
             name: "web".to_owned(),
             hosts,
             quorum: Some("majority".to_owned()),

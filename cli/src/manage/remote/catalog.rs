@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use palisade_api::call;
-use palisade_record::operation::Operation;
+use palisade_record::operation::{Operation, Outcome};
 use palisade_record::volume::{Edit, Update, Volume};
 
 use super::node::manager;
@@ -57,4 +57,10 @@ pub fn history() -> Vec<Operation> {
 /// Whether this command has run before. That tells something that it has removed from a mistyped name.
 pub fn has_run(command: &str) -> bool {
     history().iter().any(|operation| operation.command == command)
+}
+
+/// Whether this command is the last one that has changed a volume, and has succeeded.
+pub fn was_last(command: &str, volume: &str) -> bool {
+    let last = history().into_iter().rfind(|one| one.volumes.contains(volume));
+    last.is_some_and(|last| last.command == command && last.outcome == Outcome::Done)
 }

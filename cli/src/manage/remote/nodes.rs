@@ -260,7 +260,11 @@ impl Nodes {
 
     /// As [`Self::reach`], without delivering the pending changes.
     pub fn lock(names: &BTreeSet<String>, holder: &Holder) -> (Self, Errors) {
-        let (Self { sessions: mut nodes, .. }, mut reasons) = Self::unlocked(names, CONNECT_TIMEOUT);
+        let (all, mut reasons) = Self::unlocked(names, CONNECT_TIMEOUT);
+        // First, so that no lock is held during the wait for a node that is down.
+        let up = all.survey::<()>(&Task::Listen(None), &mut reasons);
+        let mut nodes = all.sessions;
+        nodes.retain(|node| up.iter().any(|(name, ())| *name == node.name));
         // Many jobs may be queueing, and nobody is there to retry.
         let mut timeout = if super::attempt::is_unattended() { RELOCK_TIMEOUT } else { lock::TIMEOUT };
         // In the order of their names: two commands at once never wait for each other.

@@ -6,7 +6,6 @@ use anyhow::{Result, anyhow, bail};
 use palisade_control::ResourceStatus;
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
-use palisade_record::operation::Outcome;
 
 use super::local::{self, Intent};
 use super::{Service, everywhere};
@@ -114,8 +113,7 @@ pub fn run(args: &Args) -> Result<()> {
 
 /// Whether an earlier run of this command has done all the work.
 fn is_deleted(Args { name, delete_volume }: &Args) -> bool {
-    let last = catalog::history().into_iter().rfind(|one| one.volumes.contains(name));
-    last.is_some_and(|last| last.command == format!("service delete {name}") && last.outcome == Outcome::Done)
+    catalog::was_last(&format!("service delete {name}"), name)
         && (delete_volume.is_none() || volume::view::find_layout(name, &[]).is_err())
 }
 

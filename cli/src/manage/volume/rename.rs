@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::layout::{Layout, check_volume_name};
 use super::snapshot::{self, schedule};
-use super::view::View;
+use super::view::{View, find_layout};
 use super::{CONNECT_TIMEOUT, all_connected, check_unused, degraded, edit, is_in_use, wait, wait_connected};
 use crate::manage::backup;
+use crate::manage::remote::catalog;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::{holders, intent, inventory, remove, tasks, tool};
 use crate::manage::remote::pending::{self, Action};
@@ -45,6 +46,13 @@ pub struct Rename {
 
 pub fn run(Args { name, new }: &Args) -> Result<()> {
     check_volume_name(new)?;
+    if find_layout(name, &[]).is_err()
+        && find_layout(new, &[]).is_ok()
+        && catalog::was_last(&format!("volume rename {name} {new}"), name)
+    {
+        println!("{name}: already renamed to {new}");
+        return Ok(());
+    }
     let view = View::lock(name, &[], &format!("rename {name} {new}"))?;
     check(&view)?;
     let task = Task::CheckRename { name: name.clone(), new: new.clone() };

@@ -3,7 +3,7 @@
 use palisade_api::types::Publication;
 use palisade_api::{Code, call};
 use palisade_record::change::Change;
-use palisade_record::operation::Operation;
+use palisade_record::operation::{Operation, Request};
 
 use crate::node::{Node, converged, group};
 
@@ -51,7 +51,12 @@ fn two_epochs_merge_although_each_has_removed_the_leader_of_the_other() {
         let change =
             Change { id: side.to_string(), nodes: [nodes[other].name.clone()].into(), ..Change::default() };
         nodes[side]
-            .call(&call::publish(&Publication { operation: String::new(), change, replaces: Vec::new() }))
+            .call(&call::publish(&Publication {
+                operation: String::new(),
+                change,
+                replaces: Vec::new(),
+                volume: None,
+            }))
             .unwrap();
         nodes[side].call(&call::remove_node(&nodes[other].name)).unwrap();
         nodes[side + 2].create(&format!("side-{side}")).unwrap();
@@ -140,16 +145,24 @@ fn a_later_command_takes_the_claim() {
     let alice = Node::new("alice");
     for id in ["first", "second"] {
         alice
-            .call(&call::begin(&Operation {
-                id: id.to_owned(),
-                volumes: ["web".to_owned()].into(),
-                ..Operation::default()
+            .call(&call::begin(&Request {
+                operation: Operation {
+                    id: id.to_owned(),
+                    volumes: ["web".to_owned()].into(),
+                    ..Operation::default()
+                },
+                ..Request::default()
             }))
             .unwrap();
     }
     let publish = |id: &str| {
         let change = Change { id: id.to_owned(), volume: Some("web".to_owned()), ..Change::default() };
-        alice.call(&call::publish(&Publication { operation: id.to_owned(), change, replaces: Vec::new() }))
+        alice.call(&call::publish(&Publication {
+            operation: id.to_owned(),
+            change,
+            replaces: Vec::new(),
+            volume: None,
+        }))
     };
     assert!(publish("first").unwrap_err().message.contains("taken over 'web'"));
     publish("second").unwrap();

@@ -3,9 +3,10 @@
 use anyhow::{Result, anyhow, bail};
 
 use super::local::{Change, Task};
-use super::{Named, copies, publish};
+use super::{Named, copies, publish, survey};
 use crate::manage::confirmed;
 use crate::manage::errors::Errors;
+use crate::manage::remote::catalog;
 use crate::manage::volume::view::{View, find_layout, report_pending};
 
 /// Delete a snapshot from all replicas
@@ -32,6 +33,13 @@ pub fn run(args: &Args) -> Result<()> {
     view.check_may_destroy()?;
     if let Some(restore) = view.restore().filter(|restore| restore.is_from(name, label)) {
         return Err(restore.refusal());
+    }
+    let mut reasons = Errors::default();
+    let is_gone = survey(&view.replicas(), name, &mut reasons).iter().all(|(_, one)| one.label != *label)
+        && reasons.is_empty();
+    if is_gone && catalog::was_last(&format!("volume snapshots delete {name} {label}"), name) {
+        println!("{name}: snapshot '{label}' is already deleted");
+        return Ok(());
     }
     let copies = copies(&view, label)?;
     let mounted =
