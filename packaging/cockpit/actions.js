@@ -1,4 +1,4 @@
-// The actions that the page offers, and their commands. None of them deletes data. `--` keeps a name from being an option.
+// The actions that the page offers, with their requests and commands. `--` keeps a name from being an option.
 
 /**
  * @typedef {object} Action
@@ -7,6 +7,10 @@
  * @property {string} text What will happen.
  * @property {string | false} [obstacle] Why it cannot run.
  * @property {{label: string, choices?: string[], placeholder?: string}} [field] Its one input, if any.
+ * @property {string} [decline] The text of the button that does nothing, if not “Cancel”.
+ * @property {string} [path] Of its request, unless that creates a job.
+ * @property {(value: string) => object} [body]
+ * @property {string} [goal] The state in which the job should end, if not `done`.
  * @property {(value: string) => string[]} argv
  */
 
@@ -21,6 +25,7 @@ export function move({ name, state, node, replicas, unavailable }) {
             ? `${name} is not running; its state is “${state}”.`
             : choices.length === 0 && `No other node with a copy of ${name} is available.`,
         field: { label: "Move to", choices },
+        body: target => ({ action: "move-service", name, node: target }),
         argv: target => ["palisade", "service", "move", "--", name, target],
     };
 }
@@ -36,21 +41,39 @@ export function maintenance({ name, state }) {
             ? `${name} starts its replicas and can run services again. This finishes when every volume is fully redundant.`
             : `The services of ${name} move to other nodes, and their replicas on ${name} stop. ` +
               "This is refused if a service could not run without the node.",
+        body: () => ({ action: "set-maintenance", node: name, state: isOn ? "off" : "on" }),
         argv: () => ["palisade", "node", "maintenance", "--", name, isOn ? "off" : "on"],
     };
 }
 
-/** @param {import("./status.js").Volume} volume @param {string} localNode @returns {Action} */
-export function snapshot({ name, members }, localNode) {
+/** @param {import("./status.js").Volume} volume @param {import("./status.js").Status} status @returns {Action} */
+export function snapshot({ name, members }, status) {
     const nodes = members.map(member => member.node);
-    const isLocal = nodes.some(node => isSameHost(node, localNode));
+    const isLocal = status.nodes.some(one => one.local && nodes.some(node => isSameHost(node, one.name)));
+    // A request has only the name, which would select this node's volume.
+    const isAmbiguous = !isLocal && status.volumes.filter(one => one.name === name).length > 1;
     return {
         verb: "Snapshot",
         title: `Snapshot ${name}`,
         text: `Each node with a current copy takes a snapshot of ${name}. Writes pause briefly.`,
-        obstacle: !isLocal && `${localNode} does not have ${name}. Open Cockpit on one of its nodes: ${nodes.join(", ")}.`,
+        obstacle: isAmbiguous && `Several volumes are named ${name}. Open Cockpit on a node of this one: ${nodes.join(", ")}.`,
         field: { label: "Label", placeholder: "Default: the current time" },
+        body: label => ({ action: "create-snapshot", name, label: label || null }),
         argv: label => ["palisade", "volume", "snapshot", "--", name, ...(label ? [label] : [])],
+    };
+}
+
+/** @param {import("./status.js").Job} job @returns {Action} */
+export function cancel({ id, command }) {
+    return {
+        verb: "Cancel job",
+        title: `Cancel job: ${command}`,
+        text: "A resync or a copy stops, and a new replica may be removed. A half-restored volume or clone stays unavailable. " +
+            "Short steps are not interrupted, so the job may still succeed.",
+        decline: "Keep job",
+        path: `/v1/jobs/${encodeURIComponent(id)}/cancel`,
+        goal: "cancelled",
+        argv: () => ["palisade", "job", "cancel", "--", id],
     };
 }
 

@@ -1,18 +1,18 @@
 // One action from its confirmation to its result. The dialog is outside <main>, so polls never touch it.
 
-import { detached, run } from "./command.js";
 import { h, render } from "./dom.js";
 import { commandLine } from "./format.js";
+import { perform } from "./perform.js";
 import { alert } from "./widgets.js";
 
-const PHASES = { running: ["busy", "Running…"], done: ["ok", "Done"], failed: ["critical", "Failed"] };
+const PHASES = { running: ["busy", "Running…"], done: ["ok", "Done"], failed: ["critical", "Failed"], unknown: ["warning", "Result unknown"] };
 
 let lastId = 0;
 
 export class Task {
     isDismissed = false;
 
-    /** @type {"asking" | "running" | "done" | "failed"} */
+    /** @type {"asking" | "running" | "done" | "failed" | "unknown"} */
     #phase = "asking";
     #id = `task-${++lastId}`;
     #dialog = document.createElement("dialog");
@@ -43,7 +43,11 @@ export class Task {
     }
 
     get hasFinished() {
-        return this.#phase === "done" || this.#phase === "failed";
+        return this.#phase !== "asking" && this.#phase !== "running";
+    }
+
+    get #canStart() {
+        return !this.#action.obstacle && (this.#phase === "asking" || this.#phase === "failed");
     }
 
     show() {
@@ -61,7 +65,7 @@ export class Task {
     }
 
     async #start() {
-        if (this.#phase === "running" || this.#phase === "done" || this.#action.obstacle) return;
+        if (!this.#canStart) return;
         this.#phase = "running";
         this.#output = "";
         this.#draw();
@@ -70,21 +74,16 @@ export class Task {
             this.#output = output;
             this.#draw();
         };
-        const { exitStatus, output, error } = await run(detached(this.#argv()), { onOutput });
-        this.#phase = exitStatus === 0 ? "done" : "failed";
-        // A command that exits has printed its own reason; one that was killed or never started has not.
-        this.#output = exitStatus === null || !output ? output + error : output;
+        const { phase, output } = await perform(this.#action, this.#value.trim(), onOutput);
+        this.#phase = phase;
+        this.#output = output;
         this.#draw();
         this.#onChange();
     }
 
-    #argv() {
-        return this.#action.argv(this.#value.trim());
-    }
-
     #draw() {
-        const { title, text, verb, obstacle } = this.#action;
-        const canStart = !obstacle && (this.#phase === "asking" || this.#phase === "failed");
+        const { title, text, verb, obstacle, argv, decline = "Cancel" } = this.#action;
+        const canStart = this.#canStart;
         const onsubmit = event => {
             event.preventDefault();
             this.#start();
@@ -92,12 +91,12 @@ export class Task {
         render(this.#dialog, h("form", { onsubmit },
             h("h2", { id: this.#id }, title),
             obstacle ? alert("warning", obstacle) : h("div", { class: "question" },
-                h("p", {}, text), this.#field(canStart), h("code", { class: "muted" }, commandLine(this.#argv()))),
+                h("p", {}, text), this.#field(canStart), h("code", { class: "muted" }, commandLine(argv(this.#value.trim())))),
             this.#phase !== "asking" && this.#result(),
             h("footer", {},
                 canStart && h("button", { type: "submit", class: "primary" }, verb),
                 h("button", { type: "button", class: "close", onclick: () => this.#dialog.close() },
-                    canStart ? "Cancel" : "Close"))));
+                    canStart ? decline : "Close"))));
     }
 
     /** @param {boolean} isEnabled */
@@ -118,6 +117,7 @@ export class Task {
         return alert(...PHASES[this.#phase],
             isRunning && h("progress", { "aria-label": "Running" }),
             this.#output && h("pre", { tabindex: 0 }, this.#output.trimEnd()),
+            this.#phase === "unknown" && h("p", {}, "Check whether it has taken effect before you repeat it."),
             isRunning && h("p", {}, "The command continues if you close this dialog or the page."));
     }
 }

@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { moment } from "./format.js";
+import { jobs } from "./jobs.js";
 import { nodes } from "./nodes.js";
 import { picture } from "./picture.js";
 import { problems } from "./problems.js";
@@ -26,7 +27,7 @@ export function page(poller, view) {
             // A disabled fieldset would take the focus from its buttons. The commands do their own checks.
             ? h("div", { id: "status", class: isStale && "stale" },
                 h("div", { class: "overview" }, picture(report.status), problems(report.status)),
-                services(report, view), volumes(report, view), nodes(report, view))
+                jobs(report, view), services(report, view), volumes(report, view), nodes(report, view))
             : h("section", { id: "empty", class: "card", role: "status" }, withoutStatus(poller.failure)),
     ];
 }

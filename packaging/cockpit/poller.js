@@ -1,8 +1,8 @@
-// Polls the status: one command at a time, and none while the page is hidden.
+// Polls the status: one poll at a time, and none while the page is hidden.
 
 import { readStatus } from "./status.js";
 
-// Each poll logs in to every node, so it is frequent only while there is progress to show.
+// Each poll starts a process on every node, so it is frequent only while there is progress to show.
 const INTERVAL_MS = 5000;
 const RESYNC_INTERVAL_MS = 2000;
 const STALE_AFTER_MS = 20_000;

@@ -1,5 +1,6 @@
-// Reads `palisade status --json`. docs/status.md documents the fields.
+// Reads the status and the jobs from the manager, or else runs `palisade status --json`. docs/status.md documents the fields.
 
+import { call } from "./api.js";
 import { run } from "./command.js";
 
 /**
@@ -18,25 +19,43 @@ import { run } from "./command.js";
  *     links: {nodes: string[], connected: boolean}[], resyncs: Resync[], problems: Problem[]}} Volume
  * @typedef {{id: string, node: string, change: string, since: number, error: ?string}} Pending
  * @typedef {{health: Health, nodes: ClusterNode[], services: Service[], volumes: Volume[], pending: Pending[], obstacle: ?string}} Status
+ * @typedef {{id: string, time: number, user: string, command: string, volumes: string[], node: string, state: string,
+ *     cancelling: boolean, output: string[]}} Job
  *
- * @typedef {{status: Status}} Report
+ * @typedef {{status: Status, jobs: Job[]}} Report
  * @typedef {{kind: "no-access" | "not-installed" | "not-configured" | "failed", message?: string}} Failure
+ * @typedef {{report: Report} | {failure: Failure}} Reading
  */
 
 // The command itself waits up to 10 s for a node.
 const TIMEOUT_MS = 30_000;
-const EXIT_UNKNOWN = 3;
 
-/** @returns {Promise<{report: Report} | {failure: Failure}>} */
+/** @returns {Promise<Reading>} */
 export async function readStatus() {
+    const [status, jobs] = await Promise.all([call("GET", "/v1/status"), call("GET", "/v1/jobs")]);
+    const error = status.error ?? jobs.error;
+    if (!error) return reading(status.value, jobs.value);
+    if (error.code === "unavailable") return runStatus();
+    return { failure: { kind: error.code === "access-denied" ? "no-access" : "failed", message: error.message } };
+}
+
+/** @param {Job} job */
+export function isUnfinished({ state }) {
+    return state === "queued" || state === "running";
+}
+
+/** @returns {Promise<Reading>} */
+async function runStatus() {
     const result = await run(["palisade", "status", "--json"], { timeoutMs: TIMEOUT_MS });
     const status = result.exitStatus === null ? null : parse(result.output);
-    if (!status) return { failure: failureOf(result) };
-    if (result.exitStatus === EXIT_UNKNOWN) {
-        // An invalid configuration also has no volumes, and must not look like a new server.
-        if (status.nodes.every(node => node.problems.length === 0)) return { failure: { kind: "not-configured" } };
-    }
-    return { report: { status } };
+    return status ? reading(status, []) : { failure: failureOf(result) };
+}
+
+/** @param {Status} status @param {Job[]} jobs @returns {Reading} */
+function reading(status, jobs) {
+    // An invalid configuration also has no volumes, and must not look like a new server.
+    const isNew = status.health === "unknown" && status.nodes.every(node => node.problems.length === 0) && !jobs.some(isUnfinished);
+    return isNew ? { failure: { kind: "not-configured" } } : { report: { status, jobs } };
 }
 
 /** @param {string} text @returns {Status | null} */

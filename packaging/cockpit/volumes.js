@@ -18,7 +18,6 @@ const WORST_FIRST = ["critical", "warning", "ok"];
 
 /** @param {import("./status.js").Report} report @param {View} view */
 export function volumes({ status }, view) {
-    const localNode = status.nodes.find(node => node.local)?.name ?? "This node";
     if (status.volumes.length === 0) return card("volumes", "Volumes", h("p", {}, "No volumes"));
     const rank = volume => WORST_FIRST.indexOf(volume.health);
     const found = status.volumes.filter(volume => matches(volume, view.filter)).sort((one, other) => rank(one) - rank(other));
@@ -30,7 +29,7 @@ export function volumes({ status }, view) {
         oninput: event => view.update({ filter: event.target.value, limit: PAGE_SIZE }),
     });
     return card("volumes", "Volumes", [
-        table(COLUMNS, found.slice(0, view.limit).map(volume => rows(volume, localNode, view))),
+        table(COLUMNS, found.slice(0, view.limit).map(volume => rows(volume, status, view))),
         found.length === 0 && h("p", {}, "No volume matches the filter."),
         found.length > view.limit && h("footer", {}, `${view.limit} of ${found.length} volumes`,
             h("button", { type: "button", onclick: () => view.update({ limit: view.limit + PAGE_SIZE }) }, "Show more")),
@@ -43,8 +42,8 @@ function matches(volume, filter) {
     return filter.toLowerCase().split(/\s+/).every(word => text.includes(word));
 }
 
-/** @param {Volume} volume @param {string} localNode @param {View} view */
-function rows(volume, localNode, view) {
+/** @param {Volume} volume @param {import("./status.js").Status} status @param {View} view */
+function rows(volume, status, view) {
     // Two sets of nodes may each have a volume of this name.
     const key = JSON.stringify([volume.name, ...volume.members.map(member => member.node)]);
     const isExpanded = view.expanded.has(key);
@@ -61,7 +60,7 @@ function rows(volume, localNode, view) {
         survives(volume),
     ];
     return [
-        row(key, COLUMNS, cells, actionButton(snapshot(volume, localNode), view)),
+        row(key, COLUMNS, cells, actionButton(snapshot(volume, status), view)),
         isExpanded ? h("tr", { key: `${key} details`, class: "details" }, h("td", { colspan: COLUMNS.length + 1 }, details(volume))) : [],
     ];
 }
@@ -71,9 +70,14 @@ function copies(volume) {
     return [
         `${volume["current-copies"]} of ${volume.copies}`,
         volume.since && volume["current-copies"] < volume.copies ? h("span", { class: "muted" }, ` since ${moment(volume.since)}`) : null,
-        volume.resyncs.map(({ from, to, percent, "seconds-left": left }) => bar(`Resync of ${volume.name} to ${to}`, percent,
-            `${from} → ${to}: ${percent} %${left === null ? "" : `, ${duration(left)} left`}`)),
+        resyncs(volume),
     ];
+}
+
+/** @param {Volume} volume */
+export function resyncs(volume) {
+    return volume.resyncs.map(({ from, to, percent, "seconds-left": left }) => bar(`Resync of ${volume.name} to ${to}`, percent,
+        `${from} → ${to}: ${percent} %${left === null ? "" : `, ${duration(left)} left`}`));
 }
 
 /** @param {Volume} volume */
