@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use palisade_conf::options;
-use palisade_record::job::{Job, Resume, Status};
+use palisade_record::job::{Job, Resume, Scope, Status};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -126,16 +126,20 @@ impl Action {
             Self::CloneVolume { .. } | Self::RenameVolume { .. } => 2,
             _ => usize::from(!is_about_node),
         };
-        let resume = match self {
+        let (scope, resume) = match self {
             Self::AddNode { .. } | Self::ReplaceNode { .. } | Self::RemoveNode { .. } => {
-                Resume::Here("/".to_owned())
+                (Scope::Node, Resume::Here("/".to_owned()))
             }
-            Self::CreateSnapshot { .. } | Self::DeleteSnapshot { .. } | Self::RenameVolume { .. } => {
-                Resume::Never
-            }
-            Self::StartService { .. } | Self::StopService { .. } | Self::MoveService { .. } => Resume::Never,
-            Self::SetMaintenance { .. } | Self::SetNode { .. } => Resume::Never,
-            _ => Resume::Anywhere,
+            Self::CreateSnapshot { .. }
+            | Self::DeleteSnapshot { .. }
+            | Self::RenameVolume { .. }
+            | Self::SetNode { .. } => (Scope::Volumes, Resume::Never),
+            Self::StartService { .. }
+            | Self::StopService { .. }
+            | Self::MoveService { .. }
+            | Self::SetMaintenance { .. } => (Scope::Service, Resume::Never),
+            Self::SetOptions { .. } => (Scope::Options, Resume::Anywhere),
+            _ => (Scope::Volumes, Resume::Anywhere),
         };
         let command: Vec<String> = command.split(' ').map(str::to_owned).collect();
         Ok(Job {
@@ -145,7 +149,7 @@ impl Action {
                 ..status
             },
             args: [command, options, vec!["--".to_owned()], operands].concat(),
-            is_node_wide: is_about_node && resume != Resume::Never,
+            scope,
             input,
             resume,
             ..Job::default()

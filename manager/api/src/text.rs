@@ -22,7 +22,13 @@ macro_rules! text {
                 if ($min..=$max).contains(&text.len()) && text.chars().all($is_allowed) {
                     return Ok(Self(text));
                 }
-                Err(format!("expected {} to {} characters of {}", $min, $max, $pattern))
+                Err(format!(
+                    "a {} needs {} to {} characters of {}",
+                    stringify!($type).to_lowercase(),
+                    $min,
+                    $max,
+                    $pattern
+                ))
             }
         }
 

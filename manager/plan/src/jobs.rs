@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use palisade_conf::hostnames_equal;
-use palisade_record::job::{self, Attempt, Job, Resume, State, Ticket};
+use palisade_record::job::{self, Attempt, Job, Resume, Scope, State, Ticket};
 use palisade_record::volume::{self, Volume};
 use palisade_record::{Draft, Record, node};
 
@@ -70,7 +70,7 @@ pub fn reconcile(draft: &mut Draft<'_>, observed: &Observed) -> Vec<Job> {
         if job.status.state == State::Queued {
             job.status.state = state_after(&job, Attempt::Interrupted);
         }
-        if is_due(&job, observed) && running + started.len() < RUNNING_MAX {
+        if is_due(&job, observed) && (job.scope == Scope::Service || running + started.len() < RUNNING_MAX) {
             (job.status.state, job.status.attempt) = (State::Running, job.status.attempt + 1);
             started.push(job.clone());
         }

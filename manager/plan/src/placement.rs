@@ -67,6 +67,11 @@ pub struct Remedy {
 }
 
 impl Domains {
+    /// In how many domains these nodes are.
+    pub fn count<'n>(&self, nodes: impl IntoIterator<Item = &'n String>) -> usize {
+        nodes.into_iter().map(|node| self.0.get(node).ok_or(node)).collect::<BTreeSet<_>>().len()
+    }
+
     /// Whether one failure can take a node together with any of the others.
     pub fn is_shared<'n>(&self, node: &str, others: impl IntoIterator<Item = &'n String>) -> bool {
         let own = self.0.get(node);
@@ -114,16 +119,17 @@ pub fn remedies(
         has_disk,
         old: old.filter(|_| !members.has(new)).cloned(),
     };
-    if copies.len() < wanted {
+    if domains.count(&copies) < wanted {
         let mut nodes: Vec<&String> = by_space(candidates)
             .filter(|node| !lost.contains(*node) && !domains.is_shared(node, &copies))
             .collect();
         // A new node restores the lost vote too.
         nodes.sort_by_key(|node| members.has(node));
-        if nodes.is_empty() {
+        if !nodes.is_empty() {
+            return Ok(nodes.into_iter().map(|node| join(node, true)).collect());
+        } else if copies.len() < wanted {
             return Err(Shortage { wanted, found: copies.len() });
         }
-        return Ok(nodes.into_iter().map(|node| join(node, true)).collect());
     }
     if voters.len() < VOTERS_MIN || voters.len().is_multiple_of(2) && voters == copies {
         // Without a successor, the lost node keeps its place, because it may return.
@@ -202,6 +208,7 @@ mod tests {
         assert_eq!(first("acd", "", "c", "ad").unwrap(), "");
         assert_eq!(first("acd", "", "c", "abde").unwrap(), "c>e false");
         assert_eq!(first("acd", "e", "c", "ade").unwrap(), "c> false");
+        assert_eq!(first("ab", "e", "", "abce").unwrap(), ">c true");
         first("ac", "e", "c", "abe").unwrap_err();
     }
 }

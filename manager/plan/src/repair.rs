@@ -55,8 +55,10 @@ impl Watch {
         if self.cases.is_empty() {
             return;
         }
-        for job in record.list::<Job>() {
-            let Some(case) = job.rebuilds.as_ref().and_then(|id| self.cases.get_mut(id)) else { continue };
+        let latest: BTreeMap<String, Job> =
+            job::all(record).into_iter().filter_map(|job| Some((job.rebuilds.clone()?, job))).collect();
+        for (volume, job) in latest {
+            let Some(case) = self.cases.get_mut(&volume) else { continue };
             let is_new = case.job.as_ref().is_none_or(|(id, _)| *id != job.status.id);
             case.retries += u32::from(is_new && case.job.is_some());
             if is_new || !job.status.state.is_final() {

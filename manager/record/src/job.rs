@@ -11,10 +11,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::operation::{self, Request};
 use crate::{Draft, Kind, Record, Refusal};
 
 /// Of the finished jobs, so many are kept.
 pub const FINISHED_MAX: usize = 200;
+/// Of one volume, so that a rebuild that keeps failing does not push the other jobs out.
+const REBUILDS_KEPT: usize = 3;
 /// More unfinished jobs are refused.
 pub const UNFINISHED_MAX: usize = 1000;
 
@@ -75,6 +78,20 @@ pub enum Resume {
     Never,
 }
 
+/// What a job changes, and so which other work conflicts with it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Scope {
+    /// Its volumes, but not the speed of their resyncs.
+    #[default]
+    Volumes,
+    /// Any option of its volume.
+    Options,
+    /// Whichever volumes a node has.
+    Node,
+    /// Only whether and where services run. That waits for no other job.
+    Service,
+}
+
 /// A stored job.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
@@ -86,8 +103,8 @@ pub struct Job {
     pub input: Option<String>,
     /// Where it continues.
     pub resume: Resume,
-    /// It is about all volumes of a node, so any other command overtakes it.
-    pub is_node_wide: bool,
+    /// What it changes.
+    pub scope: Scope,
     /// The ID of the volume, if a manager has created the job to rebuild it.
     pub rebuilds: Option<String>,
     /// Another command has claimed its volume since it last did.
@@ -179,11 +196,10 @@ pub fn unfinished(record: &Record) -> Vec<Job> {
 /// Stores a job as the latest, and deletes old ones.
 pub fn append(draft: &mut Draft<'_>, job: &Job) {
     let jobs = all(draft.record);
-    // A rebuild that keeps failing must not push the other jobs out.
-    for (old, age) in jobs.iter().rev().filter(|old| old.status.state.is_final()).zip(1..) {
-        if age >= FINISHED_MAX || job.rebuilds.is_some() && old.rebuilds == job.rebuilds {
-            draft.delete::<Job>(&old.status.id);
-        }
+    let finished = || jobs.iter().rev().filter(|old| old.status.state.is_final());
+    let repeats = finished().filter(|old| job.rebuilds.is_some() && old.rebuilds == job.rebuilds);
+    for old in finished().skip(FINISHED_MAX - 1).chain(repeats.skip(REBUILDS_KEPT - 1)) {
+        draft.delete::<Job>(&old.status.id);
     }
     draft.put(&Job { number: jobs.last().map_or(0, |last| last.number.saturating_add(1)), ..job.clone() });
 }
@@ -200,6 +216,7 @@ pub fn submit(draft: &mut Draft<'_>, job: &Job) -> Result<Status, Refusal> {
     if let Some(same) = others.iter().find(is_same) {
         return Ok(same.status.clone());
     }
+    others.retain(|other| (other.scope == Scope::Service) == (job.scope == Scope::Service));
     if let Some(other) =
         others.into_iter().find(|other| !other.status.volumes.is_disjoint(&job.status.volumes))
     {
@@ -211,10 +228,7 @@ pub fn submit(draft: &mut Draft<'_>, job: &Job) -> Result<Status, Refusal> {
 
 /// Stores the job of a command that is running already, if its operation still has the claims.
 pub fn register(draft: &mut Draft<'_>, job: &Job, operation: &str) -> Result<(), Refusal> {
-    job.status
-        .volumes
-        .iter()
-        .try_for_each(|name| crate::operation::check_claim(draft.record, operation, name))?;
+    job.status.volumes.iter().try_for_each(|name| operation::check_claim(draft.record, operation, name))?;
     append(draft, job);
     Ok(())
 }
@@ -249,13 +263,52 @@ pub(crate) fn admit(
     Ok(())
 }
 
-/// Keeps all other jobs of these volumes from beginning another attempt.
-pub(crate) fn overtake(draft: &mut Draft<'_>, volumes: &BTreeSet<String>, own: Option<&Ticket>) {
-    for job in
-        unfinished(draft.record).into_iter().filter(|job| own.is_none_or(|own| own.job != job.status.id))
-    {
-        if job.is_node_wide && job.status.attempt > 0 || !job.status.volumes.is_disjoint(volumes) {
-            draft.put(&Job { is_overtaken: true, ..job });
+/// Keeps all other jobs of the claimed volumes from beginning another attempt.
+pub(crate) fn overtake(draft: &mut Draft<'_>, Request { operation, ticket, is_compatible, .. }: &Request) {
+    for job in unfinished(draft.record) {
+        let is_own = ticket.as_ref().is_some_and(|own| own.job == job.status.id);
+        let overlaps = !job.status.volumes.is_disjoint(&operation.volumes);
+        let is_overtaken = match job.scope {
+            Scope::Options => overlaps,
+            Scope::Volumes => overlaps && !is_compatible,
+            Scope::Node => job.status.attempt > 0 && !is_compatible,
+            Scope::Service => false,
+        };
+        if is_overtaken && !is_own {
+            draft.put(&Job { is_overtaken, ..job });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::operation::Operation;
+    use crate::record::Version;
+
+    #[test]
+    fn a_new_resync_rate_supersedes_only_jobs_that_set_options() {
+        for (scope, is_compatible, is_admitted) in
+            [(Scope::Options, true, false), (Scope::Volumes, true, true), (Scope::Volumes, false, false)]
+        {
+            let (mut record, volumes) = (Record::default(), BTreeSet::from(["web".to_owned()]));
+            let status =
+                Status { volumes: volumes.clone(), state: State::Running, attempt: 2, ..Status::default() };
+            let (job, version) =
+                (Job { status, scope, ..Job::default() }, |counter| Version { writer: 1, counter });
+            let later = Request {
+                operation: Operation { volumes, ..Operation::default() },
+                is_compatible,
+                ..Request::default()
+            };
+            record.update(version(1), |draft| append(draft, &job));
+            record.update(version(2), |draft| operation::claim(draft, &later)).unwrap();
+            let resumed = Request { ticket: Some(job.ticket()), ..later };
+            assert_eq!(
+                operation::claim(&mut record.draft(version(3)), &resumed).is_ok(),
+                is_admitted,
+                "{scope:?}"
+            );
         }
     }
 }

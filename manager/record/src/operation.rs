@@ -119,9 +119,7 @@ pub fn claim(draft: &mut Draft<'_>, request: &Request) -> Result<(), Refusal> {
     ticket
         .iter()
         .try_for_each(|ticket| job::admit(draft, ticket, request.has_claimed, &operation.volumes))?;
-    if !request.is_compatible {
-        job::overtake(draft, &operation.volumes, ticket.as_ref());
-    }
+    job::overtake(draft, request);
     begin(draft, operation);
     request.volume.iter().try_for_each(|update| volume::update(draft, update))
 }

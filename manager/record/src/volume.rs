@@ -11,6 +11,7 @@ use crate::{Draft, Kind, Record, Refusal};
 
 /// A volume. Two of them can have the same name if they share no node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
 pub struct Volume {
     /// Never reused, and kept by a rename.
     pub id: String,
@@ -28,6 +29,19 @@ pub struct Volume {
     pub policy: Option<Policy>,
     /// An automatic rebuild has begun, and has not succeeded yet.
     pub rebuilding: bool,
+    /// The disks of the replicas that a rebuild has dropped. They stay until it has succeeded.
+    pub old_disks: BTreeSet<OldDisk>,
+}
+
+/// The disk of a former replica.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct OldDisk {
+    /// Where it is.
+    pub node: String,
+    /// Its device or file.
+    pub path: String,
+    /// The data generations that the other replicas knew then. They forget some with the node.
+    pub generations: BTreeSet<u64>,
 }
 
 /// How the nodes of a volume are chosen.
@@ -76,6 +90,8 @@ pub enum Edit {
     Client(String, bool),
     /// It gets this policy.
     Policy(Option<Policy>),
+    /// It has these old disks.
+    OldDisks(BTreeSet<OldDisk>),
     /// It gets this name.
     Rename(String),
     /// It no longer exists.
@@ -109,6 +125,7 @@ pub fn update(draft: &mut Draft<'_>, Update { name, among, edit }: &Update) -> R
         (Edit::Client(node, true), Some(old)) => Volume { clients: &old.clients | &[node].into(), ..old },
         (Edit::Client(node, false), Some(old)) => Volume { clients: &old.clients - &[node].into(), ..old },
         (Edit::Policy(policy), Some(old)) => Volume { policy, rebuilding: false, ..old },
+        (Edit::OldDisks(old_disks), Some(old)) => Volume { old_disks, ..old },
         (Edit::Rename(name), Some(old)) => Volume { name, ..old },
     };
     draft.put(&new);

@@ -118,6 +118,7 @@ fn a_new_replica_gets_the_snapshots() {
     fails(&lab, "alice", command, &["resuming", "web.three already exists", "snapshots of 'web': three;"]);
     succeeds(&lab, "alice", &format!("{command} --force"));
     assert_eq!(labels(&lab, "alice"), ["one:charlie", "two:alice,charlie"]);
+    assert!(!files(&lab, "bob").contains("web.two") && files(&lab, "bob").contains("web.three"));
     for (file, sum) in &wanted {
         assert_eq!(digest(&lab, "charlie", file), *sum, "{file}");
     }

@@ -94,6 +94,13 @@ fn a_lost_replica_is_rebuilt_in_a_free_domain_with_its_snapshots() {
     assert_eq!(succeeds(&lab, "bob", "ls /var/lib/volumes"), "");
     assert_eq!(status(&lab, "bob")["pending"], json!([]));
     shows(&lab, "bob", "palisade status", "2 of 2 volumes redundant");
+    fails(&lab, "bob", "palisade volume policy web --pool none", &["no reachable member"]);
+    shows(
+        &lab,
+        "bob",
+        "palisade node set alice --domain rack && palisade status",
+        "replicas in 1 of 2 domains",
+    );
 }
 
 #[test]
@@ -150,6 +157,31 @@ fn a_job_outlives_its_node() {
     lab.power_cut("bob").unwrap();
     command.wait().unwrap();
     finish_move(&lab, "charlie");
+}
+
+#[test]
+fn a_broken_node_does_not_block_a_rebuild() {
+    let _turn = Turn::take().unwrap();
+    let lab = pools(4);
+    succeeds(&lab, "alice", "palisade manager add bob charlie dave");
+    succeeds(&lab, "dave", "mount -o remount,ro /var/lib/volumes");
+    succeeds(&lab, "charlie", "fallocate -l 12M /var/lib/volumes/filler");
+    assert!(
+        succeeds(&lab, "alice", "palisade volume create web --size 8M --replicas 2")
+            .contains("on alice and bob")
+    );
+    // No check finds this.
+    succeeds(&lab, "dave", "mount -o remount,rw /var/lib/volumes && chattr +i /var/lib/volumes");
+    let output = succeeds(
+        &lab,
+        "alice",
+        "palisade volume policy web --replicas 3 && palisade volume rebuild web 2>&1",
+    );
+    assert!(
+        output.contains("trying another node") && output.contains("charlie has a current copy"),
+        "{output}"
+    );
+    succeeds(&lab, "dave", "test ! -e /var/lib/palisade/volumes/web.json");
 }
 
 fn run_with_slow_resync(lab: &Lab) {

@@ -1,12 +1,9 @@
-//! A manager that is stopped, broken or cut off, or that cannot rebuild a volume.
+//! A manager that is stopped, broken or cut off.
 
 use palisade_api::call;
-use palisade_record::job::State;
-use palisade_record::volume::Volume;
 
 use crate::inspect::problem::{Level, Problem, problem};
 use crate::manage::remote::node::manager;
-use crate::manage::remote::nodes::is_local;
 
 /// It does not start the manager, and asks no other node.
 pub fn problems() -> Vec<Problem> {
@@ -43,26 +40,4 @@ pub fn problems() -> Vec<Problem> {
         }
         Ok(_) => Vec::new(),
     }
-}
-
-/// The automatic rebuilds whose last job has failed on this node.
-pub fn failed_rebuilds(volumes: &[Volume]) -> Vec<Problem> {
-    let jobs = std::cell::LazyCell::new(|| manager::peek(&call::jobs()).unwrap_or_default());
-    let of = |Volume { name, .. }: &Volume| {
-        let job = jobs.iter().rfind(|job| job.command == format!("volume rebuild {name}"))?;
-        let text = format!(
-            "The rebuild of {name} has failed, and is retried later; see 'palisade job show {}'.",
-            job.id
-        );
-        (job.state == State::Failed && is_local(&job.node)).then(|| {
-            problem(
-                Level::Weak,
-                "manager",
-                "rebuild failed",
-                text,
-                vec![format!("palisade volume rebuild {name}")],
-            )
-        })
-    };
-    volumes.iter().filter(|volume| volume.rebuilding).filter_map(of).collect()
 }

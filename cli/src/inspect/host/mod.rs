@@ -8,7 +8,8 @@
 //! | [`devices`] | an nbd device that is lost, or has an I/O scheduler |
 //! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID; tgt that cannot start or stop |
 //! | [`files`] | a resource file that differs between nodes |
-//! | [`manager`] | a manager that fails, or cannot rebuild a volume |
+//! | [`manager`] | a manager that is stopped, broken or cut off |
+//! | [`policies`] | too few replicas or failure domains; a rebuild that has failed |
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
 //! | [`pacemaker`] | a resource that Pacemaker keeps down or frozen |
 //! | [`records`] | a stored record that cannot be read |
@@ -21,6 +22,7 @@ pub mod files;
 pub mod links;
 pub mod manager;
 pub mod pacemaker;
+pub mod policies;
 pub mod pools;
 pub mod records;
 pub mod schedules;

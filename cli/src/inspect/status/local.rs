@@ -161,7 +161,9 @@ pub fn report(timeout: Duration) -> Report {
     let usage = usage.recv_timeout(deadline.left());
     problems.extend(usage.is_err().then(pools::not_responding));
     let (usage, missing_disks) = usage.unwrap_or_default();
+    let entries = catalog::known();
     let found = [
+        host::policies::problems(&entries, &views),
         pools::problems(&usage, &running),
         missing_disks,
         boot::problems(&views, &running),
@@ -206,8 +208,6 @@ pub fn report(timeout: Duration) -> Report {
     // No configuration names these nodes yet, but their volumes miss them.
     let joins = pending::all().into_iter().filter(|change| matches!(change.action, Action::Join(_)));
     peers.extend(joins.flat_map(|change| change.nodes));
-    let entries = catalog::known();
-    problems.extend(host::manager::failed_rebuilds(&entries));
     // A placed volume belongs to the whole group, and a member without volumes would otherwise show nothing.
     let is_empty = peers.is_empty();
     peers

@@ -56,8 +56,11 @@ fn add_entries(observed: &mut Observed) -> Result<()> {
             && found.volume.nodes.iter().any(|node| entry.nodes.contains(node))
         {
             found.volume.tiebreakers.retain(|node| !entry.clients.contains(node));
-            (found.volume.replicas, found.volume.rebuild_after) =
-                entry.policy.map(|policy| (policy.replicas, Delay(policy.rebuild_after))).unzip();
+            if let Some(policy) = entry.policy {
+                (found.volume.replicas, found.volume.rebuild_after) =
+                    (Some(policy.replicas), Some(Delay(policy.rebuild_after)));
+                (found.volume.pool, found.volume.network) = (policy.pool, policy.network);
+            }
         }
     }
     Ok(())

@@ -70,7 +70,7 @@ fn execute(command: &Command) -> Result<()> {
             print(&if *json { serde_json::to_string_pretty(&jobs)? + "\n" } else { overview(&jobs) });
         }
         Command::Show { id, json: true } => {
-            print(&(serde_json::to_string_pretty(&manager::send(&call::job(id))?)? + "\n"))
+            print(&(serde_json::to_string_pretty(&manager::send(&call::job(id))?)? + "\n"));
         }
         Command::Show { id, json: false } => {
             let job = manager::send(&call::job(id))?;
@@ -115,7 +115,11 @@ fn state(job: &Status) -> String {
 
 fn overview(jobs: &[Status]) -> String {
     let row = |job: &Status| {
-        let last = job.output.last().filter(|_| job.state != State::Done).cloned().unwrap_or_default();
+        // After the first error come only its consequences.
+        let error =
+            job.output.iter().find(|line| line.starts_with("palisade ") || line.starts_with("error: "));
+        let last =
+            error.or(job.output.last()).filter(|_| job.state != State::Done).cloned().unwrap_or_default();
         [
             job.id.clone(),
             job.user.clone(),

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use palisade_api::call;
 use palisade_api::journal::{self, Journal};
 use palisade_os::{Deadline, human};
-use palisade_record::job::{Attempt, Job, Resume, State, Status, Ticket};
+use palisade_record::job::{Attempt, Job, Resume, Scope, State, Status, Ticket};
 use palisade_record::operation::Operation;
 
 use super::node::manager;
@@ -130,7 +130,7 @@ fn register(operation: &Operation, resume: &Resume) -> Result<()> {
         } else {
             resume.clone()
         },
-        is_node_wide: args.first().is_some_and(|word| word == "node"),
+        scope: if args.first().is_some_and(|word| word == "node") { Scope::Node } else { Scope::Volumes },
         args,
         ..Job::default()
     };
@@ -149,7 +149,7 @@ pub fn echo(line: &str) {
 }
 
 /// Adds a line to the job's output.
-fn log(line: &str) {
+pub fn log(line: &str) {
     CURRENT.get().iter().for_each(|current| current.journal.log(line));
 }
 

@@ -11,6 +11,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use nix::sys::statvfs::{FsFlags, statvfs};
 use palisade_os::deadline::{DURATION_MAX, Deadline};
 use palisade_os::{file, human};
 use palisade_storage::lvm::{Lvm, SnapshotSize};
@@ -87,6 +88,10 @@ impl Pool {
                 files::space(directory)?
             }
         })
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        matches!(self, Self::Files { directory } if statvfs(directory).is_ok_and(|found| found.flags().contains(FsFlags::ST_RDONLY)))
     }
 
     /// Whether a new disk occupies only what was written to it.

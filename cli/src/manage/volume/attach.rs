@@ -34,9 +34,9 @@ pub struct Target {
 impl Target {
     fn node(&self) -> Result<String> {
         if self.node.is_some() {
-            attempt::resume_anywhere()
+            attempt::resume_anywhere();
         } else {
-            attempt::resume_here()
+            attempt::resume_here();
         }
         let node = self.node.clone().unwrap_or_else(palisade_os::hostname);
         check_spelling([&node], &find_layout(&self.name, &[])?.hosts()).map(|()| node)
@@ -92,7 +92,7 @@ pub fn detach(target: &Target) -> Result<()> {
         None => println!("{name}: not attached to {node}"),
         Some(true) => println!("{name}: stays on {node}, which has a replica"),
         Some(false) if is_needed || !is_client => {
-            println!("{name}: stays on {node}, which is its tiebreaker")
+            println!("{name}: stays on {node}, which is its tiebreaker");
         }
         Some(false) => {
             check_unused(&view.nodes.only(|host| host == node), name)?;

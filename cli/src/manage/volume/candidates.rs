@@ -46,12 +46,7 @@ impl Group {
     }
 
     pub fn domains(&self) -> Domains {
-        Domains(
-            self.members
-                .iter()
-                .filter_map(|member| Some((member.name.clone(), member.domain.clone()?)))
-                .collect(),
-        )
+        domains(&self.members)
     }
 
     /// Returns the nodes that can get the volume, and why others cannot get a replica. `free` fails if the disk does not fit.
@@ -91,4 +86,8 @@ impl Group {
 /// Asks the nodes about a volume and a disk for it. One that fails is left out.
 pub fn inspect(nodes: &Nodes, name: &str, disk: DiskRequest) -> Vec<(String, Facts)> {
     nodes.survey(&Task::Inspect { name: name.to_owned(), disk: Some(disk) }, &mut Errors::default())
+}
+
+pub fn domains(members: &[Member]) -> Domains {
+    Domains(members.iter().filter_map(|member| Some((member.name.clone(), member.domain.clone()?))).collect())
 }

@@ -8,7 +8,9 @@ use palisade_api::call;
 use palisade_record::operation::Outcome;
 
 use super::view::{View, report_pending};
-use super::{check_no_service, check_unused, degraded, load_layout, lock_holder, notice, placement};
+use super::{
+    check_no_service, check_unused, degraded, load_layout, lock_holder, notice, placement, stale_disk,
+};
 use crate::manage::confirmed;
 use crate::manage::errors::Errors;
 use crate::manage::remote::catalog;
@@ -158,11 +160,13 @@ pub fn run(args: &Args) -> Result<()> {
     let mut recorded = None;
     if let Some(layout) = layout.filter(|_| !is_leftover) {
         nodes.claim(Some(name), &Parties { volume: None, ..Parties::of_volume(&layout) })?;
+        remove_newcomers(&layout);
         degraded::cancel(&nodes.only(|node| names.contains(node)), name)?;
         // From here on, the managers finish it. An unfinished volume has no file to identify it by.
         if let Some(view) =
             view.or_else(|| View::of(&nodes, &absent, &layout).ok().filter(|_| noted.is_none()))
         {
+            stale_disk::discard(&view)?;
             let targets = names.iter().chain(absent.keys()).cloned().collect();
             recorded = Some(pending::store(&nodes, &format!("delete {name}"), view.deletion()?, targets)?);
             report_pending(absent.keys());
@@ -190,6 +194,31 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{name}: removed from {names}");
     }
     Ok(())
+}
+
+/// A node that was getting the snapshots when its command ended is not in the volume's file yet.
+fn remove_newcomers(layout: &Layout) {
+    let name = &layout.name;
+    let history = manager::peek(&call::history()).unwrap_or_default();
+    // One of them is this command.
+    if history.iter().filter(|one| one.volumes.contains(name) && one.outcome != Outcome::Done).count() < 2 {
+        return;
+    }
+    let members = manager::peek(&call::known_group()).into_iter().flat_map(|group| group.members);
+    let others = members.filter(|member| member.error.is_none() && layout.member(&member.name).is_none());
+    let (nodes, mut reasons) = Nodes::unlocked(&others.map(|member| member.name).collect(), CONNECT_TIMEOUT);
+    for (node, facts) in
+        nodes.survey::<Facts>(&Task::Inspect { name: name.clone(), disk: None }, &mut reasons)
+    {
+        if facts.volume.is_none()
+            && facts.unfinished.is_some_and(|begun| begun.seed.is_some() && layout.is_same(&begun.layout))
+        {
+            reasons
+                .ok(nodes
+                    .chosen::<()>(|host| host == node, &Task::Remove { name: name.clone(), data: false }));
+        }
+    }
+    reasons.warn();
 }
 
 /// Whether an earlier run of this command has done the work. The history tells that from a mistyped name.

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use palisade_os::human;
 use palisade_plan::units::Delay;
 use palisade_record::volume::{Edit, Policy};
 
+use super::candidates::{self, Group};
 use super::layout::PEERS_MAX;
 use super::notice;
 use super::view::{View, find_layout};
 use crate::manage::remote::catalog;
+use crate::manage::remote::message::DiskRequest;
+use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes};
 
 /// Longer than a reboot with a firmware update.
 pub const DEFAULT_DELAY: Delay = Delay(Some(30 * 60));
@@ -64,6 +67,18 @@ pub fn run(args: &Args) -> Result<()> {
 fn store(args: &Args) -> Result<Option<Policy>> {
     let name = &args.name;
     let view = View::lock(name, &[], &format!("policy {name}"))?;
+    if let Some(pool) = &args.pool {
+        let (nodes, _) = Nodes::unlocked(&(&Group::read()?.up() | &view.nodes.names()), CONNECT_TIMEOUT);
+        let facts = candidates::inspect(
+            &nodes,
+            name,
+            DiskRequest { pool: Some(pool.clone()), ..DiskRequest::default() },
+        );
+        ensure!(
+            facts.iter().any(|(_, facts)| matches!(facts.disk, Some(Ok(_)))),
+            "no reachable member has the pool '{pool}'; see 'palisade volume pools'"
+        );
+    }
     let first = args.replicas.map(|replicas| Policy {
         replicas,
         rebuild_after: DEFAULT_DELAY.0,
@@ -84,9 +99,7 @@ fn store(args: &Args) -> Result<Option<Policy>> {
     let policy = (!args.off).then(changed).transpose()?;
     view.edit_entry(Edit::Policy(policy.clone()))?;
     if policy.as_ref().is_some_and(|policy| policy.replicas > view.layout.main_site().replicas().count()) {
-        notice(&format!(
-            "It has fewer replicas than that; run 'palisade volume rebuild {name}' to add them."
-        ));
+        notice(&format!("It has fewer replicas than that, until 'palisade volume rebuild {name}' has run."));
     }
     Ok(policy)
 }

@@ -11,10 +11,10 @@ use super::layout::PEERS_MAX;
 use super::members::{self, Newcomer, Plan, Request};
 use super::placement::untaken_disk;
 use super::view::View;
-use super::{is_in_use, notice, stale_disk};
+use super::{is_in_use, is_up_to_date, notice, stale_disk};
 use crate::manage::errors::Errors;
 use crate::manage::remote::catalog;
-use crate::manage::remote::message::{Change, DiskRequest, Task};
+use crate::manage::remote::message::{Change, DiskRequest, Facts, Task};
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes};
 
 /// Replace the lost nodes of a volume now, and add the replicas that its policy asks for
@@ -30,16 +30,28 @@ pub struct Args {
     pub only: Option<Vec<String>>,
 }
 
-pub fn run(args: &Args) -> Result<()> {
-    let name = &args.name;
+struct Rebuild {
+    name: String,
+    only: Option<Vec<String>>,
+    /// The new nodes that have failed during this run. One broken node must not keep the volume from all others.
+    failed: BTreeSet<String>,
+}
+
+pub fn run(Args { name, only }: &Args) -> Result<()> {
+    let mut rebuild = Rebuild { name: name.clone(), only: only.clone(), failed: BTreeSet::new() };
     for _ in 0..=2 * PEERS_MAX {
         let group = Group::read()?;
-        let (view, mut reasons) = (args.lock(None)?, Errors::default());
-        let (policy, remedies) = args.decide(&view, &group)?;
-        let (layout, lost) = (view.layout.clone(), args.lost(&view, &group)?);
+        let (view, mut reasons) = (rebuild.lock(None)?, Errors::default());
+        let (policy, remedies) = rebuild.decide(&view, &group)?;
+        let (layout, lost) = (view.layout.clone(), rebuild.lost(&view, &group)?);
         if remedies.is_empty() {
+            if view.replica_states().iter().filter(|(_, state)| is_up_to_date(state)).count()
+                >= policy.replicas
+            {
+                stale_disk::discard(&view)?;
+            }
             lost.iter().for_each(|node| {
-                notice(&format!("{node} stays a node of {name}, because no other can take its place"))
+                notice(&format!("{node} stays a node of {name}, because no other can take its place"));
             });
             println!("{name}: nothing is left to rebuild");
             return Ok(());
@@ -47,12 +59,14 @@ pub fn run(args: &Args) -> Result<()> {
         // Locks are taken in the order of the names, so one cannot be added.
         drop(view);
         let plan = |remedy: Remedy| {
-            let view = args.lock(remedy.new.as_deref())?;
-            let is_unchanged = view.layout == layout && args.lost(&view, &group)? == lost;
-            is_unchanged.then(|| Ok((args.plan(view, &policy, &remedy)?, remedy))).transpose()
+            let view = rebuild.lock(remedy.new.as_deref())?;
+            let is_unchanged = view.layout == layout && rebuild.lost(&view, &group)? == lost;
+            is_unchanged.then(|| Ok((rebuild.plan(view, &policy, &remedy)?, remedy))).transpose()
         };
         match remedies.into_iter().find_map(|remedy| reasons.ok(plan(remedy))) {
-            Some(Some((plan, remedy))) => execute(plan, &remedy)?,
+            Some(Some((plan, remedy))) => {
+                execute(plan, &remedy).or_else(|why| rebuild.blame(remedy.new, why))?
+            }
             Some(None) => {}
             None => bail!(reasons),
         }
@@ -60,7 +74,21 @@ pub fn run(args: &Args) -> Result<()> {
     bail!("'{name}' keeps changing; see 'palisade explain {name}'")
 }
 
-impl Args {
+impl Rebuild {
+    /// Continues without the new node if the error is about it.
+    fn blame(&mut self, new: Option<String>, error: anyhow::Error) -> Result<()> {
+        let errors = Errors::from(error);
+        let Some((node, why)) = new
+            .zip(errors.messages().into_iter().next())
+            .filter(|(node, why)| why.starts_with(&format!("{node}: ")))
+        else {
+            bail!(errors)
+        };
+        ensure!(self.failed.insert(node), errors);
+        notice(&format!("warning: {why}; trying another node"));
+        Ok(())
+    }
+
     fn lock(&self, new: Option<&str>) -> Result<View> {
         View::lock(&self.name, new.as_slice(), &format!("rebuild {}", self.name))
     }
@@ -96,6 +124,9 @@ impl Args {
                 "{node} runs '{name}', but is not connected, and may have other data; see 'palisade explain {name}' there"
             );
         }
+        let is_incomplete =
+            |node: &&String| view.layout.is_replica(node) && !view.state(node).is_some_and(is_up_to_date);
+        lost.extend(self.failed.iter().filter(is_incomplete).cloned());
         Ok(lost)
     }
 
@@ -111,28 +142,8 @@ impl Args {
         let disk = DiskRequest { pool: policy.pool.clone(), like, former: None };
         let ((nodes, _), lost) = (Nodes::unlocked(&group.up(), CONNECT_TIMEOUT), self.lost(view, group)?);
         let facts = candidates::inspect(&nodes, name, disk);
-        for (node, facts) in &facts {
-            if let Some(begun) = facts
-                .unfinished
-                .as_ref()
-                .filter(|begun| begun.change == Change::Join && begun.command == Some(self.command()))
-            {
-                if view.layout.member(node).is_none()
-                    && begun.replaces.as_ref().is_some_and(|old| !lost.contains(old))
-                {
-                    // The old node has returned while the snapshots were being copied.
-                    nodes.get(node)?.request::<()>(&Task::Remove { name: name.clone(), data: false })?;
-                    continue;
-                }
-                return Ok((
-                    policy,
-                    vec![Remedy {
-                        new: Some(node.clone()),
-                        has_disk: begun.disk.is_some(),
-                        old: begun.replaces.clone(),
-                    }],
-                ));
-            }
+        if let Some(begun) = self.resume(view, &nodes, &facts, &lost)? {
+            return Ok((policy, vec![begun]));
         }
         let replicas: BTreeSet<String> = site.replicas().map(|member| member.host.clone()).collect();
         let diskless = &site.hosts() - &replicas;
@@ -146,12 +157,45 @@ impl Args {
             Ok(untaken_disk(node, facts)?.free)
         };
         let (mut candidates, reasons) = group.candidates(&facts, None, free);
-        candidates.retain(|node| !view.layout.is_async(&node.name));
+        candidates.retain(|node| !view.layout.is_async(&node.name) && !self.failed.contains(&node.name));
         let remedies = placement::remedies(policy.replicas, &members, &lost, &candidates, &group.domains());
         Ok((policy, remedies.map_err(|shortage| reasons.and(shortage.into()))?))
     }
 
-    fn plan(&self, view: View, policy: &Policy, remedy: &Remedy) -> Result<Plan> {
+    /// The step that an earlier run has begun, unless it is no longer wanted. Then a disk that has not joined yet is removed.
+    fn resume(
+        &self,
+        view: &View,
+        nodes: &Nodes,
+        facts: &[(String, Facts)],
+        lost: &BTreeSet<String>,
+    ) -> Result<Option<Remedy>> {
+        let begun = facts.iter().filter_map(|(node, facts)| Some((node, facts.unfinished.as_ref()?)));
+        for (node, begun) in begun.filter(|(_, begun)| {
+            begun.change == Change::Join
+                && begun.command == Some(self.command())
+                && begun.layout.minor == view.layout.minor
+        }) {
+            let is_member = view.layout.member(node).is_some();
+            if !self.failed.contains(node)
+                && (is_member || begun.replaces.as_ref().is_none_or(|old| lost.contains(old)))
+            {
+                return Ok(Some(Remedy {
+                    new: Some(node.clone()),
+                    has_disk: begun.disk.is_some(),
+                    old: begun.replaces.clone(),
+                }));
+            } else if !is_member {
+                let removed =
+                    nodes.get(node)?.request::<()>(&Task::Remove { name: self.name.clone(), data: false });
+                Errors::from_iter(removed.err()).warn();
+            }
+        }
+        Ok(None)
+    }
+
+    fn plan(&self, mut view: View, policy: &Policy, remedy: &Remedy) -> Result<Plan> {
+        self.failed.iter().for_each(|node| view.abandon_join(node));
         let network =
             policy.network.as_deref().map(str::parse).transpose().map_err(|why: String| anyhow!(why))?;
         let newcomer = |host: &String| Newcomer {
@@ -178,11 +222,8 @@ impl Args {
 }
 
 fn execute(plan: Plan, Remedy { new, has_disk, old }: &Remedy) -> Result<()> {
-    // After an interruption, only the record of the new node still has the old one.
-    let earlier = plan.view.facts.iter().filter_map(|(_, facts)| Some(&facts.unfinished.as_ref()?.layout));
-    let gone = earlier.chain([&plan.view.layout]).find_map(|layout| layout.member(old.as_ref()?)).cloned();
     let view = plan.view.again()?;
-    let generations = view.generations();
+    old.iter().try_for_each(|old| stale_disk::remember(&view, old))?;
     members::execute(plan)?;
     if let Some(new) = new {
         view.edit_entry(palisade_record::volume::Edit::Client(new.clone(), false))?;
@@ -192,8 +233,5 @@ fn execute(plan: Plan, Remedy { new, has_disk, old }: &Remedy) -> Result<()> {
             if *has_disk { "has a current copy" } else { "is a tiebreaker" }
         );
     }
-    let view = view.again()?;
-    gone.iter()
-        .filter(|old| view.layout.member(&old.host).is_none())
-        .try_for_each(|old| stale_disk::discard(&view, old, &generations))
+    Ok(())
 }

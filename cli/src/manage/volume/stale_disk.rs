@@ -6,14 +6,15 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use palisade_metadata::{Kind, image};
+use palisade_metadata::{DeviceFlags, Kind, image};
+use palisade_record::volume::{Edit, OldDisk};
 use serde::{Deserialize, Serialize};
 
-use super::layout::Member;
 use super::notice;
 use super::snapshot::local::Task;
 use super::view::View;
 use crate::manage::errors::Errors;
+use crate::manage::remote::catalog;
 use crate::manage::remote::node::inventory;
 use crate::manage::remote::pending::{self, Action};
 use crate::manage::storage::snapshots::{Snapshot, Tag};
@@ -29,24 +30,52 @@ pub struct StaleDisk {
     snapshots: Vec<Tag>,
 }
 
-/// Records the deletion for a former member. The replicas forget its generation with it, so `earlier` has theirs from before.
-pub fn discard(view: &View, old: &Member, earlier: &BTreeSet<u64>) -> Result<()> {
-    let is_trusted = !view.has_undecided_data() && view.verify_difference().is_none();
-    let Some(path) = old.disk.clone().filter(|_| is_trusted) else { return Ok(()) };
+/// Notes the disk of a replica that is about to be dropped.
+pub fn remember(view: &View, node: &str) -> Result<()> {
+    let Some(path) = view.layout.member(node).and_then(|member| member.disk.as_ref()) else { return Ok(()) };
+    let (path, mut disks) = (path.display().to_string(), catalog::find(&view.layout)?.old_disks);
+    disks.retain(|other| other.node != node || other.path != path);
+    disks.insert(OldDisk { node: node.to_owned(), path, generations: view.generations() });
+    view.edit_entry(Edit::OldDisks(disks))
+}
+
+/// Records the deletion of the noted disks, once the volume no longer needs them.
+pub fn discard(view: &View) -> Result<()> {
+    let disks = catalog::find(&view.layout).unwrap_or_default().old_disks;
+    if disks.is_empty() || view.has_undecided_data() || view.verify_difference().is_some() {
+        return Ok(());
+    }
     let volume = view.name().to_owned();
     let lists = view
         .replicas()
         .survey::<Vec<Snapshot>>(&Task::List { name: volume.clone() }.into(), &mut Errors::default());
-    let snapshots = lists
+    let snapshots: Vec<Tag> = lists
         .into_iter()
         .flat_map(|(_, list)| list)
         .filter(|one| !one.is_invalid)
         .filter_map(|one| one.tag)
         .collect();
-    notice(&format!("{}: then deletes that disk, unless it has anything that {volume} lacks", old.host));
-    let summary = format!("delete the old disk of {volume}");
-    let stale = StaleDisk { volume, path, generations: earlier | &view.generations(), snapshots };
-    pending::publish(&view.nodes, &summary, Action::DeleteDisk(stale), [old.host.clone()].into())
+    view.claim()?;
+    for OldDisk { node, path, generations } in
+        disks.into_iter().filter(|disk| !view.layout.is_replica(&disk.node))
+    {
+        notice(&format!(
+            "{node}: deletes {path} when it is up, unless that has anything that {volume} lacks"
+        ));
+        let stale = StaleDisk {
+            volume: volume.clone(),
+            path: path.into(),
+            generations,
+            snapshots: snapshots.clone(),
+        };
+        pending::store(
+            &view.nodes,
+            &format!("delete the old disk of {volume}"),
+            Action::DeleteDisk(stale),
+            [node].into(),
+        )?;
+    }
+    view.edit_entry(Edit::OldDisks(BTreeSet::new()))
 }
 
 impl StaleDisk {
@@ -57,7 +86,7 @@ impl StaleDisk {
         let Some(disk) = Disk::at(&self.path).ok().filter(|_| is_unused) else { return Ok(()) };
         self.delete(&disk).map_err(|why| {
             anyhow!(
-                "{} was kept: {why:#}; remove it by hand, or run 'palisade node forget {}' to keep it",
+                "{} was kept: {why:#}; remove it and its snapshots by hand, or run 'palisade node forget {}' to keep it",
                 self.path.display(),
                 palisade_os::hostname()
             )
@@ -68,9 +97,10 @@ impl StaleDisk {
         let (superblock, ..) = image::read_superblock(&File::open(&self.path)?, Kind::Internal, None)
             .ok()
             .context("it has no metadata")?;
-        // The lowest bit is the role.
+        // The lowest bit is the role. The target of an unfinished resync has nothing of its own.
         ensure!(
-            self.generations.contains(&(superblock.current_uuid & !1)),
+            self.generations.contains(&(superblock.current_uuid & !1))
+                || !superblock.flags.contains(DeviceFlags::CONSISTENT),
             "it may have data that '{}' lacks",
             self.volume
         );

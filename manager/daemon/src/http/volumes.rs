@@ -1,13 +1,18 @@
 //! The routes that show volumes.
 
+use std::time::Duration;
+
 use axum::Json;
 use palisade_api::{Code, Error};
 use palisade_record::volume::{self, Volume};
 use serde_json::Value;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::extract::{Name, Result, Shared};
 use crate::{agree, session};
+
+const TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Show all nodes, services and volumes
 #[utoipa::path(get, path = "/v1/status", responses(
@@ -48,7 +53,9 @@ async fn survey(args: &[&str]) -> Result<Json<Value>> {
     // Each run starts a process on every node.
     static RUNS: Semaphore = Semaphore::const_new(2);
     let _permit = RUNS.acquire().await;
-    let output = session::cli(args)?.output().await?;
+    let output = timeout(TIMEOUT, session::cli(args)?.kill_on_drop(true).output())
+        .await
+        .map_err(|_| Code::Internal.with("timed out asking the nodes"))??;
     let failed = |_| Code::Internal.with(String::from_utf8_lossy(&output.stderr).trim());
     Ok(Json(serde_json::from_slice(&output.stdout).map_err(failed)?))
 }

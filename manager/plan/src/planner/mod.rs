@@ -126,8 +126,12 @@ impl Planner<'_> {
         }
         self.add_nodes(wanted, old, |node, role| role == Role::Async && is_new(node, role));
         if let Some(replicas) = wanted.replicas {
+            if wanted.network.is_some() && wanted.network != old.network {
+                self.refuse("its nodes cannot move to another network");
+            }
             let is_short = (1..replicas).contains(&wanted.nodes.len());
             if is_short
+                || wanted.pool.is_some() && wanted.pool != old.pool
                 || wanted.replicas != old.replicas
                 || wanted.rebuild_after.or(old.rebuild_after) != old.rebuild_after
             {

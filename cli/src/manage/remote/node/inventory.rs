@@ -226,6 +226,7 @@ fn plan_disk(
         wanted.like.iter().find_map(gives).cloned().ok_or(why)
     })?;
     let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
+    ensure!(!pool.is_read_only(), "pool {pool} is on a read-only file system");
     let disk = Disk { pool, name: name.to_owned() };
     disk.check_name()?;
     let users = users(config, &disk.path());

@@ -6,12 +6,15 @@ use anyhow::{Result, bail, ensure};
 use super::Args;
 use crate::manage::cluster::listed;
 use crate::manage::guard;
+use crate::manage::remote::catalog;
 use crate::manage::remote::message::{DiskRequest, Facts, Task};
 use crate::manage::remote::node::tasks;
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::volume::layout::Layout;
 use crate::manage::volume::restore::Kind;
 use crate::manage::volume::{edit, interrupted, placement, size};
+
+const ID_PREFIX: &str = "# ID of the origin: ";
 
 pub enum Earlier {
     Nothing,
@@ -24,11 +27,20 @@ pub enum Earlier {
 }
 
 pub fn comment(args: &Args) -> String {
-    format!("# Cloned from {}.", args.origin())
+    let id = origin_ids(args).into_iter().map(|id| format!("\n{ID_PREFIX}{id}"));
+    format!("# Cloned from {}.{}", args.origin(), String::from_iter(id))
 }
 
+fn origin_ids(args: &Args) -> Vec<String> {
+    catalog::known().into_iter().filter(|entry| entry.name == args.name).map(|entry| entry.id).collect()
+}
+
+/// The origin may be gone, but its name must not belong to another volume now.
 fn has_comment(args: &Args, text: &str) -> bool {
-    text.lines().any(|line| line == comment(args))
+    let (now, then) =
+        (origin_ids(args), Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix(ID_PREFIX))));
+    text.lines().any(|line| line == format!("# Cloned from {}.", args.origin()))
+        && (now.is_empty() || then.is_empty() || now.iter().any(|id| then.contains(&id.as_str())))
 }
 
 pub fn is_finished_here(args: &Args) -> bool {

@@ -76,7 +76,7 @@ pub fn start(plan: &Plan) -> Result<()> {
         Start::New(record) => new.request::<()>(&Task::RecordIntent(record.clone()))?,
     }
     let what = match &join.start {
-        _ if !join.has_disk => "creating a tiebreaker",
+        _ if !join.has_disk => "creating a diskless node",
         Start::New(record) if record.disk.is_none() => "attaching its old replica",
         _ => "creating a new replica",
     };
@@ -188,6 +188,9 @@ fn finish(plan: &Plan) -> Result<()> {
             && state(view.nodes.get(host)?, &name)?.is_some_and(|state| state.role == Role::Primary)
         {
             bail!("{host}: '{name}' is in use; move its workload to another node, and repeat the command");
+        }
+        if plan.copies_snapshots() && !keeps_disk {
+            last_copy::delete_spares(&view, host).warn();
         }
         // While only some nodes have dropped it, it could lead the others and end up as the only current copy.
         if is_up && view.layout.is_replica(host) {

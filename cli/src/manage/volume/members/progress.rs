@@ -17,6 +17,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns when each of these volumes is UpToDate on its node.
 pub fn wait_synced(mut replicas: Vec<(&Node, &str)>) -> Result<()> {
+    attempt::log("waiting for the resync");
     let shown = Arc::new(Mutex::new(Vec::new()));
     let read = Arc::clone(&shown);
     let progress = Progress::on_terminal(move || read.lock().unwrap_or_else(PoisonError::into_inner).clone());

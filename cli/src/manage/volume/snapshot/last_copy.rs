@@ -53,3 +53,22 @@ fn only_in<'s>(own: &'s [(String, Snapshot)], others: &[(String, Snapshot)]) -> 
         .map(|(_, one)| one.label.as_str())
         .collect()
 }
+
+/// Deletes those snapshots of a leaving replica that all others have. Returns why some stay.
+pub fn delete_spares(view: &View, host: &str) -> Errors {
+    let (name, mut reasons) = (view.name(), Errors::default());
+    let (leaver, others) =
+        (view.replicas().only(|node| node == host), view.replicas().only(|node| node != host));
+    let copies = survey(&others, name, &mut reasons);
+    for (_, own) in survey(&leaver, name, &mut reasons) {
+        let count = copies
+            .iter()
+            .filter(|(_, copy)| copy.is_same(&own) && super::copy::proven_tag(copy).is_some())
+            .count();
+        if count > 0 && count == others.sessions.len() {
+            let task = super::local::Task::Delete { name: name.to_owned(), label: own.label, tag: own.tag };
+            reasons.ok(leaver.chosen::<()>(|_| true, &task.into()));
+        }
+    }
+    reasons
+}

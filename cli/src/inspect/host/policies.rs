@@ -1,0 +1,93 @@
+//! A volume that does not meet its policy, and what an unfinished rebuild has left on this node.
+
+use std::collections::BTreeMap;
+
+use palisade_api::call;
+use palisade_conf::HostView;
+use palisade_record::job::State;
+use palisade_record::volume::Volume;
+
+use crate::inspect::problem::{Level, Problem, problem};
+use crate::manage::remote::node::manager;
+use crate::manage::remote::nodes::is_local;
+use crate::manage::volume::candidates;
+
+pub fn problems(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
+    [unmet(volumes, views), failed_rebuilds(volumes), old_disks(volumes)].concat()
+}
+
+fn unmet(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
+    let views: BTreeMap<&String, &HostView> = views.iter().map(|view| (&view.resource, view)).collect();
+    let domains = std::cell::LazyCell::new(|| {
+        manager::peek(&call::known_group())
+            .map(|group| candidates::domains(&group.members))
+            .unwrap_or_default()
+    });
+    let of = |Volume { name, policy, nodes, .. }: &Volume| {
+        // One node is enough to report it.
+        let (wanted, own) = (policy.as_ref()?.replicas, nodes.first().filter(|node| is_local(node))?);
+        let view = views.get(name)?;
+        let peers = view.peers.iter().filter(|peer| !peer.diskless).map(|peer| peer.host_name().to_owned());
+        let replicas: Vec<String> =
+            peers.chain(view.volumes.iter().any(|one| one.disk.is_some()).then(|| own.clone())).collect();
+        let found = domains.count(&replicas);
+        let text =
+            format!("Its policy asks for replicas in {wanted} failure domains, but they are in {found}.");
+        (found < wanted).then(|| {
+            problem(
+                Level::Weak,
+                name,
+                &format!("replicas in {found} of {wanted} domains; see 'palisade volume rebuild'"),
+                text,
+                vec![format!("palisade volume rebuild {name}")],
+            )
+        })
+    };
+    volumes.iter().filter_map(of).collect()
+}
+
+fn old_disks(volumes: &[Volume]) -> Vec<Problem> {
+    let of = |Volume { name, nodes, old_disks, .. }: &Volume| {
+        let path = &old_disks
+            .iter()
+            .find(|disk| {
+                is_local(&disk.node)
+                    && !nodes.contains(&disk.node)
+                    && palisade_os::file::exists(disk.path.as_ref())
+            })?
+            .path;
+        let text = format!(
+            "{path} has {name} as it was when this node was lost, and stays until 'palisade volume rebuild {name}' has succeeded. If no current copy survives, see placement.md before you force one."
+        );
+        Some(problem(
+            Level::Weak,
+            "manager",
+            "old copy",
+            text,
+            vec![format!("palisade volume rebuild {name}")],
+        ))
+    };
+    volumes.iter().filter_map(of).collect()
+}
+
+/// The automatic rebuilds whose last job has failed on this node.
+fn failed_rebuilds(volumes: &[Volume]) -> Vec<Problem> {
+    let jobs = std::cell::LazyCell::new(|| manager::peek(&call::jobs()).unwrap_or_default());
+    let of = |Volume { name, .. }: &Volume| {
+        let job = jobs.iter().rfind(|job| job.command == format!("volume rebuild {name}"))?;
+        let text = format!(
+            "The rebuild of {name} has failed, and is retried later; see 'palisade job show {}'.",
+            job.id
+        );
+        (job.state == State::Failed && is_local(&job.node)).then(|| {
+            problem(
+                Level::Weak,
+                "manager",
+                "rebuild failed",
+                text,
+                vec![format!("palisade volume rebuild {name}")],
+            )
+        })
+    };
+    volumes.iter().filter(|volume| volume.rebuilding).filter_map(of).collect()
+}
