@@ -137,7 +137,7 @@ pub fn runner(record: &Record, job: &Job, local: &str, is_up: impl Fn(&str) -> b
 }
 
 fn end(draft: &mut Draft<'_>, job: Job) {
-    if matches!(job.status.state, State::Done | State::Cancelled) {
+    if job.status.state == State::Done {
         let volumes = job.status.volumes.iter().flat_map(|name| volume::named(draft.record, name));
         if let Some(volume) = volumes.into_iter().find(|volume| Some(&volume.id) == job.rebuilds.as_ref()) {
             draft.put(&Volume { rebuilding: false, ..volume });

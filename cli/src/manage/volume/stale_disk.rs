@@ -86,7 +86,7 @@ impl StaleDisk {
         let Some(disk) = Disk::at(&self.path).ok().filter(|_| is_unused) else { return Ok(()) };
         self.delete(&disk).map_err(|why| {
             anyhow!(
-                "{} was kept: {why:#}; remove it and its snapshots by hand, or run 'palisade node forget {}' to keep it",
+                "{} was kept: {why:#}; copy what you need and remove the disk and its snapshots, or run 'palisade node forget {}' to keep them",
                 self.path.display(),
                 palisade_os::hostname()
             )

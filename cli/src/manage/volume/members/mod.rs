@@ -265,6 +265,9 @@ fn roll_back(view: &View, join: &Join, why: anyhow::Error) -> anyhow::Error {
     let last = match join.can_roll_back.then(undo) {
         Some(Ok(())) => anyhow!("rolled back; {host} was not added to '{name}'"),
         Some(Err(why)) => anyhow!("rollback failed: {why:#}; repeat the command to continue"),
+        None if why.is::<Cancelled>() => anyhow!(
+            "{host} keeps its new disk, and a resync that has begun continues; repeat the command to finish, or see 'palisade volume remove-replica'"
+        ),
         None => anyhow!("{RESUMABLE}"),
     };
     Errors::from(why).and(last).into()
