@@ -166,7 +166,7 @@ pub fn run(args: &Args) -> Result<()> {
         if let Some(view) =
             view.or_else(|| View::of(&nodes, &absent, &layout).ok().filter(|_| noted.is_none()))
         {
-            stale_disk::discard(&view)?;
+            stale_disk::discard(&view, |_| true)?;
             let targets = names.iter().chain(absent.keys()).cloned().collect();
             recorded = Some(pending::store(&nodes, &format!("delete {name}"), view.deletion()?, targets)?);
             report_pending(absent.keys());

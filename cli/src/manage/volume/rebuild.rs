@@ -48,7 +48,7 @@ pub fn run(Args { name, only }: &Args) -> Result<()> {
             if view.replica_states().iter().filter(|(_, state)| is_up_to_date(state)).count()
                 >= policy.replicas
             {
-                stale_disk::discard(&view)?;
+                stale_disk::discard(&view, |_| true)?;
             }
             lost.iter().for_each(|node| {
                 notice(&format!("{node} stays a node of {name}, because no other can take its place"));
@@ -154,7 +154,9 @@ impl Rebuild {
         };
         let free = |node: &str, facts: &_| {
             ensure!(!view.layout.is_replica(node), "{node}: it has a replica already");
-            Ok(untaken_disk(node, facts)?.free)
+            // It comes last, because its old copy has to make room for the new one.
+            let has_old_disk = entry.old_disks.iter().any(|disk| disk.node == node);
+            if has_old_disk { Ok(0) } else { Ok(untaken_disk(node, facts)?.free) }
         };
         let (mut candidates, reasons) = group.candidates(&facts, None, free);
         candidates.retain(|node| !view.layout.is_async(&node.name) && !self.failed.contains(&node.name));
@@ -196,6 +198,7 @@ impl Rebuild {
 
     fn plan(&self, mut view: View, policy: &Policy, remedy: &Remedy) -> Result<Plan> {
         self.failed.iter().for_each(|node| view.abandon_join(node));
+        stale_disk::discard(&view, |node| remedy.has_disk && remedy.new.as_deref() == Some(node))?;
         let network =
             policy.network.as_deref().map(str::parse).transpose().map_err(|why: String| anyhow!(why))?;
         let newcomer = |host: &String| Newcomer {

@@ -39,9 +39,10 @@ pub fn remember(view: &View, node: &str) -> Result<()> {
     view.edit_entry(Edit::OldDisks(disks))
 }
 
-/// Records the deletion of the noted disks, once the volume no longer needs them.
-pub fn discard(view: &View) -> Result<()> {
-    let disks = catalog::find(&view.layout).unwrap_or_default().old_disks;
+/// Records the deletion of the noted disks on the chosen nodes, once the volume no longer needs them.
+pub fn discard(view: &View, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
+    let all = catalog::find(&view.layout).unwrap_or_default().old_disks;
+    let (disks, others): (BTreeSet<_>, _) = all.into_iter().partition(|disk| is_chosen(&disk.node));
     if disks.is_empty() || view.has_undecided_data() || view.verify_difference().is_some() {
         return Ok(());
     }
@@ -75,7 +76,8 @@ pub fn discard(view: &View) -> Result<()> {
             [node].into(),
         )?;
     }
-    view.edit_entry(Edit::OldDisks(BTreeSet::new()))
+    pending::deliver(&view.nodes).warn();
+    view.edit_entry(Edit::OldDisks(others))
 }
 
 impl StaleDisk {
