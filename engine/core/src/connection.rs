@@ -265,8 +265,6 @@ pub(crate) struct Link {
     pub pings_answered: u64,
     /// The peer is Primary and another node wants to be: the ping that tells whether the peer is there.
     pub asked_for_promotion: Option<u64>,
-    /// Until then, what a third node forwards of the peer may be older than the connection.
-    pub new_until: Time,
     /// The peer sent a P_PING, and waits for the answer.
     pub owes_ping_ack: bool,
     pub features_deadline: Option<Time>,

@@ -1,9 +1,9 @@
 //! The connect loop of one peer (`spec/wire-protocol.md` §2.3), without an event loop: it is told what happened
 //! and says what to do.
 //!
-//! It departs from the kernel's loop in three harmless ways: after a failed attempt it waits for an incoming
-//! connection only 0.1 s at first, twice as long each time up to connect-int; an outgoing attempt that
-//! hangs is given up when the peer calls; and the first connection may skip a pause ([`Timing::is_eager`]).
+//! It departs from the kernel's loop in two harmless ways: after a failed attempt it waits for an incoming
+//! connection only 0.1 s at first, twice as long each time up to connect-int; and an outgoing attempt that
+//! hangs is given up when the peer calls.
 
 use crate::options::Transport;
 use crate::sockets;
@@ -45,8 +45,6 @@ pub struct Timing {
     pub connect_int: Duration,
     /// `socket-check-timeout`, or `ping-timeout` when that is 0.
     pub check: Duration,
-    /// No pause precedes the check if each node has opened one socket on the only path: that shows a peer, not just a proxy.
-    pub is_eager: bool,
     /// `sndbuf-size`, 0 for the system's choice.
     pub sndbuf: u32,
     /// `rcvbuf-size`, 0 for the system's choice.
@@ -55,12 +53,9 @@ pub struct Timing {
     pub balanced: bool,
 }
 
-impl Timing {
-    /// Only the first loop for a peer is eager, because the pause also paces a handshake that keeps failing.
-    #[must_use]
-    pub fn new(transport: &Transport, is_first: bool) -> Self {
+impl From<&Transport> for Timing {
+    fn from(transport: &Transport) -> Self {
         Self {
-            is_eager: is_first && transport.is_check_default && !transport.balanced,
             connect_int: transport.connect_int,
             check: transport.check,
             sndbuf: transport.sndbuf,
@@ -277,10 +272,8 @@ impl Dialer {
 
     /// Step 3: with both sockets, plans the check whether both are alive.
     fn check_later(&mut self, now: Time) -> Option<Action> {
-        if let (Some(data), Some(control)) = (&self.data, &self.control) {
-            let is_mutual = data.accepted != control.accepted && self.paths.len() == 1;
-            let skips = std::mem::take(&mut self.timing.is_eager) && is_mutual;
-            self.step = Step::Check { until: if skips { now } else { now + self.timing.check } };
+        if self.data.is_some() && self.control.is_some() {
+            self.step = Step::Check { until: now + self.timing.check };
             return None;
         }
         self.wait_incoming(now)
@@ -452,7 +445,6 @@ mod tests {
     const TIMING: Timing = Timing {
         connect_int: Duration::from_secs(10),
         check: Duration::from_millis(500),
-        is_eager: false,
         sndbuf: 0,
         rcvbuf: 0,
         balanced: false,
@@ -546,31 +538,16 @@ mod tests {
     }
 
     /// The same, as net options say.
-    fn configured(options: &[(&str, &str)], is_first: bool) -> Dialer {
+    fn configured(options: &[(&str, &str)]) -> Dialer {
         let (_, transport) = crate::options::net(&options.iter().copied().collect(), true).unwrap();
         let mut d = dialer("127.0.0.1:7788", "127.0.0.2:7788");
-        d.timing = Timing::new(&transport, is_first);
+        d.timing = Timing::from(&transport);
         d
     }
 
     #[test]
-    fn the_pause_is_skipped_once_if_each_node_opened_a_socket() {
-        let pauses = |d: &mut Dialer, accepted: [bool; 2]| {
-            [d.data, d.control] = accepted.map(|accepted| Some(Socket { fd: pair().0, path: 0, accepted }));
-            d.check_later(at(1));
-            d.deadline() > at(1)
-        };
-        let mut first = configured(&[], true);
-        assert!(!pauses(&mut first, [true, false]));
-        assert!(pauses(&mut first, [true, false]));
-        assert!(pauses(&mut configured(&[], true), [false, false]), "a proxy accepts without a peer");
-        assert!(pauses(&mut configured(&[("socket-check-timeout", "5")], true), [true, false]));
-        assert!(pauses(&mut configured(&[("load-balance-paths", "yes")], true), [true, false]));
-    }
-
-    #[test]
     fn sockets_have_the_configured_buffers_whoever_opened_them() {
-        let mut d = configured(&[("sndbuf-size", "20000"), ("rcvbuf-size", "30000")], false);
+        let mut d = configured(&[("sndbuf-size", "20000"), ("rcvbuf-size", "30000")]);
         let Some(Action::Dial { fd: opened, .. }) = d.tick(at(0)) else { panic!("dial") };
         let (accepted, _far) = pair();
         let _ = d.incoming(at(1), Rc::clone(&accepted), 0, Stream::Data);
@@ -588,7 +565,7 @@ mod tests {
             (&[("ping-timeout", "7")][..], 700),
             (&[("ping-timeout", "7"), ("socket-check-timeout", "20")], 2000),
         ] {
-            let mut d = configured(options, false);
+            let mut d = configured(options);
             let ((data, _far), (control, _far2)) = (pair(), pair());
             d.control = Some(Socket { fd: control, path: 0, accepted: false });
             let _ = d.incoming(at(0), data, 0, Stream::Data);
@@ -612,7 +589,7 @@ mod tests {
 
     #[test]
     fn retries_slow_down_to_connect_int() {
-        let mut d = configured(&[("connect-int", "5")], false);
+        let mut d = configured(&[("connect-int", "5")]);
         let mut now = at(0);
         for _ in 0..12 {
             let Some(Action::Dial { serial, .. }) = d.tick(now) else { panic!("dial") };

@@ -157,8 +157,6 @@ pub struct Transport {
     pub ping_timeout: Duration,
     /// `socket-check-timeout`, or `ping-timeout` when that is 0.
     pub check: Duration,
-    /// `socket-check-timeout` is 0.
-    pub is_check_default: bool,
     /// `timeout`.
     pub timeout: Duration,
     /// `ko-count`.
@@ -233,7 +231,6 @@ pub fn net(options: &Options, tiebreaker: bool) -> Result<(NetConfig, Transport)
         connect_int: v.seconds("connect-int"),
         ping_timeout,
         check: if check.is_zero() { ping_timeout } else { check },
-        is_check_default: check.is_zero(),
         timeout: v.deciseconds("timeout"),
         ko_count: v.small("ko-count"),
         sndbuf: v.small("sndbuf-size"),

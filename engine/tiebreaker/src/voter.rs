@@ -165,7 +165,6 @@ impl Voter {
             securing: None,
             trouble: None,
             search_at: None,
-            is_new: true,
             link: None,
             established: None,
             paused: false,

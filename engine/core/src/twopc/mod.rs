@@ -45,10 +45,6 @@ impl Core {
     /// What a commit says of the cluster: who takes part, and who is Primary.
     fn committed(&mut self, t: &Transaction, primary: NodeMask, reachable: NodeMask, incapable: bool) {
         self.update_members(reachable);
-        let peer = if t.own.is_some() { t.target } else { Some(t.initiator) };
-        if let Some(c) = peer.filter(|_| t.waits_for_params).and_then(|n| self.conns.get_mut(&n)) {
-            c.link.new_until = self.now + c.net.ping_timeout;
-        }
         if t.wanted.mask.0 == 0 {
             self.commit_lost_peer(t.initiator, primary, incapable);
         } else if self.is_cut_off(primary, incapable) {

@@ -45,8 +45,6 @@ pub(crate) struct NetPeer {
     /// When to look for the peer after that. Until then its calls are not answered either: a peer without TLS cannot know why
     /// it fails, and would call again at once.
     pub(super) search_at: Option<Time>,
-    /// No connect loop has run yet.
-    pub(super) is_new: bool,
 }
 
 impl NetPeer {
@@ -63,7 +61,6 @@ impl NetPeer {
             is_encrypted: false,
             trouble: None,
             search_at: None,
-            is_new: true,
         }
     }
 
@@ -170,8 +167,7 @@ impl Engine {
         let (now, attempt) = (self.now(), self.id());
         let random = palisade_os::random_bytes().map_or(attempt, u64::from_ne_bytes);
         let Some(p) = self.net.peers.get_mut(&peer) else { return };
-        let timing = Timing::new(&p.transport, std::mem::take(&mut p.is_new));
-        p.dialers.push((attempt, Dialer::new(paths, timing, now, random)));
+        p.dialers.push((attempt, Dialer::new(paths, Timing::from(&p.transport), now, random)));
     }
 
     /// The core wants the link closed, or no further attempts to get one.

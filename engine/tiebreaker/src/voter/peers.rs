@@ -55,8 +55,6 @@ pub(super) struct Peer {
     /// When to look for the peer after that. Until then its calls are not answered either: a peer without TLS cannot know why
     /// it fails, and would call again at once.
     pub(super) search_at: Option<Time>,
-    /// No connect loop has run yet.
-    pub(super) is_new: bool,
     pub(super) link: Option<Link>,
     /// The path of the link.
     pub(super) established: Option<Path>,
@@ -73,7 +71,7 @@ impl Voter {
             return;
         }
         peer.search_at = None;
-        let timing = Timing::new(&peer.transport, std::mem::take(&mut peer.is_new));
+        let timing = Timing::from(&peer.transport);
         peer.dialer = Some(Dialer::new(peer.paths.clone(), timing, io.now, random));
     }
 
