@@ -10,7 +10,7 @@ use palisade_record::volume::Volume;
 use crate::inspect::problem::{Level, Problem, problem};
 use crate::manage::remote::node::manager;
 use crate::manage::remote::nodes::is_local;
-use crate::manage::volume::candidates;
+use crate::manage::volume::{candidates, stale_disk};
 
 pub fn problems(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
     [unmet(volumes, views), failed_rebuilds(volumes), old_disks(volumes)].concat()
@@ -53,7 +53,7 @@ fn old_disks(volumes: &[Volume]) -> Vec<Problem> {
             .find(|disk| {
                 is_local(&disk.node)
                     && !nodes.contains(&disk.node)
-                    && palisade_os::file::exists(disk.path.as_ref())
+                    && stale_disk::is_complete(disk.path.as_ref())
             })?
             .path;
         let text = format!(

@@ -208,6 +208,7 @@ pub fn report(timeout: Duration) -> Report {
     // No configuration names these nodes yet, but their volumes miss them.
     let joins = pending::all().into_iter().filter(|change| matches!(change.action, Action::Join(_)));
     peers.extend(joins.flat_map(|change| change.nodes));
+    peers.extend(entries.iter().flat_map(|one| &one.old_disks).map(|disk| disk.node.clone()));
     // A placed volume belongs to the whole group, and a member without volumes would otherwise show nothing.
     let is_empty = peers.is_empty();
     peers

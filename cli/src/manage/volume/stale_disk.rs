@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use palisade_metadata::{DeviceFlags, Kind, image};
+use palisade_metadata::{DeviceFlags, Kind, Superblock, image};
 use palisade_record::volume::{Edit, OldDisk};
 use serde::{Deserialize, Serialize};
 
@@ -96,9 +96,7 @@ impl StaleDisk {
     }
 
     fn delete(&self, disk: &Disk) -> Result<()> {
-        let (superblock, ..) = image::read_superblock(&File::open(&self.path)?, Kind::Internal, None)
-            .ok()
-            .context("it has no metadata")?;
+        let superblock = superblock(&self.path).context("it has no readable metadata")?;
         // The lowest bit is the role. The target of an unfinished resync has nothing of its own.
         ensure!(
             self.generations.contains(&(superblock.current_uuid & !1))
@@ -119,4 +117,13 @@ impl StaleDisk {
         snapshots.iter().try_for_each(|snapshot| disk.delete_snapshot(snapshot))?;
         disk.check_remove().and_then(|()| disk.remove())
     }
+}
+
+/// Whether a disk has a whole point in time, unlike the target of an unfinished resync.
+pub fn is_complete(path: &Path) -> bool {
+    superblock(path).is_some_and(|found| found.flags.contains(DeviceFlags::CONSISTENT))
+}
+
+fn superblock(path: &Path) -> Option<Superblock> {
+    Some(image::read_superblock(&File::open(path).ok()?, Kind::Internal, None).ok()?.0)
 }
