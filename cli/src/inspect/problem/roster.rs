@@ -144,7 +144,7 @@ impl<'r> Volume<'_, 'r> {
         let cost = match self.roster.newest {
             Some(_) => ": discards writes that this replica is missing",
             None => {
-                ": this disk is new, incomplete or invalidated, so check its data or restore a backup afterwards"
+                ": this disk is new, incomplete or invalidated, so check its data or restore a backup afterwards; during a rebuild, first see whether palisade status names an older copy"
             }
         };
         let promote = command(newest, "primary") + cost;
@@ -405,7 +405,7 @@ mod tests {
     fn forcing_a_new_disk_calls_for_a_backup() {
         let roster = RosterStatus { holders: vec![0], ..RosterStatus::default() };
         let [found] = &problems(["Inconsistent"; 2], true, roster)[..] else { unreachable!() };
-        assert!(found.remedy[0].ends_with("restore a backup afterwards"), "{found:?}");
+        assert!(found.remedy[0].ends_with("restore a backup afterwards; during a rebuild, first see whether palisade status names an older copy"), "{found:?}");
     }
 
     #[test]

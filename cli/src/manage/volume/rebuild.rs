@@ -161,7 +161,7 @@ impl Rebuild {
         let (mut candidates, reasons) = group.candidates(&facts, None, free);
         candidates.retain(|node| !view.layout.is_async(&node.name) && !self.failed.contains(&node.name));
         let remedies = placement::remedies(policy.replicas, &members, &lost, &candidates, &group.domains());
-        Ok((policy, remedies.map_err(|shortage| reasons.and(shortage.into()))?))
+        Ok((policy, remedies.map_err(|shortage| Errors::from(anyhow!(shortage)).and(reasons.into()))?))
     }
 
     /// The step that an earlier run has begun, unless it is no longer wanted. Then a disk that has not joined yet is removed.
