@@ -61,7 +61,9 @@ pub async fn reconcile(manager: &Manager) -> bool {
                 child.map(drop).map_err(|why| format!("cannot start job {}: {why}", job.status.id)),
             );
         }
-    } else if runner.led.take().is_some() {
+    } else if unfinished.is_empty() {
+        // Until the next job, no pass would notice the loss of the leader.
+        runner.led = None;
         manager.report("jobs", io::Result::Ok(()));
     }
     remove_journals(manager, &unfinished.iter().map(Job::ticket).collect());
