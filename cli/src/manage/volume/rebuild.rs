@@ -65,7 +65,7 @@ pub fn run(Args { name, only }: &Args) -> Result<()> {
         };
         match remedies.into_iter().find_map(|remedy| reasons.ok(plan(remedy))) {
             Some(Some((plan, remedy))) => {
-                execute(plan, &remedy).or_else(|why| rebuild.blame(remedy.new, why))?
+                execute(plan, &remedy).or_else(|why| rebuild.blame(remedy.new, why))?;
             }
             Some(None) => {}
             None => bail!(reasons),
