@@ -10,7 +10,6 @@ use palisade_record::volume::{Update, Volume};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::action::Action;
 use crate::types::{End, Group, Invite, NewToken, NodeChange, Publication, Secret, TokenInfo};
 
 /// The header in which a client of the socket names its user, for the history.
@@ -184,12 +183,6 @@ pub fn jobs() -> Call<Vec<Status>> {
 #[must_use]
 pub fn known_jobs() -> Call<Vec<Status>> {
     Call::new("GET", "/local/jobs", ())
-}
-
-/// Queues a job.
-#[must_use]
-pub fn create_job(action: &Action) -> Call<Status> {
-    Call::new("POST", "/v1/jobs", action)
 }
 
 /// Returns a job.

@@ -272,7 +272,7 @@ pub enum Refusal {
     /// The queue is full.
     #[error("{} jobs are not finished; retry later", crate::job::UNFINISHED_MAX)]
     TooManyJobs,
-    /// This attempt must not go on.
+    /// This attempt must stop.
     #[error("job {0} was cancelled, superseded, or taken over by another node; see 'palisade job show {0}'")]
     JobStopped(String),
     /// No token has this secret.

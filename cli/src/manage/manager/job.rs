@@ -93,7 +93,7 @@ fn execute(command: &Command) -> Result<()> {
 }
 
 /// Prints a job's output until it ends.
-pub fn follow(mut job: Status) -> Result<Status> {
+fn follow(mut job: Status) -> Result<Status> {
     let mut shown = Vec::new();
     loop {
         job.output.iter().filter(|line| !shown.contains(*line)).for_each(|line| notice(line));

@@ -93,7 +93,7 @@ pub fn ticket() -> Option<Ticket> {
     Some(CURRENT.get()?.ticket.clone())
 }
 
-/// Whether a manager has started it. Whoever created the job has confirmed it.
+/// Whether a manager has started it. Creating the job counts as confirmation.
 pub fn is_unattended() -> bool {
     CURRENT.get().is_some_and(|current| current.is_unattended)
 }

@@ -107,7 +107,7 @@ enum Command {
 pub fn run(args: &Args) -> i32 {
     match &args.command {
         Command::Create(args) if args.mount.is_some() => attempt::resume_here(),
-        // With --allow-degraded, a repeated command takes its own volume for somebody else's.
+        // With --allow-degraded, a repeated command fails because the volume already exists.
         Command::Create(args) if !args.allow_degraded => attempt::resume_anywhere(),
         Command::Rebuild(_)
         | Command::Clone(_)
