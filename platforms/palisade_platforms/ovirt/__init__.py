@@ -1,0 +1,1 @@
+"""Managed block storage for oVirt (docs/ovirt.md)."""
