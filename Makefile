@@ -35,6 +35,7 @@ IMAGE ?= localhost/palisade-tiebreaker
 ROOT := $(DESTDIR)$(PREFIX)
 REFERENCE_NAMES := drbdadm drbdsetup drbdmeta
 OCF_AGENTS := drbd drbd-attr
+SERVICE_AGENTS := Filesystem IPaddr2 link mysql pgsql systemd
 SHARE := $(ROOT)/share
 TOOLS := palisade $(REFERENCE_NAMES)
 GENERATED := $(RELEASE)/generated
@@ -53,7 +54,7 @@ BOOT_UNITS := palisade.service palisade@.service palisade@.target palisade-confi
 	lvchange@.service reconfigure-suspend-or-error@.service)
 UNITS := palisaded@.service palisade-outdater.service palisade-notify.service palisade-peers@.service \
 	palisade-manager.service palisade-proxy.service palisade-metrics.service \
-	palisade-catch-up.service palisade-pending.service palisade-doctor.service palisade-doctor.timer \
+	palisade-catch-up.service palisade-pending.service palisade-sentinel.service palisade-doctor.service palisade-doctor.timer \
 	palisade-snapshots.service palisade-snapshots.timer \
 	palisade-backups.service palisade-backups@.service palisade-backups.timer \
 	palisade-volumes.service palisade-volumes.socket $(BOOT_UNITS)
@@ -61,7 +62,7 @@ UNITS := palisaded@.service palisade-outdater.service palisade-notify.service pa
 WANTED_UNITS := palisade-catch-up.service palisade-manager.service
 WANTS := $(ROOT)/lib/systemd/system/multi-user.target.wants
 # Once more beside the agent and the handlers, which may be installed without the engine.
-AGENT_PAGES := fencing.md notify.md snapshot.md
+AGENT_PAGES := agents.md fencing.md notify.md snapshot.md
 FIREWALL_SERVICES := $(notdir $(wildcard packaging/firewalld/*))
 UDEV_RULES := $(addprefix lib/udev/rules.d/,60-palisade.rules 61-palisade-contents.rules 99-palisade-scheduler.rules)
 LINTERS := $(addprefix lint-,format shell python alerts docs dependencies)
@@ -80,7 +81,7 @@ completions = for name in $(1); do \
 with_paths = sed 's|@SBINDIR@|$(PREFIX)/sbin|; s|@LIBDIR@|$(PREFIX)/lib/palisade|' packaging/systemd/$(1)
 
 .PHONY: help build build-tiebreaker install install-tiebreaker install-units install-firewall install-drbd-names \
-	install-linstor install-proxmox install-cockpit uninstall deb deb-tiebreaker rpm image setup demo demo-down \
+	install-linstor install-proxmox install-cockpit install-platforms uninstall deb deb-tiebreaker rpm image setup demo demo-down \
 	stage check test bench soak fmt lint lint-sources lint-rust $(LINTERS) clean
 
 help:  ## show this list
@@ -105,9 +106,13 @@ install: build install-units install-firewall  ## install under $(DESTDIR)$(PREF
 	$(call handlers,palisade-fence-peer,$(FENCE_HANDLERS))
 	$(call handlers,palisade-notify,$(NOTIFY_HANDLERS))
 	$(call handlers,palisade-snapshot,$(SNAPSHOT_HANDLERS))
-	for name in $(OCF_AGENTS); do \
+	for name in $(OCF_AGENTS) $(SERVICE_AGENTS); do \
 		ln -sfn ../../../palisade/palisade-agents $(ROOT)/lib/ocf/resource.d/palisade/$$name || exit 1; done
+	install -d $(SHARE)/man/man7
+	for name in $(SERVICE_AGENTS); do \
+		$(EMULATOR) $(RELEASE)/palisade-agents $$name manual > $(SHARE)/man/man7/ocf_palisade_$$name.7 || exit 1; done
 	install -m 755 -t $(ROOT)/lib/ocf/resource.d/palisade agents/scripts/iSCSITarget
+	ln -sfn ../../../../sbin/palisade $(ROOT)/lib/ocf/resource.d/palisade/access
 	install -D -m 644 -t $(SHARE)/doc/palisade packaging/notify.toml $(wildcard docs/*.md docs/*.svg docs/*.png)
 	install -D -m 644 -t $(SHARE)/doc/palisade-agents packaging/notify.toml $(addprefix docs/,$(AGENT_PAGES))
 	$(LICENCES) palisade palisaded palisade-manager > $(SHARE)/doc/palisade/licences.txt
@@ -192,6 +197,11 @@ install-proxmox:
 install-cockpit:
 	install -D -m 644 -t $(SHARE)/cockpit/palisade $(wildcard packaging/cockpit/*)
 
+# For the packages of the drivers for OpenStack, OpenNebula and oVirt. PYTHON_DIR is on Cinder's module path.
+PYTHON_DIR ?= /usr/lib/python3/dist-packages
+install-platforms:
+	platforms/install '$(DESTDIR)' $(PREFIX) $(PYTHON_DIR)
+
 uninstall:  ## remove the installed files
 	rm -f $(addprefix $(ROOT)/sbin/,$(SERVERS)) $(addprefix $(ROOT)/lib/systemd/system/,$(UNITS) palisade-tiebreaker.service)
 	rm -f $(WANTED_UNITS:%=$(WANTS)/%) $(ROOT)/sbin/fence_palisade $(SHARE)/man/man8/fence_palisade.8
@@ -201,6 +211,7 @@ uninstall:  ## remove the installed files
 	rm -rf $(ROOT)/lib/palisade $(SHARE)/doc/palisade $(SHARE)/doc/palisade-agents $(SHARE)/doc/palisade-tiebreaker \
 		$(SHARE)/doc/palisade-proxy $(ROOT)/lib/ocf/resource.d/palisade $(SHARE)/cockpit/palisade
 	rm -f $(SHARE)/man/man5/palisade-drbd.conf.5 $(SHARE)/man/man5/drbd.conf.5 $(TOOLS:%=$(SHARE)/man/man8/%.8)
+	rm -f $(SERVICE_AGENTS:%=$(SHARE)/man/man7/ocf_palisade_%.7)
 	rm -f $(SHARE)/man/man8/palisaded.8 $(SHARE)/man/man8/palisade-tiebreaker.8 $(SHARE)/man/man8/palisade-proxy.8
 	grep -lsZ '^\.TH .* Palisade$$' $(SHARE)/man/man8/palisade-*.8 | xargs -0 rm -f
 	rm -f $(TOOLS:%=$(SHARE)/bash-completion/completions/%) $(TOOLS:%=$(SHARE)/zsh/$(ZSH_FOLDER)/_%)

@@ -7,6 +7,7 @@
     <cluster_property_set id="cib-bootstrap-options">
       <nvpair id="cib-bootstrap-options-stonith-enabled" name="stonith-enabled" value="true"/>
       <nvpair id="cib-bootstrap-options-fence-reaction" name="fence-reaction" value="panic"/>
+      <nvpair id="cib-bootstrap-options-stonith-max-attempts" name="stonith-max-attempts" value="INFINITY"/>
     </cluster_property_set>
   </crm_config>
   <resources>
@@ -17,6 +18,7 @@
       <meta_attributes id="fence_palisade-meta">
         <nvpair id="fence_palisade-meta-provides" name="provides" value="unfencing"/>
         <nvpair id="fence_palisade-meta-failure-timeout" name="failure-timeout" value="60s"/>
+        <nvpair id="fence_palisade-meta-resource-stickiness" name="resource-stickiness" value="1"/>
       </meta_attributes>
       <operations>
         <op id="fence_palisade-monitor-30s" name="monitor" interval="30s" timeout="20s"/>

@@ -58,6 +58,8 @@
       <operations>
         <op id="guest_r0-start-0s" name="start" interval="0s" timeout="90s"/>
         <op id="guest_r0-stop-0s" name="stop" interval="0s" timeout="90s"/>
+        <op id="guest_r0-migrate_to-0s" name="migrate_to" interval="0s" timeout="540s"/>
+        <op id="guest_r0-migrate_from-0s" name="migrate_from" interval="0s" timeout="60s"/>
         <op id="guest_r0-monitor-10s" name="monitor" interval="10s" timeout="30s"/>
       </operations>
     </primitive>

@@ -1,4 +1,4 @@
-"""Three lab servers with a PostgreSQL service and a client: what demo/demo and bench/failover share.
+"""Three lab servers with a PostgreSQL service and a client: for the demo, bench/failover and the fault test half-broken.
 
 The cluster and the service come from `palisade cluster create` and `palisade service create` alone.
 """
@@ -19,7 +19,7 @@ TOP = HERE.parent
 LAB = str(TOP / "ocf-tests/lab/lab")
 
 REPLICAS = ("alice", "bob")
-# The tiebreaker. It runs the client, and no fault is applied to it.
+# The tiebreaker. By default it runs the client.
 THIRD = "charlie"
 NODES = (*REPLICAS, THIRD)
 ADDRESS = "10.43.70.100"
@@ -29,7 +29,7 @@ CLIENT = "/usr/local/bin/commit-rows"
 PASSWORD = "demonstration"
 CONNINFO = f"host={ADDRESS} user=postgres password={PASSWORD}"
 # That of `palisade cluster create`.
-DEFAULT_TOKEN_MS = 3000
+DEFAULT_TOKEN_MS = 1650
 # For anything that takes seconds on an idle machine.
 TIMEOUT = 240
 
@@ -101,8 +101,8 @@ def other(replica: str) -> str:
 class Servers:
     """The lab `name`, with its files in `directory`."""
 
-    def __init__(self, name: str, directory: Path, token_ms: int | None = None) -> None:
-        self.name, self.directory, self.token_ms = name, directory, token_ms
+    def __init__(self, name: str, directory: Path, token_ms: int | None = None, client_node: str = THIRD) -> None:
+        self.name, self.directory, self.token_ms, self.client_node = name, directory, token_ms, client_node
         self.logs = directory / "log"
         self.programs: list[subprocess.Popen[bytes]] = []
         self.client: subprocess.Popen[bytes] | None = None
@@ -136,7 +136,8 @@ class Servers:
 
     def up(self, stage: Path, *options: str) -> None:
         self.logs.mkdir(exist_ok=True)
-        self.lab("up", "--servers", "-n", str(len(NODES)), "--names", ",".join(NODES), "--stage", str(stage.resolve()),
+        names = dict.fromkeys([*NODES, self.client_node])
+        self.lab("up", "--servers", "-n", str(len(names)), "--names", ",".join(names), "--stage", str(stage.resolve()),
                  "--dir", str(self.directory / "lab"), "--timeout", str(TIMEOUT), "--bind", f"{HERE}/client:{CLIENT}:ro",
                  *options, timeout=2 * TIMEOUT)
 
@@ -157,7 +158,7 @@ class Servers:
                 f"ALTER ROLE postgres PASSWORD '{PASSWORD}'; CREATE TABLE commits (number bigint PRIMARY KEY)")
         # A failover takes more than twice the token, so the client has stopped waiting for the old server by then.
         timeout = (self.token_ms or DEFAULT_TOKEN_MS) / 1000
-        self.client = self.spawn("client", THIRD, CLIENT, CONNINFO, str(timeout))
+        self.client = self.spawn("client", self.client_node, CLIENT, CONNINFO, str(timeout))
         self.set_pause(pause)
         return wait_for("the client's first commit", self.commits)[0]
 
@@ -201,7 +202,7 @@ class Servers:
     def check_commits(self) -> int:
         """Fails unless the database has every acknowledged commit. Returns their number."""
         acknowledged = {commit.number for commit in self.commits()}
-        rows = self.on(THIRD, "psql", "-XAt", "-c", "SELECT number FROM commits", CONNINFO).stdout
+        rows = self.on(self.client_node, "psql", "-XAt", "-c", "SELECT number FROM commits", CONNINFO).stdout
         if lost := acknowledged - set(map(int, rows.split())):
             raise Failure(f"{len(lost)} acknowledged commits are lost; the first is row {min(lost)}")
         return len(acknowledged)
@@ -211,7 +212,8 @@ class Servers:
     def primary(self) -> str:
         """Waits until the service runs, and returns where."""
         def node() -> str | None:
-            (service,) = json.loads(self.on(THIRD, "palisade", "service", "list", "--json").stdout)
+            services = json.loads(self.on(THIRD, "palisade", "service", "list", "--json").stdout)
+            (service,) = (one for one in services if one["name"] == "db")
             return str(service["node"]) if service["state"] == "running" else None
         return wait_for("the service to run", node)
 

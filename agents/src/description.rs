@@ -56,6 +56,11 @@ pub const fn optional(
     Definition { name, kind, default: Some(default), unique: false, short, long }
 }
 
+/// A text that must be given.
+pub const fn required(name: &'static str, short: &'static str, long: &'static str) -> Definition {
+    Definition { name, kind: Kind::String, default: None, unique: false, short, long }
+}
+
 /// An action that an agent advertises.
 pub struct Operation {
     /// Its name.
@@ -69,6 +74,17 @@ pub struct Operation {
 /// An action that does not recur.
 pub const fn once(name: &'static str, timeout_s: u32) -> Operation {
     Operation { name, timeout_s, recurring: None }
+}
+
+/// The actions of an agent without roles, given the timeout of start and stop, and the interval of the monitor.
+pub const fn operations(timeout_s: u32, interval_s: u32) -> [Operation; 5] {
+    [
+        once("start", timeout_s),
+        once("stop", timeout_s),
+        Operation { name: "monitor", timeout_s: 20, recurring: Some((interval_s, None)) },
+        once("meta-data", 5),
+        once("validate-all", 20),
+    ]
 }
 
 /// An agent.

@@ -7,17 +7,44 @@ use std::process::ExitCode;
 
 use palisade_os::multicall;
 
+mod address;
+mod agent;
 mod attr;
+mod database;
 mod description;
 mod drbd;
+mod filesystem;
+mod last_words;
+mod link;
+mod manual;
+mod process;
+mod state;
+mod systemd;
 
 /// An agent: takes the arguments after its name, returns the OCF exit code.
 type Agent = fn(&[OsString]) -> ExitCode;
 
-const AGENTS: [(&str, Agent); 2] = [("drbd", drbd::main), ("drbd-attr", attr::main)];
+const AGENTS: [(&str, Agent); 8] = [
+    ("drbd", drbd::main),
+    ("drbd-attr", attr::main),
+    ("Filesystem", agent::main::<filesystem::Filesystem>),
+    ("IPaddr2", agent::main::<address::IpAddress>),
+    ("link", agent::main::<link::Link>),
+    ("mysql", agent::main::<database::mysql::Mysql>),
+    ("pgsql", agent::main::<database::pgsql::Postgres>),
+    ("systemd", agent::main::<systemd::Unit>),
+];
+
+/// The processes that agents start in the background.
+const HELPERS: [(&str, Agent); 4] = [
+    (address::keeper::NAME, address::keeper::main),
+    (database::output::HELPER, database::output::main),
+    (filesystem::health::HELPER, filesystem::health::main),
+    (link::WATCHER, link::watcher),
+];
 
 fn main() -> ExitCode {
-    if let Some((_, agent, args)) = multicall::by_name(&AGENTS) {
+    if let Some((_, agent, args)) = multicall::by_name(&AGENTS).or_else(|| multicall::by_name(&HELPERS)) {
         return agent(&args);
     }
     let known: Vec<&str> = AGENTS.iter().map(|(name, _)| *name).collect();

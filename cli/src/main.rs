@@ -1,5 +1,5 @@
 //! The `palisade` program. It also runs as `drbdadm`, `drbdsetup` or `drbdmeta`, chosen by its name or its first argument,
-//! and as `fence_palisade`.
+//! and as `fence_palisade` and `ocf:palisade:access`.
 //!
 //! | module | commands |
 //! | --- | --- |
@@ -8,6 +8,9 @@
 //! | [`inspect`] | `status`, `explain`, `doctor`, `report`, `lint`, `fence test`, `top`, `watch`, `metrics` |
 //! | [`generate`] | manual pages and shell completions |
 
+#[macro_use]
+mod output;
+
 mod commands;
 mod drbd_tools;
 mod engines;
@@ -15,7 +18,6 @@ mod generate;
 mod help;
 mod inspect;
 mod manage;
-mod output;
 mod progress;
 mod system;
 
@@ -42,6 +44,9 @@ fn main() -> ExitCode {
     if called == manage::fence_agent::NAME {
         return exit(manage::fence_agent::main(&args));
     }
+    if called == manage::service::access::NAME {
+        return exit(manage::service::access::main(&args));
+    }
     let named = args.first().and_then(|name| tool(name));
     if let Some((_, run)) = named {
         args.remove(0);
@@ -55,5 +60,6 @@ fn tool(name: &str) -> Option<&'static Tool> {
 }
 
 fn exit(code: i32) -> ExitCode {
+    let code = if code == 0 && output::has_failed() { 1 } else { code };
     ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX))
 }

@@ -1,8 +1,28 @@
 //! Output of all commands: failures with their exit status, printing to a closed pipe, tables, spelling suggestions.
 
-use std::io::Write;
+use std::io::{ErrorKind, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use palisade_conf::options;
+
+// These replace the standard macros, which panic on a closed pipe or terminal and would leave a command half done.
+macro_rules! print {
+    ($($arguments:tt)+) => { $crate::output::print(&format!($($arguments)+)) };
+}
+
+macro_rules! println {
+    () => { $crate::output::print("\n") };
+    ($($arguments:tt)+) => { $crate::output::print(&(format!($($arguments)+) + "\n")) };
+}
+
+macro_rules! eprintln {
+    ($($arguments:tt)*) => {{
+        use std::io::Write as _;
+        let _ = writeln!(std::io::stderr(), $($arguments)*);
+    }};
+}
+
+static HAS_FAILED: AtomicBool = AtomicBool::new(false);
 
 /// Why a command ends early: a text for stderr (may be empty) and the exit status.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +59,16 @@ pub fn print(text: &str) {
 /// Writes to stdout; false if nobody reads any more.
 pub fn try_print(text: &str) -> bool {
     let mut out = std::io::stdout().lock();
-    out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok()
+    let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush()) else { return true };
+    if error.kind() != ErrorKind::BrokenPipe && !HAS_FAILED.swap(true, Ordering::Relaxed) {
+        eprintln!("palisade: cannot write to standard output: {error}");
+    }
+    false
+}
+
+/// Whether a write to stdout has failed for a reason other than a closed pipe.
+pub fn has_failed() -> bool {
+    HAS_FAILED.load(Ordering::Relaxed)
 }
 
 /// Rows below a heading, in columns that are as wide as their cells.

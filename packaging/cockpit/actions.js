@@ -15,12 +15,13 @@
  */
 
 /** @param {import("./status.js").Service} service @returns {Action} */
-export function move({ name, state, node, replicas, unavailable }) {
+export function move({ name, kind, state, node, replicas, unavailable }) {
     const choices = replicas.filter(one => one !== node && !unavailable.includes(one));
     return {
         verb: "Move",
         title: `Move ${name}`,
-        text: `${name} stops on ${node} and starts on the other node. Its clients are interrupted meanwhile.`,
+        text: `${name} stops on ${node} and starts on the other node. Its clients are interrupted meanwhile.` +
+            (kind === "kvm" ? " A guest that is set up for live migration keeps running instead." : ""),
         obstacle: state !== "running"
             ? `${name} is not running; its state is “${state}”.`
             : choices.length === 0 && `No other node with a copy of ${name} is available.`,
@@ -48,19 +49,36 @@ export function maintenance({ name, state }) {
 
 /** @param {import("./status.js").Volume} volume @param {import("./status.js").Status} status @returns {Action} */
 export function snapshot({ name, members }, status) {
-    const nodes = members.map(member => member.node);
-    const isLocal = status.nodes.some(one => one.local && nodes.some(node => isSameHost(node, one.name)));
-    // A request has only the name, which would select this node's volume.
-    const isAmbiguous = !isLocal && status.volumes.filter(one => one.name === name).length > 1;
     return {
         verb: "Snapshot",
         title: `Snapshot ${name}`,
         text: `Each node with a current copy takes a snapshot of ${name}. Writes pause briefly.`,
-        obstacle: isAmbiguous && `Several volumes are named ${name}. Open Cockpit on a node of this one: ${nodes.join(", ")}.`,
+        obstacle: ambiguity(name, members, status),
         field: { label: "Label", placeholder: "Default: the current time" },
         body: label => ({ action: "create-snapshot", name, label: label || null }),
         argv: label => ["palisade", "volume", "snapshot", "--", name, ...(label ? [label] : [])],
     };
+}
+
+/** @param {import("./status.js").Volume} volume @param {import("./status.js").Status} status @returns {Action} */
+export function backUp({ name, members, backup }, status) {
+    return {
+        verb: "Back up",
+        title: `Back up ${name}`,
+        text: `${name} is saved to ${backup.repository}, and stays in use.`,
+        obstacle: ambiguity(name, members, status),
+        body: () => ({ action: "create-backup", name }),
+        argv: () => ["palisade", "backup", "create", "--", name],
+    };
+}
+
+/** @param {string} name @param {{node: string}[]} members @param {import("./status.js").Status} status */
+function ambiguity(name, members, status) {
+    const nodes = members.map(member => member.node);
+    const isLocal = status.nodes.some(one => one.local && nodes.some(node => isSameHost(node, one.name)));
+    // A request has only the name, which would select this node's volume.
+    const isAmbiguous = !isLocal && status.volumes.filter(one => one.name === name).length > 1;
+    return isAmbiguous && `Several volumes are named ${name}. Open Cockpit on a node of this one: ${nodes.join(", ")}.`;
 }
 
 /** @param {import("./status.js").Job} job @returns {Action} */

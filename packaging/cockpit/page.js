@@ -1,5 +1,6 @@
 // The page as a whole: the summary and the sections, or the reason why there is no status.
 
+import { backups } from "./backups.js";
 import { h } from "./dom.js";
 import { moment } from "./format.js";
 import { jobs } from "./jobs.js";
@@ -27,7 +28,7 @@ export function page(poller, view) {
             // A disabled fieldset would take the focus from its buttons. The commands do their own checks.
             ? h("div", { id: "status", class: isStale && "stale" },
                 h("div", { class: "overview" }, picture(report.status), problems(report.status)),
-                jobs(report, view), services(report, view), volumes(report, view), nodes(report, view))
+                jobs(report, view), services(report, view), volumes(report, view), backups(report, view), nodes(report, view))
             : h("section", { id: "empty", class: "card", role: "status" }, withoutStatus(poller.failure)),
     ];
 }

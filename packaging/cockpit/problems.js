@@ -16,7 +16,7 @@ const SHOWN_MAX = 50;
 
 /** @param {import("./status.js").Status} status */
 export function problems(status) {
-    const all = [...status.nodes.flatMap(ofNode), ...status.pending.map(ofPending), ...ofVolumes(status.volumes)]
+    const all = [...status.nodes.flatMap(ofNode), ...status.pending.map(ofPending), ...ofVolumes(status.volumes), ...status.risks.map(ofRisk)]
         .sort((one, other) => LEVELS.indexOf(one.level) - LEVELS.indexOf(other.level));
     const none = status.health === "ok" ? state("ok", "No problems") : "See the state of the services, volumes and nodes below.";
     return card("problems", "Problems", h("div", { class: "list" },
@@ -60,6 +60,12 @@ function ofNode(node) {
         found.push({ level: "busy", about: "", short: "old engines", text, remedy: ["palisade upgrade"] });
     }
     return found.map(one => ({ ...one, node: node.name, key: `${node.name} ${one.about} ${pattern(one)}` }));
+}
+
+/** @param {import("./status.js").Risk} risk */
+function ofRisk({ service, without, cause }) {
+    const short = without ? `would not survive the loss of ${without}` : "is unavailable";
+    return { key: `risk ${service} ${without}`, node: service, level: without ? "weak" : "bad", short, text: cause, remedy: [] };
 }
 
 /** @param {import("./status.js").Pending} pending */

@@ -12,13 +12,17 @@ import { run } from "./command.js";
  *     local: boolean, "in-cluster": boolean, pools: Pool[], problems: Problem[]}} ClusterNode
  * @typedef {{name: string, kind: string, state: string, node: ?string, address: ?string, replicas: string[],
  *     unavailable: string[], failed: string[]}} Service
+ * @typedef {{repository: string, interval: ?number, "last-success": ?number, proven: boolean, error: ?string, damage: ?string,
+ *     "last-verify": ?number, "verify-error": ?string, "retention-error": ?string, deadline: ?number}} Backup
  * @typedef {{from: string, to: string, percent: number, "seconds-left": ?number}} Resync
  * @typedef {{name: string, health: Health, state: string, size: ?number, "in-use-on": string[], copies: number,
  *     "current-copies": number, since: ?number, guaranteed: boolean, "cannot-lose": string[],
  *     members: {node: string, "has-disk": boolean, disk: string, current: boolean}[],
- *     links: {nodes: string[], connected: boolean}[], resyncs: Resync[], problems: Problem[]}} Volume
+ *     links: {nodes: string[], connected: boolean}[], resyncs: Resync[], backup: ?Backup, problems: Problem[]}} Volume
  * @typedef {{id: string, node: string, change: string, since: number, error: ?string}} Pending
- * @typedef {{health: Health, nodes: ClusterNode[], services: Service[], volumes: Volume[], pending: Pending[], obstacle: ?string}} Status
+ * @typedef {{health: Health, nodes: ClusterNode[], services: Service[], volumes: Volume[], pending: Pending[], obstacle: ?string,
+ *     risks: Risk[]}} Status
+ * @typedef {{service: string, without: ?string, cause: string}} Risk
  * @typedef {{id: string, time: number, user: string, command: string, volumes: string[], node: string, state: string,
  *     cancelling: boolean, output: string[]}} Job
  *

@@ -1,16 +1,13 @@
 //! The runtime files through which the actions and the follower of one instance communicate.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use nix::unistd::Pid;
 use palisade_os::file;
 use palisade_os::lock::{Lock, LockError};
 use palisade_pacemaker::Environment;
-
-/// Where resource agents keep state, unless `HA_RSCTMP` says otherwise.
-const DIRECTORY: &str = "/run/resource-agents";
 
 /// An action that probes the lock holds it for a moment.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,8 +30,7 @@ pub struct Files(PathBuf);
 impl Files {
     /// For the instance that Pacemaker names.
     pub fn of(env: &Environment) -> Self {
-        let directory = env.get("HA_RSCTMP").filter(|path| !path.is_empty()).unwrap_or(DIRECTORY);
-        Self(Path::new(directory).join(format!("drbd-attr-{}", env.instance().replace('/', "_"))))
+        Self(crate::state::directory(env, "drbd-attr"))
     }
 
     /// Takes the follower's lock.

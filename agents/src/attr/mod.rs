@@ -40,6 +40,11 @@ fn generic(error: impl std::fmt::Display) -> Failure {
     (Ocf::Generic, error.to_string())
 }
 
+/// Whether this can be the name of a node attribute.
+pub fn is_attribute_name(name: &str) -> bool {
+    !name.starts_with('-') && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c))
+}
+
 /// Entry point: one argument, the action.
 pub fn main(args: &[OsString]) -> ExitCode {
     let [action] = args else {

@@ -70,8 +70,7 @@ impl Parameters {
         if number.parse::<u32>().is_err() || !["", "s", "sec", "ms", "msec", "m", "min"].contains(&unit) {
             bail!("dampening_delay must be a number of seconds, got \"{delay}\".");
         }
-        let plain = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
-        if prefix.starts_with('-') || !prefix.chars().all(plain) {
+        if !super::is_attribute_name(prefix) {
             bail!(
                 "attr_name_prefix must consist of letters, digits and -_.: and not start with '-', got \"{prefix}\"."
             );

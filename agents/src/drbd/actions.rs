@@ -6,9 +6,7 @@ use std::time::{Duration, Instant};
 
 use palisade_control::{ResourceStatus, Role};
 use palisade_pacemaker::notify::contains;
-use palisade_pacemaker::{
-    Environment, ExitCode, NotifyOperation, NotifyPhase, Pacemaker, PacemakerError, ocf,
-};
+use palisade_pacemaker::{Environment, ExitCode, NotifyOperation, NotifyPhase, PacemakerError, ocf};
 
 use super::Action;
 use super::facts::{Facts, connected};
@@ -88,24 +86,14 @@ impl Clock for SystemClock {
 pub trait Cluster {
     /// Sets the promotion score of this node.
     fn set_score(&self, score: u32, limit: Duration) -> Result<(), PacemakerError>;
+    /// The same while no failover is under way, so a recent write of that score may do.
+    fn confirm_score(&self, score: u32, limit: Duration) -> Result<(), PacemakerError> {
+        self.set_score(score, limit)
+    }
     /// Removes it.
     fn remove_score(&self, limit: Duration) -> Result<(), PacemakerError>;
     /// Where the cluster knows promoted instances.
     fn promoted_nodes(&self, limit: Duration) -> Result<Vec<String>, PacemakerError>;
-}
-
-impl Cluster for Pacemaker {
-    fn set_score(&self, score: u32, limit: Duration) -> Result<(), PacemakerError> {
-        self.set_promotion_score(score, limit)
-    }
-
-    fn remove_score(&self, limit: Duration) -> Result<(), PacemakerError> {
-        self.remove_promotion_score(limit)
-    }
-
-    fn promoted_nodes(&self, limit: Duration) -> Result<Vec<String>, PacemakerError> {
-        Pacemaker::promoted_nodes(self, limit)
-    }
 }
 
 type State = Option<ResourceStatus>;
@@ -178,6 +166,11 @@ impl<'a> Agent<'a> {
             Ok(None) if self.env.is_probe("monitor") => ExitCode::NotRunning,
             Ok(state) => {
                 self.update_score(state.as_ref());
+                if state.as_ref().is_some_and(|status| !status.obstacles.attach_due.is_empty())
+                    && !self.env.is_probe("monitor")
+                {
+                    self.log_failure(self.change(Change::AdjustDisks));
+                }
                 code_of(state.as_ref())
             }
             Err(error) => self.failed(&error),
@@ -454,6 +447,9 @@ impl<'a> Agent<'a> {
         let Some(status) = state else { return self.remove_score() };
         let facts = Facts::of(status);
         match decide(&facts, self.params.scores, self.peer_primary_removes(&facts)) {
+            ScoreChange::Set(score) if !facts.primary && connected(status) => {
+                self.score(|limit| self.cluster.confirm_score(score, limit));
+            }
             ScoreChange::Set(score) => self.score(|limit| self.cluster.set_score(score, limit)),
             ScoreChange::Remove => self.remove_score(),
             ScoreChange::Keep => {}

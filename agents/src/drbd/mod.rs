@@ -20,7 +20,7 @@
 //! ```
 //!
 //! An action ends by itself a little before Pacemaker's timeout and says why; it never waits to be killed.
-//! A monitor asks the engine over its socket and starts one program, the one that writes the score.
+//! A monitor asks the engine over its socket and starts at most one program, the one that writes the score.
 //!
 //! Differences from the agent it replaces (`spec/ocf-agents.md` §2.11): an attaching or unknown
 //! disk is never good; a diskless client without quorum has no score; a resource without volumes is no
@@ -33,9 +33,10 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use palisade_pacemaker::log::OcfLog;
-use palisade_pacemaker::{Environment, ExitCode as Ocf, Pacemaker, ocf};
+use palisade_pacemaker::{Environment, ExitCode as Ocf, ocf};
 
 mod actions;
+mod cluster;
 mod facts;
 mod metadata;
 mod parameters;
@@ -126,8 +127,8 @@ pub fn main(args: &[OsString]) -> ExitCode {
         return problem.code.into();
     }
     let replicator = Tools::find(&params.resource, &params.config);
-    let pacemaker = Pacemaker::new(&env);
+    let cluster = cluster::LiveCluster::new(&env, action);
     let clock = SystemClock::new(began, env.timeout());
     let own_names = std::iter::once(palisade_os::hostname()).chain(env.node().map(str::to_owned)).collect();
-    Agent::new(&env, &params, &replicator, &pacemaker, &clock, own_names).run(action).into()
+    Agent::new(&env, &params, &replicator, &cluster, &clock, own_names).run(action).into()
 }

@@ -13,18 +13,21 @@ use serde::Serialize;
 
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::guarantee::{self, Missing};
-use crate::inspect::host::{self, boot, devices, exports, links, pools, schedules};
+use crate::inspect::host::{self, boot, devices, exports, links, pools, schedules, space};
 use crate::inspect::problem::{self, Level, Problem};
+use crate::inspect::status::{self, forecast::Risk};
+use crate::manage::remote::nodes::is_local;
+use crate::manage::service::{Service, list::Row};
 
 /// An engine answers at once, unless it hangs or the machine is very busy.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Explain what is wrong with a resource, why, and how to fix it
+/// Explain what is wrong with a service or a resource, why, and how to fix it
 ///
 /// Exit status: 0 no problems, 1 problems found, 10 the resource is not running on this node.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Resource to explain (default: all)
+    /// Service or resource to explain (default: all)
     resource: Option<String>,
     /// Print JSON
     #[arg(long)]
@@ -48,6 +51,8 @@ struct Explained {
     caveat: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unguaranteed: Vec<Missing>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service: Option<Row>,
     #[serde(skip)]
     runs: bool,
     #[serde(skip)]
@@ -102,6 +107,7 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
         unguaranteed: guarantee::missing(status),
         runs: true,
         state: Some(status.clone()),
+        service: None,
     };
     let broken = |name: &str, problem, runs| Explained {
         name: name.to_owned(),
@@ -112,6 +118,7 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
         unguaranteed: Vec::new(),
         runs,
         state: None,
+        service: None,
     };
     let is_wanted = |name: &str| wanted.is_none_or(|wanted| wanted == name);
     let of_kernel = of_kernel(wanted, STATUS_TIMEOUT)?;
@@ -149,8 +156,59 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
         }
     }
     add_causes(views, &mut explained);
+    for (name, service, problems) in services(is_wanted) {
+        if explained.iter().all(|one| one.name != name) {
+            // This node is none of its volume's.
+            explained
+                .push(Explained { problems: Vec::new(), ..broken(&name, problem::down(&name, false), true) });
+        }
+        if let Some(one) = explained.iter_mut().find(|one| one.name == name) {
+            one.problems.extend(problems);
+            // A stopped Pacemaker causes most of the others.
+            one.problems.sort_by_key(|problem| !problem.short.starts_with(host::pacemaker::SUBJECT));
+            one.service = service;
+        }
+    }
     explained.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(explained)
+}
+
+/// The wanted services, with what other nodes know of them. Those are asked only if there is one.
+fn services(is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Option<Row>, Vec<Problem>)> {
+    let status = std::cell::LazyCell::new(status::gather_patiently);
+    let of = |Service { name, nodes, .. }| {
+        let row = status.services.iter().find(|row| row.name == name).cloned();
+        let risks = match row {
+            Some(_) => status.risks.iter().filter(|risk| risk.service == name).cloned().collect(),
+            None => vec![Risk::unknown(&name)],
+        };
+        let risks = risks.into_iter().map(|risk| {
+            let (level, short) = if risk.without.is_some() {
+                (Level::Weak, "no failover")
+            } else {
+                (Level::Bad, "service unavailable")
+            };
+            let text = format!("{}.", Risk { service: "The service".to_owned(), ..risk });
+            problem::problem(level, &name, short, text, Vec::new())
+        });
+        let of_nodes = status
+            .nodes
+            .iter()
+            .filter(|node| nodes.contains(&node.name))
+            .flat_map(|node| node.problems.iter().map(|one| (&node.name, one)));
+        let of_volume =
+            status.volumes.iter().filter(|volume| volume.name == name).flat_map(|volume| &volume.problems);
+        let of_space = of_volume.filter(|one| {
+            !is_local(&one.node) && [space::FULL, space::ALMOST_FULL].contains(&&*one.problem.short)
+        });
+        let causes = of_nodes
+            .filter(|(_, one)| one.about == host::pacemaker::SUBJECT)
+            .chain(of_space.map(|one| (&one.node, &one.problem)));
+        let causes = causes.map(|(node, one)| Problem { about: format!("{name}:{node}"), ..one.clone() });
+        let problems = causes.chain(risks).collect();
+        (name, row, problems)
+    };
+    host::cib().iter().flat_map(Service::all).filter(|service| is_wanted(&service.name)).map(of).collect()
 }
 
 /// Adds to the problems of each resource what causes them on this host, or follows from them.
@@ -160,6 +218,8 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
         pools::missing_disks(&pools::disks(views)),
         devices::problems(&states),
         exports::problems(views),
+        host::services::problems(),
+        space::of_volumes(&states),
         schedules::of_snapshots(),
         schedules::of_backups(&states),
     ];
@@ -195,9 +255,20 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
 fn text(one: &Explained) -> String {
     let Explained { name, role, problems, .. } = one;
     let mut text = String::new();
-    if problems.is_empty() {
+    if let Some(Row { state, node, .. }) = &one.service {
+        let end = if problems.is_empty() && node.is_some() {
+            ", and would survive the loss of any node"
+        } else {
+            ""
+        };
+        let state = node
+            .as_ref()
+            .map_or_else(|| format!("in the state '{state}'"), |node| format!("running on {node}"));
+        text = format!("{name}: The service is {state}{end}.\n");
+    }
+    if problems.is_empty() && one.state.is_some() {
         let guarantee = if one.guaranteed { " The resource has the guarantee." } else { "" };
-        text = format!("{name}: {role}, connected to all peers, and UpToDate.{guarantee}\n");
+        text += &format!("{name}: {role}, connected to all peers, and UpToDate.{guarantee}\n");
     }
     for problem in problems {
         let now = unix_time();

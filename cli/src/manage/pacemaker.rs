@@ -104,7 +104,7 @@ impl Pacemaker<'_> {
 
     pub fn cib(self) -> Result<Cib> {
         let text = self.run(Tool::Cibadmin, &["--query"]).map_err(|why| {
-            anyhow!("{why:#}; run this on a node of a running cluster, or create one with 'palisade cluster create'")
+            anyhow!("{why:#}; start Pacemaker, run this on a node of a running cluster, or create one with 'palisade cluster create'")
         })?;
         Cib::parse(&text).context("cannot parse the output of cibadmin")
     }
@@ -136,8 +136,12 @@ impl Pacemaker<'_> {
 
     /// Replaces the constraint that has the same ID.
     pub fn replace_constraint(self, constraint: &Constraint) -> Result<()> {
-        let args = ["--replace", "--scope", "constraints", "--xml-pipe"];
-        self.call(Tool::Cibadmin, &args, xml::constraint(constraint, roles())).map(drop)
+        self.replace("constraints", xml::constraint(constraint, roles()))
+    }
+
+    /// Replaces the element of a section that has the same ID.
+    pub fn replace(self, section: &str, element: String) -> Result<()> {
+        self.call(Tool::Cibadmin, &["--replace", "--scope", section, "--xml-pipe"], element).map(drop)
     }
 
     /// Removes the elements with these IDs, all or nothing. The schema allows no quotes in an ID.
@@ -156,6 +160,7 @@ impl Pacemaker<'_> {
     ) -> Result<T> {
         let began = Instant::now();
         loop {
+            let asked = Instant::now();
             let status = self.status();
             if let Some(value) = status.as_ref().ok().map(&mut check).transpose()?.flatten() {
                 return Ok(value);
@@ -164,7 +169,8 @@ impl Pacemaker<'_> {
                 let hint = status.map_or_else(|why| format!("{why:#}"), |_| "see 'crm_mon -1'".to_owned());
                 bail!("timed out after {} s waiting for {what}; {hint}", timeout.as_secs());
             }
-            std::thread::sleep(POLL_INTERVAL);
+            // A status costs the cluster as much as several actions.
+            std::thread::sleep((asked.elapsed() * 5).clamp(POLL_INTERVAL, 5 * POLL_INTERVAL));
         }
     }
 }

@@ -10,6 +10,7 @@ mod golden;
 mod help;
 mod lint;
 mod meta;
+mod output;
 mod satellite;
 mod scrub;
 #[path = "../../../engine/daemon/tests/it/support/mod.rs"]

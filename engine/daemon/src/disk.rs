@@ -58,6 +58,8 @@ pub struct Backing {
     flushing: Cell<u32>,
     /// `md-flushes`.
     pub md_flushes: Cell<bool>,
+    /// After a failure: whether it was only full or read-only.
+    pub is_intact: Cell<Option<bool>>,
     pool: BufferPool,
 }
 
@@ -220,6 +222,7 @@ impl Opened {
             kind,
             dirty: Cell::new(true),
             flushing: Cell::new(0),
+            is_intact: Cell::new(None),
             md_flushes: Cell::new(true),
             pool,
         };
@@ -487,6 +490,9 @@ fn failed(id: IoId, backing: &Rc<Backing>, kind: JobKind, op: &Op, error: &io::E
     if matches!(kind, JobKind::MetaFlush { .. }) {
         backing.flushed();
     }
+    let is_refusal =
+        matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT | libc::EROFS | libc::EPERM));
+    backing.is_intact.set(Some(is_refusal && backing.is_intact.get() != Some(false)));
     // What was written may still be volatile.
     backing.touched();
     let what = match (kind, op) {

@@ -582,6 +582,9 @@ impl Engine {
     fn drop_backing(&mut self, vnr: VolumeNr) {
         // The device is closed with the last operation on it.
         let backing = self.backings.remove(&vnr);
+        if backing.as_ref().is_some_and(|backing| backing.is_intact.get() == Some(true)) {
+            self.failures.unwritable.insert(vnr, self.now());
+        }
         self.fail_views(vnr, "the disk was detached");
         self.save_tracking(vnr, backing);
         if let Some(volume) = self.local.volumes.get_mut(&vnr.0) {

@@ -10,11 +10,16 @@ use std::time::Duration;
 /// How long a declined promotion is reported. This node does not learn when the cause on the peer is gone.
 const DECLINED_REPORTED_FOR: Duration = Duration::from_secs(600);
 
+/// A pool that stays full costs one attach and a short resync in this time.
+const ATTACH_PAUSE: Duration = Duration::from_secs(60);
+
 /// The failures that are still of interest.
 #[derive(Default)]
 pub(crate) struct Failures {
     /// Volumes whose last attach found a split brain, and with which peer.
     pub(crate) split_at_attach: BTreeMap<VolumeNr, NodeId>,
+    /// Volumes whose disk was detached because it was full or read-only, and when.
+    pub(crate) unwritable: BTreeMap<VolumeNr, Time>,
     /// The peer that declined the last promotion, and when.
     declined: Option<(NodeId, Time)>,
     /// The peers whose last `connect` was declined because they are fenced.
@@ -77,6 +82,13 @@ impl Engine {
             promotion_declined_by: declined.map(|(peer, _)| peer.get().into()),
             fenced: self.failures.fenced.iter().map(|id| i32::from(*id)).collect(),
             undo: self.undo_status(),
+            attach_due: self
+                .failures
+                .unwritable
+                .iter()
+                .filter(|(_, at)| self.now().since(**at) > ATTACH_PAUSE)
+                .map(|(vnr, _)| vnr.0)
+                .collect(),
             ..*status.obstacles.clone()
         }
     }

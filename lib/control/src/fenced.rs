@@ -6,12 +6,15 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use palisade_os::file::{self, FileError};
 use serde::{Deserialize, Serialize};
 
 const DIRECTORY: &str = "/var/lib/palisade/fenced";
 const RECORD_BYTES_MAX: u64 = 64;
+/// Records are padded with spaces, so that any of them can overwrite another.
+const RECORD_BYTES: usize = 40;
 
 /// Whether a node is fenced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -67,11 +70,17 @@ fn path(node: &str) -> PathBuf {
     PathBuf::from(DIRECTORY).join(node.to_ascii_lowercase())
 }
 
-/// The record of a node, if it was ever fenced.
+/// The record of a node, if it has one.
 #[must_use]
 pub fn read(node: &str) -> Option<Record> {
     let path = Some(path(node)).filter(|path| is_valid_name(node) && file::exists(path))?;
     Some(Record::parse(&file::read_text(&path, RECORD_BYTES_MAX).unwrap_or_default()))
+}
+
+/// How long this host has had that record. If its clock was set back since, that counts as time passed.
+#[must_use]
+pub fn age(node: &str) -> Option<Duration> {
+    Some(path(node).metadata().ok()?.modified().ok()?.elapsed().unwrap_or_else(|ahead| ahead.duration()))
 }
 
 /// Whether this host refuses to replicate with a node.
@@ -112,7 +121,36 @@ pub fn damaged() -> Vec<PathBuf> {
 pub fn write(node: &str, record: Option<Record>) -> Result<(), FileError> {
     let Some(Record { stamp, state }) = record else { return file::remove(&path(node)) };
     let word = WORDS.into_iter().find(|(known, _)| *known == state).map_or("off", |(_, word)| word);
-    file::replace(&path(node), format!("{word} {stamp}\n"), file::PUBLIC)
+    let text = format!("{:1$}\n", format!("{word} {stamp}"), RECORD_BYTES - 1);
+    // In place only if the disk is full, because a reader may then see a part.
+    file::replace(&path(node), &text, file::PUBLIC).or_else(|error| match error.source.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            file::overwrite(&path(node), text.as_bytes(), file::PUBLIC)
+        }
+        _ => Err(error),
+    })
+}
+
+/// Allocates the file of a node, so that it can be fenced when the disk is full.
+///
+/// # Errors
+/// The file system fails.
+pub fn reserve(node: &str) -> Result<(), FileError> {
+    if !is_valid_name(node) || path(node).metadata().is_ok_and(|file| file.len() == RECORD_BYTES as u64) {
+        return Ok(());
+    }
+    write(node, read(node).or(Some(Record { stamp: 0, state: State::On })))
+}
+
+/// Checks the reserved file of a node, if there is one, without changing it.
+///
+/// # Errors
+/// It cannot be written.
+pub fn check_writable(node: &str) -> Result<(), FileError> {
+    match std::fs::File::options().write(true).open(path(node)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(file::failed("write", &path(node))(error)),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

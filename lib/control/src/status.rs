@@ -85,6 +85,9 @@ pub struct Obstacles {
     /// By volume, while a resync overwrites this asynchronous replica.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub undo: BTreeMap<u16, UndoStatus>,
+    /// The volumes whose disk was detached a while ago because it was full or read-only. It is worth another attach.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub attach_due: Vec<u16>,
 }
 
 /// The undo log of a volume.

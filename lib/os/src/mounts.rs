@@ -20,7 +20,12 @@ pub struct Mount {
     pub source: PathBuf,
     /// Whether the file system, not just this mount of it, is read-write.
     pub writable: bool,
-    device: u64,
+    /// The device number of the file system.
+    pub device: u64,
+    /// The ID of the mount, which is unique across namespaces.
+    pub id: u32,
+    /// The ID of the mount that it is mounted on.
+    pub parent: u32,
 }
 
 impl Mount {
@@ -35,10 +40,14 @@ impl Mount {
 
     fn parse(line: &[u8]) -> Option<Self> {
         let mut fields = line.split(|byte| *byte == b' ');
-        let (major, minor) = str::from_utf8(fields.nth(2)?).ok()?.split_once(':')?;
+        let mut number = || str::from_utf8(fields.next()?).ok()?.parse().ok();
+        let (id, parent) = (number()?, number()?);
+        let (major, minor) = str::from_utf8(fields.next()?).ok()?.split_once(':')?;
         let mount_point = unescape(fields.nth(1)?);
         fields.find(|field| *field == b"-")?;
         Some(Self {
+            id,
+            parent,
             mount_point,
             fs_type: String::from_utf8_lossy(fields.next()?).into_owned(),
             source: unescape(fields.next()?),

@@ -23,7 +23,7 @@ pub mod notify;
 pub mod ocf;
 pub mod pacemaker;
 mod parse;
-mod quorum;
+pub mod quorum;
 pub mod status;
 
 pub use environment::Environment;

@@ -85,6 +85,11 @@ impl Pacemaker {
         self.attribute(name, &["--update-both", value, "--delay", delay], limit)
     }
 
+    /// Sets a transient attribute of this node, and keeps its delay.
+    pub fn update_attribute(&self, name: &str, value: &str, limit: Duration) -> Result<(), PacemakerError> {
+        self.attribute(name, &["--update", value], limit)
+    }
+
     /// Removes a transient attribute of this node. Succeeds if there is none.
     pub fn remove_attribute(&self, name: &str, limit: Duration) -> Result<(), PacemakerError> {
         self.attribute(name, &["--delete"], limit)

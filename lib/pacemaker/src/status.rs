@@ -138,7 +138,11 @@ impl Failure {
         Self {
             resource: resource.to_owned(),
             node: text(failure, "node"),
-            reason: explained.map_or_else(|| text(failure, "exitstatus"), str::to_owned),
+            // crm_mon escapes it twice.
+            reason: explained.map_or_else(
+                || text(failure, "exitstatus"),
+                |reason| quick_xml::escape::unescape(reason).unwrap_or(reason.into()).into_owned(),
+            ),
             call: text(failure, "call"),
             action,
         }

@@ -44,7 +44,7 @@ actions! {
     /// `palisade volume create`. It needs `size`, and `on` or `replicas`.
     CreateVolume: "volume create" (name: Name) {
         size: Option<Text>, on: Vec<Name>, tiebreaker: Option<Name>, replicas: Option<Count>, rebuild_after: Option<Text>,
-        pool: Option<Text>, network: Option<Text>, sparse: bool, live_migration: bool, allow_degraded: bool, mkfs: Option<Name>
+        pool: Option<Text>, network: Option<Text>, sparse: bool, zeroed: bool, live_migration: bool, allow_degraded: bool, mkfs: Option<Name>
     }
     /// `palisade volume clone`
     CloneVolume: "volume clone" (name: Name, new: Name) { snapshot: Option<Name>, on: Vec<Name>, tiebreaker: Option<Name>, pool: Option<Text>, sparse: bool }
@@ -89,8 +89,15 @@ actions! {
     /// `palisade service create`. The kinds that run any program or mount anywhere need the command line.
     CreateService: "service create" (name: Name) {
         postgresql: bool, mariadb: bool, nfs: bool, nbd: bool, iscsi: Option<Name>, ip: Option<Text>, fstype: Option<Name>,
-        size: Option<Text>, on: Vec<Name>, tiebreaker: Option<Name>, pool: Option<Text>, network: Option<Text>
+        size: Option<Text>, on: Vec<Name>, tiebreaker: Option<Name>, pool: Option<Text>, network: Option<Text>,
+        agents: Option<Name>, allow: Option<Text>
     }
+    /// `palisade service set`. The settings that name a file or an image need the command line.
+    SetService: "service set" (name: Name) { allow: Option<Text>, no_allow: bool }
+    /// `palisade service convert`
+    ConvertService: "service convert" (name: Name) {}
+    /// `palisade service restart`
+    RestartService: "service restart" (name: Name) {}
     /// `palisade service start`
     StartService: "service start" (name: Name) {}
     /// `palisade service stop`
@@ -135,6 +142,7 @@ impl Action {
             | Self::RenameVolume { .. }
             | Self::SetNode { .. } => (Scope::Volumes, Resume::Never),
             Self::StartService { .. }
+            | Self::RestartService { .. }
             | Self::StopService { .. }
             | Self::MoveService { .. }
             | Self::SetMaintenance { .. } => (Scope::Service, Resume::Never),

@@ -118,7 +118,7 @@ pub struct Backup {
 
 /// The arguments of `palisade service create`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Service {
     /// As in `palisade service list`.
     pub kind: String,
@@ -132,6 +132,44 @@ pub struct Service {
     pub unit: Option<String>,
     /// For the kind `kvm`: the file with libvirt's definition.
     pub guest: Option<PathBuf>,
+    // Earlier releases refuse the following keys, so they are sent only if they are set.
+    /// For the kind `podman`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// For the kind `podman`: where the container sees its data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<String>,
+    /// The networks of its clients.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allow: Vec<String>,
+    /// The server's certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_cert: Option<PathBuf>,
+    /// The private key of that certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_key: Option<PathBuf>,
+    /// The authority of an NBD export's certificates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_ca: Option<PathBuf>,
+    /// For the kind `iscsi-tgt`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chap_password_file: Option<PathBuf>,
+    /// The environment of a container.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub env_file: Option<PathBuf>,
+}
+
+impl Service {
+    /// The paths of its certificates and secrets.
+    pub fn files(&mut self) -> [&mut Option<PathBuf>; 5] {
+        [
+            &mut self.tls_cert,
+            &mut self.tls_key,
+            &mut self.tls_ca,
+            &mut self.chap_password_file,
+            &mut self.env_file,
+        ]
+    }
 }
 
 /// Why a text is no definition.

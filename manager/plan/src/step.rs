@@ -29,6 +29,8 @@ pub enum Action {
     Policy(usize, Option<Delay>),
     /// Runs a service on it.
     CreateService(Service),
+    /// Changes the settings that this names, and restarts the service.
+    SetService(Service),
     /// Sets the snapshot schedule.
     Snapshots(Option<Schedule>, Schedule),
     /// Changes the backup settings. The new ones have a password file only if it has to be read.
@@ -89,6 +91,7 @@ impl fmt::Display for Step {
                 write!(f, "~ {name}: policy of {replicas} replicas")?;
                 detail(f, "rebuild-after", *delay)
             }
+            Action::SetService(changes) => write!(f, "~ {name}: service {changes}, with a restart"),
             Action::CreateService(service) => write!(f, "+ {name}: service {service}"),
             Action::Snapshots(None, new) => write!(f, "+ {name}: snapshots {new}"),
             Action::Snapshots(Some(old), new) => write!(f, "~ {name}: snapshots {old} -> {new}"),
@@ -151,6 +154,15 @@ impl fmt::Display for Service {
         f.write_str(&self.kind)?;
         detail(f, "unit", self.unit.as_ref())?;
         detail(f, "guest", self.guest.as_ref().map(|path| path.display()))?;
+        detail(f, "image", self.image.as_ref())?;
+        detail(f, "data", self.data.as_ref())?;
+        detail(f, "allow", (!self.allow.is_empty()).then(|| self.allow.join(" ")))?;
+        for (key, path) in ["tls-cert", "tls-key", "tls-ca", "chap-password-file", "env-file"]
+            .iter()
+            .zip(self.clone().files())
+        {
+            detail(f, key, path.as_ref().map(|path| path.display()))?;
+        }
         detail(f, "ip", self.ip.as_ref())?;
         detail(f, "mount", self.mount.as_ref())?;
         detail(f, "fstype", self.fstype.as_ref())

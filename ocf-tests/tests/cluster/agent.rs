@@ -49,7 +49,19 @@ fn cluster_shells_describe_the_agent() {
     let pcs = lab.must_on("alice", &["pcs", "resource", "describe", "ocf:palisade:drbd"]).unwrap();
     assert!(pcs.contains("drbd_resource (required)") && pcs.contains("promote:"), "{pcs}");
     let list = lab.must_on("alice", &["crm_resource", "--list-agents", "ocf:palisade"]).unwrap();
-    assert_eq!(list.split_whitespace().collect::<Vec<_>>(), ["drbd", "drbd-attr", "iSCSITarget"]);
+    let agents = [
+        "Filesystem",
+        "IPaddr2",
+        "access",
+        "drbd",
+        "drbd-attr",
+        "iSCSITarget",
+        "link",
+        "mysql",
+        "pgsql",
+        "systemd",
+    ];
+    assert_eq!(list.split_whitespace().collect::<Vec<_>>(), agents);
 }
 
 #[test]

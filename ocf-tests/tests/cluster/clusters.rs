@@ -47,7 +47,7 @@ fn a_cluster_is_created_changed_and_destroyed() {
     succeeds(&lab, "charlie", "hostname charlie");
     fails(&lab, "alice", "palisade cluster create alice bob", &["--fence-devices", "add a third node"]);
 
-    let create = format!("{CREATE} --network 10.43.70.0/24 --network 10.43.71.0/24");
+    let create = format!("{CREATE} --token 3000 --network 10.43.70.0/24 --network 10.43.71.0/24");
     for step in ["writing corosync.conf", "starting Corosync", "setting up fencing"] {
         // From a machine that is not a member.
         interrupt(&lab, "dave", &create, step);
@@ -120,6 +120,14 @@ fn two_nodes_fail_over_with_a_power_switch() {
     fails(&lab, "bob", "palisade node maintenance alice on", &["a constraint keeps it off"]);
     fails(&lab, "bob", "palisade status >&2", &["alice,(bob)", "not alice", "fencing is disabled"]);
     succeeds(&lab, "bob", "crm_resource --clear -r service_disk && crm_attribute -n stonith-enabled -v true");
+    for node in ["alice", "bob"] {
+        succeeds(&lab, node, "mount --bind /bin/false $(which fence_lab)");
+    }
+    shows(&lab, "bob", "palisade status | head -1", "would not survive the loss of alice: the fence device");
+    for node in ["alice", "bob"] {
+        succeeds(&lab, node, "umount $(which fence_lab)");
+    }
+    succeeds(&lab, "bob", "crm_resource --cleanup && crm_resource --wait");
     succeeds(&lab, "bob", "qemu-io -f raw -c 'write -P 7 0 64k' -c flush nbd://10.43.70.100/disk");
     lab.power_cut("alice").unwrap();
     shows(&lab, "bob", "palisade service list", "running  bob");

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::backups::new_repository;
-use crate::servers::{LOOP_DEVICES, fails, interrupt, shows, some_servers, succeeds};
+use crate::servers::{LOOP_DEVICES, create_cluster, fails, interrupt, shows, some_servers, succeeds};
 use crate::volume_snapshots::pools;
 use palisade_ocf_tests::{Lab, Turn, staged};
 
@@ -138,7 +138,7 @@ fn postgresql_is_recovered_with_other_names_addresses_and_user_ids() {
     let service = "[services.web]\nkind = 'postgresql'\nip = '10.43.70.100'";
     old.write("alice", "/root/file", &(WEB.replace("16M", "200M").replace("snapshots", "#") + service))
         .unwrap();
-    succeeds(&old, "alice", "palisade cluster create alice bob charlie");
+    create_cluster(&old, ["alice", "bob", "charlie"]);
     interrupt(&old, "alice", APPLY, "handing the volume");
     succeeds(&old, "alice", APPLY);
     assert_settled(&old, "alice");
@@ -156,7 +156,7 @@ fn postgresql_is_recovered_with_other_names_addresses_and_user_ids() {
     for node in ["xena", "yuri"] {
         succeeds(&lab, node, "usermod -u 4711 postgres && groupmod -g 4712 postgres");
     }
-    succeeds(&lab, "xena", "palisade cluster create xena yuri zoe");
+    create_cluster(&lab, ["xena", "yuri", "zoe"]);
     let recover = format!("palisade backup recover web {ACCESS}");
     fails(&lab, "xena", &recover, &["(alice, bob)", "--on"]);
     fails(&lab, "xena", &format!("{recover} --on xena,yuri"), &["10.43.70.100 is not in any"]);

@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{add_firewall, booted, fails, remove_firewall, shell, shows, some_servers, succeeds};
+use crate::servers::{
+    add_firewall, booted, create_cluster, fails, remove_firewall, shell, shows, some_servers, succeeds,
+};
 use palisade_ocf_tests::{Lab, Turn};
 
 const CLIENT: &str = "export PGHOST=10.43.70.100 PGUSER=postgres PGPASSWORD=secret PGCONNECT_TIMEOUT=2";
@@ -10,7 +12,7 @@ const CLIENT: &str = "export PGHOST=10.43.70.100 PGUSER=postgres PGPASSWORD=secr
 /// With one table of numbers.
 fn postgresql() -> Lab {
     let lab = some_servers(3);
-    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
     succeeds(
         &lab,
         "alice",
@@ -41,6 +43,93 @@ fn rejoined(lab: &Lab, node: &str) {
     assert_eq!(succeeds(lab, "charlie", &format!("fence_palisade -o status -n {node}")), "Status: ON\n");
 }
 
+fn the_status_names_what_prevents_a_failover(lab: &Lab) {
+    let node = active(lab);
+    let standby = other(&node);
+    let rule = format!("crm configure location away service_db rule -inf: '#uname' eq {standby}");
+    let cases = [
+        (standby, "mount -t tmpfs hidden /usr/lib/postgresql", "umount /usr/lib/postgresql", "postgresql"),
+        (standby, &rule, "crm configure delete away", "Pacemaker has no node for it"),
+        (
+            "charlie",
+            "mount --bind -o ro /var/lib/palisade/fenced /var/lib/palisade/fenced",
+            "umount /var/lib/palisade/fenced",
+            "charlie: cannot write",
+        ),
+        (
+            &node,
+            "! fallocate -l 1G /srv/db/filler",
+            "rm /srv/db/filler; sync -f /srv/db",
+            "palisade volume grow db",
+        ),
+    ];
+    for (on, fault, repair, cause) in cases {
+        succeeds(lab, on, fault);
+        let first = format!(
+            "palisade status --timeout 30 | head -1 | grep '^WARNING.*db would not survive the loss of {node}: .*{cause}'"
+        );
+        shows(lab, &node, &first, cause);
+        if cause == "postgresql" {
+            fails(lab, &node, "palisade service move db", &["missing"]);
+            fails(lab, &node, &format!("palisade node maintenance {node} on"), &["missing"]);
+        }
+        if cause.contains("grow") {
+            for command in ["move db", "restart db", "set db --allow 10.43.70.0/24"] {
+                fails(lab, standby, &format!("palisade service {command}"), &["would not start again"]);
+            }
+        }
+        succeeds(lab, on, repair);
+    }
+    succeeds(lab, standby, "systemctl mask --runtime --now palisade-sentinel");
+    shows(lab, &node, "palisade status --timeout 30 | head -1", "palisade-sentinel.service is not running");
+    succeeds(
+        lab,
+        standby,
+        "systemctl unmask --runtime palisade-sentinel && systemctl start palisade-sentinel",
+    );
+    shows(
+        lab,
+        "charlie",
+        "palisade explain db",
+        &format!("running on {node}, and would survive the loss of any node"),
+    );
+}
+
+#[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn fencing_outlasts_its_obstacle_and_ignores_a_volume_with_one_copy() {
+    let _turn = Turn::take().unwrap();
+    let lab = postgresql();
+    let (lost, heir) = (active(&lab), other(&active(&lab)));
+    succeeds(
+        &lab,
+        &lost,
+        &format!("palisade volume create scratch --size 8M --on {lost},charlie --tiebreaker {heir}"),
+    );
+    succeeds(
+        &lab,
+        "charlie",
+        "palisade drbdadm detach scratch && cd /var/lib/palisade && mount --bind -o ro fenced fenced",
+    );
+    succeeds(&lab, &lost, "dd if=/dev/urandom of=/dev/drbd/by-res/scratch/0 count=8 conv=fsync");
+    lab.power_cut(&lost).unwrap();
+    // By default, Pacemaker gives up after ten attempts.
+    shows(
+        &lab,
+        heir,
+        &format!("test $(stonith_admin --history {lost} --verbose | grep -ci fail) -gt 10 && echo many"),
+        "many",
+    );
+    assert!(
+        shell(&lab, heir, "palisade explain db").out.contains(&format!("stonith_admin --confirm {lost}"))
+    );
+    succeeds(&lab, "charlie", "umount /var/lib/palisade/fenced");
+    assert_eq!(active(&lab), heir);
+    assert!(
+        !shell(&lab, "charlie", "palisade drbdadm attach scratch; palisade drbdadm primary scratch").success
+    );
+}
+
 #[test]
 fn a_fenced_node_completes_no_write_and_rejoins_by_itself() {
     let _turn = Turn::take().unwrap();
@@ -59,8 +148,19 @@ fn a_fenced_node_completes_no_write_and_rejoins_by_itself() {
     let writer = "until test -e /tmp/thawed; do sleep 0.01; done; \
                   dd if=/dev/zero of=/srv/db/late count=1 conv=fsync 2> /tmp/why; echo \"status $?\" > /tmp/status";
     succeeds(&lab, &frozen, &format!("systemd-run sh -c '{}'", writer.replace('$', "$$")));
-    // Its Pacemaker must not be the one that stops the write.
-    succeeds(&lab, &frozen, "pkill -STOP pacemaker-execd");
+    // Neither its Pacemaker nor its sentinel must be the one that stops the write.
+    let unwatched = "printf '[Service]\\nWatchdogSec=0' | install -D /dev/stdin /run/systemd/system/palisade-sentinel.service.d/test.conf";
+    succeeds(
+        &lab,
+        &frozen,
+        &format!("{unwatched} && systemctl daemon-reload && systemctl restart palisade-sentinel"),
+    );
+    succeeds(
+        &lab,
+        &frozen,
+        "ip address add 10.43.70.99/24 dev eth0 && systemd-run --unit=foreign sleep infinity",
+    );
+    succeeds(&lab, &frozen, "pkill -STOP pacemaker-execd && systemctl kill -s STOP palisade-sentinel");
     lab.freeze(&frozen).unwrap();
     shows(&lab, "charlie", "palisade service list", &format!("running  {survivor}"));
     assert_eq!(shell(&lab, "charlie", &format!("fence_palisade -o status -n {frozen}")).code, Some(2));
@@ -80,14 +180,21 @@ fn a_fenced_node_completes_no_write_and_rejoins_by_itself() {
     fails(&lab, "charlie", &format!("fence_palisade -o off -n {survivor}"), &["not a majority"]);
     query(&lab, "insert into numbers values (0, 2)");
 
-    succeeds(&lab, &frozen, "pkill -CONT pacemaker-execd");
+    let started = query(&lab, "select pg_postmaster_start_time()");
+    assert!(!succeeds(&lab, &frozen, "ip address").contains("10.43.70.100"));
+    succeeds(&lab, &frozen, "systemctl kill -s CONT palisade-sentinel");
+    shows(&lab, &frozen, "journalctl -u palisade-sentinel | grep rejoining", "rejoining");
+    succeeds(&lab, &frozen, "! mountpoint /srv/db && ! pgrep -x postgres");
+    succeeds(&lab, &frozen, "ip address del 10.43.70.99/24 dev eth0 && systemctl is-active foreign");
     for node in ["charlie", survivor] {
         remove_firewall(&lab, node);
     }
     rejoined(&lab, &frozen);
-    // It rejoins with outdated state, so Pacemaker may restart the service.
+
     let count = "psql -Atc 'select count(*) from numbers' | grep -x 2";
     shows(&lab, "charlie", &format!("{CLIENT}; crm_resource --wait && {count}"), "2");
+
+    assert_eq!(query(&lab, "select pg_postmaster_start_time()"), started);
 
     // The only holder could write alone, so even a majority cannot fence it. The attempt changes nothing.
     succeeds(&lab, "charlie", &format!("palisade node maintenance {frozen} on"));
@@ -99,6 +206,8 @@ fn a_fenced_node_completes_no_write_and_rejoins_by_itself() {
     );
     succeeds(&lab, "charlie", &format!("fence_palisade -o status -n {survivor}"));
     rejoined(&lab, &frozen);
+
+    the_status_names_what_prevents_a_failover(&lab);
 
     // After a power failure one server stays off. No engine runs when Pacemaker fences it.
     let dead = active(&lab);

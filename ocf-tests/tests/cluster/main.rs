@@ -29,6 +29,7 @@ mod problems;
 mod proxmox;
 mod second_site;
 mod servers;
+mod service_agents;
 mod services;
 mod shrink;
 mod slow_line;

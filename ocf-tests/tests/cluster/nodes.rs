@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    Load, NODES, REPLICATION, add_firewall, fails, healthy, interrupt, power_on, remove_firewall, servers,
-    shell, shows, some_servers, succeeds,
+    Load, NODES, REPLICATION, add_firewall, create_cluster, fails, healthy, interrupt, power_on,
+    remove_firewall, servers, shell, shows, some_servers, succeeds,
 };
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -25,7 +25,7 @@ fn create(lab: &Lab, node: &str, name: &str, nodes: &str) {
 fn replace_a_dead_server(volumes: usize) {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
     succeeds(
         &lab,
         "alice",
@@ -210,7 +210,7 @@ fn servers_without_a_cluster_are_added_reinstalled_and_removed() {
 fn members_of_a_cluster_are_reinstalled_and_retired() {
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
     succeeds(&lab, "alice", "palisade service create disk --nbd --size 32M --on alice,bob --ip 10.43.70.100");
     let io =
         |command: &str| format!("qemu-io -f raw -c '{command} -P 7 0 64k' -c flush nbd://10.43.70.100/disk");
@@ -257,7 +257,7 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     install(
         "cp /usr/sbin/palisaded /root/engine && umount /usr/sbin/palisaded && ln -f /root/engine /usr/sbin/palisaded",
     );
-    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
     succeeds(&lab, "alice", "palisade service create disk --nbd --size 32M --on alice,bob --ip 10.43.70.100");
     create(&lab, "alice", "web", "--on alice,bob --tiebreaker charlie --mkfs ext4 --mount /srv/web");
     let load = Load::start(&lab, "alice", "echo $n | dd of=/srv/web/count conv=fsync status=none");

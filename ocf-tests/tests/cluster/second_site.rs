@@ -103,7 +103,7 @@ fn a_service_fails_over_beside_an_asynchronous_replica_and_hands_its_volume_over
     for command in [
         "volume create db --size 200M --on alice,bob --tiebreaker charlie --mkfs ext4",
         "volume add-replica db dave --async",
-        "cluster create alice bob charlie",
+        "cluster create alice bob charlie --token 3000",
         "service create db --postgresql --ip 10.43.70.100/24",
         "service move db bob",
     ] {

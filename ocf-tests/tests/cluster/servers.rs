@@ -167,3 +167,8 @@ impl<'l> Load<'l> {
         (done.lines().map(|line| line.parse().unwrap()).collect(), errors)
     }
 }
+
+/// The token is longer than the default, because many servers share the CPUs.
+pub fn create_cluster(lab: &Lab, nodes: [&str; 3]) {
+    succeeds(lab, nodes[0], &format!("palisade cluster create {} --token 3000", nodes.join(" ")));
+}

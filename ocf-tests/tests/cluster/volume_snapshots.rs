@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::servers::{
-    LOOP_DEVICES, NODES, SHORT_TIMEOUTS, fails, healthy, interrupt, power_on, rot, shell, shows,
-    some_servers, succeeds, until,
+    LOOP_DEVICES, NODES, SHORT_TIMEOUTS, create_cluster, fails, healthy, interrupt, power_on, rot, shell,
+    shows, some_servers, succeeds, until,
 };
 use palisade_ocf_tests::{Lab, Turn};
 use serde_json::Value;
@@ -355,7 +355,7 @@ fn a_half_restored_volume_is_never_served() {
 fn a_service_stays_stopped_until_it_is_restored() {
     let _turn = Turn::take().unwrap();
     let lab = pools(3);
-    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
     for node in ["alice", "bob"] {
         lab.write(node, "/etc/systemd/system/app.service", "[Service]\nExecStart=sleep infinity\n").unwrap();
         succeeds(&lab, node, "systemctl daemon-reload");

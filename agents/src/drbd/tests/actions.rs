@@ -45,6 +45,16 @@ fn monitor_answers_from_the_state_and_scores() {
 }
 
 #[test]
+fn a_monitor_retries_a_disk_that_was_full_and_succeeds_anyway() {
+    let mut status = healthy(Secondary);
+    status.obstacles.attach_due = vec![0];
+    let node = Node::new(Some(status)).with("CRM_meta_interval", "10000");
+    node.engine.answers.borrow_mut().push_back(Err(refused(10)));
+    assert_eq!(node.run(Action::Monitor), ExitCode::Success);
+    assert_eq!(*node.engine.calls.borrow(), ["AdjustDisks"]);
+}
+
+#[test]
 fn a_probe_of_what_does_not_run_leaves_no_trace() {
     let node = Node::new(None);
     assert_eq!(node.run(Action::Monitor), ExitCode::NotRunning);

@@ -4,15 +4,17 @@ use palisade_conf::view::HostView;
 use palisade_control::ResourceStatus;
 
 use super::report::Finding;
-use crate::inspect::host::{boot, devices, exports, links, pools, records};
+use crate::inspect::host::{boot, devices, exports, links, pools, records, services, space};
 
 pub fn look(views: &[HostView], running: &[ResourceStatus], findings: &mut Vec<Finding>) {
     let running: Vec<&ResourceStatus> = running.iter().collect();
     let areas = [
         ("pool", pools::problems(&pools::usage(&pools::disks(views)), &running)),
+        ("space", space::of_volumes(&running).into_iter().chain(space::of_node()).collect()),
         ("boot", boot::problems(views, &running)),
         ("device", devices::problems(&running)),
         ("export", exports::problems(views)),
+        ("service", services::problems()),
         ("record", records::problems()),
         ("flapping", links::flapping(&running)),
         ("port-in-use", links::ports_in_use(views, &running)),

@@ -9,16 +9,13 @@ use palisade_pacemaker::cib::xml::Element;
 use crate::inspect::problem::{Level, Problem, problem};
 use crate::manage::example::{shell_word, volume};
 use crate::manage::pacemaker::primitives;
-use crate::manage::remote::node::tool;
+use crate::manage::service::requirements::{NO_TGTD, tgtd_runs};
 
 /// The length to which the agent cuts its default `scsi_id`, the ID of the resource.
 const DEFAULT_SCSI_ID_BYTES: usize = 24;
 
 /// The options with which qemu-nbd flushes each write before it replies.
 const NBD_WRITE_THROUGH: [&str; 2] = ["--cache=directsync", "--cache=writethrough"];
-
-/// The [`Problem::short`] of a node that cannot take over a tgt service.
-pub const NO_TGTD: &str = "tgtd is not running";
 
 /// Only the nodes with a disk report them, because only those run the exports.
 pub fn problems(views: &[HostView]) -> Vec<Problem> {
@@ -101,9 +98,10 @@ fn blockable_stop(cib: &Cib, name: &str, target: &Element) -> Option<Problem> {
 
 fn stopped_tgtd(cib: &Cib, name: &str, target: &Element) -> Option<Problem> {
     let id = target.id().filter(|_| target.get("type") == Some("iSCSITarget") && uses_tgt(cib, target))?;
-    tool::run("tgtadm", &["--mode", "system", "--op", "show"]).err()?;
+
     let text = format!("{id} cannot start on this node, because {NO_TGTD}.");
-    Some(problem(Level::Weak, name, NO_TGTD, text, vec!["systemctl enable --now tgt".to_owned()]))
+    (!tgtd_runs())
+        .then(|| problem(Level::Weak, name, NO_TGTD, text, vec!["systemctl enable --now tgt".to_owned()]))
 }
 
 fn is_tgt_unit(cib: &Cib, primitive: &Element) -> bool {
@@ -224,7 +222,7 @@ mod tests {
         std::fs::write(&file, domain).unwrap();
         let guest = primitive("vm", "VirtualDomain", &[("config", file.path().to_str().unwrap())]);
         let command = remedies("service_r0", vec![guest.clone()]).remove(0);
-        tool::run("sh", &["-c", &command]).unwrap();
+        crate::manage::remote::node::tool::run("sh", &["-c", &command]).unwrap();
         assert_eq!(remedies("service_r0", vec![guest]), [""; 0]);
     }
 }

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | [`pools`] | a pool that is full, or soon will be; a missing backing disk |
 //! | [`boot`] | a resource that nothing starts at boot; a boot that waits |
+//! | [`services`] | a certificate that expires; a unit that starts without Pacemaker |
 //! | [`devices`] | an nbd device that is lost, or has an I/O scheduler |
 //! | [`exports`] | an export or a guest that caches writes; two iSCSI disks with one WWID; tgt that cannot start or stop |
 //! | [`files`] | a resource file that differs between nodes |
@@ -13,6 +14,7 @@
 //! | [`links`] | a flapping link, a port in use, an MTU mismatch, a one-way firewall |
 //! | [`pacemaker`] | a resource that Pacemaker keeps down or frozen |
 //! | [`records`] | a stored record that cannot be read |
+//! | [`space`] | a full or read-only file system |
 //! | [`schedules`] | a snapshot or a backup that has failed, or is overdue; a damaged disk that a backup has found |
 
 pub mod boot;
@@ -26,6 +28,8 @@ pub mod policies;
 pub mod pools;
 pub mod records;
 pub mod schedules;
+pub mod services;
+pub mod space;
 
 use palisade_pacemaker::cib::Cib;
 

@@ -4,8 +4,10 @@ use palisade_conf::hostnames_equal;
 use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::cib::{Cib, Location};
 
-use crate::inspect::problem::{AWAITS_FENCING, Level, OFFLINE, Problem};
+use crate::inspect::problem::{AWAITS_FENCING, Level, OFFLINE, Problem, problem};
+use crate::manage::fence_agent::sentinel;
 use crate::manage::node::maintenance::RESTARTING;
+use crate::manage::remote::node::tool;
 use crate::manage::service::FENCE_PREFIX;
 
 const MANAGED: &str =
@@ -83,6 +85,35 @@ impl Configuration {
             }
         }
     }
+}
+
+/// [`Problem::about`] of [`silence`].
+pub const SUBJECT: &str = "Pacemaker";
+
+/// Why a node of a cluster has no status from Pacemaker.
+pub fn silence() -> Problem {
+    let (short, text) = match tool::has_systemd() && !tool::unit_is("is-active", "pacemaker") {
+        true => ("Pacemaker is stopped", "Pacemaker is stopped; run 'systemctl start pacemaker' there."),
+        false => (
+            "Pacemaker not responding",
+            "Pacemaker does not answer; on a busy node, try 'palisade status --timeout 60'.",
+        ),
+    };
+    problem(Level::Weak, SUBJECT, short, text.to_owned(), Vec::new())
+}
+
+pub fn missing_sentinel() -> Option<Problem> {
+    let text = "palisade-sentinel.service is not running, so this node would keep its services after a fence; unmask and start it.";
+    sentinel::is_missing()
+        .then(|| problem(Level::Weak, SUBJECT, "sentinel is stopped", text.to_owned(), Vec::new()))
+}
+
+/// A daemon of the cluster that a signal or a debugger has stopped.
+pub fn suspended_daemon() -> Option<Problem> {
+    let found = tool::run("pgrep", &["--list-name", "--runstates=T,t", "^(corosync$|pacemaker[d-])"]).ok()?;
+    let (pid, name) = found.lines().next()?.split_once(' ')?;
+    let text = format!("{name} is suspended, which can delay a failover; run 'kill -CONT {pid}' there.");
+    Some(problem(Level::Weak, SUBJECT, "daemon is suspended", text, Vec::new()))
 }
 
 /// The constraint of a fence handler that keeps the resource from being promoted on a node.

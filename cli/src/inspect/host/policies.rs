@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use palisade_api::call;
-use palisade_conf::HostView;
+use palisade_conf::view::{HostView, PeerView};
 use palisade_record::job::State;
 use palisade_record::volume::Volume;
 
@@ -24,10 +24,14 @@ fn unmet(volumes: &[Volume], views: &[HostView]) -> Vec<Problem> {
             .unwrap_or_default()
     });
     let of = |Volume { name, policy, nodes, .. }: &Volume| {
-        // One node is enough to report it.
-        let (wanted, own) = (policy.as_ref()?.replicas, nodes.first().filter(|node| is_local(node))?);
-        let view = views.get(name)?;
-        let peers = view.peers.iter().filter(|peer| !peer.diskless).map(|peer| peer.host_name().to_owned());
+        let (wanted, own) = (policy.as_ref()?.replicas, nodes.iter().find(|node| is_local(node))?);
+        // A second site does not count, and cannot judge.
+        let view = views.get(name).filter(|view| !view.peers.iter().all(PeerView::is_asynchronous))?;
+        let peers = view
+            .peers
+            .iter()
+            .filter(|peer| !peer.diskless && !peer.is_asynchronous())
+            .map(|peer| peer.host_name().to_owned());
         let replicas: Vec<String> =
             peers.chain(view.volumes.iter().any(|one| one.disk.is_some()).then(|| own.clone())).collect();
         let found = domains.count(&replicas);

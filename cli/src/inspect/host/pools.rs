@@ -45,7 +45,7 @@ pub fn problems(pools: &[Usage], running: &[&ResourceStatus]) -> Vec<Problem> {
         if pool.free < FULL_BYTES {
             let text = format!(
                 "Pool {name} is full ({free} free). A replica that needs more space fails and is detached; free some, then \
-                 run 'palisade drbdadm adjust all'."
+                 run 'palisade drbdadm adjust all'. That of a service is attached again automatically."
             );
             return Some(problem(Level::Bad, &format!("pool {name}"), "pool is full", text, remedy));
         }

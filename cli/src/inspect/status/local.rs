@@ -8,21 +8,24 @@ use palisade_conf::{Config, HostView};
 use palisade_control::{ConnectionState, ResourceStatus, all_status, tiebreaker};
 use palisade_os::Deadline;
 use palisade_pacemaker::cib::Cib;
-use palisade_pacemaker::status::Status;
+use palisade_pacemaker::status::Failure;
 use serde::{Deserialize, Serialize};
 
+use super::readiness;
 use crate::drbd_tools::adm::this_host;
 use crate::engines::old;
 use crate::inspect::engines::{Answer, Engines, of_kernel};
-use crate::inspect::host::{self, boot, devices, exports, links, pools, records, schedules};
+use crate::inspect::host::{self, boot, devices, exports, links, pools, records, schedules, space};
 use crate::inspect::problem::{self, Problem};
 use crate::manage::backup::record;
 use crate::manage::cluster::{corosync::Conf, settings};
+use crate::manage::fence_agent::{self, rehearsal::Rehearsal};
 use crate::manage::guard;
 use crate::manage::pacemaker::{Call, Tool};
 use crate::manage::remote::catalog;
 use crate::manage::remote::discover::Overview;
 use crate::manage::remote::node::{inventory, pending};
+use crate::manage::remote::nodes::is_local;
 use crate::manage::remote::pending::{Action, Pending};
 use crate::manage::service::Service;
 use crate::manage::service::list::{self, Row};
@@ -45,6 +48,12 @@ pub struct Report {
     pub is_in_cluster: bool,
     /// Unless Pacemaker is not running.
     pub cluster: Option<Cluster>,
+    /// Otherwise, the services that should run according to its stored configuration.
+    #[serde(default)]
+    pub unknown_services: Vec<String>,
+    /// If `fence_palisade` fences the nodes of services.
+    #[serde(default)]
+    pub fencing: Option<Rehearsal>,
     pub pending: Vec<Waiting>,
     /// Those that are not about one of its resources.
     pub problems: Vec<Problem>,
@@ -87,6 +96,30 @@ pub struct Cluster {
     pub services: Vec<Row>,
     /// Why no service would fail over.
     pub obstacle: Option<String>,
+    /// The node on which the monitor of `fence_palisade` succeeds.
+    #[serde(default)]
+    pub fencer: Option<String>,
+    /// The nodes without a working fence device, each with the reason.
+    #[serde(default)]
+    pub unfenceable: BTreeMap<String, String>,
+    /// The services that a command has stopped or made unmanaged for a moment.
+    #[serde(default)]
+    pub held: BTreeSet<String>,
+    /// The replicas of each service that have told Pacemaker of a lost carrier.
+    #[serde(default)]
+    pub unplugged: BTreeMap<String, Vec<String>>,
+    /// The last failed action of each service.
+    #[serde(default)]
+    pub failures: BTreeMap<String, String>,
+    /// By service.
+    #[serde(default)]
+    pub replicas: BTreeMap<String, readiness::Replica>,
+    /// See [`readiness::stranded`]. Only Pacemaker's DC reports it.
+    #[serde(default)]
+    pub stranded: Option<BTreeSet<String>>,
+    /// The services that `palisade service convert` would change.
+    #[serde(default)]
+    pub unconverted: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -94,6 +127,9 @@ pub struct ClusterNode {
     pub is_online: bool,
     pub is_standby: bool,
     pub is_unclean: bool,
+    /// Its Corosync votes, with or without Pacemaker.
+    #[serde(default)]
+    pub votes: bool,
 }
 
 /// A change that a node does not have yet.
@@ -139,6 +175,9 @@ impl Resource {
 pub fn report(timeout: Duration) -> Report {
     let (deadline, is_in_cluster) = (Deadline::after(timeout), !Conf::member_names().is_empty());
     let cluster = in_background(move || is_in_cluster.then(cluster).flatten());
+    // Several programs run in turn.
+    let cluster_deadline = Deadline::after(2 * timeout);
+    let fencing = in_background(move || is_in_cluster.then(|| fencing(cluster_deadline)).flatten());
     let (config, mut problems) = match inventory::configuration() {
         Ok(config) => (config, Vec::new()),
         Err(_) => (None, vec![problem::invalid_configuration()]),
@@ -172,6 +211,9 @@ pub fn report(timeout: Duration) -> Report {
         links::flapping(&running),
         schedules::of_snapshots(),
         records::problems(),
+        host::services::problems(),
+        space::of_volumes(&running),
+        Vec::from_iter(space::of_node()),
     ];
     let mut backups = BTreeMap::from_iter(record::summaries());
     let checksums = config.as_ref().map(host::files::checksums).unwrap_or_default();
@@ -195,7 +237,19 @@ pub fn report(timeout: Duration) -> Report {
     problems.extend(host::manager::problems());
     let pacemaker = host::pacemaker::Configuration::load();
     resources.iter_mut().for_each(|resource| pacemaker.explain(&resource.name, &mut resource.problems));
-    let cluster = cluster.recv_timeout(deadline.left()).ok().flatten();
+    let cluster = cluster.recv_timeout(cluster_deadline.left()).ok().flatten();
+    let is_silent = is_in_cluster && cluster.is_none();
+    problems.extend(is_silent.then(host::pacemaker::silence));
+    // It ends at the deadline by itself, unless Corosync hangs.
+    let fencing = fencing.recv_timeout(cluster_deadline.left() + timeout / 10).ok().flatten();
+    // Right after an upgrade it is not started yet, but no service is converted either.
+    let needs_sentinel = fencing.is_some()
+        && cluster.as_ref().is_some_and(|one| one.has_quorum && one.services.len() > one.unconverted.len());
+    problems.extend(needs_sentinel.then(host::pacemaker::missing_sentinel).flatten());
+    problems.extend(is_in_cluster.then(host::pacemaker::suspended_daemon).flatten());
+    let stored = is_silent.then(host::cib).flatten();
+    let unknown_services =
+        stored.iter().flat_map(Service::all).filter(|one| !one.is_stopped).map(|one| one.name).collect();
     sees.extend(
         cluster
             .iter()
@@ -216,8 +270,10 @@ pub fn report(timeout: Duration) -> Report {
     Report {
         version: palisade_os::version!().to_owned(),
         peers,
+        unknown_services,
         pools: usage,
         pending: waiting(),
+        fencing,
         sees,
         resources,
         old_engines,
@@ -263,10 +319,14 @@ fn resources(views: &[HostView], timeout: Duration) -> Vec<Resource> {
     views.iter().map(of).collect()
 }
 
+fn fencing(deadline: Deadline) -> Option<Rehearsal> {
+    host::cib().filter(|cib| fence_agent::is_used(cib) && !Service::all(cib).is_empty())?;
+    Some(Rehearsal::run(&Conf::installed().ok()?, deadline))
+}
+
 fn cluster() -> Option<Cluster> {
-    let cib = in_background(|| Cib::parse(&Call::new(Tool::Cibadmin, &["--query"]).run().ok()?).ok());
-    let status = Status::parse(&Call::status().run().ok()?).ok()?;
-    let cib = cib.recv().ok()??;
+    let text = Call::new(Tool::Cibadmin, &["--query"]).run().ok()?;
+    let (cib, status) = (Cib::parse(&text).ok()?, readiness::status_of(&text)?);
     let services: Vec<Row> =
         Service::all(&cib).into_iter().map(|service| list::row(service, &status)).collect();
     let obstacle = settings::obstacle(&cib).filter(|_| !services.is_empty()).map(str::to_owned);
@@ -275,12 +335,46 @@ fn cluster() -> Option<Cluster> {
             node.name.clone(),
             ClusterNode {
                 is_online: node.is_online,
+                votes: votes(&cib, &node.name),
                 is_standby: node.is_standby,
                 is_unclean: node.is_unclean && status.has_quorum,
             },
         )
     });
-    Some(Cluster { has_quorum: status.has_quorum, nodes: nodes.collect(), services, obstacle })
+    let failure = |service: &Service| {
+        let Failure { resource, action, node, reason, .. } = service.failures(&status).last()?;
+        let mounted = service
+            .mount
+            .as_ref()
+            .zip(service.members.first().and_then(|id| status.active(id).next()?.node.as_ref()));
+        let hint = mounted.map(|(at, node)| format!("; {at} is mounted on {node}")).unwrap_or_default();
+        Some((
+            service.name.clone(),
+            format!("{action} of {resource} has failed on {node}: {}{hint}", reason.trim_end_matches('.')),
+        ))
+    };
+    let (all, is_dc) = (Service::all(&cib), status.has_quorum && cib.dc_name().is_some_and(is_local));
+    Some(Cluster {
+        has_quorum: status.has_quorum,
+        nodes: nodes.collect(),
+        services,
+        obstacle,
+        failures: all.iter().filter_map(failure).collect(),
+        fencer: status.active(fence_agent::NAME).find(|one| one.is_settled).and_then(|one| one.node.clone()),
+        replicas: readiness::replicas(&cib),
+        unplugged: all.iter().map(|one| (one.name.clone(), one.unplugged.clone())).collect(),
+        unfenceable: settings::unfenceable(&cib, &status),
+        held: all.iter().filter(|one| one.is_held).map(|one| one.name.clone()).collect(),
+        stranded: is_dc.then(|| readiness::stranded(&cib, &status)),
+        unconverted: all.into_iter().filter(|one| !one.has_native_agents).map(|one| one.name).collect(),
+    })
+}
+
+fn votes(cib: &Cib, node: &str) -> bool {
+    let mut states = cib.root().named("status").flat_map(|status| &status.children);
+    states.any(|state| {
+        state.get("uname") == Some(node) && !matches!(state.get("in_ccm"), None | Some("false" | "0"))
+    })
 }
 
 fn waiting() -> Vec<Waiting> {

@@ -4,11 +4,15 @@
 //! | --- | --- |
 //! | [`local`] | what each node reports about itself |
 //! | [`volume`] | judges one volume from the reports of its nodes |
+//! | [`readiness`] | what a node contributes to a failover |
+//! | [`forecast`] | predicts from that whether each service would survive |
 //! | [`text`] | the tables |
 //!
 //! `docs/status.md` documents the JSON, which is [`Status`].
 
+pub mod forecast;
 pub mod local;
+mod readiness;
 pub mod text;
 pub mod volume;
 
@@ -77,6 +81,9 @@ pub struct Status {
     pub pending: Vec<Waiting>,
     /// A setting of Pacemaker with which the services would not fail over.
     pub obstacle: Option<String>,
+    pub risks: Vec<forecast::Risk>,
+    /// The services that still use the packaged agents.
+    pub unconverted: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -123,8 +130,17 @@ pub fn run(args: &Args) -> i32 {
 
 /// Asks all nodes.
 pub fn gather(timeout: Option<Duration>) -> Status {
+    gather_within(timeout.unwrap_or(UNSEEN_TIMEOUT), timeout)
+}
+
+/// The same for a command without `--timeout`. It waits long for a busy node, but not for one that is down.
+pub fn gather_patiently() -> Status {
+    gather_within(UNSEEN_TIMEOUT, Some(3 * SEEN_TIMEOUT))
+}
+
+fn gather_within(unseen: Duration, timeout: Option<Duration>) -> Status {
     let timeouts = Timeouts {
-        unseen: timeout.unwrap_or(UNSEEN_TIMEOUT),
+        unseen,
         seen: timeout.unwrap_or(SEEN_TIMEOUT),
         sees: &|report: &Report, node| report.sees.contains(node),
     };
@@ -156,7 +172,11 @@ impl Status {
             .filter_map(|report| report.cluster.as_ref())
             .max_by_key(|cluster| cluster.has_quorum);
         let services = cluster.map(|cluster| cluster.services.clone()).unwrap_or_default();
-        let volumes = volume::all(&reports, cluster);
+        let mut volumes = volume::all(&reports);
+        let risks = cluster.map_or_else(
+            || forecast::without_cluster(&reports),
+            |cluster| forecast::apply(&reports, cluster, &mut volumes),
+        );
         let nodes: Vec<Node> = answers
             .iter()
             .map(|(name, answer)| Node::of(name, answer, &reports, cluster, &volumes))
@@ -176,11 +196,17 @@ impl Status {
             .map(|node| node.health)
             .chain(volumes.iter().map(|volume| volume.health))
             .chain(of_services)
+            .chain(
+                risks
+                    .iter()
+                    .map(|risk| if risk.without.is_some() { Health::Warning } else { Health::Critical }),
+            )
             .chain(obstacle.iter().map(|_| Health::Warning));
         let health =
             all.chain(pending.iter().any(is_due).then_some(Health::Warning)).max().unwrap_or(Health::Ok);
         let health = if volumes.is_empty() && nodes.len() < 2 { Health::Unknown } else { health };
-        Self { health, nodes, services, volumes, pending, obstacle }
+        let unconverted = cluster.map(|cluster| cluster.unconverted.clone()).unwrap_or_default();
+        Self { health, nodes, services, volumes, pending, obstacle, risks, unconverted }
     }
 }
 

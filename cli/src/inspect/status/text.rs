@@ -8,6 +8,7 @@ use palisade_control::render::plain;
 use palisade_os::clock::unix_seconds;
 use palisade_os::human;
 
+use super::forecast::Risk;
 use super::volume::{State, Volume};
 use super::{Health, Node, Status};
 use crate::inspect::problem::{INTERRUPTED, Level};
@@ -65,7 +66,34 @@ fn summary(status: &Status) -> String {
         .into_iter()
         .filter(|(_, all, _)| *all > 0)
         .map(|(good, all, what)| format!("{good} of {all} {what}"));
-    format!("{word}: {}\n", listed(counts))
+    let cause =
+        cause(status).filter(|_| status.health != Health::Ok).map(|cause| format!("; {}", plain(&cause)));
+    format!("{word}: {}{}\n", listed(counts), cause.unwrap_or_default())
+}
+
+/// What most needs attention: an outage, then a node that is missing, then whatever the notes begin with.
+fn cause(status: &Status) -> Option<String> {
+    let outage = status.risks.first().filter(|risk| risk.without.is_none()).map(ToString::to_string);
+    let volume = status.volumes.iter().find(|volume| volume.health == Health::Critical);
+    let node = status.nodes.iter().find(|node| node.health != Health::Ok && node.state != "up");
+    let changing = status.services.iter().find(|service| matches!(&*service.state, "starting" | "stopping"));
+    outage
+        .or_else(|| volume.map(|volume| format!("{}: {}", volume.name, volume.state)))
+        .or_else(|| node.map(|node| format!("{}: {}", node.name, node.state)))
+        .or_else(|| changing.map(|service| format!("{}: {}", service.name, service.state)))
+        .or_else(|| notes(status).into_iter().next())
+}
+
+/// The services that have the same risk share a line.
+fn risks(status: &Status) -> impl Iterator<Item = String> {
+    let mut lines: Vec<(&Risk, Vec<&str>)> = Vec::new();
+    for risk in status.risks.iter().filter(|risk| status.obstacle.as_ref() != Some(&risk.cause)) {
+        match lines.iter_mut().find(|(first, _)| first.without == risk.without && first.cause == risk.cause) {
+            Some((_, names)) => names.push(&risk.service),
+            None => lines.push((risk, vec![&risk.service])),
+        }
+    }
+    lines.into_iter().map(|(risk, names)| Risk { service: some(&names), ..risk.clone() }.to_string())
 }
 
 fn node(node: &Node) -> [String; 4] {
@@ -174,6 +202,7 @@ fn backups(volumes: &[Volume], limit: usize) -> Option<String> {
 fn notes(status: &Status) -> Vec<String> {
     let mut lines =
         Vec::from_iter(status.obstacle.iter().map(|why| format!("Services cannot fail over safely: {why}")));
+    lines.extend(risks(status));
     for node in status.nodes.iter().filter(|node| node.health != Health::Ok) {
         lines.extend(node.error.iter().map(|why| format!("{}: {why}", node.name)));
         lines.extend(node.problems.iter().map(|problem| format!("{}: {}", node.name, problem.text)));
@@ -249,6 +278,12 @@ fn notes(status: &Status) -> Vec<String> {
             resync.to,
             resync.percent,
             left.unwrap_or_default()
+        ));
+    }
+    if !status.unconverted.is_empty() {
+        let names = some(&status.unconverted.iter().map(String::as_str).collect::<Vec<_>>());
+        lines.push(format!(
+            "{names}: the packaged agents miss some faults; see 'palisade service convert --help'"
         ));
     }
     if status.nodes.iter().any(|node| !node.old_engines.is_empty()) {

@@ -11,13 +11,12 @@ use palisade_roster::{NodeId, NodeMask, Roster};
 use serde::Serialize;
 
 use super::Health;
-use super::local::{Cluster, Host, Report, Resource};
-use crate::inspect::host::{exports, files, schedules};
+use super::local::{Host, Report, Resource};
+use crate::inspect::host::{files, schedules};
 use crate::inspect::lag::has_image;
 use crate::inspect::problem::{Level, Problem};
 use crate::inspect::scrub::Summary;
 use crate::manage::backup::record;
-use crate::manage::cluster::corosync;
 use crate::manage::volume::is_up_to_date;
 
 #[derive(Debug, Serialize)]
@@ -111,7 +110,7 @@ pub struct NodeProblem {
 }
 
 /// All volumes, sorted by name.
-pub fn all(reports: &BTreeMap<&str, &Report>, cluster: Option<&Cluster>) -> Vec<Volume> {
+pub fn all(reports: &BTreeMap<&str, &Report>) -> Vec<Volume> {
     let mut groups: BTreeMap<&str, Vec<Vec<&Resource>>> = BTreeMap::new();
     for resource in reports.values().flat_map(|report| &report.resources) {
         // Nodes that do not name each other have different volumes of one name.
@@ -126,7 +125,7 @@ pub fn all(reports: &BTreeMap<&str, &Report>, cluster: Option<&Cluster>) -> Vec<
         }
     }
     let answered: BTreeSet<&str> = reports.keys().copied().collect();
-    groups.into_values().flatten().filter_map(|group| Volume::of(&group, &answered, cluster)).collect()
+    groups.into_values().flatten().filter_map(|group| Volume::of(&group, &answered)).collect()
 }
 
 fn own(resource: &Resource) -> &str {
@@ -408,29 +407,9 @@ fn has_drbd_quorum(quorum: &str, all: &[&Host], left: &[&Host]) -> bool {
     }
 }
 
-/// Whether Pacemaker would run a service without a node.
-fn service_survives(cluster: &Cluster, name: &str, lost: &str, current: &[&Host]) -> bool {
-    let Some(service) = cluster.services.iter().find(|service| service.name == name) else { return true };
-    // The volume is in use at another site.
-    if !current.is_empty() && current.iter().all(|host| !cluster.nodes.contains_key(&host.name)) {
-        return true;
-    }
-    let online = cluster.nodes.iter().filter(|(node, state)| *node != lost && state.is_online).count();
-    let can_run = |host: &&Host| {
-        host.name != lost
-            && !service.unavailable.contains(&host.name)
-            && (!service.failed.contains(&host.name) || service.node.as_ref() == Some(&host.name))
-            && cluster.nodes.get(&host.name).is_some_and(|node| node.is_online && !node.is_standby)
-    };
-    let needs_failover = service.node.as_deref() == Some(lost);
-    !(needs_failover && cluster.obstacle.is_some())
-        && corosync::has_quorum(online, cluster.nodes.len())
-        && current.iter().any(can_run)
-}
-
 impl Volume {
     /// `answered` are the nodes whose reports were asked for and have arrived.
-    pub fn of(reports: &[&Resource], answered: &BTreeSet<&str>, cluster: Option<&Cluster>) -> Option<Self> {
+    pub fn of(reports: &[&Resource], answered: &BTreeSet<&str>) -> Option<Self> {
         let name = reports.first()?.name.clone();
         let hosts: BTreeMap<&str, &Host> =
             reports.iter().flat_map(|report| &report.hosts).map(|host| (&*host.name, host)).collect();
@@ -480,16 +459,7 @@ impl Volume {
             }
             Some(_) => State::Ok,
         };
-        let lacks_tgtd = |host: &Host| {
-            let mut problems =
-                reports.iter().filter(|report| own(report) == host.name).flat_map(|report| &report.problems);
-            problems.any(|problem| problem.short == exports::NO_TGTD)
-        };
-        let ready: Vec<&Host> = current.iter().copied().filter(|host| !lacks_tgtd(host)).collect();
-        let is_needed = |lost: &&&Host| {
-            let survives = leader.is_some_and(|leader| evidence.survives(leader, lost));
-            !survives || cluster.is_some_and(|cluster| !service_survives(cluster, &name, &lost.name, &ready))
-        };
+        let is_needed = |lost: &&&Host| !leader.is_some_and(|leader| evidence.survives(leader, lost));
         let problems = reports.iter().flat_map(|report| {
             report
                 .problems
@@ -609,7 +579,7 @@ mod tests {
             scrub.progress.last = Some(ScrubPass { finished, ..ScrubPass::default() });
             change(&mut scrub);
             report.state.as_mut().unwrap().devices[0].scrub = Some(Box::new(scrub));
-            let volume = Volume::of(&[&report], &["alice"].into(), None).unwrap();
+            let volume = Volume::of(&[&report], &["alice"].into()).unwrap();
             assert_eq!(serde_json::to_value(&volume).unwrap()["scrubs"][0]["verified"], finished);
             super::super::text::volumes(&[volume], 1)
         };
@@ -628,7 +598,7 @@ mod tests {
             let mut report = healthy(0);
             let device = &mut report.state.as_mut().unwrap().devices[0];
             (device.quorum, device.guarantee) = (false, Some(guarantee));
-            let volume = Volume::of(&[&report], &["alice"].into(), None).unwrap();
+            let volume = Volume::of(&[&report], &["alice"].into()).unwrap();
             assert_eq!((volume.state, volume.guaranteed), (State::Unavailable, expected));
         }
     }
@@ -642,7 +612,7 @@ mod tests {
             let history = r#"{"peers": {"2": {"since": 90}}, "disks": {"0": ["UpToDate", 7]}}"#;
             state.history = serde_json::from_str(history).unwrap();
         }
-        let volume = Volume::of(&reports.each_ref(), &["alice", "bob"].into(), None).unwrap();
+        let volume = Volume::of(&reports.each_ref(), &["alice", "bob"].into()).unwrap();
         assert_eq!((volume.current_copies, volume.since), (1, Some(90)));
     }
 
@@ -656,7 +626,7 @@ mod tests {
             .zip(answering)
             .for_each(|(report, id)| change(*id, report.state.as_mut().unwrap()));
         let answered = answering.iter().map(|id| NAMES[*id]).collect();
-        let volume = Volume::of(&reports.iter().collect::<Vec<_>>(), &answered, None).unwrap();
+        let volume = Volume::of(&reports.iter().collect::<Vec<_>>(), &answered).unwrap();
         (volume.state, volume.current_copies, volume.cannot_lose)
     }
 

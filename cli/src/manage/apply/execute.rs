@@ -88,6 +88,7 @@ impl Executor<'_> {
                 rebuild::run(&rebuild::Args { name, only: Some(Vec::new()) })
             }
             Action::CreateService(service) => service::create::run(&self.service(&name, &service)?),
+            Action::SetService(changes) => service::set::run(&service::set::Args::of(&name, &changes)),
             Action::Snapshots(_, new) => {
                 schedule::run(&schedule::Args { name, options: new.into(), off: false, via })
             }

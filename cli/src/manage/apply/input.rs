@@ -95,6 +95,11 @@ fn check_service(name: &str, service: &mut Service) -> Result<()> {
     }
     service.mount = service.mount.as_deref().map(params::mount_point).transpose()?;
     service.unit = service.unit.as_deref().map(params::unit_name).transpose()?;
+    service.data = service.data.as_deref().map(params::mount_point).transpose()?;
+    for network in &mut service.allow {
+        *network = service::settings::network(network).map_err(anyhow::Error::msg)?;
+    }
+    check_absolute(service.files().map(|path| &*path))?;
     check_absolute([&service.guest])
 }
 

@@ -17,6 +17,7 @@ use crate::manage::remote::catalog;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::manager;
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes, is_local, is_unsupported};
+use crate::manage::service::files::{Contents, File, Files};
 use crate::manage::{check_spelling, lock_holder, service};
 
 pub type Descriptions = BTreeMap<String, Description>;
@@ -194,6 +195,9 @@ pub fn compare_files(wanted: &Definition, observed: &mut Observed) -> Result<()>
         {
             found.unfinished.insert(Work::Credentials);
         }
+        if let Some(service) = wanted.services.get(name) {
+            compare_secrets(name, service.clone(), found)?;
+        }
         if let Some(path) = wanted.services.get(name).and_then(|service| service.guest.as_ref())
             && found
                 .service
@@ -210,6 +214,28 @@ pub fn compare_files(wanted: &Definition, observed: &mut Observed) -> Result<()>
             }
         }
     }
+    Ok(())
+}
+
+/// Gives the service the path of each file whose contents it has already.
+fn compare_secrets(
+    name: &str,
+    mut wanted: palisade_plan::definition::Service,
+    found: &mut Found,
+) -> Result<()> {
+    let Some(mut service) = found.service.clone() else { return Ok(()) };
+    for (file, (path, copy)) in File::ALL.iter().zip(wanted.files().into_iter().zip(service.files())) {
+        if let (Some(path), Some(copy)) = (path, copy)
+            && path != copy
+        {
+            let stored: Files =
+                replica(found)?.request(&Task::Service(service::local::Task::ReadFiles(name.to_owned())))?;
+            if stored.get(file) == Some(&Contents::read(path)?) {
+                copy.clone_from(path);
+            }
+        }
+    }
+    found.service = Some(service);
     Ok(())
 }
 

@@ -22,7 +22,7 @@ use super::restic;
 use crate::manage::apply::observe::{self, Descriptions};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
-use crate::manage::service::{self, owner::Owner};
+use crate::manage::service::{self, files::Files, owner::Owner};
 use crate::manage::volume::view::View;
 
 /// Beside the pieces. No volume has a name that starts with a dot.
@@ -38,6 +38,9 @@ pub struct Manifest {
     pub owner: Option<Owner>,
     /// The contents of the service's file `guest`.
     pub guest: Option<String>,
+    /// The service's certificates and secrets.
+    #[serde(default)]
+    pub files: Files,
 }
 
 impl Manifest {
@@ -57,13 +60,22 @@ impl Manifest {
                 nodes.survey(&Task::Service(service::local::Task::ReadGuest(name.clone())), &mut reasons);
             guest = Some(copies.pop().ok_or(reasons)?.1);
         }
+        let mut files = Files::new();
+        if found.service.clone().is_some_and(|mut service| service.files().iter().any(|path| path.is_some()))
+        {
+            let mut reasons = Errors::default();
+            let copies = nodes
+                .survey::<Files>(&Task::Service(service::local::Task::ReadFiles(name.clone())), &mut reasons);
+            ensure!(!copies.is_empty(), reasons);
+            files.extend(copies.into_iter().flat_map(|(_, files)| files));
+        }
         let owner = all.values().find_map(|description| description.parts.get(&name)?.owner);
         let definition = Definition {
             services: found.service.map(|service| (name.clone(), service)).into_iter().collect(),
             volumes: [(name, found.volume)].into(),
             ..Definition::default()
         };
-        Ok(Self { definition: definition.text()?, owner, guest })
+        Ok(Self { definition: definition.text()?, owner, guest, files })
     }
 
     pub fn encode(&self) -> Result<String> {

@@ -21,6 +21,7 @@ use crate::manage::remote::node::intent::Store;
 use crate::manage::remote::node::inventory;
 use crate::manage::remote::nodes::is_local;
 use crate::manage::remote::operation;
+use crate::manage::service::files::File;
 use crate::manage::volume::restore::{Options, record};
 use crate::manage::{notice, storage};
 use crate::output::print;
@@ -153,6 +154,12 @@ impl Args {
         match wanted.services.get_mut(name) {
             Some(service) => {
                 service.ip = self.ip.clone().or(service.ip.take());
+                for (one, path) in File::ALL.iter().zip(service.files()) {
+                    if let (Some(path), Some(contents)) = (path, manifest.files.get(one)) {
+                        *path = runtime_dir().join(name).join(one.option());
+                        file::replace(path, &contents.0, file::PRIVATE)?;
+                    }
+                }
                 if let Some(text) = &manifest.guest {
                     let path = service.guest.insert(runtime_dir().join(name).join("guest.xml"));
                     file::replace(path, text, file::PRIVATE)?;

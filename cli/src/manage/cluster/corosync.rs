@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::IpAddr;
 use std::ops::Range;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use palisade_os::{file, program};
@@ -17,6 +18,9 @@ const PROXMOX_FILE: &str = "/etc/pve/corosync.conf";
 
 /// How a file from [`Conf::new`] begins.
 const HEADER: &str = "# Created by 'palisade cluster create'.";
+
+/// For a file without `token`.
+pub const DEFAULT_TOKEN_MS: u32 = 3000;
 
 /// The UDP port of link 0. Each further link has the next one.
 const FIRST_PORT: u16 = 5405;
@@ -164,6 +168,15 @@ nodelist {{
 
     pub fn name(&self) -> &str {
         self.get("totem", "cluster_name").unwrap_or_default()
+    }
+
+    /// How long the others take to declare a silent node lost, with the defaults of corosync.conf(5).
+    pub fn detection(&self) -> Duration {
+        let value = |key| self.get("totem", key)?.parse::<u32>().ok().map(u64::from);
+        let further = self.node_names().len().saturating_sub(2) as u64;
+        let token = value("token").unwrap_or(DEFAULT_TOKEN_MS.into())
+            + further * value("token_coefficient").unwrap_or(650);
+        Duration::from_millis(token + value("consensus").unwrap_or(token * 6 / 5))
     }
 
     pub fn node_names(&self) -> BTreeSet<String> {

@@ -21,14 +21,19 @@ use crate::manage::{lock_holder, notice};
 
 const NAME: &str = "palisade";
 
-/// Corosync's own default.
-const TOKEN_MS: u32 = 3000;
+/// Keeps a failover within 5 s. It is what Corosync gave three nodes before release 3.1.
+const TOKEN_MS: u32 = 1650;
 
 /// As `corosync-keygen` creates it.
 const KEY_BYTES: usize = 256;
 
-/// Lets the updates about a lost node reach the CIB. A controller that finds them pending sleeps for a whole second.
-const TRANSITION_DELAY: &str = "100ms";
+const PROPERTIES: [(&str, &str); 3] = [
+    // Lets the updates about a lost node reach the CIB. A controller that finds them pending sleeps for a whole second.
+    ("transition-delay", "100ms"),
+    // A busy server would otherwise run one action at a time. These are short, and mostly wait.
+    ("load-threshold", "10000%"),
+    ("node-action-limit", "32"),
+];
 
 const FENCING_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -47,7 +52,7 @@ pub struct Args {
     /// Network for Corosync, such as 10.0.0.0/24; repeat it for redundant links (default: the one that ssh uses)
     #[arg(long)]
     network: Vec<Network>,
-    /// Milliseconds of silence after which a node is lost; a failover takes a little over twice that (default: 3000)
+    /// Milliseconds of silence after which a node is lost; a failover takes a little over twice that (default: 1650)
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u32).range(500..=30_000))]
     token: Option<u32>,
     /// Fence with the devices in this TOML file, such as IPMI
@@ -198,7 +203,9 @@ fn adopted(args: &Args, members: &BTreeSet<String>, servers: &[Server]) -> Resul
             reasons.push(anyhow!("{name}: its cluster name or authkey differs from that of {}", first.name));
         }
     }
-    let token = conf.get("totem", "token").map_or(Some(TOKEN_MS), |token| token.parse().ok());
+    let token = conf
+        .get("totem", "token")
+        .map_or(Some(super::corosync::DEFAULT_TOKEN_MS), |token| token.parse().ok());
     let links = conf.addresses(&first.name);
     let has =
         |(network, address): (&Network, &&str)| address.parse().is_ok_and(|address| network.has(address));
@@ -217,7 +224,7 @@ fn adopted(args: &Args, members: &BTreeSet<String>, servers: &[Server]) -> Resul
 /// Gives a new cluster its lasting options. An adopted one keeps its own.
 fn finish_first_start(pacemaker: Pacemaker<'_>) -> Result<()> {
     if pacemaker.cib()?.root().walk().any(|element| element.id() == Some(local::QUICK_START)) {
-        let properties = vec![("transition-delay", TRANSITION_DELAY.to_owned())];
+        let properties = PROPERTIES.map(|(name, value)| (name, value.to_owned())).into();
         pacemaker.load(&Cluster { properties, ..Cluster::default() })?;
         pacemaker.remove(&[local::QUICK_START])?;
     }

@@ -35,6 +35,9 @@ enum Command {
     Add(add::Args),
     Remove(remove::Args),
     Destroy(destroy::Args),
+    // Only palisade-sentinel.service runs this.
+    #[command(hide = true)]
+    Sentinel,
 }
 
 /// Runs a command, and returns the exit status.
@@ -45,6 +48,7 @@ pub fn run(args: &Args) -> i32 {
         Command::Add(args) => add::run(args),
         Command::Remove(args) => remove::run(args),
         Command::Destroy(args) => destroy::run(args),
+        Command::Sentinel => super::fence_agent::sentinel::run(),
     };
     super::exit_status("cluster", result)
 }

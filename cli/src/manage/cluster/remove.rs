@@ -123,7 +123,10 @@ pub fn forget(nodes: &Nodes, pacemaker: Pacemaker<'_>, old: &str) -> Result<()> 
         if status.node(old).is_none() && !nodes.sessions.iter().any(lists_it) {
             return Ok(Some(()));
         }
-        pacemaker.run(Tool::CrmNode, &["--force", "--remove", old]).map(|_| None)
+        let remove = |at: Pacemaker<'_>| at.run(Tool::CrmNode, &["--force", "--remove", old]);
+        // Any controller passes the request on, and a busy one may miss it every time.
+        nodes.sessions.iter().filter(|node| node.name != old).for_each(|node| drop(remove(Pacemaker(node))));
+        remove(pacemaker).map(|_| None)
     })
 }
 

@@ -636,9 +636,18 @@ pub fn fence_palisade() -> Cluster {
     // Pacemaker would cache the agent's list, and find no device for a node that has just been added.
     let mut device = Primitive::new(FENCE_AGENT.to_owned(), format!("stonith:{FENCE_AGENT}"))
         .with("pcmk_host_check", "none");
-    device.meta = vec![("provides", "unfencing".to_owned()), ("failure-timeout", "60s".to_owned())];
+    device.meta = vec![
+        ("provides", "unfencing".to_owned()),
+        ("failure-timeout", "60s".to_owned()),
+        ("resource-stickiness", "1".to_owned()),
+    ];
     // A node that learns of its own fencing still has its addresses. A reboot releases them, and the node rejoins.
-    let properties = vec![("stonith-enabled", "true".to_owned()), ("fence-reaction", "panic".to_owned())];
+    let properties = vec![
+        ("stonith-enabled", "true".to_owned()),
+        ("fence-reaction", "panic".to_owned()),
+        // By default, Pacemaker gives up after ten attempts, and nothing fails over once the cause is gone.
+        ("stonith-max-attempts", "INFINITY".to_owned()),
+    ];
     Cluster { properties, resources: vec![Resource::Primitive(device)], constraints: Vec::new() }
 }
 

@@ -64,6 +64,26 @@ pub enum Constraint {
     OnlyOn { id: String, rsc: String, nodes: Vec<String> },
     /// A promotable clone is never promoted on a node.
     NeverPromoted { id: String, rsc: String, node: String },
+    /// A promotable clone gets `score` more for its promotion on the nodes that pass all tests.
+    PreferPromoted { id: String, rsc: String, score: u32, tests: Vec<Comparison> },
+}
+
+/// Compares a node attribute with a number.
+#[derive(Debug)]
+pub struct Comparison {
+    pub attribute: String,
+    /// As `ne` or `gte`. Pacemaker compares numerically for the latter.
+    pub operation: &'static str,
+    pub value: u32,
+}
+
+impl Comparison {
+    /// The rule that all of them hold, as crmsh and pcs write it.
+    pub fn all(tests: &[Self]) -> String {
+        let text =
+            |test: &Self| format!("{} {} {}", super::shell_word(&test.attribute), test.operation, test.value);
+        tests.iter().map(text).collect::<Vec<_>>().join(" and ")
+    }
 }
 
 impl Constraint {
@@ -72,6 +92,7 @@ impl Constraint {
         | Self::Order { id, .. }
         | Self::Never { id, .. }
         | Self::OnlyOn { id, .. }
+        | Self::PreferPromoted { id, .. }
         | Self::NeverPromoted { id, .. }) = self;
         id
     }
@@ -84,19 +105,48 @@ pub struct Operation {
     pub role: Option<Role>,
     pub interval_s: u32,
     pub timeout_s: u32,
+    start_delay_s: u32,
+}
+
+impl Operation {
+    /// The first run of a monitor would otherwise compete with the rest of a failover.
+    const fn delayed(self) -> Self {
+        Self { start_delay_s: 1, ..self }
+    }
+
+    /// All that follows its name.
+    pub fn attributes(&self, roles: RoleNames) -> Vec<Setting> {
+        let delay = (self.start_delay_s > 0).then_some(("start-delay", self.start_delay_s));
+        let times = [("interval", self.interval_s), ("timeout", self.timeout_s)].into_iter().chain(delay);
+        let role = self.role.map(|role| ("role", roles.name(role).to_owned()));
+        role.into_iter().chain(times.map(|(name, seconds)| (name, format!("{seconds}s")))).collect()
+    }
 }
 
 const fn once(name: &'static str, timeout_s: u32) -> Operation {
-    Operation { name, role: None, interval_s: 0, timeout_s }
+    Operation { name, role: None, interval_s: 0, timeout_s, start_delay_s: 0 }
 }
 
 const fn monitor(interval_s: u32, timeout_s: u32) -> Operation {
-    Operation { name: "monitor", role: None, interval_s, timeout_s }
+    Operation { name: "monitor", role: None, interval_s, timeout_s, start_delay_s: 0 }
 }
 
 const fn monitor_as(role: Role, interval_s: u32, timeout_s: u32) -> Operation {
-    Operation { name: "monitor", role: Some(role), interval_s, timeout_s }
+    Operation { name: "monitor", role: Some(role), interval_s, timeout_s, start_delay_s: 0 }
 }
+
+/// The parameter of `ocf:palisade:drbd` for a clone without `notify=true`.
+pub const WITHOUT_NOTIFICATIONS: &str = "ignore_missing_notifications";
+
+/// Its operations then.
+const UNNOTIFIED: &[Operation] = &[
+    once("start", 240),
+    once("stop", 100),
+    once("promote", 90),
+    once("demote", 90),
+    monitor_as(Role::Promoted, 10, 20).delayed(),
+    monitor_as(Role::Unpromoted, 3, 20).delayed(),
+];
 
 /// The times that each agent advises; longer for NFS and iSCSI, which exceed them on a busy node.
 /// pcs would add them by itself and crmsh would not, so every form names them.
@@ -114,10 +164,27 @@ const OPERATIONS: &[(&str, &[Operation])] = &[
             monitor_as(Role::Unpromoted, 20, 20),
         ],
     ),
+    // These monitors are cheap. Their timeouts are long, so that an overloaded node is not taken for a broken one.
+    ("ocf:palisade:Filesystem", &[once("start", 120), once("stop", 120), monitor(5, 120).delayed()]),
+    ("ocf:palisade:IPaddr2", &[once("start", 60), once("stop", 60), monitor(2, 60).delayed()]),
+    ("ocf:palisade:access", &[once("start", 60), once("stop", 60), monitor(5, 60)]),
+    ("ocf:palisade:link", &[once("start", 60), once("stop", 60), monitor(2, 60)]),
+    ("ocf:palisade:mysql", &[once("start", 300), once("stop", 120), monitor(5, 60).delayed()]),
+    ("ocf:palisade:pgsql", &[once("start", 300), once("stop", 120), monitor(5, 60).delayed()]),
+    ("ocf:palisade:systemd", &[once("start", 120), once("stop", 120), monitor(5, 100).delayed()]),
     ("ocf:heartbeat:Filesystem", &[once("start", 60), once("stop", 60), monitor(20, 40)]),
     ("ocf:heartbeat:IPaddr2", &[once("start", 20), once("stop", 20), monitor(10, 20)]),
     ("ocf:heartbeat:LVM-activate", &[once("start", 90), once("stop", 90), monitor(30, 90)]),
-    ("ocf:heartbeat:VirtualDomain", &[once("start", 90), once("stop", 90), monitor(10, 30)]),
+    (
+        "ocf:heartbeat:VirtualDomain",
+        &[
+            once("start", 90),
+            once("stop", 90),
+            once("migrate_to", 540),
+            once("migrate_from", 60),
+            monitor(10, 30),
+        ],
+    ),
     ("ocf:heartbeat:anything", &[once("start", 20), once("stop", 20), monitor(10, 20)]),
     ("ocf:heartbeat:exportfs", &[once("start", 40), once("stop", 120), monitor(30, 60)]),
     ("ocf:heartbeat:iSCSILogicalUnit", &[once("start", 180), once("stop", 180), monitor(30, 60)]),
@@ -127,6 +194,7 @@ const OPERATIONS: &[(&str, &[Operation])] = &[
     ("ocf:heartbeat:nfsserver", &[once("start", 120), once("stop", 120), monitor(30, 60)]),
     ("ocf:heartbeat:nginx", &[once("start", 40), once("stop", 60), monitor(10, 30)]),
     ("ocf:heartbeat:pgsql", &[once("start", 120), once("stop", 120), monitor(10, 30)]),
+    ("ocf:heartbeat:podman", &[once("start", 120), once("stop", 90), monitor(10, 60)]),
     ("ocf:pacemaker:controld", &[once("start", 90), once("stop", 100), monitor(10, 20)]),
     // It also unfences a node that has returned from a partition.
     ("stonith:fence_palisade", &[monitor(30, 20)]),
@@ -146,6 +214,9 @@ impl Primitive {
     }
 
     pub fn operations(&self) -> &'static [Operation] {
+        if self.parameters.iter().any(|(name, _)| name == WITHOUT_NOTIFICATIONS) {
+            return UNNOTIFIED;
+        }
         let matches =
             |agent: &str| agent == self.agent || agent.ends_with(':') && self.agent.starts_with(agent);
         OPERATIONS.iter().find(|(agent, _)| matches(agent)).map_or(&[], |(_, operations)| *operations)

@@ -1,6 +1,6 @@
 //! The form of crmsh: the text of `crm configure`.
 
-use super::cluster::{Cluster, Constraint, Primitive, Resource, Role, RoleNames};
+use super::cluster::{Cluster, Comparison, Constraint, Primitive, Resource, Role, RoleNames};
 
 /// The statements, one resource or constraint each.
 pub fn text(cluster: &Cluster, roles: RoleNames) -> String {
@@ -31,9 +31,7 @@ fn primitive(primitive: &Primitive, roles: RoleNames) -> String {
     out.push_str(&section("params", &primitive.parameters));
     out.push_str(&section("meta", &primitive.meta));
     for operation in primitive.operations() {
-        let role = operation.role.map(|role| format!(" role={}", roles.name(role))).unwrap_or_default();
-        let (name, interval, timeout) = (operation.name, operation.interval_s, operation.timeout_s);
-        out.push_str(&format!(" \\\n    op {name}{role} interval={interval}s timeout={timeout}s"));
+        out.push_str(&section(&format!("op {}", operation.name), &operation.attributes(roles)));
     }
     out.push('\n');
     out
@@ -60,6 +58,9 @@ fn constraint(constraint: &Constraint, roles: RoleNames) -> String {
                 "location {id} {rsc} resource-discovery=never \\\n    rule -inf: {}\n",
                 others.join(" and ")
             )
+        }
+        Constraint::PreferPromoted { id, rsc, score, tests } => {
+            format!("location {id} {rsc} \\\n    rule $role={promoted} {score}: {}\n", Comparison::all(tests))
         }
         Constraint::NeverPromoted { id, rsc, node } => {
             format!("location {id} {rsc} \\\n    rule $role={promoted} -inf: #uname eq {}\n", quoted(node))

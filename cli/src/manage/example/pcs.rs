@@ -1,6 +1,6 @@
 //! The form of pcs: a shell script that changes a copy of the configuration and hands it over as a whole.
 
-use super::cluster::{Cluster, Constraint, Primitive, Resource, Role, RoleNames};
+use super::cluster::{Cluster, Comparison, Constraint, Primitive, Resource, Role, RoleNames};
 use super::shell_word;
 
 const BEGIN: &str = "set -e\ncib=$(mktemp)\npcs cluster cib \"$cib\"\ncp \"$cib\" \"$cib.before\"\n";
@@ -44,9 +44,7 @@ fn create(primitive: &Primitive, roles: RoleNames) -> String {
     let only = if kind == "resource" { " --no-default-ops" } else { "" };
     let mut out = format!("{kind} create {} {agent}{}{only}", primitive.id, settings(&primitive.parameters));
     for operation in primitive.operations() {
-        let role = operation.role.map(|role| format!(" role={}", roles.name(role))).unwrap_or_default();
-        let (name, interval, timeout) = (operation.name, operation.interval_s, operation.timeout_s);
-        out.push_str(&format!(" \\\n    op {name}{role} interval={interval}s timeout={timeout}s"));
+        out.push_str(&format!(" \\\n    op {}{}", operation.name, settings(&operation.attributes(roles))));
     }
     if !primitive.meta.is_empty() {
         out.push_str(&format!(" \\\n    meta{}", settings(&primitive.meta)));
@@ -80,6 +78,10 @@ fn constraint(constraint: &Constraint, roles: RoleNames) -> String {
                 others.join(" and ")
             )
         }
+        Constraint::PreferPromoted { id, rsc, score, tests } => format!(
+            "constraint location {rsc} rule constraint-id={id} role={promoted} score={score} \\\n    {}",
+            Comparison::all(tests)
+        ),
         Constraint::NeverPromoted { id, rsc, node } => {
             let node = shell_word(node);
             format!(

@@ -67,12 +67,10 @@ impl Writer {
             w.settings("meta_attributes", &format!("{id}-meta"), &primitive.meta);
             w.element("operations", &[], |w| {
                 for operation in primitive.operations() {
-                    let interval = format!("{}s", operation.interval_s);
-                    let timeout = format!("{}s", operation.timeout_s);
-                    let op_id = format!("{id}-{}-{interval}", operation.name);
+                    let op_id = format!("{id}-{}-{}s", operation.name, operation.interval_s);
+                    let rest = operation.attributes(roles);
                     let mut attributes = vec![("id", op_id.as_str()), ("name", operation.name)];
-                    attributes.extend(operation.role.map(|role| ("role", roles.name(role))));
-                    attributes.extend([("interval", interval.as_str()), ("timeout", timeout.as_str())]);
+                    attributes.extend(rest.iter().map(|(name, value)| (*name, value.as_str())));
                     w.empty("op", &attributes);
                 }
             });
@@ -145,6 +143,27 @@ impl Writer {
                     },
                 );
             }
+            Constraint::PreferPromoted { id, rsc, score, tests } => {
+                self.element("rsc_location", &[("id", id), ("rsc", rsc)], |w| {
+                    let (rule, score) = (format!("{id}-rule"), score.to_string());
+                    let attributes =
+                        [("id", &*rule), ("role", promoted), ("boolean-op", "and"), ("score", &score)];
+                    w.element("rule", &attributes, |w| {
+                        for (index, test) in tests.iter().enumerate() {
+                            let (id, value) = (format!("{rule}-{index}"), test.value.to_string());
+                            w.empty(
+                                "expression",
+                                &[
+                                    ("id", &id),
+                                    ("attribute", &test.attribute),
+                                    ("operation", test.operation),
+                                    ("value", &value),
+                                ],
+                            );
+                        }
+                    });
+                });
+            }
             Constraint::NeverPromoted { id, rsc, node } => {
                 self.element("rsc_location", &[("id", id), ("rsc", rsc)], |w| {
                     let rule = format!("{id}-rule");
@@ -155,6 +174,13 @@ impl Writer {
             }
         }
     }
+}
+
+/// One primitive alone.
+pub fn primitive(primitive: &Primitive, roles: RoleNames) -> String {
+    let mut writer = Writer { out: String::new(), depth: 0 };
+    writer.primitive(primitive, roles);
+    writer.out
 }
 
 /// One constraint alone.

@@ -44,6 +44,9 @@ pub struct Report {
     pub volumes: Vec<Evidence>,
     /// Resources whose configuration rules a fence out.
     pub unsuitable: Vec<String>,
+    /// Why it could not record a fence.
+    #[serde(default)]
+    pub cannot_store: Option<String>,
 }
 
 pub fn execute(task: &Task) -> Result<Report> {
@@ -56,10 +59,21 @@ pub fn execute(task: &Task) -> Result<Report> {
             }
         }
         enforce(&views)?;
+        // A failure shows in `cannot_store`.
+        task.members.iter().for_each(|node| drop(fenced::reserve(node)));
+        // Not during a fence, for which a failover waits.
+        if task.about.is_none() {
+            super::sentinel::start();
+        }
     }
     let about = task.about.iter().flat_map(|node| views.iter().map(move |view| (node, view)));
     Ok(Report {
         records: fenced::all()?,
+        cannot_store: task
+            .members
+            .iter()
+            .find_map(|node| fenced::check_writable(node).err())
+            .map(|why| why.to_string()),
         volumes: about.flat_map(|(node, view)| evidence(node, view)).collect(),
         unsuitable: views
             .iter()

@@ -2,16 +2,21 @@
 //!
 //! The other nodes each record on stable storage that the node is fenced, and their engines stop replicating with it. That is
 //! a partition which outlasts reboots, and the roster already guarantees that only one side of a partition can write. So
-//! the agent **reports success only if the other side is the one that can**, for every volume.
+//! the agent **reports success only if the other side is the one that can**, for every volume. Pacemaker needs less: that
+//! the node does not write beside a successor. So a volume that can have no successor holds back only its own service.
 //!
 //! | file | job |
 //! | --- | --- |
 //! | [`request`] | the options, from the command line or from standard input |
 //! | [`local`] | on each node: stores the records, applies them, and reports on each volume |
 //! | [`verdict`] | whether those reports prove that the node cannot write |
+//! | [`rehearsal`] | whether a fence would succeed |
+//! | [`sentinel`] | on the fenced node: stops its services, and rejoins |
 
 pub mod local;
+pub mod rehearsal;
 mod request;
+pub mod sentinel;
 mod verdict;
 
 use std::collections::BTreeSet;
@@ -19,8 +24,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::fenced::{self, Record, Records, State};
-use palisade_os::Deadline;
 use palisade_os::clock::unix_millis;
+use palisade_os::{Deadline, child};
 use palisade_pacemaker::cib::Cib;
 
 use super::cluster::corosync::Conf;
@@ -31,6 +36,7 @@ use super::remote::nodes::{Node, Nodes};
 use crate::output::print;
 use local::Report;
 use request::{Action, Request};
+use verdict::Claim;
 
 pub use super::example::catalogue::FENCE_AGENT as NAME;
 pub use request::describe;
@@ -47,7 +53,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 const SETTLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// So long after a fence, Pacemaker has marked the node as down. If it is online then, it has rejoined.
-const VERDICT_KNOWN_MS: u64 = 15_000;
+const VERDICT_KNOWN: Duration = Duration::from_secs(15);
 
 /// Runs the agent, and returns its exit status.
 pub fn main(args: &[String]) -> i32 {
@@ -70,6 +76,10 @@ fn run(request: &Request) -> Result<i32> {
         Action::Off => {
             let state = if request.is_from_cluster { State::OffByCluster } else { State::Off };
             off(&Conf::installed()?, &request.node()?, state)?;
+        }
+        // Pacemaker would retry for ever, and not even shut down. It starts nothing without quorum.
+        Action::On if request.is_from_cluster && is_in_minority(&Conf::installed()?) => {
+            print("Success: deferred; the monitor unfences a node once the cluster has readmitted it\n");
         }
         Action::On => on(&Conf::installed()?, &request.node()?)?,
         Action::Status => return status(&Conf::installed()?, &request.node()?),
@@ -136,11 +146,11 @@ impl Majority {
     }
 
     /// Fails unless the reports prove that the node cannot write; or, without `now`, that a fence would have that effect.
-    fn prove(&mut self, node: &str, now: bool) -> Result<()> {
+    fn prove(&mut self, node: &str, now: bool, claim: Claim) -> Result<()> {
         let deadline = Deadline::after(SETTLE_TIMEOUT);
         loop {
             let reports = self.reports.iter().flat_map(|(_, report)| &report.volumes);
-            let reasons = verdict::objections(node, reports, now);
+            let reasons = verdict::objections(node, reports, now, claim);
             if reasons.is_empty() {
                 return Ok(());
             }
@@ -153,6 +163,10 @@ impl Majority {
     }
 }
 
+fn is_in_minority(conf: &Conf) -> bool {
+    conf.absent_nodes().len() * 2 >= conf.node_names().len()
+}
+
 fn check_member(conf: &Conf, node: &str) -> Result<()> {
     let found = conf.node_names().into_iter().find(|member| member.eq_ignore_ascii_case(node));
     found
@@ -162,16 +176,27 @@ fn check_member(conf: &Conf, node: &str) -> Result<()> {
 
 fn off(conf: &Conf, node: &str, state: State) -> Result<()> {
     check_member(conf, node)?;
+    let claim = if state == State::OffByCluster { Claim::OneWriter } else { Claim::NoWrites };
     // A fence that cannot succeed must change nothing: it would stop the resync after which it could.
     let asked = Majority::ask(conf, Some(node))
-        .and_then(|mut majority| majority.prove(node, false).map(|()| majority));
+        .and_then(|mut majority| majority.prove(node, false, claim).map(|()| majority));
     let mut majority = asked.map_err(|why| {
         Errors::from(why)
             .and(anyhow!("{node} was not fenced; if it is powered off, run 'stonith_admin --confirm {node}'"))
     })?;
     majority.exchange(Some(majority.records_with(node, state)))?;
-    majority.prove(node, true)?;
-    print(&format!("Success: {node} can no longer write\n"));
+    majority.prove(node, true, claim)?;
+    let left = verdict::objections(
+        node,
+        majority.reports.iter().flat_map(|(_, report)| &report.volumes),
+        true,
+        Claim::NoWrites,
+    );
+    print(&format!(
+        "Success: {node} {}\n",
+        if left.is_empty() { "can no longer write" } else { "is cut off" }
+    ));
+    left.messages().iter().for_each(|why| eprintln!("{NAME}: a volume cannot fail over: {why}"));
     Ok(())
 }
 
@@ -184,8 +209,16 @@ fn on(conf: &Conf, node: &str) -> Result<()> {
         records = majority.records_with(node, State::On);
     }
     majority.exchange(Some(records))?;
+    restore_attributes();
     print(&format!("Success: {node} may write\n"));
     Ok(())
+}
+
+/// Pacemaker erases the attributes of a node whose controller has died, and expects a reboot. Without one, its attribute daemon
+/// still has them and never writes them again, so the node would have no promotion score.
+fn restore_attributes() {
+    // Pacemaker need not run.
+    let _ = child::Command::new("attrd_updater", ["--refresh"]).run(CONNECT_TIMEOUT);
 }
 
 fn status(conf: &Conf, node: &str) -> Result<i32> {
@@ -195,7 +228,7 @@ fn status(conf: &Conf, node: &str) -> Result<i32> {
         print("Status: ON\n");
         return Ok(0);
     }
-    majority.prove(node, true)?;
+    majority.prove(node, true, Claim::NoWrites)?;
     print("Status: OFF\n");
     Ok(EXIT_OFF)
 }
@@ -203,14 +236,17 @@ fn status(conf: &Conf, node: &str) -> Result<i32> {
 /// Unfences the nodes that Pacemaker has fenced and has since readmitted. It does not do that itself for a node that returns
 /// from a partition without a restart, because that node still claims to be unfenced.
 fn with_readmitted(mut records: Records) -> Result<Records> {
-    let is_due = |record: &Record| {
-        record.state == State::OffByCluster && unix_millis().saturating_sub(record.stamp) > VERDICT_KNOWN_MS
+    // The stamp says nothing about the age: once a clock has been ahead, all later stamps are too.
+    let is_due = |node: &str, record: &Record| {
+        record.state == State::OffByCluster
+            && fenced::read(node) == Some(*record)
+            && fenced::age(node) > Some(VERDICT_KNOWN)
     };
-    if records.values().any(is_due) {
+    if records.iter().any(|(node, record)| is_due(node, record)) {
         let status = Pacemaker(&Node::local()?).status()?;
         for node in status.nodes.iter().filter(|node| node.is_online && status.has_quorum) {
             if let Some(record) =
-                records.get_mut(&node.name.to_ascii_lowercase()).filter(|record| is_due(record))
+                records.get_mut(&node.name.to_ascii_lowercase()).filter(|record| is_due(&node.name, record))
             {
                 // Not the present time: this must lose against a new fence that is being stored now.
                 *record = Record { stamp: record.stamp.saturating_add(1), state: State::On };
@@ -229,11 +265,18 @@ fn monitor(conf: &Conf) -> Result<()> {
     if !lost.is_empty() && !conf.node_names().difference(&lost).any(has_returned) {
         return Ok(());
     }
+    restore_attributes();
     let mut majority = Majority::ask(conf, None)?;
     majority.exchange(Some(with_readmitted(majority.records())?))?;
     let unsuitable: BTreeSet<&String> =
         majority.reports.iter().flat_map(|(_, report)| &report.unsuitable).collect();
     let mut reasons: Errors = unsuitable.into_iter().map(|name| verdict::unsuitable(name)).collect();
+    reasons.extend(
+        majority
+            .reports
+            .iter()
+            .filter_map(|(node, report)| Some(anyhow!("{node}: {}", report.cannot_store.as_ref()?))),
+    );
     // The next fence may need a node that Corosync reaches and a session does not.
     if lost.is_empty() && !majority.absent.is_empty() {
         reasons.push(majority.absent.into());

@@ -12,7 +12,7 @@ const INPUT_BYTES_MAX: u64 = 64 << 10;
 
 pub const METADATA: &str = r#"<?xml version="1.0"?>
 <resource-agent name="fence_palisade" shortdesc="Fence agent for Palisade volumes">
-  <longdesc>Revokes a node's right to write to its replicated volumes, without a power switch. It needs three or more nodes, root ssh access between them, and 'quorum majority' in every resource. Configure it with the meta attribute provides=unfencing.</longdesc>
+  <longdesc>Revokes a node's right to write to its replicated volumes, without a power switch. It needs three or more nodes, managers or root ssh between them, and 'quorum majority' in every resource. Configure it with the meta attribute provides=unfencing.</longdesc>
   <vendor-url></vendor-url>
   <parameters>
     <parameter name="action" unique="0" required="1">
@@ -65,7 +65,7 @@ pub enum Action {
 ///
 /// The other nodes durably record that the node is fenced, and stop replicating with it. The agent succeeds only if the
 /// node then cannot complete a write on any volume. It does not power the node off. It needs three or more nodes in
-/// corosync.conf, root ssh access between them, and 'quorum majority' in every resource.
+/// corosync.conf, managers or root ssh between them, and 'quorum majority' in every resource.
 ///
 /// Without options, it reads lines such as 'action=off' and 'plug=alice' from standard input, as Pacemaker sends them.
 /// The exit status is 0 on success and 1 on failure.

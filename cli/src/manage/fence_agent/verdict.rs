@@ -35,6 +35,15 @@ pub struct Evidence {
     pub is_engine_too_old: bool,
 }
 
+/// What a successful fence tells its caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// The node can write to no volume.
+    NoWrites,
+    /// It cannot write to a volume that another node is promoted for.
+    OneWriter,
+}
+
 /// The error for a resource whose configuration rules a fence out.
 pub fn unsuitable(resource: &str) -> Error {
     anyhow!(
@@ -43,12 +52,20 @@ pub fn unsuitable(resource: &str) -> Error {
 }
 
 /// Why the node may still write. Without `now`, why it would even if every node that reports enforced the fence.
-pub fn objections<'e>(node: &str, reports: impl Iterator<Item = &'e Evidence>, now: bool) -> Errors {
+pub fn objections<'e>(
+    node: &str,
+    reports: impl Iterator<Item = &'e Evidence>,
+    now: bool,
+    claim: Claim,
+) -> Errors {
     let mut volumes: BTreeMap<_, Vec<&Evidence>> = BTreeMap::new();
     reports.for_each(|one| volumes.entry((&one.resource, one.volume)).or_default().push(one));
     let objection = |((resource, _), mut reports): ((&String, u16), Vec<&Evidence>)| {
         let size = reports.iter().map(|one| one.majority_of).max().flatten();
         let has_old_engine = reports.iter().any(|one| one.is_engine_too_old);
+        if claim == Claim::OneWriter && size.is_some() && !has_old_engine && has_roster(&reports) {
+            return None;
+        }
         reports.retain(|one| !one.is_engine_too_old && (one.enforces || !now));
         if could_elect(&reports) || is_at_another_site(&reports) {
             return None;
@@ -75,6 +92,12 @@ fn is_at_another_site(reports: &[&Evidence]) -> bool {
     let newest = reports.iter().filter_map(|one| one.record.map(Roster::from)).reduce(Roster::newer);
     let is_remote = |n: NodeId| reports.iter().all(|one| one.remote.contains(&n.get().into()));
     newest.is_some_and(|roster| roster.decided && roster.holders.iter().all(is_remote))
+}
+
+/// With quorum, a roster admits one Primary whatever a fence reports. A cluster file system has none, and relies on the fence.
+fn has_roster(reports: &[&Evidence]) -> bool {
+    reports.iter().any(|one| one.record.is_some())
+        && !reports.iter().any(|one| one.is_promotable_without_roster)
 }
 
 fn could_elect(reports: &[&Evidence]) -> bool {
@@ -114,7 +137,16 @@ mod tests {
     }
 
     fn verdict(reports: &[Evidence], now: bool) -> String {
-        objections("alice", reports.iter(), now).to_string()
+        objections("alice", reports.iter(), now, Claim::NoWrites).to_string()
+    }
+
+    #[test]
+    fn only_a_volume_that_relies_on_the_fence_holds_pacemaker_back() {
+        let passes =
+            |reports: &[Evidence]| objections("alice", reports.iter(), true, Claim::OneWriter).is_empty();
+        assert!(passes(&[report(1, Some((1, 0b01))), report(2, Some((1, 0b01)))]));
+        assert!(!passes(&[report(1, None), report(2, None)]));
+        assert!(!passes(&[Evidence { majority_of: None, ..report(1, Some((0, 0b11))) }]));
     }
 
     #[test]

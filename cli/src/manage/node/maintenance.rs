@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use palisade_control::{ConnectionState, ConnectionStatus, DeviceStatus, DiskState, ResourceStatus};
 use palisade_os::Deadline;
+use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::status::Status;
 
 use crate::manage::cluster::corosync::{Conf, has_quorum};
@@ -15,7 +16,7 @@ use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{Pacemaker, Tool};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes};
-use crate::manage::service::Service;
+use crate::manage::service::{Service, check_restart, move_service};
 use crate::manage::volume::{self, POLL_INTERVAL};
 use crate::manage::{lock_holder, notice};
 use crate::progress::{Progress, Work, resyncs};
@@ -101,13 +102,20 @@ fn begin(pacemaker: Pacemaker<'_>, name: &str, services: &[Service], status: &St
     Errors::try_collect(running.iter().map(|service| check_survives(service, name, &nodes, &before)))?;
     check_quorum(pacemaker, name, &before)?;
 
+    let moving = || running.iter().filter(|service| service.runs_on(&before) == Some(name));
+    let cib = pacemaker.cib()?;
+    Errors::try_collect(moving().map(|service| check_heir(service, &cib, name, &before)))?;
+    for service in moving() {
+        move_service::migrate_if_possible(pacemaker, service, &before, nodes.get(name)?)?;
+    }
     set_standby(pacemaker, name, "on")?;
     for service in running {
         let elsewhere =
             |status: &Status| service.runs_on(status).filter(|node| *node != name).map(str::to_owned);
         // A rule of the administrator's may leave it no other node.
         let node = service.wait(pacemaker, &before, "start on another node", elsewhere).map_err(|why| {
-            let undone = set_standby(pacemaker, name, "off");
+            let undone = set_standby(pacemaker, name, "off")
+                .and_then(|()| service.wait_started(pacemaker, &pacemaker.status()?));
             Errors::from(why)
                 .and(undone.err().unwrap_or_else(|| anyhow!("rolled back; {name} is not in maintenance")))
         })?;
@@ -146,6 +154,10 @@ fn check_survives(service: &Service, leaving: &str, nodes: &Nodes, status: &Stat
             reason = "a constraint keeps it off the other nodes";
             continue;
         }
+        if service.avoids(replica) {
+            reason = "no other node has a carrier on the network of its clients";
+            continue;
+        }
         let Some(state) = volume::state(nodes.get(replica)?, &service.name)? else { continue };
         if volume::is_up_to_date(&state) {
             let votes =
@@ -160,6 +172,17 @@ fn check_survives(service: &Service, leaving: &str, nodes: &Nodes, status: &Stat
         "'{0}' cannot run without {leaving}: {reason}. Wait until it is redundant, or run 'palisade service stop {0}'",
         service.name
     ))
+}
+
+/// Fails unless another replica has all that the service needs to start.
+fn check_heir(service: &Service, cib: &Cib, leaving: &str, status: &Status) -> Result<()> {
+    let (Ok(question), mut reasons) = (service.question(cib), Errors::default()) else { return Ok(()) };
+    let mut others = service.replicas.iter().filter(|node| *node != leaving && status.is_available(node));
+    if others.any(|node| reasons.ok(check_restart(&question, leaving, node)).is_some()) {
+        Ok(())
+    } else {
+        reasons.check()
+    }
 }
 
 fn is_connected(peer: &ConnectionStatus) -> bool {

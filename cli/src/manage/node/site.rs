@@ -169,7 +169,7 @@ impl Site {
         for service in Service::all(&pacemaker.cib()?) {
             let status = pacemaker.quorate_status()?;
             if service.runs_on(&status) == Some(host) {
-                move_service::relocate(pacemaker, &service, &status, self.nodes.get(host)?, None)?;
+                move_service::relocate(pacemaker, &service, &status, self.nodes.get(host)?, None, false)?;
             } else {
                 // An interrupted command may have left it, and it would pull the service back after a failover.
                 pacemaker.remove(&[&service.move_constraint()])?;

@@ -11,7 +11,7 @@ use palisade_os::file::{self, failed};
 use serde::{Deserialize, Serialize};
 
 use super::kind::Kind;
-use super::owner::Owner;
+use super::owner::{self, Owner};
 use super::pg_hba::{self, Access};
 use super::{requirements, selinux};
 use crate::manage::example::params::Address;
@@ -39,6 +39,9 @@ pub struct Preparation {
     /// The files with these IDs are given to the user of the service.
     #[serde(default)]
     pub former_owner: Option<Owner>,
+    /// Where the service mounts the volume.
+    #[serde(default)]
+    pub mount: Option<String>,
 }
 
 /// The type of the file system on this node's disk. Only the Primary could read the volume itself.
@@ -122,6 +125,8 @@ fn fill(root: &Path, preparation: &Preparation) -> Result<()> {
             ];
             tool::run("install", &args).map(drop)
         }
+        Kind::Unit(unit) => owner::hand_to_unit(root, unit, preparation.mount.as_deref()),
+        Kind::Container(container) => container.create_directory(root),
         _ => Ok(()),
     }
 }
@@ -195,6 +200,8 @@ fn initdb(directory: &Path, programs: &str, preparation: &Preparation) -> Result
 fn admit_clients(root: &Path, preparation: &Preparation) -> Result<Option<String>> {
     let (Kind::Postgresql, Some(address)) = (&preparation.kind, preparation.address) else { return Ok(None) };
     let (path, network) = (root.join("postgresql/pg_hba.conf"), address.network());
+    // An earlier service on this volume may have had other settings.
+    pg_hba::enforce(&path, &[], false)?;
     // With `hba_file`, the rules are elsewhere.
     let Ok(text) = fs::read(&path) else { return Ok(None) };
     Ok(match pg_hba::access(&String::from_utf8_lossy(&text), address) {

@@ -15,19 +15,15 @@ use crate::manage::pacemaker::Pacemaker;
 use crate::manage::remote::catalog;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::{Facts, Task};
-use crate::manage::remote::nodes::{Absent, Node, Nodes};
+use crate::manage::remote::nodes::{Absent, Node, Nodes, is_unsupported};
 use crate::manage::remote::pending::Action;
 use crate::manage::volume::edit::Edit;
 use crate::manage::volume::layout::check_name;
 use crate::manage::volume::view::View;
-use crate::manage::{example, lock_holder, notice, volume};
+use crate::manage::{lock_holder, notice, volume};
 
 /// The IDs of the constraints that the fence handler and the `move` and `ban` of Pacemaker's tools leave behind.
 const TEMPORARY: [&str; 3] = [super::in_cluster::FENCE_PREFIX, "cli-prefer-", "cli-ban-"];
-
-/// The first part of the ID of each primitive that a service may have.
-const MEMBERS: [&str; 11] =
-    ["fs", "ip", "unit", "postgresql", "mariadb", "nfs", "export", "target", "lun", "nbd", "guest"];
 
 /// Stop a service and remove it from the cluster; its volume and data are kept
 ///
@@ -86,7 +82,7 @@ pub fn run(args: &Args) -> Result<()> {
     )?;
     if let Some(service) = &service {
         notice(&format!("stopping {name}"));
-        remove_from_cluster(pacemaker, service)?;
+        remove_from_cluster(pacemaker, service, &nodes)?;
     }
     if args.delete_volume.is_some() {
         view.iter().try_for_each(|view| view.postpone(&format!("delete {name}"), view.deletion()?))?;
@@ -106,6 +102,11 @@ pub fn run(args: &Args) -> Result<()> {
         Some(_) => println!("{name}: deleted with its volume"),
         None => {
             println!("{name}: deleted; its data is kept. 'palisade volume delete {name}' removes that too");
+            if !super::settings::Settings::of(&cib, name).is_empty() {
+                notice(
+                    "its settings, such as --allow and TLS, are not kept; pass them again to a new service on this volume",
+                );
+            }
         }
     }
     Ok(())
@@ -165,6 +166,14 @@ fn check_unused(nodes: &Nodes, name: &str) -> Result<()> {
 
 pub fn delete_volume(nodes: &Nodes, name: &str) -> Result<()> {
     check_unused(nodes, name)?;
+    let removed = nodes.results::<()>(&Task::Service(local::Task::PruneFiles(name.to_owned(), Vec::new())));
+    // An earlier release has no such files.
+    removed
+        .into_iter()
+        .filter_map(|(_, result)| result.err())
+        .filter(|why| !is_unsupported(why))
+        .collect::<Errors>()
+        .check()?;
     nodes
         .chosen::<()>(|_| true, &Task::Remove { name: name.to_owned(), data: true })
         .map(|_| nodes.remove_entry(name))
@@ -179,9 +188,14 @@ fn constraints<'c>(cib: &'c Cib, service: &'c Service) -> impl Iterator<Item = (
     };
     let all = cib.configuration("constraints").into_iter().flat_map(|all| &all.children);
     all.filter(move |constraint| constraint.walk().any(names_it)).filter_map(Element::id).map(|id| {
-        let of_group = ["on_primary", "after_promote", "nodes"].map(|end| format!("{}_{end}", service.group));
+        let of_group =
+            ["on_primary", "after_promote", "nodes", "move"].map(|end| format!("{}_{end}", service.group));
         let of_clone = [format!("{}_nodes", service.clone), service.move_constraint()];
         let is_own = of_group.iter().chain(&of_clone).any(|own| own == id)
+            || service
+                .link
+                .as_ref()
+                .is_some_and(|link| id == link.rule || id == format!("{}_nodes", link.clone))
             || id.starts_with(&service.ban_prefix())
             || TEMPORARY.iter().any(|start| id.starts_with(start));
         (id, is_own)
@@ -190,8 +204,7 @@ fn constraints<'c>(cib: &'c Cib, service: &'c Service) -> impl Iterator<Item = (
 
 /// Fails for what an administrator has attached to the service, and would lose with it.
 pub fn check_unshared(cib: &Cib, service: &Service) -> Result<()> {
-    let is_own = |id: &&String| MEMBERS.iter().any(|what| **id == example::volume::id(what, &service.name));
-    let members = service.members.iter().filter(|id| !is_own(id));
+    let members = service.members.iter().filter(|id| !service.has_created(id));
     let members = members
         .map(|id| anyhow!("resource '{id}' was added to the group {}; remove it first", service.group));
     let foreign = constraints(cib, service).filter(|(_, is_own)| !is_own);
@@ -200,9 +213,10 @@ pub fn check_unshared(cib: &Cib, service: &Service) -> Result<()> {
 }
 
 /// Stops the service and its volume, and then removes them from the CIB in one change.
-pub fn remove_from_cluster(pacemaker: Pacemaker<'_>, service: &Service) -> Result<()> {
+pub fn remove_from_cluster(pacemaker: Pacemaker<'_>, service: &Service, nodes: &Nodes) -> Result<()> {
+    service.release_hold(pacemaker)?;
     let before = pacemaker.status()?;
-    for id in [&service.group, &service.clone] {
+    for id in service.resources().rev() {
         service.set_role(pacemaker, id, "Stopped")?;
     }
     // A start that was in progress may still fail, which does not matter here.
@@ -219,11 +233,15 @@ pub fn remove_from_cluster(pacemaker: Pacemaker<'_>, service: &Service) -> Resul
                 service.name
             );
         }
-        Ok((!service.is_active(status) && status.active(&service.replica).next().is_none()).then_some(()))
+        Ok(service.primitives().all(|id| status.active(id).next().is_none()).then_some(()))
     })?;
     // A later service of this name would inherit them.
     service.clear_failures(pacemaker, &pacemaker.status()?)?;
     let cib = pacemaker.cib()?;
+    if let Some(unit) = service.definition(&cib).unit.filter(|_| service.has_native_agents) {
+        let is_replica = |node: &str| service.replicas.iter().any(|replica| replica == node);
+        everywhere(&nodes.only(is_replica), local::Task::ReleaseUnit(unit))?;
+    }
     let own = constraints(&cib, service).filter(|(_, is_own)| *is_own).map(|(id, _)| id);
-    pacemaker.remove(&own.chain([&*service.group, &*service.clone]).collect::<Vec<_>>())
+    pacemaker.remove(&own.chain(service.resources()).collect::<Vec<_>>())
 }

@@ -37,7 +37,7 @@ fn advised(volume: &Volume, token_ms: u32) -> Vec<Setting> {
     let seconds = token_ms.div_ceil(1000).clamp(1, 10);
     let timing = [
         ("ping-int", seconds),
-        ("ping-timeout", seconds * 10),
+        ("ping-timeout", token_ms.div_ceil(100).clamp(10, 100)),
         ("timeout", seconds * 10 - 1),
         ("connect-int", seconds),
     ];
@@ -133,6 +133,15 @@ pub fn take_back(name: &str) -> Result<()> {
     let text = edit::without_service_options(name, &tasks::file(name)?.1)?;
     tool::systemctl("enable", name)?;
     tasks::execute(Task::Adjust { name: name.to_owned(), text })
+}
+
+/// Removes the drop-in of `ocf:palisade:systemd`.
+pub fn release_unit(unit: &str) -> Result<()> {
+    let unit = example::params::unit_name(unit)?;
+    palisade_os::file::remove(
+        format!("/run/systemd/system/{unit}.service.d/zz-palisade-agent.conf").as_ref(),
+    )?;
+    tool::run("systemctl", &["daemon-reload"]).map(drop)
 }
 
 #[cfg(test)]

@@ -5,7 +5,10 @@ use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::cib::xml::Element;
 use serde::{Deserialize, Serialize};
 
-use crate::manage::example::cluster::{Cluster, Constraint, Resource};
+use super::container::Container;
+use super::migration;
+use super::native::{self, Link};
+use crate::manage::example::cluster::{Cluster, Constraint, Resource, Setting};
 use crate::manage::example::params::Params;
 use crate::manage::example::{self, volume::Volume};
 
@@ -34,10 +37,11 @@ pub enum Kind {
     Nbd,
     /// Its definition for libvirt.
     Guest(String),
+    Container(Container),
 }
 
 impl Kind {
-    /// Its name in `palisade example`.
+    /// Its name in `palisade service list`, and but for a container in `palisade example`.
     pub fn example(&self) -> &'static str {
         match self {
             Self::Unit(_) => "systemd",
@@ -48,6 +52,7 @@ impl Kind {
             Self::Tgt => "iscsi-tgt",
             Self::Nbd => "nbd",
             Self::Guest(_) => "kvm",
+            Self::Container(_) => "podman",
         }
     }
 
@@ -59,7 +64,7 @@ impl Kind {
     }
 
     pub fn has_filesystem(&self) -> bool {
-        matches!(self, Self::Unit(_) | Self::Postgresql | Self::Mariadb | Self::Nfs)
+        matches!(self, Self::Unit(_) | Self::Container(_) | Self::Postgresql | Self::Mariadb | Self::Nfs)
     }
 
     /// The agents `ocf:heartbeat:*` of its server.
@@ -72,6 +77,7 @@ impl Kind {
             Self::Lio | Self::Tgt => &["iSCSITarget", "iSCSILogicalUnit"],
             Self::Nbd => &["anything"],
             Self::Guest(_) => &["VirtualDomain"],
+            Self::Container(_) => &["podman"],
         }
     }
 
@@ -84,27 +90,60 @@ impl Kind {
         }
     }
 
-    /// The example, limited to the nodes of the volume.
-    pub fn configuration(&self, params: &Params) -> Result<Cluster> {
-        let mut cluster = (example::find(self.example())?.build)(params)?.cluster;
+    /// The example, limited to the nodes of the volume. With Corosync's token timeout, it gets the native agents.
+    pub fn configuration(&self, params: &Params, native_token_ms: Option<u32>) -> Result<Cluster> {
+        // A container takes the place of the unit.
+        let name = if matches!(self, Self::Container(_)) { "systemd" } else { self.example() };
+        let mut cluster = (example::find(name)?.build)(params)?.cluster;
         for resource in &mut cluster.resources {
             let (id, meta, needs_disk) = match resource {
                 Resource::Clone { id, of, meta } => {
                     of.parameters.push(("adjust_master_score".to_owned(), SCORES.to_owned()));
+                    if native_token_ms.is_some() && params.volume.has("options", "quorum", "majority") {
+                        native::omit_notifications(of, meta);
+                    }
                     (id, meta, false)
                 }
-                Resource::Group { id, meta, .. } => {
+                Resource::Group { id, meta, members } => {
+                    if let (Self::Container(container), Some(unit)) = (self, members.last_mut()) {
+                        *unit = container.primitive(&params.volume.resource, &params.mount());
+                    }
+                    members.iter_mut().for_each(migration::prepare);
+                    if let Some(token_ms) = native_token_ms {
+                        members.iter_mut().for_each(|member| native::replace_agent(member, token_ms));
+                    }
                     meta.push(("resource-stickiness", STICKINESS.to_owned()));
                     meta.push(("migration-threshold", MIGRATION_THRESHOLD.to_owned()));
                     (id, meta, true)
                 }
                 Resource::Primitive(_) => continue,
             };
-            meta.push(("failure-timeout", FAILURE_TIMEOUT.to_owned()));
+            meta.extend(common_meta());
             cluster.constraints.push(only_on(id, &params.volume, needs_disk));
+        }
+        if let Some(address) = native_token_ms.and(params.given_ip()) {
+            let volume = &params.volume;
+            native::watch_link(&mut cluster, &volume.resource, address.ip);
+            cluster.constraints.push(only_on(&Link::of(&volume.resource).clone, volume, true));
         }
         Ok(cluster)
     }
+}
+
+/// The meta attributes of a service's group and clones.
+pub fn common_meta() -> Vec<Setting> {
+    // The default is `unfencing` if a fence device provides that, and then each unfencing of a node restarts its resources.
+    vec![("failure-timeout", FAILURE_TIMEOUT.to_owned()), ("requires", "fencing".to_owned())]
+}
+
+/// The systemd unit that a primitive runs, without `.service`.
+pub fn unit_of<'c>(cib: &'c Cib, primitive: &'c Element) -> Option<&'c str> {
+    let unit = match (primitive.get("class")?, primitive.get("type")?) {
+        ("systemd" | "service", unit) => unit,
+        ("ocf", "systemd") => cib.parameter(primitive, "unit")?,
+        _ => return None,
+    };
+    Some(unit.trim_end_matches(".service"))
 }
 
 /// Limits a resource to the nodes of a volume, or to those with a disk. Other nodes need not have the software, so they are
@@ -121,12 +160,13 @@ pub fn only_on(id: &str, volume: &Volume, needs_disk: bool) -> Constraint {
 /// The name of the example that a member of a group is the server of.
 pub fn example_of(cib: &Cib, member: &Element) -> Option<&'static str> {
     Some(match (member.get("class")?, member.get("type")?) {
-        ("systemd", _) => "systemd",
+        ("systemd", _) | ("ocf", "systemd") => "systemd",
         (_, "pgsql") => "postgresql",
         (_, "mysql") => "mariadb",
         (_, "nfsserver") => "nfs",
         (_, "iSCSITarget") if cib.parameter(member, "implementation") == Some("tgt") => "iscsi-tgt",
         (_, "iSCSITarget") => "iscsi-lio",
+        (_, "podman") => "podman",
         (_, "anything") => "nbd",
         (_, "VirtualDomain") => "kvm",
         _ => return None,

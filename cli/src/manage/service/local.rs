@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::data::{self, Preparation};
-use super::handover;
 use super::requirements::{self, Question};
+use super::{files, handover, logs, migration};
 use crate::manage::example::params::Address;
 use crate::manage::remote::node::intent::{Damaged, Store};
 use crate::manage::remote::node::{abandoned, inventory, tool};
@@ -61,6 +61,19 @@ pub enum Task {
     TakeBack(String),
     /// Answer: why no TCP connection to this address can be opened, if so.
     Probe(SocketAddr),
+    /// Answer: [`requirements::Findings`], for a service that exists.
+    Readiness(Question),
+    /// Answer: the [`files::Files`] of a service.
+    ReadFiles(String),
+    InstallFiles(Question),
+    /// Removes all files of a service but these.
+    PruneFiles(String, Vec<files::File>),
+    /// Lets systemd restart a unit again.
+    ReleaseUnit(String),
+    /// Answer: [`logs::Log`].
+    Logs(logs::Query),
+    /// Fails unless libvirt answers at this URI.
+    CheckLibvirt(String),
 }
 
 pub fn execute(task: Task) -> Result<Value> {
@@ -92,6 +105,13 @@ pub fn execute(task: Task) -> Result<Value> {
         ),
         Task::HandOver { name, token_ms } => done(handover::hand_over(&name, token_ms)),
         Task::TakeBack(name) => done(data::release(&name).and_then(|()| handover::take_back(&name))),
+        Task::Readiness(question) => Ok(serde_json::to_value(requirements::readiness(&question))?),
+        Task::ReadFiles(name) => Ok(serde_json::to_value(files::read(&name)?)?),
+        Task::InstallFiles(question) => done(requirements::install_files(&question)),
+        Task::PruneFiles(name, kept) => done(files::prune(&name, &kept)),
+        Task::ReleaseUnit(unit) => done(handover::release_unit(&unit)),
+        Task::Logs(query) => Ok(serde_json::to_value(logs::read(&query)?)?),
+        Task::CheckLibvirt(uri) => done(migration::check_libvirt(&uri)),
         Task::Probe(address) => Ok(inventory::unreachable(&[address]).pop().map(|(_, why)| why).into()),
     }
 }

@@ -6,37 +6,57 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`kind`] | the kinds, and the configuration of each |
+//! | [`native`] | Palisade's own agents in that configuration |
 //! | [`in_cluster`] | a service as the CIB and the status have it |
+//! | [`settings`] | allowed clients, [`tls`] and CHAP: [`files`] stores the secrets, and the agent [`access`] applies them |
+//! | [`container`], [`migration`], [`nfs`] | what only a container, a guest or an NFS server needs |
+//! | [`edit`], [`hold`] | lasting and temporary changes of its resources |
+//! | [`sessions`] | what several commands ask of its nodes |
 //! | [`placement`] | follows its volume to other nodes |
 //! | [`local`] | the tasks on each node: [`requirements`], [`data`], [`owner`], [`pg_hba`], [`selinux`] and [`handover`] |
 //!
-//! The other files each have one subcommand, except that `start` and `stop` share one.
+//! The other files each have one subcommand, except that `start`, `stop` and `restart` share one.
 
+pub mod access;
+mod container;
+mod convert;
 pub mod create;
 mod data;
 pub mod delete;
+mod drill;
+mod edit;
+pub mod files;
 mod handover;
+mod hold;
 mod in_cluster;
 mod kind;
 pub mod list;
 pub mod local;
+mod logs;
+mod migration;
 pub mod move_service;
+pub mod native;
+mod nfs;
 pub mod owner;
 mod pg_hba;
 pub mod placement;
-mod requirements;
+pub mod requirements;
 mod selinux;
+mod sessions;
+pub mod set;
+pub mod settings;
+mod show;
 mod start_stop;
+pub mod tls;
 
 use crate::manage::remote::node::intent::Damaged;
-use anyhow::Result;
 
-use super::remote::message::Task;
-use super::remote::nodes::Nodes;
+use sessions::{check_ready, corosync_ms, everywhere, lock, read_files};
 
 pub use handover::{check_options_kept, for_two_nodes};
 pub use in_cluster::{FENCE_PREFIX, Service};
 pub use local::interrupted;
+pub use sessions::check_restart;
 
 /// Run a database, file server or other program that survives the loss of a server
 ///
@@ -51,11 +71,18 @@ pub struct Args {
 enum Command {
     Create(Box<create::Args>),
     List(list::Args),
+    Show(show::Args),
+    Logs(logs::Args),
+    Set(set::Args),
     Move(move_service::Args),
     /// Stop a service; its volume keeps replicating
     Stop(start_stop::Args),
     /// Start a service, or retry one that has failed
     Start(start_stop::Args),
+    /// Stop a service and start it again
+    Restart(start_stop::Args),
+    Drill(drill::Args),
+    Convert(convert::Args),
     Delete(delete::Args),
 }
 
@@ -71,16 +98,20 @@ pub fn run(args: &Args) -> i32 {
         Command::Move(args) => move_service::run(args),
         Command::Stop(args) => start_stop::stop(args),
         Command::Start(args) => start_stop::start(args),
+        Command::Show(args) => show::run(args),
+        Command::Logs(args) => logs::run(args),
+        Command::Set(args) => set::run(args),
+        Command::Drill(args) => drill::run(args),
+        Command::Convert(args) => convert::run(args),
+        Command::Restart(args) => start_stop::restart(args),
         Command::Delete(args) => delete::run(args),
     };
     super::exit_status("service", result)
 }
 
-/// Runs a task without an answer on all nodes at once.
-fn everywhere(nodes: &Nodes, task: local::Task) -> Result<()> {
-    nodes.chosen::<()>(|_| true, &Task::Service(task)).map(drop)
-}
-
 pub fn damaged_records() -> Vec<Damaged> {
-    [local::damaged_records(), requirements::damaged_records()].into_iter().flatten().collect()
+    [files::damaged_records(), local::damaged_records(), requirements::damaged_records()]
+        .into_iter()
+        .flatten()
+        .collect()
 }

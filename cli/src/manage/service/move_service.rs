@@ -2,27 +2,31 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use palisade_control::{ConnectionState, DiskState, ResourceStatus};
-use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::status::Status;
 
-use super::Service;
 use super::in_cluster::ACTION_TIMEOUT;
+
+use super::{Service, check_restart, hold, migration};
 use crate::manage::errors::Errors;
 use crate::manage::pacemaker::Pacemaker;
+
 use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::{lock_holder, volume};
 
 /// Move a running service to another node
 ///
-/// The service stops and starts again there. It stays free to fail over.
+/// The service stops and starts again there; a guest migrates live if its volume allows two Primaries. It stays free to fail over.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the service
     name: String,
     /// Node to move it to (default: the first other one that can run it)
     node: Option<String>,
+    /// Stop and start a guest that could migrate live
+    #[arg(long)]
+    cold: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -34,7 +38,7 @@ pub fn run(args: &Args) -> Result<()> {
         .runs_on(&before)
         .with_context(|| format!("'{name}' is not running; see 'palisade service list'"))?;
     if args.node.as_deref() == Some(from) {
-        pacemaker.remove(&[&service.move_constraint()])?;
+        hold::release(pacemaker, &service)?;
         println!("{name}: already running on {from}");
         return Ok(());
     }
@@ -42,7 +46,7 @@ pub fn run(args: &Args) -> Result<()> {
         &BTreeSet::from([from.to_owned()]),
         &lock_holder(&format!("service move {name}")).of(&[]),
     )?;
-    relocate(pacemaker, &service, &before, nodes.get(from)?, args.node.as_ref())
+    relocate(pacemaker, &service, &before, nodes.get(from)?, args.node.as_ref(), args.cold)
 }
 
 /// Moves a service off the node that runs it, to `wanted` or to the first other one that can run it.
@@ -52,25 +56,80 @@ pub fn relocate(
     before: &Status,
     active: &Node,
     wanted: Option<&String>,
+    is_cold: bool,
 ) -> Result<()> {
+    let to = choose_target(service, before, active, wanted)?;
+    // An administrator may have changed the service beyond recognition.
+    if let Ok(question) = service.question(&pacemaker.cib()?) {
+        check_restart(&question, &active.name, to)?;
+    }
+    let how =
+        if !is_cold && migration::is_possible(pacemaker, service, active, to)? {
+            service.clear_failures(pacemaker, before)?;
+            migration::migrate(pacemaker, service, before, to)?;
+            ", without a restart"
+        } else {
+            restart_on(pacemaker, service, before, to).map_err(|why| {
+                let back = pacemaker.status().and_then(|now| service.wait_started(pacemaker, &now));
+                Errors::from(why).and(back.map_or_else(
+                    |why| why,
+                    |node| anyhow!("the move failed; '{}' runs on {node}", service.name),
+                ))
+            })?;
+            ""
+        };
+    println!("{}: moved from {} to {to}{how}", service.name, active.name);
+    Ok(())
+}
+
+/// Migrates a guest off its node if that can be done live. Standby mode would boot it again.
+pub fn migrate_if_possible(
+    pacemaker: Pacemaker<'_>,
+    service: &Service,
+    before: &Status,
+    active: &Node,
+) -> Result<()> {
+    match choose_target(service, before, active, None) {
+        Ok(to) if migration::is_possible(pacemaker, service, active, to)? => {
+            relocate(pacemaker, service, before, active, Some(to), false)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns `wanted`, or the first other node that can run the service.
+pub(super) fn choose_target<'s>(
+    service: &'s Service,
+    status: &Status,
+    active: &Node,
+    wanted: Option<&'s String>,
+) -> Result<&'s String> {
     let (name, from) = (&service.name, &active.name);
     let state = volume::state(active, name)?.with_context(|| format!("{from}: '{name}' is not up"))?;
     let mut reasons = Errors::default();
     let others = service.replicas.iter().filter(|node| *node != from && wanted.is_none());
     let mut candidates = wanted.into_iter().chain(others);
-    let Some(to) = candidates.find(|node| reasons.ok(check_target(service, node, before, &state)).is_some())
-    else {
-        bail!(reasons)
-    };
+    let found = candidates.find(|node| reasons.ok(check_target(service, node, status, &state)).is_some());
+    Ok(found.ok_or(reasons)?)
+}
+
+/// Stops the service, and starts it on another node.
+pub(super) fn restart_on(
+    pacemaker: Pacemaker<'_>,
+    service: &Service,
+    before: &Status,
+    to: &str,
+) -> Result<()> {
     service.clear_failures(pacemaker, before)?;
-    pacemaker.merge("constraints", preference(service, to)?.to_xml())?;
+    service.release_hold(pacemaker)?;
+    pacemaker.merge(
+        "constraints",
+        hold::preference(&service.clone, Some("Promoted"), to, ACTION_TIMEOUT)?.to_xml(),
+    )?;
     let moved = service.wait(pacemaker, before, &format!("move to {to}"), |status| {
         (service.runs_on(status) == Some(to)).then_some(())
     });
-    let removed = pacemaker.remove(&[&service.move_constraint()]);
-    moved.and(removed)?;
-    println!("{name}: moved from {from} to {to}");
-    Ok(())
+    moved.and(hold::release(pacemaker, service))
 }
 
 /// `state` is that of the Primary.
@@ -89,6 +148,9 @@ fn check_target(service: &Service, node: &String, status: &Status, state: &Resou
         _ if service.banned.contains(node) => {
             Err(anyhow!("a constraint keeps '{name}' off {node}; see 'crm_resource -a -r {}'", service.group))
         }
+        _ if service.avoids(node) => {
+            Err(anyhow!("{node} has no carrier on the network of the clients of '{name}'; check its cable"))
+        }
         Some(found) if found.is_standby => {
             Err(anyhow!("{node} is in maintenance; run 'palisade node maintenance {node} off'"))
         }
@@ -98,20 +160,4 @@ fn check_target(service: &Service, node: &String, status: &Status, state: &Resou
         }
         _ => Err(anyhow!("{node} is offline")),
     }
-}
-
-/// A constraint that promotes the volume on a node. It expires, in case the command is interrupted.
-fn preference(service: &Service, node: &str) -> Result<Element> {
-    let id = service.move_constraint();
-    let end = jiff::Timestamp::now().checked_add(ACTION_TIMEOUT)?.strftime("%Y-%m-%d %H:%M:%SZ").to_string();
-    let tests = vec![
-        Element::new(
-            "expression",
-            &[("id", &format!("{id}-node")), ("attribute", "#uname"), ("operation", "eq"), ("value", node)],
-        ),
-        Element::new("date_expression", &[("id", &format!("{id}-end")), ("operation", "lt"), ("end", &end)]),
-    ];
-    let rule =
-        Element::new("rule", &[("id", &format!("{id}-rule")), ("role", "Promoted"), ("score", "INFINITY")]);
-    Ok(Element::new("rsc_location", &[("id", &id), ("rsc", &service.clone)]).with(vec![rule.with(tests)]))
 }

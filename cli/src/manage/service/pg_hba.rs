@@ -1,7 +1,19 @@
-//! Keeps PostgreSQL's clients able to log in when a database gets an address in another network.
+//! The lines that a service adds to PostgreSQL's `pg_hba.conf`.
+
+use std::fs;
+use std::io::Read;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use nix::fcntl::OFlag;
+use palisade_os::file::{self, failed};
 
 use crate::manage::example::params::Address;
 use crate::manage::volume::placement::Network;
+
+/// Ends the lines that [`enforce`] owns.
+const MARK: &str = "   # rewritten at each start; see 'palisade service set'\n";
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Access {
@@ -43,9 +55,56 @@ pub fn access(text: &str, address: Address) -> Access {
     access
 }
 
+/// Refuses connections without TLS before all other rules, and admits the networks after them. An administrator who has
+/// changed or removed [`own_line`] admits clients by hand.
+pub fn enforce(path: &Path, networks: &[String], requires_tls: bool) -> Result<()> {
+    let Some(found) = fs::symlink_metadata(path).ok().filter(fs::Metadata::is_file) else {
+        ensure!(networks.is_empty() && !requires_tls, "{} is missing or not a regular file", path.display());
+        return Ok(());
+    };
+    // The file belongs to the server's user, who could replace it with a link just now.
+    let mut old = Vec::new();
+    let opened = fs::File::options().read(true).custom_flags(OFlag::O_NOFOLLOW.bits()).open(path);
+    opened.and_then(|mut file| file.read_to_end(&mut old)).map_err(failed("read", path))?;
+    let new = enforced(&old, networks, requires_tls);
+    if new != old {
+        file::replace_with(path, &new, found.mode() & 0o777, |file| {
+            fchown(file, Some(found.uid()), Some(found.gid())).and_then(|()| file.sync_all())
+        })?;
+    }
+    Ok(())
+}
+
+fn enforced(old: &[u8], networks: &[String], requires_tls: bool) -> Vec<u8> {
+    let is_own = |line: &str| line.split_whitespace().nth(3).is_some_and(|source| line == own_line(source));
+    let networks = if String::from_utf8_lossy(old).lines().any(is_own) { networks } else { &[] };
+    let databases = ["all", "replication"].into_iter().filter(|_| requires_tls);
+    let mut new: Vec<u8> =
+        databases.flat_map(|name| format!("hostnossl {name} all all reject{MARK}").into_bytes()).collect();
+    new.extend(
+        old.split_inclusive(|byte| *byte == b'\n').filter(|line| !line.ends_with(MARK.as_bytes())).flatten(),
+    );
+    if !networks.is_empty() && !new.ends_with(b"\n") {
+        new.push(b'\n');
+    }
+    new.extend(networks.iter().flat_map(|network| (rule(network) + MARK).into_bytes()));
+    new
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_administrators_rules_stay_between_ours() {
+        let (own, networks) = (b"host all eve all reject # \xe4\n", ["10.1.0.0/16".to_owned()]);
+        assert_eq!(enforced(own, &networks, false), own);
+        let own = &[own, own_line("10.0.0.0/24").as_bytes(), b"\n"].concat()[..];
+        let all = enforced(own, &networks, true);
+        assert!(all.starts_with(b"hostnossl") && all.ends_with(MARK.as_bytes()));
+        assert_eq!(enforced(&all, &networks, true), all);
+        assert_eq!(enforced(&all, &[], false), own);
+    }
 
     #[test]
     fn only_an_untouched_rule_follows_the_address() {

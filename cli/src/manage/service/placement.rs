@@ -1,6 +1,6 @@
 //! Makes a service follow its volume to other nodes.
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use palisade_pacemaker::cib::Cib;
 
 use super::Service;
@@ -11,7 +11,6 @@ use super::requirements::{self, Findings, Question};
 use crate::manage::errors::Errors;
 use crate::manage::example::catalogue;
 use crate::manage::example::cluster::{Cluster, Constraint};
-use crate::manage::example::params::Address;
 use crate::manage::example::volume::Volume;
 use crate::manage::pacemaker::{Pacemaker, Tool, meta};
 use crate::manage::remote::message::Task;
@@ -77,28 +76,15 @@ impl<'v> ServiceNodes<'v> {
 
     /// What `palisade service create` asked of the first nodes.
     fn question(&self) -> Result<Question> {
-        let Service { name, mount, address, members, .. } = &self.service;
-        let members = || members.iter().filter_map(|id| self.cib.resource(id));
-        let kind = match self.service.kind.as_str() {
-            "systemd" => {
-                let unit = members()
-                    .find(|member| member.get("class") == Some("systemd"))
-                    .and_then(|member| member.get("type"));
-                Kind::Unit(unit.unwrap_or_default().trim_end_matches(".service").to_owned())
-            }
-            "kvm" => Kind::Guest(self.model.request(&Task::Service(local::Task::ReadGuest(name.clone())))?),
-            other => {
-                Kind::without_argument(other).with_context(|| format!("unknown kind of service '{other}'"))?
-            }
-        };
-        let fstype = members().find_map(|member| self.cib.parameter(member, "fstype")).unwrap_or("ext4");
-        let filesystem = mount.clone().map(|at| (at, fstype.to_owned()));
-        Ok(Question {
-            name: name.clone(),
-            kind,
-            filesystem,
-            address: address.map(|ip| Address { ip, prefix: None }),
-        })
+        let mut question = self.service.question(&self.cib)?;
+        if let Kind::Guest(definition) = &mut question.kind {
+            *definition =
+                self.model.request(&Task::Service(local::Task::ReadGuest(question.name.clone())))?;
+        }
+        if !question.settings.is_empty() {
+            question.settings.fill(&question.name, &super::read_files(&self.view.nodes, &question.name)?)?;
+        }
+        Ok(question)
     }
 
     /// Fails for all that a node lacks to run the service.
@@ -107,7 +93,7 @@ impl<'v> ServiceNodes<'v> {
         let ask =
             |node: &Node| node.request::<Findings>(&Task::Service(local::Task::Inspect(question.clone())));
         let (model, new) = (ask(self.model)?, ask(self.view.nodes.get(host)?)?);
-        let mut reasons: Errors = new.problems.iter().map(|why| anyhow!("{host}: {why}")).collect();
+        let mut reasons = new.errors(host, &question);
         reasons.extend(requirements::mismatches(&question.kind, (&self.model.name, &model), (host, &new)));
         reasons.check()
     }
@@ -142,8 +128,8 @@ impl<'v> ServiceNodes<'v> {
             .filter(|id| id.starts_with(&service.ban_prefix()) && !bans.iter().any(|ban| ban.id() == *id))
             .collect();
         pacemaker.load(&Cluster { constraints: bans, ..Cluster::default() })?;
-        for (id, needs_disk) in [(&service.group, true), (&service.clone, false)] {
-            pacemaker.replace_constraint(&kind::only_on(id, &volume, needs_disk))?;
+        for id in service.resources().rev() {
+            pacemaker.replace_constraint(&kind::only_on(id, &volume, id != service.clone))?;
         }
         pacemaker.wait(&format!("'{name}' to leave its former nodes"), ACTION_TIMEOUT, |status| {
             let is_placed = |host: &str| volume.nodes.iter().any(|node| node.name == host);

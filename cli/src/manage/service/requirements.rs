@@ -1,4 +1,4 @@
-//! What a node needs to run a service: programs, units, users, a mount point and a network. Only [`install`] and
+//! What a node needs to run a service: programs, units, users, a mount point and a network. Only [`install`], [`install_files`] and
 //! [`remove_guest`] change anything.
 
 use std::fs;
@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use nix::errno::Errno;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
 use nix::unistd::User;
@@ -15,7 +15,8 @@ use palisade_os::{file, program};
 use serde::{Deserialize, Serialize};
 
 use super::kind::{self, Kind};
-use super::selinux;
+use super::settings::Settings;
+use super::{access, container, files, native, selinux, tls};
 use crate::manage::errors::Errors;
 use crate::manage::example::params::Address;
 use crate::manage::example::{self, catalogue};
@@ -32,8 +33,10 @@ const DISCARD_PORT: u16 = 9;
 /// The definitions of guests as [`install`] has written them.
 const GUESTS: Store = Store("/var/lib/palisade/guests");
 
+pub const NO_TGTD: &str = "tgtd is not running";
+
 const AGENTS: &str = "/usr/lib/ocf/resource.d/heartbeat";
-const TARGET_AGENT: &str = "/usr/lib/ocf/resource.d/palisade/iSCSITarget";
+const OWN_AGENTS: &str = "/usr/lib/ocf/resource.d/palisade";
 
 const NFSDCLD_FILE: &str = "/etc/systemd/system/nfsdcld.service.d/palisade.conf";
 
@@ -44,12 +47,23 @@ pub struct Question {
     /// The mount point, and the type of the file system.
     pub filesystem: Option<(String, String)>,
     pub address: Option<Address>,
+    /// It uses [`native::AGENTS`].
+    #[serde(default)]
+    pub is_native: bool,
+    #[serde(default)]
+    pub settings: Settings,
+    /// The directory of PostgreSQL's programs, if the service exists. A new one gets the newest release.
+    #[serde(default)]
+    pub postgresql: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Findings {
     pub problems: Vec<String>,
-    /// The user ID and the group ID of [`Kind::user`].
+    /// The user that the service runs as.
+    #[serde(default)]
+    pub user: Option<String>,
+    /// That user's ID and group ID.
     pub owner: Option<(u32, u32)>,
     /// The directory of PostgreSQL's programs.
     pub postgresql: Option<String>,
@@ -57,15 +71,49 @@ pub struct Findings {
     pub release: Option<String>,
     /// The prefix length of the network that has the address.
     pub prefix: Option<u8>,
-    /// It has [`TARGET_AGENT`]. Release 0.2 neither has it nor reports that as a problem.
+    /// It has `ocf:palisade:iSCSITarget`. Release 0.2 neither has it nor reports that as a problem.
     #[serde(default)]
     pub has_target_agent: bool,
+    /// It has all of [`native::AGENTS`].
+    #[serde(default)]
+    pub has_native_agents: bool,
+    /// The service is a database that runs here, and has no space for the files that it creates at its start.
+    #[serde(default)]
+    pub is_full: bool,
+    /// See [`files::checksum`].
+    #[serde(default)]
+    pub files: Option<String>,
 }
 
-pub fn inspect(question: &Question) -> Findings {
+impl Findings {
+    /// Fails if the service would not start again after a stop.
+    pub fn check_space(&self, name: &str) -> Result<()> {
+        ensure!(
+            !self.is_full,
+            "the file system of '{name}' is full, so it would not start again; free some space, or run 'palisade volume grow {name} SIZE'"
+        );
+        Ok(())
+    }
+
+    /// The problems of a node, including the agents that its release does not know of.
+    pub fn errors(&self, node: &str, question: &Question) -> Errors {
+        let lacks_agents = question.is_native && !self.has_native_agents
+            || question.kind == Kind::Tgt && !self.has_target_agent;
+        let is_reported = self.problems.iter().any(|why| why.contains(OWN_AGENTS));
+        let unreported = (lacks_agents && !is_reported)
+            .then(|| format!("missing resource agents in {OWN_AGENTS}; upgrade Palisade there"));
+        self.problems.iter().chain(&unreported).map(|why| anyhow!("{node}: {why}")).collect()
+    }
+}
+
+/// Checks the programs, the agents and the user. `check_more` runs if the programs are there.
+fn software(question: &Question, check_more: impl FnOnce() -> Result<()>) -> Findings {
     let (mut found, mut problems) = (Findings::default(), Errors::default());
-    let Question { name, kind, .. } = question;
-    found.postgresql = example::postgresql_programs(Path::new("/usr")).filter(|_| *kind == Kind::Postgresql);
+    let kind = &question.kind;
+    found.postgresql = match &question.postgresql {
+        Some(programs) => Path::new(programs).join("pg_ctl").exists().then(|| programs.clone()),
+        None => example::postgresql_programs(Path::new("/usr")).filter(|_| *kind == Kind::Postgresql),
+    };
     let missing = programs(kind)
         .iter()
         .filter(|(needed, _)| program::find(needed).is_err())
@@ -74,13 +122,76 @@ pub fn inspect(question: &Question) -> Findings {
         .chain((*kind == Kind::Postgresql && found.postgresql.is_none()).then_some("postgresql"))
         .collect();
     if missing.is_empty() {
-        problems.ok(check_kind(name, kind));
-        found.owner = kind.user().and_then(|user| problems.ok(owner(user)));
+        problems.ok(check_more());
+        found.user = problems.ok(super::owner::user(kind)).flatten();
+        found.owner = found.user.as_ref().and_then(|user| problems.ok(owner(user)));
         found.release = problems.ok(release(kind, found.postgresql.as_deref())).flatten();
     } else {
-        problems.push(anyhow!("missing packages: {}", missing.join(" ")));
+        let wanted =
+            question.postgresql.as_ref().map(|programs| format!(" (the service runs {programs}/pg_ctl)"));
+        problems.push(anyhow!("missing packages: {}{}", missing.join(" "), wanted.unwrap_or_default()));
     }
-    problems.ok(check_agents(question));
+    problems.extend(missing_agents(question));
+    found.files = problems.ok(check_settings(question));
+    let has = |agent: &str| Path::new(OWN_AGENTS).join(agent).exists();
+    Findings {
+        problems: problems.messages(),
+        has_target_agent: has("iSCSITarget"),
+        has_native_agents: native::AGENTS.into_iter().all(has),
+        ..found
+    }
+}
+
+/// A file without contents has to be here. One with contents is about to be installed. Returns the checksum of all.
+fn check_settings(Question { name, kind, settings, .. }: &Question) -> Result<String> {
+    ensure!(settings.allow.is_empty() || program::find("nft").is_ok(), "missing packages: nftables");
+    let (stored, mut all): (files::Files, files::Files) =
+        settings.files.clone().into_iter().partition(|(_, contents)| contents.0.is_empty());
+    if !all.is_empty() {
+        files::check(name, &all)?;
+    }
+    for one in stored.into_keys() {
+        check_file(&one.path(name))?;
+        all.insert(one, files::Contents::read(&one.path(name))?);
+    }
+    if all.contains_key(&files::File::TlsKey) {
+        tls::check(&all)?;
+    }
+    if *kind == Kind::Nbd && !all.is_empty() {
+        tls::check_for_qemu(&all)?;
+    }
+    Ok(files::checksum(&all))
+}
+
+fn check_file(path: &Path) -> Result<()> {
+    ensure!(path.exists(), "{} is missing; copy it from another replica", path.display());
+    Ok(())
+}
+
+/// What this replica lacks to take over a service that exists. The service may be running here.
+pub fn readiness(question: &Question) -> Findings {
+    let mount = question.filesystem.as_ref().map(|(at, _)| Path::new(at));
+    let space = mount
+        .filter(|at| {
+            matches!(question.kind, Kind::Postgresql | Kind::Mariadb) && filesystem::is_mount_point(at)
+        })
+        .and_then(filesystem::usage);
+    let found = software(question, || match &question.kind {
+        Kind::Unit(unit) => check_startable(&format!("{unit}.service"), mount),
+        Kind::Nfs => {
+            check_startable("nfs-server.service", mount).and_then(|()| check_file(NFSDCLD_FILE.as_ref()))
+        }
+        Kind::Tgt if !tgtd_runs() => bail!("{NO_TGTD}; run 'systemctl enable --now tgt' there"),
+        Kind::Guest(_) => check_file(&guest_file(&question.name)),
+        _ => Ok(()),
+    });
+    Findings { is_full: space.is_some_and(|(free, _)| free < filesystem::FULL_BYTES), ..found }
+}
+
+/// What this node lacks to become a replica of a service, and what is in the way.
+pub fn inspect(question: &Question) -> Findings {
+    let Question { name, kind, .. } = question;
+    let (mut found, mut problems) = (software(question, || check_kind(name, kind)), Errors::default());
     if let Some((at, fstype)) = &question.filesystem {
         problems.ok(filesystem::check(name, fstype, Some(at)));
     }
@@ -91,13 +202,15 @@ pub fn inspect(question: &Question) -> Findings {
             .filter(|_| matches!(kind, Kind::Postgresql | Kind::Mariadb | Kind::Nbd));
         problems.extend(port.and_then(|port| check_port(SocketAddr::new(address.ip, port)).err()));
     }
-    Findings { problems: problems.messages(), has_target_agent: Path::new(TARGET_AGENT).exists(), ..found }
+    found.problems.extend(problems.messages());
+    found
 }
 
 /// Why two nodes could not run the service on the same files.
 pub fn mismatches(kind: &Kind, (first, own): (&str, &Findings), (node, theirs): (&str, &Findings)) -> Errors {
     let mut reasons = Errors::default();
-    if let (Some(user), Some(one), Some(other)) = (kind.user(), own.owner, theirs.owner)
+    if let (Some(user), Some(one), Some(other)) =
+        (own.user.as_deref().or(kind.user()), own.owner, theirs.owner)
         && one != other
     {
         let [one, other] = [one, other].map(|(uid, gid)| format!("{uid}:{gid}"));
@@ -108,6 +221,11 @@ pub fn mismatches(kind: &Kind, (first, own): (&str, &Findings), (node, theirs): 
     {
         reasons.push(anyhow!("{first} has release {one} of the server and {node} has {other}; install the same one, at the same path"));
     }
+    if own.files.as_ref().zip(theirs.files.as_ref()).is_some_and(|(one, other)| one != other) {
+        reasons.push(anyhow!(
+            "the certificates or secrets differ between {first} and {node}; repeat 'palisade service set'"
+        ));
+    }
     reasons
 }
 
@@ -115,26 +233,46 @@ pub fn mismatches(kind: &Kind, (first, own): (&str, &Findings), (node, theirs): 
 fn programs(kind: &Kind) -> &'static [(&'static str, &'static str)] {
     match kind {
         Kind::Unit(_) | Kind::Postgresql => &[],
-        Kind::Mariadb => &[("mariadb-install-db", "mariadb-server")],
+        Kind::Mariadb => &[("mariadb-install-db", "mariadb-server"), ("mariadbd", "mariadb-server-core")],
         Kind::Nfs => &[("exportfs", "nfs-kernel-server")],
         Kind::Lio => &[("targetcli", "targetcli-fb")],
         Kind::Tgt => &[("tgtadm", "tgt")],
         Kind::Nbd => &[("/usr/bin/qemu-nbd", "qemu-utils")],
+        Kind::Container(_) => &[("podman", "podman")],
         Kind::Guest(_) => &[("virsh", "libvirt-daemon-system")],
     }
 }
 
 /// Distributions split the agents into several packages, or omit some.
-fn check_agents(Question { kind, filesystem, address, .. }: &Question) -> Result<()> {
+fn missing_agents(Question { kind, filesystem, address, is_native, settings, .. }: &Question) -> Errors {
     let shared = [filesystem.as_ref().map(|_| "Filesystem"), address.map(|_| "IPaddr2")];
     let needed = shared.into_iter().flatten().chain(kind.agents().iter().copied());
-    let missing: Vec<&str> = needed.filter(|agent| !Path::new(AGENTS).join(agent).exists()).collect();
-    if missing.is_empty() {
-        return Ok(());
+    let (mut own, packaged): (Vec<_>, Vec<_>) =
+        needed.partition(|agent| *is_native && native::AGENTS.contains(agent));
+    own.extend((!settings.is_empty()).then_some(access::NAME));
+    if *is_native {
+        own.extend(address.map(|_| "link"));
+        own.extend(matches!(kind, Kind::Unit(_)).then_some("systemd"));
     }
-    let hint =
-        if missing.contains(&"anything") { ". RHEL does not ship 'anything'; use --iscsi there" } else { "" };
-    bail!("missing resource agents in {AGENTS}: {}; install {AGENT_PACKAGES}{hint}", missing.join(", "))
+    let check = |(directory, mut agents, packages): (&str, Vec<&str>, &str)| {
+        agents.retain(|agent| !Path::new(directory).join(agent).exists());
+        let hint = if agents.contains(&"anything") {
+            ". RHEL does not ship 'anything'; use --iscsi there"
+        } else {
+            ""
+        };
+        let names = agents.join(", ");
+        (!agents.is_empty())
+            .then(|| anyhow!("missing resource agents in {directory}: {names}; install {packages}{hint}"))
+    };
+    [(AGENTS, packaged, AGENT_PACKAGES), (OWN_AGENTS, own, "Palisade's agents")]
+        .into_iter()
+        .filter_map(check)
+        .collect()
+}
+
+pub fn tgtd_runs() -> bool {
+    tool::run("tgtadm", &["--mode", "system", "--op", "show"]).is_ok()
 }
 
 fn check_kind(name: &str, kind: &Kind) -> Result<()> {
@@ -151,21 +289,53 @@ fn check_kind(name: &str, kind: &Kind) -> Result<()> {
                 Err(anyhow!("tgtd must always run; run 'systemctl enable --now tgt' there"))
             }
         }
+        Kind::Container(_) => container::check_name_is_free(name),
         Kind::Guest(definition) => check_guest(name, definition),
         Kind::Postgresql | Kind::Mariadb | Kind::Lio | Kind::Nbd => Ok(()),
     }
 }
 
+/// The properties of a unit, a line each. Fails unless systemd has loaded it.
+fn loaded_unit(unit: &str, properties: &str) -> Result<String> {
+    let shown = tool::run("systemctl", &["show", &format!("--property=LoadState,{properties}"), "--", unit])?;
+    match shown.lines().find_map(|line| line.strip_prefix("LoadState=")) {
+        Some("loaded") => Ok(shown),
+        Some("not-found") => bail!("unit {unit} does not exist"),
+        _ => bail!("unit {unit} is masked or invalid; see 'systemctl status {unit}' there"),
+    }
+}
+
+/// Fails if a unit, its program or its environment file is missing. Files on the volume cannot be checked.
+fn check_startable(unit: &str, mount: Option<&Path>) -> Result<()> {
+    let shown = loaded_unit(unit, "ExecStart,EnvironmentFiles,RootDirectory,RootImage")?;
+    let has_own_root = shown.lines().any(|line| line.starts_with("Root") && !line.ends_with('='));
+    let required = shown.lines().filter(|line| line.contains("ignore_errors=no"));
+    let paths = required.filter_map(|line| match line.split_once('=')? {
+        ("ExecStart", command) if !has_own_root => command.strip_prefix("{ path=")?.split(" ; ").next(),
+        ("EnvironmentFiles", file) => file.split(" (").next().filter(|path| !path.contains(['*', '?', '['])),
+        _ => None,
+    });
+    // A link may lead to the volume, and files in /run are created at the start.
+    let is_local = |path: &&Path| {
+        path.is_absolute() && !path.starts_with("/run") && !mount.is_some_and(|at| path.starts_with(at))
+    };
+    let is_missing = |path: &&Path| {
+        !path.exists()
+            && !path
+                .ancestors()
+                .any(|part| fs::read_link(part).is_ok_and(|to| mount.is_some_and(|at| to.starts_with(at))))
+    };
+    match paths.map(Path::new).filter(is_local).find(is_missing) {
+        Some(path) => bail!("unit {unit} needs {}, which is missing", path.display()),
+        None => Ok(()),
+    }
+}
+
 /// Fails unless a unit exists and nothing but Pacemaker would start it.
 fn check_idle(unit: &str) -> Result<()> {
-    let shown =
-        tool::run("systemctl", &["show", "--property=LoadState,ActiveState,UnitFileState", "--", unit])?;
+    let shown = loaded_unit(unit, "ActiveState,UnitFileState")?;
     let is = |state: &str| shown.lines().any(|line| line == state);
-    if is("LoadState=not-found") {
-        bail!("unit {unit} does not exist");
-    } else if !is("LoadState=loaded") {
-        bail!("unit {unit} is masked or invalid; see 'systemctl status {unit}' there");
-    } else if is("UnitFileState=enabled") || !is("ActiveState=inactive") && !is("ActiveState=failed") {
+    if is("UnitFileState=enabled") || !is("ActiveState=inactive") && !is("ActiveState=failed") {
         bail!(
             "{unit} is running or enabled, but only Pacemaker may start it; run 'systemctl disable --now {unit}' there"
         );
@@ -204,10 +374,11 @@ pub fn owner(user: &str) -> Result<(u32, u32)> {
     Ok((found.uid.as_raw(), found.gid.as_raw()))
 }
 
-/// As `15` for PostgreSQL, and `10.11` for MariaDB.
+/// As `15` for PostgreSQL, `10.11` for MariaDB, and the ID of the image for a container.
 pub fn release(kind: &Kind, postgresql: Option<&str>) -> Result<Option<String>> {
     let (program, parts) = match (kind, postgresql) {
         (Kind::Postgresql, Some(programs)) => (format!("{programs}/pg_ctl"), 1),
+        (Kind::Container(container), _) => return container.image_id().map(Some),
         (Kind::Mariadb, _) => ("mariadbd".to_owned(), 2),
         _ => return Ok(None),
     };
@@ -265,7 +436,9 @@ pub fn check_unused(Address { ip, .. }: Address) -> Result<()> {
 }
 
 /// Returns whether it has created the file of a guest.
-pub fn install(Question { name, kind, .. }: &Question) -> Result<bool> {
+pub fn install(question: &Question) -> Result<bool> {
+    let Question { name, kind, .. } = question;
+    install_files(question)?;
     match kind {
         Kind::Guest(definition) if !file::exists(&guest_file(name)) => {
             // First, so that no crash leaves a copy that would pass for the administrator's.
@@ -284,6 +457,13 @@ pub fn install(Question { name, kind, .. }: &Question) -> Result<bool> {
         _ => selinux::install_socket_directory(name, kind)?,
     }
     Ok(false)
+}
+
+pub fn install_files(Question { name, kind, settings, .. }: &Question) -> Result<()> {
+    if settings.files.is_empty() {
+        return Ok(());
+    }
+    files::install(name, &settings.files, kind.user().map(owner).transpose()?.map_or(0, |(_, gid)| gid))
 }
 
 pub fn read_guest(name: &str) -> Result<String> {

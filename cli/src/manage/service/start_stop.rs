@@ -1,11 +1,18 @@
-//! `palisade service start` and `palisade service stop`.
+//! `palisade service start`, `stop` and `restart`.
+
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 
-use super::Service;
+use super::hold::Hold;
+use super::in_cluster::ACTION_TIMEOUT;
+use super::{Service, check_restart};
 use crate::manage::pacemaker::{Pacemaker, meta};
 use crate::manage::remote::nodes::Node;
-use crate::manage::{guard, volume};
+use crate::manage::{guard, notice, volume};
+
+/// How long a service stays stopped if its restart is interrupted.
+const HOLD_LIFETIME: Duration = Duration::from_secs(40);
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -28,8 +35,9 @@ pub fn start(args: &Args) -> Result<()> {
         );
     }
     check_site(&local, &service)?;
+    service.release_hold(pacemaker)?;
     service.clear_failures(pacemaker, &before)?;
-    for id in [&service.clone, &service.group] {
+    for id in service.resources() {
         if cib.resource(id).and_then(|resource| meta(resource, "target-role")).is_some() {
             service.set_role(pacemaker, id, "Started")?;
         }
@@ -56,8 +64,48 @@ pub fn stop(args: &Args) -> Result<()> {
     let pacemaker = Pacemaker(&local);
     let (service, before) = (Service::find(&pacemaker.cib()?, &args.name)?, pacemaker.quorate_status()?);
     service.check_managed(&before)?;
+    service.release_hold(pacemaker)?;
     service.set_role(pacemaker, &service.group, "Stopped")?;
     service.wait(pacemaker, &before, "stop", |status| (!service.is_active(status)).then_some(()))?;
     println!("{}: stopped", service.name);
     Ok(())
+}
+
+pub fn restart(Args { name }: &Args) -> Result<()> {
+    let local = Node::local()?;
+    let pacemaker = Pacemaker(&local);
+    let cib = pacemaker.cib()?;
+    let (service, status) = (Service::find(&cib, name)?, pacemaker.quorate_status()?);
+    service.check_managed(&status)?;
+    if let (Some(node), Ok(question)) = (service.runs_on(&status), service.question(&cib)) {
+        check_restart(&question, node, node)?;
+    }
+    match while_stopped(pacemaker, &service, || Ok(()))? {
+        Some(node) => println!("{name}: restarted on {node}"),
+        None => bail!("'{name}' is stopped; run 'palisade service start {name}'"),
+    }
+    Ok(())
+}
+
+/// Stops the service for a change. Returns where it runs afterwards, unless it is meant to be stopped.
+pub fn while_stopped(
+    pacemaker: Pacemaker<'_>,
+    service: &Service,
+    change: impl FnOnce() -> Result<()>,
+) -> Result<Option<String>> {
+    if service.is_stopped {
+        return change().map(|()| None);
+    }
+    let hold = Hold::new(pacemaker, service, ("target-role", "Stopped"), None, HOLD_LIFETIME);
+    let before = hold.during(Vec::new(), || {
+        notice(&format!("stopping {}", service.name));
+        let status = pacemaker.wait(&format!("'{}' to stop", service.name), ACTION_TIMEOUT, |status| {
+            hold.renew()?;
+            Ok((!service.is_active(status)).then(|| status.clone()))
+        })?;
+        change()?;
+        service.clear_failures(pacemaker, &status).map(|()| status)
+    })?;
+    // The change may have added or removed members.
+    Service::find(&pacemaker.cib()?, &service.name)?.wait_started(pacemaker, &before).map(Some)
 }

@@ -11,7 +11,8 @@ use crate::manage::upgrade_engine::{self, UpgradeError};
 use crate::manage::volume::is_in_use;
 
 /// The units of the other long-running programs. A restart of the first two drops connections.
-const DAEMONS: [&str; 4] = ["palisade-tiebreaker", "palisade-proxy", "palisade-metrics", "palisade-volumes"];
+const DAEMONS: [&str; 5] =
+    ["palisade-tiebreaker", "palisade-proxy", "palisade-metrics", "palisade-volumes", "palisade-sentinel"];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Task {

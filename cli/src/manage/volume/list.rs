@@ -64,8 +64,7 @@ pub fn run(args: &Args) -> Result<()> {
         let Ok(layout) = Layout::of(resource) else { continue };
         let state = states.iter().find(|state| state.name == resource.name);
         let own = resource.view_as(&host).ok().map(|view| Resource::of(&view, state.cloned()));
-        let judged =
-            own.and_then(|own| Volume::of(&[&own], &[own.hosts.first()?.name.as_str()].into(), None));
+        let judged = own.and_then(|own| Volume::of(&[&own], &[own.hosts.first()?.name.as_str()].into()));
         rows.push(row(layout, state, judged.as_ref()));
     }
     if args.json {

@@ -94,6 +94,16 @@ pub fn thin_disk<'f>(name: &str, facts: &'f Facts, bytes: u64) -> Result<&'f Pla
     check_space(name, planned, thin_bytes(bytes)).map(|()| planned)
 }
 
+pub fn check_zeroed(name: &str, planned: &PlannedDisk) -> Result<()> {
+    if !planned.is_zeroed {
+        bail!(
+            "{name}: a new disk in pool {} may contain old data; use a thin pool that zeroes new blocks, ZFS or a directory",
+            planned.disk.pool
+        );
+    }
+    Ok(())
+}
+
 /// The planned disk, whether or not its pool has the space.
 pub fn untaken_disk<'f>(name: &str, facts: &'f Facts) -> Result<&'f PlannedDisk> {
     let named = |why: &str| anyhow!("{name}: {why}");
@@ -275,6 +285,7 @@ mod tests {
                 is_taken: false,
                 user: None,
             };
+            assert_eq!(check_zeroed("alice", &planned).is_ok(), is_zeroed);
             thin_disk("alice", &Facts { disk: Some(Ok(planned)), ..facts("alice") }, bytes).is_ok()
         };
         assert!(fits(Some("thin"), true, 1 << 40));

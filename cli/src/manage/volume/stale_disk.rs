@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, ensure};
 use palisade_metadata::{DeviceFlags, Kind, Superblock, image};
 use palisade_record::volume::{Edit, OldDisk};
+use palisade_roster::Roster;
 use serde::{Deserialize, Serialize};
 
 use super::notice;
@@ -26,6 +27,9 @@ pub struct StaleDisk {
     path: PathBuf,
     /// Those that the volume's data descends from. They also tell the disk from any other at its path.
     generations: BTreeSet<u64>,
+    /// Of the volume's roster. It identifies a disk that has no generation yet.
+    #[serde(default)]
+    lineage: Option<u64>,
     /// Those that the volume has elsewhere.
     snapshots: Vec<Tag>,
 }
@@ -56,6 +60,9 @@ pub fn discard(view: &View, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
         .filter(|one| !one.is_invalid)
         .filter_map(|one| one.tag)
         .collect();
+    let rosters = view.states.iter().flat_map(|(_, state)| state.obstacles.rosters.values());
+    let lineage =
+        rosters.filter_map(|status| status.record).map(|record| Roster::from(record).lineage).next();
     view.claim()?;
     for OldDisk { node, path, generations } in
         disks.into_iter().filter(|disk| !view.layout.is_replica(&disk.node))
@@ -67,6 +74,7 @@ pub fn discard(view: &View, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
             volume: volume.clone(),
             path: path.into(),
             generations,
+            lineage,
             snapshots: snapshots.clone(),
         };
         pending::store(
@@ -97,25 +105,36 @@ impl StaleDisk {
 
     fn delete(&self, disk: &Disk) -> Result<()> {
         let superblock = superblock(&self.path).context("it has no readable metadata")?;
-        // The lowest bit is the role. The target of an unfinished resync has nothing of its own.
+        let lineage = superblock.vote.and_then(|vote| vote.voter().roster()).map(|roster| roster.lineage);
         ensure!(
-            self.generations.contains(&(superblock.current_uuid & !1))
-                || !superblock.flags.contains(DeviceFlags::CONSISTENT),
+            self.has_data_of(superblock.current_uuid, superblock.flags, lineage),
             "it may have data that '{}' lacks",
             self.volume
         );
         let snapshots = disk.snapshots()?;
         for Snapshot { name, label, tag, .. } in &snapshots {
-            // A scheduled one may have expired elsewhere.
-            let is_spare = |tag: &Tag| {
-                tag.volume == self.volume
-                    && tag.label == *label
-                    && (tag.schedule.is_some() || self.snapshots.contains(tag))
-            };
-            ensure!(tag.as_ref().is_some_and(is_spare), "{name} may be the only copy of a snapshot");
+            ensure!(
+                tag.as_ref().is_some_and(|tag| tag.label == *label && self.is_spare(tag)),
+                "{name} may be the only copy of a snapshot"
+            );
         }
         snapshots.iter().try_for_each(|snapshot| disk.delete_snapshot(snapshot))?;
         disk.check_remove().and_then(|()| disk.remove())
+    }
+
+    /// The target of an unfinished resync has nothing of its own, but it may be another volume's.
+    fn has_data_of(&self, generation: u64, flags: DeviceFlags, lineage: Option<u64>) -> bool {
+        // The lowest bit is the role.
+        self.generations.contains(&(generation & !1))
+            || !flags.contains(DeviceFlags::CONSISTENT) && lineage.is_some() && lineage == self.lineage
+    }
+
+    /// Whether the volume has this snapshot elsewhere, or its schedule has replaced it there.
+    fn is_spare(&self, tag: &Tag) -> bool {
+        let replaces = |other: &Tag| {
+            tag.schedule.is_some() && other.schedule == tag.schedule && other.time_ms > tag.time_ms
+        };
+        tag.volume == self.volume && self.snapshots.iter().any(|other| other == tag || replaces(other))
     }
 }
 
@@ -126,4 +145,43 @@ pub fn is_complete(path: &Path) -> bool {
 
 fn superblock(path: &Path) -> Option<Superblock> {
     Some(image::read_superblock(&File::open(path).ok()?, Kind::Internal, None).ok()?.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hourly(time_ms: u64) -> Tag {
+        Tag {
+            volume: "web".into(),
+            label: time_ms.to_string(),
+            time_ms,
+            bytes: 1,
+            schedule: Some("hourly".into()),
+        }
+    }
+
+    fn stale(snapshots: Vec<Tag>) -> StaleDisk {
+        StaleDisk {
+            volume: "web".into(),
+            path: PathBuf::new(),
+            generations: [8].into(),
+            lineage: Some(1),
+            snapshots,
+        }
+    }
+
+    #[test]
+    fn an_inconsistent_disk_of_another_volume_stays() {
+        let found = [Some(1), Some(2), None]
+            .map(|lineage| stale(Vec::new()).has_data_of(4, DeviceFlags::empty(), lineage));
+        assert_eq!(found, [true, false, false]);
+    }
+
+    #[test]
+    fn a_scheduled_snapshot_stays_unless_another_replica_has_it_or_a_later_one() {
+        let found = [vec![], vec![hourly(1)], vec![hourly(2)], vec![hourly(3)]]
+            .map(|others| stale(others).is_spare(&hourly(2)));
+        assert_eq!(found, [false, false, true, true]);
+    }
 }

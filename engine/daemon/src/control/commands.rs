@@ -154,6 +154,8 @@ impl Engine {
             }
             Command::Detach { minor, force, diskless } => {
                 let vnr = self.volume(minor)?;
+                self.failures.unwritable.remove(&vnr);
+                self.backings.get(&vnr).inspect(|backing| backing.is_intact.set(None));
                 self.detach(to, vnr, force, diskless);
                 Ok(())
             }
@@ -218,6 +220,7 @@ impl Engine {
         self.front.sizes.remove(&vnr);
         self.scrubs.forget(vnr);
         self.failures.split_at_attach.remove(&vnr);
+        self.failures.unwritable.remove(&vnr);
         for peer in self.local.peers.values_mut() {
             peer.peer_devices.remove(&vnr.0);
         }
@@ -735,6 +738,7 @@ impl Engine {
         self.restore_scrub(vnr, scrub);
         self.open_undo(vnr, minor);
         self.failures.split_at_attach.remove(&vnr);
+        self.failures.unwritable.remove(&vnr);
         self.orphan_has_disk(vnr, &local.disk, &core.superblock);
         let (were_away, metadata_end) = (were_away(&core.superblock), core.layout.area_end());
         core.newer = Newer::read(minor);

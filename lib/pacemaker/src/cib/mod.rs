@@ -147,6 +147,12 @@ impl Cib {
         };
         !self.property(name).is_some_and(off)
     }
+
+    /// A cluster option that is off by default, such as `maintenance-mode`.
+    #[must_use]
+    pub fn is_on(&self, name: &str) -> bool {
+        self.property(name).is_some() && self.switch(name)
+    }
 }
 
 fn numbers(text: Option<&str>) -> Vec<u32> {

@@ -224,7 +224,11 @@ impl Planner<'_> {
                 "the service cannot change from ({old}) to ({wanted}); first run 'palisade service delete {}', which keeps the data",
                 self.name
             )),
-            Some(_) if !found.unfinished.contains(&Work::Service) => {}
+            Some(old) if !found.unfinished.contains(&Work::Service) => {
+if let Some(changes) = changed_settings(wanted.clone(), old.clone()) {
+self.push(Action::SetService(changes));
+}
+}
             _ => self.push(Action::CreateService(wanted.clone())),
         }
     }
@@ -330,11 +334,28 @@ fn is_same_value(key: &str, one: &str, other: &str) -> bool {
     one == other || value(one).is_some_and(|one| Some(one) == value(other))
 }
 
+/// A setting that the file omits is kept, so that no forgotten line opens a service to all.
+fn changed_settings(mut wanted: Service, mut old: Service) -> Option<Service> {
+    let none = Service { kind: wanted.kind.clone(), ..Service::default() };
+    let mut changes = none.clone();
+    for (change, (new, old)) in changes.files().into_iter().zip(wanted.files().into_iter().zip(old.files())) {
+        *change = new.take_if(|new| Some(new) != old.as_mut());
+    }
+    if wanted.image != old.image {
+        changes.image = wanted.image;
+    }
+    if wanted.allow != old.allow {
+        changes.allow = wanted.allow;
+    }
+    (changes != none).then_some(changes)
+}
+
 fn is_same_service(wanted: &Service, old: &Service) -> bool {
     let fits = |wanted: &Option<String>, old: &Option<String>| wanted.is_none() || wanted == old;
     let address = old.ip.as_deref().and_then(|ip| ip.split('/').next());
     (&wanted.kind, &wanted.unit, &wanted.guest) == (&old.kind, &old.unit, &old.guest)
         && (fits(&wanted.ip, &old.ip) || wanted.ip.as_deref() == address)
+        && fits(&wanted.data, &old.data)
         && fits(&wanted.mount, &old.mount)
         && fits(&wanted.fstype, &old.fstype)
 }

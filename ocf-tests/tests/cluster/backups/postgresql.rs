@@ -1,7 +1,7 @@
 //! Backups of a database under load.
 
 use super::*;
-use crate::servers::Load;
+use crate::servers::{Load, create_cluster};
 
 #[test]
 #[ignore = "minutes: part of ocf-tests/soak"]
@@ -10,7 +10,7 @@ fn postgresql_is_intact_in_ten_backups_with_failovers() {
     const CLIENT: &str = "-h /run/postgresql_db -U postgres";
     let _turn = Turn::take().unwrap();
     let lab = servers();
-    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
     succeeds(
         &lab,
         "alice",

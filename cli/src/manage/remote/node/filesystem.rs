@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use nix::sys::statvfs::statvfs;
 use palisade_os::child;
 use palisade_os::error::report;
 use palisade_os::file::{self, failed};
@@ -14,6 +15,8 @@ use palisade_os::mounts::{self, Mount};
 
 use super::tool;
 
+/// A file system refuses writes a little before its last block is used.
+pub const FULL_BYTES: u64 = 256 << 10;
 pub const BLKID_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The signatures of file systems are within this many bytes from the start.
@@ -187,4 +190,15 @@ pub fn grow(name: &str) -> Result<Option<String>> {
 fn without_version(error: &str) -> &str {
     let rest = error.strip_prefix("resize2fs: resize2fs ").and_then(|rest| rest.split_once(") "));
     rest.map_or(error, |(_, reason)| reason)
+}
+
+/// What users other than root can still use, in bytes, and how full the blocks or the inodes are, in percent.
+pub fn usage(path: &Path) -> Option<(u64, u64)> {
+    let found = statvfs(path).ok()?;
+    let percent =
+        |used: u64, free: u64| used.saturating_mul(100).checked_div(used.saturating_add(free)).unwrap_or(0);
+    let blocks = percent(found.blocks().saturating_sub(found.blocks_free()), found.blocks_available());
+    let inodes = percent(found.files().saturating_sub(found.files_free()), found.files_available());
+    let free = if inodes == 100 { 0 } else { found.blocks_available().saturating_mul(found.fragment_size()) };
+    Some((free, blocks.max(inodes)))
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 use palisade_conf::model::Body;
 use palisade_conf::options::SetOption;
@@ -246,6 +247,15 @@ pub fn unreachable(addresses: &[SocketAddr]) -> Vec<(SocketAddr, String)> {
 
 /// The addresses of this node, each with the length of its prefix.
 pub fn networks() -> Vec<Network> {
+    networks_with(InterfaceFlags::empty())
+}
+
+/// Those whose interface is up and has a carrier.
+pub fn linked_networks() -> Vec<Network> {
+    networks_with(InterfaceFlags::IFF_RUNNING)
+}
+
+fn networks_with(flags: InterfaceFlags) -> Vec<Network> {
     let ip = |address: SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
@@ -257,7 +267,12 @@ pub fn networks() -> Vec<Network> {
         };
         Some(Network { address: ip(interface.address?)?, bits })
     };
-    nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(network).collect()
+    nix::ifaddrs::getifaddrs()
+        .into_iter()
+        .flatten()
+        .filter(|interface| interface.flags.contains(flags))
+        .filter_map(network)
+        .collect()
 }
 
 /// The addresses of the asking node and of this one. The manager passes them on as sshd does.

@@ -6,24 +6,33 @@ use palisade_plan::definition::{Service, Volume};
 use super::{Args, KindArgs, plan};
 use crate::manage::pacemaker::Pacemaker;
 use crate::manage::remote::nodes::Node;
+use crate::manage::service::settings::Options;
 use crate::manage::volume::placement::Network;
 
 impl Args {
     /// The service on a volume that exists. Fails for the combinations that the command line rejects.
     pub fn of(name: &str, service: &Service) -> Result<Self> {
-        let Service { kind, ip, mount, fstype, unit, guest } = service.clone();
+        let Service { kind, ip, mount, fstype, unit, guest, image, data, .. } = service.clone();
         let (required, optional): (&[&str], &[&str]) = match &*kind {
             "postgresql" | "mariadb" | "nfs" => (&["ip"], &["mount", "fstype"]),
             "iscsi-lio" | "iscsi-tgt" | "nbd" => (&["ip"], &[]),
             "systemd" => (&["unit", "mount"], &["ip", "fstype"]),
+            "podman" => (&["image", "data"], &["ip", "mount", "fstype"]),
             "kvm" => (&["guest"], &[]),
             _ => bail!(
-                "unknown kind '{}'; use postgresql, mariadb, nfs, iscsi-lio, iscsi-tgt, nbd, systemd or kvm",
+                "unknown kind '{}'; use postgresql, mariadb, nfs, iscsi-lio, iscsi-tgt, nbd, systemd, podman or kvm",
                 kind.escape_debug()
             ),
         };
-        let given = [("ip", &ip), ("mount", &mount), ("fstype", &fstype), ("unit", &unit)]
-            .map(|(key, value)| (key, value.is_some()));
+        let given = [
+            ("ip", &ip),
+            ("mount", &mount),
+            ("fstype", &fstype),
+            ("unit", &unit),
+            ("image", &image),
+            ("data", &data),
+        ]
+        .map(|(key, value)| (key, value.is_some()));
         for (key, is_given) in given.into_iter().chain([("guest", guest.is_some())]) {
             let verb = if is_given { "takes no" } else { "needs" };
             ensure!(
@@ -39,8 +48,18 @@ impl Args {
             nbd: kind == "nbd",
             unit,
             guest,
+            container: image,
         };
-        Ok(Self { name: name.to_owned(), kind, ip, mount, fstype, ..Self::default() })
+        Ok(Self {
+            name: name.to_owned(),
+            kind,
+            ip,
+            mount,
+            fstype,
+            data,
+            settings: Options::of(service),
+            ..Self::default()
+        })
     }
 
     /// The same on a new volume.

@@ -10,7 +10,8 @@ use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
 use crate::manage::service::kind::Kind;
 use crate::manage::service::requirements::Question;
-use crate::manage::service::{Service, list, local};
+use crate::manage::service::settings::Settings;
+use crate::manage::service::{Service, list, local, read_files};
 use crate::manage::volume::create::{self, Existing};
 
 /// Fails for each difference.
@@ -26,6 +27,17 @@ pub fn check(args: &Args, question: &Question, cib: &Cib, nodes: &Nodes) -> Resu
         let others = stored.iter().filter(|(_, definition)| definition != wanted);
         found.extend(others.map(|(node, _)| format!("{node} has another definition than --guest")));
     }
+    let mut stored = Settings::of(cib, name);
+    if !question.settings.files.is_empty() {
+        stored.fill(name, &read_files(nodes, name)?)?;
+    }
+    let others =
+        question.settings.files.iter().filter(|(file, wanted)| stored.files.get(file) != Some(wanted));
+    found.extend(
+        others.map(|(file, _)| {
+            format!("it does not have this --{}; see 'palisade service set'", file.option())
+        }),
+    );
     let mut reasons: Errors =
         found.iter().map(|why| anyhow!("service '{name}' already exists, but differs: {why}")).collect();
     if let Some(size) = args.size {
@@ -34,6 +46,7 @@ pub fn check(args: &Args, question: &Question, cib: &Cib, nodes: &Nodes) -> Resu
         let tiebreaker = args.tiebreaker.as_ref().or(chosen).cloned();
         let mut volume = create::Args::new(name, size, args.on.clone(), tiebreaker, args.pool.clone());
         volume.network = args.network;
+        volume.live_migration = args.live_migration;
         let existing = Existing::find(nodes, &volume)?.with_context(|| {
             format!("service '{name}' already exists, but its volume is on other nodes or is being changed; see 'palisade status'")
         });
@@ -59,12 +72,21 @@ fn differences(args: &Args, question: &Question, cib: &Cib, service: &Service) -
         values.push(("--fstype", parameter("Filesystem", "fstype"), args.fstype.clone()));
     }
     if let Kind::Unit(wanted) = &question.kind {
-        let unit = members().find(|one| one.get("class") == Some("systemd")).and_then(|one| one.get("type"));
-        values.push((
-            "--unit",
-            unit.map(|unit| unit.trim_end_matches(".service").to_owned()),
-            Some(wanted.clone()),
-        ));
+        values.push(("--unit", service.definition(cib).unit, Some(wanted.clone())));
+    }
+    let definition = service.definition(cib);
+    if let Kind::Container(wanted) = &question.kind {
+        values.push(("--container", definition.image, Some(wanted.image.clone())));
+        values.push(("--data", definition.data, Some(wanted.data.clone())));
+    }
+    if !question.settings.allow.is_empty() {
+        let found = Some(definition.allow.join(",")).filter(|all| !all.is_empty());
+        values.push(("--allow", found, Some(question.settings.allow.join(","))));
+    }
+    // A guest has no agent to choose.
+    if args.agents.is_some() && service.kind != "kvm" {
+        let agents = if service.has_native_agents { "native" } else { "packaged" };
+        values.push(("--agents", Some(agents.to_owned()), args.agents.clone()));
     }
     let shown = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
     let differing = values.into_iter().filter(|(_, found, wanted)| found != wanted);

@@ -2,7 +2,7 @@
 
 mod defined;
 mod existing;
-mod plan;
+pub(super) mod plan;
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use super::delete::{delete_volume, remove_from_cluster};
 use super::kind::Kind;
 use super::local::{self, Intent};
 use super::owner::Owner;
-use super::{Service, everywhere};
+use super::{Service, access, everywhere, settings};
 use crate::manage::errors::Errors;
 use crate::manage::example::{self, Format, catalogue};
 use crate::manage::notice;
@@ -54,7 +54,7 @@ pub struct Args {
     #[arg(long, requires = "size")]
     network: Option<Network>,
     /// Unused IP address that moves with the service, such as 10.0.0.50/24
-    #[arg(long, value_name = "ADDRESS", required_unless_present_any = ["unit", "guest"], conflicts_with = "guest")]
+    #[arg(long, value_name = "ADDRESS", required_unless_present_any = ["unit", "guest", "container"], conflicts_with = "guest")]
     ip: Option<String>,
     /// Empty or new directory to mount the volume on (default: /srv/NAME)
     #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["iscsi", "nbd", "guest"])]
@@ -62,10 +62,21 @@ pub struct Args {
     /// Type of a new file system (default: ext4)
     #[arg(long, value_name = "TYPE", value_parser = volume::create::KINDS, conflicts_with_all = ["iscsi", "nbd", "guest"])]
     fstype: Option<String>,
+    /// Directory in the container whose contents are kept on the volume
+    #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["postgresql", "mariadb", "nfs", "iscsi", "nbd", "unit", "guest"])]
+    data: Option<String>,
+    /// Let 'palisade service move' migrate the guest while it runs; needs three nodes
+    #[arg(long, requires = "size", conflicts_with_all = ["ip", "unit", "container"])]
+    live_migration: bool,
+    /// Resource agents: Palisade's own, or those of resource-agents (default: native if every replica has them)
+    #[arg(long, value_name = "AGENTS", value_parser = ["native", "packaged"])]
+    agents: Option<String>,
     /// Run the checks and print the Pacemaker configuration, but change nothing
     #[arg(long, value_name = "FORMAT", num_args = 0..=1, require_equals = true, default_missing_value = "crmsh",
           value_parser = ["crmsh", "pcs", "xml"])]
     dry_run: Option<String>,
+    #[command(flatten)]
+    settings: settings::Options,
     /// The nodes to ask if this one does not have the volume.
     #[arg(skip)]
     pub via: Vec<String>,
@@ -87,11 +98,11 @@ struct KindArgs {
     /// An NFS export to the network of --ip
     #[arg(long)]
     nfs: bool,
-    /// The volume as an iSCSI target, without authentication
+    /// The volume as an iSCSI target
     #[arg(long, value_name = "TARGET", num_args = 0..=1, require_equals = true, default_missing_value = "lio",
           value_parser = ["lio", "tgt"])]
     iscsi: Option<String>,
-    /// The volume as an NBD export, without authentication
+    /// The volume as an NBD export
     #[arg(long)]
     nbd: bool,
     /// A systemd service that keeps its data in the directory given with --mount
@@ -100,6 +111,9 @@ struct KindArgs {
     /// A libvirt guest with this XML definition, whose disk is /dev/drbd/by-res/NAME/0
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     guest: Option<PathBuf>,
+    /// A Podman container of this image, which every replica has, with its data in --data
+    #[arg(long, value_name = "IMAGE", requires = "data")]
+    container: Option<String>,
 }
 
 /// What this very command has created, and so may remove.
@@ -160,7 +174,7 @@ fn execute(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &mut C
             nodes.chosen::<bool>(is_replica, &Task::Service(local::Task::Install(question.clone())))?;
         created.guest_files =
             installed.into_iter().filter(|(_, is_new)| *is_new).map(|(node, _)| node).collect();
-        if let Some((_, fstype)) = &question.filesystem {
+        if let Some((at, fstype)) = &question.filesystem {
             notice(&format!("{}: preparing the file system and the data", plan.first));
             let task = Task::Service(local::Task::Prepare(Preparation {
                 name: name.clone(),
@@ -170,6 +184,7 @@ fn execute(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &mut C
                 postgresql: plan.postgresql.clone(),
                 address: question.address,
                 wants_remark: true,
+                mount: Some(at.clone()),
                 former_owner: plan.former_owner,
             }));
             if let Some(remark) = nodes.get(&plan.first)?.request::<Option<String>>(&task)? {
@@ -184,21 +199,18 @@ fn execute(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &mut C
     if plan.is_loaded {
         // A rollback that was interrupted has stopped it.
         service.clear_failures(pacemaker, &before)?;
-        for id in [&service.clone, &service.group].into_iter().filter(|_| service.is_stopped) {
+        for id in service.resources().filter(|_| service.is_stopped) {
             service.set_role(pacemaker, id, "Started")?;
         }
     }
     let node = service.wait_started(pacemaker, &before)?;
     // Clients can reach it from now on, so the volume may hold data that exists nowhere else.
     created.volume = false;
-    if let Some(endpoint) = service.endpoint() {
-        let failed = nodes.each::<Option<String>>(|_| Some(Task::Service(local::Task::Probe(endpoint))))?;
+    super::sessions::wait_listening(nodes, &service, &node)?;
+    if let Some(endpoint) = service.endpoint().filter(|_| question.settings.allow.is_empty()) {
+        let failed = nodes
+            .chosen::<Option<String>>(|from| from != node, &Task::Service(local::Task::Probe(endpoint)))?;
         for (from, why) in failed.into_iter().filter_map(|(from, why)| Some((from, why?))) {
-            if from == node {
-                return Err(anyhow!(
-                    "{node}: the service has started, but does not answer at {endpoint}: {why}"
-                ));
-            }
             notice(&format!(
                 "warning: {from} cannot connect to {endpoint} ({why}); is a firewall blocking TCP port {}?",
                 endpoint.port()
@@ -215,7 +227,7 @@ fn roll_back(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &Cre
         // With a node missing, the same command can still complete the service.
         nodes.each::<Option<Intent>>(|_| Some(Task::Service(local::Task::ReadIntent(name.clone()))))?;
         if let Ok(service) = Service::find(&pacemaker.cib()?, name) {
-            remove_from_cluster(pacemaker, &service)?;
+            remove_from_cluster(pacemaker, &service, nodes)?;
         }
         let has_file = |node: &str| created.guest_files.iter().any(|with| with == node);
         nodes.chosen::<()>(has_file, &Task::Service(local::Task::RemoveGuest(name.clone())))?;
@@ -250,6 +262,7 @@ fn report(plan: &Plan, node: &str) {
     let Some(ip) = question.address.map(|address| address.ip) else { return };
     let host = if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() };
     let socket = |server| catalogue::socket_directory(server, name);
+    let has_secrets = !question.settings.files.is_empty();
     match question.kind {
         Kind::Postgresql => println!(
             "Set a password on {node}:  runuser -u postgres -- psql -h {} -c '\\password'\nThen connect:  psql -h {ip} -U postgres",
@@ -263,12 +276,18 @@ fn report(plan: &Plan, node: &str) {
             "Mount it:  mount -t nfs {host}:{} /mnt",
             example::shell_word(&format!("{mount}/export"))
         ),
+        Kind::Lio | Kind::Tgt if has_secrets => println!(
+            "Log in to {} at {host} with CHAP, as {}.",
+            catalogue::iqn(name),
+            access::chap::user(name)
+        ),
+        Kind::Nbd if has_secrets => println!("Connect with a client certificate:  nbds://{host}/{name}"),
         // A discovery would also find the other targets of tgt, at an address that does not move with them.
         Kind::Lio | Kind::Tgt => println!(
             "Log in:  iscsiadm -m node {target} -o new && iscsiadm -m node {target} --login",
             target = format_args!("-T {} -p {host}", catalogue::iqn(name))
         ),
         Kind::Nbd => println!("Connect:  nbd://{host}/{name}"),
-        Kind::Unit(_) | Kind::Guest(_) => println!("Its address is {ip}."),
+        Kind::Unit(_) | Kind::Guest(_) | Kind::Container(_) => println!("Its address is {ip}."),
     }
 }

@@ -11,20 +11,22 @@ use palisade_pacemaker::status::Status;
 
 use super::{Args, existing};
 use crate::manage::errors::Errors;
-use crate::manage::example::cluster::Cluster;
+use crate::manage::example::cluster::{Cluster, Resource};
 use crate::manage::example::params::{self, Address, Overrides, Params};
 use crate::manage::example::volume::Volume;
 use crate::manage::example::{self, catalogue, shell_word, xml};
 use crate::manage::guard;
-use crate::manage::pacemaker::{self, Pacemaker, Tool, primitives};
+use crate::manage::pacemaker::{self, Pacemaker, primitives};
 use crate::manage::remote::message::{Facts, Task};
 use crate::manage::remote::node::tasks;
 use crate::manage::remote::nodes::Nodes;
-use crate::manage::service::kind::Kind;
+use crate::manage::service::container::{self, Container};
+use crate::manage::service::kind::{self, Kind};
 use crate::manage::service::local::{self, Intent};
 use crate::manage::service::owner::Owner;
 use crate::manage::service::requirements::{self, Findings, Question};
-use crate::manage::service::{Service, handover};
+use crate::manage::service::settings::{self, Settings};
+use crate::manage::service::{Service, corosync_ms, handover, read_files};
 use crate::manage::volume::layout::check_name;
 use crate::manage::volume::view::find_layout;
 use crate::manage::volume::{create, is_open, is_up_to_date, placement};
@@ -106,8 +108,11 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
     }
     let mut findings = Findings::default();
     if !is_loaded {
+        if !question.settings.is_empty() || matches!(question.kind, Kind::Container(_)) {
+            read_files(&nodes, name)?;
+        }
         reasons.ok(check_neighbours(&cib, &question, &replicas));
-        findings = inspect_replicas(&nodes, &question, &replicas, &mut reasons);
+        findings = inspect_replicas(&nodes, args, &mut question, &replicas, &mut reasons);
         question.address =
             question.address.map(|address| Address { prefix: findings.prefix.or(address.prefix), ..address });
     }
@@ -131,11 +136,11 @@ pub fn check(args: &Args, pacemaker: Pacemaker<'_>) -> Result<Option<(Nodes, Pla
     if fence_agent::is_used(&cib) && !volume.has("options", "quorum", "majority") {
         return Err(fence_agent::unsuitable(name));
     }
-    let token_ms = token_ms(pacemaker)?;
+    let token_ms = corosync_ms(pacemaker, "token")?;
     handover::edited(&volume, &text, token_ms)?;
-    let configuration = configuration(volume, &question, findings.postgresql.clone())?;
+    let configuration = configuration(volume, &question, findings.postgresql.clone(), token_ms)?;
     if !is_loaded {
-        check_ids(&cib, &configuration)?;
+        check_ids(&cib, &configuration, "choose another name")?;
     }
     if is_resumed && args.dry_run.is_none() {
         notice(&format!("{name}: resuming the interrupted command"));
@@ -166,6 +171,7 @@ pub fn question(args: &Args) -> Result<Question> {
         (Some(unit), ..) => params::unit_name(unit).map(Kind::Unit),
         (_, Some(path), _) => definition(path, name).map(Kind::Guest),
         (.., Some(target)) => Ok(if target == "tgt" { Kind::Tgt } else { Kind::Lio }),
+        _ if given.container.is_some() => container_of(args).map(Kind::Container),
         _ if given.postgresql => Ok(Kind::Postgresql),
         _ if given.mariadb => Ok(Kind::Mariadb),
         _ if given.nfs => Ok(Kind::Nfs),
@@ -178,7 +184,19 @@ pub fn question(args: &Args) -> Result<Question> {
     let filesystem = mount
         .filter(|_| kind.has_filesystem())
         .map(|at| (at, args.fstype.clone().unwrap_or_else(|| "ext4".to_owned())));
-    Ok(Question { name: name.clone(), kind, filesystem, address })
+    let is_native = args.agents.as_deref() != Some("packaged") && !matches!(kind, Kind::Guest(_));
+    let settings = args.settings.over(Settings::default())?;
+    let question =
+        Question { name: name.clone(), kind, filesystem, address, is_native, settings, postgresql: None };
+    settings::check(&question).map(|()| question)
+}
+
+fn container_of(args: &Args) -> Result<Container> {
+    let data = mount_point(args.data.as_deref().unwrap_or_default())?;
+    if args.mount.iter().chain([&data]).any(|path| path.contains([':', ','])) {
+        bail!("Podman accepts no ':' or ',' in --mount and --data");
+    }
+    Ok(Container { image: container::image(args.kind.container.as_deref().unwrap_or_default())?, data })
 }
 
 /// The resource agents pass it to shells unquoted.
@@ -214,12 +232,18 @@ fn command_line(args: &Args) -> String {
         ("--mariadb", given.mariadb),
         ("--nfs", given.nfs),
         ("--nbd", given.nbd),
+        ("--live-migration", args.live_migration),
     ];
-    let guest = given.guest.as_ref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
+    let absolute =
+        |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into()).display().to_string();
+    let files = args
+        .settings
+        .paths()
+        .map(|(file, path)| format!(" --{}={}", file.option(), shell_word(&absolute(path))));
     let options = [
         ("--iscsi", given.iscsi.clone()),
         ("--unit", given.unit.clone()),
-        ("--guest", guest.map(|path| path.display().to_string())),
+        ("--guest", given.guest.as_deref().map(absolute)),
         ("--size", args.size.map(|bytes| format!("{}M", bytes as f64 / f64::from(1 << 20)))),
         ("--on", Some(args.on.join(",")).filter(|nodes| !nodes.is_empty())),
         ("--tiebreaker", args.tiebreaker.clone()),
@@ -228,11 +252,15 @@ fn command_line(args: &Args) -> String {
         ("--ip", args.ip.clone()),
         ("--mount", args.mount.clone()),
         ("--fstype", args.fstype.clone()),
+        ("--agents", args.agents.clone()),
+        ("--container", given.container.clone()),
+        ("--data", args.data.clone()),
+        ("--allow", Some(args.settings.allow.join(",")).filter(|all| !all.is_empty())),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| format!(" {flag}"));
     let options =
         options.into_iter().filter_map(|(option, value)| Some(format!(" {option}={}", shell_word(&value?))));
-    format!("palisade service create {}{}", args.name, flags.chain(options).collect::<String>())
+    format!("palisade service create {}{}", args.name, flags.chain(options).chain(files).collect::<String>())
 }
 
 fn volume_arguments(args: &Args, size: u64, status: &Status) -> create::Args {
@@ -241,6 +269,7 @@ fn volume_arguments(args: &Args, size: u64, status: &Status) -> create::Args {
     let tiebreaker = args.tiebreaker.clone().or_else(|| others.min().filter(|_| args.on.len() == 2).cloned());
     let mut volume = create::Args::new(&args.name, size, args.on.clone(), tiebreaker, args.pool.clone());
     volume.network = args.network;
+    volume.live_migration = args.live_migration;
     volume
 }
 
@@ -270,10 +299,7 @@ fn check_cluster(
             "the cluster has no fencing, or it is disabled; run 'palisade cluster create' with all its nodes"
         ));
     }
-    if ["maintenance-mode", "stop-all-resources"]
-        .iter()
-        .any(|name| cib.property(name).is_some() && cib.switch(name))
-    {
+    if ["maintenance-mode", "stop-all-resources"].iter().any(|name| cib.is_on(name)) {
         reasons.push(anyhow!(
             "the cluster would start nothing: 'maintenance-mode' or 'stop-all-resources' is set"
         ));
@@ -390,11 +416,7 @@ fn check_neighbours(cib: &Cib, question: &Question, replicas: &[String]) -> Resu
                 "this iSCSI name, which ignores case and has '-' for '_' and '+'"
             }
             ("ocf", "nfsserver", Kind::Nfs) if is_near => "the NFS server of these nodes",
-            ("systemd" | "service", unit, Kind::Unit(own))
-                if is_near && unit.trim_end_matches(".service") == own =>
-            {
-                "this unit"
-            }
+            (.., Kind::Unit(own)) if is_near && kind::unit_of(cib, other) == Some(own) => "this unit",
             _ => return None,
         };
         Some(anyhow!("resource '{id}' of the cluster already uses {what}"))
@@ -402,30 +424,31 @@ fn check_neighbours(cib: &Cib, question: &Question, replicas: &[String]) -> Resu
     primitives(cib).filter_map(conflict).collect::<Errors>().check()
 }
 
-/// Returns what the replicas have in common.
+/// Returns what the replicas have in common, and chooses the agents.
 fn inspect_replicas(
     nodes: &Nodes,
-    question: &Question,
+    args: &Args,
+    question: &mut Question,
     replicas: &[String],
     reasons: &mut Errors,
 ) -> Findings {
     let is_replica = |node: &str| replicas.iter().any(|replica| replica == node);
-    let answers =
-        nodes.chosen::<Findings>(is_replica, &Task::Service(local::Task::Inspect(question.clone())));
-    let answers = reasons.ok(answers).unwrap_or_default();
-    reasons.extend(
-        answers
-            .iter()
-            .flat_map(|(node, found)| found.problems.iter().map(move |why| anyhow!("{node}: {why}"))),
-    );
+    let ask = |question: &Question| {
+        nodes.chosen::<Findings>(is_replica, &Task::Service(local::Task::Inspect(question.clone())))
+    };
+    let mut answers = reasons.ok(ask(question)).unwrap_or_default();
+    if question.is_native
+        && args.agents.is_none()
+        && let Some((node, _)) = answers.iter().find(|(_, found)| !found.has_native_agents)
+    {
+        notice(&format!("{node} lacks Palisade's own agents, so the service gets the packaged ones"));
+        question.is_native = false;
+        answers = reasons.ok(ask(question)).unwrap_or_default();
+    }
+    reasons.extend(answers.iter().flat_map(|(node, found)| found.errors(node, question)));
     let Some((first, own)) = answers.first() else { return Findings::default() };
     for (node, theirs) in &answers {
         reasons.extend(requirements::mismatches(&question.kind, (first, own), (node, theirs)));
-        if question.kind == Kind::Tgt && !theirs.has_target_agent {
-            reasons.push(anyhow!(
-                "{node}: missing resource agent ocf:palisade:iSCSITarget; upgrade Palisade there"
-            ));
-        }
     }
     // Only a node with that network can ask it.
     if let (Some(address), Some(_), Ok(node)) = (question.address, own.prefix, nodes.get(first)) {
@@ -434,24 +457,27 @@ fn inspect_replicas(
     own.clone()
 }
 
-fn token_ms(pacemaker: Pacemaker<'_>) -> Result<u32> {
-    let printed = pacemaker.run(Tool::CorosyncCmapctl, &["-g", "runtime.config.totem.token"])?;
-    printed
-        .split_whitespace()
-        .last()
-        .and_then(|word| word.parse().ok())
-        .context("cannot read Corosync's token timeout")
-}
-
-fn configuration(volume: Volume, question: &Question, postgresql: Option<String>) -> Result<Cluster> {
+fn configuration(
+    volume: Volume,
+    question: &Question,
+    postgresql: Option<String>,
+    token_ms: u32,
+) -> Result<Cluster> {
     let (mount, fstype) = question.filesystem.clone().unzip();
     let unit = if let Kind::Unit(unit) = &question.kind { Some(unit.clone()) } else { None };
     let given = Overrides { mount, fstype, ip: question.address, unit, postgresql, disk_ids: None };
-    question.kind.configuration(&Params::new(volume, given, pacemaker::roles()))
+    let params = Params::new(volume, given, pacemaker::roles());
+    let mut cluster = question.kind.configuration(&params, question.is_native.then_some(token_ms))?;
+    for resource in &mut cluster.resources {
+        if let Resource::Group { members, .. } = resource {
+            settings::configure(members, question);
+        }
+    }
+    Ok(cluster)
 }
 
 /// Loading an ID that exists would change that element.
-fn check_ids(cib: &Cib, configuration: &Cluster) -> Result<()> {
+pub fn check_ids(cib: &Cib, configuration: &Cluster, remedy: &str) -> Result<()> {
     let new = Element::parse(&xml::text(configuration, pacemaker::roles()))?;
     let taken: BTreeSet<&str> = cib
         .root()
@@ -461,9 +487,7 @@ fn check_ids(cib: &Cib, configuration: &Cluster) -> Result<()> {
         .filter_map(Element::id)
         .collect();
     match new.walk().filter_map(Element::id).find(|id| taken.contains(id)) {
-        Some(id) => {
-            Err(anyhow!("the cluster already has an element with the ID '{id}'; choose another name"))
-        }
+        Some(id) => Err(anyhow!("the cluster already has an element with the ID '{id}'; {remedy}")),
         None => Ok(()),
     }
 }

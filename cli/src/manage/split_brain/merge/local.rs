@@ -228,8 +228,7 @@ fn check_unmanaged(name: &str) -> Result<()> {
     let Ok(text) = tool::run("cibadmin", &["--query"]) else { return Ok(()) };
     let cib = Cib::parse(&text)?;
     ensure!(
-        cib.promotables_of_drbd(name).is_empty()
-            || cib.property("maintenance-mode").is_some() && cib.switch("maintenance-mode"),
+        cib.promotables_of_drbd(name).is_empty() || cib.is_on("maintenance-mode"),
         "Pacemaker manages '{name}'; stop its users, then run 'crm_attribute -n maintenance-mode -v true'"
     );
     Ok(())

@@ -25,7 +25,7 @@ use crate::manage::errors::Errors;
 use crate::manage::remote::COMPATIBLE_VERSION;
 use crate::manage::remote::catalog;
 use crate::manage::remote::enrol::Parties;
-use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, Task};
+use crate::manage::remote::message::{Change, DiskRequest, Facts, IntentRecord, PlannedDisk, Task};
 use crate::manage::remote::nodes::{Absent, Node, Nodes, is_local};
 use crate::manage::remote::operation::Holder;
 use crate::manage::volume::layout::{Layout, Member, check_volume_name};
@@ -65,12 +65,15 @@ pub struct Args {
     /// Allow a size above the free space; every pool must be thin, and the volume reads as zeroes
     #[arg(long)]
     pub sparse: bool,
+    /// Use only pools whose new disks read as zeroes, so that the volume shows no data of a deleted one
+    #[arg(long)]
+    pub zeroed: bool,
     /// Replication network, such as 10.0.1.0/24
     #[arg(long)]
     pub network: Option<Network>,
     /// Allow two Primaries at once; use this only for live migration of virtual machines
     #[arg(long, conflicts_with_all = ["mkfs", "mount"])]
-    live_migration: bool,
+    pub live_migration: bool,
     /// Create a file system on the volume
     #[arg(long, value_name = "TYPE", value_parser = KINDS)]
     pub mkfs: Option<String>,
@@ -114,6 +117,7 @@ impl Args {
             rebuild_after: None,
             taken: Taken::default(),
             sparse: false,
+            zeroed: false,
             network: None,
             live_migration: false,
             mkfs: None,
@@ -368,13 +372,13 @@ fn resumed(args: &Args, node: &str, begun: IntentRecord) -> Result<Layout> {
 fn new_layout(args: &Args, facts: &[(String, Facts)]) -> Result<Layout> {
     let mut reasons = Errors::default();
     let mut disks = Vec::new();
-    let place = if args.sparse { placement::thin_disk } else { placement::disk };
+
     for (name, facts) in facts {
         if facts.volume.is_some() {
             reasons.push(anyhow!("{name}: resource '{}' already exists", args.name));
         }
         disks.push(if args.on.contains(name) && facts.volume.is_none() {
-            reasons.ok(place(name, facts, args.size)).map(|planned| planned.disk.path())
+            reasons.ok(planned_disk(args, name, facts)).map(|planned| planned.disk.path())
         } else {
             None
         });
@@ -451,4 +455,14 @@ fn report(args: &Args, layout: &Layout, assume_clean: bool) {
              node to prevent that.",
         );
     }
+}
+
+/// The disk that a node would get, if its pool suits the arguments.
+fn planned_disk<'f>(args: &Args, node: &str, facts: &'f Facts) -> Result<&'f PlannedDisk> {
+    let place = if args.sparse { placement::thin_disk } else { placement::disk };
+    let planned = place(node, facts, args.size)?;
+    if args.zeroed {
+        placement::check_zeroed(node, planned)?;
+    }
+    Ok(planned)
 }

@@ -10,7 +10,6 @@ use crate::manage::remote::message::{DiskRequest, Facts, Task};
 use crate::manage::remote::nodes::{Absent, Nodes};
 use crate::manage::remote::operation::Holder;
 use crate::manage::volume::candidates::{self, Group};
-use crate::manage::volume::placement;
 
 /// Returns the locked nodes, and the arguments that name them.
 ///
@@ -43,9 +42,8 @@ pub fn choose(args: &Args, policy: &Policy, holder: &Holder) -> Result<(Nodes, A
 }
 
 fn new_choice(args: &Args, policy: &Policy, group: &Group, facts: &[(String, Facts)]) -> Result<Placement> {
-    let disk = if args.sparse { placement::thin_disk } else { placement::disk };
     let (candidates, reasons) =
-        group.candidates(facts, args.network, |node, facts| Ok(disk(node, facts, args.size)?.free));
+        group.candidates(facts, args.network, |node, facts| Ok(super::planned_disk(args, node, facts)?.free));
     let mut placed = match place(policy.replicas, &candidates, &group.domains()) {
         Ok(placed) => placed,
         Err(shortage) => bail!(reasons.and(anyhow!("{shortage}; see 'palisade manager status'"))),

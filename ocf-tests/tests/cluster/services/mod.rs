@@ -2,7 +2,12 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{fails, healthy, interrupt, power_on, shell, shows, some_servers, succeeds};
+mod operation;
+mod settings;
+
+use crate::servers::{
+    create_cluster, fails, healthy, interrupt, power_on, shell, shows, some_servers, succeeds,
+};
 use palisade_ocf_tests::cib::meaning;
 use palisade_ocf_tests::{Lab, Turn};
 
@@ -13,7 +18,7 @@ const APP: &str = "[Service]\nExecStartPre=sh -c 'hostname >> /srv/app/starts'\n
 
 fn cluster() -> Lab {
     let lab = some_servers(3);
-    succeeds(&lab, "alice", "palisade cluster create alice bob charlie");
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
     lab
 }
 
@@ -24,7 +29,7 @@ fn on_replicas(lab: &Lab, line: &str) {
 #[track_caller]
 fn assert_nothing_is_left(lab: &Lab) {
     let left = "ls /etc/drbd.d/*.res /var/lib/volumes/* /var/lib/palisade/*/*.json /etc/systemd/system/*/palisade@*; \
-                pidof palisaded; cibadmin -Q -o configuration | grep -E 'drbd|service_'";
+                pidof palisaded; cibadmin -Q -o configuration | grep -E 'drbd|service_|link'";
     for node in NODES {
         assert_eq!(shell(lab, node, left).out, "", "{node}");
     }
@@ -46,7 +51,7 @@ fn a_service_is_created_whole_or_not_at_all() {
     let bad = "--unit missing --mount /srv/full --size 900T --on alice,bob,nobody --ip 10.43.70.13/24";
     fails(&lab, "alice", &format!("palisade service create app {bad}"), &reasons);
     succeeds(&lab, "bob", "usermod -u 4711 postgres");
-    let db = format!("palisade service create db --postgresql {NEW} --ip 192.0.2.1");
+    let db = format!("palisade service create db --postgresql {NEW} --ip 192.0.2.1 --agents packaged");
     succeeds(&lab, "bob", "mv /usr/lib/ocf/resource.d/heartbeat/pgsql /root");
     let reasons =
         ["user postgres is", "4711", "192.0.2.1 is not in any of its networks", "heartbeat: pgsql; install"];
@@ -60,12 +65,18 @@ fn a_service_is_created_whole_or_not_at_all() {
     }
     on_replicas(&lab, "systemctl daemon-reload");
     let broken = format!("palisade service create app --unit broken.service --mount /srv/app {NEW}");
-    fails(&lab, "alice", &broken, &["start of unit_app failed", "rolled back"]);
+    fails(
+        &lab,
+        "alice",
+        &broken,
+        &["start of unit_app failed", "The last log lines of 'app'", "rolled back"],
+    );
     assert_nothing_is_left(&lab);
 
     let create = format!("palisade service create app --unit app --mount /srv/app {NEW} --ip 10.43.70.100");
     assert!(
-        succeeds(&lab, "alice", &format!("{create} --dry-run")).contains("primitive unit_app systemd:app")
+        succeeds(&lab, "alice", &format!("{create} --dry-run"))
+            .contains("primitive unit_app ocf:palisade:systemd")
     );
     assert_nothing_is_left(&lab);
     for step in ["creating disks", "connecting the nodes", "preparing the file system", "handing the volume"]
@@ -296,19 +307,27 @@ fn the_other_kinds_run_and_move() {
     }
 }
 
+/// Starts libvirt, and writes /root/vm.xml on alice.
+fn define_guest(lab: &Lab) {
+    // The lab's nodes may not create namespaces or cgroups for QEMU.
+    let confinement = "printf 'namespaces = []\\ncgroup_controllers = []\\nsecurity_driver = \"none\"\\nmax_core = 0\\n' >> /etc/libvirt/qemu.conf";
+    // libvirt refuses to migrate between two hosts with one UUID.
+    let identity =
+        r#"echo "host_uuid = '$(cat /proc/sys/kernel/random/uuid)'" >> /etc/libvirt/libvirtd.conf"#;
+    on_replicas(lab, &format!("{confinement}; {identity}; systemctl enable --now libvirtd virtlogd.socket"));
+    let guest = "<domain type='qemu'>\n<name>vm</name>\n<memory unit='MiB'>32</memory><os><type>hvm</type></os><devices>\
+        <disk type='block'><driver type='raw' cache='none'/><source dev='/dev/drbd/by-res/vm/0'/><target dev='vda'/></disk>\
+        </devices></domain>";
+    lab.write("alice", "/root/vm.xml", guest).unwrap();
+}
+
 /// The guest has no operating system, so it never obeys a shutdown, and each stop waits for its timeout.
 #[test]
 #[ignore = "minutes: part of ocf-tests/soak"]
 fn a_guest_boots_on_the_other_node_after_a_power_cut() {
     let _turn = Turn::take().unwrap();
     let lab = cluster();
-    // The lab's nodes may not create namespaces or cgroups for QEMU.
-    let confinement = "printf 'namespaces = []\\ncgroup_controllers = []\\nsecurity_driver = \"none\"\\nmax_core = 0\\n' >> /etc/libvirt/qemu.conf";
-    on_replicas(&lab, &format!("{confinement}; systemctl enable --now libvirtd virtlogd.socket"));
-    let guest = "<domain type='qemu'>\n<name>vm</name>\n<memory unit='MiB'>32</memory><os><type>hvm</type></os><devices>\
-        <disk type='block'><driver type='raw' cache='none'/><source dev='/dev/drbd/by-res/vm/0'/><target dev='vda'/></disk>\
-        </devices></domain>";
-    lab.write("alice", "/root/vm.xml", guest).unwrap();
+    define_guest(&lab);
     let create = format!("palisade service create vm --guest /root/vm.xml {NEW}");
     succeeds(&lab, "alice", "virsh define /root/vm.xml");
     lab.write("bob", "/etc/pacemaker/guest_vm.xml", "mine").unwrap();

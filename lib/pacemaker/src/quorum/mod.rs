@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use libloading::Library;
 
+pub mod watch;
+
 const LIBRARY: &str = "libquorum.so.5";
 
 /// `CS_OK`.
@@ -32,7 +34,7 @@ struct Api {
 
 /// A pending quorum query. Dropping it discards the result.
 #[derive(Debug)]
-pub struct Query(mpsc::Receiver<Option<bool>>);
+pub(crate) struct Query(mpsc::Receiver<Option<bool>>);
 
 impl Query {
     /// Asks.
@@ -61,11 +63,15 @@ impl Query {
     }
 }
 
-fn load(library: &str) -> Option<Api> {
+fn open(library: &str) -> Option<&'static Library> {
     // SAFETY: the library has no initialiser that asks for anything of its user.
     let library = unsafe { Library::new(library) }.ok()?;
     // It keeps data per thread, whose destructors run when this thread ends: it is never unloaded.
-    let library: &'static Library = Box::leak(Box::new(library));
+    Some(Box::leak(Box::new(library)))
+}
+
+fn load(library: &str) -> Option<Api> {
+    let library = open(library)?;
     // SAFETY: the three types are those of corosync/quorum.h.
     unsafe {
         Some(Api {

@@ -1,0 +1,139 @@
+//! `convert`, `drill`, `restart`, `logs`, the clients' link, and live migration.
+
+use palisade_ocf_tests::Turn;
+
+use super::{NEW, assert_nothing_is_left, cluster, define_guest, on_replicas};
+use crate::servers::{fails, interrupt, shows, succeeds};
+
+#[test]
+fn a_database_is_converted_while_it_runs_and_then_follows_the_link() {
+    let _turn = Turn::take().unwrap();
+    let lab = cluster();
+    succeeds(
+        &lab,
+        "alice",
+        &format!("palisade service create db --postgresql {NEW} --ip 10.43.71.100 --agents packaged"),
+    );
+    succeeds(
+        &lab,
+        "alice",
+        "palisade service move db alice && crm configure location mine service_db 5: alice",
+    );
+    succeeds(&lab, "alice", r#"cibadmin -M -X '<op id="fs_db-stop-0s" timeout="77s"/>'"#);
+    let pid = "crm_resource --wait && head -1 /srv/db/postgresql/postmaster.pid";
+    let before = succeeds(&lab, "alice", pid);
+    interrupt(&lab, "charlie", "palisade service convert db", "probing");
+    fails(&lab, "bob", "palisade service move db", &["convert db' is running or was interrupted"]);
+    assert_eq!(succeeds(&lab, "charlie", "palisade service convert --all"), "db: converted\n");
+    assert_eq!(succeeds(&lab, "bob", "palisade service convert db"), "db: already converted\n");
+    assert_eq!(succeeds(&lab, "alice", pid), before);
+    let cib = succeeds(&lab, "alice", "cibadmin -Q -o configuration");
+    assert!(
+        cib.contains("77s")
+            && cib.contains("\"mine\"")
+            && !cib.contains("heartbeat")
+            && !cib.contains("hold_"),
+        "{cib}"
+    );
+
+    lab.order("link", &["--net", "repl", "--down", "alice"]).unwrap();
+    shows(&lab, "charlie", "palisade service list", "running  bob");
+    shows(&lab, "charlie", "pg_isready -h 10.43.71.100", "accepting");
+    fails(&lab, "charlie", "palisade service drill db", &["alice has no carrier"]);
+    fails(&lab, "charlie", "palisade node maintenance bob on", &["has a carrier"]);
+    let before = succeeds(&lab, "bob", pid);
+    lab.order("link", &["--net", "repl", "--down", "bob"]).unwrap();
+    shows(&lab, "charlie", "palisade service show db | grep carrier", ",");
+    assert_eq!(succeeds(&lab, "bob", pid), before);
+    succeeds(&lab, "alice", "crm configure delete mine && palisade service delete db --delete-volume db");
+    assert_nothing_is_left(&lab);
+}
+
+#[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn a_drill_finds_a_standby_that_cannot_start_the_service() {
+    let _turn = Turn::take().unwrap();
+    let lab = cluster();
+    let unit = "[Service]\nUser=www-data\nExecStartPre=cp /etc/app.conf /srv/app\nExecStart=python3 -m http.server -d /srv/app 8000\n";
+    on_replicas(
+        &lab,
+        &format!(
+            "echo '{unit}' > /etc/systemd/system/app.service; touch /etc/app.conf; install -d -o www-data -m 750 /srv/app"
+        ),
+    );
+    succeeds(
+        &lab,
+        "alice",
+        &format!("palisade service create app --unit app --mount /srv/app {NEW} --ip 10.43.70.100"),
+    );
+    succeeds(&lab, "alice", &format!("palisade service create db --postgresql {NEW} --ip 10.43.70.101"));
+    succeeds(&lab, "alice", "palisade service move app alice && palisade service move db bob");
+    assert_eq!(succeeds(&lab, "alice", "stat -c '%U %a' /srv/app"), "www-data 750\n");
+    succeeds(&lab, "bob", "systemctl start app");
+    shows(&lab, "charlie", "palisade status --timeout 30 | cat", "bob: app: unit runs without its volume");
+    for (drill, from) in [("db", "bob"), ("app --connect 10.43.70.100:8000", "alice")] {
+        let report = succeeds(&lab, "charlie", &format!("palisade service drill {drill} --json"));
+        let report: serde_json::Value = serde_json::from_str(&report).unwrap();
+        assert!(report["from"] == from && report["downtime-ms"].as_u64() > Some(100), "{report}");
+    }
+    let log = succeeds(&lab, "charlie", "palisade service logs db -n 500");
+    assert!(
+        ["alice postgresql-db:", "bob postgresql-db:", "stop operation for fs_db"]
+            .iter()
+            .all(|text| log.contains(text)),
+        "{log}"
+    );
+
+    let pid = || succeeds(&lab, "bob", "head -1 /srv/db/postgresql/postmaster.pid");
+    let before = pid();
+    succeeds(&lab, "bob", "mv /etc/systemd/system/app.service /etc/app.conf /root; systemctl daemon-reload");
+    fails(&lab, "charlie", "palisade service drill app", &["bob: unit app.service does not exist"]);
+    succeeds(&lab, "bob", "mv /root/app.service /etc/systemd/system; systemctl daemon-reload");
+    fails(
+        &lab,
+        "charlie",
+        "palisade service drill app",
+        &["cannot stat '/etc/app.conf'", "'app' runs on alice"],
+    );
+    assert_eq!(pid(), before);
+    assert_eq!(succeeds(&lab, "charlie", "palisade service restart db"), "db: restarted on bob\n");
+    assert_ne!(pid(), before);
+    interrupt(&lab, "charlie", "palisade service restart db", "stopping");
+    shows(&lab, "charlie", "pg_isready -h 10.43.70.101", "no response");
+    shows(&lab, "alice", "palisade explain db | cat", "if that was interrupted");
+    shows(&lab, "charlie", "pg_isready -h 10.43.70.101", "accepting");
+}
+
+#[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn a_guest_moves_without_a_restart() {
+    let _turn = Turn::take().unwrap();
+    let lab = cluster();
+    define_guest(&lab);
+    succeeds(
+        &lab,
+        "alice",
+        &format!("palisade service create vm --guest /root/vm.xml {NEW} --live-migration"),
+    );
+    // The greeting of these servers' shells breaks libvirt's connection.
+    fails(&lab, "charlie", "palisade service move vm", &["cannot migrate 'vm' live"]);
+    on_replicas(&lab, "rm /root/.bashrc");
+    succeeds(&lab, "charlie", "palisade service move vm alice");
+    let maintenance = "node maintenance bob on && palisade node maintenance bob off";
+    for (from, to, command) in [("alice", "bob", "service move vm"), ("bob", "alice", maintenance)] {
+        let disk = |node, command: &str| {
+            succeeds(
+                &lab,
+                node,
+                &format!(
+                    r#"virsh qemu-monitor-command vm --hmp 'qemu-io -d /machine/peripheral/virtio-disk0/virtio-backend "{command}"'"#
+                ),
+            )
+        };
+        succeeds(&lab, "charlie", &format!("palisade {command} && crm_resource --wait"));
+        assert_eq!(succeeds(&lab, to, "virsh domstate --reason vm").trim(), "running (migrated)");
+        assert_eq!(succeeds(&lab, from, "palisade drbdadm role vm"), "Secondary\n");
+        disk(to, &format!("write -P {} 0 4k", to.as_bytes()[0]));
+        assert_eq!(succeeds(&lab, from, "head -c 1 /var/lib/volumes/vm"), to[..1]);
+    }
+}
