@@ -3,6 +3,8 @@
 %global debug_package %{nil}
 %global lists %{_topdir}/LISTS
 %global selinux_module /usr/share/selinux/packages/palisade-device.cil
+# Without python3-rpm-macros, that of Enterprise Linux 9.
+%{!?python3_sitelib:%global python3_sitelib /usr/lib/python3.9/site-packages}
 
 Name:           palisade
 Version:        %{?commit_version}%{!?commit_version:0.2.0}
@@ -19,6 +21,7 @@ BuildRequires:  python3
 Requires:       (palisade-selinux if selinux-policy-targeted)
 Recommends:     palisade-agents
 Recommends:     restic >= 0.14
+Recommends:     procps-ng
 Suggests:       palisade-drbd-utils
 
 %description
@@ -105,6 +108,48 @@ A page for the Cockpit web console that shows the nodes, services and volumes
 of a cluster, and explains their problems. It can move a service, put a node
 into maintenance and take a snapshot.
 
+%package platforms
+Summary:        Common files of Palisade's platform drivers
+Group:          System Environment/Daemons
+BuildArch:      noarch
+Requires:       python3 >= 3.9
+
+%description platforms
+The client of Palisade's HTTP API that the drivers for OpenStack, OpenNebula
+and oVirt share.
+
+%package cinder
+Summary:        OpenStack Cinder driver for Palisade
+Group:          System Environment/Daemons
+BuildArch:      noarch
+Requires:       palisade-platforms = %{version}-%{release}
+
+%description cinder
+Stores Cinder's volumes as replicated volumes, with snapshots and clones.
+Compute nodes attach them as local block devices.
+
+%package opennebula
+Summary:        OpenNebula storage drivers for Palisade
+Group:          System Environment/Daemons
+BuildArch:      noarch
+Requires:       palisade-platforms = %{version}-%{release}
+Recommends:     openssh-clients
+Recommends:     qemu-img
+
+%description opennebula
+Datastore and transfer drivers that store images and the disks of virtual
+machines as replicated volumes.
+
+%package ovirt
+Summary:        Managed block storage adapter for oVirt on Palisade
+Group:          System Environment/Daemons
+BuildArch:      noarch
+Requires:       palisade-platforms = %{version}-%{release}
+
+%description ovirt
+An adapter for oVirt Engine and a helper for its hosts, which store the disks
+of virtual machines as replicated volumes.
+
 %package selinux
 Summary:        SELinux policy module for Palisade
 Group:          System Environment/Daemons
@@ -126,13 +171,16 @@ make build
 
 %install
 make -o build install install-drbd-names install-linstor install-cockpit DESTDIR=%{buildroot} PREFIX=/usr ZSH_FOLDER=site-functions
+make install-platforms DESTDIR=%{buildroot} PREFIX=/usr PYTHON_DIR=%{python3_sitelib}
 # rpm does so as well, but not where sh is dash.
 find %{buildroot}/usr/share/man -type f -exec gzip -9n {} +
 mkdir -p %{lists}
-for package in palisade palisade-agents palisade-tiebreaker palisade-proxy palisade-drbd-utils palisade-linstor palisade-cockpit; do
+for package in palisade palisade-agents palisade-tiebreaker palisade-proxy palisade-drbd-utils palisade-linstor palisade-cockpit \
+    palisade-platforms palisade-cinder palisade-opennebula palisade-ovirt; do
     # Manual pages are compressed by now.
     sed -n 's|^usr/|/usr/|; \|/man/|s|[^*]$|&*|; \|^/usr/|p' packaging/debian/$package.install > %{lists}/$package
 done
+sed -i 's|/usr/lib/python3/dist-packages|%{python3_sitelib}|' %{lists}/palisade-cinder
 # SELinux labels programs in /usr/lib as libraries, which neither enter a service's domain nor may be run by udev. Links keep
 # their paths working.
 install -d %{buildroot}/usr/libexec/palisade
@@ -149,6 +197,7 @@ install -D -m 644 packaging/selinux/palisade-device.cil %{buildroot}%{selinux_mo
 %dir /usr/lib/palisade
 %dir /usr/lib/palisade/compat
 %dir /usr/libexec/palisade
+%dir /usr/share/palisade
 
 %files agents -f %{lists}/palisade-agents
 %license LICENSE
@@ -171,6 +220,21 @@ install -D -m 644 packaging/selinux/palisade-device.cil %{buildroot}%{selinux_mo
 %license LICENSE
 
 %files cockpit -f %{lists}/palisade-cockpit
+%license LICENSE
+
+%files platforms -f %{lists}/palisade-platforms
+%license LICENSE
+%dir /usr/share/palisade
+%dir /usr/share/palisade/python
+%dir /usr/share/palisade/python/palisade_platforms
+
+%files cinder -f %{lists}/palisade-cinder
+%license LICENSE
+
+%files opennebula -f %{lists}/palisade-opennebula
+%license LICENSE
+
+%files ovirt -f %{lists}/palisade-ovirt
 %license LICENSE
 
 %files selinux
