@@ -201,6 +201,7 @@ install -D -m 644 packaging/selinux/palisade-device.cil %{buildroot}%{selinux_mo
 
 %files agents -f %{lists}/palisade-agents
 %license LICENSE
+%dir /usr/lib/ocf/resource.d/palisade
 %dir /usr/lib/palisade
 %dir /usr/lib/palisade/compat
 %dir /usr/libexec/palisade

@@ -87,6 +87,10 @@ fn the_status_names_what_prevents_a_failover(lab: &Lab) {
         standby,
         "systemctl unmask --runtime palisade-sentinel && systemctl start palisade-sentinel",
     );
+    let signal = |name| format!("systemctl kill --kill-who=main --signal={name} pacemaker");
+    succeeds(lab, standby, &signal("STOP"));
+    shows(lab, &node, "palisade status --timeout 30 | cat", "is suspended");
+    succeeds(lab, standby, &signal("CONT"));
     shows(
         lab,
         "charlie",

@@ -2,6 +2,7 @@
 
 use palisade_pacemaker::cib::Cib;
 
+use crate::drbd_tools::adm::parallel::parallel_map;
 use crate::inspect::problem::{Level, Problem, problem};
 use crate::manage::example::shell_word;
 use crate::manage::remote::node::{filesystem, tool};
@@ -14,25 +15,44 @@ pub fn problems() -> Vec<Problem> {
     let Some(cib) = super::cib() else { return Vec::new() };
     let own =
         Service::all(&cib).into_iter().filter(|service| service.replicas.iter().any(|node| is_local(node)));
-    own.flat_map(|service| [expiring_certificate(&cib, &service), stray_unit(&cib, &service)])
-        .flatten()
-        .collect()
+    let of = |service: Service| {
+        [expiring_certificate(&cib, &service), stray_unit(&cib, &service).or_else(|| stray_files(&service))]
+    };
+    parallel_map(own.collect(), of).into_iter().flatten().flatten().collect()
 }
 
 fn expiring_certificate(cib: &Cib, service: &Service) -> Option<Problem> {
     let (name, settings) = (&service.name, service.definition(cib));
-    let why = settings
-        .tls_cert
-        .iter()
-        .chain(&settings.tls_ca)
-        .find_map(|path| tls::check_dates(path, RENEWAL_SECONDS).err())?;
-    let remedy = vec![format!("palisade service set {name} --tls-cert FILE --tls-key FILE")];
-    Some(problem(Level::Weak, name, "certificate needs renewal", format!("{why}."), remedy))
+    let files = [(settings.tls_cert, "--tls-cert FILE --tls-key FILE"), (settings.tls_ca, "--tls-ca FILE")];
+    let (reasons, options): (Vec<_>, Vec<_>) = files
+        .into_iter()
+        .filter_map(|(path, options)| {
+            Some((format!("{}.", tls::check_dates(&path?, RENEWAL_SECONDS).err()?), options))
+        })
+        .unzip();
+    let remedy = vec![format!("palisade service set {name} {}", options.join(" "))];
+    (!reasons.is_empty())
+        .then(|| problem(Level::Weak, name, "certificate needs renewal", reasons.join(" "), remedy))
+}
+
+/// Files that were written while the volume was not mounted here.
+fn stray_files(service: &Service) -> Option<Problem> {
+    let mount = service.mount.as_ref()?;
+    let is_bare = || !filesystem::is_mount_point(mount.as_ref());
+    // Pacemaker may mount or unmount it meanwhile.
+    let has_files = is_bare() && std::fs::read_dir(mount).ok()?.next()?.is_ok() && is_bare();
+    let text = format!(
+        "The files in {mount} are on this node's own disk. They are not replicated, and a failover hides them."
+    );
+    let remedy = vec![format!("ls -lA {}   # then move them elsewhere", shell_word(mount))];
+    has_files.then(|| problem(Level::Weak, &service.name, "files outside the volume", text, remedy))
 }
 
 /// A unit that runs without its volume, or will after the next boot.
 fn stray_unit(cib: &Cib, service: &Service) -> Option<Problem> {
-    let (unit, mount) = (format!("{}.service", service.definition(cib).unit?), service.mount.as_ref()?);
+    let unit =
+        service.definition(cib).unit.or_else(|| (service.kind == "nfs").then(|| "nfs-server".to_owned()))?;
+    let (unit, mount) = (format!("{unit}.service"), service.mount.as_ref()?);
     let shown =
         tool::run("systemctl", &["show", "--value", "--property=ActiveState,UnitFileState", "--", &unit])
             .ok()?;

@@ -244,7 +244,10 @@ pub fn report(timeout: Duration) -> Report {
     let fencing = fencing.recv_timeout(cluster_deadline.left() + timeout / 10).ok().flatten();
     // Right after an upgrade it is not started yet, but no service is converted either.
     let needs_sentinel = fencing.is_some()
-        && cluster.as_ref().is_some_and(|one| one.has_quorum && one.services.len() > one.unconverted.len());
+        && cluster.as_ref().is_some_and(|one| {
+            one.has_quorum
+                && (one.services.len() > one.unconverted.len() || fence_agent::sentinel::is_masked())
+        });
     problems.extend(needs_sentinel.then(host::pacemaker::missing_sentinel).flatten());
     problems.extend(is_in_cluster.then(host::pacemaker::suspended_daemon).flatten());
     let stored = is_silent.then(host::cib).flatten();

@@ -10,6 +10,7 @@ use palisade_pacemaker::status::Status;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
+use crate::drbd_tools::adm::parallel::parallel_map;
 use crate::manage::pacemaker::{CIB_BYTES_MAX, Call};
 use crate::manage::remote::node::{inventory, tool};
 use crate::manage::remote::nodes::is_local;
@@ -42,11 +43,9 @@ pub fn replicas(cib: &Cib) -> BTreeMap<String, Replica> {
             .is_some_and(|ip| !linked.iter().any(|network| network.has(ip)));
         Some((service.name, Replica { findings: requirements::readiness(&question), question, lacks_link }))
     };
-    Service::all(cib)
-        .into_iter()
-        .filter(|service| service.replicas.iter().any(|node| is_local(node)))
-        .filter_map(of)
-        .collect()
+    let own =
+        Service::all(cib).into_iter().filter(|service| service.replicas.iter().any(|node| is_local(node)));
+    parallel_map(own.collect(), of).into_iter().flatten().collect()
 }
 
 /// The services that Pacemaker would start nowhere if their node failed. Its own scheduler answers that, so every rule,

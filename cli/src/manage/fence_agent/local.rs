@@ -20,6 +20,7 @@ use palisade_roster::Roster;
 use serde::{Deserialize, Serialize};
 
 use super::verdict::Evidence;
+use crate::drbd_tools::adm::parallel::parallel_map;
 use crate::drbd_tools::adm::this_host;
 use crate::manage::remote::message::Change;
 use crate::manage::remote::node::{intent, inventory};
@@ -74,7 +75,7 @@ pub fn execute(task: &Task) -> Result<Report> {
             .iter()
             .find_map(|node| fenced::check_writable(node).err())
             .map(|why| why.to_string()),
-        volumes: about.flat_map(|(node, view)| evidence(node, view)).collect(),
+        volumes: parallel_map(about.collect(), |(node, view)| evidence(node, view)).concat(),
         unsuitable: views
             .iter()
             .filter(|view| !can_be_fenced(view, &task.members))
@@ -119,11 +120,11 @@ fn majority_of(view: &HostView) -> Option<usize> {
 /// Disconnects every running resource from the fenced nodes, and reconnects it to those that no longer are. An engine
 /// that fails is left as it is: [`Evidence::enforces`] then says so, and other volumes are not held up.
 fn enforce(views: &[HostView]) -> Result<()> {
-    for name in running_resources()? {
+    parallel_map(running_resources()?, |name| {
         if let Err(why) = enforce_in(&name, views.iter().find(|view| view.resource == name)) {
             eprintln!("{name}: {why:#}");
         }
-    }
+    });
     Ok(())
 }
 

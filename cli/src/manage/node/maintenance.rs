@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use palisade_control::{ConnectionState, ConnectionStatus, DeviceStatus, DiskState, ResourceStatus};
 use palisade_os::Deadline;
-use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::status::Status;
 
 use crate::manage::cluster::corosync::{Conf, has_quorum};
@@ -16,6 +15,7 @@ use crate::manage::errors::Errors;
 use crate::manage::pacemaker::{Pacemaker, Tool};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes};
+use crate::manage::service::requirements::Question;
 use crate::manage::service::{Service, check_restart, move_service};
 use crate::manage::volume::{self, POLL_INTERVAL};
 use crate::manage::{lock_holder, notice};
@@ -99,13 +99,19 @@ fn begin(pacemaker: Pacemaker<'_>, name: &str, services: &[Service], status: &St
     let nodes = Nodes::connect(&others.into_iter().chain(online).collect(), &holder)?;
     let before = pacemaker.quorate_status()?;
     let running: Vec<&Service> = services.iter().filter(|service| !service.is_stopped).collect();
-    Errors::try_collect(running.iter().map(|service| check_survives(service, name, &nodes, &before)))?;
+    let cib = pacemaker.cib()?;
+    Errors::try_collect(running.iter().map(|service| {
+        let heirs = heirs(service, name, &nodes, &before)?;
+        match service.question(&cib) {
+            Ok(question) if service.runs_on(&before) == Some(name) => {
+                check_one_starts(&question, name, &heirs)
+            }
+            _ => Ok(()),
+        }
+    }))?;
     check_quorum(pacemaker, name, &before)?;
 
-    let moving = || running.iter().filter(|service| service.runs_on(&before) == Some(name));
-    let cib = pacemaker.cib()?;
-    Errors::try_collect(moving().map(|service| check_heir(service, &cib, name, &before)))?;
-    for service in moving() {
+    for service in running.iter().filter(|service| service.runs_on(&before) == Some(name)) {
         move_service::migrate_if_possible(pacemaker, service, &before, nodes.get(name)?)?;
     }
     set_standby(pacemaker, name, "on")?;
@@ -144,11 +150,11 @@ fn check_quorum(pacemaker: Pacemaker<'_>, leaving: &str, status: &Status) -> Res
     );
 }
 
-/// Fails unless another node has the data, and keeps quorum without this one.
-fn check_survives(service: &Service, leaving: &str, nodes: &Nodes, status: &Status) -> Result<()> {
+/// The other nodes that have the data, and keep quorum without this one. Fails if there is none.
+fn heirs<'s>(service: &'s Service, leaving: &str, nodes: &Nodes, status: &Status) -> Result<Vec<&'s str>> {
     service.check_managed(status)?;
     let stays = |node: &str| node != leaving && status.is_available(node);
-    let mut reason = "no other node has a current copy";
+    let (mut found, mut reason) = (Vec::new(), "no other node has a current copy");
     for replica in service.replicas.iter().filter(|node| stays(node)) {
         if service.banned.contains(replica) {
             reason = "a constraint keeps it off the other nodes";
@@ -163,26 +169,24 @@ fn check_survives(service: &Service, leaving: &str, nodes: &Nodes, status: &Stat
             let votes =
                 1 + state.connections.iter().filter(|peer| is_connected(peer) && stays(&peer.name)).count();
             if has_quorum(votes, service.nodes.len()) {
-                return Ok(());
+                found.push(replica.as_str());
             }
             reason = "the other nodes would not be a majority";
         }
     }
-    Err(anyhow!(
+    ensure!(
+        !found.is_empty(),
         "'{0}' cannot run without {leaving}: {reason}. Wait until it is redundant, or run 'palisade service stop {0}'",
         service.name
-    ))
+    );
+    Ok(found)
 }
 
-/// Fails unless another replica has all that the service needs to start.
-fn check_heir(service: &Service, cib: &Cib, leaving: &str, status: &Status) -> Result<()> {
-    let (Ok(question), mut reasons) = (service.question(cib), Errors::default()) else { return Ok(()) };
-    let mut others = service.replicas.iter().filter(|node| *node != leaving && status.is_available(node));
-    if others.any(|node| reasons.ok(check_restart(&question, leaving, node)).is_some()) {
-        Ok(())
-    } else {
-        reasons.check()
-    }
+/// Fails unless one of the heirs has all that the service needs to start.
+fn check_one_starts(question: &Question, leaving: &str, heirs: &[&str]) -> Result<()> {
+    let mut reasons = Errors::default();
+    let is_ready = heirs.iter().any(|node| reasons.ok(check_restart(question, leaving, node)).is_some());
+    if is_ready { Ok(()) } else { reasons.check() }
 }
 
 fn is_connected(peer: &ConnectionStatus) -> bool {

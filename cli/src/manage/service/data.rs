@@ -204,16 +204,13 @@ fn admit_clients(root: &Path, preparation: &Preparation) -> Result<Option<String
     pg_hba::enforce(&path, &[], false)?;
     // With `hba_file`, the rules are elsewhere.
     let Ok(text) = fs::read(&path) else { return Ok(None) };
-    Ok(match pg_hba::access(&String::from_utf8_lossy(&text), address) {
+    Ok(match pg_hba::access(&String::from_utf8_lossy(&text), &network) {
         Access::Decided => None,
         Access::Moved if !path.is_symlink() => {
             append_to(&path, &format!("\n{}\n", pg_hba::own_line(&network)))?;
             Some(format!("pg_hba.conf now also admits {network}, with a password"))
         }
-        Access::Moved | Access::Restricted => Some(format!(
-            "warning: postgresql/pg_hba.conf on the volume has no rule for {network}; to admit its clients, add '{}' and run 'select pg_reload_conf()'",
-            pg_hba::rule(&network)
-        )),
+        Access::Moved | Access::Restricted => Some(format!("warning: {}", pg_hba::missing_rule(&network))),
     })
 }
 

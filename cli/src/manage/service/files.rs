@@ -20,7 +20,7 @@ const BYTES_MAX: u64 = 64 << 10;
 pub const DH_PARAMETERS: &str = include_str!("ffdhe2048.pem");
 pub const DH_FILE: &str = "dh-params.pem";
 
-/// The digests of what [`install`] has written. Any other file is the administrator's.
+/// The names and the digests of what [`install`] has written. Any other file is the administrator's.
 const WRITTEN: Store = Store("/var/lib/palisade/service-files");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -112,7 +112,7 @@ pub fn check(service: &str, wanted: &Files) -> Result<()> {
     for (one, found) in read(service)? {
         ensure!(
             wanted.get(&one).is_none_or(|new| *new == found)
-                || found.0.is_empty()
+                || found.0.is_empty() && own.contains(one.name())
                 || own.contains(&found.digest()),
             "{} already exists with different contents; move it away",
             one.path(service).display()
@@ -130,7 +130,8 @@ pub fn check(service: &str, wanted: &Files) -> Result<()> {
 pub fn install(service: &str, wanted: &Files, group: u32) -> Result<()> {
     check(service, wanted)?;
     let (found, mut own) = (read(service)?, written(service)?);
-    own.extend(wanted.iter().filter(|(one, new)| found.get(one) != Some(new)).map(|(_, new)| new.digest()));
+    let changed = wanted.iter().filter(|(one, new)| found.get(one) != Some(new));
+    own.extend(changed.flat_map(|(one, new)| [one.name().to_owned(), new.digest()]));
     // First, so that no crash leaves a copy that would pass for the administrator's.
     WRITTEN.write(service, &own)?;
     for path in [Path::new(ROOT), &directory(service)].into_iter().filter(|path| !file::exists(path)) {
@@ -159,7 +160,7 @@ pub fn prune(service: &str, kept: &[File]) -> Result<()> {
     let (own, mut left) = (written(service)?, BTreeSet::new());
     for (one, found) in read(service)?.iter().filter(|(_, found)| own.contains(&found.digest())) {
         if kept.contains(one) {
-            left.insert(found.digest());
+            left.extend([one.name().to_owned(), found.digest()]);
         } else {
             file::remove(&one.path(service))?;
         }

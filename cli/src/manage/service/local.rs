@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::data::{self, Preparation};
 use super::requirements::{self, Question};
-use super::{files, handover, logs, migration};
+use super::{files, handover, logs, migration, pg_hba};
 use crate::manage::example::params::Address;
 use crate::manage::remote::node::intent::{Damaged, Store};
 use crate::manage::remote::node::{abandoned, inventory, tool};
@@ -74,6 +74,8 @@ pub enum Task {
     Logs(logs::Query),
     /// Fails unless libvirt answers at this URI.
     CheckLibvirt(String),
+    /// Fails unless this `pg_hba.conf` has a rule for this network.
+    CheckHba(String, String),
 }
 
 pub fn execute(task: Task) -> Result<Value> {
@@ -111,6 +113,7 @@ pub fn execute(task: Task) -> Result<Value> {
         Task::PruneFiles(name, kept) => done(files::prune(&name, &kept)),
         Task::ReleaseUnit(unit) => done(handover::release_unit(&unit)),
         Task::Logs(query) => Ok(serde_json::to_value(logs::read(&query)?)?),
+        Task::CheckHba(path, network) => done(pg_hba::check_covers(path.as_ref(), &network)),
         Task::CheckLibvirt(uri) => done(migration::check_libvirt(&uri)),
         Task::Probe(address) => Ok(inventory::unreachable(&[address]).pop().map(|(_, why)| why).into()),
     }

@@ -9,7 +9,6 @@ use anyhow::{Result, ensure};
 use nix::fcntl::OFlag;
 use palisade_os::file::{self, failed};
 
-use crate::manage::example::params::Address;
 use crate::manage::volume::placement::Network;
 
 /// Ends the lines that [`enforce`] owns.
@@ -25,7 +24,7 @@ pub enum Access {
     Restricted,
 }
 
-pub fn rule(network: &str) -> String {
+fn rule(network: &str) -> String {
     format!("host all all {network} scram-sha-256")
 }
 
@@ -34,9 +33,9 @@ pub fn own_line(network: &str) -> String {
     format!("{}   # added by 'palisade service' for {network}", rule(network))
 }
 
-/// What the text of `pg_hba.conf` says about the network of an address.
-pub fn access(text: &str, address: Address) -> Access {
-    let wanted = address.network().parse::<Network>();
+/// What the text of `pg_hba.conf` says about a network.
+pub fn access(text: &str, network: &str) -> Access {
+    let wanted = network.parse::<Network>();
     let covers = |source: &str| match (source.parse::<Network>(), &wanted) {
         (Ok(found), Ok(wanted)) => found.bits <= wanted.bits && found.has(wanted.address),
         _ => matches!(source, "all" | "samenet"),
@@ -46,13 +45,29 @@ pub fn access(text: &str, address: Address) -> Access {
         let [kind, database, _, source, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
             continue;
         };
-        if kind.starts_with("host") && database != "replication" && covers(source) {
+        // The lines that only require TLS decide nothing about a network.
+        let is_tls_rule = kind == "hostnossl" && line.ends_with(MARK.trim_end());
+        if kind.starts_with("host") && !is_tls_rule && database != "replication" && covers(source) {
             return Access::Decided;
         } else if line == own_line(source) {
             access = Access::Moved;
         }
     }
     access
+}
+
+/// Tells the administrator how to admit a network.
+pub fn missing_rule(network: &str) -> String {
+    format!(
+        "postgresql/pg_hba.conf on the volume has no rule for {network}; to admit its clients, add '{}' and run 'select pg_reload_conf()'",
+        rule(network)
+    )
+}
+
+pub fn check_covers(path: &Path, network: &str) -> Result<()> {
+    let text = fs::read(path).map_err(failed("read", path))?;
+    ensure!(access(&String::from_utf8_lossy(&text), network) == Access::Decided, missing_rule(network));
+    Ok(())
 }
 
 /// Refuses connections without TLS before all other rules, and admits the networks after them. An administrator who has
@@ -117,8 +132,9 @@ mod tests {
             (old.replacen("0/24", "7/32", 1), Access::Restricted),
             (format!("#{old}"), Access::Restricted),
             (rule("10.0.0.0/24"), Access::Restricted),
+            (String::from_utf8(enforced(b"", &[], true)).unwrap(), Access::Restricted),
         ] {
-            assert_eq!(access(&text, Address::parse("10.0.1.50/24").unwrap()), expected, "{text}");
+            assert_eq!(access(&text, "10.0.1.0/24"), expected, "{text}");
         }
     }
 }

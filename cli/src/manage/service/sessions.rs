@@ -7,12 +7,12 @@ use palisade_pacemaker::cib::Cib;
 
 use super::files::Files;
 use super::requirements::{self, Findings, Question};
-use super::{Service, local};
+use super::{Service, local, settings};
 use crate::manage::errors::Errors;
-use crate::manage::lock_holder;
 use crate::manage::pacemaker::{Pacemaker, Tool};
 use crate::manage::remote::message::Task;
-use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes, is_unsupported};
+use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes, is_unsupported};
+use crate::manage::{lock_holder, notice};
 
 /// The agent of NBD returns before the server listens.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -60,19 +60,33 @@ pub fn check_ready(nodes: &Nodes, service: &Service, question: &Question) -> Res
     reasons.check()
 }
 
-/// Fails if a service that stops on one node would not start on the other, or on the same one. A node that is down, or has
-/// release 0.2, cannot tell.
+/// Fails if a service that stops on one node would not start on the other, or on the same one. Silence is only a warning,
+/// because Pacemaker may still reach that node.
 pub fn check_restart(question: &Question, from: &str, to: &str) -> Result<()> {
     let (both, mut silent) = Nodes::unlocked(&[from.to_owned(), to.to_owned()].into(), CONNECT_TIMEOUT);
     let answers =
         both.survey::<Findings>(&Task::Service(local::Task::Readiness(question.clone())), &mut silent);
+    for why in silent.messages() {
+        notice(&format!("warning: cannot fully check that '{}' would start on {to}: {why}", question.name));
+    }
     let of = |name: &str| answers.iter().find(|(node, _)| node == name).map(|(_, found)| found);
-    let (Some(own), Some(theirs)) = (of(from), of(to)) else { return Ok(()) };
-    let mut reasons = requirements::mismatches(&question.kind, (from, own), (to, theirs));
     // What the active node lacks is a reason to leave it.
-    reasons.extend(theirs.errors(to, question));
-    reasons.ok(own.check_space(&question.name));
+    let mut reasons = of(to).map(|theirs| theirs.errors(to, question)).unwrap_or_default();
+    if let (Some(own), Some(theirs)) = (of(from), of(to)) {
+        reasons.extend(requirements::mismatches(&question.kind, (from, own), (to, theirs)));
+    }
+    reasons.extend(of(from).and_then(|own| own.check_space(&question.name).err()));
     reasons.check()
+}
+
+/// Warns of the allowed networks that a database, which runs on `node`, would still refuse.
+pub fn warn_of_refused_clients(node: &Node, question: &Question) {
+    if let Some(path) = settings::hba_file(question) {
+        let check = |network: &String| {
+            node.request::<()>(&Task::Service(local::Task::CheckHba(path.clone(), network.clone()))).err()
+        };
+        question.settings.allow.iter().filter_map(check).collect::<Errors>().warn();
+    }
 }
 
 /// Waits until a service that has just started on a node accepts connections there.

@@ -10,6 +10,7 @@ use super::files::{File, Files};
 use super::kind::Kind;
 use super::local::Task;
 use super::requirements::Question;
+use super::sessions::warn_of_refused_clients;
 use super::settings::{self, Options, ServerParameter};
 use super::start_stop::while_stopped;
 use super::{access, check_ready, check_restart, container, everywhere, lock, nfs, read_files, tls};
@@ -129,7 +130,10 @@ pub fn run(args: &Args) -> Result<()> {
         while_stopped(pacemaker, &service, || install(pacemaker, &replicas, question, group))
     };
     match change(&new, &after) {
-        Ok(Some(node)) => println!("{name}: changed, and restarted on {node}"),
+        Ok(Some(node)) => {
+            println!("{name}: changed, and restarted on {node}");
+            warn_of_refused_clients(nodes.get(&node)?, &new);
+        }
         Ok(None) => println!("{name}: changed; it is stopped"),
         Err(why) => {
             // PostgreSQL keeps the member, which takes its lines out of pg_hba.conf again.

@@ -159,22 +159,23 @@ fn clients(Question { address, settings, .. }: &Question) -> String {
     address.filter(|_| settings.allow.is_empty()).map_or_else(|| settings.allow.join(" "), Address::network)
 }
 
+pub fn hba_file(Question { kind, filesystem, .. }: &Question) -> Option<String> {
+    filesystem
+        .as_ref()
+        .filter(|_| *kind == Kind::Postgresql)
+        .map(|(at, _)| format!("{at}/postgresql/pg_hba.conf"))
+}
+
 /// The member that applies the settings, and the ID of the one that it follows. It precedes the address and the server.
 pub fn member(question: &Question) -> (Primitive, String) {
-    let Question { name, kind, address, filesystem, settings, .. } = question;
+    let Question { name, kind, address, settings, .. } = question;
     let files: Vec<_> = settings.files.keys().map(|file| file.option()).collect();
     let has_chap = settings.has(File::ChapPassword);
     let parameters = [
         ("ip", address.map(|address| address.ip.to_string())),
         ("allow", Some(settings.allow.join(" "))),
         ("files", Some(files.join(" "))),
-        (
-            "hba_file",
-            filesystem
-                .as_ref()
-                .filter(|_| *kind == Kind::Postgresql)
-                .map(|(at, _)| format!("{at}/postgresql/pg_hba.conf")),
-        ),
+        ("hba_file", hba_file(question)),
         ("target", has_chap.then(|| catalogue::iqn(name))),
         ("tgt_initiators", (has_chap && *kind == Kind::Tgt).then(|| tgt_initiators(question))),
     ];

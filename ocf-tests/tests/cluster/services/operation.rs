@@ -76,6 +76,10 @@ fn a_drill_finds_a_standby_that_cannot_start_the_service() {
         let report: serde_json::Value = serde_json::from_str(&report).unwrap();
         assert!(report["from"] == from && report["downtime-ms"].as_u64() > Some(100), "{report}");
     }
+    shows(&lab, "charlie", "palisade status --timeout 30 | cat", "bob: app: files outside the volume");
+    succeeds(&lab, "bob", "sed -i '/added by/s/all all/all web/' /srv/db/postgresql/pg_hba.conf");
+    let printed = succeeds(&lab, "alice", "palisade service set db --allow 10.43.70.0/24,10.9.0.0/16 2>&1");
+    assert!(printed.contains("no rule for 10.9.0.0/16") && !printed.contains("for 10.43"), "{printed}");
     let log = succeeds(&lab, "charlie", "palisade service logs db -n 500");
     assert!(
         ["alice postgresql-db:", "bob postgresql-db:", "stop operation for fs_db"]

@@ -69,6 +69,8 @@ fn a_database_keeps_its_settings_through_a_recovery_and_on_a_new_node() {
         "mkdir -p /etc/palisade/services/db; cd /etc/palisade/services/db; umask 077; echo mine | tee server-key.pem ca-cert.pem",
     );
     fails(&lab, "charlie", &set, &["bob: /etc/palisade/services/db/server-key.pem already exists"]);
+    succeeds(&lab, "bob", ": > /etc/palisade/services/db/server-key.pem");
+    fails(&lab, "charlie", &set, &["server-key.pem already exists"]);
     succeeds(&lab, "bob", "rm /etc/palisade/services/db/server-key.pem");
     succeeds(&lab, "charlie", &set);
     assert!(succeeds(&lab, "charlie", &set).contains("already has"));

@@ -8,6 +8,7 @@ use palisade_os::{Deadline, child, file};
 use palisade_pacemaker::cib::Cib;
 
 use super::{DIRECTORY, INTERVAL, ask_peers};
+use crate::drbd_tools::adm::parallel::parallel_map;
 use crate::manage::cluster::corosync::Conf;
 use crate::manage::errors::Errors;
 use crate::manage::notice;
@@ -94,9 +95,5 @@ fn force_stop(cib: &Cib, id: &str) -> Result<()> {
 }
 
 fn in_parallel<T: Send>(items: impl Iterator<Item = T>, work: impl Fn(T) -> Result<()> + Sync) -> Errors {
-    std::thread::scope(|scope| {
-        let work = &work;
-        let threads: Vec<_> = items.map(|item| scope.spawn(move || work(item))).collect();
-        threads.into_iter().filter_map(|thread| thread.join().ok()?.err()).collect()
-    })
+    parallel_map(items.collect(), work).into_iter().filter_map(Result::err).collect()
 }

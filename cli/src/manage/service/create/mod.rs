@@ -207,6 +207,7 @@ fn execute(nodes: &Nodes, pacemaker: Pacemaker<'_>, plan: &Plan, created: &mut C
     // Clients can reach it from now on, so the volume may hold data that exists nowhere else.
     created.volume = false;
     super::sessions::wait_listening(nodes, &service, &node)?;
+    super::sessions::warn_of_refused_clients(nodes.get(&node)?, question);
     if let Some(endpoint) = service.endpoint().filter(|_| question.settings.allow.is_empty()) {
         let failed = nodes
             .chosen::<Option<String>>(|from| from != node, &Task::Service(local::Task::Probe(endpoint)))?;
