@@ -29,8 +29,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(3);
 const SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for a clean shutdown if a signal has stopped the main process.
 const BROKEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval at which an unfinished job is checked for waiting on Pacemaker.
-const DEADLOCK_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which an unfinished job is checked for waiting on Pacemaker. Frequent checks would slow systemd down just when
+/// many units start.
+const DEADLOCK_INTERVAL: Duration = Duration::from_secs(2);
 const JOURNAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Unit(String);

@@ -198,12 +198,16 @@ fn services(is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Option<Row>, Vec<P
             .flat_map(|node| node.problems.iter().map(|one| (&node.name, one)));
         let of_volume =
             status.volumes.iter().filter(|volume| volume.name == name).flat_map(|volume| &volume.problems);
-        let of_space = of_volume.filter(|one| {
-            !is_local(&one.node) && [space::FULL, space::ALMOST_FULL].contains(&&*one.problem.short)
+        // What `add_causes` cannot find on this host.
+        let unknown_here = of_volume.filter(|one| {
+            let short = &*one.problem.short;
+            let is_of_service =
+                [space::FULL, space::ALMOST_FULL].contains(&short) || host::services::ALL.contains(&short);
+            short == host::services::CANNOT_RESTART || is_of_service && !is_local(&one.node)
         });
         let causes = of_nodes
             .filter(|(_, one)| one.about == host::pacemaker::SUBJECT)
-            .chain(of_space.map(|one| (&one.node, &one.problem)));
+            .chain(unknown_here.map(|one| (&one.node, &one.problem)));
         let causes = causes.map(|(node, one)| Problem { about: format!("{name}:{node}"), ..one.clone() });
         let problems = causes.chain(risks).collect();
         (name, row, problems)

@@ -62,6 +62,12 @@ fn the_status_names_what_prevents_a_failover(lab: &Lab) {
             "rm /srv/db/filler; sync -f /srv/db",
             "palisade volume grow db",
         ),
+        (
+            &node,
+            "echo 'typo = 1' >> /srv/db/postgresql/postgresql.conf",
+            "sed -i /^typo/d /srv/db/postgresql/postgresql.conf; sync -f /srv/db",
+            "typo",
+        ),
     ];
     for (on, fault, repair, cause) in cases {
         succeeds(lab, on, fault);
@@ -73,7 +79,7 @@ fn the_status_names_what_prevents_a_failover(lab: &Lab) {
             fails(lab, &node, "palisade service move db", &["missing"]);
             fails(lab, &node, &format!("palisade node maintenance {node} on"), &["missing"]);
         }
-        if cause.contains("grow") {
+        if on == node {
             for command in ["move db", "restart db", "set db --allow 10.43.70.0/24"] {
                 fails(lab, standby, &format!("palisade service {command}"), &["would not start again"]);
             }

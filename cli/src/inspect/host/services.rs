@@ -9,7 +9,19 @@ use crate::manage::remote::node::{filesystem, tool};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::service::{Service, tls};
 
-const RENEWAL_SECONDS: u64 = 14 * 24 * 3600;
+const EXPIRING: &str = "certificate needs renewal";
+const STRAY_FILES: &str = "files outside the volume";
+const STRAY_UNIT: &str = "unit runs without its volume";
+const ENABLED_UNIT: &str = "unit is enabled";
+pub const CANNOT_RESTART: &str = "could not start here again";
+
+/// [`Problem::short`] of all [`problems`].
+pub const ALL: [&str; 4] = [EXPIRING, STRAY_FILES, STRAY_UNIT, ENABLED_UNIT];
+
+/// What the active node lacks. That prevents no failover.
+pub fn cannot_restart(service: &str, why: &str) -> Problem {
+    problem(Level::Weak, service, CANNOT_RESTART, format!("The service {CANNOT_RESTART}: {why}."), Vec::new())
+}
 
 pub fn problems() -> Vec<Problem> {
     let Some(cib) = super::cib() else { return Vec::new() };
@@ -27,12 +39,11 @@ fn expiring_certificate(cib: &Cib, service: &Service) -> Option<Problem> {
     let (reasons, options): (Vec<_>, Vec<_>) = files
         .into_iter()
         .filter_map(|(path, options)| {
-            Some((format!("{}.", tls::check_dates(&path?, RENEWAL_SECONDS).err()?), options))
+            Some((format!("{}.", tls::check_dates(&path?, tls::RENEWAL_SECONDS).err()?), options))
         })
         .unzip();
     let remedy = vec![format!("palisade service set {name} {}", options.join(" "))];
-    (!reasons.is_empty())
-        .then(|| problem(Level::Weak, name, "certificate needs renewal", reasons.join(" "), remedy))
+    (!reasons.is_empty()).then(|| problem(Level::Weak, name, EXPIRING, reasons.join(" "), remedy))
 }
 
 /// Files that were written while the volume was not mounted here.
@@ -45,7 +56,7 @@ fn stray_files(service: &Service) -> Option<Problem> {
         "The files in {mount} are on this node's own disk. They are not replicated, and a failover hides them."
     );
     let remedy = vec![format!("ls -lA {}   # then move them elsewhere", shell_word(mount))];
-    has_files.then(|| problem(Level::Weak, &service.name, "files outside the volume", text, remedy))
+    has_files.then(|| problem(Level::Weak, &service.name, STRAY_FILES, text, remedy))
 }
 
 /// A unit that runs without its volume, or will after the next boot.
@@ -58,9 +69,9 @@ fn stray_unit(cib: &Cib, service: &Service) -> Option<Problem> {
             .ok()?;
     let is = |state| shown.lines().any(|line| line == state);
     let (short, verb) = if is("active") && !filesystem::is_mount_point(mount.as_ref()) {
-        ("unit runs without its volume", "stop")
+        (STRAY_UNIT, "stop")
     } else {
-        is("enabled").then_some(("unit is enabled", "disable"))?
+        is("enabled").then_some((ENABLED_UNIT, "disable"))?
     };
     let text =
         format!("Only Pacemaker may start {unit}. Without the volume, it writes to this node's own {mount}.");

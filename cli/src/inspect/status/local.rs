@@ -144,6 +144,14 @@ pub struct Waiting {
     pub error: Option<String>,
 }
 
+impl Cluster {
+    fn cannot_restart(&self, name: &str) -> Option<Problem> {
+        let why = self.replicas.get(name)?.findings.problems.first()?;
+        let node = self.services.iter().find(|row| row.name == name)?.node.as_ref()?;
+        is_local(node).then(|| host::services::cannot_restart(name, why))
+    }
+}
+
 impl Resource {
     /// With the problems that its state shows.
     pub fn of(view: &HostView, state: Option<ResourceStatus>) -> Self {
@@ -238,6 +246,9 @@ pub fn report(timeout: Duration) -> Report {
     let pacemaker = host::pacemaker::Configuration::load();
     resources.iter_mut().for_each(|resource| pacemaker.explain(&resource.name, &mut resource.problems));
     let cluster = cluster.recv_timeout(cluster_deadline.left()).ok().flatten();
+    for one in &mut resources {
+        one.problems.extend(cluster.as_ref().and_then(|cluster| cluster.cannot_restart(&one.name)));
+    }
     let is_silent = is_in_cluster && cluster.is_none();
     problems.extend(is_silent.then(host::pacemaker::silence));
     // It ends at the deadline by itself, unless Corosync hangs.

@@ -25,6 +25,7 @@ use crate::inspect::problem::{Level, Problem};
 use crate::manage::remote::discover::{self, Answers, Timeouts};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::is_local;
+use crate::manage::service::Service;
 use crate::manage::service::list::Row;
 use crate::manage::storage::Usage;
 use crate::output::print;
@@ -130,7 +131,12 @@ pub fn run(args: &Args) -> i32 {
 
 /// Asks all nodes.
 pub fn gather(timeout: Option<Duration>) -> Status {
-    gather_within(timeout.unwrap_or(UNSEEN_TIMEOUT), timeout)
+    // Pacemaker's tools take longer with each service.
+    let for_services = || {
+        let count = Service::all(&super::host::cib()?).len() as u64;
+        (count > 1).then(|| SEEN_TIMEOUT + Duration::from_secs(count))
+    };
+    gather_within(timeout.unwrap_or(UNSEEN_TIMEOUT), timeout.or_else(for_services))
 }
 
 /// The same for a command without `--timeout`. It waits long for a busy node, but not for one that is down.

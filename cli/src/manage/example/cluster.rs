@@ -168,7 +168,8 @@ const OPERATIONS: &[(&str, &[Operation])] = &[
     ("ocf:palisade:Filesystem", &[once("start", 120), once("stop", 120), monitor(5, 120).delayed()]),
     ("ocf:palisade:IPaddr2", &[once("start", 60), once("stop", 60), monitor(2, 60).delayed()]),
     ("ocf:palisade:access", &[once("start", 60), once("stop", 60), monitor(5, 60)]),
-    ("ocf:palisade:link", &[once("start", 60), once("stop", 60), monitor(2, 60)]),
+    // This monitor only restarts the process that follows the link.
+    ("ocf:palisade:link", &[once("start", 60), once("stop", 60), monitor(30, 60)]),
     ("ocf:palisade:mysql", &[once("start", 300), once("stop", 120), monitor(5, 60).delayed()]),
     ("ocf:palisade:pgsql", &[once("start", 300), once("stop", 120), monitor(5, 60).delayed()]),
     ("ocf:palisade:systemd", &[once("start", 120), once("stop", 120), monitor(5, 100).delayed()]),

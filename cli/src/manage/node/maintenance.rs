@@ -112,6 +112,8 @@ fn begin(pacemaker: Pacemaker<'_>, name: &str, services: &[Service], status: &St
     check_quorum(pacemaker, name, &before)?;
 
     for service in running.iter().filter(|service| service.runs_on(&before) == Some(name)) {
+        // Earlier crashes would keep it off its heir.
+        service.clear_failures(pacemaker, &before)?;
         move_service::migrate_if_possible(pacemaker, service, &before, nodes.get(name)?)?;
     }
     set_standby(pacemaker, name, "on")?;
@@ -158,6 +160,10 @@ fn heirs<'s>(service: &'s Service, leaving: &str, nodes: &Nodes, status: &Status
     for replica in service.replicas.iter().filter(|node| stays(node)) {
         if service.banned.contains(replica) {
             reason = "a constraint keeps it off the other nodes";
+            continue;
+        }
+        if service.failures(status).any(|one| one.node == *replica && one.action == "start") {
+            reason = "it has failed to start on the other nodes; see 'palisade service show'";
             continue;
         }
         if service.avoids(replica) {

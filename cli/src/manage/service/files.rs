@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 use crate::manage::remote::node::intent::{Damaged, Store};
 
-const ROOT: &str = "/etc/palisade/services";
+pub const ROOT: &str = "/etc/palisade/services";
 const BYTES_MAX: u64 = 64 << 10;
 
 /// The group ffdhe2048 of RFC 7919. Without this file, QEMU spends seconds to minutes at each start to generate one.

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use nix::errno::Errno;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
 use nix::unistd::User;
-use palisade_os::{file, program};
+use palisade_os::{child, file, program};
 use serde::{Deserialize, Serialize};
 
 use super::kind::{self, Kind};
@@ -26,6 +26,9 @@ use crate::manage::remote::node::{filesystem, inventory, tool};
 
 /// How long another host may take to answer for an address.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// For a program to read its configuration from a volume, whose I/O may be suspended.
+const PARSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The port of the discard protocol: a connection to it has no effect.
 const DISCARD_PORT: u16 = 9;
@@ -80,6 +83,9 @@ pub struct Findings {
     /// The service is a database that runs here, and has no space for the files that it creates at its start.
     #[serde(default)]
     pub is_full: bool,
+    /// The service runs here, and its configuration on the volume has this error.
+    #[serde(default)]
+    pub invalid: Option<String>,
     /// See [`files::checksum`].
     #[serde(default)]
     pub files: Option<String>,
@@ -87,10 +93,13 @@ pub struct Findings {
 
 impl Findings {
     /// Fails if the service would not start again after a stop.
-    pub fn check_space(&self, name: &str) -> Result<()> {
+    pub fn check_volume(&self, name: &str) -> Result<()> {
+        if let Some(why) = &self.invalid {
+            bail!("'{name}' would not start again: {why}");
+        }
         ensure!(
             !self.is_full,
-            "the file system of '{name}' is full, so it would not start again; free some space, or run 'palisade volume grow {name} SIZE'"
+            "the file system of '{name}' is full, so it would not start again; free some space or inodes, or run 'palisade volume grow {name} SIZE'"
         );
         Ok(())
     }
@@ -147,7 +156,8 @@ fn check_settings(Question { name, kind, settings, .. }: &Question) -> Result<St
     ensure!(settings.allow.is_empty() || program::find("nft").is_ok(), "missing packages: nftables");
     let (stored, mut all): (files::Files, files::Files) =
         settings.files.clone().into_iter().partition(|(_, contents)| contents.0.is_empty());
-    if !all.is_empty() {
+    let is_installed = all.is_empty();
+    if !is_installed {
         files::check(name, &all)?;
     }
     for one in stored.into_keys() {
@@ -155,7 +165,13 @@ fn check_settings(Question { name, kind, settings, .. }: &Question) -> Result<St
         all.insert(one, files::Contents::read(&one.path(name))?);
     }
     if all.contains_key(&files::File::TlsKey) {
-        tls::check(&all)?;
+        tls::check(&all).map_err(|why| match is_installed {
+            true => anyhow!(
+                "{why}; remove that copy from {}, and repeat 'palisade service set'",
+                files::directory(name).display()
+            ),
+            false => why,
+        })?;
     }
     if *kind == Kind::Nbd && !all.is_empty() {
         tls::check_for_qemu(&all)?;
@@ -185,7 +201,21 @@ pub fn readiness(question: &Question) -> Findings {
         Kind::Guest(_) => check_file(&guest_file(&question.name)),
         _ => Ok(()),
     });
-    Findings { is_full: space.is_some_and(|(free, _)| free < filesystem::FULL_BYTES), ..found }
+    Findings {
+        is_full: space.is_some_and(|(free, _)| free < filesystem::FULL_BYTES),
+        invalid: space.and(mount).and_then(|at| postgresql_conf_error(&found, at)),
+        ..found
+    }
+}
+
+/// A running server ignores an error that would keep the next one from starting.
+fn postgresql_conf_error(found: &Findings, mount: &Path) -> Option<String> {
+    let ((uid, gid), server) = (found.owner?, format!("{}/postgres", found.postgresql.as_ref()?));
+    let (user, group, data) = (format!("--reuid={uid}"), format!("--regid={gid}"), mount.join("postgresql"));
+    let args = [&user, &group, "--init-groups", &server, "-C", "port", "-D", data.to_str()?];
+    let log = child::Command::new("setpriv", args).envs([("LC_ALL", "C")]).run(PARSE_TIMEOUT).ok()?.stderr;
+    let last = log.lines().rev().find_map(|line| line.split_once("LOG:  "));
+    last.filter(|_| log.contains("contains errors")).map(|(_, why)| why.to_owned())
 }
 
 /// What this node lacks to become a replica of a service, and what is in the way.
@@ -223,7 +253,7 @@ pub fn mismatches(kind: &Kind, (first, own): (&str, &Findings), (node, theirs): 
     }
     if own.files.as_ref().zip(theirs.files.as_ref()).is_some_and(|(one, other)| one != other) {
         reasons.push(anyhow!(
-            "the certificates or secrets differ between {first} and {node}; repeat 'palisade service set'"
+            "the certificates or secrets differ between {first} and {node}; remove the wrong copy from {}, and repeat 'palisade service set'", files::ROOT
         ));
     }
     reasons
@@ -377,7 +407,7 @@ pub fn owner(user: &str) -> Result<(u32, u32)> {
 /// As `15` for PostgreSQL, `10.11` for MariaDB, and the ID of the image for a container.
 pub fn release(kind: &Kind, postgresql: Option<&str>) -> Result<Option<String>> {
     let (program, parts) = match (kind, postgresql) {
-        (Kind::Postgresql, Some(programs)) => (format!("{programs}/pg_ctl"), 1),
+        (Kind::Postgresql, Some(programs)) => (format!("{programs}/postgres"), 1),
         (Kind::Container(container), _) => return container.image_id().map(Some),
         (Kind::Mariadb, _) => ("mariadbd".to_owned(), 2),
         _ => return Ok(None),

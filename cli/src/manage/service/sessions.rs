@@ -75,7 +75,7 @@ pub fn check_restart(question: &Question, from: &str, to: &str) -> Result<()> {
     if let (Some(own), Some(theirs)) = (of(from), of(to)) {
         reasons.extend(requirements::mismatches(&question.kind, (from, own), (to, theirs)));
     }
-    reasons.extend(of(from).and_then(|own| own.check_space(&question.name).err()));
+    reasons.extend(of(from).and_then(|own| own.check_volume(&question.name).err()));
     reasons.check()
 }
 

@@ -73,8 +73,10 @@ impl Args {
         });
         settings.fill(&self.name, copies)?;
         // Not for `create`, which must be able to recover an old backup.
-        for (_, path) in self.options.paths().filter(|(file, _)| *file == File::TlsCert) {
+        for (_, path) in self.options.paths().filter(|(file, _)| matches!(file, File::TlsCert | File::TlsCa))
+        {
             tls::check_dates(path, 0)?;
+            Errors::from_iter(tls::check_dates(path, tls::RENEWAL_SECONDS).err()).warn();
         }
         question.settings = self.options.over(question.settings)?;
         match (&self.image, &mut question.kind) {
@@ -141,7 +143,9 @@ pub fn run(args: &Args) -> Result<()> {
                 if old.kind == Kind::Postgresql { edited(&cib, after.clone(), &new, &old)? } else { before };
             let outcome = match change(&old, &former).and_then(|_| prune(&old)) {
                 Ok(()) => anyhow!("rolled back; '{name}' has its former settings"),
-                Err(why) => why.context("the rollback failed too"),
+                Err(why) => why.context(format!(
+                    "the rollback failed too; see 'palisade service show {name}' and 'logs {name}'"
+                )),
             };
             bail!(Errors::from(why).and(outcome));
         }

@@ -13,6 +13,9 @@ use super::files::{DH_FILE, DH_PARAMETERS, File, Files};
 use crate::manage::remote::node::tool;
 use crate::output::local_time;
 
+/// A certificate gets a warning this long before it expires.
+pub const RENEWAL_SECONDS: u64 = 14 * 24 * 3600;
+
 /// The library and QEMU read only files.
 fn stored(files: &Files) -> Result<TempDir> {
     let directory = tempfile::tempdir_in("/run")?;
@@ -45,7 +48,8 @@ pub fn check(files: &Files) -> Result<()> {
     if files.contains_key(&File::TlsCa) {
         checked = checked.and_then(|()| identity::certificates(&path(File::TlsCa)).map(drop));
     }
-    checked.map_err(|why| about_options(why.0, &directory))
+    // The parser appends the bytes of the marker that it has missed.
+    checked.map_err(|why| about_options(why.0.split(": [").next().unwrap_or_default().to_owned(), &directory))
 }
 
 /// QEMU has its own rules for certificates, and the resource agent discards its messages.

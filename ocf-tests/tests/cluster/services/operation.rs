@@ -99,9 +99,13 @@ fn a_drill_finds_a_standby_that_cannot_start_the_service() {
         "palisade service drill app",
         &["cannot stat '/etc/app.conf'", "'app' runs on alice"],
     );
+    fails(&lab, "charlie", "palisade node maintenance alice on", &["has failed to start"]);
     assert_eq!(pid(), before);
     assert_eq!(succeeds(&lab, "charlie", "palisade service restart db"), "db: restarted on bob\n");
     assert_ne!(pid(), before);
+    on_replicas(&lab, "chmod -x /usr/lib/postgresql/*/bin/postgres");
+    fails(&lab, "charlie", "palisade explain db >&2", &["could not start here again", "would not survive"]);
+    on_replicas(&lab, "chmod +x /usr/lib/postgresql/*/bin/postgres");
     interrupt(&lab, "charlie", "palisade service restart db", "stopping");
     shows(&lab, "charlie", "pg_isready -h 10.43.70.101", "no response");
     shows(&lab, "alice", "palisade explain db | cat", "if that was interrupted");
