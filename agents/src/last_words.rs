@@ -1,11 +1,15 @@
 //! Explains the failure of a program with its own log.
 
+use std::time::Duration;
+
+use palisade_os::child::Command;
 use palisade_pacemaker::ExitCode;
 
 use crate::agent::Failure;
 
 /// Lines that are copied to the agent's log.
 const LINES: usize = 20;
+const JOURNAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What marks a line as the cause, best first. Among equals the earliest wins, since later errors follow from it.
 const MARKERS: [&[&str]; 4] = [
@@ -21,6 +25,16 @@ const MARKERS: [&[&str]; 4] = [
     &["denied", "no such file", "not found", "in use", "no space", "read-only"],
     &["error", "fatal", "cannot", "can't", "could not", "fail", "invalid"],
 ];
+
+/// The last messages in the journal that match, if there are any.
+pub fn journal(matches: &[&str]) -> Option<String> {
+    let run = |args: &[&str]| {
+        Command::new("journalctl", args).run(JOURNAL_TIMEOUT).ok().map(|output| output.stdout)
+    };
+    run(&["--sync"]);
+    run(&[&["--quiet", "--output=cat", &format!("--lines={LINES}")], matches].concat())
+        .filter(|log| !log.is_empty())
+}
 
 /// Logs the end of `log`, and returns a failure that quotes its most telling line.
 pub fn failure(what: &str, log: &str) -> Failure {

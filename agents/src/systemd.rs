@@ -32,7 +32,6 @@ const BROKEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which an unfinished job is checked for waiting on Pacemaker. Frequent checks would slow systemd down just when
 /// many units start.
 const DEADLOCK_INTERVAL: Duration = Duration::from_secs(2);
-const JOURNAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Unit(String);
 
@@ -245,17 +244,12 @@ impl Unit {
 
     /// Quotes what the program has logged in the invocation of `status`, or else `fallback`.
     fn failure(&self, what: &str, status: Option<&Status>, fallback: &str) -> Failure {
-        let journal = |args: &[&str]| {
-            Command::new("journalctl", args).run(JOURNAL_TIMEOUT).ok().map(|output| output.stdout)
-        };
         let log =
             status.map(|status| status.get("InvocationID")).filter(|id| !id.is_empty()).and_then(|id| {
-                journal(&["--sync"]);
                 // The second field marks systemd's own messages about the unit.
-                ["_SYSTEMD_INVOCATION_ID", "INVOCATION_ID"].into_iter().find_map(|field| {
-                    journal(&["--quiet", "--output=cat", "--lines=20", &format!("{field}={id}")])
-                        .filter(|log| !log.is_empty())
-                })
+                ["_SYSTEMD_INVOCATION_ID", "INVOCATION_ID"]
+                    .into_iter()
+                    .find_map(|field| last_words::journal(&[&format!("{field}={id}")]))
             });
         last_words::failure(&format!("{} {what}", self.0), log.as_deref().unwrap_or(fallback))
     }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -22,6 +22,8 @@ use crate::process::{Process, readable};
 
 /// State: the end of the server's output.
 const OUTPUT: &str = "output";
+/// State, with a suffix for each directory: a start has created it.
+const CREATED: &str = "created";
 
 /// Not every step has an event: a socket is created a moment before it listens.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -62,16 +64,23 @@ impl Account {
         Ok(command)
     }
 
-    /// Creates a directory for this user. One that exists stays as it is.
-    pub fn create_directory(&self, path: &Path) -> Result {
+    /// Creates a directory for this user. One that exists stays as it is, unless an earlier start has created it: the
+    /// administrator may have corrected the user's ID since.
+    pub fn create_directory(&self, call: &Call, path: &Path) -> Result {
+        let identity = || {
+            let found = path.symlink_metadata().ok().filter(fs::Metadata::is_dir)?;
+            Some(format!("{CREATED}-{}-{}-{}", found.dev(), found.ino(), found.uid()))
+        };
         if !file::exists(path) {
             fs::create_dir_all(path)
                 .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))
-                .and_then(|()| {
-                    std::os::unix::fs::lchown(path, Some(self.0.uid.as_raw()), Some(self.0.gid.as_raw()))
-                })
                 .map_err(file::failed("create", path))?;
+        } else if identity().and_then(|name| call.state.get(&name)).is_none() {
+            return Ok(());
         }
+        lchown(path, Some(self.0.uid.as_raw()), Some(self.0.gid.as_raw()))
+            .map_err(file::failed("change the owner of", path))?;
+        identity().iter().for_each(|name| call.state.cache(name, "yes"));
         Ok(())
     }
 
@@ -129,6 +138,10 @@ impl Server {
         for log in logs() {
             let offset = sizes.iter().find(|(_, path)| *path == log).map_or(0, |(size, _)| *size);
             text += &account.read_log(&log, offset).unwrap_or_default();
+        }
+        if text.contains(r#"log destination "syslog""#) {
+            text += &last_words::journal(&["--since=-5min", &format!("SYSLOG_PID={}", process.pid)])
+                .unwrap_or_default();
         }
         Err(last_words::failure(&format!("{} {what}", self.title), &text))
     }

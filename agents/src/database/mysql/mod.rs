@@ -73,7 +73,7 @@ impl Agent for Mysql {
                 );
             }
             for directory in [&socket, &pid].into_iter().chain(&log).filter_map(|path| path.parent()) {
-                account.create_directory(directory)?;
+                account.create_directory(call, directory)?;
             }
             server.remove_if_stale(&pid)?;
             server.remove_if_stale(&socket.with_added_extension("lock"))?;

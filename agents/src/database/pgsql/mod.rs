@@ -166,7 +166,7 @@ impl Postgres {
             std::fs::remove_file(&path).map_err(file::failed("remove", &path))?;
         }
         if let Some(directory) = call.optional_path(&SOCKET_DIRECTORY)? {
-            account.create_directory(&directory)?;
+            account.create_directory(call, &directory)?;
             let is_lock = |path: &PathBuf| {
                 path.file_name()
                     .and_then(|name| name.to_str())

@@ -20,7 +20,14 @@ mount -m /dev/vdb /srv/db
 chown postgres /srv/db
 "${as_postgres[@]}" "$bin/initdb" --no-sync $data >/dev/null
 printf '%s\n' "unix_socket_directories='/run/db'" max_connections=2 superuser_reserved_connections=0 fsync=off >>$data/postgresql.conf
+
+# A start with the wrong user ID does not spoil the next one. A directory of the administrator's keeps its owner.
+expect 1 start pgdba=nobody
 passes_ocf_tester
+mkdir /run/mine
+expect 1 start socketdir=/run/mine 'start_opt=-k /run/mine -c log_destination=syslog'
+[[ $(stat -c %U /run/mine) == root ]]
+reason 'could not create lock file'
 expect 1 start 'start_opt=-c nonsense=1'
 reason 'unrecognized configuration parameter'
 expect 1 start 'start_opt=-h 10.43.70.99' logfile=/srv/db/log
