@@ -9,7 +9,7 @@ use palisade_record::job::{Job, Resume, Scope, Status};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::text::{Count, Name, Setting, Text};
+use crate::text::{Count, Name, Setting, Tag, Text};
 use crate::{Code, Error};
 
 /// Each entry is `Variant: "command" (operands) { options }`.
@@ -44,10 +44,14 @@ actions! {
     /// `palisade volume create`. It needs `size`, and `on` or `replicas`.
     CreateVolume: "volume create" (name: Name) {
         size: Option<Text>, on: Vec<Name>, tiebreaker: Option<Name>, replicas: Option<Count>, rebuild_after: Option<Text>,
-        pool: Option<Text>, network: Option<Text>, sparse: bool, zeroed: bool, live_migration: bool, allow_degraded: bool, mkfs: Option<Name>
+        pool: Option<Text>, network: Option<Text>, sparse: bool, zeroed: bool, live_migration: bool, allow_degraded: bool, mkfs: Option<Name>,
+        fast_failover: bool, prefer: Option<Name>, tags: Vec<Tag>
     }
     /// `palisade volume clone`
-    CloneVolume: "volume clone" (name: Name, new: Name) { snapshot: Option<Name>, on: Vec<Name>, tiebreaker: Option<Name>, pool: Option<Text>, sparse: bool }
+    CloneVolume: "volume clone" (name: Name, new: Name) {
+        snapshot: Option<Name>, on: Vec<Name>, tiebreaker: Option<Name>, pool: Option<Text>, network: Option<Text>, sparse: bool,
+        zeroed: bool, live_migration: bool, fast_failover: bool, tags: Vec<Tag>
+    }
     /// `palisade volume grow`
     GrowVolume: "volume grow" (name: Name, size: Text) { sparse: bool }
     /// `palisade volume set`. An empty value removes an option. Handlers are refused, and `shared-secret` cannot be read back.
@@ -81,6 +85,11 @@ actions! {
     /// `palisade volume snapshots schedule`
     ScheduleSnapshots: "volume snapshots schedule" (name: Name) {
         every: Option<Text>, keep: Option<Count>, keep_daily: Option<Count>, keep_weekly: Option<Count>, keep_monthly: Option<Count>, off: bool
+    }
+    /// `palisade backup setup`. It can name a repository only as a `target`.
+    SetUpBackups: "backup setup" (name: Name) {
+        target: Option<Name>, every: Option<Text>, keep: Option<Count>, keep_daily: Option<Count>, keep_weekly: Option<Count>,
+        keep_monthly: Option<Count>
     }
     /// `palisade backup create`
     CreateBackup: "backup create" (name: Name) { full: bool }
@@ -222,9 +231,9 @@ impl<T: ToString> Argument for Option<T> {
     }
 }
 
-impl Argument for Vec<Name> {
+impl<T: ToString> Argument for Vec<T> {
     fn values(&self) -> Vec<String> {
-        self.iter().map(Name::to_string).collect()
+        self.iter().map(T::to_string).collect()
     }
 }
 

@@ -10,7 +10,10 @@ use palisade_record::volume::{Update, Volume};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::types::{End, Group, Invite, NewToken, NodeChange, Publication, Secret, TokenInfo};
+use crate::action::Action;
+use crate::types::{
+    End, Group, Invite, NewToken, NodeChange, Pool, Publication, Secret, TagChange, TokenInfo,
+};
 
 /// The header in which a client of the socket names its user, for the history.
 pub const USER_HEADER: &str = "palisade-user";
@@ -155,6 +158,30 @@ pub fn volumes() -> Call<Vec<Volume>> {
     Call::new("GET", "/v1/volumes", ())
 }
 
+/// Lists the volumes with a name. It needs a majority, so an empty list proves that there is none.
+#[must_use]
+pub fn volumes_named(name: &str) -> Call<Vec<Volume>> {
+    Call::new("GET", &format!("/v1/volumes/{}", segment(name)), ())
+}
+
+/// Replaces the tags of a volume.
+#[must_use]
+pub fn set_tags(name: &str, change: &TagChange) -> Call<Volume> {
+    Call::new("PUT", &format!("/v1/volumes/{}/tags", segment(name)), change)
+}
+
+/// Lists the pools of the members that are up.
+#[must_use]
+pub fn pools() -> Call<Vec<Pool>> {
+    Call::new("GET", "/v1/pools", ())
+}
+
+/// Returns the fields of `palisade status --json` that a `T` has.
+#[must_use]
+pub fn status<T>() -> Call<T> {
+    Call::new("GET", "/v1/status", ())
+}
+
 /// As [`volumes`], but returns at once what this node knows.
 #[must_use]
 pub fn known_volumes() -> Call<Vec<Volume>> {
@@ -171,6 +198,12 @@ pub fn update_volume(operation: &str, update: &Update) -> Call<()> {
 #[must_use]
 pub fn set_node(change: &NodeChange) -> Call<()> {
     Call::new("POST", "/local/node", change)
+}
+
+/// Queues a job.
+#[must_use]
+pub fn create_job(action: &Action) -> Call<Status> {
+    Call::new("POST", "/v1/jobs", action)
 }
 
 /// Lists the jobs, oldest first.

@@ -59,6 +59,9 @@ text!(Text, "A value as on the command line, such as `10G` or `15m`.", 1..=255, 
     c,
     ' '..='~'
 ));
+text!(Tag, "A note on a volume, such as `owner=shop`.", 1..=128, "[A-Za-z0-9_+.=-]", |c| c
+    .is_ascii_alphanumeric()
+    || "_+.=-".contains(c));
 text!(Setting, "The value of an option.", 0..=255, "[ -~]", |c| matches!(c, ' '..='~'));
 
 /// A number of replicas, or of snapshots to keep.

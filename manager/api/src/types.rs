@@ -8,6 +8,8 @@ use palisade_record::token::Role;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use utoipa::ToSchema;
 
+use crate::text::Tag;
+
 /// The nodes that share a record, as one of them sees them.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -55,6 +57,38 @@ pub enum MemberRole {
     Voter,
     /// It only receives the record.
     Learner,
+}
+
+/// A storage pool of one node.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Pool {
+    /// The node that has it.
+    pub node: String,
+    /// As `--pool` accepts it.
+    pub name: String,
+    /// Its volume group, dataset or directory.
+    pub place: String,
+    /// Bytes that are not allocated.
+    pub free: u64,
+    /// All its bytes.
+    pub size: u64,
+    /// Whether its new disks read as zeroes.
+    pub zeroed: bool,
+    /// Whether the node uses it if no pool is named.
+    pub default: bool,
+}
+
+/// Replaces the tags of a volume, unless another client has changed them first.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TagChange {
+    /// The ID of the volume.
+    pub id: String,
+    /// The tags that it must have now.
+    pub old: Vec<String>,
+    /// The tags that it gets.
+    #[schema(max_items = 64)]
+    pub new: Vec<Tag>,
 }
 
 /// A request for an API token.

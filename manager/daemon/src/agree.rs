@@ -66,6 +66,13 @@ pub async fn refresh(manager: &Manager) {
     }
 }
 
+/// As [`refresh`], but fails without a majority. It never begins an epoch, because a read-only token may ask for it.
+pub async fn confirm(manager: &Manager) -> Result<(), Error> {
+    let store = manager.store()?;
+    let is_current = matches!(timeout(SHORT_TIMEOUT, store.sync()).await, Ok(Ok(_)));
+    if is_current { Ok(()) } else { Err(explain(manager, TransactError::Unavailable)) }
+}
+
 /// Returns the store once a leader has answered. Without a majority, it fails as soon as that is certain.
 pub async fn writable(manager: &Manager) -> Result<Arc<Store>, Error> {
     let deadline = Instant::now() + TIMEOUT;

@@ -248,6 +248,9 @@ pub enum Refusal {
     /// A later command has claimed the volume.
     #[error("another command has taken over '{0}'; see 'palisade history'")]
     ClaimLost(String),
+    /// Another client has changed the tags of the volume.
+    #[error("the tags of '{0}' have changed; read them again")]
+    TagsChanged(String),
     /// A node that was not asked may have a volume of this name.
     #[error(
         "volume '{name}' already exists on {node}, which is unreachable; bring it back, or choose another name"

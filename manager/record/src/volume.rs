@@ -31,6 +31,9 @@ pub struct Volume {
     pub rebuilding: bool,
     /// The disks of the replicas that a rebuild has dropped. They stay until it has succeeded.
     pub old_disks: BTreeSet<OldDisk>,
+    /// What a program has noted about it, such as that it owns the volume.
+    #[serde(default)]
+    pub tags: BTreeSet<String>,
 }
 
 /// The disk of a former replica.
@@ -102,6 +105,25 @@ pub enum Edit {
 #[must_use]
 pub fn named(record: &Record, name: &str) -> Vec<Volume> {
     record.list_from(&format!("{name}/")).collect()
+}
+
+/// Replaces the tags if they are still the `old` ones. Returns `None` if there is no such volume.
+pub fn set_tags(
+    draft: &mut Draft<'_>,
+    name: &str,
+    id: &str,
+    old: &BTreeSet<String>,
+    new: &BTreeSet<String>,
+) -> Result<Option<Volume>, Refusal> {
+    let Some(mut volume) = named(draft.record, name).into_iter().find(|volume| volume.id == id) else {
+        return Ok(None);
+    };
+    if volume.tags != *old && volume.tags != *new {
+        return Err(Refusal::TagsChanged(volume.name));
+    }
+    volume.tags.clone_from(new);
+    draft.put(&volume);
+    Ok(Some(volume))
 }
 
 /// Applies an update. One for a volume without an entry changes nothing.

@@ -49,6 +49,7 @@ pub mod settings;
 pub mod setup;
 pub mod source;
 mod survey;
+mod target;
 mod upload;
 mod verify;
 

@@ -9,7 +9,7 @@ use palisade_os::clock::unix_seconds;
 use super::local::Task;
 use super::settings::Settings;
 use super::survey::{Survey, publish, share_damage};
-use super::{lock_holder, repository};
+use super::{lock_holder, repository, target};
 use crate::manage::errors::Errors;
 use crate::manage::remote::nodes::is_local;
 use crate::manage::remote::pending::{self, Action};
@@ -26,6 +26,9 @@ pub struct Args {
     pub name: String,
     #[command(flatten)]
     pub repository: repository::Options,
+    /// Instead of --repository: a name from /etc/palisade/backup-targets.toml
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["access", "off"])]
+    pub target: Option<String>,
     #[command(flatten)]
     pub schedule: schedule::Options,
     /// Remove the schedule, and keep its backups
@@ -48,7 +51,7 @@ pub struct Args {
 impl Args {
     /// Whether the nodes have to be asked if they can do it.
     fn changes_access(&self) -> bool {
-        self.repository.is_given() || !self.on.is_empty()
+        self.repository.is_given() || self.target.is_some() || !self.on.is_empty()
     }
 
     fn changes_any(&self) -> bool {
@@ -64,7 +67,8 @@ impl Args {
         if let Some(host) = self.on.iter().find(|host| !view.layout.is_replica(host)) {
             bail!("{} is not a replica of '{name}'", host.escape_debug());
         }
-        let mut settings = match (self.repository.given()?, old) {
+        let access = self.target.as_deref().map_or_else(|| Ok(self.repository.clone()), target::find)?;
+        let mut settings = match (access.given()?, old) {
             (None, None) => bail!("'{name}' has no repository yet; add --repository and --password-file"),
             (None, Some(old)) => old,
             (Some(repository), Some(old)) if repository.location == old.repository.location => {
@@ -83,8 +87,8 @@ impl Args {
                 env_file: None,
             },
         };
-        if self.repository.is_given() {
-            (settings.password_file, settings.env_file) = self.repository.lasting_files();
+        if access.is_given() {
+            (settings.password_file, settings.env_file) = access.lasting_files();
         }
         if !self.on.is_empty() {
             let is_all = view.layout.replicas().all(|member| self.on.contains(&member.host));
@@ -107,7 +111,7 @@ impl Args {
             view.replicas().chosen::<()>(|_| true, &task.into())?;
         }
         if self.changes_access() {
-            settings.repository_id = open_everywhere(view, &settings, self.repository.is_given())?;
+            settings.repository_id = open_everywhere(view, &settings, access.is_given())?;
         }
         Ok(Settings { revision: palisade_os::random_hex()?, ..settings })
     }

@@ -340,6 +340,8 @@ pub enum Task {
     },
     /// Answer: [`Overview`](super::discover::Overview).
     Overview,
+    /// Answer: a list of [`Pool`](palisade_api::types::Pool).
+    Pools,
     /// Answer: [`Report`](crate::inspect::status::local::Report).
     Report { timeout: std::time::Duration },
     /// Answer: the names and contents of the files of `palisade report`.

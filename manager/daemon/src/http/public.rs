@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use axum::routing::{delete, get, post};
+use axum::routing::{delete, get, post, put};
 use axum::{Extension, Json, Router};
 use palisade_api::types::{Group, NewToken, Secret, TokenInfo};
 use palisade_api::{Code, Error};
@@ -23,7 +23,8 @@ use crate::{agree, peer};
 #[openapi(
     info(title = "Palisade", description = "The API of the manager on each node.", version = "1"),
     paths(
-        volumes::status, volumes::list_volumes, volumes::list_snapshots,
+        volumes::status, volumes::list_pools, volumes::list_volumes, volumes::find_volumes, volumes::set_tags,
+        volumes::list_snapshots,
         jobs::list_jobs, jobs::create_job, jobs::show_job, jobs::wait_for_job, jobs::cancel_job,
         group, history, list_tokens, create_token, delete_token,
     ),
@@ -35,7 +36,10 @@ pub fn routes() -> Router<Arc<Manager>> {
     Router::new()
         .route("/v1/openapi.json", get(document))
         .route("/v1/status", get(volumes::status))
+        .route("/v1/pools", get(volumes::list_pools))
         .route("/v1/volumes", get(volumes::list_volumes))
+        .route("/v1/volumes/{name}", get(volumes::find_volumes))
+        .route("/v1/volumes/{name}/tags", put(volumes::set_tags))
         .route("/v1/volumes/{name}/snapshots", get(volumes::list_snapshots))
         .route("/v1/jobs", get(jobs::list_jobs).post(jobs::create_job))
         .route("/v1/jobs/{id}", get(jobs::show_job))

@@ -34,7 +34,7 @@ use crate::manage::volume::layout::Layout;
 use crate::manage::volume::restore;
 use crate::manage::volume::restore::transfer::{self, Transfer};
 use crate::manage::volume::snapshot::hook::Hook;
-use crate::manage::volume::{reader, rename, seed, set, snapshot};
+use crate::manage::volume::{pools, reader, rename, seed, set, snapshot};
 use crate::manage::{backup, cluster, fence_agent, service, tls, upgrade};
 
 /// A session is closed after this long without input. The requesting node sends empty lines as heartbeats.
@@ -217,6 +217,7 @@ impl Session {
                 serde_json::to_value(crate::manage::apply::local::describe(name.as_deref())?)
             }
             Task::Overview => serde_json::to_value(discover::Overview::of_this_node()),
+            Task::Pools => serde_json::to_value(pools::local(None)?),
             Task::Collect { hours } => serde_json::to_value(report::collect::files(hours)),
             Task::Tls(task) => return tls::provide::execute(task),
             Task::Upgrade(task) => return upgrade::local::execute(task),

@@ -71,7 +71,13 @@ pub fn find(args: &Args, nodes: &Nodes, facts: &[(String, Facts)]) -> Result<Ear
                     args.origin()
                 );
                 let bytes = edit::value(new, &text, "size").and_then(|value| size::parse(value).ok());
-                found = Some((edit::read(new, &text)?, bytes));
+                let layout = edit::read(new, &text)?;
+                args.platform.check(&layout, &text)?;
+                ensure!(
+                    !args.live_migration || edit::has_option(new, &text, "allow-two-primaries"),
+                    "'{new}' was created without --live-migration"
+                );
+                found = Some((layout, bytes));
                 is_served |= !is_guarded;
             }
         }

@@ -54,9 +54,17 @@ pub struct Args {
     /// Allow a size above the free space, as for 'create'
     #[arg(long)]
     sparse: bool,
-    /// Replication network of the clone, such as 10.0.1.0/24
+    /// Replication network of the clone, such as 10.0.1.0/24 (default: that of the volume's policy)
     #[arg(long)]
     network: Option<Network>,
+    /// Use only pools whose new disks read as zeroes, as for 'create'
+    #[arg(long)]
+    zeroed: bool,
+    /// Allow two Primaries at once, as for 'create'
+    #[arg(long)]
+    live_migration: bool,
+    #[command(flatten)]
+    platform: create::platform::Options,
 }
 
 impl Args {
@@ -121,10 +129,13 @@ pub fn run(args: &Args) -> Result<()> {
             }
             let mut wanted = new_volume::creation(&options, new, Some(&original), size);
             (wanted.uses_tls, wanted.sparse) = (view.uses_tls(&view.text), args.sparse);
+            (wanted.zeroed, wanted.live_migration) = (args.zeroed, args.live_migration);
+            wanted.platform = args.platform.clone();
             if let Some(policy) = catalog::find(&view.layout)?.policy.filter(|_| args.on.is_empty()) {
                 (wanted.replicas, wanted.rebuild_after) =
                     (Some(policy.replicas), Some(Delay(policy.rebuild_after)));
                 wanted.pool = wanted.pool.or(policy.pool);
+                wanted.network = wanted.network.or_else(|| policy.network?.parse().ok());
             }
             create(args, &nodes, &wanted, &origin, &record)?
         }

@@ -41,7 +41,7 @@ impl Plan {
         seed: Seeding<'_>,
     ) -> Result<bool> {
         let (name, user) = (&args.name, args.user());
-        let mut text = args.text(&self.layout)?;
+        let mut text = args.platform.apply(name, args.text(&self.layout)?)?;
         if let Some(comment) = comment {
             text = text.replacen('\n', &format!("\n{comment}\n"), 1);
         }

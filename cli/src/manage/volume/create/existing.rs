@@ -43,6 +43,7 @@ impl Existing {
         let states = nodes.each::<Option<ResourceStatus>>(|_| Some(Task::Status { name: name.clone() }))?;
         let mut found = Errors::default();
         found.ok(self.check_nodes(args));
+        found.ok(args.platform.check(&self.layout, &self.text));
         found
             .ok(self.check_options(args, states.iter().find_map(|(_, state)| device_bytes(state.as_ref()?))));
         if let Some(wanted) = &args.mkfs {

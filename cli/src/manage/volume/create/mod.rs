@@ -3,6 +3,7 @@
 mod execute;
 mod existing;
 mod placed;
+pub mod platform;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -56,6 +57,9 @@ pub struct Args {
     /// With --replicas: replace a node that has been lost for this long, or 'never' (default: 30m)
     #[arg(long, value_name = "INTERVAL", conflicts_with = "on")]
     pub rebuild_after: Option<Delay>,
+    /// With --replicas: put one on this node, if it can have one
+    #[arg(long, value_name = "NODE", conflicts_with = "on")]
+    prefer: Option<String>,
     /// Diskless node that decides which side keeps quorum in a network partition
     #[arg(long, value_name = "NODE")]
     tiebreaker: Option<String>,
@@ -83,6 +87,8 @@ pub struct Args {
     /// If some nodes are down, create the volume on the others, and add those nodes when they return; the name must be new
     #[arg(long)]
     pub allow_degraded: bool,
+    #[command(flatten)]
+    pub platform: platform::Options,
     /// On the nodes that were not chosen.
     #[arg(skip)]
     taken: Taken,
@@ -115,6 +121,8 @@ impl Args {
             pool,
             replicas: None,
             rebuild_after: None,
+            prefer: None,
+            platform: platform::Options::default(),
             taken: Taken::default(),
             sparse: false,
             zeroed: false,
@@ -203,6 +211,7 @@ pub struct Plan {
     /// No interrupted command has begun it.
     pub is_new: bool,
     policy: Option<Policy>,
+    tags: BTreeSet<String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -283,7 +292,7 @@ pub fn plan(nodes: &Nodes, args: &Args, mut reasons: Errors) -> Result<Plan> {
     if is_new {
         check_ports(nodes, &layout)?;
     }
-    Ok(Plan { layout, facts, is_new, policy: args.policy() })
+    Ok(Plan { layout, facts, is_new, policy: args.policy(), tags: args.platform.tags() })
 }
 
 /// Claims the name, before anything is stored under it.
@@ -292,6 +301,7 @@ pub fn claim(nodes: &Nodes, plan: &Plan) -> Result<()> {
     if let Some(update) = parties.volume.as_mut().filter(|_| plan.is_new) {
         update.edit = entry::Edit::Create(entry::Volume {
             policy: plan.policy.clone(),
+            tags: plan.tags.clone(),
             ..catalog::entry(&plan.layout)
         });
         // Placement has found the name on none of the members that are up.
