@@ -1,0 +1,162 @@
+//! Replaces the pods that have lost their volume, long before Kubernetes would.
+//!
+//! Every node does so for the volumes of which it has a current replica, so there is no leader to lose. It deletes a pod of
+//! another node only after the roster has fenced that node.
+
+mod pods;
+mod taint;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use futures_util::future::join_all;
+use kube::{Client, ResourceExt};
+use palisade_control::ResourceStatus;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::calls::blocking;
+use crate::catalog::{Catalog, Kind};
+use crate::engine;
+use crate::request::Access;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Most lost nodes have no pods to evict, so the pause between two checks grows up to this.
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(30);
+const TAINT_INTERVAL: Duration = Duration::from_secs(10);
+/// The connection may lead to an API server on the lost node.
+const PASS_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A node that cannot use a volume.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Loss {
+    node: String,
+    volume: String,
+}
+
+/// When each loss is checked next, and the pause after that.
+#[derive(Default)]
+struct Schedule(BTreeMap<Loss, (Instant, Duration)>);
+
+pub async fn maintain(client: Client, catalog: Catalog, delay: Duration) {
+    tokio::spawn(maintain_taint(client.clone(), catalog.clone()));
+    let mut schedule = Schedule::default();
+    loop {
+        let losses = engines(&catalog).await.iter().flat_map(losses).collect();
+        for (node, volumes) in schedule.due(&losses, Instant::now(), delay) {
+            attempt(&format!("evict the pods of {node}"), evict(&client, &catalog, &node, volumes)).await;
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+async fn maintain_taint(client: Client, catalog: Catalog) {
+    loop {
+        // One volume that is broken for another reason must not keep all pods away.
+        let states = engines(&catalog).await;
+        if states.is_empty() || states.iter().any(|state| state.devices.iter().all(|device| device.quorum)) {
+            attempt("remove this node's taint", taint::set(&client, &palisade_os::hostname(), false)).await;
+        }
+        sleep(TAINT_INTERVAL).await;
+    }
+}
+
+async fn attempt(what: &str, work: impl Future<Output = Result<()>>) {
+    if let Err(why) = timeout(PASS_TIMEOUT, work).await.context("timed out").flatten() {
+        warn!("cannot {what}: {}", palisade_os::error::report(&*why));
+    }
+}
+
+async fn engines(catalog: &Catalog) -> Vec<ResourceStatus> {
+    let catalog = catalog.clone();
+    blocking(move || Ok(engine::all(&catalog))).await.unwrap_or_default()
+}
+
+/// This node after a forced demotion, or else the unreachable nodes of a volume that has no Primary.
+fn losses(state: &ResourceStatus) -> Vec<Loss> {
+    let loss = |node| Loss { node, volume: state.name.clone() };
+    if state.force_io_failures {
+        return vec![loss(palisade_os::hostname())];
+    }
+    let can_take_over = state.is_guaranteed() && state.may_promote() && state.lost_peers().is_some();
+    let lost = state.connections.iter().filter(|peer| can_take_over && !engine::is_connected(peer));
+    lost.map(|peer| loss(peer.name.clone())).collect()
+}
+
+impl Schedule {
+    /// The volumes to check now, by node.
+    fn due(
+        &mut self,
+        losses: &BTreeSet<Loss>,
+        now: Instant,
+        delay: Duration,
+    ) -> BTreeMap<String, BTreeSet<String>> {
+        self.0.retain(|loss, _| losses.contains(loss));
+        let mut due: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for loss in losses {
+            let (next, pause) = self.0.entry(loss.clone()).or_insert((now + delay, INTERVAL));
+            if *next <= now {
+                (*next, *pause) = (now + *pause, RETRY_INTERVAL_MAX.min(*pause * 2));
+                due.entry(loss.node.clone()).or_default().insert(loss.volume.clone());
+            }
+        }
+        due
+    }
+}
+
+async fn evict(client: &Client, catalog: &Catalog, host: &str, volumes: BTreeSet<String>) -> Result<()> {
+    let Some(node) = taint::find_node(client, host).await? else { return Ok(()) };
+    let (users, catalog) = (pods::on(client, &node.name_any()).await?, catalog.clone());
+    let mut owned = blocking(move || catalog.list(Kind::Volume)).await?;
+    // A second Primary does not fence the first.
+    owned.retain(|volume| volume.access != Access::SharedBlock);
+    let exclusive = owned.iter().map(|volume| volume.id().to_owned()).collect();
+    let evictions =
+        volumes.iter().map(|id| evict_from(client, host, id, pods::evictable(&users, id, &exclusive)));
+    join_all(evictions).await.into_iter().collect()
+}
+
+async fn evict_from(client: &Client, host: &str, id: &str, users: Vec<&pods::User>) -> Result<()> {
+    let (loss, is_remote) =
+        (Loss { node: host.to_owned(), volume: id.to_owned() }, host != palisade_os::hostname());
+    // The node may have returned while its pods were listed.
+    let confirm = move || {
+        let persists = engine::status(&loss.volume)?.is_some_and(|state| losses(&state).contains(&loss));
+        Ok(persists && (!is_remote || engine::fence(&loss.volume)?))
+    };
+    if users.is_empty() || !blocking(confirm).await? {
+        return Ok(());
+    }
+    if is_remote {
+        taint::set(client, host, true).await?;
+    }
+    for user in users {
+        user.delete(client, is_remote, &format!("{host} has lost volume {id}")).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_returns_gets_the_whole_delay_again() {
+        let (mut schedule, start) = (Schedule::default(), Instant::now());
+        let loss = Loss { node: "bob".to_owned(), volume: "k8s.a".to_owned() };
+        for (second, is_lost, is_due) in [
+            (0, true, false),
+            (1, false, false),
+            (2, true, false),
+            (3, true, false),
+            (4, true, true),
+            (4, true, false),
+            (5, true, true),
+        ] {
+            let losses = BTreeSet::from_iter(is_lost.then(|| loss.clone()));
+            let due = schedule.due(&losses, start + Duration::from_secs(second), Duration::from_secs(2));
+            assert_eq!(due.contains_key("bob"), is_due, "{second}");
+        }
+    }
+}

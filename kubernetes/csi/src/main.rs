@@ -1,0 +1,96 @@
+//! `palisade-csi`: the driver for Kubernetes (`docs/kubernetes.md`).
+//!
+//! It is a client of the manager and the engines on its host. It stores nothing and serves no I/O, so it can be killed at
+//! any time. It never formats a volume, and never changes one that lacks its tags.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`identity`], [`controller`], [`node`] | the three services of the specification |
+//! | [`eviction`] | moves pods away from a node that has lost their volume |
+//! | [`server`], [`calls`], [`request`] | accept, order and validate calls |
+//! | [`manager`], [`catalog`], [`engine`] | the manager's API; the driver's volumes in it; the local engines |
+//! | [`host`] | leaves the container's mount namespace |
+
+mod calls;
+mod catalog;
+mod controller;
+mod engine;
+mod eviction;
+mod host;
+mod identity;
+mod manager;
+mod node;
+mod request;
+mod server;
+mod topology;
+
+#[allow(clippy::all, clippy::pedantic, reason = "generated")]
+mod proto {
+    tonic::include_proto!("csi.v1");
+}
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Parser;
+
+use catalog::Catalog;
+
+/// The `provisioner` of a StorageClass.
+const DRIVER: &str = "palisade.csi";
+
+type Result<T> = std::result::Result<T, tonic::Status>;
+type Reply<T> = Result<tonic::Response<T>>;
+
+/// Serve the Container Storage Interface for the Palisade group of this host
+#[derive(Parser)]
+#[command(version = palisade_os::version!())]
+struct Options {
+    /// Path of the socket to listen on
+    #[arg(long, value_name = "PATH")]
+    socket: PathBuf,
+    /// Start of the volumes' names; each Kubernetes cluster of a group needs its own
+    #[arg(long = "prefix", value_name = "PREFIX", default_value = "k8s")]
+    catalog: Catalog,
+    /// Also serve the node service, which mounts volumes
+    #[arg(long)]
+    node: bool,
+    /// Enter the mount and UTS namespaces of process 1; the socket is then a path on the host
+    #[arg(long, requires = "node")]
+    enter_host: bool,
+    /// Evict the pods of a node that has been cut off from their volume for this long; needs a service account
+    #[arg(long, value_name = "SECONDS", requires = "node")]
+    evict_after: Option<u16>,
+}
+
+fn main() -> ExitCode {
+    let Err(error) = run(Options::parse()) else { return ExitCode::SUCCESS };
+    eprintln!("palisade-csi: {}", palisade_os::error::report(&*error));
+    ExitCode::FAILURE
+}
+
+fn run(Options { socket, catalog, node, enter_host, evict_after }: Options) -> anyhow::Result<()> {
+    let account = evict_after.map(|_| host::service_account()).transpose()?;
+    if enter_host {
+        host::enter()?;
+    }
+    let _log = palisade_os::log::service::start_with("palisade-csi", "info");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = runtime.block_on(async {
+        let listener = server::bind(&socket)?;
+        if let Some((account, seconds)) = account.zip(evict_after) {
+            let delay = Duration::from_secs(seconds.into());
+            tokio::spawn(eviction::maintain(account.try_into()?, catalog.clone(), delay));
+        }
+        let node = node.then(|| Arc::new(node::Service::new(catalog.clone())));
+        if let Some(node) = &node {
+            tokio::spawn(node::cleanup::maintain(Arc::clone(node)));
+        }
+        server::serve(listener, controller::Service::new(catalog), node).await
+    });
+    // The managers finish the jobs, and the callers repeat their calls.
+    runtime.shutdown_background();
+    result
+}

@@ -1,0 +1,54 @@
+//! Checks, mounts and grows a file system. Only the job that creates a volume formats it, so no failed read can lead to that.
+
+use std::fs::File;
+use std::path::Path;
+
+use nix::errno::Errno;
+use palisade_os::child::{Command, NO_TIMEOUT};
+use tonic::Status;
+use tracing::warn;
+
+use super::mounts;
+use crate::Result;
+use crate::calls::internal;
+use crate::catalog::Owned;
+use crate::request::Access;
+
+/// Lower exit codes of e2fsck mean that the file system is sound now.
+const FSCK_UNCORRECTED: i32 = 4;
+
+/// Mounts it read-write, so that its journal is replayed and it can grow. Each pod's own mount can be read-only.
+pub fn mount(volume: &Owned, path: &Path, mut flags: Vec<&str>) -> Result<()> {
+    let device = mounts::source(volume);
+    if volume.access == Access::Ext4 {
+        let check = Command::new("e2fsck", ["-p", &device]).run(NO_TIMEOUT).map_err(internal)?;
+        if check.code >= FSCK_UNCORRECTED {
+            return Err(Status::internal(format!("cannot mount '{}': {}", volume.id(), check.reason())));
+        }
+    }
+    // A clone has the UUID of its source.
+    flags.insert(0, if volume.access == Access::Xfs { "nouuid" } else { "errors=remount-ro" });
+    flags.push("rw");
+    mounts::mount(volume.access.word(), &flags, device.as_ref(), path)?;
+    // Kubernetes does not expand a clone that is larger than its source. The data is available either way.
+    if let Err(why) = grow(volume, path) {
+        warn!("cannot grow the file system of '{}': {}", volume.id(), why.message());
+    }
+    Ok(())
+}
+
+pub fn grow(volume: &Owned, path: &Path) -> Result<()> {
+    match volume.access {
+        Access::Xfs => mounts::run("xfs_growfs", [path]),
+        _ => mounts::run("resize2fs", [mounts::source(volume)]),
+    }
+}
+
+/// Whether it has shut down after an error. The mount table does not show that.
+pub fn has_failed(path: &Path) -> bool {
+    let error = File::open(path).and_then(|root| root.sync_all()).err();
+    matches!(
+        error.and_then(|error| error.raw_os_error()).map(Errno::from_raw),
+        Some(Errno::EIO | Errno::EROFS)
+    )
+}
