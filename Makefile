@@ -32,6 +32,7 @@ CARGO_BUILD := $(WITH_VERSION) $(CARGO) build --profile $(PROFILE) --locked $(CR
 LICENCES := packaging/licences $(CROSS:%=--target %)
 CONTAINER_TOOL ?= podman
 IMAGE ?= localhost/palisade-tiebreaker
+CSI_IMAGE ?= localhost/palisade-csi
 ROOT := $(DESTDIR)$(PREFIX)
 REFERENCE_NAMES := drbdadm drbdsetup drbdmeta
 OCF_AGENTS := drbd drbd-attr
@@ -82,7 +83,7 @@ with_paths = sed 's|@SBINDIR@|$(PREFIX)/sbin|; s|@LIBDIR@|$(PREFIX)/lib/palisade
 
 .PHONY: help build build-tiebreaker install install-tiebreaker install-units install-firewall install-drbd-names \
 	install-linstor install-proxmox install-cockpit install-platforms uninstall deb deb-tiebreaker rpm image setup demo demo-down \
-	stage check test bench soak fmt lint lint-sources lint-rust $(LINTERS) clean
+	image-csi demo-kubernetes stage check test bench soak fmt lint lint-sources lint-rust $(LINTERS) clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 22
@@ -245,6 +246,11 @@ image:  ## build a container image of the tiebreaker, and save it in target/pack
 	$(CONTAINER_TOOL) save --output $(PACKAGES)/image/palisade-tiebreaker.tar $(IMAGE)
 	rm -rf $(PACKAGES)/image/root $(PACKAGES)/image/empty
 
+image-csi:  ## build a container image of the driver for Kubernetes, and save it in target/packages/image-csi
+	$(if $(CROSS),$(error make image-csi cannot cross-compile; run it on an $(ARCH) machine))
+	$(CARGO_BUILD) --workspace --bin palisade-csi
+	kubernetes/build-image $(RELEASE)/palisade-csi $(CSI_IMAGE) $(PACKAGES)/image-csi/palisade-csi.tar $(CONTAINER_TOOL)
+
 rpm:  ## build the RPM packages in target/packages/rpm
 	$(if $(CROSS),$(error make rpm cannot cross-compile; run it on an $(ARCH) machine))
 	rm -rf $(PACKAGES)/rpm
@@ -256,6 +262,9 @@ setup:  ## install the build, test and demo dependencies (Debian 12)
 
 demo: setup  ## run the demo: Pacemaker fails over a replicated volume (as root)
 	demo/demo run $(DEMO_ARGS)
+
+demo-kubernetes: setup stage  ## run Kubernetes in a lab, and fail over a StatefulSet (as root; needs micromamba)
+	kubernetes/tests/run $(CARGO_TARGET_DIR)/stage demo $(DEMO_ARGS)
 
 demo-down:  ## remove everything the demo created
 	demo/demo down

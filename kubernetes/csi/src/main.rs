@@ -80,13 +80,14 @@ fn run(Options { socket, catalog, node, enter_host, evict_after }: Options) -> a
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(async {
         let listener = server::bind(&socket)?;
-        if let Some((account, seconds)) = account.zip(evict_after) {
-            let delay = Duration::from_secs(seconds.into());
-            tokio::spawn(eviction::maintain(account.try_into()?, catalog.clone(), delay));
-        }
         let node = node.then(|| Arc::new(node::Service::new(catalog.clone())));
-        if let Some(node) = &node {
-            tokio::spawn(node::cleanup::maintain(Arc::clone(node)));
+        if let Some(local) = node.clone() {
+            tokio::spawn(node::cleanup::maintain(Arc::clone(&local)));
+            if let Some((account, seconds)) = account.zip(evict_after) {
+                let evictor =
+                    eviction::Evictor { client: account.try_into()?, catalog: catalog.clone(), local };
+                tokio::spawn(evictor.maintain(Duration::from_secs(seconds.into())));
+            }
         }
         server::serve(listener, controller::Service::new(catalog), node).await
     });

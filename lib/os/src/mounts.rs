@@ -14,6 +14,8 @@ use crate::file::{FileError, failed};
 pub struct Mount {
     /// Where it is mounted.
     pub mount_point: PathBuf,
+    /// The directory or file of the file system that is mounted. It is `/` except for a bind mount or a subvolume.
+    pub root: PathBuf,
     /// The type of file system.
     pub fs_type: String,
     /// What was mounted, usually a device node.
@@ -43,12 +45,13 @@ impl Mount {
         let mut number = || str::from_utf8(fields.next()?).ok()?.parse().ok();
         let (id, parent) = (number()?, number()?);
         let (major, minor) = str::from_utf8(fields.next()?).ok()?.split_once(':')?;
-        let mount_point = unescape(fields.nth(1)?);
+        let (root, mount_point) = (unescape(fields.next()?), unescape(fields.next()?));
         fields.find(|field| *field == b"-")?;
         Some(Self {
             id,
             parent,
             mount_point,
+            root,
             fs_type: String::from_utf8_lossy(fields.next()?).into_owned(),
             source: unescape(fields.next()?),
             writable: fields.next()?.split(|byte| *byte == b',').any(|option| option == b"rw"),
@@ -118,5 +121,6 @@ mod tests {
         let line = format!("40 22 0:51 /@ /srv rw shared:1 - btrfs {} ro,subvol=/@", node.path().display());
         let mount = Mount::parse(line.as_bytes()).unwrap();
         assert!(mount.is_on(node.metadata().unwrap().rdev()) && !mount.writable);
+        assert_eq!(mount.root, Path::new("/@"));
     }
 }

@@ -1,12 +1,13 @@
 //! Replaces the pods that have lost their volume, long before Kubernetes would.
 //!
 //! Every node does so for the volumes of which it has a current replica, so there is no leader to lose. It deletes a pod of
-//! another node only after the roster has fenced that node.
+//! another node only after the roster has fenced that node, and one of its own only after its mount has failed.
 
 mod pods;
 mod taint;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -17,9 +18,9 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::calls::blocking;
-use crate::catalog::{Catalog, Kind};
-use crate::engine;
+use crate::catalog::{Catalog, Kind, Owned};
 use crate::request::Access;
+use crate::{engine, node};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Most lost nodes have no pods to evict, so the pause between two checks grows up to this.
@@ -39,16 +40,73 @@ struct Loss {
 #[derive(Default)]
 struct Schedule(BTreeMap<Loss, (Instant, Duration)>);
 
-pub async fn maintain(client: Client, catalog: Catalog, delay: Duration) {
-    tokio::spawn(maintain_taint(client.clone(), catalog.clone()));
-    let mut schedule = Schedule::default();
-    loop {
-        let losses = engines(&catalog).await.iter().flat_map(losses).collect();
-        for (node, volumes) in schedule.due(&losses, Instant::now(), delay) {
-            attempt(&format!("evict the pods of {node}"), evict(&client, &catalog, &node, volumes)).await;
+pub struct Evictor {
+    pub client: Client,
+    pub catalog: Catalog,
+    pub local: Arc<node::Service>,
+}
+
+impl Evictor {
+    pub async fn maintain(self, delay: Duration) {
+        tokio::spawn(maintain_taint(self.client.clone(), self.catalog.clone()));
+        let mut schedule = Schedule::default();
+        loop {
+            let mut losses: BTreeSet<Loss> = engines(&self.catalog).await.iter().flat_map(losses).collect();
+            losses.extend(
+                self.local
+                    .broken()
+                    .iter()
+                    .map(|id| Loss { node: palisade_os::hostname(), volume: id.clone() }),
+            );
+            for (node, volumes) in schedule.due(&losses, Instant::now(), delay) {
+                attempt(&format!("evict the pods of {node}"), self.evict(&node, &volumes)).await;
+            }
+            sleep(INTERVAL).await;
         }
-        sleep(INTERVAL).await;
     }
+
+    async fn evict(&self, host: &str, lost: &BTreeSet<String>) -> Result<()> {
+        let Some(node) = taint::find_node(&self.client, host).await? else { return Ok(()) };
+        let (users, catalog) = (pods::on(&self.client, &node.name_any()).await?, self.catalog.clone());
+        let mut volumes = blocking(move || catalog.list(Kind::Volume)).await?;
+        // A second Primary does not fence the first.
+        volumes.retain(|volume| volume.access != Access::SharedBlock);
+        let exclusive = volumes.iter().map(|volume| volume.id().to_owned()).collect();
+        volumes.retain(|volume| lost.contains(volume.id()));
+        let evictions = volumes
+            .iter()
+            .map(|volume| self.evict_users(host, volume, pods::evictable(&users, volume.id(), &exclusive)));
+        join_all(evictions).await.into_iter().collect()
+    }
+
+    async fn evict_users(&self, host: &str, volume: &Owned, users: Vec<&pods::User>) -> Result<()> {
+        if users.is_empty() {
+            return Ok(());
+        }
+        let (loss, is_remote) =
+            (Loss { node: host.to_owned(), volume: volume.id().to_owned() }, host != palisade_os::hostname());
+        // The node may have recovered while its pods were listed.
+        let is_lost = if is_remote {
+            blocking(move || fence(&loss)).await?
+        } else {
+            self.local.probe(volume.clone()).await?
+        };
+        if !is_lost {
+            return Ok(());
+        }
+        if is_remote {
+            taint::set(&self.client, host, true).await?;
+        }
+        for user in users {
+            user.delete(&self.client, is_remote, &format!("{host} has lost volume {}", volume.id())).await?;
+        }
+        Ok(())
+    }
+}
+
+fn fence(loss: &Loss) -> crate::Result<bool> {
+    let persists = engine::status(&loss.volume)?.is_some_and(|state| losses(&state).contains(loss));
+    Ok(persists && engine::fence(&loss.volume)?)
 }
 
 async fn maintain_taint(client: Client, catalog: Catalog) {
@@ -73,15 +131,11 @@ async fn engines(catalog: &Catalog) -> Vec<ResourceStatus> {
     blocking(move || Ok(engine::all(&catalog))).await.unwrap_or_default()
 }
 
-/// This node after a forced demotion, or else the unreachable nodes of a volume that has no Primary.
+/// The unreachable nodes of a volume that has no Primary, if this node has a current replica and quorum.
 fn losses(state: &ResourceStatus) -> Vec<Loss> {
-    let loss = |node| Loss { node, volume: state.name.clone() };
-    if state.force_io_failures {
-        return vec![loss(palisade_os::hostname())];
-    }
     let can_take_over = state.is_guaranteed() && state.may_promote() && state.lost_peers().is_some();
     let lost = state.connections.iter().filter(|peer| can_take_over && !engine::is_connected(peer));
-    lost.map(|peer| loss(peer.name.clone())).collect()
+    lost.map(|peer| Loss { node: peer.name.clone(), volume: state.name.clone() }).collect()
 }
 
 impl Schedule {
@@ -103,38 +157,6 @@ impl Schedule {
         }
         due
     }
-}
-
-async fn evict(client: &Client, catalog: &Catalog, host: &str, volumes: BTreeSet<String>) -> Result<()> {
-    let Some(node) = taint::find_node(client, host).await? else { return Ok(()) };
-    let (users, catalog) = (pods::on(client, &node.name_any()).await?, catalog.clone());
-    let mut owned = blocking(move || catalog.list(Kind::Volume)).await?;
-    // A second Primary does not fence the first.
-    owned.retain(|volume| volume.access != Access::SharedBlock);
-    let exclusive = owned.iter().map(|volume| volume.id().to_owned()).collect();
-    let evictions =
-        volumes.iter().map(|id| evict_from(client, host, id, pods::evictable(&users, id, &exclusive)));
-    join_all(evictions).await.into_iter().collect()
-}
-
-async fn evict_from(client: &Client, host: &str, id: &str, users: Vec<&pods::User>) -> Result<()> {
-    let (loss, is_remote) =
-        (Loss { node: host.to_owned(), volume: id.to_owned() }, host != palisade_os::hostname());
-    // The node may have returned while its pods were listed.
-    let confirm = move || {
-        let persists = engine::status(&loss.volume)?.is_some_and(|state| losses(&state).contains(&loss));
-        Ok(persists && (!is_remote || engine::fence(&loss.volume)?))
-    };
-    if users.is_empty() || !blocking(confirm).await? {
-        return Ok(());
-    }
-    if is_remote {
-        taint::set(client, host, true).await?;
-    }
-    for user in users {
-        user.delete(client, is_remote, &format!("{host} has lost volume {id}")).await?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
 //! Checks, mounts and grows a file system. Only the job that creates a volume formats it, so no failed read can lead to that.
 
-use std::fs::File;
 use std::path::Path;
 
-use nix::errno::Errno;
 use palisade_os::child::{Command, NO_TIMEOUT};
 use tonic::Status;
 use tracing::warn;
@@ -19,7 +17,7 @@ const FSCK_UNCORRECTED: i32 = 4;
 
 /// Mounts it read-write, so that its journal is replayed and it can grow. Each pod's own mount can be read-only.
 pub fn mount(volume: &Owned, path: &Path, mut flags: Vec<&str>) -> Result<()> {
-    let device = mounts::source(volume);
+    let device = mounts::device(volume.entry.minor);
     if volume.access == Access::Ext4 {
         let check = Command::new("e2fsck", ["-p", &device]).run(NO_TIMEOUT).map_err(internal)?;
         if check.code >= FSCK_UNCORRECTED {
@@ -40,15 +38,6 @@ pub fn mount(volume: &Owned, path: &Path, mut flags: Vec<&str>) -> Result<()> {
 pub fn grow(volume: &Owned, path: &Path) -> Result<()> {
     match volume.access {
         Access::Xfs => mounts::run("xfs_growfs", [path]),
-        _ => mounts::run("resize2fs", [mounts::source(volume)]),
+        _ => mounts::run("resize2fs", [mounts::device(volume.entry.minor)]),
     }
-}
-
-/// Whether it has shut down after an error. The mount table does not show that.
-pub fn has_failed(path: &Path) -> bool {
-    let error = File::open(path).and_then(|root| root.sync_all()).err();
-    matches!(
-        error.and_then(|error| error.raw_os_error()).map(Errno::from_raw),
-        Some(Errno::EIO | Errno::EROFS)
-    )
 }

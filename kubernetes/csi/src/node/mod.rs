@@ -2,21 +2,24 @@
 
 pub mod cleanup;
 mod filesystem;
+mod health;
 mod mounts;
 mod publish;
 mod stage;
 mod usage;
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tonic::{Request, Response};
+use tracing::warn;
 
 use crate::calls::Calls;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Owned};
 use crate::proto::node_service_capability::{self as capability, rpc};
 use crate::proto::*;
 use crate::request::{check_complete, path, required};
-use crate::{Reply, topology};
+use crate::{Reply, Result, topology};
 
 /// A call can wait for a suspended volume, so this is only below the number of tokio's threads.
 const RUNNING_MAX: usize = 400;
@@ -24,11 +27,29 @@ const RUNNING_MAX: usize = 400;
 pub struct Service {
     catalog: Catalog,
     calls: Calls,
+    broken: Mutex<BTreeSet<String>>,
 }
 
 impl Service {
     pub fn new(catalog: Catalog) -> Self {
-        Self { catalog, calls: Calls::new(RUNNING_MAX) }
+        Self { catalog, calls: Calls::new(RUNNING_MAX), broken: Mutex::default() }
+    }
+
+    /// The volumes that were broken on this node at their last [`Self::probe`].
+    pub fn broken(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.broken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether a volume is broken on this node. It takes the lock, because probing a mount makes it busy.
+    pub async fn probe(&self, volume: Owned) -> Result<bool> {
+        let id = volume.id().to_owned();
+        let is_broken = self.calls.exclusive(&id, move |_| health::is_broken(&volume)).await?;
+        if !is_broken {
+            self.broken().remove(&id);
+        } else if self.broken().insert(id.clone()) {
+            warn!("the mounts of '{id}' have failed, so its pods need to be replaced");
+        }
+        Ok(is_broken)
     }
 }
 

@@ -22,54 +22,64 @@ pub fn at(path: &Path) -> Result<Option<Mount>> {
     Ok(mounts::current().map_err(internal)?.into_iter().rfind(|mount| mount.mount_point == path))
 }
 
-/// The mounts of the volume's file system, oldest first. So the first is the staged one.
+/// The mounts of the volume, oldest first. So that of a staged file system precedes those of its pods.
 pub fn of(volume: &Owned) -> Result<Vec<Mount>> {
     let mut all = mounts::current().map_err(internal)?;
-    all.retain(|mount| has_source(mount, volume));
+    all.retain(|mount| is_of(mount, volume));
     Ok(all)
 }
 
-/// Whether the volume is mounted at a path. Fails if something else is.
-pub fn is_at(volume: &Owned, path: &Path) -> Result<bool> {
+/// The volume's mount at a path. Fails if something else is mounted there.
+pub fn own_at(volume: &Owned, path: &Path) -> Result<Option<Mount>> {
     match at(path)? {
-        Some(mount) if !is_of(&mount, volume) => Err(occupied(path)),
-        found => Ok(found.is_some()),
+        Some(mount) if !is_of(&mount, volume) => {
+            Err(Status::already_exists(format!("something else is mounted at {}", path.display())))
+        }
+        found => Ok(found),
     }
 }
 
 pub fn is_of(mount: &Mount, volume: &Owned) -> bool {
-    if volume.access.has_filesystem() {
-        return has_source(mount, volume);
-    }
-    device_number(&mount.mount_point)
-        .is_some_and(|number| Some(number) == device_number(&engine::device(volume.id())))
+    minor(mount) == Some(volume.entry.minor)
 }
 
-/// The name of the device stays the same when an engine is restarted, but its number may not.
-fn has_source(mount: &Mount, volume: &Owned) -> bool {
-    mount.source == Path::new(&source(volume))
+/// The N of a file system on `/dev/drbdN`, or of a bind mount of that node.
+fn minor(mount: &Mount) -> Option<u32> {
+    let name = if is_node(mount) {
+        mount.root.iter().nth(1)?
+    } else {
+        mount.source.strip_prefix("/dev").ok()?.as_os_str()
+    };
+    name.to_str()?.strip_prefix("drbd")?.parse().ok()
 }
 
-pub fn source(volume: &Owned) -> String {
-    format!("/dev/drbd{}", volume.entry.minor)
+fn is_node(mount: &Mount) -> bool {
+    matches!(mount.fs_type.as_str(), "devtmpfs" | "tmpfs")
 }
 
-pub fn device_number(path: &Path) -> Option<u64> {
+/// Whether it still leads to the volume. An engine that was restarted or demoted by force serves a new device, and
+/// fails all I/O on the old one.
+pub fn is_live(mount: &Mount) -> bool {
+    let mounted = if is_node(mount) { device_number(&mount.mount_point) } else { Some(mount.device) };
+    mounted.is_some() && mounted == minor(mount).and_then(|minor| device_number(device(minor).as_ref()))
+}
+
+pub fn device(minor: u32) -> String {
+    format!("/dev/drbd{minor}")
+}
+
+fn device_number(path: &Path) -> Option<u64> {
     fs::metadata(path).ok().filter(|found| found.file_type().is_block_device()).map(|found| found.rdev())
 }
 
-/// Unmounts the volume from a path, and leaves any other mount. Returns whether the path is free.
+/// Unmounts the volume from a path, and leaves any mount that could be of use to others. Returns whether the path is free.
 ///
-/// A volume can be deleted while this node is cut off. The kubelet must still get rid of its mounts.
+/// It does not need the record, because a volume can be deleted while this node is cut off.
 pub fn release(id: &str, path: &Path) -> Result<bool> {
     let Some(mount) = at(path)? else { return Ok(true) };
-    let is_volume = mount.source.to_string_lossy().starts_with("/dev/drbd");
-    let is_own = match engine::device(id).canonicalize() {
-        Ok(device) if is_volume => device == mount.source,
-        Err(_) if is_volume => device_number(&mount.source) != Some(mount.device),
-        // The node of a device that a restarted engine has replaced cannot be told from any other.
-        _ => device_number(path).is_some(),
-    };
+    let Some(minor) = minor(&mount) else { return Ok(false) };
+    let is_own =
+        !is_live(&mount) || device_number(&engine::device(id)) == device_number(device(minor).as_ref());
     if is_own {
         unmount(path)?;
     }
@@ -113,8 +123,4 @@ pub fn run(program: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> 
         .and_then(|output| output.checked(program))
         .map(drop)
         .map_err(internal)
-}
-
-fn occupied(path: &Path) -> Status {
-    Status::already_exists(format!("something else is mounted at {}", path.display()))
 }

@@ -44,7 +44,7 @@ impl Publication {
     pub fn publish(&self, volume: &Owned) -> Result<()> {
         let Self { staging, target, capability, is_read_only } = self;
         let (capabilities, is_block) = (std::slice::from_ref(capability), !volume.access.has_filesystem());
-        if mounts::is_at(volume, target)? {
+        if mounts::own_at(volume, target)?.is_some() {
             let was_read_only = statvfs(target).map_err(internal)?.flags().contains(FsFlags::ST_RDONLY);
             let is_same = was_read_only == *is_read_only && volume.access.allows(capabilities);
             return is_same.then_some(()).ok_or_else(|| {

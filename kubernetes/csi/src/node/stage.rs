@@ -7,7 +7,7 @@ use palisade_api::call;
 use tonic::{Code, Status};
 use tracing::{info, warn};
 
-use super::{filesystem, mounts};
+use super::{filesystem, health, mounts};
 use crate::catalog::{Catalog, Kind, Owned, not_found};
 use crate::manager::{self, field};
 use crate::proto::VolumeCapability;
@@ -15,14 +15,12 @@ use crate::{Result, engine};
 
 /// Also replaces a mount that has failed, once no pod has it.
 pub fn stage(volume: &Owned, path: &Path, capability: &VolumeCapability) -> Result<()> {
-    let (id, is_mounted) = (volume.id(), mounts::is_at(volume, path)?);
-    let code = if is_mounted { Code::AlreadyExists } else { Code::FailedPrecondition };
+    let (id, staged) = (volume.id(), mounts::own_at(volume, path)?);
+    let code = if staged.is_some() { Code::AlreadyExists } else { Code::FailedPrecondition };
     volume.access.check(std::slice::from_ref(capability), code)?;
     let state = engine::status(id)?;
-    if is_mounted {
-        if state.as_ref().is_some_and(|state| {
-            !state.force_io_failures && (state.suspended() || !filesystem::has_failed(path))
-        }) {
+    if let Some(staged) = staged {
+        if state.as_ref().is_some_and(|state| !health::has_failed(volume, &staged, state)) {
             return Ok(());
         }
         if mounts::of(volume)?.len() > 1 {
@@ -56,9 +54,10 @@ pub fn stage(volume: &Owned, path: &Path, capability: &VolumeCapability) -> Resu
 
 pub fn unstage(catalog: &Catalog, id: &str, path: &Path) -> Result<()> {
     let volume = releasable(catalog, id)?;
-    if let Some(volume) = &volume {
+    // It may be staged at another path.
+    if let Some(volume) = volume.as_ref().filter(|volume| volume.access.has_filesystem()) {
         let own = mounts::at(path)?.filter(|mount| mounts::is_of(mount, volume));
-        if own.is_none() && !mounts::of(volume)?.is_empty() {
+        if own.is_none() && mounts::of(volume)?.iter().any(mounts::is_live) {
             return Ok(());
         }
     }

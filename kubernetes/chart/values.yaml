@@ -1,0 +1,35 @@
+# Where you have pushed the result of `make image-csi`.
+image: ""
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+sidecars:
+  # The sig-storage repository of the Kubernetes project, or your mirror of it.
+  repository: ""
+  registrar: csi-node-driver-registrar:v2.14.0
+  provisioner: csi-provisioner:v5.3.0
+  resizer: csi-resizer:v1.14.0
+  # It runs only if the cluster has the VolumeSnapshot API.
+  snapshotter: csi-snapshotter:v8.2.0
+
+# Start of the volumes' names. Each Kubernetes cluster of a Palisade group needs its own, and must keep it.
+prefix: k8s
+
+# Selects the nodes that have joined the Palisade group, if not all have.
+nodeSelector: {}
+kubeletDir: /var/lib/kubelet
+
+controller:
+  replicas: 2
+  tolerations: []
+
+eviction:
+  enabled: true
+  # Counted from when the replicas notice that a node is lost.
+  afterSeconds: 1
+
+storageClass:
+  # An empty name creates none.
+  name: palisade
+  default: false
+  parameters: {}

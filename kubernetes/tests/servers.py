@@ -1,0 +1,78 @@
+"""The lab: alice, bob and charlie have pools, and dave has none. No node runs sshd."""
+
+import json
+import shutil
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from downloads import CACHE
+from packaged import LAB, NODES, TARGET, TOP, Failed, lab, on, passed
+
+POOL = "/var/lib/volumes"
+# systemd ignores the devices in /etc/fstab when it runs in a container.
+POOL_UNIT = f"""[Unit]
+DefaultDependencies=no
+Before=local-fs.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=mount /dev/vdb {POOL}
+[Install]
+WantedBy=local-fs.target"""
+PROGRAM = TARGET / "debug/palisade-csi"
+# Its path is short enough for sockets.
+SHARED = Path(f"/run/palisade-test-{LAB}")
+
+
+@contextmanager
+def cleaned_up(keep: bool) -> Iterator[None]:
+    SHARED.mkdir()
+    try:
+        yield
+    finally:
+        if keep:
+            print(f"to clean up: ocf-tests/lab/lab down --name {LAB} && rm -r {SHARED}")
+        else:
+            lab("down")
+            shutil.rmtree(SHARED)
+
+
+def start(stage: str, members: tuple[str, ...]) -> None:
+    lab("up", "--servers", "-n", "4", "--stage", stage, "--disks", "1", "--disk-size", "12G", "--bind", f"{SHARED}:/srv/shared",
+        "--bind", f"{TOP}:/srv/sources:ro", "--bind", f"{CACHE}:/srv/downloads:ro", "--bind", f"{PROGRAM.parent}:/srv/programs:ro")
+    for node in NODES:
+        on(node, f"mkfs.xfs -q /dev/vdb && mkdir -p {POOL} && echo '{POOL_UNIT}' >/etc/systemd/system/pool.service")
+        on(node, "systemctl enable --now pool")
+    on("dave", "rm /etc/palisade/pools.toml")
+    on("alice", f"palisade manager add {' '.join(members[1:])}")
+    for node in (*NODES, "dave"):
+        on(node, "systemctl disable --now ssh")
+
+
+def volumes(node: str = "alice") -> dict[str, Any]:
+    return {volume["name"]: volume for volume in get("volumes", node)}
+
+
+def get(path: str, node: str = "alice") -> Any:
+    return json.loads(on(node, f"curl -sSf --unix-socket /run/palisade/manager/api.sock http://localhost/v1/{path}").stdout)
+
+
+def until(what: str, check: Callable[[], Any], seconds: float = 180) -> Any:
+    """Returns the first true result."""
+    deadline = time.monotonic() + seconds
+    while not (result := check()):
+        if time.monotonic() > deadline:
+            raise Failed(f"timed out waiting for {what}")
+        time.sleep(0.5)
+    return result
+
+
+def assert_empty() -> None:
+    assert not volumes(), volumes()
+    for node in (*NODES, "dave"):
+        left = on(node, f"find {POOL} /etc/drbd.d/*.res -maxdepth 1 -type f; grep ^/dev/drbd /proc/mounts", check=False).stdout
+        assert not left, (node, left)
+    passed("no volume, disk or mount is left")

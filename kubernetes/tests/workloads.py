@@ -1,0 +1,157 @@
+"""StatefulSets and claims under real Kubernetes, through upgrades, power cuts and partitions."""
+
+import statistics
+import time
+from typing import NamedTuple
+
+import cluster
+from cluster import items, kubectl
+from packaged import NODES, lab, on, passed, wait
+from servers import SHARED, get, until, volumes
+
+FAULTS = ("power cut", "partition")
+# Kubernetes alone needs more than five minutes.
+FAILOVER_TIMEOUT = 60
+
+
+class Report(NamedTuple):
+    node: str
+    event: str
+    blocks: int
+    time: float
+
+
+class Writer:
+    """The one pod of a StatefulSet, as the witness sees it."""
+
+    def __init__(self, name: str) -> None:
+        self.pod = f"{name}-0"
+
+    def reports(self) -> list[Report]:
+        lines = map(str.split, (SHARED / "reports").read_text().split("\n")[:-1])
+        found = [Report(node, event, int(blocks), float(at)) for pod, node, event, blocks, at in lines if pod == self.pod]
+        found.sort(key=lambda report: report.time)
+        for before, after in zip(found, found[1:]):
+            assert after.blocks >= before.blocks, ("a flushed block is lost", before, after)
+            assert after.node == before.node or after.event == "verified", ("two nodes write", before, after)
+        return found
+
+    def starts(self) -> int:
+        return sum(report.event == "verified" for report in self.reports())
+
+    def next_write(self, not_on: str = "", seconds: float = 180) -> Report:
+        now = time.time()
+        return until(f"{self.pod} to write", lambda: [report for report in self.reports() if report.time > now
+                                                      and report.event == "flushed" and report.node != not_on], seconds)[0]
+
+
+def demo(stage: str) -> None:
+    cluster.start(stage)
+    writer = start_writer()
+    for fault in FAULTS:
+        fail_over(writer, fault)
+    delete_all()
+
+
+def test(stage: str) -> None:
+    cluster.start(stage)
+    writer = start_writer()
+    for check in (upgrade, failed_mounts, one_link, failovers):
+        check(writer)
+    delete_all()
+    other_volumes()
+    many_claims()
+
+
+def start_writer() -> Writer:
+    cluster.create(cluster.stateful_set("db"))
+    writer = Writer("db")
+    passed(f"the StatefulSet has its volume, and writes on {writer.next_write().node}")
+    return writer
+
+
+def wait_redundant() -> None:
+    cluster.wait_ready()
+    until("redundant volumes", lambda: all(volume["state"] == "ok" for volume in get("status")["volumes"]))
+
+
+def fail_over(writer: Writer, fault: str) -> float:
+    old, began = writer.next_write().node, time.time()
+    lab("kill" if fault == "power cut" else "partition", old)
+    new = writer.next_write(old, FAILOVER_TIMEOUT)
+    passed(f"{fault} of {old}: the pod writes on {new.node} after {new.time - began:.1f} s, and has all {new.blocks - 1} blocks")
+    lab(*(("start", old) if fault == "power cut" else ("heal",)))
+    wait(old, "systemctl is-active kubelet && ! grep ^/dev/drbd /proc/mounts", 180)
+    wait_redundant()
+    return new.time - began
+
+
+def failovers(writer: Writer) -> None:
+    seconds = [fail_over(writer, fault) for fault in FAULTS * 10]
+    passed(f"{len(seconds)} failovers: {min(seconds):.1f} to {max(seconds):.1f} s, median {statistics.median(seconds):.1f} s")
+
+
+def upgrade(writer: Writer) -> None:
+    starts, old = writer.starts(), {pod["metadata"]["uid"] for pod in items("pods -n kube-system")}
+    cluster.helm("upgrade", r"--set 'nodeSelector.kubernetes\.io/os=linux'")
+    until("new pods of the driver", lambda: old.isdisjoint(pod["metadata"]["uid"] for pod in items("pods -n kube-system")))
+    kubectl("rollout status -n kube-system daemonset/palisade-node")
+    writer.next_write()
+    assert writer.starts() == starts
+    passed("an upgrade replaces all pods of the driver, and the application has no error")
+
+
+def failed_mounts(writer: Writer) -> None:
+    for fault in ("xfs_io -x -c shutdown /var/lib/kubelet/plugins/kubernetes.io/csi/palisade.csi/*/globalmount",
+                  "systemctl kill --kill-whom main -s KILL 'palisaded@*'"):
+        starts = writer.starts()
+        on(writer.next_write().node, fault)
+        until("a new start", lambda: writer.starts() > starts, 90)
+        writer.next_write(seconds=90)
+        wait_redundant()
+    passed("a pod is replaced after its file system has shut down, and after its engine was killed")
+
+
+def one_link(writer: Writer) -> None:
+    for other in sorted(set(NODES) - {node := writer.next_write().node}):
+        starts, blocks = writer.starts(), writer.next_write().blocks
+        lab("partition", node, "|", other)
+        until("60 more blocks", lambda: writer.next_write().blocks > blocks + 60)
+        lab("heal")
+        wait_redundant()
+        assert writer.starts() == starts
+    passed("a pod stays if its node loses one link, and keeps quorum")
+
+
+def other_volumes() -> None:
+    cluster.create(cluster.storage_class("xfs", {"csi.storage.k8s.io/fstype": "xfs", "replicas": "3"}))
+    kubectl("cordon alice charlie")
+    cluster.create(cluster.stateful_set("moves", "xfs"), cluster.stateful_set("stays", volumes=[{"name": "host", "hostPath": {"path": "/srv"}}]))
+    moves, stays = Writer("moves"), Writer("stays")
+    assert moves.next_write().node == stays.next_write().node == "bob"
+    kubectl("uncordon alice charlie")
+    kubectl("""patch pvc data-moves-0 -p '{"spec": {"resources": {"requests": {"storage": "500Mi"}}}}'""")
+    kubectl("wait pvc/data-moves-0 --for jsonpath={.status.capacity.storage}=500Mi --timeout 3m")
+    assert int(kubectl("exec moves-0 -- /busybox df -Pm /data").split()[-5]) > 400 and moves.starts() == 1
+    passed("a claim grows while it is in use")
+    lab("partition", "bob")
+    moves.next_write("bob", FAILOVER_TIMEOUT)
+    lab("heal")
+    assert stays.next_write().node == "bob" and stays.starts() == 1
+    passed("a pod with another kind of volume is left alone, and continues without an error after the partition")
+    wait_redundant()
+    delete_all()
+
+
+def many_claims() -> None:
+    began = time.monotonic()
+    cluster.create(cluster.storage_class("immediate", {}), *(cluster.claim(f"c{number}", "immediate", "16Mi") for number in range(100)))
+    kubectl("wait pvc --all --for jsonpath={.status.phase}=Bound --timeout 30m")
+    assert len(volumes()) == 100
+    passed(f"100 claims are bound in {time.monotonic() - began:.0f} s")
+    delete_all()
+
+
+def delete_all() -> None:
+    kubectl("delete statefulsets,pvc --all --timeout 5m")
+    until("the volumes to be deleted", lambda: not volumes() and not items("pv"), 1800)
