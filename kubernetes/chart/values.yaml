@@ -26,7 +26,7 @@ controller:
 eviction:
   enabled: true
   # Counted from when the replicas notice that a node is lost.
-  afterSeconds: 1
+  afterSeconds: 2
 
 storageClass:
   # An empty name creates none.

@@ -31,9 +31,15 @@ class Writer:
         lines = map(str.split, (SHARED / "reports").read_text().split("\n")[:-1])
         found = [Report(node, event, int(blocks), float(at)) for pod, node, event, blocks, at in lines if pod == self.pod]
         found.sort(key=lambda report: report.time)
-        for before, after in zip(found, found[1:]):
-            assert after.blocks >= before.blocks, ("a flushed block is lost", before, after)
-            assert after.node == before.node or after.event == "verified", ("two nodes write", before, after)
+        # A writer continues after the blocks that it has verified. Only its flush counts, because a failed mount still has a cache.
+        flushed, has_verified = Report("", "flushed", 0, 0), set()
+        for report in found:
+            if report.event == "verified":
+                has_verified.add(report.node)
+            else:
+                assert report.blocks > flushed.blocks, ("a flushed block is lost", flushed, report)
+                assert report.node == flushed.node or report.node in has_verified, ("two nodes write", flushed, report)
+                flushed, has_verified = report, set()
         return found
 
     def starts(self) -> int:
