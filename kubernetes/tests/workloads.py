@@ -149,12 +149,12 @@ def other_volumes() -> None:
     delete_all()
 
 
-def many_claims() -> None:
+def many_claims(count: int = 100) -> None:
     began = time.monotonic()
-    cluster.create(cluster.storage_class("immediate", {}), *(cluster.claim(f"c{number}", "immediate", "16Mi") for number in range(100)))
+    cluster.create(cluster.storage_class("immediate", {}), *(cluster.claim(f"c{number}", "immediate", "16Mi") for number in range(count)))
     kubectl("wait pvc --all --for jsonpath={.status.phase}=Bound --timeout 30m")
-    assert len(volumes()) == 100
-    passed(f"100 claims are bound in {time.monotonic() - began:.0f} s")
+    assert len(volumes()) == count
+    passed(f"{count} claims are bound in {time.monotonic() - began:.0f} s")
     delete_all()
 
 
