@@ -130,6 +130,7 @@ impl Catalog {
 }
 
 impl Owned {
+    #[expect(clippy::misnamed_getters, reason = "the ID in CSI is the name in Palisade")]
     pub fn id(&self) -> &str {
         &self.entry.name
     }

@@ -87,7 +87,7 @@ fn change_role(id: &str, command: &Command) -> Result<Option<String>> {
                 return Ok(Some([vec![why.text], why.info].concat().join("; ")));
             }
             Reply::Refused(_) => deadline.sleep(RETRY_INTERVAL),
-        };
+        }
     }
 }
 

@@ -31,10 +31,10 @@ pub fn run(action: &Action) -> Result<()> {
     let job::Status { id, state, command, output, .. } = loop {
         match send(&call::create_job(action)) {
             Err(busy) if busy.code() == tonic::Code::Aborted && !deadline.is_over() => {
-                deadline.sleep(RETRY_INTERVAL)
+                deadline.sleep(RETRY_INTERVAL);
             }
             queued => break wait(queued?)?,
-        };
+        }
     };
     info!("job {id} {state}: {command}");
     if state == State::Done {
