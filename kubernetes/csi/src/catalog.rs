@@ -96,7 +96,7 @@ impl Catalog {
             .then_some(Owned { entry, access })
     }
 
-    /// The volume with this name, whoever has created it. It needs a majority.
+    /// The volume with this name, regardless of its owner. It needs a majority.
     pub fn entry(&self, id: &str) -> Result<Option<Volume>> {
         if !self.is_id(id) {
             return Ok(None);
