@@ -12,7 +12,7 @@
 //! | [`listen`], [`peer`], [`http`] | accept connections; answer other managers; answer API clients |
 //! | [`session`] | carries the sessions of commands and of `fence_palisade` |
 //! | [`jobs`], [`repair`] | start and resume jobs; queue rebuilds |
-//! | [`upkeep`] | delivers pending changes, renews the certificate, and restarts after an upgrade |
+//! | [`upkeep`] | delivers pending changes, renews the certificate, records failed services, and restarts after an upgrade |
 
 mod agree;
 mod directory;
@@ -115,6 +115,7 @@ fn run(options: &Options) -> Result<()> {
         tokio::spawn(listen::unix(Arc::clone(&manager), listen::bind_unix(&options.socket)?));
         tokio::spawn(group::maintain(Arc::clone(&manager)));
         tokio::spawn(jobs::maintain(Arc::clone(&manager)));
+        tokio::spawn(upkeep::record_failures(Arc::clone(&manager)));
         tokio::spawn(repair::maintain(Arc::clone(&manager)));
         palisade_os::systemd::ready(None);
         upkeep::run(&manager).await

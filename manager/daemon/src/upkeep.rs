@@ -1,8 +1,9 @@
-//! The periodic work: delivers pending changes, renews the certificate, and restarts after an upgrade.
+//! The periodic work: delivers pending changes, renews the certificate, records failed services, and restarts after an upgrade.
 
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -15,6 +16,11 @@ use crate::manager::Manager;
 use crate::session;
 
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Pacemaker forgets the failure of a service after two minutes.
+const FAILURES_INTERVAL: Duration = Duration::from_secs(45);
+/// Exists on each node of a cluster.
+const COROSYNC_CONF: &str = "/etc/corosync/corosync.conf";
 
 /// Returns only if it cannot start.
 pub async fn run(manager: &Manager) -> Result<()> {
@@ -57,6 +63,18 @@ pub async fn run(manager: &Manager) -> Result<()> {
             }
             let error = std::process::Command::new(&program).args(std::env::args_os().skip(1)).exec();
             manager.report("restart", Err(format!("cannot execute {}: {error}", program.display())));
+        }
+    }
+}
+
+/// Runs until the manager exits.
+pub async fn record_failures(manager: Arc<Manager>) {
+    loop {
+        tokio::time::sleep(FAILURES_INTERVAL).await;
+        if Path::new(COROSYNC_CONF).exists() {
+            // The command logs its own errors.
+            let ran = async { session::cli(&["service", "record-failures"])?.status().await }.await;
+            manager.report("services", ran.map(drop).context("cannot record the failures of services"));
         }
     }
 }

@@ -21,7 +21,7 @@ pub struct Risk {
     /// `None` if it is unavailable already.
     pub without: Option<String>,
     pub cause: String,
-    /// False if a node or its Pacemaker has not answered, and that could change the result.
+    /// False if the result depends on a node that has not answered, or on whether the cause of a failed start remains.
     pub certain: bool,
 }
 
@@ -73,7 +73,10 @@ pub fn apply(reports: &BTreeMap<&str, &Report>, cluster: &Cluster, volumes: &mut
                 certain: have_all_answered || forecast.fencing_obstacle(lost).as_ref() != Some(&cause),
                 ..risk(Some(lost), cause)
             }),
-            None => Some(Risk { certain: false, ..risk(Some(lost), forecast.missing_answer(lost)?) }),
+            None => {
+                let doubt = forecast.missing_answer(lost).or_else(|| forecast.failed_start(lost))?;
+                Some(Risk { certain: false, ..risk(Some(lost), doubt) })
+            }
         };
         risks.extend(forecast.outage().map(|cause| risk(None, cause)));
         let online = cluster.nodes.iter().filter(|(_, node)| node.is_online).map(|(name, _)| name);
@@ -271,6 +274,18 @@ impl Forecast<'_> {
             };
             Some(format!("the failover cannot be checked, because {who} does not answer"))
         })
+    }
+
+    /// Pacemaker would try these nodes again, but only a start can show that the cause is gone.
+    fn failed_start(&self, lost: &str) -> Option<String> {
+        let Row { name, node, replicas, failed_starts, .. } = self.service;
+        node.as_ref().filter(|node| *node == lost)?;
+        let heirs = replicas.iter().filter(|node| *node != lost && self.unfitness(node).is_none());
+        let (node, why) =
+            heirs.map(|node| failed_starts.get_key_value(node)).collect::<Option<Vec<_>>>()?.pop()?;
+        Some(format!(
+            "its last start on {node} failed ({why}); fix that, and run 'palisade service drill {name} {node}'"
+        ))
     }
 
     fn refusal(&self) -> String {

@@ -162,8 +162,10 @@ fn heirs<'s>(service: &'s Service, leaving: &str, nodes: &Nodes, status: &Status
             reason = "a constraint keeps it off the other nodes";
             continue;
         }
-        if service.failures(status).any(|one| one.node == *replica && one.action == "start") {
-            reason = "it has failed to start on the other nodes; see 'palisade service show'";
+        if service.failed_starts.contains_key(replica)
+            || service.failures(status).any(|one| one.node == *replica && one.action == "start")
+        {
+            reason = "it has failed to start on the other nodes; see 'palisade service show', and retry with 'palisade service move'";
             continue;
         }
         if service.avoids(replica) {

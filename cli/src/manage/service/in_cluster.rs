@@ -1,5 +1,6 @@
 //! A service as the CIB has it, and its state.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::kind::{self, Kind};
 use super::native::{self, Link};
 use super::requirements::Question;
 use super::settings::Settings;
-use super::{hold, logs, nfs};
+use super::{failed_starts, hold, logs, nfs};
 use crate::manage::errors::Errors;
 use crate::manage::example::params::Address;
 use crate::manage::example::{catalogue, volume};
@@ -68,6 +69,8 @@ pub struct Service {
     pub unplugged: Vec<String>,
     /// The nodes that a constraint such as that of `pcs resource ban` keeps it off.
     pub banned: Vec<String>,
+    /// See [`failed_starts::of`].
+    pub failed_starts: BTreeMap<String, String>,
     /// It is meant to be stopped.
     pub is_stopped: bool,
     /// A member uses one of [`native::AGENTS`].
@@ -133,6 +136,7 @@ impl Service {
         Some(Self {
             unplugged: Link::of(name).unplugged(cib),
             has_native_agents: group.named("primitive").any(is_native),
+            failed_starts: failed_starts::of(group),
             is_held: hold::exists(cib, id),
             link: Some(Link::of(name)).filter(is_loaded),
             banned: locations.filter(is_ban).filter_map(|ban| ban.get("node")).map(str::to_owned).collect(),
@@ -301,6 +305,7 @@ impl Service {
         if self.failures(status).next().is_none() {
             return Ok(());
         }
+        failed_starts::update(pacemaker, self, status)?;
         for id in self.resources() {
             pacemaker.run(Tool::CrmResource, &["--cleanup", "--resource", id])?;
         }
@@ -326,6 +331,10 @@ impl Service {
         let mut idle = palisade_os::Deadline::after(IDLE_TIMEOUT);
         pacemaker.wait(&format!("'{}' to {what}", self.name), ACTION_TIMEOUT, |status| {
             if let Some(value) = check(status) {
+                let failed = failed_starts::current(self, before);
+                if let Some(node) = self.runs_on(status).filter(|node| failed.contains_key(*node)) {
+                    failed_starts::forget(pacemaker, self, node)?;
+                }
                 return Ok(Some(value));
             }
             self.check_no_failure(before, status)

@@ -1,5 +1,6 @@
 //! `palisade service list`.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use anyhow::Result;
@@ -33,6 +34,9 @@ pub struct Row {
     pub unavailable: Vec<String>,
     /// The other replicas on which it has failed, or on which Pacemaker does not run its volume.
     pub failed: Vec<String>,
+    /// The replicas on which its last start failed, each with the reason.
+    #[serde(default, rename = "failed-starts")]
+    pub failed_starts: BTreeMap<String, String>,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -83,6 +87,18 @@ pub fn row(service: Service, status: &Status) -> Row {
             || node.is_some() && !status.active(&service.replica).any(|one| one.node.as_ref() == Some(name))
     };
     let failed = service.replicas.iter().filter(is_available).filter(has_failed).cloned().collect();
+    let failed_starts = super::failed_starts::current(&service, status);
     let Service { name, kind, address, mount, replicas, .. } = service;
-    Row { name, kind, state: state.to_owned(), node, address, mount, replicas, unavailable, failed }
+    Row {
+        name,
+        kind,
+        state: state.to_owned(),
+        node,
+        address,
+        mount,
+        replicas,
+        unavailable,
+        failed,
+        failed_starts,
+    }
 }

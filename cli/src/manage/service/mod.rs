@@ -25,6 +25,7 @@ mod data;
 pub mod delete;
 mod drill;
 mod edit;
+pub mod failed_starts;
 pub mod files;
 mod handover;
 mod hold;
@@ -78,12 +79,15 @@ enum Command {
     /// Stop a service; its volume keeps replicating
     Stop(start_stop::Args),
     /// Start a service, or retry one that has failed
-    Start(start_stop::Args),
+    Start(start_stop::StartArgs),
     /// Stop a service and start it again
     Restart(start_stop::Args),
     Drill(drill::Args),
     Convert(convert::Args),
     Delete(delete::Args),
+    // Only the manager runs this.
+    #[command(hide = true)]
+    RecordFailures,
 }
 
 /// Runs a command, and returns the exit status.
@@ -105,6 +109,7 @@ pub fn run(args: &Args) -> i32 {
         Command::Convert(args) => convert::run(args),
         Command::Restart(args) => start_stop::restart(args),
         Command::Delete(args) => delete::run(args),
+        Command::RecordFailures => failed_starts::update_all(),
     };
     super::exit_status("service", result)
 }

@@ -13,7 +13,9 @@ use super::requirements::Question;
 use super::sessions::warn_of_refused_clients;
 use super::settings::{self, Options, ServerParameter};
 use super::start_stop::while_stopped;
-use super::{access, check_ready, check_restart, container, everywhere, lock, nfs, read_files, tls};
+use super::{
+    access, check_ready, check_restart, container, everywhere, failed_starts, lock, nfs, read_files, tls,
+};
 use crate::manage::errors::Errors;
 use crate::manage::example::params::Address;
 use crate::manage::example::volume::id;
@@ -141,7 +143,13 @@ pub fn run(args: &Args) -> Result<()> {
             // PostgreSQL keeps the member, which takes its lines out of pg_hba.conf again.
             let former =
                 if old.kind == Kind::Postgresql { edited(&cib, after.clone(), &new, &old)? } else { before };
-            let outcome = match change(&old, &former).and_then(|_| prune(&old)) {
+            // The new settings were at fault, not the nodes.
+            let earlier = failed_starts::current(&service, &status);
+            let mut blameless = service.replicas.iter().filter(|node| !earlier.contains_key(*node));
+            let restored = change(&old, &former).and_then(|_| {
+                blameless.try_for_each(|node| failed_starts::forget(pacemaker, &service, node))
+            });
+            let outcome = match restored.and_then(|()| prune(&old)) {
                 Ok(()) => anyhow!("rolled back; '{name}' has its former settings"),
                 Err(why) => why.context(format!(
                     "the rollback failed too; see 'palisade service show {name}' and 'logs {name}'"

@@ -94,6 +94,8 @@ fn text(Details { row, no_carrier, mut settings, chap_user, resources }: Details
     ];
     lines.extend(File::ALL.map(File::option).into_iter().zip(paths));
     lines.extend(resources.iter().flat_map(|one| &one.failures).map(|text| ("failed", Some(text.clone()))));
+    let expired = row.failed_starts.iter().filter(|(node, _)| !row.failed.contains(node));
+    lines.extend(expired.map(|(node, why)| ("failed", Some(format!("last start on {node}: {why}")))));
     let head: String =
         lines.into_iter().filter_map(|(key, value)| Some(format!("{key:20}{}\n", value?))).collect();
     let rows = resources.into_iter().map(|Resource { id, agent, roles, .. }| {

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use super::hold::Hold;
 use super::in_cluster::ACTION_TIMEOUT;
-use super::{Service, check_restart};
+use super::{Service, check_restart, failed_starts};
 use crate::manage::pacemaker::{Pacemaker, meta};
 use crate::manage::remote::nodes::Node;
 use crate::manage::{guard, notice, volume};
@@ -20,7 +20,16 @@ pub struct Args {
     name: String,
 }
 
-pub fn start(args: &Args) -> Result<()> {
+#[derive(Debug, clap::Args)]
+pub struct StartArgs {
+    /// Name of the service
+    name: String,
+    /// Stop warning about nodes on which its last start failed, without testing them
+    #[arg(long)]
+    forget_failures: bool,
+}
+
+pub fn start(args: &StartArgs) -> Result<()> {
     let local = Node::local()?;
     let pacemaker = Pacemaker(&local);
     let cib = pacemaker.cib()?;
@@ -37,6 +46,11 @@ pub fn start(args: &Args) -> Result<()> {
     check_site(&local, &service)?;
     service.release_hold(pacemaker)?;
     service.clear_failures(pacemaker, &before)?;
+    if args.forget_failures {
+        for node in failed_starts::current(&service, &before).keys() {
+            failed_starts::forget(pacemaker, &service, node)?;
+        }
+    }
     for id in service.resources() {
         if cib.resource(id).and_then(|resource| meta(resource, "target-role")).is_some() {
             service.set_role(pacemaker, id, "Started")?;
@@ -103,8 +117,8 @@ pub fn while_stopped(
             hold.renew()?;
             Ok((!service.is_active(status)).then(|| status.clone()))
         })?;
-        change()?;
-        service.clear_failures(pacemaker, &status).map(|()| status)
+        service.clear_failures(pacemaker, &status)?;
+        change().map(|()| status)
     })?;
     // The change may have added or removed members.
     Service::find(&pacemaker.cib()?, &service.name)?.wait_started(pacemaker, &before).map(Some)

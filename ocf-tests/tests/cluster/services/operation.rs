@@ -99,7 +99,13 @@ fn a_drill_finds_a_standby_that_cannot_start_the_service() {
         "palisade service drill app",
         &["cannot stat '/etc/app.conf'", "'app' runs on alice"],
     );
+    // The warning outlives Pacemaker's record, and ends with a start on that node.
+    shows(&lab, "alice", "cibadmin -Q -o resources", "palisade-failed-start-bob");
+    succeeds(&lab, "alice", "crm_resource --cleanup && crm_resource --wait");
+    fails(&lab, "charlie", "palisade explain app >&2", &["may not survive", "its last start on bob failed"]);
     fails(&lab, "charlie", "palisade node maintenance alice on", &["has failed to start"]);
+    succeeds(&lab, "bob", "mv /root/app.conf /etc && palisade service drill app");
+    assert!(!succeeds(&lab, "charlie", "palisade service show app").contains("failed"));
     assert_eq!(pid(), before);
     assert_eq!(succeeds(&lab, "charlie", "palisade service restart db"), "db: restarted on bob\n");
     assert_ne!(pid(), before);
