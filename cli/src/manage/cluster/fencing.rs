@@ -176,6 +176,7 @@ impl Method {
                 let task = Task::Fence(fence_agent::local::Task {
                     store: None,
                     about: None,
+                    spares_copies: false,
                     members: members.clone(),
                 });
                 // A configuration that cannot be read is reported with the node's other problems.

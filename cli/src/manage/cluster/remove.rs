@@ -144,7 +144,7 @@ fn check_unused(others: &Nodes, cib: &Cib, conf: &Conf, old: &str) -> Result<()>
     let mut names: BTreeSet<String> = services.map(|service| service.name).collect();
     if fence_agent::is_used(cib) {
         let members = conf.without_node(old)?.node_names();
-        let task = Task::Fence(fence_agent::local::Task { store: None, about: None, members });
+        let task = Task::Fence(fence_agent::local::Task { members, ..Default::default() });
         let reports = others.survey::<fence_agent::local::Report>(&task, &mut Errors::default());
         names.extend(reports.into_iter().flat_map(|(_, report)| report.unsuitable));
     }

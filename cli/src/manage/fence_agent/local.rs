@@ -24,12 +24,13 @@ use crate::drbd_tools::adm::parallel::parallel_map;
 use crate::drbd_tools::adm::this_host;
 use crate::manage::remote::message::Change;
 use crate::manage::remote::node::{intent, inventory};
+use crate::manage::volume::is_up_to_date;
 
 /// For one request to an engine, and for the lock.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Answer: [`Report`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Task {
     /// Records to store and enforce, unless this node has later ones.
     pub store: Option<Records>,
@@ -37,6 +38,9 @@ pub struct Task {
     pub about: Option<String>,
     /// The nodes of the cluster. Others do not take part in a fence.
     pub members: BTreeSet<String>,
+    /// Resources of which this node has a current copy do not enforce the records yet.
+    #[serde(default)]
+    pub spares_copies: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -59,7 +63,7 @@ pub fn execute(task: &Task) -> Result<Report> {
                 fenced::write(node, Some(*record))?;
             }
         }
-        enforce(&views)?;
+        enforce(&views, task.spares_copies)?;
         // A failure shows in `cannot_store`.
         task.members.iter().for_each(|node| drop(fenced::reserve(node)));
         // Not during a fence, for which a failover waits.
@@ -88,7 +92,7 @@ pub fn execute(task: &Task) -> Result<Report> {
 pub fn forget() -> Result<()> {
     let _lock = lock()?;
     fenced::all()?.keys().try_for_each(|node| fenced::write(node, None))?;
-    enforce(&views().unwrap_or_default())
+    enforce(&views().unwrap_or_default(), false)
 }
 
 fn lock() -> Result<Lock> {
@@ -119,17 +123,20 @@ fn majority_of(view: &HostView) -> Option<usize> {
 
 /// Disconnects every running resource from the fenced nodes, and reconnects it to those that no longer are. An engine
 /// that fails is left as it is: [`Evidence::enforces`] then says so, and other volumes are not held up.
-fn enforce(views: &[HostView]) -> Result<()> {
+fn enforce(views: &[HostView], spares_copies: bool) -> Result<()> {
     parallel_map(running_resources()?, |name| {
-        if let Err(why) = enforce_in(&name, views.iter().find(|view| view.resource == name)) {
+        if let Err(why) = enforce_in(&name, views.iter().find(|view| view.resource == name), spares_copies) {
             eprintln!("{name}: {why:#}");
         }
     });
     Ok(())
 }
 
-fn enforce_in(resource: &str, view: Option<&HostView>) -> Result<()> {
+fn enforce_in(resource: &str, view: Option<&HostView>, spares_copies: bool) -> Result<()> {
     let Some(status) = bundled_status(resource, TIMEOUT)? else { return Ok(()) };
+    if spares_copies && is_up_to_date(&status) {
+        return Ok(());
+    }
     let call = |command| match Client::connect(resource, TIMEOUT)?.call(command, TIMEOUT)? {
         Reply::Ok { .. } => Ok(()),
         reply => Err(anyhow!("{reply:?}")),
@@ -198,6 +205,15 @@ fn evidence(node: &str, view: &HostView) -> Vec<Evidence> {
                 let has_no_roster = device.guarantee.is_some_and(|state| state != Guarantee::InForce);
                 has_no_roster && device.quorum && device.disk_state == DiskState::UpToDate
             }),
+            is_connected_without_copy: running.filter(|status| !is_up_to_date(status)).is_some_and(
+                |status| {
+                    let mut connected = status
+                        .connections
+                        .iter()
+                        .filter(|one| one.connection_state == ConnectionState::Connected);
+                    connected.any(|one| u32::try_from(one.peer_node_id) == Ok(peer.node_id))
+                },
+            ),
             is_engine_too_old: device.is_some_and(|device| device.guarantee.is_none()),
         })
     };

@@ -113,8 +113,30 @@ impl Majority {
 
     /// Stores records, if any, and collects new reports.
     fn exchange(&mut self, store: Option<Records>) -> Result<()> {
+        self.send(local::Task { store, ..local::Task::default() })
+    }
+
+    /// Stores a fence. The current copies disconnect last: a Primary that is alive would drop them with the votes of the
+    /// other nodes, and no node could take over.
+    fn cut_off(&mut self, records: Records) -> Result<()> {
+        if self
+            .reports
+            .iter()
+            .flat_map(|(_, report)| &report.volumes)
+            .any(|one| one.is_connected_without_copy)
+        {
+            self.send(local::Task {
+                store: Some(records.clone()),
+                spares_copies: true,
+                ..local::Task::default()
+            })?;
+        }
+        self.exchange(Some(records))
+    }
+
+    fn send(&mut self, task: local::Task) -> Result<()> {
         let task =
-            Task::Fence(local::Task { store, about: self.about.clone(), members: self.members.clone() });
+            Task::Fence(local::Task { about: self.about.clone(), members: self.members.clone(), ..task });
         self.reports = self.nodes.survey(&task, &mut self.absent);
         self.nodes.sessions.retain(|node| self.reports.iter().any(|(name, _)| *name == node.name));
         if self.reports.len() * 2 <= self.members.len() {
@@ -184,7 +206,7 @@ fn off(conf: &Conf, node: &str, state: State) -> Result<()> {
         Errors::from(why)
             .and(anyhow!("{node} was not fenced; if it is powered off, run 'stonith_admin --confirm {node}'"))
     })?;
-    majority.exchange(Some(majority.records_with(node, state)))?;
+    majority.cut_off(majority.records_with(node, state))?;
     majority.prove(node, true, claim)?;
     let left = verdict::objections(
         node,

@@ -24,7 +24,7 @@ pub struct Rehearsal {
 impl Rehearsal {
     pub fn run(conf: &Conf, deadline: Deadline) -> Self {
         let (members, absent) = (conf.node_names(), conf.absent_nodes());
-        let task = Task::Fence(local::Task { store: None, about: None, members: members.clone() });
+        let task = Task::Fence(local::Task { members: members.clone(), ..local::Task::default() });
         let silence = |node: &String| if absent.contains(node) { "is offline" } else { "does not answer" };
         let nodes =
             members.iter().map(|node| (node.clone(), Some(format!("{node} {}", silence(node))))).collect();

@@ -33,6 +33,9 @@ pub struct Evidence {
     /// Its engine was started before an upgrade, and knows neither rosters nor fences.
     #[serde(default)]
     pub is_engine_too_old: bool,
+    /// It still gives that node a vote, and could not take over itself.
+    #[serde(default)]
+    pub is_connected_without_copy: bool,
 }
 
 /// What a successful fence tells its caller.
@@ -133,6 +136,7 @@ mod tests {
             record,
             is_promotable_without_roster: false,
             is_engine_too_old: false,
+            is_connected_without_copy: false,
         }
     }
 

@@ -178,7 +178,7 @@ fn is_isolated() -> bool {
 fn is_fenced(conf: &Conf) -> Option<bool> {
     let members = conf.node_names();
     let own = members.iter().find(|node| is_local(node))?.to_ascii_lowercase();
-    let task = Task::Fence(local::Task { store: None, about: None, members: members.clone() });
+    let task = Task::Fence(local::Task { members: members.clone(), ..local::Task::default() });
     let reports = ask_peers(conf, move |node| node.request::<Report>(&task));
     let needed = members.len() / 2;
     let records: Vec<Option<Record>> =
