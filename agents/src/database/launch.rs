@@ -47,6 +47,16 @@ impl Account {
         Ok(Self(found))
     }
 
+    /// User IDs that differ between the nodes would otherwise show only as a denied access.
+    pub fn check_owns(&self, data: &Path) -> Result {
+        let (User { name, uid, .. }, owner) =
+            (&self.0, std::os::unix::fs::MetadataExt::uid(&data.metadata()?));
+        if owner != uid.as_raw() {
+            fail!(Generic, "user {name} has the ID {uid} here, but {owner} owns the data; see usermod(8)");
+        }
+        Ok(())
+    }
+
     /// The arguments with which `setpriv` runs a program as this user. Unlike `su`, it needs no shell and no PAM session.
     pub fn setpriv(&self, program: &Path) -> Vec<OsString> {
         let (user, group) = (format!("--reuid={}", self.0.uid), format!("--regid={}", self.0.gid));

@@ -99,6 +99,7 @@ impl Agent for Postgres {
         if !server.data.join("PG_VERSION").exists() {
             fail!(Installed, "{} is not a PostgreSQL data directory; is it mounted?", server.data.display());
         }
+        account.check_owns(&server.data)?;
         let mut command = account.command(&self.program(call)?)?;
         command.arg("-D").arg(&server.data).env("PGDATA", &server.data);
         command

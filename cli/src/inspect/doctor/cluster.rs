@@ -18,6 +18,7 @@ const AGENTS: [&str; 2] = ["resource.d/palisade/drbd", "resource.d/linbit/drbd"]
 /// Skips the resources in `voted`: `palisade-tiebreaker` needs no agent and fences nobody.
 pub fn look(setup: &Setup, voted: &[ResourceStatus], findings: &mut Vec<Finding>) {
     findings.extend(watchdog_wait());
+    findings.extend(host::pacemaker::isolation().map(|why| Finding::warning("cluster", "", why)));
     let needs_engine = |view: &&HostView| voted.iter().all(|status| status.name != view.resource);
     let views: Vec<&HostView> = setup.views.iter().filter(needs_engine).collect();
     if views.is_empty() {

@@ -5,6 +5,7 @@ use palisade_pacemaker::cib::xml::Element;
 use palisade_pacemaker::cib::{Cib, Location};
 
 use crate::inspect::problem::{AWAITS_FENCING, Level, OFFLINE, Problem, problem};
+use crate::manage::cluster::{corosync, listed};
 use crate::manage::fence_agent::sentinel;
 use crate::manage::node::maintenance::RESTARTING;
 use crate::manage::remote::node::tool;
@@ -36,6 +37,7 @@ impl Configuration {
         };
         for problem in problems.iter_mut().filter(|problem| problem.short == "down") {
             problem.text += MANAGED;
+            problem.text.extend(isolation().map(|why| format!(" {why}")));
             problem.remedy = vec![
                 "crm_mon -1f   # shows what Pacemaker waits for, and what has failed".to_owned(),
                 format!("palisade service start {resource}   # only for a service: retries after a failure"),
@@ -92,14 +94,22 @@ pub const SUBJECT: &str = "Pacemaker";
 
 /// Why a node of a cluster has no status from Pacemaker.
 pub fn silence() -> Problem {
-    let (short, text) = match tool::has_systemd() && !tool::unit_is("is-active", "pacemaker") {
-        true => ("Pacemaker is stopped", "Pacemaker is stopped; run 'systemctl start pacemaker' there."),
-        false => (
-            "Pacemaker not responding",
-            "Pacemaker does not answer; on a busy node, try 'palisade status --timeout 60'.",
-        ),
+    let (short, text) = if tool::has_systemd() && !tool::unit_is("is-active", "pacemaker") {
+        ("Pacemaker is stopped", "Pacemaker is stopped; run 'systemctl start pacemaker' there.".to_owned())
+    } else {
+        let busy = "Pacemaker does not answer; on a busy node, try 'palisade status --timeout 60'.";
+        ("Pacemaker not responding", isolation().unwrap_or_else(|| busy.to_owned()))
     };
-    problem(Level::Weak, SUBJECT, short, text.to_owned(), Vec::new())
+    problem(Level::Weak, SUBJECT, short, text, Vec::new())
+}
+
+/// Whom Corosync cannot reach, if that leaves this node without a majority.
+pub fn isolation() -> Option<String> {
+    let conf = corosync::Conf::installed().ok()?;
+    let absent = conf.absent_nodes();
+    (!absent.is_empty() && absent.len() * 2 >= conf.node_names().len()).then(|| {
+format!("Corosync cannot reach {}. If it runs there, check that UDP port 5405, and the next one for each further link, is open both ways.", listed(&absent))
+})
 }
 
 pub fn missing_sentinel() -> Option<Problem> {

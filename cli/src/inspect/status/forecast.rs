@@ -219,7 +219,7 @@ impl Forecast<'_> {
     fn no_space(&self, active: &str) -> Option<String> {
         let Row { name, kind, .. } = self.service;
         (matches!(&**kind, "postgresql" | "mariadb") && self.has_problem(active, space::FULL))
-            .then(|| format!("its file system is full; see 'palisade volume grow {name}'"))
+            .then(|| format!("its file system is full or out of inodes; see 'palisade volume grow {name}'"))
     }
 
     /// Pacemaker tries each of the remaining nodes.
@@ -291,7 +291,13 @@ impl Forecast<'_> {
     fn refusal(&self) -> String {
         let name = &self.service.name;
         match self.cluster.failures.get(name) {
-            Some(failure) => format!("{failure}; 'palisade service start {name}' retries"),
+            Some(failure) => {
+                let is_standbys = self.service.node.is_some() && !self.service.failed_starts.is_empty();
+                format!(
+                    "{failure}; 'palisade service {} {name}' retries",
+                    if is_standbys { "drill" } else { "start" }
+                )
+            }
             None if self.cluster.held.contains(name) => {
                 "'palisade service set', 'restart' or 'convert' holds it; if that was interrupted, repeat it"
                     .to_owned()

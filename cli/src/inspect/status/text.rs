@@ -209,9 +209,10 @@ fn notes(status: &Status) -> Vec<String> {
     }
     for service in status.services.iter().filter(|one| one.state == "running" && !one.failed.is_empty()) {
         lines.push(format!(
-            "{0}: has failed or is not ready on {1}; see 'crm_mon -1f', then run 'palisade service start {0}'",
+            "{0}: has failed or is not ready on {1}; see 'crm_mon -1f', then run 'palisade service {2} {0}'",
             service.name,
-            listed(&service.failed)
+            listed(&service.failed),
+            if service.failed_starts.is_empty() { "start" } else { "drill" }
         ));
     }
     // A link that is down is reported from both ends, and the table of nodes has the cause.

@@ -165,7 +165,7 @@ fn heirs<'s>(service: &'s Service, leaving: &str, nodes: &Nodes, status: &Status
         if service.failed_starts.contains_key(replica)
             || service.failures(status).any(|one| one.node == *replica && one.action == "start")
         {
-            reason = "it has failed to start on the other nodes; see 'palisade service show', and retry with 'palisade service move'";
+            reason = "it has failed to start on the other nodes; see 'palisade service show', and retry with 'palisade service drill'";
             continue;
         }
         if service.avoids(replica) {
@@ -184,7 +184,7 @@ fn heirs<'s>(service: &'s Service, leaving: &str, nodes: &Nodes, status: &Status
     }
     ensure!(
         !found.is_empty(),
-        "'{0}' cannot run without {leaving}: {reason}. Wait until it is redundant, or run 'palisade service stop {0}'",
+        "'{0}' cannot run without {leaving}: {reason}. Repeat this once it is redundant, or run 'palisade service stop {0}'",
         service.name
     );
     Ok(found)

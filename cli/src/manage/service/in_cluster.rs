@@ -348,6 +348,22 @@ impl Service {
         })
     }
 
+    /// The status once a start or a move that is in progress has finished. Fails as [`Self::check_managed`] does.
+    pub fn settled_status(&self, pacemaker: Pacemaker<'_>) -> Result<Status> {
+        let status = pacemaker.quorate_status()?;
+        self.check_managed(&status)?;
+        let is_changing = self.is_active(&status)
+            || status.instances.iter().any(|one| self.has(&one.id) && !one.is_settled);
+        if self.is_stopped
+            || !is_changing
+            || self.failures(&status).next().is_some()
+            || self.runs_on(&status).is_some()
+        {
+            return Ok(status);
+        }
+        self.wait(pacemaker, &status, "start", |now| self.runs_on(now).map(|_| now.clone()))
+    }
+
     /// Waits until it runs, and returns where.
     pub fn wait_started(&self, pacemaker: Pacemaker<'_>, before: &Status) -> Result<String> {
         self.wait(pacemaker, before, "start", |status| self.runs_on(status).map(str::to_owned))

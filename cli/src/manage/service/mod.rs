@@ -41,6 +41,7 @@ mod nfs;
 pub mod owner;
 mod pg_hba;
 pub mod placement;
+mod postgresql_conf;
 pub mod requirements;
 mod selinux;
 mod sessions;

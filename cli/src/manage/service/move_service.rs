@@ -32,8 +32,8 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<()> {
     let (name, local) = (&args.name, Node::local()?);
     let pacemaker = Pacemaker(&local);
-    let (service, before) = (Service::find(&pacemaker.cib()?, name)?, pacemaker.quorate_status()?);
-    service.check_managed(&before)?;
+    let service = Service::find(&pacemaker.cib()?, name)?;
+    let before = service.settled_status(pacemaker)?;
     let from = service
         .runs_on(&before)
         .with_context(|| format!("'{name}' is not running; see 'palisade service list'"))?;

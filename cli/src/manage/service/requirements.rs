@@ -11,12 +11,12 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use nix::errno::Errno;
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
 use nix::unistd::User;
-use palisade_os::{child, file, program};
+use palisade_os::{file, program};
 use serde::{Deserialize, Serialize};
 
 use super::kind::{self, Kind};
 use super::settings::Settings;
-use super::{access, container, files, native, selinux, tls};
+use super::{access, container, files, native, postgresql_conf, selinux, tls};
 use crate::manage::errors::Errors;
 use crate::manage::example::params::Address;
 use crate::manage::example::{self, catalogue};
@@ -26,9 +26,6 @@ use crate::manage::remote::node::{filesystem, inventory, tool};
 
 /// How long another host may take to answer for an address.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_millis(700);
-
-/// For a program to read its configuration from a volume, whose I/O may be suspended.
-const PARSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The port of the discard protocol: a connection to it has no effect.
 const DISCARD_PORT: u16 = 9;
@@ -203,19 +200,9 @@ pub fn readiness(question: &Question) -> Findings {
     });
     Findings {
         is_full: space.is_some_and(|(free, _)| free < filesystem::FULL_BYTES),
-        invalid: space.and(mount).and_then(|at| postgresql_conf_error(&found, at)),
+        invalid: space.and(mount).and_then(|at| postgresql_conf::error(&question.name, &found, at)),
         ..found
     }
-}
-
-/// A running server ignores an error that would keep the next one from starting.
-fn postgresql_conf_error(found: &Findings, mount: &Path) -> Option<String> {
-    let ((uid, gid), server) = (found.owner?, format!("{}/postgres", found.postgresql.as_ref()?));
-    let (user, group, data) = (format!("--reuid={uid}"), format!("--regid={gid}"), mount.join("postgresql"));
-    let args = [&user, &group, "--init-groups", &server, "-C", "port", "-D", data.to_str()?];
-    let log = child::Command::new("setpriv", args).envs([("LC_ALL", "C")]).run(PARSE_TIMEOUT).ok()?.stderr;
-    let last = log.lines().rev().find_map(|line| line.split_once("LOG:  "));
-    last.filter(|_| log.contains("contains errors")).map(|(_, why)| why.to_owned())
 }
 
 /// What this node lacks to become a replica of a service, and what is in the way.

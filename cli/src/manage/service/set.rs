@@ -78,7 +78,6 @@ impl Args {
         for (_, path) in self.options.paths().filter(|(file, _)| matches!(file, File::TlsCert | File::TlsCa))
         {
             tls::check_dates(path, 0)?;
-            Errors::from_iter(tls::check_dates(path, tls::RENEWAL_SECONDS).err()).warn();
         }
         question.settings = self.options.over(question.settings)?;
         match (&self.image, &mut question.kind) {
@@ -152,7 +151,7 @@ pub fn run(args: &Args) -> Result<()> {
             let outcome = match restored.and_then(|()| prune(&old)) {
                 Ok(()) => anyhow!("rolled back; '{name}' has its former settings"),
                 Err(why) => why.context(format!(
-                    "the rollback failed too; see 'palisade service show {name}' and 'logs {name}'"
+                    "the rollback failed too; 'palisade service show {name}' has the settings in force, and 'logs {name}' the cause"
                 )),
             };
             bail!(Errors::from(why).and(outcome));

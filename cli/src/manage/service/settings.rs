@@ -16,6 +16,7 @@ use super::files::{self, Contents, File, Files};
 use super::kind::Kind;
 use super::requirements::Question;
 use super::{nfs, tls};
+use crate::manage::errors::Errors;
 use crate::manage::example::catalogue;
 use crate::manage::example::cluster::Primitive;
 use crate::manage::example::params::Address;
@@ -75,6 +76,9 @@ impl Options {
             let contents = Contents::read(path)?;
             ensure!(!contents.0.is_empty(), "{} is empty", path.display());
             settings.files.insert(file, contents);
+            if matches!(file, File::TlsCert | File::TlsCa) {
+                Errors::from_iter(tls::check_dates(path, tls::RENEWAL_SECONDS).err()).warn();
+            }
         }
         Ok(settings)
     }

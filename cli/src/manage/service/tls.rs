@@ -57,7 +57,7 @@ pub fn check_for_qemu(files: &Files) -> Result<()> {
     let directory = stored(files)?;
     tool::run("qemu-img", &["info", "--object", &qemu_credentials(directory.path()), "null-co://"])
         .map(drop)
-        .map_err(|why| about_options(why.to_string(), &directory))
+        .map_err(|why| about_options(why.to_string().replace("qemu-img: ", ""), &directory))
 }
 
 pub fn qemu_credentials(directory: &Path) -> String {

@@ -23,6 +23,7 @@ printf '%s\n' "unix_socket_directories='/run/db'" max_connections=2 superuser_re
 
 # A start with the wrong user ID does not spoil the next one. A directory of the administrator's keeps its owner.
 expect 1 start pgdba=nobody
+reason 'user nobody has the ID 65534 here'
 passes_ocf_tester
 mkdir /run/mine
 expect 1 start socketdir=/run/mine 'start_opt=-k /run/mine -c log_destination=syslog'

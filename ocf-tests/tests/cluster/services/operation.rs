@@ -109,6 +109,9 @@ fn a_drill_finds_a_standby_that_cannot_start_the_service() {
     assert_eq!(pid(), before);
     assert_eq!(succeeds(&lab, "charlie", "palisade service restart db"), "db: restarted on bob\n");
     assert_ne!(pid(), before);
+    succeeds(&lab, "bob", "echo hots all all all md5 >> /srv/db/postgresql/pg_hba.conf");
+    fails(&lab, "charlie", "palisade service restart db", &["would not start again: pg_hba.conf, line"]);
+    succeeds(&lab, "bob", "sed -i /^hots/d /srv/db/postgresql/pg_hba.conf");
     on_replicas(&lab, "chmod -x /usr/lib/postgresql/*/bin/postgres");
     fails(&lab, "charlie", "palisade explain db >&2", &["could not start here again", "would not survive"]);
     on_replicas(&lab, "chmod +x /usr/lib/postgresql/*/bin/postgres");

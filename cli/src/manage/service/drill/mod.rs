@@ -58,8 +58,7 @@ pub fn run(args: &Args) -> Result<()> {
     let (name, local) = (&args.name, Node::local()?);
     let pacemaker = Pacemaker(&local);
     let (nodes, cib, service) = lock(pacemaker, "drill", name)?;
-    let status = pacemaker.quorate_status()?;
-    service.check_managed(&status)?;
+    let status = service.settled_status(pacemaker)?;
     let from = service
         .runs_on(&status)
         .with_context(|| format!("'{name}' is not running; see 'palisade service list'"))?;
