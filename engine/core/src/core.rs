@@ -22,6 +22,7 @@ use crate::twopc::state::{Operation, Transaction};
 use crate::types::{Entropy, NODES_MAX, NodeId, NodeMask, Time, VolumeNr};
 use crate::write::flushes::Flushes;
 use crate::write::open_epoch::OpenEpoch;
+use crate::write::rhythm::Rhythm;
 use crate::write::transfer_log::TransferLog;
 use crate::write::writes::Writes;
 use palisade_metadata::PeerFlags;
@@ -91,6 +92,7 @@ pub struct Core {
     pub(crate) flushes: Flushes,
     pub(crate) transfer_log: TransferLog,
     pub(crate) epoch: OpenEpoch,
+    pub(crate) rhythm: Rhythm,
 
     // Replica.
     pub(crate) peer_writes: PeerWrites,
@@ -159,6 +161,7 @@ impl Core {
             flushes: Flushes::default(),
             transfer_log: TransferLog::default(),
             epoch: OpenEpoch::default(),
+            rhythm: Rhythm::default(),
             peer_writes: PeerWrites::default(),
             stable_peer: None,
             identifiers_first: BTreeSet::new(),

@@ -48,6 +48,8 @@ enum Flush {
         disks: usize,
         /// Of that part; 0 for all of the epoch.
         part: usize,
+        /// So many later epochs were complete when it began, and need no flush of their own.
+        shared: usize,
     },
     Done,
     /// The writer is to be told that it cannot be done.
@@ -129,9 +131,17 @@ impl ReceivedEpochs {
 
     /// So many disks are being flushed for the oldest epoch.
     pub fn flushes(&mut self, serial: u64, disks: usize) {
+        let Some(oldest) = self.0.front() else { return };
+        let is_covered = |e: &&Epoch| {
+            e.barrier.is_some()
+                && e.unfinished.is_empty()
+                && disks == oldest.volumes.len()
+                && e.volumes.is_subset(&oldest.volumes)
+        };
+        let shared = self.0.iter().skip(1).take_while(is_covered).count();
         let Some(e) = self.0.front_mut() else { return };
         let part = if let Flush::Part(part) = e.flush { part } else { 0 };
-        e.flush = if disks == 0 { Flush::Done } else { Flush::Runs { serial, disks, part } };
+        e.flush = if disks == 0 { Flush::Done } else { Flush::Runs { serial, disks, part, shared } };
     }
 
     /// Whether the oldest epoch has ended, and was written only to volumes that `selects` accepts.
@@ -163,18 +173,18 @@ impl ReceivedEpochs {
     /// A disk was flushed. After the last one: whether the epoch is whole, and what to report of it before its end.
     pub fn flushed(&mut self, serial: u64, ok: bool) -> Option<(bool, Option<ConfirmStable>)> {
         let e = self.0.front_mut()?;
-        let Flush::Runs { serial: runs, disks, part } = e.flush else { return None };
+        let Flush::Runs { serial: runs, disks, part, shared } = e.flush else { return None };
         if runs != serial {
             return None;
         }
         e.flush_failed |= !ok;
         if disks > 1 {
-            e.flush = Flush::Runs { serial, disks: disks - 1, part };
+            e.flush = Flush::Runs { serial, disks: disks - 1, part, shared };
             return None;
         }
         let ok = !e.flush_failed;
         if part == 0 {
-            e.flush = Flush::Done;
+            self.0.iter_mut().take(if ok { 1 + shared } else { 1 }).for_each(|e| e.flush = Flush::Done);
             return Some((ok, None));
         }
         e.flush = Flush::No;
@@ -226,6 +236,24 @@ mod tests {
             assert_eq!(epochs.write(71, Some((2, V)), second), first == second);
             epochs.barrier(6);
             assert_eq!(epochs.write(72, Some((3, V)), ByWriter), first == second);
+        }
+    }
+
+    #[test]
+    fn a_flush_also_covers_the_epochs_that_were_complete_when_it_began() {
+        for (ok, second_volume, covered) in [(true, V, 2), (false, V, 1), (true, VolumeNr(1), 1)] {
+            let mut epochs = ReceivedEpochs::default();
+            for (id, v) in (1..).zip([V, second_volume, V]) {
+                epochs.write(id, Some((id, v)), ByWriter);
+                epochs.barrier(id as u32);
+            }
+            (1..=2).for_each(|id| epochs.write_ended(id));
+            epochs.flushes(9, 1);
+            epochs.write_ended(3);
+            epochs.flushed(9, ok);
+            let answers =
+                std::iter::from_fn(|| epochs.next()).take_while(|next| !matches!(next, Next::Flush(_)));
+            assert_eq!(answers.count(), covered);
         }
     }
 

@@ -17,6 +17,14 @@ impl Core {
         }
     }
 
+    /// A write was sent: ends its epoch if a flush is likely to follow. On a peer that offers no roster, later writes would
+    /// wait for a needless barrier.
+    pub(super) fn close_epoch_for_flush(&mut self) {
+        if self.rhythm.write() && self.conns.values().all(|c| c.link.roster || !c.link.is_up()) {
+            self.close_epoch();
+        }
+    }
+
     /// Half of the activity log is in use, and nothing that would give it back is on its way.
     fn epoch_holds_much(&self, v: VolumeNr) -> bool {
         self.attached(v).is_some_and(|l| l.al.is_crowded())

@@ -18,6 +18,7 @@ impl Core {
         if !self.st.data_accessible(v) {
             return self.finish_block(v, block, BlockResult::IoError);
         }
+        self.rhythm.flush();
         self.close_epoch();
         let awaited = self.conns.values().filter(|c| !self.is_fed_asynchronously(c.peer, v));
         let peers: BTreeMap<NodeId, u32> =

@@ -18,6 +18,7 @@ mod epochs;
 mod flush;
 pub(crate) mod flushes;
 pub(crate) mod open_epoch;
+pub(crate) mod rhythm;
 pub(crate) mod sent;
 mod submit;
 pub(crate) mod transfer_log;

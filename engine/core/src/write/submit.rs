@@ -177,6 +177,7 @@ impl Core {
                 Payload::Zeroes { unmap } => Output::DiskZero { id: io, vnr: v, sector, len, unmap },
             });
         }
+        self.close_epoch_for_flush();
         self.regime(v).complete_write(self, id);
     }
 
