@@ -89,7 +89,8 @@ impl Core {
                 p.link.follows = Follows::WithGaps;
             }
         }
-        self.tell_sync_targets(u, mask.with(writer));
+        // A Primary that is being resynced may have fetched the block already. An ordered resync would wait for the new mark.
+        self.tell_sync_targets(u, if self.regime(v).orders_resyncs() { mask } else { mask.with(writer) });
     }
 
     /// Sync targets have this node's bitmap from before the write. All but those that `have` it must add its blocks.
