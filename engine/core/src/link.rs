@@ -469,15 +469,16 @@ impl Core {
     /// When to call `handle(_, Input::Timer)` at the latest.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
-        let of_links = self.conns.values().filter(|c| c.link.is_up()).flat_map(|c| {
+        let of_links = self.conns.values().filter(|c| c.link.is_up()).filter_map(|c| {
             let held = c.link.handshake.held_until.filter(|t| c.link.handshake.params_held && *t > self.now);
             let ping = c.link.ping_sent.map_or(c.ping_due, |t| t + c.net.ping_timeout);
-            [Some(ping), c.link.features_deadline, ko_deadline(c), c.drain_deadline(), held]
+            Time::earliest([Some(ping), c.link.features_deadline, ko_deadline(c), c.drain_deadline(), held])
         });
         // Most of the time neither a resync nor a handshake is under way, which is quicker to tell than their deadlines.
         let handshaking =
             self.conns.values().any(|c| c.link.handshake.params_sent && !self.st.connected(c.peer));
-        let others = [
+        Time::earliest([
+            of_links.min(),
             self.operations_deadline(),
             self.peer_ack_deadline(),
             self.epoch_deadline(),
@@ -490,8 +491,7 @@ impl Core {
             self.request_of_84_deadline(),
             self.running_targets().next().and(self.resync_timer),
             if handshaking { self.handshake_deadline() } else { None },
-        ];
-        of_links.chain(others).flatten().min()
+        ])
     }
 }
 

@@ -102,7 +102,10 @@ impl Core {
             }
         });
         let Some(l) = self.ldev(v) else { return };
-        l.sb.al_nr_extents = u32::try_from(l.al.slots()).unwrap_or(u32::MAX);
+        let extents = u32::try_from(l.al.slots()).unwrap_or(u32::MAX);
+        if l.sb.al_nr_extents != extents {
+            l.sb.al_nr_extents = extents;
+        }
         let leaves = l.al.is_changing();
         self.superblock_changed(v);
         if leaves {

@@ -41,6 +41,15 @@ impl fmt::Display for VolumeNr {
 pub struct Time(pub u64);
 
 impl Time {
+    /// The first of some deadlines. Each turn of an event loop needs it, and chained iterators cost several times as much.
+    #[inline]
+    #[must_use]
+    pub fn earliest<const N: usize>(deadlines: [Option<Self>; N]) -> Option<Self> {
+        let first =
+            deadlines.iter().fold(u64::MAX, |first, time| time.map_or(first, |time| first.min(time.0)));
+        (first < u64::MAX).then_some(Self(first))
+    }
+
     /// Time passed since `earlier`; zero when that is in the future.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {

@@ -66,6 +66,9 @@ impl HistoryState {
 impl Engine {
     /// Remembers what has changed; called once per turn, before anybody is told of it.
     pub(crate) fn history_continues(&mut self) {
+        if !self.status_changed && self.past.due.is_none() {
+            return;
+        }
         if self.status_changed && !self.record.resumes {
             self.remember();
         }

@@ -123,6 +123,7 @@ macro_rules! packets {
                 }
             }
 
+            #[inline(always)]
             pub(crate) fn rules(self) -> Rules {
                 match self {
                     $(Self::$variant => {

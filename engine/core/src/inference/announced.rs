@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 impl Ldev {
     /// The superblock that may be on disk now, and the last change that it has for certain.
     pub fn superblock_for_disk(&self) -> (Superblock, u64) {
-        let mut sb = self.sb.clone();
+        let mut sb = Superblock::clone(&self.sb);
         let Some(a) = &self.announced else { return (sb, self.sb_changes.made) };
         name_generations(&mut sb, &a.before);
         (sb, a.change)

@@ -7,6 +7,7 @@ pub(crate) mod jobs;
 pub(crate) mod relayout;
 #[cfg(test)]
 pub(crate) mod tests;
+mod watched;
 
 use crate::config::DiskConfig;
 use crate::inference::state::Announced;
@@ -16,6 +17,7 @@ use activity_log::ActivityLog;
 use jobs::Jobs;
 use palisade_metadata::{Bitmap, DeviceFlags, Layout, PeerFlags, PeerSlot, Seal, Superblock};
 use std::ops::{Range, RangeInclusive};
+use watched::Watched;
 
 /// What runs when the superblock of a certain generation is on stable storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +64,7 @@ impl Changes {
 /// See the head of this file.
 #[derive(Clone, Debug)]
 pub(crate) struct Ldev {
-    pub sb: Superblock,
+    pub sb: Watched<Superblock>,
     pub bitmap: Bitmap,
     pub layout: Layout,
     pub al: ActivityLog,
@@ -104,7 +106,7 @@ impl Ldev {
             seal: b.superblock.seal.take().unwrap_or_default(),
             seal_is_stored: true,
             attached_in: b.superblock.current_uuid,
-            sb: b.superblock,
+            sb: Watched::new(b.superblock),
             bitmap: b.bitmap,
             layout: b.layout,
             al: ActivityLog::new(al_slots),
@@ -130,14 +132,15 @@ impl Ldev {
 
     /// Whether a crash would find the superblock as it is in memory.
     pub fn superblock_is_stored(&self) -> bool {
-        self.sb_changes.are_stored() && self.noted.as_deref().is_none_or(|noted| *noted == self.sb)
+        self.sb_changes.are_stored() && self.noted.as_deref().is_none_or(|noted| *noted == *self.sb)
     }
 
     /// The superblock in memory may differ from the one on disk. Tells whether it has to be written.
     pub fn superblock_changed(&mut self) -> bool {
-        let changed = self.noted.as_deref() != Some(&self.sb);
+        let may_differ = self.sb.take_touched() || self.noted.is_none();
+        let changed = may_differ && self.noted.as_deref() != Some(&self.sb);
         if changed {
-            self.noted = Some(Box::new(self.sb.clone()));
+            self.noted = Some(Box::new(Superblock::clone(&self.sb)));
             self.sb_changes.made += 1;
         }
         changed

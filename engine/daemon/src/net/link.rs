@@ -353,7 +353,10 @@ impl StreamIo {
                 return lanes.next_send(&mut self.outbound, now).map(|(path, op)| (Some(path), op));
             }
         };
-        if self.outbound.sending > 0 || socket.ended {
+        if self.outbound.sending > 0
+            || socket.ended
+            || socket.records.is_none() && self.outbound.waiting() == 0
+        {
             return None;
         }
         let chunks = socket.take_chunks(&mut self.outbound);

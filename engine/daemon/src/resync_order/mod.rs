@@ -113,8 +113,8 @@ impl Engine {
         if self.status_changed {
             self.tell_resyncs();
         }
-        let now = self.now();
         let Some(file) = &self.resync_order.file else { return };
+        let now = self.now();
         if now.since(self.resync_order.looked) < POLL_INTERVAL_MIN {
             return;
         }

@@ -143,6 +143,9 @@ impl Engine {
 
     /// Starts the next job of each volume; called once per turn, so that writes share a flush.
     pub(crate) fn undos_continue(&mut self) {
+        if self.undos.is_empty() {
+            return;
+        }
         for vnr in
             self.undos.iter().filter(|(_, undo)| !undo.is_busy).map(|(vnr, _)| *vnr).collect::<Vec<_>>()
         {
