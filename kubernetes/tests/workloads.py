@@ -109,13 +109,13 @@ def upgrade(writer: Writer) -> None:
 
 def failed_mounts(writer: Writer) -> None:
     for fault in ("xfs_io -x -c shutdown /var/lib/kubelet/plugins/kubernetes.io/csi/palisade.csi/*/globalmount",
-                  "systemctl kill --kill-whom main -s KILL 'palisaded@*'"):
+                  "systemctl kill -s KILL 'palisaded@*'"):
         starts = writer.starts()
         on(writer.next_write().node, fault)
         until("a new start", lambda: writer.starts() > starts, 90)
         writer.next_write(seconds=90)
         wait_redundant()
-    passed("a pod is replaced after its file system has shut down, and after its engine was killed")
+    passed("a pod is replaced after its file system has shut down, and after its engine and guard were killed")
 
 
 def one_link(writer: Writer) -> None:

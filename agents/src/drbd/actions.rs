@@ -4,7 +4,7 @@
 use std::cell::OnceCell;
 use std::time::{Duration, Instant};
 
-use palisade_control::{ResourceStatus, Role};
+use palisade_control::{DiskState, ResourceStatus, Role};
 use palisade_pacemaker::notify::contains;
 use palisade_pacemaker::{Environment, ExitCode, NotifyOperation, NotifyPhase, PacemakerError, ocf};
 
@@ -35,6 +35,15 @@ const STEPS_AT_ONCE: u32 = 3;
 
 /// How often `start` tries to bring the resource up.
 const UP_TRIES: u32 = 2;
+
+fn is_primary_being_resynced(status: &ResourceStatus) -> bool {
+    let mut peers = status.connections.iter().flat_map(|peer| &peer.peer_devices);
+    let is_stale =
+        |disk| matches!(disk, DiskState::Inconsistent | DiskState::Outdated | DiskState::Consistent);
+    status.role == Role::Primary
+        && status.devices.iter().any(|device| is_stale(device.disk_state))
+        && peers.any(|peer| peer.peer_disk_state == DiskState::UpToDate)
+}
 
 /// The time of one action.
 pub trait Clock {
@@ -161,7 +170,16 @@ impl<'a> Agent<'a> {
     }
 
     fn monitor(&self) -> ExitCode {
-        match self.usable() {
+        let mut found = self.usable();
+        if self.replicator.await_upgrade(self.work_time()) {
+            found = self.usable();
+            match &found {
+                // A lower score would move the service.
+                Ok(Some(status)) if is_primary_being_resynced(status) => return code_of(Some(status)),
+                _ => self.replicator.forget_upgrade(),
+            }
+        }
+        match found {
             // A probe of a resource that does not run leaves the score alone.
             Ok(None) if self.env.is_probe("monitor") => ExitCode::NotRunning,
             Ok(state) => {

@@ -9,7 +9,9 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use palisade_control::{Backend, BackendError, ClientError, Engine, Kernel, ResourceStatus, Settings};
+use palisade_control::{
+    Backend, BackendError, ClientError, Engine, Kernel, ResourceStatus, Settings, upgrade,
+};
 use palisade_os::child::{self, ChildError, Output};
 
 use super::parameters::Version;
@@ -114,6 +116,13 @@ pub trait Replicator {
     fn owner_of_device(&self, _device: &str, _limit: Duration) -> Option<String> {
         None
     }
+
+    /// See [`upgrade::wait`].
+    fn await_upgrade(&self, _limit: Duration) -> bool {
+        false
+    }
+
+    fn forget_upgrade(&self) {}
 
     /// Whether no volume of the resource has a device node, so that the resource cannot be used.
     fn lacks_devices(&self, _status: &ResourceStatus) -> bool {
@@ -305,6 +314,14 @@ impl Replicator for Tools {
         let minor = minor_of(Path::new(device))?;
         let output = self.drbdadm(&["sh-resource", &format!("minor-{minor}")], &[], limit).ok()?;
         output.stdout.lines().next().map(str::to_owned).filter(|name| !name.is_empty())
+    }
+
+    fn await_upgrade(&self, limit: Duration) -> bool {
+        upgrade::wait(&self.resource, limit)
+    }
+
+    fn forget_upgrade(&self) {
+        upgrade::forget(&self.resource);
     }
 
     /// The bundled engine makes the nodes itself, where they are wanted. Those of the kernel are udev's work.

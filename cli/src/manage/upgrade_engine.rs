@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use palisade_control::{ClientError, Command, Reply, Role, render::plain, running_resources};
+use palisade_control::{ClientError, Command, Reply, Role, render::plain, running_resources, upgrade};
 use palisade_os::program::ENGINE;
 
 use crate::EXIT_USAGE;
@@ -17,8 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Upgrade running engines to the installed version, pausing I/O briefly
 ///
-/// Engines are upgraded one at a time. An engine that cannot be upgraded live, such as one that exports its device
-/// through FUSE and a loop device, keeps running, and the reason is printed.
+/// Engines are upgraded one at a time. An engine that cannot be upgraded live, such as one with NBD clients,
+/// keeps running, and the reason is printed.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Resources to upgrade (default: all running resources)
@@ -122,6 +122,7 @@ pub fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
     if before.is_none() {
         return Err(UpgradeError::Skipped("it has no resource configured yet.".into()));
     }
+    let _announced = upgrade::begin(resource).map_err(|e| UpgradeError::Skipped(format!("{e}.")))?;
     let mut client = connect(resource).map_err(skipped)?;
     let program = program.to_string_lossy().into_owned();
     let began = Instant::now();

@@ -67,5 +67,6 @@ pub use palisade_roster::{Ledger, Roster, Term, Voter};
 pub use params::DeviceLimits;
 pub use read_grant::ReadGrant;
 pub use resync::exchange::WHOLE_DISK;
+pub use roster::tenure::Tenure;
 pub use roster::{DISSOLVED, RESTORED, STORE_RETRY};
 pub use rule::{Rule, RuleSet};

@@ -176,8 +176,7 @@ pub struct Engine {
     /// How writes were ordered when there last was a disk.
     pub(crate) write_ordering: std::cell::Cell<palisade_control::WriteOrdering>,
     pub(crate) exit: bool,
-    /// The program that takes this engine's place.
-    pub(crate) successor: Option<String>,
+    pub(crate) successor: Option<crate::replace::Successor>,
     pub(crate) record: Record,
     pub(crate) past: HistoryState,
     pub(crate) undos: BTreeMap<VolumeNr, crate::undo::Undo>,
@@ -275,7 +274,7 @@ impl Engine {
         } else {
             self.serve();
         }
-        while !((self.exit || self.successor.is_some())
+        while !((self.exit || self.drain_for_successor())
             && self.control.is_flushed()
             && self.past.is_kept()
             && self.views.is_idle()
@@ -305,7 +304,7 @@ impl Engine {
             self.turn_ends();
         }
         if !self.exit {
-            return Ok(self.successor.take());
+            return Ok(self.successor.take().map(|next| next.program));
         }
         systemd::stopping();
         self.close_views();
@@ -328,15 +327,16 @@ impl Engine {
     fn deadline(&self) -> Option<Time> {
         let core = self.core.as_ref().and_then(Core::next_timeout).map(|t| t.max(self.timer_at + TIMER_MIN));
         let claim = self.claims.iter().map(|c| c.at).min();
-        let waits = [
+        let next = Time::earliest([
+            core,
+            self.end_again,
             self.flow_deadline(),
             self.openings_deadline(),
             self.settling_deadline(),
             self.takeover_deadline(),
+            self.successor.as_ref().map(|next| next.drain_until),
             self.front.bypasses.deadline(),
-        ];
-        let front = waits.into_iter().chain([self.control_deadline()]);
-        let others = [
+            self.control_deadline(),
             self.net.deadline(),
             self.handlers.deadline(),
             self.watchdog.deadline_ns().map(Time),
@@ -346,8 +346,7 @@ impl Engine {
             self.stall_deadline(),
             self.view_deadline(),
             self.scrubs.deadline(),
-        ];
-        let next = others.into_iter().chain(front).chain([core, self.end_again]).flatten().min();
+        ]);
         // Inputs that wait for the core are handled in the next turn, which begins at once.
         if self.inbox.is_empty() && !self.again { next } else { Some(Time(0)) }
     }

@@ -58,7 +58,7 @@ enum Call {
     /// Say whether a record can be gone on with.
     Read(PathBuf),
     /// End the wait of a device whose engine has died.
-    Guard(u32),
+    Guard(Vec<String>),
     /// Run the handlers of the engine with this process ID.
     Launch(u32),
     Print(String),
@@ -78,9 +78,9 @@ fn parse(arguments: &[String]) -> Call {
         )),
         ["--version"] => Call::Print(format!("palisaded {}", palisade_os::version!())),
         [replace::READS_RECORD, path] => Call::Read(path.into()),
-        [GUARD_DEVICE, device] => device.parse().map_or(Call::Mistake, Call::Guard),
+        [GUARD_DEVICE, rest @ ..] => Call::Guard(rest.iter().map(ToString::to_string).collect()),
         [launcher::LAUNCHER_OF, engine] => engine.parse().map_or(Call::Mistake, Call::Launch),
-        [launcher::USES_LAUNCHER] => Call::Print("yes".to_owned()),
+        [launcher::USES_LAUNCHER | replace::TAKES_ANY_DEVICE] => Call::Print("yes".to_owned()),
         [replace::RESUME, name] => serve(name, true),
         [name] => serve(name, false),
         _ => Call::Mistake,
@@ -95,9 +95,9 @@ fn main() -> ExitCode {
             Ok(Some(_)) => ExitCode::SUCCESS,
             _ => ExitCode::FAILURE,
         },
-        Call::Guard(device) => {
+        Call::Guard(arguments) => {
             start_log();
-            guard_device(device).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+            guard_device(&arguments).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
         }
         Call::Launch(engine) => {
             launcher::server::serve(engine).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
@@ -146,6 +146,7 @@ fn serve(name: &str, resumes: bool) -> ExitCode {
         Ok(None) => ExitCode::SUCCESS,
         Ok(Some((program, engine))) => {
             let resource = engine.name.clone();
+            engine.front.nodes.values().for_each(|node| node.export.leave());
             // Nothing of it may be taken down in order: the next engine goes on with all of it.
             std::mem::forget(engine);
             replace::go_on_as(&program, &resource)

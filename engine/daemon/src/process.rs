@@ -30,10 +30,10 @@ pub(crate) fn is_resource_name(name: &str) -> bool {
 /// Keeps the process alive and able to write under memory pressure, as far as it is allowed to.
 pub(crate) fn harden() {
     if let Err(e) = palisade_export::set_io_flusher() {
-        tracing::debug!("cannot set PR_SET_IO_FLUSHER: {e}");
+        tracing::info!("cannot set PR_SET_IO_FLUSHER, so I/O may deadlock under memory pressure: {e}");
     }
     if let Err(e) = sys::lock_memory() {
-        tracing::debug!("cannot lock memory: {e}");
+        tracing::info!("cannot lock memory, so I/O may stall under memory pressure: {e}");
     }
     if let Err(e) = std::fs::write("/proc/self/oom_score_adj", "-900") {
         tracing::debug!("cannot lower the OOM score: {e}");

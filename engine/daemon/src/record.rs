@@ -6,6 +6,7 @@ use crate::disk;
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
 use palisade_control::{Command, ConnectionState, EngineRecord, Options, Reply};
+use palisade_wire::enums::DiskState;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
@@ -17,6 +18,10 @@ pub(crate) struct Record {
     pub(crate) due: bool,
     /// [`EngineRecord::generations`] in the last turn.
     generations: BTreeMap<u16, u64>,
+    /// [`EngineRecord::tenures`] in the last turn.
+    tenures: BTreeMap<u16, palisade_core::Tenure>,
+    /// [`EngineRecord::automatic`] in the last turn.
+    automatic: bool,
     left: VecDeque<Command>,
     /// A command of the record is being carried out.
     busy: bool,
@@ -94,13 +99,23 @@ impl Engine {
 
     /// Writes the record if the configuration has changed; called once per turn.
     pub(crate) fn record_continues(&mut self) {
-        let generations = self.served_generations();
-        self.record.due |= generations != self.record.generations;
-        self.record.generations = generations;
+        let is_current = |core: &palisade_core::Core| {
+            core.state().devs.keys().all(|vnr| core.state().disk(*vnr) == DiskState::UpToDate)
+        };
+        self.record.due |= self.record.automatic != self.is_promoted_automatically();
+        self.record.automatic = self.is_promoted_automatically();
+        let has_work =
+            self.record.due || !self.record.generations.is_empty() || !self.record.tenures.is_empty();
+        if !has_work && !self.front.takeover.is_busy() && self.core.as_ref().is_some_and(is_current) {
+            return;
+        }
+        let (generations, tenures) = (self.served_generations(), self.served_tenures());
+        self.record.due |= generations != self.record.generations || tenures != self.record.tenures;
+        (self.record.generations, self.record.tenures) = (generations, tenures);
         if !std::mem::take(&mut self.record.due) || self.record.resumes || self.core.is_none() {
             return;
         }
-        if let Err(e) = self.write_record(false) {
+        if let Err(e) = self.write_record(self.successor.is_some() && self.is_primary()) {
             tracing::warn!(
                 "{}: cannot write the state file that a new engine needs to resume this resource: {e}",
                 self.name
@@ -110,9 +125,10 @@ impl Engine {
 
     /// Makes the file say how this engine is configured now; `primary` as [`EngineRecord::primary`].
     pub(crate) fn write_record(&mut self, primary: bool) -> io::Result<()> {
-        let mut record = EngineRecord::new(self.front.openings.automatic, self.commands_to_here());
+        let mut record = EngineRecord::new(self.is_promoted_automatically(), self.commands_to_here());
         record.primary = primary;
         record.generations = self.served_generations();
+        record.tenures = self.served_tenures();
         if self.record.written.as_ref() != Some(&record) {
             record.write(&EngineRecord::path(self.control.path()))?;
             self.record.written = Some(record);

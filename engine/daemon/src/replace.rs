@@ -4,7 +4,7 @@
 //! (`front/takeover.rs`). So it is refused where that would hurt somebody.
 
 use crate::control::ReplyTo;
-use crate::core_api::{NodeId, VolumeNr};
+use crate::core_api::{NodeId, Time, VolumeNr};
 use crate::engine::{Engine, Token};
 use crate::front::device::NodeState;
 use crate::launcher::USES_LAUNCHER;
@@ -12,11 +12,13 @@ use crate::processors;
 use crate::ring::Op;
 use palisade_control::{EngineRecord, PLAIN_LINK, Refusal, Reply, code};
 use palisade_core::tables::quorum::QuorumOption;
+use palisade_export::{BackendKind, orphan_patience};
 use palisade_wire::enums::{DiskState, Role};
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// Asks a program whether it can go on with what a file says.
 pub(crate) const READS_RECORD: &str = "--reads-record";
@@ -24,6 +26,17 @@ pub(crate) const READS_RECORD: &str = "--reads-record";
 pub(crate) const RESUME: &str = "--resume";
 /// The result of asking a program that predates the launcher.
 const WITHOUT_LAUNCHER: u32 = 1;
+/// Succeeds if a program can take over more than the ublk device of a node with a disk, and the result otherwise.
+pub(crate) const TAKES_ANY_DEVICE: &str = "--takes-any-device";
+const ONLY_UBLK: u32 = 2;
+/// Requests that take longer, as while I/O is suspended, are sent again as after a crash.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The program that takes this engine's place.
+pub(crate) struct Successor {
+    pub program: String,
+    pub drain_until: Time,
+}
 
 impl Engine {
     /// Carries out `replace-engine`.
@@ -39,6 +52,9 @@ impl Engine {
         // The sandbox survives exec, and an older engine would run the handlers inside it.
         let needs_launcher =
             palisade_sandbox::is_confined_root() && self.local.handlers.keys().any(|name| name != PLAIN_LINK);
+        let is_ublk_on_disk = self.front.nodes.values().all(|node| node.export.kind() == BackendKind::Ublk)
+            && self.local.volumes.values().all(|volume| volume.backing.is_some());
+        let needs_any_device = self.is_primary() && !is_ublk_on_disk;
         let ask = Op::call(move || {
             let succeeds = |arguments: &[&OsStr]| {
                 let mut command = Command::new(&path);
@@ -47,6 +63,9 @@ impl Engine {
             };
             if !succeeds(&[READS_RECORD.as_ref(), record.as_ref()])? {
                 return Err(io::ErrorKind::Unsupported.into());
+            }
+            if needs_any_device && !succeeds(&[TAKES_ANY_DEVICE.as_ref()])? {
+                return Ok(ONLY_UBLK);
             }
             Ok(if needs_launcher && !succeeds(&[USES_LAUNCHER.as_ref()])? { WITHOUT_LAUNCHER } else { 0 })
         });
@@ -60,6 +79,9 @@ impl Engine {
             Ok(WITHOUT_LAUNCHER) => Some(format!(
                 "{program} is an older version, which would run the handlers inside this engine's sandbox; restart \
                  the resource instead."
+            )),
+            Ok(ONLY_UBLK) => Some(format!(
+                "{program} is an older version, which cannot take over the devices; demote this node first."
             )),
             Ok(_) => self.irreplaceable(),
             Err(e) if e.kind() == io::ErrorKind::Unsupported => {
@@ -79,7 +101,15 @@ impl Engine {
         }
         tracing::info!("{}: replacing this engine with {program}", self.name);
         self.reply(to, Reply::done());
-        self.successor = Some(program);
+        self.successor = Some(Successor { program, drain_until: self.now() + DRAIN_TIMEOUT });
+    }
+
+    /// Whether there is a successor, and the devices are ready for it.
+    pub(crate) fn drain_for_successor(&mut self) -> bool {
+        let Some(until) = self.successor.as_ref().map(|next| next.drain_until) else { return false };
+        let busy =
+            self.front.nodes.values_mut().map(|node| node.export.drain()).filter(|is_drained| !is_drained);
+        busy.count() == 0 || until <= self.now()
     }
 
     /// Why this engine cannot be replaced now.
@@ -114,22 +144,29 @@ impl Engine {
                      restart."
                 ));
             };
-            if !node.export.kind().outlives() {
+            if !node.export.outlives() {
                 let kind = node.export.kind();
                 return Some(format!(
-                    "The device of volume {vnr} uses {kind} and cannot survive an engine restart. Stop \
-                     the applications using it, demote the node and restart the engine."
+                    "The device of volume {vnr} uses {kind} and cannot survive an engine restart: FUSE needs Linux 6.9, \
+                     PALISADE_DEVICE_WAIT must not be 0, and its guard process must run. Stop the applications using it, \
+                     demote the node and restart the engine."
                 ));
             }
             if !self.is_primary() {
                 return Some(format!("The device of volume {vnr} is open for reading on this Secondary."));
             }
-            if volume.backing.is_none() {
+            if volume.backing.is_none() && !self.served_tenures().contains_key(&vnr.0) {
                 return Some(format!(
-                    "This node is Primary and has no disk for volume {vnr}: a new engine could not determine whether the data \
-                     has changed."
+                    "This node is Primary and has neither a disk nor the guarantee for volume {vnr}: a new engine could not \
+                     determine whether the data has changed."
                 ));
             }
+        }
+        // A kernel or an older engine waits for all of that time.
+        if self.is_primary() && self.net.longest_check() > orphan_patience() / 2 {
+            return Some(
+                "The peers may not reconnect in time; set 'socket-check-timeout' to 10 or less.".into(),
+            );
         }
         self.peer_depends()
     }

@@ -4,6 +4,7 @@
 use crate::bypass::Reader;
 use crate::channel::{Receiver, Sender, channel};
 use crate::fuse::Fuse;
+use crate::guard::Guard;
 use crate::kernel_nbd::Nbd;
 use crate::node::{Node, remove_dead, system};
 use crate::ublk::Ublk;
@@ -13,7 +14,7 @@ use crate::{
     Orphan, Pages, Reply, RingCommand, Usage, User, sys,
 };
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::{Arc, mpsc};
 
 /// A device backend without a device yet; payloads come from `pool`.
@@ -36,10 +37,14 @@ pub(crate) enum Notification<A> {
     Request(BlockRequest),
     /// Perhaps the kernel let go of the device.
     Released,
+    /// The data path has answered all that it has read from this socket, and reads no more.
+    Drained(OwnedFd),
     /// The data path ended.
     Gone(String),
     /// The device of a data path that ended for this reason is disconnected.
     Disconnected(String),
+    /// The requests for which a job was waiting have failed.
+    Abandoned,
     /// The kernel gives the device of a dead engine, or not.
     Reclaimed(Result<(), DeviceError>),
     /// The data path runs, or not.
@@ -74,7 +79,7 @@ pub(crate) trait Carrier: Send + Sized + 'static {
 
     /// Makes the kernel give the device of a dead engine to the next data path; may wait.
     fn reclaim(_orphan: &Orphan) -> Result<(), DeviceError> {
-        Err(DeviceError::Busy("it cannot be taken over from a previous engine"))
+        Ok(())
     }
 
     /// Takes from the kernel what a dead process left for this minor.
@@ -84,7 +89,24 @@ pub(crate) trait Carrier: Send + Sized + 'static {
     fn attach(&self, params: &DeviceParams) -> Work<Self::Attachment>;
 
     /// The kernel device is bound.
-    fn attached(&mut self) {}
+    fn attached(&mut self, _attachment: &Self::Attachment) {}
+
+    fn guard(&self) -> Option<&Guard> {
+        None
+    }
+
+    /// See [`DeviceExport::outlives`].
+    fn outlives(&self) -> bool {
+        self.guard().is_some_and(Guard::is_alive)
+    }
+
+    /// See [`DeviceExport::drain`].
+    fn drain(&mut self) -> bool {
+        true
+    }
+
+    /// See [`Notification::Drained`].
+    fn drained(&mut self, _attachment: &Self::Attachment, _socket: OwnedFd) {}
 
     /// Gives the data path and the kernel device another size.
     fn resize(&self, attachment: &Self::Attachment, size: u64) -> Work<()>;
@@ -150,6 +172,8 @@ struct Carried<C: Carrier> {
     carrier: Option<C>,
     /// Brings the data path that is being started.
     starting: Option<mpsc::Receiver<C>>,
+    /// The requests that it has passed on meanwhile, as that of an orphan does. Their replies would have nowhere to go.
+    early: Vec<BlockRequest>,
     /// A data path that has ended and goes on failing requests.
     ending: Option<C>,
     attachment: Option<C::Attachment>,
@@ -171,6 +195,7 @@ impl<C: Carrier> Carried<C> {
             params: None,
             carrier: None,
             starting: None,
+            early: Vec::new(),
             ending: None,
             attachment: None,
             watch: None,
@@ -259,6 +284,7 @@ impl<C: Carrier> Carried<C> {
             });
             sender.send(Notification::Started(result));
         });
+        self.early.clear();
         (self.starting, self.job) = (Some(starting), Some(Job::Attach));
         if let Err(error) = spawned {
             let fail = system("starting a thread for the device", "raise the process's resource limits");
@@ -272,6 +298,7 @@ impl<C: Carrier> Carried<C> {
         let (Some(params), Some(carrier)) = (&self.params, carrier) else { return };
         let work = carrier.attach(params);
         self.carrier = Some(carrier);
+        self.early.drain(..).for_each(|request| self.sender.send(Notification::Request(request)));
         self.run(Job::Attach, work, Notification::Attached);
         if self.force {
             self.stop();
@@ -302,6 +329,10 @@ impl<C: Carrier> Carried<C> {
 
     fn on_note(&mut self, note: Notification<C::Attachment>) -> Option<DeviceEvent> {
         match note {
+            Notification::Request(request) if self.starting.is_some() => {
+                self.early.push(request);
+                None
+            }
             Notification::Request(request) => Some(DeviceEvent::Request(request)),
             Notification::Refused(event) => Some(event),
             Notification::Reclaimed(Ok(())) => {
@@ -323,7 +354,7 @@ impl<C: Carrier> Carried<C> {
                 let result = result.map(|attachment| self.attachment = Some(attachment));
                 match (&result, &mut self.carrier) {
                     (Ok(()), Some(carrier)) => {
-                        carrier.attached();
+                        self.attachment.iter().for_each(|attachment| carrier.attached(attachment));
                         self.follow_users();
                     }
                     _ => self.stop(),
@@ -357,6 +388,11 @@ impl<C: Carrier> Carried<C> {
             // A descriptor of a failed attach looks the same.
             Notification::Released if self.attachment.as_ref().is_some_and(Attachment::is_bound) => None,
             Notification::Released => self.on_lost("the kernel released the device".into()),
+            Notification::Drained(socket) => {
+                self.carrier.as_mut()?.drained(self.attachment.as_ref()?, socket);
+                None
+            }
+            Notification::Abandoned => None,
             Notification::Gone(reason) => self.on_lost(reason),
             Notification::Disconnected(reason) => Some(DeviceEvent::Lost(reason)),
         }
@@ -491,6 +527,19 @@ impl<C: Carrier> DeviceExport for Carried<C> {
         self.attachment.as_ref().map_or(Ok(Vec::new()), |attachment| attachment.node().users())
     }
 
+    fn outlives(&self) -> bool {
+        self.params.as_ref().is_some_and(DeviceParams::waits)
+            && self.carrier.as_ref().is_some_and(C::outlives)
+    }
+
+    fn drain(&mut self) -> bool {
+        self.job.is_none() && self.carrier.as_mut().is_none_or(C::drain)
+    }
+
+    fn leave(&self) {
+        self.carrier.iter().filter_map(C::guard).for_each(Guard::leave);
+    }
+
     fn look(&mut self) -> u64 {
         self.bypass.revoke();
         self.watch.as_ref().map_or(0, Watch::look)
@@ -502,6 +551,10 @@ impl<C: Carrier> DeviceExport for Carried<C> {
             self.stop();
             if self.job.is_some() {
                 self.force = true;
+                if let Some(attachment) = self.attachment.clone().filter(|_| C::HANGS_WHEN_LOST) {
+                    let run = Box::new(move || attachment.abandon());
+                    self.spawn(Work { keep: Vec::new(), run }, |_| Notification::Abandoned);
+                }
             } else {
                 self.begin_forced();
             }
@@ -540,7 +593,13 @@ mod tests {
         const KIND: BackendKind = BackendKind::Ublk;
         type Attachment = NoAttachment;
 
-        fn start(_: &DeviceParams, _: &BufferPool, _: Reader<NoAttachment>) -> Result<Self, DeviceError> {
+        fn start(
+            _: &DeviceParams,
+            _: &BufferPool,
+            reader: Reader<NoAttachment>,
+        ) -> Result<Self, DeviceError> {
+            // The engine must not get a request that it cannot answer.
+            reader.notify(Notification::Request(BlockRequest { id: 0, op: crate::Op::Flush }));
             std::thread::sleep(TIME_TAKEN);
             Err(DeviceError::Busy("it takes its time"))
         }

@@ -49,6 +49,7 @@ impl BackendKind {
     /// Takes from the kernel what dead engines left for a minor, in whichever way they carried it: this engine may have
     /// another one.
     pub(crate) fn clean_up(params: &DeviceParams) {
+        crate::guard::clean_up(params);
         Ublk::clean_up(params);
         Nbd::clean_up(params);
         Fuse::clean_up(params);

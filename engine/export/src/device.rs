@@ -1,6 +1,7 @@
 //! The device node `/dev/drbdN`: one trait, whatever carries it.
 
-use crate::owner::Label;
+use crate::node::system;
+use crate::owner::{Label, Owner, tag};
 use crate::{BlockRequest, Bypass, Orphan, Pages, Reply};
 use std::fmt;
 use std::fs::File;
@@ -8,6 +9,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What carries a device node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,14 +20,6 @@ pub enum BackendKind {
     KernelNbd,
     /// A one-file FUSE file system under a loop device.
     FuseLoop,
-}
-
-impl BackendKind {
-    /// Whether its devices can wait for another engine when theirs has died.
-    #[must_use]
-    pub const fn outlives(self) -> bool {
-        matches!(self, Self::Ublk)
-    }
 }
 
 impl fmt::Display for BackendKind {
@@ -74,9 +68,9 @@ pub struct DeviceParams {
     /// Symbolic links to make to the node and to remove with it, such as
     /// `/dev/drbd/by-res/r0/0`; missing parents are created.
     pub links: Vec<PathBuf>,
-    /// When this engine dies, the device waits for another one ([`orphan_patience`](crate::orphan_patience)) instead of
-    /// failing its I/O, if the backend can do that.
-    pub outlives: bool,
+    /// How long the device waits for another engine when this one dies, if the backend can do that. It takes a guard
+    /// process, so `None` is for programs that cannot run [`guard_device`](crate::guard_device).
+    pub patience: Option<Duration>,
     /// The device of a dead engine to go on with, of the same backend.
     pub orphan: Option<Orphan>,
     /// Dead engines have left nothing for this minor: it need not be looked for among all devices of the system.
@@ -100,7 +94,7 @@ impl DeviceParams {
             request_max: 0,
             dev_dir,
             links: Vec::new(),
-            outlives: false,
+            patience: None,
             orphan: None,
             cleaned: false,
             view: None,
@@ -136,6 +130,16 @@ impl DeviceParams {
     /// The directory with the nodes of the volume's views.
     pub(crate) fn view_dir(&self) -> PathBuf {
         self.dev_dir.join(format!("drbd/views/{}", self.minor))
+    }
+
+    pub(crate) fn waits(&self) -> bool {
+        self.patience.is_some_and(|patience| !patience.is_zero())
+    }
+
+    /// The name of the kernel's object, which an orphan keeps.
+    pub(crate) fn tag(&self) -> Result<String, DeviceError> {
+        let own = tag(self.label(), Owner::current().map_err(system("reading /proc/self", "mount /proc"))?);
+        Ok(self.orphan.as_ref().and_then(|orphan| orphan.tag.clone()).unwrap_or(own))
     }
 
     pub(crate) fn label(&self) -> Label {
@@ -225,6 +229,15 @@ pub trait DeviceExport: Send {
     /// Begins to remove the node. Without `force` it is refused while somebody uses the device.
     /// With `force` every unanswered and every later request fails with an I/O error.
     fn detach(&mut self, force: bool);
+
+    /// Whether the device would wait for another engine.
+    fn outlives(&self) -> bool;
+
+    /// Stops taking requests, if that lets the next engine continue sooner. Call it after each event until it returns true.
+    fn drain(&mut self) -> bool;
+
+    /// This engine is about to execute the next one, and will not drop the device.
+    fn leave(&self);
 }
 
 /// Who used a device at one moment.
@@ -351,6 +364,9 @@ pub enum DeviceError {
     /// Attach, resize or detach while another of them runs, or in the wrong state.
     #[error("cannot change the device now: {0}; retry later")]
     Busy(&'static str),
+    /// An orphan no longer exists.
+    #[error("the device was removed in the meantime")]
+    Gone,
     /// The operating system refused.
     #[error("{what} failed: {source}; {hint}")]
     System {

@@ -23,6 +23,8 @@ mod channel;
 mod choice;
 mod device;
 mod fuse;
+mod guard;
+mod health;
 mod huge;
 mod kernel_nbd;
 pub mod nbd;
@@ -44,11 +46,12 @@ pub use carried::open_device;
 pub use device::{
     BackendKind, DeviceError, DeviceEvent, DeviceExport, DeviceParams, NodeOwner, RingCommand, Usage, User,
 };
-pub use kernel_nbd::{NbdFault, nbd_faults};
+pub use guard::{GUARD_DEVICE, guard_device};
+pub use health::{DeviceFault, device_faults};
 pub use node::{check_unused, link_node};
 pub use orphan::{Orphan, orphan_patience};
 pub use reserved::{is_node_free, reserve_node, unreserve_node};
 pub use stale_views::remove_stale_views;
 pub use sys::{MODPROBE_TIMEOUT, keep_in_all_threads, load_modules_with, modprobe, set_io_flusher};
-pub use ublk::{GUARD_DEVICE, Pages, guard_device};
+pub use ublk::Pages;
 pub use users::LAUNCHER_NAME;

@@ -1,8 +1,7 @@
 //! The node `/dev/drbdN` and its links, and what all backends do around them.
 
-use crate::owner::{self, Label};
 use crate::sys::{self, DevNumber};
-use crate::{DeviceError, DeviceParams, NodeOwner, User, ublk, users};
+use crate::{DeviceError, DeviceParams, NodeOwner, User, guard, ublk, users};
 use std::ffi::OsString;
 use std::fs;
 use std::io;
@@ -61,12 +60,12 @@ impl Node {
     pub fn create(params: &DeviceParams, dev: DevNumber) -> Result<Self, DeviceError> {
         let is_view = params.view.is_some();
         let node = Self { is_view, ..Self::new(params.node(), params.links.clone(), dev) };
-        node.check(params.label())?;
+        node.check(params)?;
         node.make()?;
         Ok(node)
     }
 
-    fn check(&self, label: Label) -> Result<(), DeviceError> {
+    fn check(&self, params: &DeviceParams) -> Result<(), DeviceError> {
         let foreign = |owner| DeviceError::Foreign { node: self.path.clone(), owner };
         match fs::symlink_metadata(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -76,7 +75,7 @@ impl Node {
             // A dead engine's node; the kernel gave us the number it had.
             Ok(found) if found.file_type().is_block_device() && sys::dev_number(&found) == self.dev => Ok(()),
             Ok(found) if found.file_type().is_block_device() => {
-                may_replace(sys::dev_number(&found), label).map_err(foreign)
+                may_replace(sys::dev_number(&found), params).map_err(foreign)
             }
             Ok(found) if found.file_type().is_symlink() => Err(foreign(NodeOwner::Symlink)),
             Ok(_) => Err(foreign(NodeOwner::File)),
@@ -365,7 +364,7 @@ fn open_to_group(node: &Path) {
 pub(crate) fn remove_dead(params: &DeviceParams) {
     let path = params.node();
     let Ok(found) = fs::symlink_metadata(&path) else { return };
-    if !found.file_type().is_block_device() || may_replace(sys::dev_number(&found), params.label()).is_err() {
+    if !found.file_type().is_block_device() || may_replace(sys::dev_number(&found), params).is_err() {
         return;
     }
     let is_view = params.view.is_some();
@@ -399,8 +398,8 @@ pub(crate) fn warn_of_users(minor: u32, dev: DevNumber) {
     }
 }
 
-/// Whether an existing node with this number, found under a name that belongs to this label, may go.
-fn may_replace(dev: DevNumber, label: Label) -> Result<(), NodeOwner> {
+/// Whether an existing node with this number, found under a name that belongs to these parameters, may go.
+fn may_replace(dev: DevNumber, params: &DeviceParams) -> Result<(), NodeOwner> {
     const MAJOR_LOOP: u32 = 7;
     const MAJOR_NBD: u32 = 43;
     const MAJOR_SHARED: u32 = 259;
@@ -410,19 +409,19 @@ fn may_replace(dev: DevNumber, label: Label) -> Result<(), NodeOwner> {
         MAJOR_LOOP => read("loop/backing_file"),
         MAJOR_NBD => read("pid").map(|_| read("backend").unwrap_or_else(|| "a network".into())),
         // A name that an engine keeps (`reserved.rs`).
-        sys::MAJOR_DRBD if dev.minor == label.minor && !is_kernel_drbd(dev) => return Ok(()),
+        sys::MAJOR_DRBD if dev.minor == params.minor && !is_kernel_drbd(dev) => return Ok(()),
         sys::MAJOR_DRBD => return Err(NodeOwner::KernelDrbd),
         // Partitions have this number, too.
         MAJOR_SHARED => match ublk_number(&sys) {
-            Some(device) => return ublk::may_replace(device, label.minor),
+            Some(device) => return ublk::may_replace(device, params.minor),
             None if !sys.exists() => return Ok(()),
             None => return Err(NodeOwner::SharedMajor),
         },
         major => return Err(NodeOwner::OtherDriver(major)),
     };
     let Some(carries) = carries else { return Ok(()) };
-    match owner::owner_of(carries.trim_end().trim_start_matches('/'), label) {
-        Some(owner) if !owner.is_dead() => Err(NodeOwner::Engine(owner.pid())),
+    match guard::server(&params.dev_dir, carries.trim_end().trim_start_matches('/'), params.label()) {
+        Some(pid) => Err(NodeOwner::Engine(pid)),
         // The kernel has used the number of a dead engine's device again, perhaps for another program. That one knows its
         // device by another name.
         _ => Ok(()),

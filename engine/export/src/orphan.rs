@@ -1,7 +1,7 @@
 //! Kernel devices that outlive their engine, and wait for another one to go on with them.
 
 use crate::sys::{self, Access, DevNumber};
-use crate::{BackendKind, ublk, users};
+use crate::{BackendKind, DeviceParams, guard, ublk, users};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -22,6 +22,8 @@ pub struct Orphan {
     pub(crate) kind: BackendKind,
     /// The number that the driver gave it.
     pub(crate) number: u32,
+    /// Of an nbd or loop device.
+    pub(crate) tag: Option<String>,
     disk: DevNumber,
     /// Size in bytes.
     pub size: u64,
@@ -34,7 +36,11 @@ impl Orphan {
     /// call it on a thread.
     #[must_use]
     pub fn find(minor: u32) -> Option<Self> {
-        ublk::orphan(minor)
+        ublk::orphan(minor).or_else(|| {
+            let (kind, number, tag) = guard::waiting(&DeviceParams::new(minor, 0))?;
+            let driver = if kind == BackendKind::KernelNbd { "nbd" } else { "loop" };
+            Self::of_disk(kind, number, DevNumber::of_disk(driver, number).ok()?, Some(tag))
+        })
     }
 
     /// Whether somebody uses it. That may take as long as it waits: call it on a thread.
@@ -57,11 +63,16 @@ impl Orphan {
     }
 
     /// An orphan whose looks are those of its disk.
-    pub(crate) fn of_disk(kind: BackendKind, number: u32, disk: DevNumber) -> Option<Self> {
+    pub(crate) fn of_disk(
+        kind: BackendKind,
+        number: u32,
+        disk: DevNumber,
+        tag: Option<String>,
+    ) -> Option<Self> {
         let read = |name: &str| -> Option<u64> {
             fs::read_to_string(format!("/sys/dev/block/{disk}/{name}")).ok()?.trim().parse().ok()
         };
         let logical_block = u32::try_from(read("queue/logical_block_size")?).ok()?;
-        Some(Self { kind, number, disk, size: read("size")? * 512, logical_block })
+        Some(Self { kind, number, tag, disk, size: read("size")? * 512, logical_block })
     }
 }

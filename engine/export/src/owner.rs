@@ -117,10 +117,10 @@ pub(crate) fn owner_of(tag: &str, label: Label) -> Option<Owner> {
     Owner::parse(tag.strip_prefix(&format!("palisade-{label}."))?)
 }
 
-/// The label in a [`tag`], as text.
+/// The label in a [`tag`] from this PID namespace, as text.
 pub(crate) fn label_of(tag: &str) -> Option<&str> {
     let (label, owner) = tag.strip_prefix("palisade-")?.split_once('.')?;
-    Owner::parse(owner).map(|_| label)
+    (Owner::parse(owner)?.namespace == namespace().ok()?).then_some(label)
 }
 
 #[cfg(test)]

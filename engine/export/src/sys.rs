@@ -152,6 +152,12 @@ impl std::fmt::Display for DevNumber {
 }
 
 impl DevNumber {
+    /// Of a disk such as `nbd3`.
+    pub fn of_disk(driver: &str, number: u32) -> io::Result<Self> {
+        let text = std::fs::read_to_string(format!("/sys/block/{driver}{number}/dev"))?;
+        Self::parse(&text).ok_or_else(|| io::Error::other("malformed device number"))
+    }
+
     /// From `major:minor`.
     pub fn parse(text: &str) -> Option<Self> {
         let (major, minor) = text.trim().split_once(':')?;
@@ -166,6 +172,12 @@ pub(crate) fn block_device_of(path: &Path) -> Option<DevNumber> {
         fs::statx(CWD, path, AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT, StatxFlags::TYPE).ok()?;
     let is_block = FileType::from_raw_mode(stat.stx_mode.into()) == FileType::BlockDevice;
     is_block.then_some(DevNumber { major: stat.stx_rdev_major, minor: stat.stx_rdev_minor })
+}
+
+/// The N of each disk such as `nbdN`.
+pub(crate) fn disk_numbers(driver: &str) -> impl Iterator<Item = u32> {
+    let entries = std::fs::read_dir("/sys/block").into_iter().flatten().flatten();
+    entries.filter_map(move |entry| entry.file_name().to_str()?.strip_prefix(driver)?.parse().ok())
 }
 
 /// Makes a block device node.
@@ -337,7 +349,12 @@ pub(crate) fn refresh_attributes(directory: RawFd, name: &CStr) -> io::Result<u6
 
 /// Selects the I/O scheduler `none`. It waits for the requests in flight.
 pub(crate) fn disable_scheduler(dev: DevNumber) -> io::Result<()> {
-    std::fs::write(format!("/sys/dev/block/{dev}/queue/scheduler"), "none")
+    set_queue(dev, "scheduler", "none")
+}
+
+/// Sets an attribute of a device's queue. It may wait for the requests in flight.
+pub(crate) fn set_queue(dev: DevNumber, name: &str, value: &str) -> io::Result<()> {
+    std::fs::write(format!("/sys/dev/block/{dev}/queue/{name}"), value)
 }
 
 /// A connected pair of stream sockets.

@@ -1,9 +1,9 @@
 //! The connect loop of one peer (`spec/wire-protocol.md` §2.3), without an event loop: it is told what happened
 //! and says what to do.
 //!
-//! It departs from the kernel's loop in two harmless ways: after a failed attempt it waits for an incoming
-//! connection only 0.1 s at first, twice as long each time up to connect-int; and an outgoing attempt that
-//! hangs is given up when the peer calls.
+//! It departs from the kernel's loop in three harmless ways: after a failed attempt it waits for an incoming
+//! connection only 0.1 s at first, twice as long each time up to connect-int; an outgoing attempt that
+//! hangs is given up when the peer calls; and the check of the sockets ends when the peer uses them.
 
 use crate::options::Transport;
 use crate::sockets;
@@ -25,6 +25,9 @@ const WAIT_FIRST: Duration = Duration::from_millis(100);
 pub const ADDRESS_RETRY: Duration = Duration::from_millis(200);
 /// An attempt older than this is given up when the peer calls.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// How often the check looks for data. An engine that takes over from another one checks for only so long.
+pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A socket that is closed with its last user.
 pub type Fd = Rc<OwnedFd>;
@@ -95,7 +98,7 @@ enum Step {
     /// An outgoing connect runs.
     Dial { serial: u64, fd: Fd, path: usize, started: Time, until: Time },
     /// Both sockets exist. Then it is checked whether they are still alive.
-    Check { until: Time },
+    Check { until: Time, end: Time },
     /// Waiting for an incoming connection.
     Wait { until: Time },
 }
@@ -169,7 +172,7 @@ impl Dialer {
     /// When to call [`Self::tick`].
     pub fn deadline(&self) -> Time {
         match self.step {
-            Step::Dial { until, .. } | Step::Check { until } | Step::Wait { until } => until,
+            Step::Dial { until, .. } | Step::Check { until, .. } | Step::Wait { until } => until,
         }
     }
 
@@ -190,6 +193,10 @@ impl Dialer {
             Step::Dial { fd, .. } => {
                 sockets::shutdown(fd.as_fd());
                 self.failed(now, &io::ErrorKind::TimedOut.into())
+            }
+            Step::Check { end, .. } if now < *end && !self.has_peer_begun() => {
+                self.check_until(now, *end);
+                None
             }
             Step::Check { .. } => self.check(now),
             Step::Wait { .. } => self.dial(now),
@@ -273,10 +280,20 @@ impl Dialer {
     /// Step 3: with both sockets, plans the check whether both are alive.
     fn check_later(&mut self, now: Time) -> Option<Action> {
         if self.data.is_some() && self.control.is_some() {
-            self.step = Step::Check { until: now + self.timing.check };
+            self.check_until(now, now + self.timing.check);
             return None;
         }
         self.wait_incoming(now)
+    }
+
+    fn check_until(&mut self, now: Time, end: Time) {
+        self.step = Step::Check { until: end.min(now + CHECK_INTERVAL), end };
+    }
+
+    fn has_peer_begun(&self) -> bool {
+        self.data
+            .as_ref()
+            .is_some_and(|data| rustix::io::ioctl_fionread(&data.fd).is_ok_and(|bytes| bytes > 0))
     }
 
     fn check(&mut self, now: Time) -> Option<Action> {
@@ -569,9 +586,21 @@ mod tests {
             let ((data, _far), (control, _far2)) = (pair(), pair());
             d.control = Some(Socket { fd: control, path: 0, accepted: false });
             let _ = d.incoming(at(0), data, 0, Stream::Data);
+            assert!(d.tick(at(ms - 1)).is_none());
             assert_eq!(d.deadline(), at(ms));
             assert!(matches!(d.tick(at(ms)), Some(Action::Up { .. })));
         }
+    }
+
+    #[test]
+    fn the_check_ends_when_the_peer_uses_the_link() {
+        let mut d = configured(&[("ping-timeout", "100")]);
+        let ((data, far), (control, _far2)) = (pair(), pair());
+        d.control = Some(Socket { fd: control, path: 0, accepted: false });
+        let _ = d.incoming(at(0), data, 0, Stream::Data);
+        assert!(d.tick(at(100)).is_none());
+        rustix::io::write(&far, b"x").unwrap();
+        assert!(matches!(d.tick(at(200)), Some(Action::Up { .. })));
     }
 
     #[test]
@@ -580,7 +609,7 @@ mod tests {
         let ((data, _f1), (control, f2)) = (pair(), pair());
         let _ = d.incoming(at(0), data, 0, Stream::Data);
         d.control = Some(Socket { fd: control, path: 0, accepted: false });
-        d.step = Step::Check { until: at(500) };
+        d.step = Step::Check { until: at(500), end: at(500) };
         drop(f2);
         assert!(d.tick(at(600)).is_none());
         assert!(d.control.is_none() && d.data.is_some());

@@ -35,6 +35,7 @@ mod settings;
 mod state;
 mod status;
 pub mod tiebreaker;
+pub mod upgrade;
 mod view;
 
 /// Reads text files, however an editor saved them.

@@ -29,6 +29,9 @@ pub struct EngineRecord {
     /// By volume: the generation of the data that a Primary serves while its own disk is not UpToDate.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub generations: BTreeMap<u16, u64>,
+    /// By volume, on a Primary without a current copy: its promotion, and the incarnation of each holder.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tenures: BTreeMap<u16, (u64, BTreeMap<u8, u64>)>,
     /// What a new engine is to be told, in this order.
     pub commands: Vec<Command>,
 }
@@ -43,6 +46,7 @@ impl EngineRecord {
             automatic,
             primary: false,
             generations: BTreeMap::new(),
+            tenures: BTreeMap::new(),
             commands,
         }
     }

@@ -253,6 +253,7 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(3);
     let install = |line: &str| NODES[..3].iter().for_each(|node| drop(succeeds(&lab, node, line)));
+    install("systemctl set-environment PALISADE_DEVICE_WAIT=0");
     // The lab binds the programs, and a package manager replaces files.
     install(
         "cp /usr/sbin/palisaded /root/engine && umount /usr/sbin/palisaded && ln -f /root/engine /usr/sbin/palisaded",
@@ -265,7 +266,7 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     install("rm /usr/sbin/palisaded && ln /root/engine /usr/sbin/palisaded");
     assert!(succeeds(&lab, "bob", "palisade status").contains("run 'palisade upgrade'"));
 
-    // A FUSE device cannot outlive its engine.
+    // These devices do not outlive their engines.
     fails(&lab, "bob", "palisade upgrade", &["alice: 'web' is in use", "stopped at alice"]);
     assert_eq!(load.finish().1, "");
     succeeds(&lab, "alice", "umount /srv/web");
@@ -279,4 +280,38 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
         status["nodes"].as_array().unwrap().iter().all(|node| node["old-engines"] == serde_json::json!([])),
         "{status}"
     );
+}
+
+#[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn pacemaker_does_not_notice_a_live_upgrade() {
+    let _turn = Turn::take().unwrap();
+    let lab = some_servers(3);
+    create_cluster(&lab, ["alice", "bob", "charlie"]);
+    succeeds(
+        &lab,
+        "alice",
+        "palisade service create db --postgresql --size 200M --on alice,bob --ip 10.43.70.100",
+    );
+    succeeds(&lab, "alice", "palisade service move db alice");
+    let load = Load::start(&lab, "alice", "echo $n | dd of=/srv/db/count conv=fsync status=none");
+    let pid = || succeeds(&lab, "alice", "head -1 /srv/db/postgresql/postmaster.pid");
+    let before = pid();
+    for node in ["alice", "alice", "bob", "charlie"].repeat(8) {
+        shows(&lab, "alice", "palisade drbdadm status db | grep -cE 'disk:(UpToDate|Diskless)'", "3");
+        shows(&lab, node, "palisade upgrade-engine db", "upgraded from");
+    }
+    assert_eq!((pid(), load.finish().1), (before, String::new()));
+    assert!(!succeeds(&lab, "bob", "crm_mon -1f").contains("fail-count"));
+
+    // systemd recovers a volume that is not Pacemaker's, unless the guard has died too.
+    create(&lab, "alice", "web", "--on alice,bob --tiebreaker charlie --mkfs ext4 --mount /srv/web");
+    let kill = "systemctl kill -s KILL palisaded@web";
+    succeeds(
+        &lab,
+        "alice",
+        &format!("{kill} --kill-whom main && echo kept | dd of=/srv/web/file conv=fsync"),
+    );
+    succeeds(&lab, "alice", &format!("systemctl start palisaded@web && {kill}"));
+    shows(&lab, "alice", "palisade explain web | cat", "was lost and recreated");
 }

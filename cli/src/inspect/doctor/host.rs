@@ -110,7 +110,16 @@ fn carrier(volume: &str, minor: u32, is_bundled: bool, findings: &mut Vec<Findin
             Finding::good("device", volume, format!("{path} is a placeholder until this node is promoted."))
         }
         Some(MAJOR_DRBD) => Finding::good("device", volume, format!("{path} is the kernel's DRBD.")),
-        Some(MAJOR_NBD) => Finding::good("device", volume, format!("{path} is backed by the nbd driver.")),
+        Some(MAJOR_NBD) => {
+            let text = format!("{path} is backed by the nbd driver.");
+            match ublk_setting() {
+                Some(setting) => {
+                    Finding::advice("device", volume, text + " This kernel has ublk, which is faster.")
+                        .remedy(setting)
+                }
+                None => Finding::good("device", volume, text),
+            }
+        }
         Some(MAJOR_SHARED) if is_ublk(&path) => {
             Finding::good("device", volume, format!("{path} is backed by the ublk driver."))
         }
@@ -126,6 +135,20 @@ fn carrier(volume: &str, minor: u32, is_bundled: bool, findings: &mut Vec<Findin
             Finding::advice("device", volume, text)
         }
     });
+}
+
+/// What would make an engine choose ublk at its next start.
+fn ublk_setting() -> Option<String> {
+    let read = |name| fs::read_to_string(Path::new("/proc/sys/kernel").join(name)).unwrap_or_default();
+    let release = read("osrelease");
+    let modules = fs::read_to_string(format!("/lib/modules/{}/modules.order", release.trim())).ok()?;
+    let version: Vec<u32> = release.split('.').take(2).flat_map(str::parse).collect();
+    let settings = [
+(read("io_uring_disabled").trim() == "2").then_some("sysctl kernel.io_uring_disabled=1"),
+(version < vec![6, 16]).then_some("systemctl edit palisaded@   # add Environment=PALISADE_DEVICE=ublk; a device then cannot grow while in use"),
+];
+    let text = settings.into_iter().flatten().collect::<Vec<_>>().join("\n");
+    (modules.contains("/ublk_drv.") && version >= vec![6, 6] && !text.is_empty()).then_some(text)
 }
 
 /// Whether a node leads to a disk of the kernel's ublk driver.

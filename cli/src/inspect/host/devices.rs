@@ -1,7 +1,7 @@
-//! nbd devices that are lost, or that a signal to a writer could break.
+//! Devices that are lost, and nbd devices that a signal to a writer could break.
 
 use palisade_control::ResourceStatus;
-use palisade_export::{DeviceParams, NbdFault, nbd_faults};
+use palisade_export::{DeviceFault, DeviceParams, device_faults};
 
 use crate::inspect::problem::{Level, Problem, problem};
 use crate::manage::cluster::listed;
@@ -13,12 +13,12 @@ pub fn problems(running: &[&ResourceStatus]) -> Vec<Problem> {
         let state = running.iter().find(|state| state.devices.iter().any(|device| device.minor == minor))?;
         Some(describe(&state.name, minor, fault))
     };
-    nbd_faults(&volumes).into_iter().filter_map(of).collect()
+    device_faults(&volumes).into_iter().filter_map(of).collect()
 }
 
-fn describe(name: &str, minor: u32, fault: NbdFault) -> Problem {
+fn describe(name: &str, minor: u32, fault: DeviceFault) -> Problem {
     match fault {
-        NbdFault::Scheduler { number } => {
+        DeviceFault::Scheduler { number } => {
             let text = format!(
                 "/dev/drbd{minor} (nbd{number}) has an I/O scheduler. Before Linux 6.14, a writer that receives signals \
                  can then break the device."
@@ -26,13 +26,13 @@ fn describe(name: &str, minor: u32, fault: NbdFault) -> Problem {
             let remedy = vec![format!("echo none >/sys/block/nbd{number}/queue/scheduler")];
             problem(Level::Weak, name, "nbd has an I/O scheduler", text, remedy)
         }
-        NbdFault::Lost { users } => {
+        DeviceFault::Lost { users } => {
             let text = format!(
                 "/dev/drbd{minor} was lost and recreated. The old device fails all I/O, and is still in use: {}. Mount \
                  the volume again, or restart those programs.",
                 listed(users.iter().map(ToString::to_string))
             );
-            let remedy = vec!["journalctl -k -g nbd   # shows the cause".to_owned()];
+            let remedy = vec![format!("journalctl -u palisaded@{name}   # shows the cause")];
             problem(Level::Bad, name, "lost device is in use", text, remedy)
         }
     }

@@ -31,6 +31,8 @@ pub(crate) struct Agreement {
     pub(super) used: bool,
     /// This Primary has users that have seen the data of that promotion, and is not elected yet.
     pub(super) continues: Option<u64>,
+    /// See [`crate::Core::inherit`].
+    pub(super) inherited: Option<u64>,
     /// The roster on which this node was elected for those users. No other node has led as long as it is the newest.
     pub(super) continued_from: Option<Version>,
     /// This Primary can no longer keep that promise, and fails its I/O until it is demoted.

@@ -118,7 +118,8 @@ impl Core {
         let (primary, expected) = (self.is_primary(), self.expects_takeover);
         let opened_in = self.vote(v).and_then(|vote| vote.opened_in);
         let replaced = self.update_agreement(v, |a| {
-            a.continues = a.continues.or(opened_in.filter(|_| expected)).filter(|_| primary && !a.used);
+            a.continues =
+                a.continues.or(a.inherited.or(opened_in).filter(|_| expected)).filter(|_| primary && !a.used);
             a.used |= a.continues.is_some_and(|promotion| promotion != newest.version.term.promotion);
             a.used && a.continues.is_some()
         });

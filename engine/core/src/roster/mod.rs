@@ -27,6 +27,7 @@
 //! | `switch` | moves the roster to another site |
 //! | `requests` | holds back reads, writes and flushes that the roster does not allow |
 //! | `readers` | holds back a Secondary's reads until the holders agree, and fails them once the data has changed |
+//! | `tenure` | tells the next engine of a Primary that is no holder whether the data has changed |
 //! | `view` | derives quorum and disk states |
 //! | `generation` | maintains the generation identifiers |
 //!
@@ -62,6 +63,7 @@ mod sites;
 mod situation;
 mod store;
 mod switch;
+pub(crate) mod tenure;
 mod view;
 mod vote;
 mod witness;

@@ -96,6 +96,10 @@ impl Core {
 
     /// Some disk will soon be more or less than Consistent (`spec/state-machine.md` §7.1).
     fn unsettled(&self) -> bool {
+        // No steward leads while a takeover is expected, so only the promotion itself settles the disks.
+        if self.expects_takeover && self.vnrs_without_roster().is_empty() {
+            return false;
+        }
         self.st.devs.values().any(|d| matches!(d.disk, DiskState::Consistent | DiskState::Negotiating))
             || self.st.pds.iter().any(|((n, v), p)| {
                 let compares = matches!(p.repl, ReplState::WFBitMapS | ReplState::WFBitMapT);

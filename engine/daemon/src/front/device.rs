@@ -349,7 +349,7 @@ impl Engine {
         if awaits_carrier && self.front.carrier == Carrier::Unknown {
             self.choose_carrier(None);
         }
-        params.outlives = !orphan_patience().is_zero();
+        params.patience = Some(orphan_patience());
         params.cleaned = orphan.is_none();
         let inherited = orphan.is_some();
         params.orphan = orphan;

@@ -8,6 +8,7 @@ use crate::core_api::{AdminError, Command, NodeId, NodeMask, State, Time, Volume
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
 use palisade_control::{Command as RecordedCommand, EngineRecord};
+use palisade_core::Tenure;
 use palisade_core::config::Fencing;
 use palisade_core::status::DeviceStatus;
 use palisade_core::tables::quorum::QuorumOption;
@@ -69,6 +70,8 @@ pub(crate) struct Takeover {
     served: Vec<RecordedCommand>,
     /// See [`EngineRecord::generations`].
     generations: BTreeMap<u16, u64>,
+    /// See [`EngineRecord::tenures`].
+    tenures: BTreeMap<u16, Tenure>,
     /// The devices go on also if nobody uses them.
     unused_too: bool,
     /// A peer that was seen as Primary since this engine runs.
@@ -92,6 +95,7 @@ impl Takeover {
         self.unused_too = record.primary;
         self.served.clone_from(&record.commands);
         self.generations.clone_from(&record.generations);
+        self.tenures.clone_from(&record.tenures);
     }
 }
 
@@ -182,6 +186,9 @@ impl Engine {
             self.node_remove_dead(vnr);
             return;
         };
+        if let (Some(core), Some(tenure)) = (&mut self.core, self.front.takeover.tenures.get(&vnr.0)) {
+            core.inherit(vnr, tenure);
+        }
         let now = Time(crate::sys::now_ns());
         waiting.found = now;
         self.front.takeover.ask_at = Some(now);
@@ -245,6 +252,21 @@ impl Engine {
         core.state().devs.keys().filter_map(|vnr| Some((vnr.0, of(vnr)?))).collect()
     }
 
+    /// See [`EngineRecord::automatic`]. A device that still waits keeps what the dead engine has recorded.
+    pub(crate) fn is_promoted_automatically(&self) -> bool {
+        let takeover = &self.front.takeover;
+        takeover.automatic.filter(|_| takeover.is_busy()).unwrap_or(self.front.openings.automatic)
+    }
+
+    /// See [`EngineRecord::tenures`]. A device that still waits keeps what the dead engine has recorded.
+    pub(crate) fn served_tenures(&self) -> BTreeMap<u16, Tenure> {
+        let of = |vnr: u16| match self.awaits_decision(VolumeNr(vnr)) {
+            true => self.front.takeover.tenures.get(&vnr).cloned(),
+            false => self.core.as_ref()?.tenure_without_copy(VolumeNr(vnr)),
+        };
+        self.local.volumes.keys().filter_map(|vnr| Some((*vnr, of(*vnr)?))).collect()
+    }
+
     /// The states of the resource change, perhaps for a moment only.
     pub(crate) fn orphans_see(&mut self, states: &State) {
         if !self.front.takeover.waiting.is_empty() {
@@ -304,7 +326,10 @@ impl Engine {
                 Verdict::Fails(why) => self.orphan_fails(vnr, &why),
                 Verdict::Unknown(peer) if late => {
                     let why = peer.map_or_else(
-                        || "its disk was not attached in time".into(),
+                        || {
+                            "its disk was not attached, or no replica with the guarantee was reached, in time"
+                                .into()
+                        },
                         |peer| format!("node {peer} is not responding and may have become Primary"),
                     );
                     self.orphan_fails(vnr, &why);
@@ -355,6 +380,13 @@ impl Engine {
         let Some(device) = status.devices.iter().find(|d| d.vnr == vnr) else {
             return Verdict::Unknown(None);
         };
+        if let Some(tenure) = self.front.takeover.tenures.get(&vnr.0) {
+            return match core.can_continue(vnr, tenure) {
+                Some(true) => Verdict::GoesOn,
+                Some(false) => Verdict::Fails("another node was Primary, or a replica has restarted".into()),
+                None => Verdict::Unknown(None),
+            };
+        }
         if !has_joined(device) {
             return Verdict::Unknown(None);
         }

@@ -112,7 +112,7 @@ impl Net {
         let links = self.links.values().filter_map(|l| self.link_deadline(l));
         let incoming = self.incoming.values().map(|i| i.until);
         let later = self.peers.values().filter_map(|p| p.search_at);
-        dialers.chain(links).chain(incoming).chain(later).chain(self.listen_retry).min()
+        Time::earliest([dialers.min(), links.min(), incoming.min(), later.min(), self.listen_retry])
     }
 
     fn link_deadline(&self, link: &Link) -> Option<Time> {
@@ -120,7 +120,7 @@ impl Net {
             .peers
             .get(&link.peer)
             .and_then(|p| link.send_deadline(p.transport.timeout, p.transport.ko_count));
-        [link.closing, link.control_gone, stalled, link.listen_at()].into_iter().flatten().min()
+        Time::earliest([link.closing, link.control_gone, stalled, link.listen_at()])
     }
 
     /// The link with this number, or with a path of this number.
@@ -128,6 +128,11 @@ impl Net {
         let found = if self.links.contains_key(&id) { Some(id) } else { None };
         let found = found.or_else(|| self.links.iter().find(|(_, link)| link.has(id)).map(|(id, _)| *id))?;
         Some((found, self.links.get_mut(&found)?))
+    }
+
+    /// How long a peer may take to accept a new connection.
+    pub(crate) fn longest_check(&self) -> Duration {
+        self.peers.values().map(|p| p.transport.check).max().unwrap_or_default()
     }
 
     /// Whether writers should wait because a peer's stream is full.
@@ -167,7 +172,11 @@ impl Engine {
         let (now, attempt) = (self.now(), self.id());
         let random = palisade_os::random_bytes().map_or(attempt, u64::from_ne_bytes);
         let Some(p) = self.net.peers.get_mut(&peer) else { return };
-        p.dialers.push((attempt, Dialer::new(paths, Timing::from(&p.transport), now, random)));
+        let mut timing = Timing::from(&p.transport);
+        if self.record.resumes || self.front.takeover.is_busy() {
+            timing.check = timing.check.min(palisade_host::dial::CHECK_INTERVAL);
+        }
+        p.dialers.push((attempt, Dialer::new(paths, timing, now, random)));
     }
 
     /// The core wants the link closed, or no further attempts to get one.

@@ -198,6 +198,7 @@ impl Engine {
             read_only: true,
             discard: false,
             view: Some(name.to_owned()),
+            patience: Some(std::time::Duration::ZERO),
             ..DeviceParams::new(minor, offer.whole(volume.image.size()))
         })
     }

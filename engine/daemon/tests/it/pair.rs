@@ -277,7 +277,9 @@ fn up_after_a_kill_removes_the_dead_device() {
     let (name, minor) = (format!("kill-{}", std::process::id()), 500_000 + std::process::id() % 500_000);
     let setup =
         Setup { bytes: 32 << 20, name: name.clone(), minor, device: true, nodes: 1, ..Setup::default() };
-    let mut cluster = Cluster::ready(&setup);
+    let mut cluster = Cluster::prepare(&setup);
+    cluster.nodes[0].environment.push(("PALISADE_DEVICE_WAIT", "0"));
+    cluster.start_prepared();
     let node = PathBuf::from(format!("/dev/drbd{minor}"));
     let link = PathBuf::from(format!("/dev/drbd/by-res/{name}/0"));
     let at = cluster.nodes[0].dir.join("mnt");

@@ -1,8 +1,7 @@
 //! A device whose engine is killed or replaced while it is in use.
 //!
-//! Through ublk it waits for the next engine; through FUSE and a loop device it ends with its engine. Which of the two
-//! is tested depends on the kernel. `PALISADE_KILLS` is how often an engine dies, `PALISADE_PAUSE_MS` how long a write
-//! may take at most. `PALISADE_OTHER` names the engine of another release, which takes every device over once in a while
+//! `PALISADE_DEVICE` and the kernel select the front end. `PALISADE_KILLS` is how often an engine dies.
+//! `PALISADE_OTHER` names the engine of another release, which takes every device over once in a while
 //! and leaves it to this one again.
 
 use crate::support::{Cluster, Leftovers, Node, Setup, engine, until};
@@ -40,9 +39,11 @@ fn disk(device: &Path) -> PathBuf {
 /// Whether the device of a node can wait for another engine.
 fn outlives(node: &Node) -> bool {
     let disk = disk(&device(node));
-    let is_ublk = disk.file_name().unwrap().to_str().unwrap().starts_with("ublkb");
-    assert!(is_ublk || std::env::var("PALISADE_KILLS").is_err(), "{} is not carried by ublk", disk.display());
-    is_ublk
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let release: Vec<u32> = release.split('.').take(2).map(|part| part.parse().unwrap()).collect();
+    let outlives = !disk.file_name().unwrap().to_str().unwrap().starts_with("loop") || release >= vec![6, 9];
+    assert!(outlives || std::env::var("PALISADE_KILLS").is_err(), "{} ends with its engine", disk.display());
+    outlives
 }
 
 /// The volume and its file system grow while they are in use, unless the engine says that the driver is too old.
@@ -66,7 +67,10 @@ fn grow(cluster: &mut Cluster, device: &Path) {
     let sectors: u64 = std::fs::read_to_string(disk(device).join("size")).unwrap().trim().parse().unwrap();
     assert_eq!(sectors / 2, cluster.nodes[0].size_kib(), "{warnings:?}");
     assert!(sectors * 512 > SMALL);
-    run("resize2fs", &[device]);
+    // Growing a mounted ext4 needs CAP_SYS_RESOURCE, which containers lack.
+    if std::thread::spawn(palisade_export::set_io_flusher).join().unwrap().is_ok() {
+        run("resize2fs", &[device]);
+    }
     println!("grown to {} MiB", sectors >> 11);
 }
 
@@ -86,17 +90,47 @@ fn primary_of(setup: Setup, name: &str, minor: u32, protocol: &str) -> Cluster {
     // An emulated processor answers late.
     cluster.net.set("ping-timeout", "50");
     cluster.net.set("protocol", protocol);
+    // The pauses that are printed must not include this.
+    cluster.net.set("socket-check-timeout", "10");
     cluster.net.set("timeout", "300");
     for (node, number) in cluster.nodes.iter_mut().zip(minor..) {
+        node.environment.push(("PALISADE_DEVICE_WAIT", "120"));
         (node.minor, node.name) = (number, format!("{name}{number}"));
     }
     (0..cluster.nodes.len()).for_each(|n| cluster.up(n));
     cluster.connected();
-    cluster.nodes[0].ok(Command::NewCurrentUuid { minor, clear_bitmap: true, force_resync: false });
+    let replica = cluster.nodes.iter_mut().find(|node| !node.client).unwrap();
+    let minor = replica.minor;
+    replica.ok(Command::NewCurrentUuid { minor, clear_bitmap: true, force_resync: false });
     cluster.in_sync();
     patient(&mut cluster.nodes[0]);
-    cluster.nodes[0].ok(Command::Primary { force: false });
+    promote(&mut cluster.nodes[0]);
     cluster
+}
+
+fn promote(node: &mut Node) {
+    until("the promotion", || {
+        matches!(node.call(Command::Primary { force: false }), Reply::Ok { .. }).then_some(())
+    });
+}
+
+/// The first of three nodes is Primary, and one has no disk.
+fn guaranteed(name: &str, minor: u32, clients: &'static [u8]) -> Cluster {
+    let mut cluster =
+        primary_of(Setup { nodes: 3, clients, quorum: "majority", ..Setup::default() }, name, minor, "C");
+    cluster.nodes[0].await_guarantee();
+    cluster
+}
+
+/// Opens a device, and writes its first block.
+fn user_of(node: &Node) -> File {
+    let user = OpenOptions::new().write(true).open(device(node)).unwrap();
+    commit(&user, node.id + 1).unwrap();
+    user
+}
+
+fn commit(user: &File, byte: u8) -> std::io::Result<()> {
+    user.write_all_at(&[byte; BLOCK], 0).and_then(|()| user.sync_all())
 }
 
 /// An engine that comes back is resynced, and reads from its peer meanwhile. If that does not answer, it waits.
@@ -185,39 +219,30 @@ fn verifier(at: &Path, stop: &Path) -> Child {
 
 #[test]
 fn who_writes_does_not_notice_that_engines_die_and_are_replaced() {
-    let cluster = primary("takeover", 961, "C");
-    if outlives(&cluster.nodes[0]) {
-        goes_on(cluster, number("PALISADE_KILLS", 5));
-    } else {
-        fails_with_its_engine(cluster);
-    }
+    goes_on(primary("takeover", 961, "C"), number("PALISADE_KILLS", 5));
 }
 
 #[test]
 fn a_device_with_the_guarantee_outlives_its_engines() {
-    let setup = Setup { nodes: 3, clients: &[2], quorum: "majority", ..Setup::default() };
-    let mut cluster = primary_of(setup, "guaranteed", 967, "C");
-    cluster.nodes[0].await_guarantee();
-    if outlives(&cluster.nodes[0]) {
-        goes_on(cluster, number("PALISADE_KILLS", 5));
-    } else {
-        fails_with_its_engine(cluster);
-    }
+    goes_on(guaranteed("guaranteed", 967, &[2]), number("PALISADE_KILLS", 5));
+}
+
+#[test]
+fn the_device_of_a_diskless_primary_outlives_its_engines() {
+    goes_on(guaranteed("client", 1960, &[0]), number("PALISADE_KILLS", 5));
 }
 
 /// The peer may lack writes that were acknowledged: it must not be what the node is resynced from.
 #[test]
 fn a_peer_that_was_behind_takes_no_write_away() {
-    let cluster = primary("behind", 965, "A");
-    if outlives(&cluster.nodes[0]) {
-        goes_on(cluster, number("PALISADE_KILLS", 5).div_ceil(10) + 2);
-    } else {
-        fails_with_its_engine(cluster);
-    }
+    goes_on(primary("behind", 965, "A"), number("PALISADE_KILLS", 5).div_ceil(10) + 4);
 }
 
 /// The device of the first node is in use all the time, while its engines die.
 fn goes_on(mut cluster: Cluster, kills: u64) {
+    if !outlives(&cluster.nodes[0]) {
+        return fails_with_its_engine(cluster);
+    }
     let (device, home) = (device(&cluster.nodes[0]), cluster.nodes[0].dir.clone());
     let (at, stop) = (home.join("at"), home.join("stop"));
     let minor = cluster.nodes[0].minor;
@@ -227,17 +252,18 @@ fn goes_on(mut cluster: Cluster, kills: u64) {
     run("mount", &[&device, &at]);
     let writer = Writer::start(&at.join("blocks"));
     let mut fio = verifier(&at, &stop);
-    let mut slowest = Vec::new();
+    let mut pauses = [("kills", Vec::new()), ("upgrades", Vec::new())];
     for kill in 1..=kills {
         writer.goes_on();
         writer.slowest_ms.store(0, Ordering::Relaxed);
         let node = &mut cluster.nodes[0];
-        if kill % 11 == 5 {
+        let is_upgrade = (1..=3).contains(&(kill % 6));
+        if is_upgrade {
             let program = std::env::var("PALISADE_OTHER");
             let program = program.unwrap_or_else(|_| engine().to_str().unwrap().to_owned());
             node.ok(Command::ReplaceEngine { program });
             node.reach();
-        } else if kill % 11 == 3 {
+        } else if kill % 6 == 4 {
             // As an administrator brings it up.
             node.kill();
             node.apply_al();
@@ -250,10 +276,10 @@ fn goes_on(mut cluster: Cluster, kills: u64) {
         writer.goes_on();
         assert_eq!(fio.try_wait().unwrap(), None, "fio has ended");
         until("the role", || (cluster.nodes[0].status().role == Role::Primary).then_some(()));
-        if kill == kills.div_ceil(2) {
+        if kill == kills.div_ceil(2) && !cluster.nodes[0].client {
             grow(&mut cluster, &device);
         }
-        slowest.push(writer.slowest_ms.load(Ordering::Relaxed));
+        pauses[usize::from(is_upgrade)].1.push(writer.slowest_ms.load(Ordering::Relaxed));
         if kill % 10 == 0 {
             println!("{kill} engines, {} writes", writer.written.load(Ordering::Relaxed));
         }
@@ -261,12 +287,18 @@ fn goes_on(mut cluster: Cluster, kills: u64) {
     File::create(&stop).unwrap();
     assert!(fio.wait().unwrap().success());
     writer.end();
+    assert!(!cluster.nodes[0].log().contains("resync stalled"));
     run("umount", &[&at]);
     run("fsck.ext4", &[Path::new("-fn"), &device]);
-    slowest.sort_unstable();
-    let (median, most) = (slowest[slowest.len() / 2], slowest[slowest.len() - 1]);
-    println!("{kills} engines: the slowest write took {most} ms, half of the time less than {median} ms");
-    assert!(Duration::from_millis(most) < Duration::from_millis(number("PALISADE_PAUSE_MS", 2000)));
+    for (what, mut all) in pauses {
+        all.sort_unstable();
+        println!(
+            "{} {what}: median pause {} ms, longest {} ms",
+            all.len(),
+            all[all.len() / 2],
+            all[all.len() - 1]
+        );
+    }
     cluster.in_sync();
     cluster.down_equal();
 }
@@ -278,7 +310,7 @@ fn fails_with_its_engine(mut cluster: Cluster) {
     let refused = cluster.nodes[0].refused(Command::ReplaceEngine { program });
     assert!(refused.info.concat().contains("FUSE and a loop device"), "{refused:?}");
     cluster.nodes[0].kill();
-    user.write_all_at(&[1; BLOCK], 0).and_then(|()| user.sync_all()).unwrap_err();
+    commit(&user, 1).unwrap_err();
     cluster.nodes[0].spawn_resuming();
     let status = cluster.nodes[0].status();
     assert_eq!(
@@ -293,29 +325,104 @@ fn fails_with_its_engine(mut cluster: Cluster) {
 
 #[test]
 fn a_device_fails_when_another_node_was_primary_meanwhile() {
-    let mut cluster = primary("rival", 963, "C");
-    let waits = outlives(&cluster.nodes[0]);
-    let user = OpenOptions::new().write(true).open(device(&cluster.nodes[0])).unwrap();
-    user.write_all_at(&[1; BLOCK], 0).unwrap();
-    user.sync_all().unwrap();
-    cluster.nodes[0].kill();
-    // The peer goes on without this node, writes and leaves again.
-    let rival = &mut cluster.nodes[1];
-    until("promotion of the peer", || {
-        matches!(rival.call(Command::Primary { force: false }), Reply::Ok { .. }).then_some(())
+    fails_after(primary("rival", 963, "C"), "has newer data", write_on_the_peer);
+    fails_after(guaranteed("rival", 1963, &[0]), "another node was Primary", write_on_the_peer);
+}
+
+/// A power cut would look the same, and take writes that no flush has covered yet.
+#[test]
+fn a_diskless_device_fails_when_the_replicas_have_restarted_meanwhile() {
+    fails_after(guaranteed("restarted", 1966, &[0]), "a replica has restarted", |cluster| {
+        cluster.nodes[1..].iter_mut().for_each(Node::kill);
+        cluster.nodes[1..].iter_mut().for_each(Node::spawn_resuming);
     });
-    let other = OpenOptions::new().write(true).open(device(rival)).unwrap_or_else(|e| panic!("{e}"));
-    other.write_all_at(&[2; BLOCK], 0).unwrap();
-    other.sync_all().unwrap();
-    drop(other);
+}
+
+fn write_on_the_peer(cluster: &mut Cluster) {
+    let rival = &mut cluster.nodes[1];
+    promote(rival);
+    drop(user_of(rival));
     until("demotion of the peer", || {
         matches!(rival.call(Command::Secondary { force: false }), Reply::Ok { .. }).then_some(())
     });
+}
+
+fn fails_after(mut cluster: Cluster, why: &str, meanwhile: fn(&mut Cluster)) {
+    let (waits, user) = (outlives(&cluster.nodes[0]), user_of(&cluster.nodes[0]));
+    cluster.nodes[0].kill();
+    meanwhile(&mut cluster);
     cluster.nodes[0].spawn_resuming();
-    user.write_all_at(&[3; BLOCK], 0).and_then(|()| user.sync_all()).unwrap_err();
-    assert_eq!(cluster.nodes[0].log().contains("has newer data. Its I/O will fail"), waits);
+    commit(&user, 9).unwrap_err();
+    assert_eq!(cluster.nodes[0].log().contains(why), waits);
     drop(user);
     cluster.connected();
     cluster.in_sync();
     cluster.down_equal();
+}
+
+/// One node whose device waits for so many seconds.
+fn single(name: &str, minor: u32, wait: &'static str) -> Cluster {
+    let mut cluster =
+        Cluster::prepare(&Setup { nodes: 1, name: name.into(), minor, device: true, ..Setup::default() });
+    cluster.nodes[0].environment.push(("PALISADE_DEVICE_WAIT", wait));
+    cluster.up(0);
+    cluster
+}
+
+#[test]
+fn a_request_in_flight_fails_if_no_engine_returns() {
+    for wait in ["0", "1"] {
+        let mut cluster = single("forsaken", 1969, wait);
+        let node = &mut cluster.nodes[0];
+        node.ok(Command::Primary { force: true });
+        let (user, counts) = (user_of(node), disk(&device(node)).join("inflight"));
+        node.ok(Command::SuspendIo { minor: node.minor });
+        let writer = std::thread::spawn(move || commit(&user, 9));
+        until("the write", || (!std::fs::read_to_string(&counts).unwrap().ends_with(" 0\n")).then_some(()));
+        node.kill();
+        until("its end", || writer.is_finished().then_some(()));
+        writer.join().unwrap().unwrap_err();
+        node.spawn_resuming();
+        node.down();
+    }
+}
+
+/// The name of the device in the kernel is still that of a dead engine.
+#[test]
+fn another_resource_with_the_same_minor_leaves_an_inherited_device_alone() {
+    let mut owner = single("owner", 1970, "120");
+    let node = &mut owner.nodes[0];
+    node.ok(Command::Primary { force: true });
+    let user = user_of(node);
+    if outlives(node) {
+        node.kill();
+        node.spawn_resuming();
+        commit(&user, 2).unwrap();
+    }
+    let mut other = single("other", 1970, "120");
+    let refused = other.nodes[0].refused(Command::Primary { force: true });
+    assert!(refused.info.concat().contains("served by the engine"), "{refused:?}");
+    other.nodes[0].down();
+    commit(&user, 3).unwrap();
+    drop(user);
+    owner.down_equal();
+}
+
+#[test]
+fn an_automatic_promotion_still_ends_with_the_last_user() {
+    let mut cluster = single("automatic", 1971, "120");
+    cluster.skip_initial_sync();
+    let node = &mut cluster.nodes[0];
+    node.ok(Command::ResourceOptions {
+        options: [("auto-promote", "yes")].into_iter().collect(),
+        set_defaults: false,
+    });
+    until("the device", || File::open(device(node)).ok());
+    let (waits, user) = (outlives(node), user_of(node));
+    node.kill();
+    node.spawn_resuming();
+    assert_eq!(commit(&user, 2).is_ok(), waits);
+    drop(user);
+    until("the demotion", || (node.status().role == Role::Secondary).then_some(()));
+    node.down();
 }

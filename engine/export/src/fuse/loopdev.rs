@@ -2,10 +2,9 @@
 
 #![allow(unsafe_code)]
 
-use crate::DeviceError;
 use crate::node::{system, warn_of_users};
-use crate::owner::{self, Label, Owner};
 use crate::sys::{self, DevNumber};
+use crate::{DeviceError, DeviceParams, guard};
 use std::fs::{self, File, OpenOptions};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
@@ -96,10 +95,8 @@ pub(super) struct Loop {
 }
 
 impl Loop {
-    fn find(number: u32, scratch: &Path) -> io::Result<Self> {
-        let text = fs::read_to_string(format!("/sys/block/loop{number}/dev"))?;
-        let dev = DevNumber::parse(&text).ok_or_else(|| io::Error::other("malformed device number"))?;
-        Ok(Self { number, dev, scratch: scratch.into() })
+    pub fn find(number: u32, scratch: &Path) -> io::Result<Self> {
+        Ok(Self { number, dev: DevNumber::of_disk("loop", number)?, scratch: scratch.into() })
     }
 
     /// Binds a free loop device to a file.
@@ -222,31 +219,18 @@ fn keep_open(device: &File) -> io::Result<()> {
 }
 
 /// Last component of the path of the file a loop device serves.
-fn backing_name(number: u32) -> Option<String> {
+pub(crate) fn backing_name(number: u32) -> Option<String> {
     let path = fs::read_to_string(format!("/sys/block/loop{number}/loop/backing_file")).ok()?;
     let name = path.trim_end().trim_end_matches(" (deleted)").rsplit('/').next()?;
     Some(name.into())
 }
 
-/// Loop devices of Palisade with one label, with their owners.
-fn with_label(label: Label) -> Vec<(u32, Owner)> {
-    fs::read_dir("/sys/block")
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| {
-            let number: u32 = entry.file_name().to_str()?.strip_prefix("loop")?.parse().ok()?;
-            let owner = owner::owner_of(&backing_name(number)?, label)?;
-            Some((number, owner))
-        })
-        .collect()
-}
-
 /// Lets go of loop devices that a dead engine left with this label. One that is still mounted goes when
-/// its user lets it go; it has failed all I/O since its engine died.
-pub(super) fn clean_up(label: Label, scratch: &Path) {
-    let minor = label.minor;
-    for (number, owner) in with_label(label).into_iter().filter(|(_, owner)| owner.is_dead()) {
+/// its user lets it go; it fails all I/O.
+pub(super) fn clean_up(params: &DeviceParams) {
+    let (minor, scratch) = (params.minor, &params.dev_dir);
+    let is_stale = |number: &u32| backing_name(*number).is_some_and(|tag| guard::is_stale(params, &tag));
+    for number in sys::disk_numbers("loop").filter(is_stale) {
         let released = Loop::find(number, scratch)
             .and_then(|found| found.release(&found.open(false)?).map(|()| found.dev));
         match released {
@@ -255,7 +239,7 @@ pub(super) fn clean_up(label: Label, scratch: &Path) {
                 warn_of_users(minor, dev);
             }
             Err(error) => {
-                tracing::warn!(number, minor, pid = owner.pid(), %error,
+                tracing::warn!(number, minor, %error,
                     "Cannot release a stale loop device of a previous engine.");
             }
         }

@@ -1,8 +1,9 @@
 //! `/dev/drbdN` where the kernel has neither NBD nor ublk: a FUSE file system of one file, and a
 //! loop device over that file.
 //!
-//! The file system is mounted nowhere: the loop device alone keeps it. When the engine dies, it fails all
-//! I/O and nothing but the loop device is left, which the next attach of the minor releases.
+//! The file system is mounted nowhere: the loop device alone keeps it. When the engine dies, the
+//! [guard](crate::guard) keeps the connection, and the kernel sends the unanswered requests to the next engine. Otherwise all
+//! I/O fails, and nothing but the loop device is left, which the next attach of the minor releases.
 
 mod loopdev;
 mod proto;
@@ -10,15 +11,16 @@ mod server;
 
 use crate::bypass::Reader;
 use crate::carried::{self, Carrier, Work};
+use crate::guard::Guard;
 use crate::node::{Node, system};
-use crate::owner::{Owner, tag};
 use crate::thread::DeviceThread;
 use crate::{BackendKind, BufferPool, DeviceError, DeviceParams, Reply, sys};
 use loopdev::Loop;
+pub(crate) use loopdev::backing_name;
 use server::{Connection, FileParams};
 use std::ffi::CString;
 use std::fs::OpenOptions;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 
 type Notification = carried::Notification<Attachment>;
@@ -32,6 +34,17 @@ pub(crate) struct Fuse {
     mount: OwnedFd,
     file_name: String,
     file: CString,
+    guard: Option<Guard>,
+}
+
+impl Fuse {
+    /// Gives the guard the connection, or dismisses it if the kernel is too old.
+    fn entrust(&mut self, number: u32) {
+        match (&self.guard, self.connection.inheritable()) {
+            (Some(guard), Some(fuse)) => guard.keep(Self::KIND, number, &[fuse, self.mount.as_fd()]),
+            _ => self.guard = None,
+        }
+    }
 }
 
 impl Carrier for Fuse {
@@ -44,13 +57,13 @@ impl Carrier for Fuse {
         reader: Reader<Attachment>,
     ) -> Result<Self, DeviceError> {
         let hint = "grant the engine access to /dev/fuse (module fuse) and permission to mount";
-        let fuse = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .open("/dev/fuse")
-            .map_err(system("opening /dev/fuse", hint))?;
-        let owner = Owner::current().map_err(system("reading /proc/self", "mount /proc"))?;
-        let file_name = tag(params.label(), owner);
+        let file_name = params.tag()?;
+        let needs_guard = params.waits() || params.orphan.is_some();
+        let (guard, kept) =
+            needs_guard.then(|| Guard::of(params, &file_name)).transpose()?.unwrap_or_default();
+        let mut kept = kept.into_iter();
+        let open = || OpenOptions::new().read(true).write(true).open("/dev/fuse").map(OwnedFd::from);
+        let fuse = kept.next().map_or_else(open, Ok).map_err(system("opening /dev/fuse", hint))?;
         let file = CString::new(file_name.as_str())
             .map_err(|error| system("building the FUSE file name", "choose another minor")(error.into()))?;
         let file_params = FileParams {
@@ -59,17 +72,32 @@ impl Carrier for Fuse {
             read_only: params.read_only,
             discard: params.discard,
         };
-        let connection = Connection::new(OwnedFd::from(fuse), file_params, params.size)
-            .map_err(system("preparing /dev/fuse", hint))?;
-        let mount = connection.mount().map_err(system("mounting the FUSE file system", hint))?;
+        let connection =
+            Connection::new(fuse, file_params, params.size).map_err(system("preparing /dev/fuse", hint))?;
+        let mount = match kept.next() {
+            Some(mount) => {
+                connection.resend().map(|()| mount).map_err(system("resuming the FUSE connection", hint))?
+            }
+            None => connection.mount().map_err(system("mounting the FUSE file system", hint))?,
+        };
         let connection = Arc::new(connection);
         let thread = server::spawn(&connection, pool.clone(), reader)
             .map_err(system("starting the FUSE thread", "raise the process's resource limits"))?;
-        Ok(Self { connection, thread, mount, file_name, file })
+        let mut started = Self { connection, thread, mount, file_name, file, guard };
+        params.orphan.iter().for_each(|orphan| started.entrust(orphan.number));
+        Ok(started)
+    }
+
+    fn attached(&mut self, attachment: &Attachment) {
+        self.entrust(attachment.device.number);
+    }
+
+    fn guard(&self) -> Option<&Guard> {
+        self.guard.as_ref()
     }
 
     fn clean_up(params: &DeviceParams) {
-        loopdev::clean_up(params.label(), &params.dev_dir);
+        loopdev::clean_up(params);
     }
 
     fn attach(&self, params: &DeviceParams) -> Work<Attachment> {
@@ -104,7 +132,8 @@ impl Carrier for Fuse {
     }
 
     fn stop(self) -> Option<Self> {
-        let Self { connection, thread, mount, .. } = self;
+        let Self { connection, thread, mount, guard, .. } = self;
+        drop(guard);
         connection.kill();
         thread.wait();
         // First the connection, so that nothing about the mount can wait for an answer.
@@ -132,11 +161,16 @@ impl Attachment {
     ) -> Result<Self, DeviceError> {
         let scratch = &params.dev_dir;
         if !params.cleaned {
-            loopdev::clean_up(params.label(), scratch);
+            loopdev::clean_up(params);
         }
-        let open =
-            sys::open_at(mount, file).map_err(system("opening the FUSE file", "see the kernel log"))?;
-        let device = Loop::bind(&open, &name, params.logical_block, params.read_only, scratch)?;
+        let device = if let Some(orphan) = &params.orphan {
+            let found = Loop::find(orphan.number, scratch).ok().filter(|device| device.serves(&name));
+            found.ok_or(DeviceError::Gone)?
+        } else {
+            let open =
+                sys::open_at(mount, file).map_err(system("opening the FUSE file", "see the kernel log"))?;
+            Loop::bind(&open, &name, params.logical_block, params.read_only, scratch)?
+        };
         match Node::create(params, device.dev) {
             Ok(node) => Ok(Self { device, file_name: name, node }),
             Err(error) => {

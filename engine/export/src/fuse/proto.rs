@@ -28,6 +28,10 @@ const BIG_WRITES: u32 = 1 << 5;
 const ASYNC_DIO: u32 = 1 << 15;
 const MAX_PAGES: u32 = 1 << 22;
 
+/// Makes the kernel queue all unanswered requests again (Linux 6.9), and the bit in the second flags of INIT that offers it.
+pub(super) const NOTIFY_RESEND: i32 = 7;
+pub(super) const HAS_RESEND: u32 = 1 << 7;
+
 /// Page cache bypassed, and writes not serialised on the inode: order is the loop device's business.
 const OPEN_FLAGS: u32 = 1 | (1 << 5) | (1 << 6);
 

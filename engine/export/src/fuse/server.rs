@@ -11,8 +11,8 @@ use crate::{BlockRequest, BufferPool, Op, Reply};
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd, OwnedFd};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 type Requests = crate::bypass::Reader<Attachment>;
@@ -80,6 +80,7 @@ pub(super) struct Connection {
     wake: EventFd,
     file: FileParams,
     size: AtomicU64,
+    can_resend: AtomicBool,
     pending: Mutex<Pending>,
 }
 
@@ -87,12 +88,31 @@ impl Connection {
     pub fn new(fuse: OwnedFd, file: FileParams, size: u64) -> io::Result<Self> {
         sys::set_nonblocking(fuse.as_fd())?;
         let pending = Mutex::new(Pending::default());
-        Ok(Self { fuse, wake: EventFd::new()?, file, size: AtomicU64::new(size), pending })
+        Ok(Self {
+            fuse,
+            wake: EventFd::new()?,
+            file,
+            size: AtomicU64::new(size),
+            can_resend: false.into(),
+            pending,
+        })
     }
 
     /// Mounts the file system, nowhere; gives its root.
     pub fn mount(&self) -> io::Result<OwnedFd> {
         sys::mount_fuse_detached(self.fuse.as_fd(), proto::IO_MAX)
+    }
+
+    /// The descriptor, if another engine could get the requests that this one has read.
+    pub fn inheritable(&self) -> Option<BorrowedFd<'_>> {
+        self.can_resend.load(Ordering::SeqCst).then(|| self.fuse.as_fd())
+    }
+
+    /// Asks for the requests that a dead engine has not answered. Call it before the first read.
+    pub fn resend(&self) -> io::Result<()> {
+        rustix::io::write(&self.fuse, &proto::reply_header(0, -proto::NOTIFY_RESEND, 0))?;
+        self.can_resend.store(true, Ordering::SeqCst);
+        Ok(())
     }
 
     pub fn set_size(&self, size: u64) {
@@ -249,7 +269,11 @@ impl Connection {
     fn dispatch(&self, header: Header, arguments: &[u8], requests: &mut Requests) {
         let unique = header.unique;
         match header.opcode {
-            proto::INIT => self.answer_kind(unique, init(arguments)),
+            proto::INIT => {
+                let second_flags = arguments.get(16..).and_then(|rest| Reader(rest).u32()).unwrap_or(0);
+                self.can_resend.store(second_flags & proto::HAS_RESEND != 0, Ordering::SeqCst);
+                self.answer_kind(unique, init(arguments));
+            }
             proto::LOOKUP => {
                 let name = arguments.strip_suffix(&[0]);
                 let found = header.node == proto::ROOT && name == Some(self.file.name.as_slice());

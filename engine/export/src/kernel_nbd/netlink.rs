@@ -5,6 +5,7 @@ use bytes::BufMut;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::RawFd;
+use std::time::Duration;
 
 const NLMSG_ERROR: u16 = 2;
 const GENL_ID_CTRL: u16 = 16;
@@ -23,6 +24,7 @@ const ATTR_SIZE_BYTES: u16 = 2;
 const ATTR_BLOCK_SIZE_BYTES: u16 = 3;
 const ATTR_SERVER_FLAGS: u16 = 5;
 const ATTR_SOCKETS: u16 = 7;
+const ATTR_DEAD_CONN_TIMEOUT: u16 = 8;
 const ATTR_BACKEND_IDENTIFIER: u16 = 10;
 const SOCK_ITEM: u16 = 1;
 const SOCK_FD: u16 = 1;
@@ -58,16 +60,21 @@ impl NbdControl {
         put(&mut attributes, ATTR_SIZE_BYTES, &device.size.to_ne_bytes());
         put(&mut attributes, ATTR_BLOCK_SIZE_BYTES, &u64::from(device.block).to_ne_bytes());
         put(&mut attributes, ATTR_SERVER_FLAGS, &u64::from(device.flags).to_ne_bytes());
-        put(&mut attributes, ATTR_BACKEND_IDENTIFIER, &[device.identifier.as_bytes(), &[0]].concat());
-        let (mut fd, mut item) = (Vec::new(), Vec::new());
-        put(&mut fd, SOCK_FD, &(device.socket as u32).to_ne_bytes());
-        put(&mut item, SOCK_ITEM | NESTED, &fd);
-        put(&mut attributes, ATTR_SOCKETS | NESTED, &item);
+        put(&mut attributes, ATTR_DEAD_CONN_TIMEOUT, &device.reconnect_timeout.as_secs().to_ne_bytes());
+        put_connection(&mut attributes, device.identifier, device.socket);
         let reply = exchange(&mut self.socket, self.family, CMD_CONNECT, &attributes)?;
         find(&reply, ATTR_INDEX)
             .and_then(|value| value.first_chunk().copied())
             .map(u32::from_ne_bytes)
             .ok_or_else(|| io::Error::other("the kernel did not return a device index"))
+    }
+
+    /// Replaces the socket of a device whose server has closed it.
+    pub fn reconnect(&mut self, number: u32, identifier: &str, socket: RawFd) -> io::Result<()> {
+        let mut attributes = Vec::new();
+        put(&mut attributes, ATTR_INDEX, &number.to_ne_bytes());
+        put_connection(&mut attributes, identifier, socket);
+        exchange(&mut self.socket, self.family, CMD_RECONFIGURE, &attributes).map(drop)
     }
 
     pub fn disconnect(&mut self, number: u32) -> io::Result<()> {
@@ -98,6 +105,16 @@ pub(super) struct Connect<'a> {
     pub flags: u16,
     /// Shown in `/sys/block/nbdN/backend` (Linux 5.14).
     pub identifier: &'a str,
+    /// How long a new request waits for another socket.
+    pub reconnect_timeout: Duration,
+}
+
+fn put_connection(out: &mut Vec<u8>, identifier: &str, socket: RawFd) {
+    put(out, ATTR_BACKEND_IDENTIFIER, &[identifier.as_bytes(), &[0]].concat());
+    let (mut fd, mut item) = (Vec::new(), Vec::new());
+    put(&mut fd, SOCK_FD, &(socket as u32).to_ne_bytes());
+    put(&mut item, SOCK_ITEM | NESTED, &fd);
+    put(out, ATTR_SOCKETS | NESTED, &item);
 }
 
 fn put(out: &mut Vec<u8>, kind: u16, value: &[u8]) {

@@ -16,6 +16,7 @@ use std::os::unix::net::UnixStream;
 enum Order {
     Complete(u64, Reply),
     Size(u64),
+    Drain,
     Stop,
 }
 
@@ -31,6 +32,7 @@ impl std::fmt::Debug for Order {
         f.write_str(match self {
             Self::Complete(..) => "Complete",
             Self::Size(_) => "Size",
+            Self::Drain => "Drain",
             Self::Stop => "Stop",
         })
     }
@@ -44,7 +46,14 @@ impl Pump {
     ) -> io::Result<Self> {
         sys::set_nonblocking(socket.as_fd())?;
         let (orders, inbox) = channel()?;
-        let flow = Flow { socket: socket.into(), session, inbox, output: VecDeque::new(), input: None };
+        let flow = Flow {
+            socket: socket.into(),
+            session,
+            inbox,
+            output: VecDeque::new(),
+            input: None,
+            drains: false,
+        };
         let thread = DeviceThread::spawn("nbd", move || {
             if let Some(reason) = flow.run(&mut reader) {
                 reader.notify(Notification::Gone(reason));
@@ -61,6 +70,11 @@ impl Pump {
         self.orders.send(Order::Size(size));
     }
 
+    /// Leads to [`Notification::Drained`].
+    pub fn drain(&self) {
+        self.orders.send(Order::Drain);
+    }
+
     /// Ends the thread; what is unanswered gets an I/O error, and the socket is closed.
     pub fn stop(self) {
         self.orders.send(Order::Stop);
@@ -74,6 +88,8 @@ struct Flow {
     inbox: Receiver<Order>,
     output: VecDeque<Bytes>,
     input: Option<InputBuf>,
+    /// It reads only the rest of the current request.
+    drains: bool,
 }
 
 impl Flow {
@@ -84,6 +100,7 @@ impl Flow {
                 match order {
                     Order::Complete(id, reply) => self.session.complete(id, reply),
                     Order::Size(size) => self.session.set_size(size),
+                    Order::Drain => self.drains = true,
                     Order::Stop => {
                         self.session.fail_all(Errno::Io);
                         // As much as the socket takes; what it does not take fails with the socket.
@@ -104,7 +121,13 @@ impl Flow {
             if let Some(why) = self.session.closed() {
                 return Some(why.to_string());
             }
-            let reading = if self.input.is_some() { libc::POLLIN } else { 0 };
+            let is_answered =
+                self.session.in_flight() == 0 && self.session.output_len() == 0 && self.output.is_empty();
+            if is_answered && self.read_max() == 0 {
+                reader.notify(Notification::Drained(self.socket.into()));
+                return None;
+            }
+            let reading = if self.input.is_some() && self.read_max() > 0 { libc::POLLIN } else { 0 };
             let writing = if self.output.is_empty() { 0 } else { libc::POLLOUT };
             let wanted = [(self.socket.as_fd(), reading | writing), (self.inbox.event_fd(), libc::POLLIN)];
             if let Err(error) = reader.poll(wanted) {
@@ -113,12 +136,17 @@ impl Flow {
         }
     }
 
+    fn read_max(&self) -> usize {
+        if self.drains { self.session.missing_bytes() } else { usize::MAX }
+    }
+
     /// Reads while the socket has something and the session wants it.
     fn receive(&mut self) -> io::Result<()> {
         loop {
             self.input = self.input.take().or_else(|| self.session.take_input());
-            let Some(mut input) = self.input.take() else { return Ok(()) };
-            match (&self.socket).read(input.as_mut_slice()) {
+            let max = self.read_max();
+            let Some(mut input) = self.input.take_if(|_| max > 0) else { return Ok(()) };
+            match (&self.socket).take(max as u64).read(input.as_mut_slice()) {
                 Ok(len) => self.session.give_input(input, len),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => self.input = Some(input),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {

@@ -257,6 +257,17 @@ impl Session {
         self.advance();
     }
 
+    /// The bytes that complete the header or the payload of which a part was received; 0 between two requests.
+    pub(crate) fn missing_bytes(&self) -> usize {
+        match (&self.phase, self.end - self.start) {
+            (Phase::Request, 0) => 0,
+            (Phase::Request, received) => proto::REQUEST_LEN.saturating_sub(received).max(1),
+            (Phase::PayloadSkip { left, .. }, _) => (*left).max(1),
+            // The buffer of a payload ends with it.
+            _ => usize::MAX,
+        }
+    }
+
     /// Takes bytes by copy; returns how many were accepted (fewer when too much is in flight).
     pub fn receive(&mut self, mut bytes: &[u8]) -> usize {
         let offered = bytes.len();

@@ -4,7 +4,7 @@
 //! Whole devices are made and removed by commands that wait ([`control`]), on threads as with the other backends.
 
 mod control;
-mod guard;
+pub(crate) mod guard;
 mod kernels;
 mod memory;
 mod pages;
@@ -35,7 +35,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-pub use guard::{GUARD_DEVICE, guard_device};
 pub use pages::Pages;
 
 /// Requests at a time.
@@ -105,7 +104,7 @@ pub(crate) struct Ublk {
     queue: Queue,
     /// The end of a pipe for the guard, until it has one, and the other end, which tells it of the engine's end.
     guard_end: Option<OwnedFd>,
-    _engine_end: Option<OwnedFd>,
+    engine_end: Option<OwnedFd>,
 }
 
 impl Ublk {
@@ -122,8 +121,8 @@ impl Ublk {
         let info = line.info(device)?;
         let queue = Queue::new(file, info.depth, info.flags & F_ZERO_COPY != 0, pool.clone())?;
         let ends = (info.flags & F_USER_RECOVERY != 0).then(sys::pipe).transpose()?;
-        let (guard_end, _engine_end) = ends.unzip();
-        Ok(Self { device, queue, guard_end, _engine_end })
+        let (guard_end, engine_end) = ends.unzip();
+        Ok(Self { device, queue, guard_end, engine_end })
     }
 }
 
@@ -137,7 +136,7 @@ impl Carrier for Ublk {
         if let Some(orphan) = &params.orphan {
             return Self::open(orphan.number, &mut line, params, pool).map_err(fail);
         }
-        let recovery = if params.outlives { F_USER_RECOVERY | F_USER_RECOVERY_REISSUE } else { 0 };
+        let recovery = if params.waits() { F_USER_RECOVERY | F_USER_RECOVERY_REISSUE } else { 0 };
         let info = Info {
             queues: 1,
             depth: DEPTH,
@@ -182,7 +181,9 @@ impl Carrier for Ublk {
         let (device, params) = (self.device, params.clone());
         let guard_end = self.guard_end.as_ref().map(AsRawFd::as_raw_fd);
         let guard = move || match guard_end {
-            Some(end) => sys::duplicate(end).and_then(|end| guard::start(device, end)),
+            Some(end) => {
+                sys::duplicate(end).and_then(|end| crate::guard::spawn(&[device.to_string().as_ref()], end))
+            }
             None => Ok(()),
         };
         let run = move || {
@@ -205,7 +206,11 @@ impl Carrier for Ublk {
         Work { keep: guard_end.into_iter().collect(), run: Box::new(run) }
     }
 
-    fn attached(&mut self) {
+    fn outlives(&self) -> bool {
+        self.engine_end.is_some()
+    }
+
+    fn attached(&mut self, _: &Attachment) {
         self.guard_end = None;
     }
 
@@ -414,7 +419,7 @@ pub(crate) fn orphan(minor: u32) -> Option<Orphan> {
     let device = of_minor(&mut line, minor).into_iter().find(waits)?.device;
     let numbers = line.params(device).ok()?;
     let disk = DevNumber { major: numbers.disk_major, minor: numbers.disk_minor };
-    Orphan::of_disk(BackendKind::Ublk, device, disk)
+    Orphan::of_disk(BackendKind::Ublk, device, disk, None)
 }
 
 /// Removes what a dead engine left for a minor, but for one device. Who still has it open gets I/O errors.

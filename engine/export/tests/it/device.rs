@@ -4,7 +4,7 @@
 
 use crate::support::{Engine, MemDisk, Mounted, eventually, exists, minor, run, scratch, suite, try_run};
 use palisade_export::{BackendKind, BufferPool, DeviceError, DeviceParams, User};
-use palisade_export::{NbdFault, nbd_faults, open_device, reserve_node, unreserve_node};
+use palisade_export::{DeviceFault, device_faults, open_device, reserve_node, unreserve_node};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
@@ -429,13 +429,13 @@ fn shut_down_sockets() {
 fn nbd_has_no_scheduler_and_fails_its_requests_when_it_is_lost() {
     let (disk, dir) = (MemDisk::new(SIZE), scratch());
     let params = params(dir.path(), 40);
-    let faults = || nbd_faults(std::slice::from_ref(&params));
+    let faults = || device_faults(std::slice::from_ref(&params));
     let engine = engine(&disk);
     engine.attach(&params).unwrap();
     eventually("the scheduler none", || faults().is_empty());
     let in_sys = Path::new("/sys/block").join(&carriers(params.minor)[0]);
     fs::write(in_sys.join("queue/scheduler"), "mq-deadline").unwrap();
-    assert!(matches!(faults()[..], [(_, NbdFault::Scheduler { .. })]));
+    assert!(matches!(faults()[..], [(_, DeviceFault::Scheduler { .. })]));
 
     let mut user = Command::new("sleep").arg("600").stdin(direct(&params.node())).spawn().unwrap();
     engine.frozen.store(true, Ordering::Relaxed);
@@ -450,7 +450,7 @@ fn nbd_has_no_scheduler_and_fails_its_requests_when_it_is_lost() {
 
     engine.frozen.store(false, Ordering::Relaxed);
     engine.attach(&params).unwrap();
-    assert!(matches!(faults()[..], [(_, NbdFault::Lost { .. })]), "{:?}", faults());
+    assert!(matches!(faults()[..], [(_, DeviceFault::Lost { .. })]), "{:?}", faults());
     user.kill().unwrap();
     user.wait().unwrap();
     eventually("the release of the lost device", || faults().is_empty());

@@ -15,7 +15,7 @@ use palisade_control::{
 use palisade_metadata::image::create_md;
 use palisade_metadata::{Geometry, Kind, Layout, Superblock, Version};
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -245,13 +245,17 @@ impl Cluster {
 
     /// The data areas of all nodes.
     pub fn images_equal(&self) -> bool {
-        let read = |n: &Node| {
-            let all = std::fs::read(&n.disk).unwrap();
-            let data = all.len() - (1 << 20);
-            all[..data].to_vec()
-        };
-        let images: Vec<Vec<u8>> = self.nodes.iter().filter(|n| !n.client).map(read).collect();
-        images.windows(2).all(|pair| pair[0] == pair[1])
+        let disks: Vec<&PathBuf> = self.nodes.iter().filter(|n| !n.client).map(|n| &n.disk).collect();
+        let data = |disk: &Path| File::open(disk).unwrap().seek(SeekFrom::End(-(1 << 20))).unwrap();
+        disks.windows(2).all(|pair| {
+            data(pair[0]) == data(pair[1])
+                && Process::new("cmp")
+                    .arg(format!("-sn{}", data(pair[0])))
+                    .args(pair)
+                    .status()
+                    .unwrap()
+                    .success()
+        })
     }
 
     /// The end of a test: when nobody has the Primary's device open, all nodes stop and hold the same.
@@ -646,6 +650,9 @@ impl Drop for Leftovers {
 
 /// Removes the device node that a killed engine left, and the loop devices that carry it.
 fn release_device(minor: u32) {
+    // losetup would wait for as long as the guard does.
+    let _ =
+        Process::new("pkill").args(["-f", &format!("guard-device /dev/[.]palisade-drbd{minor}[.]")]).status();
     let devices = [carriers(minor), view_carriers(minor)].concat();
     for device in devices.iter().filter(|d| d.to_string_lossy().starts_with("/dev/loop")) {
         let _ = Process::new("losetup").arg("-d").arg(device).stderr(Stdio::null()).status();
