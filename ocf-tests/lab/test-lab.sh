@@ -245,7 +245,7 @@ test_loops() {
     theirs=$(on alice cat /root/number)
     lab kill alice
     [[ $(<"/sys/block/${ours#/dev/}/loop/backing_file") == "$scratch/file" ]] || die "$ours was detached"
-    await 5 "loop$theirs detached" refute test -e "/sys/block/loop$theirs/loop"
+    await 5 "loop$theirs detached" refute grep -qs /root/file "/sys/block/loop$theirs/loop/backing_file"
     losetup -d "$ours"
     lab down
     assert_clean

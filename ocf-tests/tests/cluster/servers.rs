@@ -9,9 +9,11 @@ use std::process::Child;
 
 pub const NODES: [&str; 4] = ["alice", "bob", "charlie", "dave"];
 
-/// A lab node has no devtmpfs that would create them.
-pub const LOOP_DEVICES: &str =
-    r#"perl -e 'syscall(259, -100, $name = "/dev/loop$_", 060600, 7 << 8 | $_) for 0..255'"#;
+/// A lab node has no devtmpfs that would create them. All labs share them, so a scan by LVM would keep the devices of other
+/// tests busy.
+pub const LOOP_DEVICES: &str = r#"mkdir -p /etc/lvm &&
+    echo 'devices { global_filter = [ "r|^/dev/loop|" ] }' >/etc/lvm/lvmlocal.conf &&
+    perl -e 'syscall(259, -100, $name = "/dev/loop$_", 060600, 7 << 8 | $_) for 0..255'"#;
 
 /// So that the volume `web` soon notices a node that is down.
 pub const SHORT_TIMEOUTS: &str = "palisade volume set web ping-int=3 connect-int=3 timeout=25";
