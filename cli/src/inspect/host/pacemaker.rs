@@ -108,8 +108,12 @@ pub fn isolation() -> Option<String> {
     let conf = corosync::Conf::installed().ok()?;
     let absent = conf.absent_nodes();
     (!absent.is_empty() && absent.len() * 2 >= conf.node_names().len()).then(|| {
-format!("Corosync cannot reach {}. If it runs there, check that UDP port 5405, and the next one for each further link, is open both ways.", listed(&absent))
-})
+        format!(
+            "Corosync cannot reach {}. If it runs there, check that UDP port 5405, and the next one for each \
+             further link, is open both ways.",
+            listed(&absent)
+        )
+    })
 }
 
 pub fn missing_sentinel() -> Option<Problem> {
