@@ -103,6 +103,7 @@ impl Core {
         });
         let Some(l) = self.ldev(v) else { return };
         let extents = u32::try_from(l.al.slots()).unwrap_or(u32::MAX);
+        // A mutable borrow would cost each write a comparison of superblocks.
         if l.sb.al_nr_extents != extents {
             l.sb.al_nr_extents = extents;
         }

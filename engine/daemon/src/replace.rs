@@ -12,7 +12,7 @@ use crate::processors;
 use crate::ring::Op;
 use palisade_control::{EngineRecord, PLAIN_LINK, Refusal, Reply, code};
 use palisade_core::tables::quorum::QuorumOption;
-use palisade_export::{BackendKind, orphan_patience};
+use palisade_export::{BackendKind, takeover_timeout};
 use palisade_wire::enums::{DiskState, Role};
 use std::ffi::OsStr;
 use std::io;
@@ -163,7 +163,7 @@ impl Engine {
             }
         }
         // A kernel or an older engine waits for all of that time.
-        if self.is_primary() && self.net.longest_check() > orphan_patience() / 2 {
+        if self.is_primary() && self.net.longest_check() > takeover_timeout() / 2 {
             return Some(
                 "The peers may not reconnect in time; set 'socket-check-timeout' to 10 or less.".into(),
             );

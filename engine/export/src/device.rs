@@ -70,7 +70,7 @@ pub struct DeviceParams {
     pub links: Vec<PathBuf>,
     /// How long the device waits for another engine when this one dies, if the backend can do that. It takes a guard
     /// process, so `None` is for programs that cannot run [`guard_device`](crate::guard_device).
-    pub patience: Option<Duration>,
+    pub takeover_timeout: Option<Duration>,
     /// The device of a dead engine to go on with, of the same backend.
     pub orphan: Option<Orphan>,
     /// Dead engines have left nothing for this minor: it need not be looked for among all devices of the system.
@@ -94,7 +94,7 @@ impl DeviceParams {
             request_max: 0,
             dev_dir,
             links: Vec::new(),
-            patience: None,
+            takeover_timeout: None,
             orphan: None,
             cleaned: false,
             view: None,
@@ -133,7 +133,7 @@ impl DeviceParams {
     }
 
     pub(crate) fn waits(&self) -> bool {
-        self.patience.is_some_and(|patience| !patience.is_zero())
+        self.takeover_timeout.is_some_and(|timeout| !timeout.is_zero())
     }
 
     /// The name of the kernel's object, which an orphan keeps.

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// How long a device waits for another engine before its I/O fails, counted from the death of its engine: ten seconds,
 /// or as many as `PALISADE_DEVICE_WAIT` says, up to an hour.
 #[must_use]
-pub fn orphan_patience() -> Duration {
+pub fn takeover_timeout() -> Duration {
     const USUAL: u64 = 10;
     const MAX: u64 = 3600;
     let given = std::env::var("PALISADE_DEVICE_WAIT").ok().and_then(|text| text.parse().ok());

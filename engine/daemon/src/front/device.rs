@@ -9,7 +9,7 @@ use palisade_export::{
     Usage, User,
 };
 use palisade_export::{
-    is_node_free, link_node, open_device, orphan_patience, remove_stale_views, reserve_node, unreserve_node,
+    is_node_free, link_node, open_device, remove_stale_views, reserve_node, takeover_timeout, unreserve_node,
 };
 use std::collections::VecDeque;
 use std::io;
@@ -349,7 +349,7 @@ impl Engine {
         if awaits_carrier && self.front.carrier == Carrier::Unknown {
             self.choose_carrier(None);
         }
-        params.patience = Some(orphan_patience());
+        params.takeover_timeout = Some(takeover_timeout());
         params.cleaned = orphan.is_none();
         let inherited = orphan.is_some();
         params.orphan = orphan;

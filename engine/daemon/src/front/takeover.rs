@@ -12,7 +12,7 @@ use palisade_core::Tenure;
 use palisade_core::config::Fencing;
 use palisade_core::status::DeviceStatus;
 use palisade_core::tables::quorum::QuorumOption;
-use palisade_export::{Orphan, orphan_patience};
+use palisade_export::{Orphan, takeover_timeout};
 use palisade_metadata::{DeviceFlags, PeerFlags, Superblock};
 use palisade_wire::enums::{DiskState, ReplState, Role, WireProtocol};
 use std::collections::BTreeMap;
@@ -170,7 +170,7 @@ impl Engine {
         };
         self.ring.push(Token::OrphanSought(vnr, Arc::clone(&orphan)), Op::call(seek));
         let found = self.now();
-        let until = found + orphan_patience() * 4 / 5;
+        let until = found + takeover_timeout() * 4 / 5;
         self.front.takeover.waiting.insert(vnr, Waiting { orphan, used: None, found, until, left: None });
         true
     }

@@ -198,7 +198,7 @@ impl Engine {
             read_only: true,
             discard: false,
             view: Some(name.to_owned()),
-            patience: Some(std::time::Duration::ZERO),
+            takeover_timeout: Some(std::time::Duration::ZERO),
             ..DeviceParams::new(minor, offer.whole(volume.image.size()))
         })
     }

@@ -66,7 +66,7 @@ fn socket() -> io::Result<OwnedFd> {
 
 pub(super) fn listen(path: &Path) -> io::Result<OwnedFd> {
     let listener = socket()?;
-    // The file gets the mode of the socket. Whoever adopts a device has access to its data.
+    // The file gets the mode of the socket. A process that adopts a device has access to its data.
     rustix::fs::fchmod(&listener, 0o600.into())?;
     net::bind(&listener, &SocketAddrUnix::new(path)?)?;
     net::listen(&listener, 16)?;

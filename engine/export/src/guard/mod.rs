@@ -56,16 +56,16 @@ impl Guard {
                 Self::adopt(socket).map_err(system("asking the guard process", "see the system log"))?;
             return Ok((Some(guard), kept));
         }
-        let started = params.patience.map(|patience| Self::start(socket, patience)).transpose();
+        let started = params.takeover_timeout.map(|timeout| Self::start(socket, timeout)).transpose();
         Ok((
             started.map_err(system("starting the guard process", "raise the process's resource limits"))?,
             Vec::new(),
         ))
     }
 
-    fn start(socket: PathBuf, patience: Duration) -> io::Result<Self> {
+    fn start(socket: PathBuf, timeout: Duration) -> io::Result<Self> {
         let (channel, theirs) = Channel::pair()?;
-        spawn(&[socket.as_ref(), patience.as_secs().to_string().as_ref()], theirs.into())?;
+        spawn(&[socket.as_ref(), timeout.as_secs().to_string().as_ref()], theirs.into())?;
         Ok(Self { channel, socket })
     }
 

@@ -23,11 +23,11 @@ pub fn guard_device(arguments: &[String]) -> io::Result<()> {
             }
         }
         [socket, seconds] => {
-            let (socket, patience) = (Path::new(socket), Duration::from_secs(number(seconds)?.into()));
+            let (socket, timeout) = (Path::new(socket), Duration::from_secs(number(seconds)?.into()));
             let engine = Channel::new(io::stdin().as_fd().try_clone_to_owned()?)?;
-            let listener = (!patience.is_zero()).then(|| listen(socket)).transpose()?;
+            let listener = (!timeout.is_zero()).then(|| listen(socket)).transpose()?;
             if sys::into_background()? {
-                State { listener, device: None, kept: Vec::new() }.run(engine, socket, patience);
+                State { listener, device: None, kept: Vec::new() }.run(engine, socket, timeout);
             }
         }
         _ => return Err(io::ErrorKind::InvalidInput.into()),
@@ -36,20 +36,20 @@ pub fn guard_device(arguments: &[String]) -> io::Result<()> {
 }
 
 struct State {
-    /// `None` if the device waits for nobody.
+    /// `None` if no takeover is possible.
     listener: Option<OwnedFd>,
     device: Option<(BackendKind, u32)>,
     kept: Vec<OwnedFd>,
 }
 
 impl State {
-    fn run(mut self, first: Channel, socket: &Path, patience: Duration) {
+    fn run(mut self, first: Channel, socket: &Path, timeout: Duration) {
         let mut next = Some(first);
         while let Some(engine) = next {
             if self.follow(&engine).is_ok() {
                 return;
             }
-            next = self.await_engine(Instant::now() + patience);
+            next = self.await_engine(Instant::now() + timeout);
         }
         let _ = std::fs::remove_file(socket);
         let tag = super::tag_of(socket).unwrap_or_default();

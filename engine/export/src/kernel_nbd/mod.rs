@@ -195,7 +195,7 @@ impl Attachment {
                     flags: nbd::transmission_flags(export, false),
                     identifier: &tag,
                     // The guard ends the wait, unless it was killed too.
-                    reconnect_timeout: params.patience.unwrap_or_default() * 2,
+                    reconnect_timeout: params.takeover_timeout.unwrap_or_default() * 2,
                 };
                 control.connect(&connect).map_err(system(
                     "connecting an NBD device",

@@ -4,7 +4,7 @@
 
 use super::control::ControlHandle;
 use super::{remove, server};
-use crate::orphan_patience;
+use crate::takeover_timeout;
 use std::io::{self, Read};
 use std::time::{Duration, Instant};
 
@@ -16,13 +16,13 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) fn watch(device: u32) {
     // Nothing is ever written: this ends with the pipe.
     let _ = io::stdin().read(&mut [0]);
-    let (died, patience) = (Instant::now(), orphan_patience());
+    let (died, timeout) = (Instant::now(), takeover_timeout());
     loop {
         std::thread::sleep(POLL_INTERVAL);
         match ControlHandle::open().and_then(|mut line| line.info(device)) {
             Err(error) if error.raw_os_error() == Some(libc::ENODEV) => return,
             Ok(info) if died.elapsed() > SETTLE_TIMEOUT && server(&info).is_some() => return,
-            _ if died.elapsed() > patience => break,
+            _ if died.elapsed() > timeout => break,
             _ => {}
         }
     }
