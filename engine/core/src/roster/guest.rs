@@ -165,6 +165,9 @@ impl Core {
     fn repeat_forwarded(&mut self, v: VolumeNr, request: Waiting) {
         if self.is_primary() || self.secondary_serves(v, &request.op) {
             self.requeue(v, request.id, request.op);
+        } else if matches!(request.op, BlockOp::Read { .. }) && self.has_reader(v) {
+            // The front end retries it: the obstacle may only be the transaction that demotes the host.
+            self.finish_block(v, request.id, BlockResult::NotPrimary);
         } else {
             self.finish_block(v, request.id, BlockResult::IoError);
         }
