@@ -272,17 +272,12 @@ impl Default for DiskConfig {
 pub struct PeerDeviceConfig {
     /// The resync controller.
     pub rate: RateConfig,
-    /// Some option of `rate` was given, if only with its default value.
-    pub rate_is_set: bool,
+    /// `c-max-rate` was given, if only with its default value.
+    pub max_rate_is_set: bool,
+    /// The same for `c-min-rate`.
+    pub min_rate_is_set: bool,
     /// While this node resyncs the peer, the peer is told of most writes, and gets them by the resync.
     pub without_replication: bool,
-}
-
-impl PeerDeviceConfig {
-    /// Nobody has said how fast a resync is to be.
-    pub(crate) fn has_default_rate(&self) -> bool {
-        !self.rate_is_set && self.rate == RateConfig::default()
-    }
 }
 
 /// What a core is made from.

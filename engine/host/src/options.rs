@@ -3,7 +3,7 @@
 //! What this engine acts on stands in `palisade_conf::options::engine`. What it does without is told by name: see
 //! [`lacking`].
 
-use palisade_conf::options::engine::{RESYNC_RATE, balances, contradiction, done_without};
+use palisade_conf::options::engine::{balances, contradiction, done_without};
 use palisade_conf::options::{Canonical, Class, find_in, nearest};
 use palisade_control::{Options, Refusal, code};
 use palisade_core::auth::{DigestAlg, HmacAlg, Secret};
@@ -464,8 +464,9 @@ pub fn peer_device(options: &Options) -> Result<PeerDevice, Refusal> {
     // DRBD 9.3 does without replication by default, 9.2 never. Here it has to be asked for.
     let named = "resync-without-replication";
     let without_replication = options.get(named).is_some() && v.flag(named);
-    let rate_is_set = RESYNC_RATE.iter().any(|name| options.get(name).is_some());
-    let config = PeerDeviceConfig { rate, rate_is_set, without_replication };
+    let [max_rate_is_set, min_rate_is_set] =
+        ["c-max-rate", "c-min-rate"].map(|name| options.get(name).is_some());
+    let config = PeerDeviceConfig { rate, max_rate_is_set, min_rate_is_set, without_replication };
     Ok(PeerDevice { config, diskful: v.flag("bitmap"), tiebreaker: v.flag("peer-tiebreaker") })
 }
 

@@ -101,7 +101,7 @@ impl Core {
     /// The target does not see the application's reads here. So the source yields to them, and reads one block at a time.
     pub(crate) fn yields_to_reads(&self, n: NodeId, v: VolumeNr) -> bool {
         let is_read = self.devs.get(&v).and_then(|d| d.last_read).is_some_and(|at| self.now < at + TURN);
-        is_read && self.configured_rate(n, v).is_none()
+        is_read && self.pace_policy(n, v).is_automatic()
     }
 
     /// A request may have waited for that read.

@@ -80,7 +80,7 @@ impl Core {
             cursor: 0,
             pending: BTreeMap::new(),
             unrecorded: Vec::new(),
-            pace: Pace::new(self.configured_rate(n, v), self.now),
+            pace: Pace::new(self.pace_policy(n, v), self.now),
             csums: self.resync_digest(n, v),
             compares,
             failed: false,

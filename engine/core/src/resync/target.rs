@@ -2,10 +2,11 @@
 //!
 //! A block counts as in sync only when its data is written here; it must never be asked for without its range held.
 
+use super::pace::Policy;
 use super::state::{Answer, ChecksumStep, Ending, TargetPhase, TargetRequest};
 use super::window::{Load, TURN};
 use super::{checksum, window};
-use crate::config::RateConfig;
+use crate::config::PeerDeviceConfig;
 use crate::core::Core;
 use crate::core::tags::{IoTag, Todo};
 use crate::intervals::Holder;
@@ -36,7 +37,7 @@ impl Core {
 
     fn resync_turn(&mut self, n: NodeId, v: VolumeNr) {
         let (now, load) = (self.now, self.load(n, v, self.bits_towards(n, v)));
-        let rate = self.configured_rate(n, v);
+        let rate = self.pace_policy(n, v);
         let Some(t) = self.target(n, v) else { return };
         let quota = t.pace.turn(rate, now, load);
         self.ask(n, v, quota);
@@ -44,11 +45,8 @@ impl Core {
         self.todo(Todo::CheckResyncEnd(n, v));
     }
 
-    /// The options for DRBD's controller, or `None` if the pace is automatic. With a kernel it never is, because a kernel
-    /// delays its answers by rules of its own.
-    pub(crate) fn configured_rate(&self, n: NodeId, v: VolumeNr) -> Option<RateConfig> {
-        let config = &self.pds.get(&(n, v))?.cfg;
-        (!self.is_engine(n) || !config.has_default_rate()).then_some(config.rate)
+    pub(crate) fn pace_policy(&self, n: NodeId, v: VolumeNr) -> Policy {
+        Policy::new(self.pds.get(&(n, v)).map_or(&PeerDeviceConfig::default(), |p| &p.cfg), self.is_engine(n))
     }
 
     /// What the pace of asking a peer depends on.

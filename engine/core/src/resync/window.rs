@@ -1,4 +1,4 @@
-//! The pace of a resync or verify whose rate nobody has configured: it fills an idle link, and yields to the application.
+//! The pace of a resync or verify between engines: it fills an idle link, and yields to the application.
 //!
 //! The side that asks times one request after another. While the volume is idle, it keeps as much in flight as it can without
 //! making a request take much longer than the fastest one did. While the application uses the volume, it asks for one
@@ -60,6 +60,10 @@ impl Window {
             self.was_used(load) || self.yields && (self.timed.is_some() || self.unused < self.latest);
         self.moved = Some(load.moved);
         self.spent = self.spent.saturating_sub(SHARE);
+    }
+
+    pub fn yields(&self) -> bool {
+        self.yields
     }
 
     /// Any I/O counts: an application that waits behind the resync gets very little of it done.

@@ -105,7 +105,8 @@ impl RateController {
         self.allowed()
     }
 
-    fn allowed(&self) -> u64 {
+    /// Sectors that the rate still allows before the next turn.
+    pub fn allowed(&self) -> u64 {
         u64::try_from(self.allowed / 1000).unwrap_or(0)
     }
 

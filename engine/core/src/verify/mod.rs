@@ -91,7 +91,7 @@ impl Core {
     /// VerifyS or VerifyT was entered.
     pub(crate) fn verify_begins(&mut self, n: NodeId, v: VolumeNr, asks: bool) {
         let (now, (size, block)) = (self.now, self.verify_extent(v));
-        let pace = Pace::new(self.configured_rate(n, v), now);
+        let pace = Pace::new(self.pace_policy(n, v), now);
         let Some(p) = self.pds.get_mut(&(n, v)) else { return };
         let verify = &mut p.verify;
         // The other side learns of the start by the first request, of the stop when it comes.
@@ -279,7 +279,7 @@ impl Core {
         }
         let (now, block) = (self.now, self.verify_extent(v).1);
         let left = self.run(n, v).map_or(0, |r| r.left() / block);
-        let (load, rate) = (self.load(n, v, left), self.configured_rate(n, v));
+        let (load, rate) = (self.load(n, v, left), self.pace_policy(n, v));
         let Some(run) = self.run(n, v) else { return };
         let quota = run.pace.turn(rate, now, load);
         self.ask_to_verify(n, v, quota);

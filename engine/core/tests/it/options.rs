@@ -240,11 +240,20 @@ fn a_peer_that_is_not_to_be_read_from_is_not_asked() {
 
 /// Node 1 is to get 12 MiB from node 0, whose disk reads nothing if it is stuck.
 fn resyncing(rate: RateConfig, net: &NetConfig, is_stuck: bool) -> Cluster {
-    resyncing_with(&PeerDeviceConfig { rate, ..PeerDeviceConfig::default() }, net, is_stuck)
+    resyncing_with(engines(), &PeerDeviceConfig { rate, ..PeerDeviceConfig::default() }, net, is_stuck)
 }
 
-fn resyncing_with(opts: &PeerDeviceConfig, net: &NetConfig, is_stuck: bool) -> Cluster {
-    let mut c = Cluster::new(2, QuorumOption::Off);
+/// The same between nodes that take each other for kernels, so that DRBD's controller sets the pace.
+fn controlled(rate: RateConfig, net: &NetConfig, is_stuck: bool) -> Cluster {
+    let opts = PeerDeviceConfig { rate, ..PeerDeviceConfig::default() };
+    resyncing_with(Cluster::speaking_84(), &opts, &NetConfig { auth: None, ..net.clone() }, is_stuck)
+}
+
+fn engines() -> Cluster {
+    Cluster::new(2, QuorumOption::Off)
+}
+
+fn resyncing_with(mut c: Cluster, opts: &PeerDeviceConfig, net: &NetConfig, is_stuck: bool) -> Cluster {
     c.wait_connected();
     for i in 0..2 {
         let peer = id(1 - i as u8);
@@ -261,9 +270,9 @@ fn resyncing_with(opts: &PeerDeviceConfig, net: &NetConfig, is_stuck: bool) -> C
 /// Sectors that a resync asks for before anything comes.
 fn on_their_way(fill_target: u32, max_buffers: u32) -> u32 {
     let rate = RateConfig { fill_target, max_rate: 0, ..RateConfig::default() };
-    let mut c = resyncing(rate, &NetConfig { max_buffers, ..net() }, true);
+    let mut c = controlled(rate, &NetConfig { max_buffers, ..net() }, true);
     c.advance(SECOND * 5);
-    let asked = |p: &Packet| if let Packet::RsDagtagReq(r) = p { r.blksize / 512 } else { 0 };
+    let asked = |p: &Packet| if let Packet::RsDataRequest(r) = p { r.blksize / 512 } else { 0 };
     c.sent.iter().map(|s| asked(&s.packet)).sum()
 }
 
@@ -289,9 +298,13 @@ fn a_resync_is_never_faster_than_its_maximum() {
 
 #[test]
 fn a_default_maximum_counts_only_if_it_is_set() {
-    let left = |rate_is_set| {
-        let mut c =
-            resyncing_with(&PeerDeviceConfig { rate_is_set, ..PeerDeviceConfig::default() }, &net(), false);
+    let left = |max_rate_is_set| {
+        let mut c = resyncing_with(
+            engines(),
+            &PeerDeviceConfig { max_rate_is_set, ..PeerDeviceConfig::default() },
+            &net(),
+            false,
+        );
         c.advance(Duration::from_millis(10));
         c.oos(1, 0)
     };
@@ -324,7 +337,27 @@ fn a_source_reads_one_block_at_a_time_while_its_application_reads() {
 fn a_resync_that_may_delay_its_data_more_asks_for_more() {
     let left = |delay_target: u32| {
         let rate = RateConfig { fill_target: 0, delay_target, max_rate: 0, ..RateConfig::default() };
-        left(rate, Duration::from_millis(100))
+        let mut c = controlled(rate, &net(), false);
+        c.advance(Duration::from_millis(100));
+        c.oos(1, 0)
     };
     assert!(left(1) > left(100), "{} and {} KiB are left", left(1), left(100));
+}
+
+#[test]
+fn tuning_for_a_kernel_does_not_slow_engines_down() {
+    let left_after_six_trips = |rate| {
+        let mut c = resyncing(rate, &net(), true);
+        c.advance(Duration::from_millis(10));
+        (0..6).for_each(|_| c.release_up_to(c.held()));
+        c.oos(1, 0)
+    };
+    let default = RateConfig::default();
+    for tuned in [
+        RateConfig { max_rate: 4 << 20, ..default },
+        RateConfig { resync_rate: 300 << 10, ..default },
+        RateConfig { fill_target: 2048, min_rate: 0, ..default },
+    ] {
+        assert_eq!(left_after_six_trips(tuned), left_after_six_trips(default), "{tuned:?}");
+    }
 }

@@ -368,7 +368,8 @@ fn set_rate(c: &mut Cluster, rate: Option<RateConfig>) {
     for i in 0..2 {
         let opts = PeerDeviceConfig {
             rate: rate.unwrap_or_default(),
-            rate_is_set: rate.is_some(),
+            max_rate_is_set: rate.is_some(),
+            min_rate_is_set: rate.is_some(),
             ..PeerDeviceConfig::default()
         };
         c.ok(i, Command::SetPeerDevice { vnr: V, peer: id(1 - i as u8), opts });

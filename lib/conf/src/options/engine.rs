@@ -23,14 +23,10 @@ pub enum Support {
 /// Net options that belong to `new-peer`. `drbdadm` does not pass them to `net-options`, and `--set-defaults` leaves them alone.
 pub const NET_FIXED: &[&str] = &["transport", "load-balance-paths"];
 
-/// The options of DRBD's resync controller. If none of them is set, the engine chooses the rate.
-pub const RESYNC_RATE: &[&str] =
-    &["resync-rate", "c-plan-ahead", "c-delay-target", "c-fill-target", "c-max-rate", "c-min-rate"];
-
 /// Whether setting an option to its default differs from leaving it out.
 #[must_use]
 pub fn default_is_a_choice(option: &str) -> bool {
-    RESYNC_RATE.contains(&option) || option == "resync-without-replication"
+    ["c-max-rate", "c-min-rate", "resync-without-replication"].contains(&option)
 }
 
 /// Algorithms of `cram-hmac-alg`.

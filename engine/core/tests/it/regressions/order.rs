@@ -72,8 +72,8 @@ pub fn a_write_waits_while_the_attached_disk_is_compared() {
 #[test]
 pub fn a_write_that_outlives_its_primary_is_marked_when_it_completes() {
     let mut c = quiet(3);
-    // DRBD's controller takes several turns, so the resync does not end while its acknowledgements are held.
-    let opts = PeerDeviceConfig { rate_is_set: true, ..PeerDeviceConfig::default() };
+    // The limit makes it take several turns, so the resync does not end while its acknowledgements are held.
+    let opts = PeerDeviceConfig { max_rate_is_set: true, ..PeerDeviceConfig::default() };
     c.ok(2, Command::SetPeerDevice { vnr: V, peer: id(1), opts });
     c.hold(|from, _, packet| from == 2 && matches!(packet, Packet::RsWriteAck(_)));
     c.ok(2, Command::Invalidate { vnr: V, from: Some(id(1)), reset_bitmap: true });
