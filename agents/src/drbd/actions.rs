@@ -33,6 +33,9 @@ const SCORE_RESERVE: Duration = Duration::from_secs(2);
 /// Successful steps that are followed by another look at once. Further ones are followed by a pause.
 const STEPS_AT_ONCE: u32 = 3;
 
+/// How long a monitor waits for systemd, which restarts a crashed engine after half a second.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How often `start` tries to bring the resource up.
 const UP_TRIES: u32 = 2;
 
@@ -170,19 +173,22 @@ impl<'a> Agent<'a> {
     }
 
     fn monitor(&self) -> ExitCode {
-        let mut found = self.usable();
-        if self.replicator.await_upgrade(self.work_time()) {
+        let mut found = self.state_after_crash();
+        if self.replicator.await_restart(self.work_time()) {
             found = self.usable();
             match &found {
                 // A lower score would move the service.
                 Ok(Some(status)) if is_primary_being_resynced(status) => return code_of(Some(status)),
-                _ => self.replicator.forget_upgrade(),
+                _ => self.replicator.forget_restart(),
             }
         }
         match found {
             // A probe of a resource that does not run leaves the score alone.
             Ok(None) if self.env.is_probe("monitor") => ExitCode::NotRunning,
             Ok(state) => {
+                if state.is_none() {
+                    self.abandon_crashed();
+                }
                 self.update_score(state.as_ref());
                 if state.as_ref().is_some_and(|status| !status.obstacles.attach_due.is_empty())
                     && !self.env.is_probe("monitor")
@@ -192,6 +198,25 @@ impl<'a> Agent<'a> {
                 code_of(state.as_ref())
             }
             Err(error) => self.failed(&error),
+        }
+    }
+
+    /// The state, once a crashed engine has had the time to return. Its service then continues, which beats a failover.
+    fn state_after_crash(&self) -> Result<State, ReplicatorError> {
+        let until = self.clock.elapsed() + RESTART_TIMEOUT.min(self.work_time() / 2);
+        loop {
+            let found = self.usable();
+            if matches!(found, Ok(Some(_))) || !self.replicator.has_crashed() || self.clock.elapsed() >= until
+            {
+                return found;
+            }
+            self.clock.pause(PAUSE);
+        }
+    }
+
+    fn abandon_crashed(&self) {
+        if self.replicator.has_crashed() {
+            self.log_failure(self.change(Change::Abandon));
         }
     }
 
@@ -359,7 +384,10 @@ impl<'a> Agent<'a> {
             let state = self.replicator.status(self.work_time().min(self.clock.limit() / 4));
             let step = match state {
                 Ok(None) => {
-                    if !downed {
+                    // A forced `down` kills an engine that hangs, which systemd takes for a crash.
+                    let has_crashed = self.replicator.has_crashed();
+                    self.abandon_crashed();
+                    if !downed || has_crashed {
                         // An engine may run that has no resource yet; it has no state to tell.
                         let _ = self.change(Change::DownRunning);
                     }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use palisade_control::{
-    Backend, BackendError, ClientError, Engine, Kernel, ResourceStatus, Settings, upgrade,
+    Backend, BackendError, ClientError, Engine, Kernel, ResourceStatus, Settings, restart,
 };
 use palisade_os::child::{self, ChildError, Output};
 
@@ -33,6 +33,8 @@ pub enum Change<'a> {
     Down,
     /// Remove everything that runs, whatever the configuration says.
     DownRunning,
+    /// Fail the I/O that waits for a crashed engine, and keep the next one from resuming the resource.
+    Abandon,
     /// Mark the local data as outdated.
     Outdate,
     /// Run the unfence handler with these additional arguments.
@@ -117,12 +119,17 @@ pub trait Replicator {
         None
     }
 
-    /// See [`upgrade::wait`].
-    fn await_upgrade(&self, _limit: Duration) -> bool {
+    /// See [`restart::wait`].
+    fn await_restart(&self, _limit: Duration) -> bool {
         false
     }
 
-    fn forget_upgrade(&self) {}
+    fn forget_restart(&self) {}
+
+    /// See [`restart::is_possible`].
+    fn has_crashed(&self) -> bool {
+        false
+    }
 
     /// Whether no volume of the resource has a device node, so that the resource cannot be used.
     fn lacks_devices(&self, _status: &ResourceStatus) -> bool {
@@ -270,6 +277,12 @@ impl Replicator for Tools {
             Change::Secondary => &["secondary"],
             Change::Down => &["down"],
             Change::Outdate => &["outdate"],
+            Change::Abandon => {
+                let engine = palisade_os::program::ENGINE.find().map_err(|_| ReplicatorError::NoTools)?;
+                return Ok(child::Command::new(&engine, ["--abandon", &self.resource])
+                    .run(limit)
+                    .map(drop)?);
+            }
             Change::DownRunning => {
                 return self.run("drbdsetup", &["down", &self.resource], &[], limit).map(drop);
             }
@@ -316,12 +329,16 @@ impl Replicator for Tools {
         output.stdout.lines().next().map(str::to_owned).filter(|name| !name.is_empty())
     }
 
-    fn await_upgrade(&self, limit: Duration) -> bool {
-        upgrade::wait(&self.resource, limit)
+    fn await_restart(&self, limit: Duration) -> bool {
+        restart::wait(&self.resource, limit)
     }
 
-    fn forget_upgrade(&self) {
-        upgrade::forget(&self.resource);
+    fn forget_restart(&self) {
+        restart::forget(&self.resource);
+    }
+
+    fn has_crashed(&self) -> bool {
+        self.bundled() && restart::is_possible(&self.resource)
     }
 
     /// The bundled engine makes the nodes itself, where they are wanted. Those of the kernel are udev's work.

@@ -61,19 +61,21 @@ pub const ENGINE_PAGE: &str = r#".TH PALISADED 8 "" "" "Palisade"
 .SH NAME
 palisaded \- the replication engine of one resource
 .SH SYNOPSIS
-\fBpalisaded\fR [\fB\-\-resume\fR] \fIRESOURCE\fR
+\fBpalisaded\fR [\fB\-\-resume\fR | \fB\-\-abandon\fR] \fIRESOURCE\fR
 .SH DESCRIPTION
 One process serves one resource: it replicates the volumes to the peers and exposes them as /dev/drbdN. It starts
 unconfigured: \fBdrbdadm up\fR(8) starts and configures it, and \fBdrbdadm down\fR stops it.
 .PP
 Under systemd it runs as \fBpalisaded@\fR\fIRESOURCE\fR\fB.service\fR, which restarts the engine after a failure.
-The service then restores the resource with \fBdrbdadm adjust\fR, unless Pacemaker is running. To restore it manually,
-run \fBdrbdadm adjust\fR or \fBdrbdadm up\fR.
+The new engine resumes the resource. To restore it manually, run \fBdrbdadm adjust\fR or \fBdrbdadm up\fR.
 .SH OPTIONS
 .TP
 \fB\-\-resume\fR
 Take over from an engine that was killed since the last boot: restore its configuration, and reattach any of its block
 devices that are waiting for recovery.
+.TP
+\fB\-\-abandon\fR
+Fail the I/O of those devices instead, and exit. The next engine starts unconfigured.
 .SH ENVIRONMENT
 .TP
 \fBPALISADE_SANDBOX\fR

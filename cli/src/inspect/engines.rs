@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{getsockopt, sockopt};
-use palisade_control::{Client, ClientError, EngineRecord, Kernel, ResourceStatus, runtime_dir};
+use palisade_control::{
+    Client, ClientError, EngineRecord, Kernel, ResourceStatus, all_status, running_resources, runtime_dir,
+};
 
 use crate::inspect::problem::{self, Problem};
 
@@ -31,6 +33,24 @@ pub fn of_kernel(wanted: Option<&str>, timeout: Duration) -> anyhow::Result<Vec<
     let mut all = kernel.status(None, timeout)?;
     all.retain(|status| wanted.is_none_or(|name| name == status.name));
     Ok(all)
+}
+
+/// The states of all resources, and by resource what keeps an engine from answering.
+pub fn survey(timeout: Duration) -> anyhow::Result<(Vec<ResourceStatus>, BTreeMap<String, Problem>)> {
+    let mut silent = BTreeMap::new();
+    if let Ok(states) = all_status(timeout) {
+        return Ok((states, silent));
+    }
+    let mut states = of_kernel(None, timeout)?;
+    for (name, answer) in Engines::new(timeout / 2).answers(running_resources()?.into_iter().collect()) {
+        match answer {
+            Answer::Runs(state) => states.push(*state),
+            Answer::Silent(problem) => drop(silent.insert(name, problem)),
+            Answer::Denied(error) => return Err(error.into()),
+            Answer::None => {}
+        }
+    }
+    Ok((states, silent))
 }
 
 /// The engines that listen in a folder.

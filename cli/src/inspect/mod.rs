@@ -13,7 +13,7 @@
 //! | `palisade metrics` | [`metrics`] |
 
 pub mod doctor;
-mod engines;
+pub mod engines;
 pub mod explain;
 pub mod fence;
 mod guarantee;

@@ -4,7 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use palisade_control::{ClientError, Command, Reply, Role, render::plain, running_resources, upgrade};
+use palisade_control::{
+    ClientError, Command, ConnectionState, Reply, Role, render::plain, restart, running_resources,
+};
+use palisade_os::Deadline;
 use palisade_os::program::ENGINE;
 
 use crate::EXIT_USAGE;
@@ -13,6 +16,7 @@ use crate::progress::{Progress, Work};
 
 /// How long the new engine may take to reach the old one's role.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Upgrade running engines to the installed version, pausing I/O briefly
@@ -42,6 +46,12 @@ pub fn run(args: &Args) -> i32 {
         eprintln!("palisade: cannot find {}.", program.display());
         return EXIT_USAGE;
     };
+    // The engine goes by exit statuses, and would replace itself with any program that succeeds.
+    let version = palisade_os::child::Command::new(&program, ["--version"]).run(QUERY_TIMEOUT);
+    if version.is_ok_and(|output| output.success() && !output.stdout.starts_with("palisaded ")) {
+        eprintln!("palisade: {} is not an engine; specify the path of a 'palisaded'.", program.display());
+        return EXIT_USAGE;
+    }
     let running = match running_resources() {
         Ok(running) => running,
         Err(e) => {
@@ -115,6 +125,28 @@ fn role(resource: &str) -> Result<(Option<Role>, String), ClientError> {
     Ok((role, client.engine_version().to_owned()))
 }
 
+/// How many peers are connected.
+fn peers(resource: &str) -> usize {
+    let status = connect(resource).and_then(|mut client| client.status(QUERY_TIMEOUT)).ok().flatten();
+    status
+        .iter()
+        .flat_map(|status| &status.connections)
+        .filter(|peer| peer.connection_state == ConnectionState::Connected)
+        .count()
+}
+
+/// The next node may be upgraded as soon as this command returns, and would then take the last connection away.
+fn await_peers(resource: &str, wanted: usize) -> bool {
+    let deadline = Deadline::after(RECONNECT_TIMEOUT);
+    while peers(resource) < wanted {
+        if deadline.is_over() {
+            return false;
+        }
+        deadline.sleep(POLL_INTERVAL);
+    }
+    true
+}
+
 /// Replaces one engine, and says how that went.
 pub fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
     let skipped = |e: ClientError| UpgradeError::Skipped(format!("{e}."));
@@ -122,7 +154,8 @@ pub fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
     if before.is_none() {
         return Err(UpgradeError::Skipped("it has no resource configured yet.".into()));
     }
-    let _announced = upgrade::begin(resource).map_err(|e| UpgradeError::Skipped(format!("{e}.")))?;
+    let connected = peers(resource);
+    let announced = restart::begin(resource).map_err(|e| UpgradeError::Skipped(format!("{e}.")))?;
     let mut client = connect(resource).map_err(skipped)?;
     let program = program.to_string_lossy().into_owned();
     let began = Instant::now();
@@ -148,7 +181,10 @@ pub fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
                     }
                     _ => String::new(),
                 };
-                return Ok(format!("upgraded from version {old} to {new} in {took:.1} s.{paused}"));
+                drop(announced);
+                let missing =
+                    if await_peers(resource, connected) { "" } else { " A peer has not reconnected yet." };
+                return Ok(format!("upgraded from version {old} to {new} in {took:.1} s.{paused}{missing}"));
             }
             _ if began.elapsed() > TAKEOVER_TIMEOUT => {
                 let role = before.map_or_else(String::new, |role| role.to_string());

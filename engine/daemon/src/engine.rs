@@ -96,6 +96,10 @@ pub enum Token {
     NbdReceive(u64),
     /// Bytes to an NBD client.
     NbdSend(u64),
+    /// A virtual machine has connected to a volume.
+    GuestAccept(VolumeNr),
+    /// It has a request, or has changed.
+    Guest(VolumeNr),
     /// A device node has a request, or the result of a change.
     Device(VolumeNr, u64),
     /// A command of a device node has ended: volume, serial number of the node, tag of the command.
@@ -336,6 +340,7 @@ impl Engine {
             self.takeover_deadline(),
             self.successor.as_ref().map(|next| next.drain_until),
             self.front.bypasses.deadline(),
+            self.front.guests.deadline(),
             self.control_deadline(),
             self.net.deadline(),
             self.handlers.deadline(),
@@ -388,6 +393,7 @@ impl Engine {
         self.takeover_continues();
         self.front_resume();
         self.feed();
+        self.continue_guests();
         self.continue_view_creation();
         self.scrubs_continue();
         self.undos_continue();
@@ -398,6 +404,9 @@ impl Engine {
         let congested = self.net.is_congested();
         self.flush_links();
         self.flush_front();
+        if self.status_changed {
+            self.update_guest_sockets();
+        }
         self.again = self.status_changed || (congested && !self.net.is_congested());
         self.publish();
         self.record_continues();
@@ -425,6 +434,8 @@ impl Engine {
             Token::NbdAccept(vnr, socket) => self.nbd_accepted(vnr, socket, done.socket),
             Token::NbdReceive(id) => self.nbd_received(id, done.op, done.result),
             Token::NbdSend(id) => self.nbd_sent(id, done.op, &done.result),
+            Token::GuestAccept(vnr) => self.guest_accepted(vnr, done.op, done.socket),
+            Token::Guest(vnr) => self.guest_ready(vnr, done.op),
             Token::Device(vnr, serial) => self.device_ready(vnr, serial),
             Token::DeviceCommand(vnr, serial, tag) => {
                 self.device_commanded(vnr, serial, tag, &done.result);

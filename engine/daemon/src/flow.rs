@@ -202,13 +202,15 @@ impl Engine {
         }
     }
 
-    /// Begins to remove the front ends of all volumes. Without `force` that is refused while NBD clients use one.
+    /// Begins to remove the front ends of all volumes. Without `force` that is refused while NBD clients or a guest use one.
     fn vanish(&mut self, force: bool) {
         let volumes: Vec<VolumeNr> = self.local.volumes.keys().map(|v| VolumeNr(*v)).collect();
         let used: Vec<String> = volumes
             .iter()
             .filter_map(|v| match self.nbd_openers(*v) {
-                0 => None,
+                0 => self
+                    .has_guest(*v)
+                    .then(|| format!("Volume {v} is in use by {}.", self.front.guests.describe(*v))),
                 n => Some(format!("Volume {v} is in use by {n} NBD client(s).")),
             })
             .collect();

@@ -46,7 +46,7 @@ use palisade_os::systemd::Watchdog;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const USAGE: &str = "usage: palisaded [--resume] RESOURCE";
+const USAGE: &str = "usage: palisaded [--resume | --abandon] RESOURCE";
 
 /// What the command line asks for.
 enum Call {
@@ -55,6 +55,8 @@ enum Call {
         resource: String,
         resumes: bool,
     },
+    /// Give up what a dead engine left of a resource.
+    Abandon(String),
     /// Say whether a record can be gone on with.
     Read(PathBuf),
     /// End the wait of a device whose engine has died.
@@ -74,7 +76,8 @@ fn parse(arguments: &[String]) -> Call {
     match words.as_slice() {
         ["--help" | "-h"] => Call::Print(format!(
             "{USAGE}\n\nRun the replication engine for RESOURCE. Normally started by drbdadm.\n\n  \
-             --resume  take over the resource from an engine that was killed or replaced"
+             --resume   take over the resource from an engine that was killed or replaced\n  \
+             --abandon  fail the I/O that waits for such an engine, and exit"
         )),
         ["--version"] => Call::Print(format!("palisaded {}", palisade_os::version!())),
         [replace::READS_RECORD, path] => Call::Read(path.into()),
@@ -82,6 +85,7 @@ fn parse(arguments: &[String]) -> Call {
         [launcher::LAUNCHER_OF, engine] => engine.parse().map_or(Call::Mistake, Call::Launch),
         [launcher::USES_LAUNCHER | replace::TAKES_ANY_DEVICE] => Call::Print("yes".to_owned()),
         [replace::RESUME, name] => serve(name, true),
+        ["--abandon", name] if process::is_resource_name(name) => Call::Abandon((*name).to_owned()),
         [name] => serve(name, false),
         _ => Call::Mistake,
     }
@@ -91,6 +95,13 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match parse(&arguments) {
         Call::Serve { resource, resumes } => serve(&resource, resumes),
+        Call::Abandon(resource) => match record::abandon(&runtime_dir(), &resource) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(e) => {
+                eprintln!("palisaded: cannot abandon {resource}: {e}");
+                ExitCode::FAILURE
+            }
+        },
         Call::Read(path) => match EngineRecord::read(&path) {
             Ok(Some(_)) => ExitCode::SUCCESS,
             _ => ExitCode::FAILURE,

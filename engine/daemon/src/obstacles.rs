@@ -82,6 +82,7 @@ impl Engine {
             promotion_declined_by: declined.map(|(peer, _)| peer.get().into()),
             fenced: self.failures.fenced.iter().map(|id| i32::from(*id)).collect(),
             undo: self.undo_status(),
+            stale_guests: self.front.guests.stale(),
             attach_due: self
                 .failures
                 .unwritable

@@ -27,6 +27,23 @@ pub(crate) struct Record {
     busy: bool,
     /// Nobody is served before the record is done.
     pub(crate) resumes: bool,
+    /// Makes the resource agent wait until this engine has the role of the previous one.
+    announcement: Option<std::fs::File>,
+}
+
+/// Removes the devices that wait for a dead engine's successor, which then starts without a resource.
+pub(crate) fn abandon(runtime: &std::path::Path, resource: &str) -> io::Result<()> {
+    let _lock =
+        crate::process::claim(runtime, resource)?.ok_or_else(|| io::Error::other("its engine is running"))?;
+    let path = EngineRecord::path(&crate::control::socket_in(runtime, resource));
+    let record = EngineRecord::read(&path);
+    EngineRecord::set_aside(&path)?;
+    for command in record?.into_iter().flat_map(|record| record.commands) {
+        if let Command::NewMinor { minor, .. } = command {
+            palisade_export::Orphan::remove(minor);
+        }
+    }
+    Ok(())
 }
 
 impl Engine {
@@ -46,6 +63,7 @@ impl Engine {
                     tracing::info!("{}: resuming from the previous engine's state", self.name);
                     self.record.left = record.commands.into();
                     self.record.resumes = true;
+                    self.record.announcement = palisade_control::restart::try_begin(&self.name);
                 }
             }
             Ok((None, _)) => {}
@@ -99,6 +117,9 @@ impl Engine {
 
     /// Writes the record if the configuration has changed; called once per turn.
     pub(crate) fn record_continues(&mut self) {
+        if !self.record.resumes && !self.front.takeover.is_busy() {
+            self.record.announcement = None;
+        }
         let is_current = |core: &palisade_core::Core| {
             core.state().devs.keys().all(|vnr| core.state().disk(*vnr) == DiskState::UpToDate)
         };
@@ -129,6 +150,7 @@ impl Engine {
         record.primary = primary;
         record.generations = self.served_generations();
         record.tenures = self.served_tenures();
+        record.guests = self.served_guests();
         if self.record.written.as_ref() != Some(&record) {
             record.write(&EngineRecord::path(self.control.path()))?;
             self.record.written = Some(record);

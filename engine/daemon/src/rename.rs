@@ -52,6 +52,8 @@ impl Engine {
         // The old name is free from here on.
         self.lock = lock;
         self.nbd_renamed();
+        self.close_guest_sockets(&[]);
+        self.update_guest_sockets();
         for vnr in self.front.nodes.keys() {
             let plain = self.has_plain_link();
             move_link(&link_by_res(&old, *vnr, plain), &link_by_res(new, *vnr, plain));

@@ -54,7 +54,7 @@ impl Engine {
             palisade_sandbox::is_confined_root() && self.local.handlers.keys().any(|name| name != PLAIN_LINK);
         let is_ublk_on_disk = self.front.nodes.values().all(|node| node.export.kind() == BackendKind::Ublk)
             && self.local.volumes.values().all(|volume| volume.backing.is_some());
-        let needs_any_device = self.is_primary() && !is_ublk_on_disk;
+        let needs_any_device = self.is_primary() && !(is_ublk_on_disk && self.served_guests().is_empty());
         let ask = Op::call(move || {
             let succeeds = |arguments: &[&OsStr]| {
                 let mut command = Command::new(&path);
@@ -123,8 +123,18 @@ impl Engine {
         if self.views.any() {
             return Some("The resource has a view, which would be lost; see 'palisade view list'.".into());
         }
+        if self.is_primary()
+            && self.core.as_ref().is_some_and(|core| !core.state().primary_peers().is_empty())
+        {
+            return Some("Another node is Primary too, so the devices would fail; wait for the migration, or demote one node.".into());
+        }
         let volumes = || self.local.volumes.iter().map(|(nr, volume)| (VolumeNr(*nr), volume));
         for (vnr, volume) in volumes() {
+            if self.front.guests.is_stopped(vnr) {
+                return Some(format!(
+                    "The guest on volume {vnr} is paused or booting, and may not reconnect; retry when it runs."
+                ));
+            }
             match self.nbd_openers(vnr) {
                 0 => {}
                 n => {
@@ -177,6 +187,7 @@ impl Engine {
         let state = core.state();
         let primaries =
             || state.conns.iter().filter(|(_, conn)| conn.peer_role == Role::Primary).map(|(id, _)| *id);
+        let name = |id: NodeId| self.local.peers.get(&id.get()).map_or("a peer", |peer| peer.name.as_str());
         let has_data = |id: NodeId, vnr: VolumeNr| {
             state.pds.get(&(id, vnr)).is_some_and(|peer| peer.pdsk == DiskState::UpToDate)
         };
@@ -184,15 +195,17 @@ impl Engine {
             for vnr in self.local.volumes.keys().map(|nr| VolumeNr(*nr)) {
                 if !state.conns.keys().any(|id| has_data(*id, vnr)) {
                     return Some(format!(
-                        "Node {primary} is Primary and depends on this node for the data of volume {vnr}."
+                        "{} is Primary and depends on this node for the data of volume {vnr}.",
+                        name(primary)
                     ));
                 }
             }
             let missing = state.conns.keys().find(|id| !state.connected(**id));
             if let Some(missing) = missing.filter(|_| core.resource_config().quorum != QuorumOption::Off) {
                 return Some(format!(
-                    "Node {primary} is Primary and needs this node for quorum, because node {missing} is \
-                     disconnected."
+                    "{} is Primary and needs this node for quorum, because {} is disconnected.",
+                    name(primary),
+                    name(*missing)
                 ));
             }
         }

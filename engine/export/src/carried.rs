@@ -116,6 +116,9 @@ pub(crate) trait Carrier: Send + Sized + 'static {
 
     fn complete(&mut self, id: u64, reply: Reply);
 
+    /// See [`DeviceExport::flush`].
+    fn flush(&mut self) {}
+
     /// The memory of whoever waits for a read, if a disk can fill it.
     fn pages(&mut self, _id: u64) -> Option<Arc<Pages>> {
         None
@@ -463,6 +466,10 @@ impl<C: Carrier> DeviceExport for Carried<C> {
 
     fn pages(&mut self, id: u64) -> Option<Arc<Pages>> {
         self.carrier.as_mut()?.pages(id)
+    }
+
+    fn flush(&mut self) {
+        self.carrier.iter_mut().for_each(C::flush);
     }
 
     fn bypass(&self) -> &Bypass {

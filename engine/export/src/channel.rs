@@ -28,6 +28,13 @@ impl<T> Sender<T> {
         }
     }
 
+    /// Queues values with one wake-up.
+    pub fn send_all(&self, values: impl Iterator<Item = T>) {
+        if values.filter_map(|value| self.queue.send(value).ok()).count() > 0 {
+            self.arrival.signal();
+        }
+    }
+
     /// The descriptor that arrivals make readable.
     pub fn event_fd(&self) -> BorrowedFd<'_> {
         self.arrival.as_fd()
@@ -49,6 +56,11 @@ impl<T> Receiver<T> {
             // What arrived between the two lines has signalled before, or is seen here.
             self.queue.try_recv().ok()
         })
+    }
+
+    /// The same without a system call: the descriptor stays readable.
+    pub fn try_next(&self) -> Option<T> {
+        self.queue.try_recv().ok()
     }
 
     /// Readable while values wait.

@@ -64,7 +64,11 @@ fn decide(
     nbd: impl FnOnce() -> bool,
 ) -> (BackendKind, Option<Unavailable>) {
     let why = match wanted {
-        Some("nbd") => return (BackendKind::KernelNbd, None),
+        Some("nbd") => {
+            // That loads the module. If it fails, so does the first device, which logs the reason and falls back.
+            nbd();
+            return (BackendKind::KernelNbd, None);
+        }
         Some("fuse") => return (BackendKind::FuseLoop, None),
         _ => match ublk() {
             Ok(features) if wanted == Some("ublk") || ublk::resizes(features) => {
@@ -108,9 +112,14 @@ mod tests {
         assert_eq!([kind(None, &missing, false), kind(None, &old, false)], [FuseLoop; 2]);
         assert_eq!(kind(None, &new, false), Ublk);
 
-        // Who chose nbd or FUSE is told nothing, and no module is loaded for it.
+        // Who chose nbd or FUSE is told nothing, and no other module is loaded for it.
         let asked = || -> Result<u64, Unavailable> { panic!("the driver was asked") };
-        assert!(matches!(decide(Some("nbd"), asked, || panic!("the client was asked")), (KernelNbd, None)));
+        let mut is_loaded = false;
+        assert!(matches!(
+            decide(Some("nbd"), asked, || std::mem::replace(&mut is_loaded, true)),
+            (KernelNbd, None)
+        ));
+        assert!(is_loaded);
         assert!(matches!(decide(Some("fuse"), asked, || panic!("the client was asked")), (FuseLoop, None)));
         assert!(matches!(decide(None, new, || true), (Ublk, None)));
         assert!(matches!(decide(None, missing, || true).1, Some(Unavailable::NoModule)));

@@ -185,6 +185,9 @@ pub trait DeviceExport: Send {
     /// Answers a request. Unknown identifiers (after a forced detach) are ignored.
     fn complete(&mut self, id: u64, reply: Reply);
 
+    /// Sends the replies that [`Self::complete`] has collected. Call it before waiting.
+    fn flush(&mut self);
+
     /// The memory of whoever waits for a read, if a disk can fill it. The request is answered as any other; after a read
     /// that did not fill them, with the data.
     fn pages(&mut self, id: u64) -> Option<Arc<Pages>>;

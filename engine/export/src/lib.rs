@@ -26,6 +26,7 @@ mod fuse;
 mod guard;
 mod health;
 mod huge;
+mod kernel;
 mod kernel_nbd;
 pub mod nbd;
 mod node;

@@ -43,6 +43,13 @@ impl Orphan {
         })
     }
 
+    /// Ends the wait of such a device: its I/O fails.
+    pub fn remove(minor: u32) {
+        let params = DeviceParams::new(minor, 0);
+        crate::node::remove_dead(&params);
+        BackendKind::clean_up(&params);
+    }
+
     /// Whether somebody uses it. That may take as long as it waits: call it on a thread.
     ///
     /// A file system that is being unmounted, or a process that closes the device, is not to be seen in `/proc`. The

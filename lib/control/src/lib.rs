@@ -29,13 +29,14 @@ mod protocol;
 mod record;
 mod refusal;
 pub mod render;
+pub mod restart;
 mod running;
 mod scrub;
 mod settings;
 mod state;
 mod status;
 pub mod tiebreaker;
-pub mod upgrade;
+pub mod vhost;
 mod view;
 
 /// Reads text files, however an editor saved them.

@@ -32,6 +32,9 @@ pub struct EngineRecord {
     /// By volume, on a Primary without a current copy: its promotion, and the incarnation of each holder.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tenures: BTreeMap<u16, (u64, BTreeMap<u8, u64>)>,
+    /// By volume: the ID of the virtual machine that uses it by vhost-user.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub guests: BTreeMap<u16, u64>,
     /// What a new engine is to be told, in this order.
     pub commands: Vec<Command>,
 }
@@ -47,6 +50,7 @@ impl EngineRecord {
             primary: false,
             generations: BTreeMap::new(),
             tenures: BTreeMap::new(),
+            guests: BTreeMap::new(),
             commands,
         }
     }

@@ -42,7 +42,7 @@ const PROGRAMS: [(&str, &[&str]); 6] = [
 ];
 
 const COMMANDS: [(&str, &str); 3] = [
-    ("palisaded@.service", "/usr/sbin/palisaded %I"),
+    ("palisaded@.service", "/usr/sbin/palisaded --resume %I"),
     ("palisade-outdater.service", "/usr/lib/palisade/palisade-fence-peer outdater"),
     ("palisade-notify.service", "/usr/lib/palisade/palisade-notify deliver"),
 ];

@@ -284,7 +284,7 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
 
 #[test]
 #[ignore = "minutes: part of ocf-tests/soak"]
-fn pacemaker_does_not_notice_a_live_upgrade() {
+fn pacemaker_does_not_notice_an_upgrade_or_a_crash_of_an_engine() {
     let _turn = Turn::take().unwrap();
     let lab = some_servers(3);
     create_cluster(&lab, ["alice", "bob", "charlie"]);
@@ -297,9 +297,16 @@ fn pacemaker_does_not_notice_a_live_upgrade() {
     let load = Load::start(&lab, "alice", "echo $n | dd of=/srv/db/count conv=fsync status=none");
     let pid = || succeeds(&lab, "alice", "head -1 /srv/db/postgresql/postmaster.pid");
     let before = pid();
+    fails(&lab, "alice", "palisade upgrade-engine db --program /bin/true", &["is not an engine"]);
     for node in ["alice", "alice", "bob", "charlie"].repeat(8) {
         shows(&lab, "alice", "palisade drbdadm status db | grep -cE 'disk:(UpToDate|Diskless)'", "3");
         shows(&lab, node, "palisade upgrade-engine db", "upgraded from");
+    }
+    for node in ["alice", "bob", "alice"] {
+        shows(&lab, "alice", "palisade drbdadm status db | grep -cE 'disk:(UpToDate|Diskless)'", "3");
+        succeeds(&lab, node, "systemctl kill -s KILL --kill-whom main palisaded@db");
+        succeeds(&lab, "alice", "echo kept | dd of=/srv/db/file conv=fsync");
+        shows(&lab, node, "palisade drbdadm dstate db", "UpToDate/UpToDate");
     }
     assert_eq!((pid(), load.finish().1), (before, String::new()));
     assert!(!succeeds(&lab, "bob", "crm_mon -1f").contains("fail-count"));
@@ -314,4 +321,22 @@ fn pacemaker_does_not_notice_a_live_upgrade() {
     );
     succeeds(&lab, "alice", &format!("systemctl start palisaded@web && {kill}"));
     shows(&lab, "alice", "palisade explain web | cat", "was lost and recreated");
+
+    // An engine that hangs stops its own service, and hides no other volume.
+    succeeds(
+        &lab,
+        "alice",
+        "crm_attribute -n maintenance-mode -v true && systemctl kill -s STOP --kill-whom main palisaded@db",
+    );
+    let said = succeeds(
+        &lab,
+        "alice",
+        "palisade status & palisade volume list | sed 's/^/listed /' & palisade doctor; wait",
+    );
+    assert!(
+        said.contains("db is unavailable")
+            && said.contains("listed web")
+            && !said.contains("resource is down"),
+        "{said}"
+    );
 }

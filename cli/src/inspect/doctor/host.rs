@@ -143,10 +143,12 @@ fn ublk_setting() -> Option<String> {
     let release = read("osrelease");
     let modules = fs::read_to_string(format!("/lib/modules/{}/modules.order", release.trim())).ok()?;
     let version: Vec<u32> = release.split('.').take(2).flat_map(str::parse).collect();
+    let select = "systemctl edit palisaded@   # add Environment=PALISADE_DEVICE=ublk; \
+                  a device then cannot grow while in use";
     let settings = [
-(read("io_uring_disabled").trim() == "2").then_some("sysctl kernel.io_uring_disabled=1"),
-(version < vec![6, 16]).then_some("systemctl edit palisaded@   # add Environment=PALISADE_DEVICE=ublk; a device then cannot grow while in use"),
-];
+        (read("io_uring_disabled").trim() == "2").then_some("sysctl kernel.io_uring_disabled=1"),
+        (version < vec![6, 16]).then_some(select),
+    ];
     let text = settings.into_iter().flatten().collect::<Vec<_>>().join("\n");
     (modules.contains("/ublk_drv.") && version >= vec![6, 6] && !text.is_empty()).then_some(text)
 }

@@ -18,7 +18,8 @@ mod tuning;
 
 use std::time::Duration;
 
-use palisade_control::{ResourceStatus, all_status, tiebreaker};
+use palisade_conf::view::HostView;
+use palisade_control::{ResourceStatus, tiebreaker};
 
 use crate::output::{Failure, print};
 use report::Finding;
@@ -67,8 +68,8 @@ fn check(args: &Args) -> Result<i32, Failure> {
         return Ok(0);
     }
     let mut findings = Vec::new();
-    let setup = configuration::look(file, &mut findings);
-    let running = running(&mut findings);
+    let mut setup = configuration::look(file, &mut findings);
+    let running = running(&mut setup.views, &mut findings);
     let mut voted = tiebreaker::resources();
     voted.retain(|voted| running.iter().all(|status| status.name != voted.name));
     host::look(&running, &mut findings);
@@ -90,12 +91,15 @@ fn check(args: &Args) -> Result<i32, Failure> {
     Ok(report::status(&findings))
 }
 
-/// What both engines say. An engine that does not answer is a finding.
-fn running(findings: &mut Vec<Finding>) -> Vec<ResourceStatus> {
-    all_status(STATUS_TIMEOUT).unwrap_or_else(|error| {
+/// What both engines say. An engine that does not answer is a finding, and its resource is not examined further.
+fn running(views: &mut Vec<HostView>, findings: &mut Vec<Finding>) -> Vec<ResourceStatus> {
+    let (states, silent) = super::engines::survey(STATUS_TIMEOUT).unwrap_or_else(|error| {
         let text = format!("cannot read resource status: {error}.");
         let remedy = "journalctl -b -u 'palisaded@*'   # shows why the engine is not responding";
         findings.push(Finding::error("engine", "", text).remedy(remedy));
-        Vec::new()
-    })
+        Default::default()
+    });
+    views.retain(|view| !silent.contains_key(&view.resource));
+    findings.extend(silent.into_values().map(resources::finding));
+    states
 }

@@ -34,6 +34,10 @@ pub fn look(
             continue;
         }
         let Some(status) = running.iter().find(|status| status.name == name) else {
+            if palisade_control::restart::is_possible(name) {
+                findings.push(finding(problem::down(name, true)));
+                continue;
+            }
             let remedy = format!("palisade drbdadm up {name}   # unless Pacemaker manages the resource");
             findings.push(Finding::warning(AREA, name, "the resource is down.").remedy(remedy));
             continue;
@@ -55,7 +59,7 @@ pub fn look(
     }
 }
 
-fn finding(problem: Problem) -> Finding {
+pub(super) fn finding(problem: Problem) -> Finding {
     let area = if problem.about.contains(':') {
         "connection"
     } else if problem.about.contains('/') {

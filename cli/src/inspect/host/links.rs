@@ -67,7 +67,7 @@ pub fn flapping(running: &[&ResourceStatus]) -> Vec<Problem> {
         let (name, who) = (&state.name, &peer.name);
         let text = format!(
             "The connection to {who} keeps breaking: {count} times in the last 10 minutes. The usual causes are packet loss, \
-             an MTU mismatch, or a node that is too busy to answer within 'ping-timeout'."
+             an MTU mismatch, restarts of its engine, or a node that is too busy to answer within 'ping-timeout'."
         );
         let remedy = vec![
             "ip -s link   # shows errors and dropped packets".to_owned(),

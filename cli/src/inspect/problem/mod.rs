@@ -81,6 +81,7 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
     let diagnosis = Diagnosis(resource);
     let causes = [
         diagnosis.by_hand(),
+        diagnosis.stale_guest(),
         diagnosis.fencing(),
         diagnosis.split_brain(),
         diagnosis.forked_roster(),
@@ -138,13 +139,16 @@ fn began(resource: &ResourceStatus, problem: &Problem) -> Option<u64> {
     }
 }
 
+pub const ENGINE_DIED: &str = "engine died";
+pub const ENGINE_HANGS: &str = "engine not responding";
+
 /// A resource that is configured for this host, and has no engine. `was_killed`: it had one, which did not end as it
 /// should.
 #[must_use]
 pub fn down(name: &str, was_killed: bool) -> Problem {
     let (short, text) = if was_killed {
-        let text = "The engine was killed or has crashed. I/O on its devices blocks or fails.";
-        ("engine died", text)
+        let text = "The engine was killed or has crashed. I/O on its devices blocks or fails. If it is not back within seconds, see the journal of palisaded.";
+        (ENGINE_DIED, text)
     } else {
         ("down", "The resource is configured for this node but is not running.")
     };
@@ -194,7 +198,7 @@ pub fn silent(name: &str, why: &str, process: Option<i32>) -> Problem {
     let text = format!("Cannot query the engine: {why}. I/O on its devices blocks while it hangs.");
     let ends = process.map(|process| format!("kill -KILL {process}   # only if it does not recover"));
     let remedy = ends.into_iter().chain([format!("palisade drbdadm up {name}")]).collect();
-    problem(Level::Bad, name, "engine not responding", text, remedy)
+    problem(Level::Bad, name, ENGINE_HANGS, text, remedy)
 }
 
 /// An engine whose language this program does not speak.

@@ -12,6 +12,20 @@ impl Diagnosis<'_> {
         self.0.suspended_user.then(|| problem(Level::Bad, name, "I/O suspended manually", text, remedy))
     }
 
+    pub(super) fn stale_guest(&self) -> Option<Problem> {
+        let pid = self.0.obstacles.stale_guests.first()?;
+        let text = format!(
+            "The virtual machine with pid {pid} has lost this disk. Its I/O fails until it is restarted."
+        );
+        Some(problem(
+            Level::Bad,
+            &self.0.name,
+            "guest has lost its disk",
+            text,
+            vec![format!("kill {pid}   # then start it again")],
+        ))
+    }
+
     pub(super) fn fencing(&self) -> Option<Problem> {
         let (name, missing) = (&self.0.name, names(&self.away()));
         let text = format!(

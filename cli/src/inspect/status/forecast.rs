@@ -10,6 +10,7 @@ use super::local::{Cluster, Report};
 use super::readiness::Replica;
 use super::volume::{State, Volume};
 use crate::inspect::host::space;
+use crate::inspect::problem::{ENGINE_DIED, ENGINE_HANGS};
 use crate::manage::cluster::{corosync, listed};
 use crate::manage::service::list::Row;
 use crate::manage::service::requirements;
@@ -105,6 +106,13 @@ struct Forecast<'f> {
 }
 
 impl Forecast<'_> {
+    fn missing_engine(&self, node: &str) -> Option<String> {
+        let resource = self.reports.get(node)?.resources.iter().find(|one| one.name == self.service.name)?;
+        let found =
+            resource.problems.iter().find(|one| [ENGINE_DIED, ENGINE_HANGS].contains(&&*one.short))?;
+        Some(format!("{} on {node}", found.short))
+    }
+
     /// Why clients cannot use it now.
     fn outage(&self) -> Option<String> {
         if let Some(node) = &self.service.node {
@@ -116,7 +124,11 @@ impl Forecast<'_> {
             let blocked = || {
                 matches!(state, State::Unavailable | State::Down).then(|| format!("its volume is {state}"))
             };
-            return self.missing_link(node).or_else(read_only).or_else(blocked);
+            return self
+                .missing_link(node)
+                .or_else(read_only)
+                .or_else(blocked)
+                .or_else(|| self.missing_engine(node));
         }
         let unclean = self.cluster.nodes.iter().find(|(_, node)| node.is_unclean).map(|(name, _)| name);
         Some(match (&*self.service.state, unclean) {

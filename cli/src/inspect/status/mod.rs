@@ -211,7 +211,10 @@ impl Status {
         let health =
             all.chain(pending.iter().any(is_due).then_some(Health::Warning)).max().unwrap_or(Health::Ok);
         let health = if volumes.is_empty() && nodes.len() < 2 { Health::Unknown } else { health };
-        let unconverted = cluster.map(|cluster| cluster.unconverted.clone()).unwrap_or_default();
+        let mut unconverted = cluster.map(|cluster| cluster.unconverted.clone()).unwrap_or_default();
+        // A guest has no native agent.
+        unconverted
+            .retain(|name| !services.iter().any(|service| service.name == *name && service.kind == "kvm"));
         Self { health, nodes, services, volumes, pending, obstacle, risks, unconverted }
     }
 }

@@ -9,7 +9,7 @@
 //! | [`native`] | Palisade's own agents in that configuration |
 //! | [`in_cluster`] | a service as the CIB and the status have it |
 //! | [`settings`] | allowed clients, [`tls`] and CHAP: [`files`] stores the secrets, and the agent [`access`] applies them |
-//! | [`container`], [`migration`], [`nfs`] | what only a container, a guest or an NFS server needs |
+//! | [`container`], [`migration`], [`vhost`], [`nfs`] | what only a container, a guest or an NFS server needs |
 //! | [`edit`], [`hold`] | lasting and temporary changes of its resources |
 //! | [`sessions`] | what several commands ask of its nodes |
 //! | [`placement`] | follows its volume to other nodes |
@@ -50,6 +50,7 @@ pub mod settings;
 mod show;
 mod start_stop;
 pub mod tls;
+mod vhost;
 
 use crate::manage::remote::node::intent::Damaged;
 

@@ -456,6 +456,9 @@ pub fn check_unused(Address { ip, .. }: Address) -> Result<()> {
 pub fn install(question: &Question) -> Result<bool> {
     let Question { name, kind, .. } = question;
     install_files(question)?;
+    if let Kind::Guest(definition) = kind {
+        super::vhost::allow(name, definition)?;
+    }
     match kind {
         Kind::Guest(definition) if !file::exists(&guest_file(name)) => {
             // First, so that no crash leaves a copy that would pass for the administrator's.
@@ -496,6 +499,7 @@ pub fn remove_guest(name: &str) -> Result<()> {
     {
         file::remove(&guest_file(name))?;
     }
+    super::vhost::revoke(name)?;
     GUESTS.remove(name)
 }
 

@@ -1,8 +1,8 @@
 //! `palisade volume list`.
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use palisade_conf::{Config, FileSource};
-use palisade_control::{ResourceStatus, all_status, tiebreaker};
+use palisade_control::{ResourceStatus, tiebreaker};
 use palisade_os::human;
 use serde::Serialize;
 
@@ -10,6 +10,7 @@ use crate::drbd_tools::adm::this_host;
 use crate::inspect::status::Health;
 use crate::inspect::status::local::Resource;
 use crate::inspect::status::volume::{State, Volume};
+use crate::manage::errors::Errors;
 use crate::manage::remote::nodes::is_local;
 use crate::manage::volume::layout::Layout;
 
@@ -56,10 +57,11 @@ pub fn run(args: &Args) -> Result<()> {
         return Ok(());
     };
     let config = Config::load(&file, &FileSource)?;
-    let mut states = all_status(std::time::Duration::from_secs(10))?;
+    let (mut states, silent) = crate::inspect::engines::survey(std::time::Duration::from_secs(10))?;
     states.extend(tiebreaker::resources());
     let (mut rows, host) = (Vec::new(), this_host());
-    for resource in config.resources() {
+    for resource in config.resources().iter().filter(|resource| !silent.contains_key(resource.name.as_str()))
+    {
         // Others have their place in 'drbdadm status'.
         let Ok(layout) = Layout::of(resource) else { continue };
         let state = states.iter().find(|state| state.name == resource.name);
@@ -67,10 +69,17 @@ pub fn run(args: &Args) -> Result<()> {
         let judged = own.and_then(|own| Volume::of(&[&own], &[own.hosts.first()?.name.as_str()].into()));
         rows.push(row(layout, state, judged.as_ref()));
     }
+    if !args.json {
+        print!("{}", table(&rows));
+    }
+    // A program would take a missing row for a deleted volume.
+    silent
+        .iter()
+        .map(|(name, problem)| anyhow!("{name}: {}", problem.text.trim_end_matches('.')))
+        .collect::<Errors>()
+        .check()?;
     if args.json {
         println!("{}", serde_json::to_string_pretty(&rows)?);
-    } else {
-        print!("{}", table(&rows));
     }
     Ok(())
 }

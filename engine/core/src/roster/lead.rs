@@ -116,10 +116,9 @@ impl Core {
     /// The users of a dead engine's device, and a promoted reader, may continue only if no other node has led since.
     fn check_takeover(&mut self, v: VolumeNr, newest: Roster) {
         let (primary, expected) = (self.is_primary(), self.expects_takeover);
-        let opened_in = self.vote(v).and_then(|vote| vote.opened_in);
+        let served = self.served_promotion(v);
         let replaced = self.update_agreement(v, |a| {
-            a.continues =
-                a.continues.or(a.inherited.or(opened_in).filter(|_| expected)).filter(|_| primary && !a.used);
+            a.continues = a.continues.or(served.filter(|_| expected)).filter(|_| primary && !a.used);
             a.used |= a.continues.is_some_and(|promotion| promotion != newest.version.term.promotion);
             a.used && a.continues.is_some()
         });

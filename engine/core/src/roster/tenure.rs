@@ -1,4 +1,4 @@
-//! Lets the next engine of a Primary that is no holder tell whether the data is still what its users have seen.
+//! Lets the next engine of a Primary tell whether the data is still what its users have seen.
 
 use crate::core::Core;
 use crate::types::{NodeId, VolumeNr};
@@ -20,6 +20,20 @@ impl Core {
     /// Makes a takeover continue this tenure. The own vote may be older: a majority of the other nodes suffices to serve.
     pub fn inherit(&mut self, v: VolumeNr, (promotion, _): &Tenure) {
         self.update_agreement(v, |a| a.inherited = Some(*promotion));
+    }
+
+    /// The promotion under which the previous engine has served.
+    pub(super) fn served_promotion(&self, v: VolumeNr) -> Option<u64> {
+        self.agreement(v)?.inherited.or_else(|| self.vote(v)?.opened_in)
+    }
+
+    /// Whether another node is known to have led since. A promotion would only give this node a Primary whose I/O fails.
+    #[must_use]
+    pub fn was_replaced(&self, v: VolumeNr) -> bool {
+        let newest = self.newest_roster(v).filter(|_| self.roster_judges(v) && !self.is_primary());
+        newest
+            .zip(self.served_promotion(v))
+            .is_some_and(|(newest, served)| newest.version.term.promotion > served)
     }
 
     /// Whether no other node has led since, and no holder can have lost its write cache. `None` until a holder has reported.

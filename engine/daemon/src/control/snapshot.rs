@@ -61,7 +61,7 @@ impl Engine {
     fn complete_device(&self, d: &mut DeviceStatus) {
         let vnr = VolumeNr(d.volume);
         let node = self.front.nodes.get(&vnr).filter(|n| n.state != NodeState::CleaningUp);
-        d.open = if self.nbd_openers(vnr) > 0 {
+        d.open = if self.socket_openers(vnr) > 0 {
             Some(true)
         } else {
             // Not known before the first look at the users.

@@ -540,6 +540,7 @@ impl Engine {
     /// Gives the ring what the devices want it to do.
     pub(crate) fn nodes_flush(&mut self) {
         for (vnr, node) in &mut self.front.nodes {
+            node.export.flush();
             while let Some(RingCommand { file, operation, bytes, tag }) = node.export.next_command() {
                 let token = Token::DeviceCommand(*vnr, node.serial, tag);
                 self.ring.push(token, Op::Command { file, operation, bytes });

@@ -1,20 +1,22 @@
-//! Block front ends of this process: NBD clients, served only while Primary, and `/dev/drbdN`.
+//! Block front ends of this process: NBD clients, served only while Primary, virtual machines, and `/dev/drbdN`.
 //!
 //! - [`nbd`]: listeners and connections;
 //! - [`bypass`]: reads that do not pass the core;
 //! - [`device`]: device nodes;
 //! - [`extents`]: block status;
+//! - [`guests`]: virtual machines, by vhost-user-blk;
 //! - [`limits`]: how many requests at a time, and how large;
 //! - [`offer`]: block size and discards, as the disks have them;
 //! - [`opening`]: promotion and demotion by who opens a device;
 //! - [`pages`]: reads that a disk carries out in their reader's memory;
 //! - [`settling`]: commands that wait for a device;
 //! - [`takeover`]: devices that outlived their engine;
-//! - here: requests of both, cut to the sizes the core takes and put together again.
+//! - here: requests of all, cut to the sizes the core takes and put together again.
 
 mod bypass;
 pub mod device;
 pub mod extents;
+mod guests;
 mod limits;
 pub mod nbd;
 pub mod offer;
@@ -56,6 +58,8 @@ pub(crate) enum Origin {
     Nbd(u64),
     /// The device node of a volume.
     Device(VolumeNr),
+    /// The virtual machine on a volume.
+    Guest(VolumeNr),
 }
 
 /// What a request does, per piece.
@@ -110,6 +114,7 @@ pub(crate) struct Front {
     pub(crate) nodes: BTreeMap<VolumeNr, Node>,
     pub(crate) listeners: BTreeMap<VolumeNr, Listeners>,
     pub(crate) clients: HashMap<u64, Client>,
+    pub(crate) guests: guests::Guests,
     requests: HashMap<u64, Request>,
     /// Block request to request and byte position.
     pieces: HashMap<u64, (u64, u64)>,
@@ -151,6 +156,7 @@ impl Engine {
     /// The core says how large a volume is.
     pub(crate) fn device_size(&mut self, vnr: VolumeNr, size: u64) {
         self.front.sizes.insert(vnr, size);
+        self.front.guests.set_size(vnr, size);
         self.status_changed = true;
         if self.front.nodes.contains_key(&vnr) {
             self.node_resize(vnr);
@@ -175,8 +181,15 @@ impl Engine {
     fn volume_disappears(&mut self, vnr: VolumeNr) {
         self.nbd_withdraw(vnr);
         if !self.keeps_devices() {
+            self.front.guests.invalidate(vnr);
+            self.record.due = true;
             self.node_remove(vnr);
         }
+    }
+
+    /// The NBD clients and the guest of a volume.
+    pub(crate) fn socket_openers(&self, vnr: VolumeNr) -> u32 {
+        self.nbd_openers(vnr) + u32::from(self.has_guest(vnr))
     }
 
     /// Takes one request of a front end.
@@ -282,6 +295,7 @@ impl Engine {
                     client.session.complete(id, reply);
                 }
             }
+            Origin::Guest(vnr) => self.front.guests.complete(vnr, id, &reply),
             Origin::Device(vnr) => {
                 if let Some(node) = self.front.nodes.get_mut(&vnr) {
                     node.export.complete(id, reply);
@@ -312,6 +326,7 @@ impl Engine {
             self.nbd_flush(id);
         }
         self.nodes_flush();
+        self.front.guests.notify();
     }
 }
 

@@ -202,9 +202,9 @@ impl Engine {
         self.report_openers(vnr, 0);
     }
 
-    /// Reports the openers of a volume to the core, with `more` writers than its NBD clients.
+    /// Reports the openers of a volume to the core, with `more` writers than those on its sockets.
     pub(crate) fn report_openers(&mut self, vnr: VolumeNr, more: u32) {
-        let rw = self.nbd_openers(vnr).saturating_add(more);
+        let rw = self.socket_openers(vnr).saturating_add(more);
         let ro = u32::from(self.front.nodes.get(&vnr).is_some_and(|node| node.reads));
         self.inbox.push_back(Input::Openers { vnr, rw, ro, only_probes: self.may_be_probed(vnr) });
         self.status_changed = true;

@@ -110,6 +110,10 @@ impl Engine {
         self.front.openings.role == Role::Falling
     }
 
+    pub(super) fn is_changing_role(&self) -> bool {
+        self.front.openings.role != Role::Unchanged || self.flow.is_some()
+    }
+
     /// Makes the devices of a Secondary come or go, as the options want it.
     pub(crate) fn devices_follow(&mut self) {
         if self.front.present || self.is_vanishing() || self.exit {
@@ -235,7 +239,7 @@ impl Engine {
     }
 
     /// Begins to make this node Primary, unless that has begun.
-    fn rise(&mut self) {
+    pub(super) fn rise(&mut self) {
         let Some(core) = self.core.as_ref().filter(|_| self.auto_promotes()) else { return };
         if matches!(self.front.openings.role, Role::Unchanged | Role::FallsLater { .. }) {
             let now = self.now();
@@ -303,7 +307,7 @@ impl Engine {
             && self.auto_promotes()
             && self.flow.is_none()
             && self.front.nodes.values().all(Node::is_unused)
-            && self.local.volumes.keys().all(|v| self.nbd_openers(VolumeNr(*v)) == 0)
+            && self.local.volumes.keys().all(|v| self.socket_openers(VolumeNr(*v)) == 0)
     }
 
     fn fallen(&mut self, result: Result<(), AdminError>) {

@@ -72,6 +72,8 @@ pub(crate) struct Takeover {
     generations: BTreeMap<u16, u64>,
     /// See [`EngineRecord::tenures`].
     tenures: BTreeMap<u16, Tenure>,
+    /// See [`EngineRecord::guests`].
+    guests: BTreeMap<u16, u64>,
     /// The devices go on also if nobody uses them.
     unused_too: bool,
     /// A peer that was seen as Primary since this engine runs.
@@ -92,7 +94,8 @@ impl Takeover {
     /// Takes over what the dead engine has recorded.
     pub(crate) fn follows(&mut self, record: &EngineRecord) {
         self.automatic = Some(record.automatic);
-        self.unused_too = record.primary;
+        self.unused_too = record.primary || !record.guests.is_empty();
+        self.guests.clone_from(&record.guests);
         self.served.clone_from(&record.commands);
         self.generations.clone_from(&record.generations);
         self.tenures.clone_from(&record.tenures);
@@ -267,6 +270,15 @@ impl Engine {
         self.local.volumes.keys().filter_map(|vnr| Some((*vnr, of(*vnr)?))).collect()
     }
 
+    /// See [`EngineRecord::guests`]. A device that still waits keeps what the dead engine has recorded.
+    pub(crate) fn served_guests(&self) -> BTreeMap<u16, u64> {
+        let of = |vnr: u16| match self.awaits_decision(VolumeNr(vnr)) {
+            true => self.front.takeover.guests.get(&vnr).copied(),
+            false => self.front.guests.id(VolumeNr(vnr)),
+        };
+        self.local.volumes.keys().filter_map(|vnr| Some((*vnr, of(*vnr)?))).collect()
+    }
+
     /// The states of the resource change, perhaps for a moment only.
     pub(crate) fn orphans_see(&mut self, states: &State) {
         if !self.front.takeover.waiting.is_empty() {
@@ -285,6 +297,7 @@ impl Engine {
     pub(crate) fn takeover_continues(&mut self) {
         let expected = self.front.takeover.is_busy();
         if std::mem::replace(&mut self.front.takeover.expected, expected) != expected {
+            (self.record.due, self.status_changed) = (true, true);
             self.admin(Command::ExpectTakeover(expected), |_, _| {});
             self.feed();
         }
@@ -380,12 +393,16 @@ impl Engine {
         let Some(device) = status.devices.iter().find(|d| d.vnr == vnr) else {
             return Verdict::Unknown(None);
         };
+
         if let Some(tenure) = self.front.takeover.tenures.get(&vnr.0) {
             return match core.can_continue(vnr, tenure) {
                 Some(true) => Verdict::GoesOn,
                 Some(false) => Verdict::Fails("another node was Primary, or a replica has restarted".into()),
                 None => Verdict::Unknown(None),
             };
+        }
+        if core.was_replaced(vnr) {
+            return Verdict::Fails("another node has taken over the volume".into());
         }
         if !has_joined(device) {
             return Verdict::Unknown(None);
@@ -416,7 +433,12 @@ impl Engine {
         let verdict = self.verdict(vnr);
         let orphan = self.front.takeover.waiting.remove(&vnr)?.orphan.get().cloned()?;
         let why = match verdict {
-            Verdict::GoesOn => return Some(orphan),
+            Verdict::GoesOn => {
+                if let Some(id) = self.front.takeover.guests.remove(&vnr.0) {
+                    self.front.guests.expect(vnr, id, self.now());
+                }
+                return Some(orphan);
+            }
             Verdict::Fails(why) => why,
             Verdict::Unknown(_) => "this node was promoted before it could rule out another Primary".into(),
         };

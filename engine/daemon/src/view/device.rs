@@ -159,6 +159,7 @@ impl Worker {
                 }
             }
             self.requests.replies().into_iter().for_each(|(id, reply)| self.export.complete(id, reply));
+            self.export.flush();
         }
     }
 }

@@ -9,6 +9,7 @@ mod bypass;
 mod changes;
 mod checkpoints;
 mod fencing;
+mod guests;
 mod history;
 mod large;
 mod no_uring;

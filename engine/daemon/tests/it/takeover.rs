@@ -37,7 +37,7 @@ fn disk(device: &Path) -> PathBuf {
 }
 
 /// Whether the device of a node can wait for another engine.
-fn outlives(node: &Node) -> bool {
+pub fn outlives(node: &Node) -> bool {
     let disk = disk(&device(node));
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     let release: Vec<u32> = release.split('.').take(2).map(|part| part.parse().unwrap()).collect();
@@ -84,7 +84,7 @@ fn primary(name: &str, minor: u32, protocol: &str) -> Cluster {
     primary_of(Setup::default(), name, minor, protocol)
 }
 
-fn primary_of(setup: Setup, name: &str, minor: u32, protocol: &str) -> Cluster {
+pub fn primary_of(setup: Setup, name: &str, minor: u32, protocol: &str) -> Cluster {
     let setup = Setup { bytes: SMALL, name: name.into(), minor, device: true, ..setup };
     let mut cluster = Cluster::prepare(&setup);
     // An emulated processor answers late.
@@ -115,7 +115,7 @@ fn promote(node: &mut Node) {
 }
 
 /// The first of three nodes is Primary, and one has no disk.
-fn guaranteed(name: &str, minor: u32, clients: &'static [u8]) -> Cluster {
+pub fn guaranteed(name: &str, minor: u32, clients: &'static [u8]) -> Cluster {
     let mut cluster =
         primary_of(Setup { nodes: 3, clients, quorum: "majority", ..Setup::default() }, name, minor, "C");
     cluster.nodes[0].await_guarantee();
@@ -141,7 +141,7 @@ fn patient(node: &mut Node) {
 
 /// Memory aligned to a block, as direct I/O wants it.
 #[repr(align(4096))]
-struct Aligned([u8; BLOCK]);
+pub struct Aligned(pub [u8; BLOCK]);
 
 /// Writes numbered blocks one after the other, and knows what was acknowledged.
 struct Writer {
@@ -209,7 +209,7 @@ impl Writer {
 /// fio writes files and verifies them, again and again, until `stop` is there.
 fn verifier(at: &Path, stop: &Path) -> Child {
     let script = r#"while [ ! -e "$2" ]; do
-        fio --name=v --filename="$1/fio" --size=8m --rw=randwrite --bsrange=4k-64k --blockalign=4k --verify=crc32c \
+        fio --name=v --filename="$1/fio" --size=8m --rw=randwrite --bsrange=4k-256k --blockalign=4k --verify=crc32c \
             --verify_fatal=1 --verify_state_save=0 --ioengine=libaio --direct=1 --iodepth=16 || exit 1
         cp "$1/fio" "$1/copy" && sync -f "$1/copy" && cmp "$1/fio" "$1/copy" || exit 1
     done"#;
@@ -338,7 +338,7 @@ fn a_diskless_device_fails_when_the_replicas_have_restarted_meanwhile() {
     });
 }
 
-fn write_on_the_peer(cluster: &mut Cluster) {
+pub fn write_on_the_peer(cluster: &mut Cluster) {
     let rival = &mut cluster.nodes[1];
     promote(rival);
     drop(user_of(rival));
@@ -371,7 +371,7 @@ fn single(name: &str, minor: u32, wait: &'static str) -> Cluster {
 
 #[test]
 fn a_request_in_flight_fails_if_no_engine_returns() {
-    for wait in ["0", "1"] {
+    for wait in ["0", "1", "3600"] {
         let mut cluster = single("forsaken", 1969, wait);
         let node = &mut cluster.nodes[0];
         node.ok(Command::Primary { force: true });
@@ -379,7 +379,12 @@ fn a_request_in_flight_fails_if_no_engine_returns() {
         node.ok(Command::SuspendIo { minor: node.minor });
         let writer = std::thread::spawn(move || commit(&user, 9));
         until("the write", || (!std::fs::read_to_string(&counts).unwrap().ends_with(" 0\n")).then_some(()));
+        let abandon = |node: &Node| node.process(&["--abandon"]).status().unwrap().success();
+        assert!(!abandon(node), "the engine is running");
         node.kill();
+        if wait == "3600" {
+            until("the lock", || abandon(node).then_some(()));
+        }
         until("its end", || writer.is_finished().then_some(()));
         writer.join().unwrap().unwrap_err();
         node.spawn_resuming();

@@ -44,11 +44,12 @@ impl<A> Reader<A> {
         self.engine.send(note);
     }
 
-    /// Takes a request. Either [`Self::next`] returns its data, or the engine replies.
-    pub fn take(&mut self, request: BlockRequest) {
-        if self.start(&request).is_none() {
-            self.notify(Notification::Request(request));
-        }
+    /// Takes requests. Either [`Self::next`] returns the data of one, or the engine replies.
+    pub fn take(&mut self, requests: impl IntoIterator<Item = BlockRequest>) {
+        let engine = self.engine.clone();
+        engine.send_all(
+            requests.into_iter().filter(|request| self.start(request).is_none()).map(Notification::Request),
+        );
     }
 
     fn start(&mut self, request: &BlockRequest) -> Option<()> {
@@ -151,17 +152,17 @@ mod tests {
     #[test]
     fn only_a_complete_read_under_one_grant_bypasses_the_engine() {
         let (mut granted, bypass, engine) = reader(file(4096));
-        granted.take(READ);
+        granted.take([READ]);
         assert_eq!(outcome(&mut granted, &engine), Ok(vec![9; 4096].into()));
         let flush = BlockRequest { id: 8, op: Op::Flush };
-        granted.take(flush.clone());
+        granted.take([flush.clone()]);
         assert_eq!(outcome(&mut granted, &engine), Err(flush));
-        granted.take(READ);
+        granted.take([READ]);
         bypass.revoke();
         assert_eq!(outcome(&mut granted, &engine), Err(READ));
 
         let (mut short, _, engine) = reader(file(512));
-        short.take(READ);
+        short.take([READ]);
         assert_eq!(outcome(&mut short, &engine), Err(READ));
     }
 
@@ -169,7 +170,7 @@ mod tests {
     fn a_read_that_hangs_goes_to_the_engine_and_is_not_answered_twice() {
         let (silent, other) = sys::pipe().unwrap();
         let (mut reader, _, engine) = reader(silent.into());
-        reader.take(READ);
+        reader.take([READ]);
         assert_eq!(outcome(&mut reader, &engine), Err(READ));
         File::from(other).write_all(&[9; 4096]).unwrap();
         while !reader.reads.is_empty() {

@@ -357,7 +357,7 @@ impl Connection {
             pending.bytes += kind.bytes();
             pending.kinds.insert(unique, kind);
         }
-        requests.take(BlockRequest { id: unique, op });
+        requests.take([BlockRequest { id: unique, op }]);
     }
 }
 

@@ -6,6 +6,7 @@
 //! first, and passes the socket on through the [guard](crate::guard).
 
 mod netlink;
+mod output;
 mod pump;
 
 use crate::bypass::Reader;
@@ -148,6 +149,10 @@ impl Carrier for Nbd {
 
     fn complete(&mut self, id: u64, reply: Reply) {
         self.pump.complete(id, reply);
+    }
+
+    fn flush(&mut self) {
+        self.pump.flush();
     }
 
     fn stop(self) -> Option<Self> {

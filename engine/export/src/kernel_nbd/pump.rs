@@ -1,20 +1,23 @@
 //! A thread between the socket of the kernel's NBD client and the engine's loop.
+//!
+//! While the thread waits, the loop sends small replies itself, which saves a wake-up for each write.
 
+use super::output::{Output, SPLICE_MIN};
 use crate::bypass::Reader;
 use crate::carried::Notification;
 use crate::channel::{Receiver, Sender, channel};
 use crate::nbd::{InputBuf, Session};
 use crate::thread::DeviceThread;
 use crate::{Errno, Reply, sys};
-use bytes::{Buf, Bytes};
-use std::collections::VecDeque;
-use std::io::{self, IoSlice, Read};
+use std::io::{self, Read};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// From the engine's loop to the thread.
+#[derive(Debug)]
 enum Order {
-    Complete(u64, Reply),
+    Complete(Vec<(u64, Reply)>),
     Size(u64),
     Drain,
     Stop,
@@ -25,17 +28,8 @@ enum Order {
 pub(super) struct Pump {
     orders: Sender<Order>,
     thread: DeviceThread,
-}
-
-impl std::fmt::Debug for Order {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Complete(..) => "Complete",
-            Self::Size(_) => "Size",
-            Self::Drain => "Drain",
-            Self::Stop => "Stop",
-        })
-    }
+    flow: Weak<Mutex<Flow>>,
+    replies: Vec<(u64, Reply)>,
 }
 
 impl Pump {
@@ -46,24 +40,39 @@ impl Pump {
     ) -> io::Result<Self> {
         sys::set_nonblocking(socket.as_fd())?;
         let (orders, inbox) = channel()?;
-        let flow = Flow {
-            socket: socket.into(),
+        let shared = Arc::new(Mutex::new(Flow {
+            socket: socket.try_clone()?.into(),
             session,
-            inbox,
-            output: VecDeque::new(),
+            output: Output::default(),
             input: None,
             drains: false,
-        };
+        }));
+        let flow = Arc::downgrade(&shared);
         let thread = DeviceThread::spawn("nbd", move || {
-            if let Some(reason) = flow.run(&mut reader) {
-                reader.notify(Notification::Gone(reason));
+            if let Err(error) = run(&shared, socket, &inbox, &mut reader) {
+                reader.notify(Notification::Gone(format!("the connection to the kernel has ended: {error}")));
             }
         })?;
-        Ok(Self { orders, thread })
+        Ok(Self { orders, thread, flow, replies: Vec::new() })
     }
 
-    pub fn complete(&self, id: u64, reply: Reply) {
-        self.orders.send(Order::Complete(id, reply));
+    pub fn complete(&mut self, id: u64, reply: Reply) {
+        self.replies.push((id, reply));
+    }
+
+    pub fn flush(&mut self) {
+        if !self.replies.is_empty() && self.send_directly().is_none() {
+            self.orders.send(Order::Complete(std::mem::take(&mut self.replies)));
+        }
+    }
+
+    /// Returns `None` if that leaves work for the thread.
+    fn send_directly(&mut self) -> Option<()> {
+        let is_large = |reply: &Reply| matches!(reply, Reply::Data(data) if data.len() >= SPLICE_MIN);
+        let flow = self.flow.upgrade().filter(|_| !self.replies.iter().any(|(_, reply)| is_large(reply)))?;
+        let mut flow = flow.try_lock().ok().filter(|flow| flow.awaited() == libc::POLLIN && !flow.drains)?;
+        self.replies.drain(..).for_each(|(id, reply)| flow.session.complete(id, reply));
+        flow.send().ok().filter(|()| flow.output.is_empty())
     }
 
     pub fn set_size(&self, size: u64) {
@@ -76,118 +85,109 @@ impl Pump {
     }
 
     /// Ends the thread; what is unanswered gets an I/O error, and the socket is closed.
-    pub fn stop(self) {
+    pub fn stop(mut self) {
+        self.flush();
         self.orders.send(Order::Stop);
         self.thread.wait();
+    }
+}
+
+/// Runs until it is stopped or drained.
+fn run<A>(
+    shared: &Mutex<Flow>,
+    socket: OwnedFd,
+    inbox: &Receiver<Order>,
+    reader: &mut Reader<A>,
+) -> io::Result<()> {
+    let (mut requests, mut is_readable, mut has_orders) = (Vec::new(), false, false);
+    loop {
+        let mut flow = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        while let Some(order) = if has_orders { inbox.next() } else { inbox.try_next() } {
+            match order {
+                Order::Complete(replies) => {
+                    replies.into_iter().for_each(|(id, reply)| flow.session.complete(id, reply));
+                }
+                Order::Size(size) => flow.session.set_size(size),
+                Order::Drain => flow.drains = true,
+                Order::Stop => {
+                    flow.session.fail_all(Errno::Io);
+                    // As much as the socket takes; what it does not take fails with the socket.
+                    let _ = flow.send();
+                    return Ok(());
+                }
+            }
+        }
+        while let Some((id, data)) = reader.next() {
+            flow.session.complete(id, Reply::Data(data));
+        }
+        flow.send()?;
+        flow.receive(is_readable)?;
+        requests.extend(std::iter::from_fn(|| flow.session.next_request()));
+        if let Some(why) = flow.session.closed() {
+            return Err(io::Error::other(why));
+        }
+        let awaited = flow.awaited();
+        if flow.drains && awaited == 0 && flow.session.in_flight() == 0 {
+            reader.notify(Notification::Drained(socket));
+            return Ok(());
+        }
+        drop(flow);
+        reader.take(requests.drain(..));
+        let [events, orders] = reader.poll([(socket.as_fd(), awaited), (inbox.event_fd(), libc::POLLIN)])?;
+        (is_readable, has_orders) = (events & !libc::POLLOUT != 0, orders != 0);
     }
 }
 
 struct Flow {
     socket: UnixStream,
     session: Session,
-    inbox: Receiver<Order>,
-    output: VecDeque<Bytes>,
+    output: Output,
     input: Option<InputBuf>,
     /// It reads only the rest of the current request.
     drains: bool,
 }
 
 impl Flow {
-    /// Runs until told to stop, or until the other end goes; gives the reason of the latter.
-    fn run<A>(mut self, reader: &mut Reader<A>) -> Option<String> {
-        loop {
-            while let Some(order) = self.inbox.next() {
-                match order {
-                    Order::Complete(id, reply) => self.session.complete(id, reply),
-                    Order::Size(size) => self.session.set_size(size),
-                    Order::Drain => self.drains = true,
-                    Order::Stop => {
-                        self.session.fail_all(Errno::Io);
-                        // As much as the socket takes; what it does not take fails with the socket.
-                        let _ = self.send();
-                        return None;
-                    }
-                }
-            }
-            while let Some((id, data)) = reader.next() {
-                self.session.complete(id, Reply::Data(data));
-            }
-            if let Err(error) = self.receive().and_then(|()| self.send()) {
-                return Some(format!("I/O on the NBD client socket failed: {error}"));
-            }
-            while let Some(request) = self.session.next_request() {
-                reader.take(request);
-            }
-            if let Some(why) = self.session.closed() {
-                return Some(why.to_string());
-            }
-            let is_answered =
-                self.session.in_flight() == 0 && self.session.output_len() == 0 && self.output.is_empty();
-            if is_answered && self.read_max() == 0 {
-                reader.notify(Notification::Drained(self.socket.into()));
-                return None;
-            }
-            let reading = if self.input.is_some() && self.read_max() > 0 { libc::POLLIN } else { 0 };
-            let writing = if self.output.is_empty() { 0 } else { libc::POLLOUT };
-            let wanted = [(self.socket.as_fd(), reading | writing), (self.inbox.event_fd(), libc::POLLIN)];
-            if let Err(error) = reader.poll(wanted) {
-                return Some(format!("waiting for the NBD client failed: {error}"));
-            }
-        }
+    /// The events of the socket that the thread waits for.
+    fn awaited(&self) -> i16 {
+        let reading = if self.input.is_some() && self.read_max() > 0 { libc::POLLIN } else { 0 };
+        let writing =
+            if self.output.is_empty() && self.session.output_len() == 0 { 0 } else { libc::POLLOUT };
+        reading | writing
     }
 
     fn read_max(&self) -> usize {
         if self.drains { self.session.missing_bytes() } else { usize::MAX }
     }
 
-    /// Reads while the socket has something and the session wants it.
-    fn receive(&mut self) -> io::Result<()> {
+    /// Reads while the socket has something and the session wants it, but passes each large write on before the next.
+    fn receive(&mut self, mut is_readable: bool) -> io::Result<()> {
         loop {
             self.input = self.input.take().or_else(|| self.session.take_input());
             let max = self.read_max();
-            let Some(mut input) = self.input.take_if(|_| max > 0) else { return Ok(()) };
-            match (&self.socket).take(max as u64).read(input.as_mut_slice()) {
-                Ok(len) => self.session.give_input(input, len),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => self.input = Some(input),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.input = Some(input);
+            let Some(input) = self.input.as_mut().filter(|_| max > 0 && is_readable) else { return Ok(()) };
+            let len = match (&self.socket).take(max as u64).read(input.as_mut_slice()) {
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) =>
+                {
                     return Ok(());
                 }
-                Err(error) => return Err(error),
-            }
-            if self.session.closed().is_some() {
-                return Ok(());
-            }
+                result => result?,
+            };
+            is_readable = len == input.as_mut_slice().len() && len < SPLICE_MIN;
+            self.input.take().into_iter().for_each(|input| self.session.give_input(input, len));
         }
     }
 
-    /// Writes while there is something and the socket takes it.
     fn send(&mut self) -> io::Result<()> {
-        loop {
-            self.output.extend(self.session.take_output());
-            if self.output.is_empty() {
-                return Ok(());
-            }
-            let parts: Vec<IoSlice<'_>> =
-                self.output.iter().take(64).map(|part| IoSlice::new(part)).collect();
-            match sys::write_all_of(self.socket.as_fd(), &parts, true) {
-                Ok(len) => self.sent(len),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error),
-            }
-        }
+        self.output.queue.extend(self.session.take_output());
+        self.output.send(self.socket.as_fd())
     }
+}
 
-    fn sent(&mut self, mut len: usize) {
-        while let Some(first) = self.output.front_mut() {
-            if first.len() > len {
-                first.advance(len);
-                return;
-            }
-            len -= first.len();
-            self.output.pop_front();
-        }
+impl Drop for Flow {
+    fn drop(&mut self) {
+        let _ = self.output.reclaim(self.socket.as_fd());
     }
 }
 
@@ -198,7 +198,6 @@ mod tests {
     use crate::nbd::{Export, Limits};
     use crate::{BufferPool, Op};
     use std::io::Write;
-    use std::sync::Arc;
 
     fn next(notes: &Receiver<Notification<()>>) -> Notification<()> {
         loop {
@@ -226,7 +225,7 @@ mod tests {
         let pool = BufferPool::new(0);
         let (sender, notes) = channel::<Notification<()>>().unwrap();
         let session = Session::transmission(export, Limits::default(), pool.clone());
-        let pump =
+        let mut pump =
             Pump::start(ours, session, Reader::new(sender, Arc::default(), BufferPool::new(0))).unwrap();
         let mut client = UnixStream::from(theirs);
 
@@ -245,6 +244,7 @@ mod tests {
         let Notification::Request(write) = next(&notes) else { unreachable!() };
         assert!(matches!(&write.op, Op::Write { data, .. } if data.len() == len as usize && data[5] == 9));
         pump.complete(write.id, Reply::Done);
+        pump.flush();
         let mut reply = [0; 16];
         client.read_exact(&mut reply).unwrap();
         assert_eq!(reply, [0x67, 0x44, 0x66, 0x98, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7]);
@@ -253,6 +253,7 @@ mod tests {
         let Notification::Request(read) = next(&notes) else { unreachable!() };
         let Op::Write { data, .. } = write.op else { unreachable!() };
         pump.complete(read.id, Reply::Data(data));
+        pump.flush();
         let mut reply = vec![0; 16 + len as usize];
         client.read_exact(&mut reply).unwrap();
         assert!(reply[16..].iter().all(|byte| *byte == 9));

@@ -1,5 +1,6 @@
 //! Kernels whose ublk driver must be left alone.
 
+use crate::kernel::{release, version};
 use std::fs;
 
 /// The number of the first PID namespace, which the kernel has fixed.
@@ -7,9 +8,8 @@ const FIRST_NAMESPACE: &str = "pid:[4026531836]";
 
 /// Why no device may be made through the driver of the running kernel.
 pub(super) fn refusal() -> Option<String> {
-    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let contained = fs::read_link("/proc/self/ns/pid").is_ok_and(|link| link.as_os_str() != FIRST_NAMESPACE);
-    judge(release.trim(), contained)
+    judge(&release(), contained)
 }
 
 /// Judges a kernel by its `release`, as `uname -r` shows it. `contained`: this process has a PID namespace that is not
@@ -42,11 +42,6 @@ fn crashes(release: &str) -> bool {
 fn build(release: &str) -> Option<(u32, &str)> {
     let mut parts = release.split('-').skip(1);
     Some((parts.next()?.parse().ok()?, parts.last()?))
-}
-
-fn version(release: &str) -> [u32; 3] {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().unwrap_or(0));
-    std::array::from_fn(|_| numbers.next().unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -290,6 +290,7 @@ impl Engine {
                 if !freeze.load(Ordering::Relaxed) {
                     for request in waiting.drain(..).rev() {
                         device.complete(request.id, disk.answer(&request.op));
+                        device.flush();
                     }
                 }
             }

@@ -10,6 +10,11 @@ use crate::servers::{
 use palisade_ocf_tests::{Lab, Turn};
 
 const DEVICE: &str = "/dev/drbd/by-res/web/0";
+/// QEMU's options for each way to the volume.
+const BY_DEVICE: &str =
+    "-drive file=/dev/drbd/by-res/web/0,format=raw,if=virtio,cache=directsync,werror=stop,rerror=stop";
+const BY_VHOST: &str = "-object memory-backend-memfd,id=ram,size=16M -machine memory-backend=ram \
+    -chardev socket,id=disk,path=/run/palisade/web.0.vhost,reconnect=1 -device vhost-user-blk-pci,chardev=disk";
 /// As in `guest.s`.
 const SLOTS: u32 = 64;
 
@@ -37,14 +42,15 @@ const FAULTS: [Fault; 4] = [Fault::Link, Fault::SourcePower, Fault::TargetPower,
 
 struct Hosts {
     lab: Lab,
+    disk: &'static str,
     /// The node on which the guest runs, and the other replica.
     active: &'static str,
     idle: &'static str,
 }
 
 impl Hosts {
-    fn new() -> Self {
-        let hosts = Self { lab: some_servers(3), active: "alice", idle: "bob" };
+    fn new(disk: &'static str) -> Self {
+        let hosts = Self { lab: some_servers(3), disk, active: "alice", idle: "bob" };
         hosts.lab.write("alice", "/root/guest.s", include_str!("guest.s")).unwrap();
         for line in [
             "palisade volume create web --size 16M --on alice,bob --tiebreaker charlie --live-migration",
@@ -53,6 +59,14 @@ impl Hosts {
             &format!("dd if=/root/guest of={DEVICE} conv=fsync,nocreat"),
         ] {
             succeeds(&hosts.lab, "alice", line);
+        }
+        if disk == BY_VHOST {
+            // QEMU cannot pause the guest for an error that it does not see.
+            succeeds(
+                &hosts.lab,
+                "alice",
+                "palisade volume set web on-no-quorum=suspend-io on-no-data-accessible=suspend-io",
+            );
         }
         shows(&hosts.lab, "alice", "palisade explain web", "has the guarantee");
         hosts.start_qemu("alice", "");
@@ -64,8 +78,8 @@ impl Hosts {
         let line = format!(
             "cd /root && rm -f console monitor.* && mkfifo monitor.in && touch console monitor.out && \
              systemd-run --collect --same-dir --unit vm qemu-system-x86_64 -nodefaults -display none -m 16 \
-             -monitor pipe:monitor -debugcon file:console {options} \
-             -drive file={DEVICE},format=raw,if=virtio,cache=directsync,werror=stop,rerror=stop"
+             -monitor pipe:monitor -debugcon file:console {options} {}",
+            self.disk
         );
         succeeds(&self.lab, node, &line);
         shows(&self.lab, node, "cat /root/monitor.out", "(qemu)");
@@ -187,14 +201,30 @@ impl Hosts {
 #[test]
 fn a_guest_outlives_the_source_of_its_migration() {
     let _turn = Turn::take().unwrap();
-    Hosts::new().migrate(Phase::Switched, Fault::SourcePower);
+    Hosts::new(BY_DEVICE).migrate(Phase::Switched, Fault::SourcePower);
+}
+
+#[test]
+fn a_vhost_guest_outlives_the_source_of_its_migration() {
+    let _turn = Turn::take().unwrap();
+    Hosts::new(BY_VHOST).migrate(Phase::Switched, Fault::SourcePower);
 }
 
 #[test]
 #[ignore = "takes about 12 minutes"]
 fn a_guest_loses_no_write_in_fifty_migrations_with_faults() {
+    migrate_with_faults(BY_DEVICE, 50);
+}
+
+#[test]
+#[ignore = "takes about 4 minutes"]
+fn a_vhost_guest_loses_no_write_with_any_fault_in_any_phase() {
+    migrate_with_faults(BY_VHOST, PHASES.len() * FAULTS.len());
+}
+
+fn migrate_with_faults(disk: &'static str, count: usize) {
     let _turn = Turn::take().unwrap();
-    let mut hosts = Hosts::new();
+    let mut hosts = Hosts::new(disk);
     let cases = PHASES.into_iter().flat_map(|phase| FAULTS.map(|fault| (phase, fault)));
-    cases.rev().cycle().take(50).for_each(|(phase, fault)| hosts.migrate(phase, fault));
+    cases.rev().cycle().take(count).for_each(|(phase, fault)| hosts.migrate(phase, fault));
 }

@@ -154,3 +154,40 @@ fn a_guest_moves_without_a_restart() {
         assert_eq!(succeeds(&lab, from, "head -c 1 /var/lib/volumes/vm"), to[..1]);
     }
 }
+
+#[test]
+#[ignore = "minutes: part of ocf-tests/soak"]
+fn a_guest_on_the_vhost_socket_moves_without_a_restart() {
+    let _turn = Turn::take().unwrap();
+    let lab = cluster();
+    define_guest(&lab);
+    on_replicas(&lab, "rm /root/.bashrc");
+    let disk =
+        include_str!("../../../../docs/guests.md").split("```").nth(1).unwrap().trim_start_matches("xml");
+    let guest = format!(
+        "<domain type='qemu'>\n<name>vm</name>\n<memory unit='MiB'>32</memory><os><type>hvm</type></os>{disk}</domain>"
+    );
+    let create = format!("palisade service create vm --guest /root/vm.xml {NEW} --live-migration");
+    for (right, wrong, complaint) in [("memfd", "file", "<memoryBacking>"), ("'yes'", "'no'", "<reconnect")] {
+        lab.write("alice", "/root/vm.xml", &guest.replace(right, wrong)).unwrap();
+        fails(&lab, "alice", &create, &[complaint]);
+    }
+    lab.write("alice", "/root/vm.xml", &guest).unwrap();
+    let users = "/etc/palisade/guests/vm.uid";
+    succeeds(&lab, "bob", &format!("mkdir /etc/palisade/guests && id -u libvirt-qemu >{users}"));
+    succeeds(&lab, "alice", &format!("{create} && palisade service move vm alice"));
+    succeeds(&lab, "charlie", "palisade service move vm bob && crm_resource --wait");
+    assert_eq!(succeeds(&lab, "bob", "virsh domstate --reason vm").trim(), "running (migrated)");
+    assert!(!succeeds(&lab, "bob", "palisade status | cat").contains("convert"));
+    fails(&lab, "bob", "palisade drbdadm secondary vm", &["virtual machine"]);
+    let connect = "perl -MIO::Socket::UNIX -e 'IO::Socket::UNIX->new(shift)->getc' /run/palisade/vm.0.vhost";
+    succeeds(&lab, "alice", &format!("setpriv --reuid 4242 {connect}"));
+    shows(&lab, "alice", "journalctl -u palisaded@vm", "user 4242 has no access");
+    succeeds(
+        &lab,
+        "alice",
+        &format!(
+            "palisade service delete vm --delete-volume vm && ! test -e {users} && ssh bob test -e {users}"
+        ),
+    );
+}

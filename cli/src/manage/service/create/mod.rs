@@ -108,7 +108,7 @@ struct KindArgs {
     /// A systemd service that keeps its data in the directory given with --mount
     #[arg(long, value_name = "UNIT", requires = "mount")]
     unit: Option<String>,
-    /// A libvirt guest with this XML definition, whose disk is /dev/drbd/by-res/NAME/0
+    /// A libvirt guest with this XML definition, whose disk is /dev/drbd/by-res/NAME/0 or /run/palisade/NAME.0.vhost
     #[arg(long, value_name = "FILE", value_hint = clap::ValueHint::FilePath)]
     guest: Option<PathBuf>,
     /// A Podman container of this image, which every replica has, with its data in --data

@@ -26,6 +26,7 @@ use crate::manage::service::local::{self, Intent};
 use crate::manage::service::owner::Owner;
 use crate::manage::service::requirements::{self, Findings, Question};
 use crate::manage::service::settings::{self, Settings};
+use crate::manage::service::vhost;
 use crate::manage::service::{Service, corosync_ms, handover, read_files};
 use crate::manage::volume::layout::check_name;
 use crate::manage::volume::view::find_layout;
@@ -216,10 +217,13 @@ fn definition(path: &Path, name: &str) -> Result<String> {
         .with_context(|| format!("cannot read {}", path.display()))?;
     let domain = Element::parse(&text).with_context(|| format!("cannot parse {}", path.display()))?;
     let device = format!("/dev/drbd/by-res/{name}/0");
-    if domain.name != "domain"
-        || !domain.walk().any(|source| source.name == "source" && source.get("dev") == Some(&device))
-    {
-        bail!("{} must define a libvirt domain whose disk has <source dev='{device}'/>", path.display());
+    let has_disk = vhost::is_used_by(&domain, name).with_context(|| path.display().to_string())?
+        || domain.walk().any(|source| source.name == "source" && source.get("dev") == Some(&device));
+    if domain.name != "domain" || !has_disk {
+        let (path, socket) = (path.display(), vhost::socket(name));
+        bail!(
+            "{path} must define a libvirt domain whose disk has <source dev='{device}'/>, or the vhost-user socket {socket}"
+        );
     }
     requirements::domain_name(&text).with_context(|| path.display().to_string())?;
     Ok(text)
