@@ -135,9 +135,25 @@ def is_connected(name: str, nodes: Iterable[str]) -> bool:
     )
 
 
+def start_pair(stage: str, size: str) -> None:
+    """Replicate r0 from alice to bob, in a new lab. Each node has a second, unused disk."""
+    pair = ("alice", "bob")
+    stop()
+    start(len(pair), 2, size, stage)
+    hosts = "".join(f"on {node} {{ node-id {number}; address {addresses()[node]}:7790; }} " for number, node in enumerate(pair))
+    for node in pair:
+        on(node, "tee", "/etc/drbd.conf", text=f"resource r0 {{ device minor 0; disk /dev/vdb; meta-disk internal; {hosts}}}\n")
+        drbd(node, "drbdadm", "create-md", "--force", "r0")
+        drbd(node, "drbdadm", "up", "r0")
+    wait_for("the connection", 60, lambda: is_connected("r0", pair))
+    drbd("alice", "drbdadm", "new-current-uuid", "--clear-bitmap", "r0/0")
+    wait_for("the disks", 60, lambda: in_sync("r0", pair))
+    drbd("alice", "drbdadm", "primary", "r0")
+
+
 def engine_uri(node: str, name: str) -> str:
     """The NBD URI of a resource's export, found among the engine's sockets."""
-    sockets = on(node, "find", "/run/palisade", "-type", "s").stdout.split()
+    sockets = on(node, "find", "/run/palisade", "-name", "*.nbd").stdout.split()
     for path in sockets:
         for export in (name, f"{name}/0", ""):
             uri = f"nbd+unix:///{export}?socket={path}"
