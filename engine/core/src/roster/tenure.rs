@@ -33,7 +33,7 @@ impl Core {
         let newest = self.newest_roster(v).filter(|_| self.roster_judges(v) && !self.is_primary());
         newest
             .zip(self.served_promotion(v))
-            .is_some_and(|(newest, served)| newest.version.term.promotion > served)
+            .is_some_and(|(newest, served)| newest.version.term.promotion != served)
     }
 
     /// Whether no other node has led since, and no holder can have lost its write cache. `None` until a holder has reported.

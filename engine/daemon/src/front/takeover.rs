@@ -76,6 +76,8 @@ pub(crate) struct Takeover {
     guests: BTreeMap<u16, u64>,
     /// The devices go on also if nobody uses them.
     unused_too: bool,
+    /// Some device was taken over.
+    has_succeeded: bool,
     /// A peer that was seen as Primary since this engine runs.
     seen_primary: Option<NodeId>,
     /// When to ask the core again for the promotion; none while it is asked.
@@ -360,6 +362,12 @@ impl Engine {
             Ok(()) => {
                 let automatic = self.front.takeover.automatic.unwrap_or(true);
                 self.front.openings.automatic = automatic && self.auto_promotes();
+                // The promotion may have been queued while the last device was given up.
+                let is_needed =
+                    self.front.takeover.has_succeeded || self.front.takeover.is_busy() || self.flow.is_some();
+                if !is_needed && !self.front.openings.automatic {
+                    self.admin(Command::Demote { force: true }, |_, _| {});
+                }
             }
             Err(refused) => {
                 let late: Vec<VolumeNr> = self
@@ -401,11 +409,12 @@ impl Engine {
                 None => Verdict::Unknown(None),
             };
         }
-        if core.was_replaced(vnr) {
-            return Verdict::Fails("another node has taken over the volume".into());
-        }
+
         if !has_joined(device) {
             return Verdict::Unknown(None);
+        }
+        if core.was_replaced(vnr) {
+            return Verdict::Fails("another node has taken over the volume".into());
         }
         let is_own = |generation| waiting.left.is_some_and(|left| left.is_own(generation));
         let peers: Vec<Peer> = status
@@ -437,6 +446,7 @@ impl Engine {
                 if let Some(id) = self.front.takeover.guests.remove(&vnr.0) {
                     self.front.guests.expect(vnr, id, self.now());
                 }
+                self.front.takeover.has_succeeded = true;
                 return Some(orphan);
             }
             Verdict::Fails(why) => why,

@@ -105,8 +105,8 @@ fn a_guest_fails_when_another_node_was_primary_meanwhile() {
     assert!(!machine.continues());
     assert!(cluster.nodes[0].log().contains("may have changed while it was disconnected"));
     assert_eq!(cluster.nodes[0].status().obstacles.stale_guests, [machine.process.id() as i32]);
-    assert_eq!(cluster.nodes[0].status().role, Role::Secondary);
     cluster.in_sync();
+    until("the role", || (cluster.nodes[0].status().role == Role::Secondary).then_some(()));
     cluster.down_equal();
 }
 

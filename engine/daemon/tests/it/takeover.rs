@@ -327,6 +327,7 @@ fn fails_with_its_engine(mut cluster: Cluster) {
 fn a_device_fails_when_another_node_was_primary_meanwhile() {
     fails_after(primary("rival", 963, "C"), "has newer data", write_on_the_peer);
     fails_after(guaranteed("rival", 1963, &[0]), "another node was Primary", write_on_the_peer);
+    fails_after(guaranteed("rival", 1990, &[2]), "has taken over the volume", write_on_the_peer);
 }
 
 /// A power cut would look the same, and take writes that no flush has covered yet.
@@ -357,6 +358,7 @@ fn fails_after(mut cluster: Cluster, why: &str, meanwhile: fn(&mut Cluster)) {
     drop(user);
     cluster.connected();
     cluster.in_sync();
+    until("the role", || (cluster.nodes[0].status().role == Role::Secondary).then_some(()));
     cluster.down_equal();
 }
 
