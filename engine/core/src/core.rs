@@ -40,6 +40,8 @@ pub struct Core {
     pub(crate) rules: Rules,
     /// This node plays a kernel's DRBD 9.2.
     pub(crate) plays_kernel: bool,
+    /// See [`Self::with_kernel_pace`].
+    pub(crate) has_kernel_pace: bool,
     /// What this node offers its peers.
     pub(crate) features: Features,
     /// See [`Core::with_roster`].
@@ -126,6 +128,7 @@ impl Core {
             cfg,
             rules: Rules::of(RuleSet::all()),
             plays_kernel: false,
+            has_kernel_pace: false,
             features: crate::config::FEATURES,
             offers_roster: false,
             uses_leases: true,

@@ -318,7 +318,7 @@ impl Node {
     pub fn boot(&self, id: NodeId, seed: [u8; 32]) -> Core {
         let config =
             CoreConfig { name: "r0".into(), node_id: id, resource: self.config.resource.clone(), seed };
-        let core = Core::new(config).without(self.config.without);
+        let core = Core::new(config).with_kernel_pace().without(self.config.without);
         let scrubs = self.config.scrub && !self.config.kernel;
         let core = if scrubs { core.with_scrub(crate::scrub::CHUNK) } else { core };
         match (self.config.kernel, self.config.kernel_18) {

@@ -45,8 +45,17 @@ impl Core {
         self.todo(Todo::CheckResyncEnd(n, v));
     }
 
+    /// Any rate option selects DRBD's controller, as with a kernel peer. The simulator needs its slow start, so that faults overlap
+    /// with resyncs.
+    #[must_use]
+    pub fn with_kernel_pace(self) -> Self {
+        Self { has_kernel_pace: true, ..self }
+    }
+
     pub(crate) fn pace_policy(&self, n: NodeId, v: VolumeNr) -> Policy {
-        Policy::new(self.pds.get(&(n, v)).map_or(&PeerDeviceConfig::default(), |p| &p.cfg), self.is_engine(n))
+        let default = PeerDeviceConfig::default();
+        let config = self.pds.get(&(n, v)).map_or(&default, |p| &p.cfg);
+        Policy::new(config, self.is_engine(n) && !(self.has_kernel_pace && config.rate != default.rate))
     }
 
     /// What the pace of asking a peer depends on.
