@@ -51,16 +51,31 @@ pub fn allow(name: &str, definition: &str) -> Result<()> {
     Ok(vhost::check_user(name, user)?)
 }
 
-/// Undoes [`allow`], unless the file is the administrator's.
+/// Undoes [`allow`], unless the administrator has created the file, or added to it.
 pub fn revoke(name: &str) -> Result<()> {
     let path = vhost::user_file(name);
-    if fs::read_to_string(&path).is_ok_and(|text| text.starts_with(CREATED)) {
+    if fs::read_to_string(&path).is_ok_and(|text| is_as_created(&text)) {
         file::remove(&path)?;
     }
     Ok(())
 }
 
+fn is_as_created(text: &str) -> bool {
+    text.strip_prefix(CREATED).is_some_and(|users| users.lines().count() == 1)
+}
+
 /// Of libvirt's security models, only the one for file permissions has a label like `+UID:+GID`.
 fn qemu_user(capabilities: &str) -> Option<u32> {
     capabilities.split_once("<baselabel type='qemu'>+")?.1.split_once(':')?.0.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_with_users_of_the_administrator_is_kept() {
+        let files = [format!("{CREATED}64055\n"), format!("{CREATED}64055\n1000\n"), "64055\n".to_owned()];
+        assert_eq!(files.map(|text| is_as_created(&text)), [true, false, false]);
+    }
 }
