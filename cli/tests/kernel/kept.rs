@@ -207,8 +207,13 @@ const KNOWN_DIFFERENCES: &[(Why, &[Occurrence])] = &[
         &[
             ("30-tiebreaker with a roster", "03-vm2-isolated vm1 drbdadm show-gi"),
             ("30-tiebreaker with a roster", "03-vm2-isolated vm2 drbdadm show-gi"),
-            ("30-tiebreaker with a roster", "only ours: peer-client:no peer-disk:Outdated replication:Off"),
         ],
+    ),
+    (
+        Chance(
+            "an absent replica is Outdated once it has heard of its removal, if it reconnects to the third node first",
+        ),
+        &[("30-tiebreaker with a roster", "only ours: peer-client:no peer-disk:Outdated replication:Off")],
     ),
     (
         Chance(
@@ -515,13 +520,11 @@ pub fn wrong(scenario: &str, mut differences: Vec<String>) -> Vec<String> {
         _ => None,
     });
     let mut stale: Vec<String> = stale.collect();
-    differences.retain(|difference| {
-        let kept = reason(scenario, difference);
-        if let Some(reason) = kept {
-            println!("kept, {reason}:\n{difference}");
-        }
-        kept.is_none()
-    });
+    let kept: Vec<String> = differences.extract_if(.., |d| may_stay(scenario, d)).collect();
     differences.append(&mut stale);
+    // In a failure, these would bury the cause.
+    for difference in kept.iter().filter(|_| differences.is_empty()) {
+        println!("kept, {}:\n{difference}", reason(scenario, difference).unwrap());
+    }
     differences
 }

@@ -157,7 +157,7 @@ impl Lab {
         command
     }
 
-    /// A line that begins with `drbdadm` or `drbdsetup`.
+    /// A line that begins with a command of `palisade`, such as `drbdadm`.
     pub fn tool(&self, node: &str, line: &str) -> Command {
         let mut command = self.enter(node, env!("CARGO_BIN_EXE_palisade"));
         let mut words = line.split(' ');

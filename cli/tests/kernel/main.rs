@@ -49,10 +49,22 @@ impl Replay {
                 replay.resyncs_end_as_recorded(&steps[at..]);
             }
             replay.step(step);
+            if variant == "with a roster"
+                && matches!(step, Step::Run { line, .. } if line.contains("new-current-uuid"))
+            {
+                replay.await_roster();
+            }
         }
         replay.lab.background_ends();
         replay.events();
         replay.differences
+    }
+
+    /// The first roster starts a generation, which must not happen between the nodes of a snapshot.
+    fn await_roster(&mut self) {
+        let has_roster = |node: &String| self.lab.output(node, "explain r0").contains("has the guarantee");
+        let founded = until("the roster", || self.lab.nodes().iter().all(has_roster).then_some(()));
+        self.differences.extend(founded.err());
     }
 
     /// A pause that came after the resync in the recording comes after it here, however slow this machine is.
