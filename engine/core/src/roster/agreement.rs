@@ -134,6 +134,7 @@ pub(crate) struct Vote {
     pub crashed: bool,
     /// The promotion whose roster the store had when it was opened.
     pub opened_in: Option<u64>,
+    pub opened_at: Time,
     /// Who has a lease, and until when. After a restart anybody may have one.
     pub lease: (Option<NodeId>, Time),
 }

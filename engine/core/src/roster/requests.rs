@@ -98,7 +98,7 @@ impl Core {
         } else if self.is_primary() {
             self.voters_are_loyal(v, arrival)
         } else {
-            self.secondary_may_read(v, arrival)
+            !self.awaits_witness(v) && self.secondary_may_read(v, arrival)
         };
         if !safe {
             unsafe_read.get_or_insert(arrival);

@@ -177,6 +177,7 @@ impl Core {
             incarnation,
             crashed: false,
             opened_in,
+            opened_at: self.now,
             lease,
         };
         self.update_agreement(v, |a| {

@@ -6,8 +6,8 @@
 use crate::core::Core;
 use crate::device::Device;
 use crate::types::{AL_EXTENT_SHIFT, NodeId, NodeMask, VolumeNr};
-use palisade_roster::Ledger;
-use palisade_wire::enums::DiskState;
+use palisade_roster::{Ledger, Roster};
+use palisade_wire::enums::{ConnState, DiskState};
 use palisade_wire::{Packet, ReportFlags, RosterReport, RosterWitness};
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ pub(super) const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
 const NEW_EXTENT_DELAY: Duration = Duration::from_millis(250);
 /// How often a state file is rewritten only for the serials of others.
 const FILE_INTERVAL: Duration = Duration::from_secs(60);
+/// How long after its start a node that needs no other vote gives its peers to connect.
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Begins the log line of a node that finds itself restored.
 pub const RESTORED: &str = "this node's disk or state file is older than the version its peers last saw";
 
@@ -26,6 +28,20 @@ impl Core {
         self.roster_in_force(v)
             && self.reports(n, v, ReportFlags::IN_FORCE)
             && self.seat(n, v).is_some_and(|seat| seat.ignored.is_none())
+    }
+
+    /// Whether a promotion or a read has to wait for a peer's report. A node that is its own quorum would otherwise serve a restored
+    /// disk just before its peers can tell it so. A disk below a device that is still in use cannot have been restored.
+    pub(crate) fn awaits_witness(&mut self, v: VolumeNr) -> bool {
+        let Some(deadline) = self.vote(v).map(|vote| vote.opened_at + WITNESS_TIMEOUT) else { return false };
+        let is_alone = |roster: Roster| roster.is_quorum(self.me.mask(), None);
+        self.roster_decides(v)
+            && self.roster(v).is_some_and(is_alone)
+            && !self.is_primary()
+            && !self.expects_takeover
+            && self.conns.keys().any(|n| self.st.cstate(*n) != ConnState::StandAlone)
+            && !self.st.connected_mask().iter().any(|n| self.is_witness(n, v))
+            && !self.has_come(v, deadline)
     }
 
     /// A peer has sent a report.

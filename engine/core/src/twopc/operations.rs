@@ -124,6 +124,9 @@ impl Core {
                 }
                 Stage::Fencing => self.fencing_answered(op),
                 _ if self.orphans() => self.put_back(op, Stage::Later(self.now + SOON)),
+                _ if !op.force && self.vnrs().into_iter().any(|v| self.awaits_witness(v)) => {
+                    self.postpone(op, SOON);
+                }
                 _ if self.awaits_site_switch(&op) => self.postpone(op, SOON),
                 _ if self.awaits_override(&op) || self.override_fence(&op) => self.postpone(op, SOON),
                 _ => self.attempt(op),

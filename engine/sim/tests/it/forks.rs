@@ -302,3 +302,27 @@ fn a_copy_that_lacks_a_new_extent_is_soon_recognisable() {
         "run 20s; demote a; run 1s; crash a; restart all; wait uptodate; check; promote b; read b 9M 4k",
     );
 }
+
+/// `a` is down, and has a copy in which it is the only holder.
+fn restored_only_holder() -> Story {
+    let mut story = Story::with_roster(&NODES, &["c"]);
+    story.must("unchecked; crash b; run 20s; promote a; write a 0 4k fua; demote a; run 1s; snapshot a");
+    story.must("restart b; wait uptodate; promote b; write b 0 4k fua; demote b; run 6s");
+    story.must("crash a; run 20s; restore a");
+    story
+}
+
+#[test]
+fn a_restored_only_holder_waits_for_its_peers() {
+    let mut story = restored_only_holder();
+    story.must("restart a");
+    if story.does("promote a") {
+        story.must("write a 4k 4k fua");
+    }
+    story.must("wait uptodate; check");
+}
+
+#[test]
+fn an_only_holder_is_promoted_without_its_peers() {
+    restored_only_holder().must("crash b; crash c; restart a; promote a; write a 0 4k fua");
+}
