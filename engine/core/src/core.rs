@@ -65,6 +65,8 @@ pub struct Core {
     pub(crate) todo: VecDeque<Todo>,
     pub(crate) next_id: u64,
     pub(crate) ios: BTreeMap<u64, Io>,
+    /// The data of those that compute a digest.
+    pub(crate) digesting: BTreeMap<u64, bytes::Bytes>,
     /// Ids of reads that must not be aborted; those that have completed are removed lazily.
     pub(crate) pinned_reads: BTreeSet<u64>,
     /// When the progress of resyncs is written next.
@@ -146,6 +148,7 @@ impl Core {
             todo: VecDeque::new(),
             next_id: 1,
             ios: BTreeMap::new(),
+            digesting: BTreeMap::new(),
             pinned_reads: BTreeSet::new(),
             next_checkpoint: Time(0),
             handlers: BTreeMap::new(),

@@ -70,6 +70,9 @@ impl Core {
 
     pub(crate) fn disk_timer(&mut self) {
         self.checkpoint_resyncs();
+        if self.disk_deadline().is_none() {
+            return;
+        }
         for v in self.vnrs() {
             if self.disk_times_out(v).is_some_and(|end| end <= self.now) {
                 if self.st.disk(v) == DiskState::Failed {

@@ -14,6 +14,7 @@ mod admin;
 mod allowed;
 pub mod auth;
 mod awaited;
+mod compare;
 pub mod config;
 mod conflict;
 mod congestion;

@@ -64,7 +64,7 @@ pub(crate) struct Digests {
 impl Engine {
     pub(crate) fn digest(&mut self, id: IoId, alg: DigestAlg, data: Bytes) {
         // Every volume is scrubbed, and the digest thread would stay for good.
-        if self.core.as_ref().is_some_and(|core| core.is_scrub_io(id)) {
+        if self.core.as_ref().is_some_and(|core| core.is_scrub_digest(id)) {
             return self.offload(
                 move || Ok(Bytes::from(palisade_core::auth::digest(alg, &data))),
                 move |engine, digest| {

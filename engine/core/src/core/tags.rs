@@ -1,7 +1,7 @@
 //! What the core has begun and has to come back to: disk requests, reads, handlers and follow-up work.
 
+use crate::auth::DigestAlg;
 use crate::io::BlockId;
-use crate::resync::state::ChecksumStep;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 
 /// An operation that a disk has not answered.
@@ -27,15 +27,11 @@ pub(crate) enum IoTag {
     ResyncSourceRead { peer: NodeId, id: u64 },
     /// A block that a source gave.
     ResyncTargetWrite { peer: NodeId, id: u64 },
-    /// The own block, before it is replaced by what a source gave.
-    ResyncTargetCompare { peer: NodeId, id: u64 },
-    /// A checksum-based resync, on either side.
-    Checksum { peer: NodeId, id: u64, step: ChecksumStep },
-    /// The read or the digest of a block that is verified.
-    Verify { peer: NodeId, sector: u64, id: u64 },
-    /// The own copy of marked blocks that may be equal to a peer's.
-    Recheck { peer: NodeId, id: u64 },
-    /// A step of a scrub or of a repair.
+    /// The own copy of blocks that are compared.
+    Sample { purpose: Purpose, alg: Option<DigestAlg> },
+    /// Its digest.
+    Digest(Purpose),
+    /// A step of a repair.
     Scrub { id: u64, io: crate::scrub::state::ScrubIo },
     /// Before the epoch of a replicated write is called stable.
     EpochFlush { peer: NodeId, serial: u64 },
@@ -59,6 +55,25 @@ impl IoTag {
     pub(crate) fn is_on_disk(self) -> bool {
         self != Self::Vote
     }
+}
+
+/// Why blocks are compared.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Purpose {
+    /// An online verify, on either side.
+    Verify { peer: NodeId, sector: u64, id: u64 },
+    /// Marked blocks may be equal to a peer's.
+    Recheck { peer: NodeId, id: u64 },
+    /// A scrub examines a chunk.
+    Scrub { id: u64 },
+    /// A scrub checks the data that is to replace it.
+    Repair { id: u64 },
+    /// The target of a checksum-based resync asks for a block.
+    ResyncRequest { peer: NodeId, id: u64 },
+    /// Its source answers.
+    ResyncAnswer { peer: NodeId, id: u64 },
+    /// A target may already have what its source has sent.
+    ResyncWrite { peer: NodeId, id: u64 },
 }
 
 /// Work that follows from a state change and is done after it (`spec/state-machine.md` §5.2).

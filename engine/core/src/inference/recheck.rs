@@ -9,7 +9,7 @@ use super::state::{Compared, Crash, Recheck};
 use super::told::PeerUuids;
 use crate::connection::PeerDevice;
 use crate::core::Core;
-use crate::core::tags::IoTag;
+use crate::core::tags::Purpose;
 use crate::io::IoError;
 use crate::rule::Rule;
 use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, VolumeNr, sectors};
@@ -99,7 +99,7 @@ impl Core {
         match data.zip(self.recheck_with(n, v).and_then(|r| r.range.as_mut())) {
             Some((data, range)) => {
                 range.theirs = data;
-                self.read_disk(v, IoTag::Recheck { peer: n, id }, request.sector, request.blksize);
+                self.sample(v, Purpose::Recheck { peer: n, id }, request.sector, request.blksize, None);
             }
             None => self.range_rechecked(n, v, id, None),
         }

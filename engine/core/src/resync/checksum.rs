@@ -4,12 +4,12 @@
 //! The ranges are held as in any resync. What the source writes meanwhile reaches the target as well, so equal digests
 //! mean equal blocks whenever the target read its own; nobody else may write there.
 
-use super::state::{ChecksumStep, SourcePhase, TargetPhase};
+use super::state::{SourcePhase, TargetPhase};
 use crate::auth::DigestAlg;
 use crate::connection::Connection;
 use crate::core::Core;
-use crate::core::tags::IoTag;
-use crate::io::{IoError, Output, Stream};
+use crate::core::tags::Purpose;
+use crate::io::Stream;
 use crate::types::{NodeId, SECTOR, VolumeNr};
 use bytes::Bytes;
 use palisade_wire::{BlockReq, Packet};
@@ -30,37 +30,8 @@ impl Core {
         net.csums_alg.filter(|_| crashed || !net.csums_after_crash_only)
     }
 
-    pub(crate) fn checksum_step(
-        &mut self,
-        v: VolumeNr,
-        n: NodeId,
-        id: u64,
-        step: ChecksumStep,
-        result: Result<Bytes, IoError>,
-    ) {
-        match step {
-            ChecksumStep::TargetRead => self.own_block_read(v, n, id, result),
-            // Without a digest the source sends the data.
-            ChecksumStep::TargetDigest => self.request_block(n, v, id, result.unwrap_or_default()),
-            ChecksumStep::SourceDigest => self.compare_block(v, n, id, result.ok().as_ref()),
-        }
-    }
-
-    fn own_block_read(&mut self, v: VolumeNr, n: NodeId, id: u64, result: Result<Bytes, IoError>) {
-        let Some(t) = self.target(n, v).filter(|t| t.pending.contains_key(&id)) else { return };
-        match (t.csums, result) {
-            (Some(alg), Ok(data)) => {
-                let step = ChecksumStep::TargetDigest;
-                let io = self.io(v, IoTag::Checksum { peer: n, id, step });
-                self.emit(Output::Digest { id: io, alg, data });
-            }
-            // What cannot be read is written anew; that shows whether the disk is good.
-            _ => self.request_block(n, v, id, Bytes::new()),
-        }
-    }
-
     /// Asks the source for a range that is held, with the digest of the own block if there is one.
-    pub(super) fn request_block(&mut self, n: NodeId, v: VolumeNr, block_id: u64, digest: Bytes) {
+    pub(crate) fn request_block(&mut self, n: NodeId, v: VolumeNr, block_id: u64, digest: Bytes) {
         let r = self.target_request(n, v, block_id).filter(|r| r.phase == TargetPhase::Reading);
         let Some(r) = r else { return };
         r.phase = TargetPhase::Asked;
@@ -80,21 +51,21 @@ impl Core {
 
     /// As source: the block was read for a request with a digest.
     pub(super) fn digest_for_target(&mut self, v: VolumeNr, n: NodeId, id: u64, data: Bytes) {
-        let Some(alg) = self.conns.get(&n).and_then(Connection::csums_alg) else {
-            return self.answer_block(n, v, id, data);
-        };
-        if let Some(r) = self.source_request(n, v, id) {
-            r.data = data.clone();
-        }
-        let io = self.io(v, IoTag::Checksum { peer: n, id, step: ChecksumStep::SourceDigest });
-        self.emit(Output::Digest { id: io, alg, data });
+        let alg = self.conns.get(&n).and_then(Connection::csums_alg);
+        self.sample_data(v, Purpose::ResyncAnswer { peer: n, id }, Ok(data), alg);
     }
 
-    fn compare_block(&mut self, v: VolumeNr, n: NodeId, id: u64, own: Option<&Bytes>) {
+    pub(crate) fn compare_block(
+        &mut self,
+        v: VolumeNr,
+        n: NodeId,
+        id: u64,
+        data: Bytes,
+        own: Option<&Bytes>,
+    ) {
         let r = self.source_request(n, v, id).filter(|r| r.phase == SourcePhase::Reading);
         let Some(r) = r else { return };
         if own != Some(&r.digest) {
-            let data = std::mem::take(&mut r.data);
             return self.answer_block(n, v, id, data);
         }
         let Some(r) = self.source_request_ends(n, v, id) else { return };

@@ -58,10 +58,8 @@ impl Core {
             if p.link.source.len() > 8192 {
                 return self.drop_link(n, ConnState::ProtocolError, "too many resync requests");
             }
-            let (digest, data) = (digest.clone(), Bytes::new());
-            p.link
-                .source
-                .insert(id, SourceRequest { asked: *r, phase: SourcePhase::Waiting, digest, data, thin });
+            let digest = digest.clone();
+            p.link.source.insert(id, SourceRequest { asked: *r, phase: SourcePhase::Waiting, digest, thin });
         }
         self.serve_waiting(v);
     }

@@ -95,8 +95,6 @@ pub(crate) struct SourceRequest {
     pub phase: SourcePhase,
     /// Of the target's block; empty if it wants the data in any case.
     pub digest: Bytes,
-    /// The own block while it is compared.
-    pub data: Bytes,
     /// The target wants to be told if the block is all zero.
     pub thin: bool,
 }
@@ -126,17 +124,6 @@ pub(crate) enum Closing {
     Flushing(u64),
     /// This learner may have blocks that are newer than the writes of its round. It needs another round.
     Spoiled,
-}
-
-/// Where a block with a checksum is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ChecksumStep {
-    /// The target reads its own.
-    TargetRead,
-    /// The target's digest is computed.
-    TargetDigest,
-    /// The source's digest is computed.
-    SourceDigest,
 }
 
 /// The resync of what was added, which both sides begin without an exchange of bitmaps.

@@ -3,12 +3,12 @@
 //! A block counts as in sync only when its data is written here; it must never be asked for without its range held.
 
 use super::pace::Policy;
-use super::state::{Answer, ChecksumStep, Ending, TargetPhase, TargetRequest};
+use super::state::{Answer, Ending, TargetPhase, TargetRequest};
 use super::window::{Load, TURN};
 use super::{checksum, window};
 use crate::config::PeerDeviceConfig;
 use crate::core::Core;
-use crate::core::tags::{IoTag, Todo};
+use crate::core::tags::{IoTag, Purpose, Todo};
 use crate::intervals::Holder;
 use crate::io::{Event, IoError, Output};
 use crate::rule::Rule;
@@ -168,8 +168,8 @@ impl Core {
     fn ask_source(&mut self, n: NodeId, v: VolumeNr, id: u64) {
         let Some(t) = self.target(n, v) else { return };
         let Some((sector, len)) = t.pending.get(&id).map(|r| (r.sector, r.len)) else { return };
-        if t.csums.is_some() {
-            self.read_disk(v, IoTag::Checksum { peer: n, id, step: ChecksumStep::TargetRead }, sector, len);
+        if let Some(alg) = t.csums {
+            self.sample(v, Purpose::ResyncRequest { peer: n, id }, sector, len, Some(alg));
         } else {
             self.request_block(n, v, id, Bytes::new());
         }

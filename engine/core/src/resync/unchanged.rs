@@ -5,7 +5,7 @@
 
 use super::state::{Answer, TargetPhase};
 use crate::core::Core;
-use crate::core::tags::IoTag;
+use crate::core::tags::Purpose;
 use crate::io::IoError;
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ impl Core {
     pub(super) fn read_own_block(&mut self, n: NodeId, v: VolumeNr, id: u64) {
         let Some(r) = self.target_request(n, v, id) else { return };
         let (sector, len) = (r.sector, r.len);
-        self.read_disk(v, IoTag::ResyncTargetCompare { peer: n, id }, sector, len);
+        self.sample(v, Purpose::ResyncWrite { peer: n, id }, sector, len, None);
     }
 
     /// A block that cannot be read is written: that shows whether the disk is good.

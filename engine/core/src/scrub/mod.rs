@@ -30,7 +30,7 @@ pub use messages::{CHUNK, Event, Obstacle, Outcome, Request, Team};
 pub use records::Records;
 
 use crate::core::Core;
-use crate::core::tags::IoTag;
+use crate::core::tags::{IoTag, Purpose};
 use crate::intervals::overlap;
 use crate::io::{IoError, IoId, Output, Stream};
 use crate::types::{NodeId, NodeMask, SECTOR, VolumeNr};
@@ -106,16 +106,20 @@ impl Core {
         self.devs.get(&v).map_or(0, |d| d.application_sectors)
     }
 
-    /// Whether an operation in flight belongs to a scrub.
+    /// Whether a digest that is being computed belongs to a scrub.
     #[must_use]
-    pub fn is_scrub_io(&self, id: IoId) -> bool {
-        self.ios.get(&id.0).is_some_and(|io| matches!(io.tag, IoTag::Scrub { .. }))
+    pub fn is_scrub_digest(&self, id: IoId) -> bool {
+        self.ios
+            .get(&id.0)
+            .is_some_and(|io| matches!(io.tag, IoTag::Digest(Purpose::Scrub { .. } | Purpose::Repair { .. })))
     }
 
     /// Whether it is the read by which a scrub examines a chunk.
     #[must_use]
     pub fn is_scrub_read(&self, id: IoId) -> bool {
-        self.ios.get(&id.0).is_some_and(|io| matches!(io.tag, IoTag::Scrub { io: ScrubIo::Read, .. }))
+        self.ios
+            .get(&id.0)
+            .is_some_and(|io| matches!(io.tag, IoTag::Sample { purpose: Purpose::Scrub { .. }, .. }))
     }
 
     /// The records of a volume, as in [`Records::words`].
@@ -186,9 +190,6 @@ impl Core {
         result: Result<Bytes, IoError>,
     ) {
         match io {
-            ScrubIo::Read => self.copy_read(v, id, result),
-            ScrubIo::Digest => self.copy_digested(v, id, result),
-            ScrubIo::RepairDigest => self.repair_digested(v, id, result),
             ScrubIo::Write if result.is_ok() => self.read_back(v, id),
             ScrubIo::Write | ScrubIo::ReadBack => self.rewrite_ended(v, id, result),
         }

@@ -3,15 +3,16 @@
 //! It does none of that once a write has touched the chunk, or while it sees another coordinator than the one that asks.
 
 use super::range_of;
-use super::state::{Cause, Examined, ScrubIo};
+use super::state::{Cause, Examined};
 use crate::auth::DigestAlg;
 use crate::core::Core;
-use crate::core::tags::IoTag;
-use crate::io::{IoError, Output};
+use crate::core::tags::Purpose;
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
 use palisade_metadata::scrub::{Digest, Record, truncate};
 use palisade_wire::{Scrub, ScrubStep};
+
+const ALGORITHM: Option<DigestAlg> = Some(DigestAlg::Sha256);
 
 impl Core {
     pub(super) fn examine(&mut self, n: NodeId, v: VolumeNr, packet: Scrub) {
@@ -25,7 +26,7 @@ impl Core {
         if !is_chunk {
             self.decline(v, ScrubStep::NotReady);
         } else if self.valid_copy(v, id).is_some() {
-            self.read_disk(v, IoTag::Scrub { id, io: ScrubIo::Read }, packet.sector, packet.len);
+            self.sample(v, Purpose::Scrub { id }, packet.sector, packet.len, ALGORITHM);
         }
     }
 
@@ -61,12 +62,8 @@ impl Core {
         }
     }
 
-    pub(super) fn copy_read(&mut self, v: VolumeNr, id: u64, result: Result<Bytes, IoError>) {
+    pub(crate) fn copy_is_unreadable(&mut self, v: VolumeNr, id: u64) {
         let Some(copy) = self.valid_copy(v, id) else { return };
-        if let Ok(data) = result {
-            copy.data = data.clone();
-            return self.digest_chunk(v, id, ScrubIo::Digest, data);
-        }
         let range = range_of(&copy.packet);
         if self.tolerates_read_error(v) {
             self.report_copy(v, id, None);
@@ -76,16 +73,12 @@ impl Core {
         }
     }
 
-    fn digest_chunk(&mut self, v: VolumeNr, id: u64, io: ScrubIo, data: Bytes) {
-        let id = self.io(v, IoTag::Scrub { id, io });
-        self.emit(Output::Digest { id, alg: DigestAlg::Sha256, data });
-    }
-
-    pub(super) fn copy_digested(&mut self, v: VolumeNr, id: u64, result: Result<Bytes, IoError>) {
-        match result.ok().and_then(|sha256| truncate(&sha256)) {
+    pub(crate) fn copy_sampled(&mut self, v: VolumeNr, id: u64, data: Bytes, sha256: Option<Bytes>) {
+        let Some(copy) = self.valid_copy(v, id) else { return };
+        copy.data = data;
+        match sha256.and_then(|sha256| truncate(&sha256)) {
             Some(digest) => self.report_copy(v, id, Some(digest)),
-            None if self.valid_copy(v, id).is_some() => self.decline(v, ScrubStep::NotReady),
-            None => {}
+            None => self.decline(v, ScrubStep::NotReady),
         }
     }
 
@@ -122,7 +115,7 @@ impl Core {
             }
             ScrubStep::Repair if data.len() == copy.packet.len as usize => {
                 (copy.packet.digest, copy.data) = (request.digest, data.clone());
-                self.digest_chunk(v, id, ScrubIo::RepairDigest, data);
+                self.sample_data(v, Purpose::Repair { id }, Ok(data), ALGORITHM);
             }
             ScrubStep::Record if is_right => {
                 let range = range_of(&copy.packet);
@@ -138,11 +131,11 @@ impl Core {
     }
 
     /// Writes a repair if its data is what the coordinator has chosen.
-    pub(super) fn repair_digested(&mut self, v: VolumeNr, id: u64, result: Result<Bytes, IoError>) {
+    pub(crate) fn repair_digested(&mut self, v: VolumeNr, id: u64, sha256: Option<Bytes>) {
         let Some(copy) = self.valid_copy(v, id) else { return };
         let (packet, data) = (copy.packet, copy.data.clone());
         let cause = Cause::Scrub(copy.coordinator, packet);
-        if result.ok().and_then(|sha256| truncate(&sha256)) != Some(packet.digest) {
+        if sha256.and_then(|sha256| truncate(&sha256)) != Some(packet.digest) {
             self.decline(v, ScrubStep::NotReady);
         } else if self.rewrite(v, packet.sector, data, cause) {
             self.update_device(v, |d| d.scrub.copy = None);

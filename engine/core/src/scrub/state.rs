@@ -21,13 +21,9 @@ pub(crate) struct Scrubber {
     pub(super) read_errors: VecDeque<Time>,
 }
 
-/// What a completion is about.
+/// A step of a repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ScrubIo {
-    Read,
-    Digest,
-    /// The digest of a repair's data.
-    RepairDigest,
     Write,
     ReadBack,
 }

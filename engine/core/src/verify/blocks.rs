@@ -8,8 +8,8 @@
 
 use super::state::{Block, Phase, Run};
 use crate::core::Core;
-use crate::core::tags::IoTag;
-use crate::io::{IoError, Output, Stream};
+use crate::core::tags::Purpose;
+use crate::io::{IoError, Stream};
 use crate::rule::Rule;
 use crate::types::{BIO_SIZE_MAX, NodeId, SECTOR, VolumeNr};
 use bytes::Bytes;
@@ -185,7 +185,8 @@ impl Core {
             b.phase = Phase::Reading;
         }
         self.update_device(v, |d| d.read_sectors += sectors);
-        self.read_disk(v, IoTag::Verify { peer: n, sector, id }, sector, len);
+        let alg = self.conns.get(&n).and_then(|c| c.net.verify_alg);
+        self.sample(v, Purpose::Verify { peer: n, sector, id }, sector, len, alg);
     }
 
     /// VerifyS does not see the application's reads here. So VerifyT yields to them, and reads one range at a time.
@@ -195,33 +196,19 @@ impl Core {
             && self.run(n, v).is_some_and(|r| r.blocks.values().any(|b| b.phase == Phase::Reading))
     }
 
-    /// The own copy was read, or its digest is there.
-    pub(crate) fn verify_io_done(
+    pub(crate) fn verify_sampled(
         &mut self,
         v: VolumeNr,
         n: NodeId,
         sector: u64,
         id: u64,
-        result: Result<Bytes, IoError>,
+        digest: Result<Option<Bytes>, IoError>,
     ) {
-        let alg = self.conns.get(&n).and_then(|c| c.net.verify_alg);
-        let Some(b) = self.block(n, v, sector).filter(|b| b.id == id) else {
-            return;
-        };
-        match (&b.phase, result, alg) {
-            (_, Err(_), _) => {
-                self.conclude_block(n, v, sector, None);
-                self.disk_error(v, false);
-            }
-            (Phase::Reading, Ok(data), Some(alg)) if !b.written => {
-                b.phase = Phase::Digesting;
-                let io = self.io(v, IoTag::Verify { peer: n, sector, id });
-                self.emit(Output::Digest { id: io, alg, data });
-            }
-            (Phase::Digesting, Ok(digest), _) if !b.written => {
-                self.conclude_block(n, v, sector, Some(digest));
-            }
-            _ => self.conclude_block(n, v, sector, None),
+        let Some(b) = self.block(n, v, sector).filter(|b| b.id == id) else { return };
+        let (counts, has_failed) = (b.phase == Phase::Reading && !b.written, digest.is_err());
+        self.conclude_block(n, v, sector, digest.ok().flatten().filter(|_| counts));
+        if has_failed {
+            self.disk_error(v, false);
         }
         if self.yields_to_reads(n, v) {
             self.verify_waiting(v);

@@ -107,10 +107,8 @@ pub(crate) enum Phase {
     Asked,
     /// This node has to get as far in that Primary's stream as the peer is.
     Waiting(NodeId, u64),
-    /// The own copy is read.
+    /// The own copy is read and digested.
     Reading,
-    /// It is digested.
-    Digesting,
 }
 
 /// A block under way.
