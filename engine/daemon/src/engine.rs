@@ -29,6 +29,7 @@ use crate::resync_order::ResyncOrder;
 use crate::ring::{Done, Fd, Op, Ring};
 use crate::scrub::Scrubs;
 use crate::sys;
+use crate::tick::Tick;
 use crate::view::Views;
 use crate::view::gate::{Content, Write};
 use bytes::Bytes;
@@ -130,6 +131,8 @@ pub enum Token {
     Copied(u64),
     /// A call of [`Engine::offload`] has returned.
     Offloaded(Callback),
+    /// A period of the [`Tick`] has ended.
+    Tick,
     /// A signal came.
     Signal,
     /// Nobody waits for it.
@@ -192,6 +195,7 @@ pub struct Engine {
     id_next: u64,
     /// When the core's timers last ran.
     timer_at: Time,
+    tick: Tick,
     signal: Fd,
     /// After a signal: when to try again to take the resource down.
     end_again: Option<Time>,
@@ -239,6 +243,7 @@ impl Engine {
             status_changed: false,
             stalled: std::collections::BTreeSet::new(),
             again: false,
+            tick: Tick::default(),
             write_ordering: std::cell::Cell::new(palisade_control::WriteOrdering::None),
             exit: false,
             successor: None,
@@ -286,9 +291,7 @@ impl Engine {
             && self.scrubs.are_saved()
             && self.votes_are_stored())
         {
-            let due = self.deadline();
-            let until = due.into_iter().chain(self.control.rest.deadline()).min();
-            self.ring.wait(until.map(|t| t.since(self.now())))?;
+            let due = self.wait()?;
             self.count_bypassed();
             let mut next = self.ring.next();
             if next.is_none() && due.is_none_or(|t| t > self.now()) {
@@ -300,10 +303,9 @@ impl Engine {
                 self.completed(done);
                 next = self.ring.next();
             }
-            let now = self.now();
             // A timer that was set in this turn is in the next deadline. A stall has none for its end.
-            if due.is_some_and(|t| t <= now) || !self.stalled.is_empty() {
-                self.timers(now);
+            if due.is_some_and(|t| t <= self.now()) || !self.stalled.is_empty() {
+                self.timers(self.now());
             }
             self.turn_ends();
         }
@@ -315,6 +317,23 @@ impl Engine {
         self.drop_record();
         self.nodes_unreserve();
         Ok(None)
+    }
+
+    /// Waits for a completion or a timer. Returns when the timers are due, if that is known.
+    fn wait(&mut self) -> io::Result<Option<Time>> {
+        // Inputs that wait for the core are handled in the next turn, which begins at once.
+        if !self.inbox.is_empty() || self.again {
+            return self.ring.wait(Some(Duration::ZERO)).map(|()| Some(Time(0)));
+        }
+        if !self.tick.is_running() {
+            let (due, now) = (self.deadline(), self.now());
+            let Some(period) = self.tick.start(now, due) else {
+                let until = Time::earliest([due, self.control.rest.deadline()]);
+                return self.ring.wait(until.map(|t| t.since(now))).map(|()| due);
+            };
+            self.ring.push(Token::Tick, period);
+        }
+        self.ring.wait(None).map(|()| None)
     }
 
     /// The present moment.
@@ -331,7 +350,7 @@ impl Engine {
     fn deadline(&self) -> Option<Time> {
         let core = self.core.as_ref().and_then(Core::next_timeout).map(|t| t.max(self.timer_at + TIMER_MIN));
         let claim = self.claims.iter().map(|c| c.at).min();
-        let next = Time::earliest([
+        Time::earliest([
             core,
             self.end_again,
             self.flow_deadline(),
@@ -351,9 +370,7 @@ impl Engine {
             self.stall_deadline(),
             self.view_deadline(),
             self.scrubs.deadline(),
-        ]);
-        // Inputs that wait for the core are handled in the next turn, which begins at once.
-        if self.inbox.is_empty() && !self.again { next } else { Some(Time(0)) }
+        ])
     }
 
     fn timers(&mut self, now: Time) {
@@ -418,7 +435,10 @@ impl Engine {
     fn completed(&mut self, done: Done<Token>) {
         match done.token {
             Token::Disk(job) => self.disk_done(job.completed(done.op, done.result)),
-            Token::Bypass(job) => self.bypass_done(job.completed(done.op, done.result)),
+            Token::Bypass(job) => {
+                self.tick.count_request();
+                self.bypass_done(job.completed(done.op, done.result));
+            }
             Token::Opened(claim) => self.opened(*claim),
             Token::Receive(link, stream) => self.link_received(link, stream, done.op, done.result),
             Token::Send(link, stream) => self.link_sent(link, stream, done.op, done.result),
@@ -451,6 +471,7 @@ impl Engine {
             Token::Successor(to, program) => self.successor_answered(to, program, done.result),
             Token::Copied(serial) => self.copied(serial),
             Token::Offloaded(Callback(callback)) => callback(self),
+            Token::Tick => self.tick.end(),
             Token::Signal => self.signalled(),
             Token::HistoryWritten => self.history_written(),
             Token::VotesWritten => self.votes_written(&done.result),
@@ -499,6 +520,7 @@ impl Engine {
             }
             Output::SetCodec { peer, receive, ctx } => self.link_codec(peer.get(), receive, ctx),
             Output::DiskWrite { id, vnr, sector, data, fua } => {
+                self.tick.count_request();
                 self.write_data(Write::new(id, vnr, sector, Content::Data { data, fua }));
             }
             Output::DiskRead { id, vnr, sector, len } => {

@@ -34,6 +34,7 @@ mod ring;
 mod scrub;
 mod stalls;
 mod sys;
+mod tick;
 mod undo;
 mod view;
 mod votes;
