@@ -26,7 +26,6 @@ mod fuse;
 mod guard;
 mod health;
 mod huge;
-mod kernel;
 mod kernel_nbd;
 pub mod nbd;
 mod node;

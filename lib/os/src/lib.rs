@@ -8,6 +8,7 @@
 //! | [`error`] | print an error with its causes |
 //! | [`mod@file`] | replace or remove a file atomically; read a bounded one |
 //! | [`human`] | print sizes and durations |
+//! | [`kernel`] | read the kernel's version |
 //! | [`lock`] | lock a file |
 //! | `log` | send `tracing` events to syslog or standard error |
 //! | `metrics` | write the Prometheus text format |
@@ -25,6 +26,7 @@ pub mod deadline;
 pub mod error;
 pub mod file;
 pub mod human;
+pub mod kernel;
 pub mod lock;
 #[cfg(feature = "log")]
 pub mod log;

@@ -112,7 +112,7 @@ fn carrier(volume: &str, minor: u32, is_bundled: bool, findings: &mut Vec<Findin
         Some(MAJOR_DRBD) => Finding::good("device", volume, format!("{path} is the kernel's DRBD.")),
         Some(MAJOR_NBD) => {
             let text = format!("{path} is backed by the nbd driver.");
-            match ublk_setting() {
+            match ublk_setting(Path::new("/"), &palisade_os::kernel::release()) {
                 Some(setting) => {
                     Finding::advice("device", volume, text + " This kernel has ublk, which is faster.")
                         .remedy(setting)
@@ -138,19 +138,19 @@ fn carrier(volume: &str, minor: u32, is_bundled: bool, findings: &mut Vec<Findin
 }
 
 /// What would make an engine choose ublk at its next start.
-fn ublk_setting() -> Option<String> {
-    let read = |name| fs::read_to_string(Path::new("/proc/sys/kernel").join(name)).unwrap_or_default();
-    let release = read("osrelease");
-    let modules = fs::read_to_string(format!("/lib/modules/{}/modules.order", release.trim())).ok()?;
-    let version: Vec<u32> = release.split('.').take(2).flat_map(str::parse).collect();
+fn ublk_setting(root: &Path, release: &str) -> Option<String> {
+    let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
+    let modules = read(&format!("lib/modules/{release}/modules.order"));
+    let version = palisade_os::kernel::version(release);
     let select = "systemctl edit palisaded@   # add Environment=PALISADE_DEVICE=ublk; \
                   a device then cannot grow while in use";
     let settings = [
-        (read("io_uring_disabled").trim() == "2").then_some("sysctl kernel.io_uring_disabled=1"),
-        (version < vec![6, 16]).then_some(select),
+        (read("proc/sys/kernel/io_uring_disabled").trim() == "2")
+            .then_some("sysctl kernel.io_uring_disabled=1"),
+        (version < [6, 16, 0]).then_some(select),
     ];
     let text = settings.into_iter().flatten().collect::<Vec<_>>().join("\n");
-    (modules.contains("/ublk_drv.") && version >= vec![6, 6] && !text.is_empty()).then_some(text)
+    (modules.contains("/ublk_drv.") && version >= [6, 6, 0] && !text.is_empty()).then_some(text)
 }
 
 /// Whether a node leads to a disk of the kernel's ublk driver.
@@ -186,6 +186,25 @@ fn clock(findings: &mut Vec<Finding>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ublk_is_advised_only_where_a_setting_selects_it() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |path: &str, text| {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        let advice = |release| {
+            write(&format!("lib/modules/{release}/modules.order"), "kernel/drivers/block/ublk_drv.ko\n");
+            ublk_setting(root.path(), release)
+        };
+        assert_eq!(ublk_setting(root.path(), "6.12.1"), None);
+        assert_eq!((advice("6.1.0-40-amd64"), advice("7.3-amd64")), (None, None));
+        assert!(advice("6.12.48+deb13-amd64").unwrap().contains("PALISADE_DEVICE=ublk"));
+        write("proc/sys/kernel/io_uring_disabled", "2\n");
+        assert_eq!(advice("7.3-amd64").unwrap(), "sysctl kernel.io_uring_disabled=1");
+    }
 
     #[test]
     fn front_ends_are_told_from_what_is_there() {

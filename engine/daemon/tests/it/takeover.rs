@@ -39,9 +39,8 @@ fn disk(device: &Path) -> PathBuf {
 /// Whether the device of a node can wait for another engine.
 pub fn outlives(node: &Node) -> bool {
     let disk = disk(&device(node));
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    let release: Vec<u32> = release.split('.').take(2).map(|part| part.parse().unwrap()).collect();
-    let outlives = !disk.file_name().unwrap().to_str().unwrap().starts_with("loop") || release >= vec![6, 9];
+    let version = palisade_os::kernel::version(&palisade_os::kernel::release());
+    let outlives = !disk.file_name().unwrap().to_str().unwrap().starts_with("loop") || version >= [6, 9, 0];
     assert!(outlives || std::env::var("PALISADE_KILLS").is_err(), "{} ends with its engine", disk.display());
     outlives
 }

@@ -5,8 +5,9 @@
 
 #![allow(unsafe_code)]
 
-use crate::{kernel, sys};
+use crate::sys;
 use bytes::{Buf, Bytes};
+use palisade_os::kernel;
 use rustix::pipe::{self, IoSliceRaw, PipeFlags, SpliceFlags};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

@@ -1,6 +1,6 @@
 //! Kernels whose ublk driver must be left alone.
 
-use crate::kernel::{release, version};
+use palisade_os::kernel::{release, version};
 use std::fs;
 
 /// The number of the first PID namespace, which the kernel has fixed.
