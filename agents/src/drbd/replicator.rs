@@ -217,19 +217,7 @@ impl Tools {
         tracing::debug!("Calling {} {}", program.display(), args.join(" "));
         let output = child::Command::new(program, &args).envs(env.iter().copied()).run(limit)?;
         let words = args.strip_prefix(&[tool]).unwrap_or(&args);
-        let command = format!("{tool} {}", words.join(" "));
-        let message = output.stderr_line();
-        if output.success() {
-            // For example a configuration that could not be read and was not needed.
-            if !message.is_empty() {
-                tracing::warn!("{command}: {message}");
-            }
-            return Ok(output);
-        }
-        Err(match output.code {
-            NO_UP_TO_DATE_DATA => ReplicatorError::NoUpToDateData { command, message },
-            code => ReplicatorError::Refused { command, code, message },
-        })
+        check_exit(format!("{tool} {}", words.join(" ")), output)
     }
 
     /// Runs a command of drbdadm on the resource; if that knows the resource as a stacked one only, again
@@ -279,9 +267,8 @@ impl Replicator for Tools {
             Change::Outdate => &["outdate"],
             Change::Abandon => {
                 let engine = palisade_os::program::ENGINE.find().map_err(|_| ReplicatorError::NoTools)?;
-                return Ok(child::Command::new(&engine, ["--abandon", &self.resource])
-                    .run(limit)
-                    .map(drop)?);
+                let output = child::Command::new(&engine, ["--abandon", &self.resource]).run(limit)?;
+                return check_exit(format!("palisaded --abandon {}", self.resource), output).map(drop);
             }
             Change::DownRunning => {
                 return self.run("drbdsetup", &["down", &self.resource], &[], limit).map(drop);
@@ -345,6 +332,21 @@ impl Replicator for Tools {
     fn lacks_devices(&self, status: &ResourceStatus) -> bool {
         self.kernel.get() && without_nodes(Path::new("/dev"), status)
     }
+}
+
+fn check_exit(command: String, output: Output) -> Result<Output, ReplicatorError> {
+    let message = output.stderr_line();
+    if output.success() {
+        // For example a configuration that could not be read and was not needed.
+        if !message.is_empty() {
+            tracing::warn!("{command}: {message}");
+        }
+        return Ok(output);
+    }
+    Err(match output.code {
+        NO_UP_TO_DATE_DATA => ReplicatorError::NoUpToDateData { command, message },
+        code => ReplicatorError::Refused { command, code, message },
+    })
 }
 
 /// The minor of `/dev/drbdN`, or of a link to it.

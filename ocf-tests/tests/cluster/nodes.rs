@@ -311,6 +311,20 @@ fn pacemaker_does_not_notice_an_upgrade_or_a_crash_of_an_engine() {
     assert_eq!((pid(), load.finish().1), (before, String::new()));
     assert!(!succeeds(&lab, "bob", "crm_mon -1f").contains("fail-count"));
 
+    // If no engine returns, the agent ends the device's wait, and Pacemaker recovers the service.
+    let drop_in = "/run/systemd/system/palisaded@db.service.d";
+    succeeds(
+        &lab,
+        "alice",
+        &format!(
+            "mkdir -p {drop_in} && printf '[Service]\\nRestart=no\\n' > {drop_in}/test.conf && systemctl daemon-reload"
+        ),
+    );
+    succeeds(&lab, "alice", "systemctl kill -s KILL --kill-whom main palisaded@db");
+    shows(&lab, "bob", "crm_mon -1f", "fail-count");
+    succeeds(&lab, "bob", "crm_resource --wait && crm_resource --cleanup && crm_resource --wait");
+    shows(&lab, "alice", "palisade service move db alice && cat /srv/db/file", "kept");
+
     // systemd recovers a volume that is not Pacemaker's, unless the guard has died too.
     create(&lab, "alice", "web", "--on alice,bob --tiebreaker charlie --mkfs ext4 --mount /srv/web");
     let kill = "systemctl kill -s KILL palisaded@web";
