@@ -325,6 +325,7 @@ impl Engine {
         if !self.inbox.is_empty() || self.again {
             return self.ring.wait(Some(Duration::ZERO)).map(|()| Some(Time(0)));
         }
+        self.tick.count_wait();
         if !self.tick.is_running() {
             let (due, now) = (self.deadline(), self.now());
             let Some(period) = self.tick.start(now, due) else {
@@ -436,7 +437,7 @@ impl Engine {
         match done.token {
             Token::Disk(job) => self.disk_done(job.completed(done.op, done.result)),
             Token::Bypass(job) => {
-                self.tick.count_request();
+                self.tick.note_request();
                 self.bypass_done(job.completed(done.op, done.result));
             }
             Token::Opened(claim) => self.opened(*claim),
@@ -520,7 +521,7 @@ impl Engine {
             }
             Output::SetCodec { peer, receive, ctx } => self.link_codec(peer.get(), receive, ctx),
             Output::DiskWrite { id, vnr, sector, data, fua } => {
-                self.tick.count_request();
+                self.tick.note_request();
                 self.write_data(Write::new(id, vnr, sector, Content::Data { data, fua }));
             }
             Output::DiskRead { id, vnr, sector, len } => {

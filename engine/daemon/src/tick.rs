@@ -15,23 +15,26 @@ use palisade_core::types::Time;
 use crate::ring::{Fd, Op};
 
 const PERIOD: Duration = Duration::from_millis(10);
-/// So many requests without a pause make an engine busy.
-const STREAK: u64 = 32;
+/// With fewer waits in a period, the wake-up at its end costs more than they save.
+const WAITS_MIN: u32 = 12;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tick {
     timer: Option<(TimerFd, Fd)>,
     is_running: bool,
-    /// Requests since the last call of [`Self::start`].
-    requests: u64,
-    streak: u64,
-    /// When the streak last grew.
-    active: Time,
+    /// When the next two fields were reset.
+    since: Time,
+    waits: u32,
+    has_requests: bool,
 }
 
 impl Tick {
-    pub(crate) fn count_request(&mut self) {
-        self.requests += 1;
+    pub(crate) fn note_request(&mut self) {
+        self.has_requests = true;
+    }
+
+    pub(crate) fn count_wait(&mut self) {
+        self.waits = self.waits.saturating_add(1);
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -41,12 +44,12 @@ impl Tick {
     /// Starts a period that ends by `due`, if the engine is busy. Call [`Self::end`] when the returned operation completes.
     pub(crate) fn start(&mut self, now: Time, due: Option<Time>) -> Option<Op> {
         let length = due.map_or(PERIOD, |due| due.since(now).min(PERIOD));
-        if self.requests == 0 || length.is_zero() {
-            return None;
+        let elapsed = now.since(self.since);
+        let is_busy = self.has_requests && elapsed.max(PERIOD) * WAITS_MIN <= PERIOD * self.waits;
+        if is_busy || elapsed > PERIOD {
+            (self.since, self.waits, self.has_requests) = (now, 0, false);
         }
-        let earlier = if now.since(self.active) > 2 * PERIOD { 0 } else { self.streak };
-        (self.streak, self.active) = (earlier + std::mem::take(&mut self.requests), now);
-        if self.streak < STREAK {
+        if !is_busy || length.is_zero() {
             return None;
         }
         // Without a timer, each wait keeps its own timeout.
@@ -77,27 +80,27 @@ impl Tick {
 mod tests {
     use super::*;
 
-    /// How many of 100 requests, `gap` apart, start a period.
-    fn periods(tick: &mut Tick, gap: Duration, due: Option<Time>) -> usize {
-        let starts = |n: &u32| {
-            tick.end();
-            tick.count_request();
-            tick.start(Time(0) + gap * *n, due).is_some()
-        };
-        (0..100).filter(starts).count()
+    /// Whether 100 waits, `gap` apart, start a period.
+    fn ticks(gap: Duration, has_requests: bool, due: Option<Time>) -> bool {
+        let mut tick = Tick::default();
+        (0..100).any(|n| {
+            if has_requests {
+                tick.note_request();
+            }
+            tick.count_wait();
+            tick.start(Time(0) + gap * n, due).is_some()
+        })
     }
 
     #[test]
-    fn only_a_busy_engine_ticks() {
-        assert_eq!(periods(&mut Tick::default(), 3 * PERIOD, None), 0);
-        let mut tick = Tick::default();
-        assert_eq!(periods(&mut tick, PERIOD, None), 69);
-        tick.end();
-        assert!(tick.start(Time(0) + 100 * PERIOD, None).is_none());
+    fn only_an_engine_that_is_busy_with_requests_ticks() {
+        assert!(ticks(PERIOD / 20, true, None));
+        assert!(!ticks(PERIOD / 10, true, None));
+        assert!(!ticks(PERIOD / 20, false, None));
     }
 
     #[test]
     fn an_expired_timer_does_not_wait_for_a_period() {
-        assert_eq!(periods(&mut Tick::default(), PERIOD, Some(Time(0))), 0);
+        assert!(!ticks(PERIOD / 20, true, Some(Time(0))));
     }
 }
