@@ -283,11 +283,18 @@ fn scramble(lab: &Lab, node: &str) {
     });
 }
 
-/// Cuts the power of the node that restores, when the other replica has a part of the data.
+/// Cuts the power of the node that restores, when the other replica has a part of the data. The managers do not resume it.
 fn cut_restore(lab: &Lab, victim: &str, other: &str, label: &str) {
     lab.order("link", &[victim, "--rate", "16mbit"]).unwrap();
     let mut running = lab
-        .begin(victim, &["sh", "-c", &format!("{SNAPSHOTS} restore web {label} --yes --from {victim}")])
+        .begin(
+            victim,
+            &[
+                "sh",
+                "-c",
+                &format!("PALISADE_RESUME=no {SNAPSHOTS} restore web {label} --yes --from {victim}"),
+            ],
+        )
         .unwrap();
     shows(lab, other, "dd if=/var/lib/volumes/web bs=4k count=1 iflag=direct", "half-restored");
     lab.power_cut(victim).unwrap();
