@@ -177,7 +177,7 @@ impl Core {
             incarnation,
             crashed: false,
             opened_in,
-            opened_at: self.now,
+            unwitnessed: opened_in.map(|_| (0, self.now)),
             lease,
         };
         self.update_agreement(v, |a| {

@@ -7,7 +7,7 @@ use crate::core::Core;
 use crate::device::Device;
 use crate::types::{AL_EXTENT_SHIFT, NodeId, NodeMask, VolumeNr};
 use palisade_roster::{Ledger, Roster};
-use palisade_wire::enums::{ConnState, DiskState};
+use palisade_wire::enums::DiskState;
 use palisade_wire::{Packet, ReportFlags, RosterReport, RosterWitness};
 use std::time::Duration;
 
@@ -17,8 +17,9 @@ pub(super) const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
 const NEW_EXTENT_DELAY: Duration = Duration::from_millis(250);
 /// How often a state file is rewritten only for the serials of others.
 const FILE_INTERVAL: Duration = Duration::from_secs(60);
-/// How long after its start a node that needs no other vote gives its peers to connect.
-const WITNESS_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node that needs no other vote gives its peers so many steps to connect. A pause of the node, in which they cannot, counts as one.
+const WAIT_STEPS: u32 = 12;
+const WAIT_STEP: Duration = Duration::from_millis(250);
 /// Begins the log line of a node that finds itself restored.
 pub const RESTORED: &str = "this node's disk or state file is older than the version its peers last saw";
 
@@ -32,16 +33,25 @@ impl Core {
 
     /// Whether a promotion or a read has to wait for a peer's report. A node that is its own quorum would otherwise serve a restored
     /// disk just before its peers can tell it so. A disk below a device that is still in use cannot have been restored.
-    pub(crate) fn awaits_witness(&mut self, v: VolumeNr) -> bool {
-        let Some(deadline) = self.vote(v).map(|vote| vote.opened_at + WITNESS_TIMEOUT) else { return false };
+    pub(crate) fn awaits_witness(&self, v: VolumeNr) -> bool {
         let is_alone = |roster: Roster| roster.is_quorum(self.me.mask(), None);
-        self.roster_decides(v)
+        self.vote(v).is_some_and(|vote| vote.unwitnessed.is_some())
+            && self.roster_decides(v)
             && self.roster(v).is_some_and(is_alone)
             && !self.is_primary()
             && !self.expects_takeover
-            && self.conns.keys().any(|n| self.st.cstate(*n) != ConnState::StandAlone)
             && !self.st.connected_mask().iter().any(|n| self.is_witness(n, v))
-            && !self.has_come(v, deadline)
+    }
+
+    fn tend_wait_for_witness(&mut self, v: VolumeNr) {
+        let Some((mut steps, mut began)) = self.vote(v).and_then(|vote| vote.unwitnessed) else { return };
+        if self.now >= began + WAIT_STEP {
+            (steps, began) = (steps + 1, self.now);
+        }
+        let waits = steps < WAIT_STEPS && self.awaits_witness(v) && !self.has_come(v, began + WAIT_STEP);
+        if let Some(vote) = self.vote_mut(v) {
+            vote.unwitnessed = waits.then_some((steps, began));
+        }
     }
 
     /// A peer has sent a report.
@@ -164,6 +174,7 @@ impl Core {
 
     /// Advances the serial of a disk that is being written, and stores the serials of others.
     pub(super) fn tend_serials(&mut self, v: VolumeNr) {
+        self.tend_wait_for_witness(v);
         self.accept_rollback(v);
         let Some((d, mut ledger)) = self.devs.get(&v).zip(self.ledger(v)) else { return };
         let (witness, sectors) = (&d.agreement.witness, d.written_sectors);

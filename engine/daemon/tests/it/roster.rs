@@ -1,11 +1,14 @@
 //! The roster between real engines: where its records are kept, and what becomes of damaged and restored ones.
 
 use crate::support::{Cluster, Node, Setup, until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use palisade_control::{Command, Guarantee, Reply};
 use palisade_metadata::{Kind, image};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 const BLOCK: u64 = 4096;
 
@@ -214,6 +217,27 @@ fn a_restored_holder_that_writes_alone_overwrites_nothing() {
     cluster.up(2);
     await_log(&cluster.nodes[1], "Split-Brain detected");
     assert_eq!([0, 1].map(|n| read(&mut cluster.nodes[n], 0)), [3, 2]);
+}
+
+#[test]
+fn a_pause_does_not_shorten_the_only_holders_wait_for_its_peers() {
+    const PAUSE: Duration = Duration::from_secs(3);
+    let mut cluster = guaranteed(&setup());
+    cluster.nodes[1].down();
+    write(&mut cluster.nodes[0], 0, 1);
+    await_roster(&cluster.nodes[0], 0b111, 0b001);
+    for n in [0, 2] {
+        cluster.nodes[n].down();
+    }
+
+    let began = Instant::now();
+    start(&mut cluster, 0);
+    let engine = Pid::from_raw(cluster.nodes[0].pid().try_into().unwrap());
+    kill(engine, Signal::SIGSTOP).unwrap();
+    std::thread::sleep(PAUSE);
+    kill(engine, Signal::SIGCONT).unwrap();
+    cluster.nodes[0].ok(Command::Primary { force: false });
+    assert!(began.elapsed() > PAUSE + Duration::from_millis(2500));
 }
 
 #[test]
