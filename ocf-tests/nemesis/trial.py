@@ -151,13 +151,17 @@ class Trial:
         self.nodes.boot(node)
         self.clients.order_all(Order.HOLD)
         problems = self._await_recovery()
-        # Otherwise it may be the only holder. The checks after healing report a cluster that stays like this.
-        if not problems and self._await_write():
+        # The loss of the only holder needs an administrator. The checks after healing report a cluster that keeps its problems.
+        if not problems and self._await_write() and not self._serves_remote_site(node):
             self.nodes.power_off([node], rng)
             self.cluster.log(f"restore the disk of {node}")
             disk.restore(copy)
             self.faults.spawn(lambda: self.nodes.boot(node))
         self.clients.order_all(Order.RUN)
+
+    def _serves_remote_site(self, node: str) -> bool:
+        writers = [write.node for write in self.history.writes if write.ok]
+        return node in self.cluster.layout.remote and writers[-1] == node
 
     def _await_write(self) -> bool:
         first = len(self.history.writes)

@@ -134,7 +134,7 @@ pub(crate) struct Vote {
     pub crashed: bool,
     /// The promotion whose roster the store had when it was opened.
     pub opened_in: Option<u64>,
-    /// While no peer has checked this store: how many steps it has waited, and when the last one began.
+    /// Until every peer has checked this store: how many steps it has waited, and when the last one began.
     pub unwitnessed: Option<(u32, Time)>,
     /// Who has a lease, and until when. After a restart anybody may have one.
     pub lease: (Option<NodeId>, Time),

@@ -31,16 +31,22 @@ impl Core {
             && self.seat(n, v).is_some_and(|seat| seat.ignored.is_none())
     }
 
-    /// Whether a promotion or a read has to wait for a peer's report. A node that is its own quorum would otherwise serve a restored
+    /// Whether a promotion or a read has to wait for the peers' reports. A node that is its own quorum would otherwise serve a restored
     /// disk just before its peers can tell it so. A disk below a device that is still in use cannot have been restored.
     pub(crate) fn awaits_witness(&self, v: VolumeNr) -> bool {
         let is_alone = |roster: Roster| roster.is_quorum(self.me.mask(), None);
+        // Any one peer may have been down since the copy. The disk is attached before the peers are configured.
+        let has_heard_all = || {
+            let voters = self.roster(v).map_or(NodeMask::EMPTY, |roster| roster.voters);
+            let peers = NodeMask(self.configured_mask()).or(voters).and(self.me.mask().not());
+            !peers.is_empty() && peers.iter().all(|n| self.st.connected(n) && self.is_witness(n, v))
+        };
         self.vote(v).is_some_and(|vote| vote.unwitnessed.is_some())
             && self.roster_decides(v)
             && self.roster(v).is_some_and(is_alone)
             && !self.is_primary()
             && !self.expects_takeover
-            && !self.st.connected_mask().iter().any(|n| self.is_witness(n, v))
+            && !has_heard_all()
     }
 
     fn tend_wait_for_witness(&mut self, v: VolumeNr) {
