@@ -224,6 +224,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_included_file_may_be_deleted_during_a_load() {
+        struct Vanishing(std::cell::Cell<Vec<String>>);
+        impl Source for Vanishing {
+            fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+                if path == "/drbd.conf" {
+                    Ok(b"include \"*.res\";".into())
+                } else {
+                    Err(io::ErrorKind::NotFound.into())
+                }
+            }
+            fn glob(&self, _: &str) -> Vec<String> {
+                self.0.take()
+            }
+            fn canonical(&self, path: &str) -> String {
+                path.to_owned()
+            }
+        }
+        assert!(crate::Config::load("/drbd.conf", &Vanishing(vec!["/a.res".to_owned()].into())).is_ok());
+    }
+
+    #[test]
     fn wildcards() {
         for (pattern, name, expected) in [
             ("*.res", "a.res", true),

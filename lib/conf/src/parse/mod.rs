@@ -407,6 +407,8 @@ impl<'r, 't> Parser<'r, 't> {
             }
             let text = match open(self.source, &path) {
                 Ok(text) => text,
+                // Another resource has just been deleted.
+                Err(_) if is_pattern(&name) && !self.source.glob(&pattern).contains(&path) => continue,
                 Err(Problem::CannotOpen { reason, .. }) => {
                     return Err(Box::new(Problem::MissingFile {
                         at,
