@@ -207,10 +207,16 @@ fn systemd_unit_file() -> Option<PathBuf> {
     if !Path::new("/run/systemd/system").is_dir() || std::env::var_os("PALISADED").is_some() {
         return None;
     }
-    ["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"]
+    find_unit("palisaded@.service")
+}
+
+/// The file of a unit. Asking systemd would cost a process.
+pub fn find_unit(name: &str) -> Option<PathBuf> {
+    let prefixes = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"];
+    prefixes
         .iter()
-        .map(|d| Path::new(d).join("palisaded@.service"))
-        .find(|p| p.is_file())
+        .map(|prefix| Path::new(prefix).join("systemd/system").join(name))
+        .find(|path| path.is_file())
 }
 
 fn start_unit(resource: &str, unit_file: &Path) -> Result<(), Failure> {

@@ -37,6 +37,9 @@ pub const NOT_INCLUDED: &str =
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
+    // These may not be in the configuration yet. Read them first, because their commands may finish meanwhile.
+    let begun =
+        Vec::from_iter(intent::all().into_iter().map(|one| one.layout).filter(|one| one.name != name));
     let (config, mut config_error) = match configuration() {
         Ok(config) => (config, None),
         Err(why) => (None, Some(report(&*why))),
@@ -55,9 +58,6 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
     let members =
         resource.and_then(|resource| Layout::of(resource).ok()).into_iter().flat_map(|layout| layout.members);
     let own_disk = members.filter(|member| is_local(&member.host)).find_map(|member| member.disk);
-    // A new replica is not in the configuration while it gets the snapshots.
-    let begun =
-        Vec::from_iter(intent::all().into_iter().map(|one| one.layout).filter(|one| one.name != name));
     let has_tiebreaker = LazyCell::new(tool::tiebreaker_shares_configuration);
     Facts {
         supports_async: true,
@@ -73,7 +73,9 @@ pub fn facts(name: &str, disk: Option<&DiskRequest>) -> Facts {
             .iter()
             .flat_map(Config::resources)
             .filter_map(|one| super::tasks::own_path(&Layout::of(one).ok()?))
-            .count(),
+            .chain(begun.iter().filter_map(super::tasks::own_path))
+            .collect::<BTreeSet<_>>()
+            .len(),
         volume: resource.map(Layout::of).map(for_wire),
         config_error,
         name_conflict: (resource.is_none() && unfinished.is_none())

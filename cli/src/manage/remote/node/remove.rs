@@ -68,7 +68,7 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
     if runs {
         tool::drbdsetup(&["down", name])?;
     }
-    tool::systemctl("disable", name)?;
+    tool::remove_boot_links(name)?;
     if config.is_some_and(|config| config.resource(name).is_some()) {
         let (path, text) = tasks::file(name)?;
         match edit::without_resource(name, &text)? {

@@ -32,7 +32,8 @@ pub fn execute(task: Task) -> Result<()> {
         // A note that is there knows how far this node came.
         Task::RecordIntent(record) => match intent::read(&record.layout.name)? {
             Some(_) => Ok(()),
-            None => intent::write(&record),
+            // Several volumes may be provisioned at once, without the node's lock.
+            None => create_main_file().and_then(|()| intent::write(&record)),
         },
         Task::Provision { name, starts_at_boot } => {
             provision(&name)?;
@@ -107,6 +108,13 @@ pub fn create_disk(record: &mut IntentRecord) -> Result<()> {
     Ok(())
 }
 
+fn create_main_file() -> Result<()> {
+    if palisade_conf::default_file("/etc", &palisade_conf::FileSource).is_none() {
+        file::replace(Path::new("/etc/drbd.conf"), CONFIGURATION, PRIVATE)?;
+    }
+    Ok(())
+}
+
 fn provision(name: &str) -> Result<()> {
     let mut record = intent::require(name)?;
     create_disk(&mut record)?;
@@ -123,9 +131,7 @@ fn provision(name: &str) -> Result<()> {
     } else if !has_words(&record) {
         bail!("{} already exists with different contents", path.display());
     }
-    if palisade_conf::default_file("/etc", &palisade_conf::FileSource).is_none() {
-        file::replace(Path::new("/etc/drbd.conf"), CONFIGURATION, PRIVATE)?;
-    }
+    create_main_file()?;
     if inventory::configuration()?.is_none_or(|config| config.resource(name).is_none()) {
         bail!(inventory::NOT_INCLUDED);
     }

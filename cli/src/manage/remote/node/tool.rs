@@ -9,7 +9,7 @@ use palisade_control::ResourceStatus;
 use palisade_os::file::failed;
 use palisade_os::{Deadline, child};
 
-use crate::engines::systemd_escape;
+use crate::engines::{find_unit, systemd_escape};
 use crate::manage::volume::POLL_INTERVAL;
 
 /// Longest time for one command.
@@ -120,6 +120,11 @@ pub fn start_at_boot(name: &str) -> Result<()> {
     change_units("enable", &["--root=/", &target(name)])
 }
 
+/// Undoes [`start_at_boot`] for a volume that is being removed, also without a reload.
+pub fn remove_boot_links(name: &str) -> Result<()> {
+    if has_systemd() { change_units("disable", &["--root=/", &target(name)]) } else { Ok(()) }
+}
+
 /// Has systemd start or stop a volume, without waiting. It has planned a boot before any change is applied.
 pub fn queue_job(verb: &str, name: &str) -> Result<()> {
     if !has_systemd() {
@@ -170,14 +175,18 @@ pub fn reload_tiebreaker() -> Result<bool> {
 }
 
 pub fn tiebreaker_runs() -> bool {
-    unit_is("is-active", TIEBREAKER)
+    tiebreaker_is("is-active")
+}
+
+fn tiebreaker_is(question: &str) -> bool {
+    find_unit(TIEBREAKER).is_some() && unit_is(question, TIEBREAKER)
 }
 
 /// Whether `palisade-tiebreaker` reads this node's `drbd.conf`, now or at the next boot.
 pub fn tiebreaker_shares_configuration() -> bool {
     let names_file =
         |text: String| text.lines().any(|line| !line.trim().starts_with('#') && line.contains("--config"));
-    (tiebreaker_runs() || unit_is("is-enabled", TIEBREAKER))
+    (tiebreaker_runs() || tiebreaker_is("is-enabled"))
         && !fs::read_to_string("/etc/default/palisade-tiebreaker").is_ok_and(names_file)
         && !run("systemctl", &["show", "--property=ExecStart", TIEBREAKER]).is_ok_and(names_file)
 }

@@ -245,8 +245,13 @@ pub fn run(args: &Args) -> Result<()> {
     // First, so that no interruption leaves a volume that lacks a node for good.
     let joins = args.late.iter().map(|late| Join { volume: args.name.clone(), newcomer: late.clone() });
     degraded::postpone(&nodes, joins.collect())?;
-    let assume_clean =
-        execute(&nodes, args, &plan).inspect_err(|_| drop(degraded::cancel_if_void(&nodes, &args.name)))?;
+    let unlock = || {
+        placed::release_chosen(&nodes, &plan);
+        Ok(false)
+    };
+    let assume_clean = plan
+        .execute_with(&nodes, args, None, &unlock)
+        .inspect_err(|_| drop(degraded::cancel_if_void(&nodes, &args.name)))?;
     report(args, &plan.layout, assume_clean);
     Ok(())
 }

@@ -4,7 +4,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use palisade_plan::placement::{Placement, place};
 use palisade_record::volume::Policy;
 
-use super::Args;
+use super::{Args, Plan};
 use crate::manage::remote::catalog;
 use crate::manage::remote::message::{DiskRequest, Facts, Task};
 use crate::manage::remote::nodes::{Absent, Nodes};
@@ -87,4 +87,14 @@ fn earlier_choice(name: &str, policy: &Policy, facts: &[(String, Facts)]) -> Res
 /// Unlocks the members that were not chosen. One that fails has lost its lock anyway.
 pub fn release_others(chosen: &Nodes) {
     chosen.all().only(|node| !chosen.has(node)).results::<()>(&Task::Unlock);
+}
+
+/// Lets other volumes be created meanwhile. Call it once the intent records hold this one's minor and port.
+pub fn release_chosen(chosen: &Nodes, plan: &Plan) {
+    // A thick disk has yet to take its space.
+    if plan.policy.is_some()
+        && plan.facts.iter().filter_map(|(_, facts)| facts.disk.as_ref()).flatten().all(|disk| disk.is_zeroed)
+    {
+        chosen.results::<()>(&Task::Reserve([plan.layout.name.clone()].into()));
+    }
 }
