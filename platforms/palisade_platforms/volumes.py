@@ -125,9 +125,9 @@ class Volumes:
             self._run("delete-snapshot", key, label=self._label(snapshot))
 
     def capacity(self) -> Capacity | None:
-        """Returns None if the managers report no pool. They report only those that hold a volume."""
-        pools = [pool for node in self._api.get("status")["nodes"] for pool in node["pools"]
-                 if self.settings.pool in (None, pool["name"])]
+        """Returns None if no node has a usable pool."""
+        name = self.settings.pool
+        pools = [pool for pool in self._api.get("pools") if pool["zeroed"] and (pool["name"] == name if name else pool["default"])]
         if not pools:
             return None
         return Capacity(*(sum(pool[field] for pool in pools) // self.settings.replicas for field in ("size", "free")))

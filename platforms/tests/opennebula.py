@@ -75,9 +75,9 @@ def test() -> None:
     set_up()
     on("dave", f"qemu-img convert -O qcow2 {guest.IMAGE} /tmp/image")
     assert datastore("stat", 1, PATH="/tmp/image") == "8"
+    assert re.fullmatch(r"USED_MB=\d+\nTOTAL_MB=12\d{3}\nFREE_MB=1\d{4}", datastore("monitor", 1))
     image, image_format = datastore("cp", 1, PATH="/tmp/image").split()
     assert image_format == "raw" and not volumes()[image]["clients"]
-    assert re.fullmatch(r"USED_MB=\d+\nTOTAL_MB=12\d{3}\nFREE_MB=1\d{4}", datastore("monitor", 1))
     passed("an image is imported")
     cloned_disk(image)
     persistent_disk()
