@@ -248,8 +248,8 @@ image:  ## build a container image of the tiebreaker, and save it in target/pack
 
 image-csi:  ## build a container image of the driver for Kubernetes, and save it in target/packages/image-csi
 	$(if $(CROSS),$(error make image-csi cannot cross-compile; run it on an $(ARCH) machine))
-	$(CARGO_BUILD) --workspace --bin palisade-csi
-	kubernetes/build-image $(RELEASE)/palisade-csi $(CSI_IMAGE) $(PACKAGES)/image-csi/palisade-csi.tar $(CONTAINER_TOOL)
+	$(CARGO_BUILD) --workspace $(addprefix --bin ,palisade-csi palisade palisaded palisade-manager)
+	kubernetes/build-image $(RELEASE) $(CSI_IMAGE) $(PACKAGES)/image-csi/palisade-csi.tar $(CONTAINER_TOOL)
 
 rpm:  ## build the RPM packages in target/packages/rpm
 	$(if $(CROSS),$(error make rpm cannot cross-compile; run it on an $(ARCH) machine))

@@ -15,7 +15,13 @@ sidecars:
 # Start of the volumes' names. Each Kubernetes cluster of a Palisade group needs its own, and must keep it.
 prefix: k8s
 
-# Selects the nodes that have joined the Palisade group, if not all have.
+hosts:
+  # Install Palisade on the nodes that lack it, and join all into one group.
+  setup: true
+  # Where those nodes store the volumes, unless they have /etc/palisade/pools.toml. If empty, they use their thin LVM or ZFS pool.
+  pool: /var/lib/palisade-volumes
+
+# The nodes that store and use volumes. The default includes those of the control plane.
 nodeSelector: {}
 kubeletDir: /var/lib/kubelet
 

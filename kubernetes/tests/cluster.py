@@ -12,24 +12,28 @@ TESTS = "/srv/sources/kubernetes/tests"
 WITNESS = "10.43.70.14"
 
 
-def start(stage: str) -> None:
+def start() -> None:
     downloads.kubernetes()
     images.build()
     passed("the images are built")
-    servers.start(stage, NODES)
+    servers.start(None)
     on("dave", f"{TESTS}/start-node control-plane")
     on("dave", f"systemd-run -p StandardOutput=append:/srv/shared/reports /usr/bin/python3 {TESTS}/writer.py witness {WITNESS}")
     for node in NODES:
         on(node, f"{TESTS}/start-node worker")
     passed("Kubernetes runs")
+
+
+def install() -> None:
     helm("install")
     wait_ready()
-    passed("the chart is installed, and the driver is registered on three nodes")
+    assert sorted(member["name"] for member in servers.get("group")["members"]) == sorted(NODES)
+    passed("one command has installed Palisade and its driver on three nodes, and joined them")
 
 
 def helm(verb: str, options: str = "") -> None:
     stand_ins = ",".join(f"sidecars.{name}={name}" for name in ("registrar", "provisioner", "resizer"))
-    on("dave", f"helm {verb} palisade /srv/sources/kubernetes/chart --namespace kube-system --wait {options}"
+    on("dave", f"helm {verb} palisade /srv/sources/kubernetes/chart --namespace kube-system --wait --set hosts.pool={servers.POOL} {options}"
                f" --set image=localhost/palisade-csi,sidecars.repository=localhost,imagePullPolicy=Never,controller.replicas=1,{stand_ins}")
 
 

@@ -15,7 +15,7 @@ controller = nodes["dave"]
 
 
 def start(stage: str) -> None:
-    servers.start(stage, tuple(nodes))
+    servers.start(stage)
     on("alice", "palisade node set dave --placement off")
     for node in nodes:
         launch(node)

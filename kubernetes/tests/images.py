@@ -10,7 +10,7 @@ from pathlib import Path
 
 import downloads
 from packaged import TOP, run
-from servers import PROGRAM
+from servers import PROGRAMS
 
 ARCHIVES = downloads.CACHE / "images"
 PYTHON = [sys.executable, "-B"]
@@ -24,7 +24,7 @@ ENTRY_POINTS = {
 def build() -> None:
     with tempfile.TemporaryDirectory() as work:
         podman = ("podman", "--root", f"{work}/store", "--runroot", f"{work}/run", "--storage-driver", "vfs", "--events-backend", "none")
-        run(TOP / "kubernetes/build-image", PROGRAM, "localhost/palisade-csi", ARCHIVES / "driver.tar", *podman)
+        run(TOP / "kubernetes/build-image", PROGRAMS, "localhost/palisade-csi", ARCHIVES / "driver.tar", *podman)
         copy_python(Path(work, "root"))
         run("tar", "-C", f"{work}/root", "-cf", f"{work}/root.tar", ".")
         for name, command in ENTRY_POINTS.items():

@@ -1,6 +1,7 @@
 """The lab: alice, bob and charlie have pools, and dave has none. No node runs sshd."""
 
 import json
+import os
 import shutil
 import time
 from collections.abc import Callable, Iterator
@@ -22,7 +23,7 @@ RemainAfterExit=yes
 ExecStart=mount /dev/vdb {POOL}
 [Install]
 WantedBy=local-fs.target"""
-PROGRAM = TARGET / "debug/palisade-csi"
+PROGRAMS = Path(os.environ.get("PALISADE_PROGRAMS", TARGET / "debug"))
 # Its path is short enough for sockets.
 SHARED = Path(f"/run/palisade-test-{LAB}")
 
@@ -40,14 +41,18 @@ def cleaned_up(keep: bool) -> Iterator[None]:
             shutil.rmtree(SHARED)
 
 
-def start(stage: str, members: tuple[str, ...]) -> None:
-    lab("up", "--servers", "-n", "4", "--stage", stage, "--disks", "1", "--disk-size", "12G", "--bind", f"{SHARED}:/srv/shared",
-        "--bind", f"{TOP}:/srv/sources:ro", "--bind", f"{CACHE}:/srv/downloads:ro", "--bind", f"{PROGRAM.parent}:/srv/programs:ro")
+def start(stage: str | None) -> None:
+    """With a stage, all nodes have joined. Without one, none has Palisade."""
+    installed = ("--stage", stage) if stage else ()
+    lab("up", "--servers", "-n", "4", *installed, "--disks", "1", "--disk-size", "12G", "--bind", f"{SHARED}:/srv/shared",
+        "--bind", f"{TOP}:/srv/sources:ro", "--bind", f"{CACHE}:/srv/downloads:ro", "--bind", f"{PROGRAMS}:/srv/programs:ro")
     for node in NODES:
         on(node, f"mkfs.xfs -q /dev/vdb && mkdir -p {POOL} && echo '{POOL_UNIT}' >/etc/systemd/system/pool.service")
         on(node, "systemctl enable --now pool")
-    on("dave", "rm /etc/palisade/pools.toml")
-    on("alice", f"palisade manager add {' '.join(members[1:])}")
+    for node in ("dave",) if stage else (*NODES, "dave"):
+        on(node, "rm -r /etc/palisade")
+    if stage:
+        on("alice", "palisade manager add bob charlie dave")
     for node in (*NODES, "dave"):
         on(node, "systemctl disable --now ssh")
 

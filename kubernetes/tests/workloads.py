@@ -51,22 +51,25 @@ class Writer:
                                                       and report.event == "flushed" and report.node != not_on], seconds)[0]
 
 
-def demo(stage: str) -> None:
-    cluster.start(stage)
+def demo() -> None:
+    cluster.start()
+    cluster.install()
     writer = start_writer()
     for fault in FAULTS:
         fail_over(writer, fault)
     delete_all()
 
 
-def test(stage: str) -> None:
-    cluster.start(stage)
+def test() -> None:
+    cluster.start()
+    cluster.install()
     writer = start_writer()
     for check in (upgrade, failed_mounts, one_link, failovers):
         check(writer)
     delete_all()
     other_volumes()
     many_claims()
+    reinstalled_node()
 
 
 def start_writer() -> Writer:
@@ -156,6 +159,19 @@ def many_claims(count: int = 100) -> None:
     assert len(volumes()) == count
     passed(f"{count} claims are bound in {time.monotonic() - began:.0f} s")
     delete_all()
+
+
+def reinstalled_node() -> None:
+    def fingerprints() -> set[str]:
+        return {member["fingerprint"] for member in get("group")["members"] if not member["error"]}
+
+    old = fingerprints()
+    on("bob", "systemctl stop palisade-manager && xargs rm </usr/local/lib/palisade/installed-files && rm -r /var/lib/palisade")
+    on("bob", "echo '# edited' >>/etc/palisade/pools.toml")
+    kubectl("delete pods -n kube-system --field-selector spec.nodeName=bob")
+    until("bob to join again", lambda: fingerprints() - old)
+    on("bob", "grep edited /etc/palisade/pools.toml")
+    passed("a reinstalled node joins again, and keeps its pools")
 
 
 def delete_all() -> None:

@@ -3,7 +3,6 @@
 {{- end }}
 
 {{- define "palisade.driver" -}}
-name: driver
 image: {{ required "set 'image' to the result of 'make image-csi'" .Values.image | quote }}
 imagePullPolicy: {{ .Values.imagePullPolicy }}
 resources: {requests: {cpu: 10m, memory: 32Mi}}

@@ -16,7 +16,8 @@ spec:
       serviceAccountName: {{ .Release.Name }}-controller
       priorityClassName: system-cluster-critical
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
+      # A node gets this label once it has joined.
+      nodeSelector: {{ merge (dict "palisade.csi/member" "true") .Values.nodeSelector | toJson }}
       tolerations: {{ toJson .Values.controller.tolerations }}
       topologySpreadConstraints:
         - maxSkew: 1
@@ -25,7 +26,8 @@ spec:
           labelSelector:
             matchLabels: {{ $labels }}
       containers:
-        - {{- include "palisade.driver" . | nindent 10 }}
+        - name: driver
+          {{- include "palisade.driver" . | nindent 10 }}
           {{- include "palisade.confined" . | nindent 10 }}
           args:
             - --socket=/csi/csi.sock

@@ -12,15 +12,29 @@ spec:
       labels: {{ $labels }}
     spec:
       serviceAccountName: {{ .Release.Name }}-node
-      automountServiceAccountToken: {{ .Values.eviction.enabled }}
+      automountServiceAccountToken: {{ or .Values.eviction.enabled .Values.hosts.setup }}
       priorityClassName: system-node-critical
       hostPID: true
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations:
         - operator: Exists
+      {{- if .Values.hosts.setup }}
+      initContainers:
+        - name: setup
+          {{- include "palisade.driver" . | nindent 10 }}
+          securityContext: {privileged: true}
+          terminationMessagePolicy: FallbackToLogsOnError
+          args:
+            - setup
+            - --secret={{ .Release.Name }}-nodes
+            {{- with .Values.hosts.pool }}
+            - {{ printf "--pool=%s" . | replace "$" "$$" | quote }}
+            {{- end }}
+      {{- end }}
       containers:
-        - {{- include "palisade.driver" . | nindent 10 }}
+        - name: driver
+          {{- include "palisade.driver" . | nindent 10 }}
           securityContext: {privileged: true}
           args:
             - --node
@@ -30,7 +44,12 @@ spec:
             {{- if .Values.eviction.enabled }}
             - --evict-after={{ .Values.eviction.afterSeconds }}
             {{- end }}
+            {{- if .Values.hosts.setup }}
+            - --secret={{ .Release.Name }}-nodes
+            - --address=$(HOST_IP)
+            {{- end }}
           env:
+            - {name: HOST_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
             - {name: LOGNAME, value: kubernetes}
         - {{- include "palisade.sidecar" (list .Values "registrar") | nindent 10 }}
           args:

@@ -101,6 +101,8 @@ impl Catalog {
         if !self.is_id(id) {
             return Ok(None);
         }
+        // A node that is alone knows no volumes, and would report each one as deleted.
+        manager::check_members(2)?;
         only(id, manager::send(&call::volumes_named(id))?)
     }
 

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::os::fd::IntoRawFd;
+use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use nix::sched::{CloneFlags, setns};
@@ -19,11 +20,17 @@ pub fn enter() -> Result<()> {
     Ok(())
 }
 
-/// The pod's credentials. The kubelet rotates them, so their directory stays open for use after [`enter`].
+/// Returns a path that leads to a directory of the container even after [`enter`], also for child processes.
+pub fn keep(directory: &'static str) -> Result<PathBuf> {
+    let open = File::open(directory).context(directory)?.into_raw_fd();
+    Ok(format!("/proc/{}/fd/{open}", std::process::id()).into())
+}
+
+/// The pod's credentials, which the kubelet rotates.
 pub fn service_account() -> Result<kube::Config> {
-    let mut config = kube::Config::incluster().context("--evict-after works only in a pod")?;
-    let directory = File::open(ACCOUNT).context(ACCOUNT)?.into_raw_fd();
-    config.auth_info.token_file = Some(format!("/proc/self/fd/{directory}/token"));
-    config.root_cert_file = Some(format!("/proc/self/fd/{directory}/ca.crt").into());
+    let mut config = kube::Config::incluster().context("this works only in a pod with a service account")?;
+    let directory = keep(ACCOUNT)?;
+    config.auth_info.token_file = Some(directory.join("token").display().to_string());
+    config.root_cert_file = Some(directory.join("ca.crt"));
     Ok(config)
 }

@@ -9,6 +9,7 @@
 //! | [`eviction`] | moves pods away from a node that has lost their volume |
 //! | [`server`], [`calls`], [`request`] | accept, order and validate calls |
 //! | [`manager`], [`catalog`], [`engine`] | the manager's API; the driver's volumes in it; the local engines |
+//! | [`setup`] | installs Palisade on a host, and joins its manager to the others |
 //! | [`host`] | leaves the container's mount namespace |
 
 mod calls;
@@ -22,6 +23,7 @@ mod manager;
 mod node;
 mod request;
 mod server;
+mod setup;
 mod topology;
 
 #[allow(clippy::all, clippy::pedantic, reason = "generated")]
@@ -29,11 +31,13 @@ mod proto {
     tonic::include_proto!("csi.v1");
 }
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Parser;
 
 use catalog::Catalog;
@@ -46,7 +50,20 @@ type Reply<T> = Result<tonic::Response<T>>;
 
 /// Serve the Container Storage Interface for the Palisade group of this host
 #[derive(Parser)]
-#[command(version = palisade_os::version!())]
+#[command(version = palisade_os::version!(), args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+struct Cli {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    options: Option<Options>,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    Setup(setup::Args),
+}
+
+#[derive(clap::Args)]
 struct Options {
     /// Path of the socket to listen on
     #[arg(long, value_name = "PATH")]
@@ -63,29 +80,51 @@ struct Options {
     /// Evict the pods of a node that has been cut off from their volume for this long; needs a service account
     #[arg(long, value_name = "SECONDS", requires = "node")]
     evict_after: Option<u16>,
+    /// Invite the nodes that ask for it in this Secret; needs a service account
+    #[arg(long, value_name = "NAME", requires_all = ["node", "address"])]
+    secret: Option<String>,
+    /// Address of this host, for the nodes that it invites
+    #[arg(long, requires = "secret")]
+    address: Option<IpAddr>,
 }
 
 fn main() -> ExitCode {
-    let Err(error) = run(Options::parse()) else { return ExitCode::SUCCESS };
+    let result = match Cli::parse() {
+        Cli { command: Some(Command::Setup(args)), .. } => setup::run(args),
+        Cli { options, .. } => options.context("--socket is required").and_then(serve),
+    };
+    let Err(error) = result else { return ExitCode::SUCCESS };
     eprintln!("palisade-csi: {}", palisade_os::error::report(&*error));
     ExitCode::FAILURE
 }
 
-fn run(Options { socket, catalog, node, enter_host, evict_after }: Options) -> anyhow::Result<()> {
-    let account = evict_after.map(|_| host::service_account()).transpose()?;
+fn start_log() -> palisade_os::log::service::Log {
+    palisade_os::log::service::start_with("palisade-csi", "info")
+}
+
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+fn serve(
+    Options { socket, catalog, node, enter_host, evict_after, secret, address }: Options,
+) -> anyhow::Result<()> {
+    let account = (evict_after.is_some() || secret.is_some()).then(host::service_account).transpose()?;
     if enter_host {
         host::enter()?;
     }
-    let _log = palisade_os::log::service::start_with("palisade-csi", "info");
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (_log, runtime) = (start_log(), runtime()?);
     let result = runtime.block_on(async {
         let listener = server::bind(&socket)?;
         let node = node.then(|| Arc::new(node::Service::new(catalog.clone())));
+        let client = account.map(kube::Client::try_from).transpose()?;
+        if let (Some(client), Some(secret), Some(address)) = (client.clone(), secret, address) {
+            tokio::spawn(setup::join::Board::new(client, secret).invite(address));
+        }
         if let Some(local) = node.clone() {
             tokio::spawn(node::cleanup::maintain(Arc::clone(&local)));
-            if let Some((account, seconds)) = account.zip(evict_after) {
-                let evictor =
-                    eviction::Evictor { client: account.try_into()?, catalog: catalog.clone(), local };
+            if let Some((client, seconds)) = client.zip(evict_after) {
+                let evictor = eviction::Evictor { client, catalog: catalog.clone(), local };
                 tokio::spawn(evictor.maintain(Duration::from_secs(seconds.into())));
             }
         }

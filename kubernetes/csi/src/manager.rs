@@ -25,6 +25,16 @@ pub fn send<T: DeserializeOwned>(call: &Call<T>) -> Result<T> {
     })
 }
 
+/// Fails while nodes are still joining.
+pub fn check_members(count: usize) -> Result<()> {
+    match send(&call::known_group())?.members.len() {
+        joined if joined >= count => Ok(()),
+        joined => Err(Status::unavailable(format!(
+            "this node's group needs at least {count} members, and has {joined}; see 'palisade manager status'"
+        ))),
+    }
+}
+
 /// Runs a job to its end. The code is INTERNAL only if it has failed for good.
 pub fn run(action: &Action) -> Result<()> {
     let deadline = Deadline::after(BUSY_TIMEOUT);

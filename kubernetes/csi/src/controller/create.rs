@@ -15,6 +15,8 @@ use crate::request::{Access, missing, required};
 use crate::{Result, topology};
 
 const DEFAULT_BYTES: i64 = 1 << 30;
+/// With fewer, a volume would never get its quorum.
+const MEMBERS_MIN: usize = 3;
 
 /// What is to be created.
 struct Order<'o> {
@@ -49,6 +51,7 @@ pub fn volume(catalog: &Catalog, id: &str, request: &CreateVolumeRequest) -> Res
         }
         begun => begun,
     };
+    manager::check_members(MEMBERS_MIN)?;
     provision::run(catalog, Kind::Volume, id, || {
         let source = source(catalog, request)?;
         let access = Access::choose(capabilities, source.as_ref().map(|(_, source)| source.access))?;

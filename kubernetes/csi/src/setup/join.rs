@@ -1,0 +1,149 @@
+//! Brings the managers of all nodes into one group, through a Secret. Each change of it is a compare-and-swap.
+//!
+//! | key | written by | value |
+//! | --- | --- | --- |
+//! | `member.NODE` | that node | its manager's fingerprint. It stays, so that a node that is removed does not rejoin |
+//! | `join.NODE` | that node, then a member | empty to ask for an invitation, then its token |
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::PostParams;
+use kube::{Api, Client};
+use palisade_api::call::{self, Call};
+use palisade_api::client;
+use palisade_api::types::{self, Group, Invite};
+use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+const MEMBER: &str = "member.";
+const JOIN: &str = "join.";
+const JOIN_INTERVAL: Duration = Duration::from_secs(1);
+const INVITE_INTERVAL: Duration = Duration::from_secs(5);
+const TOKEN_SECONDS: u32 = 300;
+
+type Entries = BTreeMap<String, ByteString>;
+
+pub struct Board {
+    api: Api<Secret>,
+    name: String,
+    node: String,
+}
+
+impl Board {
+    pub fn new(client: Client, name: String) -> Self {
+        Self { api: Api::default_namespaced(client), name, node: palisade_os::hostname() }
+    }
+
+    /// Returns once this node has joined.
+    pub async fn join(&self) {
+        while !self.update(async |entries| self.ask(entries).await).await.unwrap_or(false) {
+            sleep(JOIN_INTERVAL).await;
+        }
+    }
+
+    /// Answers the other nodes for as long as the driver runs.
+    pub async fn invite(self, address: IpAddr) {
+        loop {
+            self.update(async |entries| self.answer(entries, address).await).await;
+            sleep(INVITE_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether there is nothing more to do.
+    async fn ask(&self, entries: &mut Entries) -> Result<bool> {
+        let [member, request] = [MEMBER, JOIN].map(|kind| format!("{kind}{}", self.node));
+        let group = send(call::known_group()).await?;
+        let own = ByteString(group.fingerprint.clone().into());
+        if is_in_group(entries, &self.node, &group) {
+            info!("{} has joined", self.node);
+            entries.remove(&request);
+            entries.insert(member, own);
+            return Ok(true);
+        }
+        if entries.get(&member) == Some(&own) {
+            warn!("this node has left the group; to add it again, see 'palisade manager invite'");
+            return Ok(true);
+        }
+        // A token works once, so this asks for another one in case it fails.
+        match entries.insert(request, ByteString::default()) {
+            None => info!(
+                "waiting for an invitation from the driver of a node that Secret '{}' lists as a member",
+                self.name
+            ),
+            Some(ByteString(token)) if token.is_empty() => {}
+            Some(ByteString(token)) => {
+                let token = String::from_utf8_lossy(&token).into_owned();
+                if let Err(why) = send(call::join(&types::Secret { token })).await {
+                    warn!("cannot join: {why}");
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    async fn answer(&self, entries: &mut Entries, address: IpAddr) -> Result<()> {
+        let waiting = of_kind(entries, JOIN).filter(|(node, token)| token.is_empty() && *node != self.node);
+        let waiting: Vec<String> = waiting.map(|(node, _)| node.to_owned()).collect();
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        let group = send(call::group()).await?;
+        if !is_in_group(entries, &self.node, &group) {
+            return Ok(());
+        }
+        for node in waiting {
+            // Its namesake would take its place.
+            if group.members.iter().any(|member| member.name == node && member.error.is_none()) {
+                info!("not inviting {node}: a member with that host name is up");
+                continue;
+            }
+            let key = format!("{JOIN}{node}");
+            let invite = Invite { node, addresses: vec![address], lifetime: TOKEN_SECONDS };
+            entries.insert(key, ByteString(send(call::invite(&invite)).await?.token.into()));
+        }
+        Ok(())
+    }
+
+    /// `None` if it has to be retried.
+    async fn update<T>(&self, change: impl AsyncFnOnce(&mut Entries) -> Result<T>) -> Option<T> {
+        let attempt = async {
+            let mut secret = self.api.get(&self.name).await?;
+            let entries = secret.data.get_or_insert_default();
+            let (before, result) = (entries.clone(), change(entries).await?);
+            if *entries == before {
+                return Ok(Some(result));
+            }
+            match self.api.replace(&self.name, &PostParams::default(), &secret).await {
+                Err(kube::Error::Api(status)) if status.code == 409 => Ok(None),
+                stored => Ok(stored.map(|_| Some(result))?),
+            }
+        };
+        let result = timeout(client::TIMEOUT, attempt).await.context("timed out").flatten();
+        result
+            .inspect_err(|why| warn!("Secret '{}': {}", self.name, palisade_os::error::report(&**why)))
+            .ok()?
+    }
+}
+
+/// Whether a node is the first one, or shares its group with another one that is listed.
+fn is_in_group(entries: &Entries, node: &str, group: &Group) -> bool {
+    let mut others = of_kind(entries, MEMBER).filter(|(name, _)| *name != node).peekable();
+    let is_known =
+        |(_, listed): (_, &[u8])| group.members.iter().any(|member| member.fingerprint.as_bytes() == listed);
+    !group.removed && (others.peek().is_none() || others.any(is_known))
+}
+
+fn of_kind<'e>(entries: &'e Entries, kind: &'e str) -> impl Iterator<Item = (&'e str, &'e [u8])> {
+    entries.iter().filter_map(move |(key, value)| Some((key.strip_prefix(kind)?, value.0.as_slice())))
+}
+
+async fn send<T: DeserializeOwned + Send + 'static>(call: Call<T>) -> Result<T> {
+    let answer = tokio::task::spawn_blocking(move || crate::manager::send(&call)).await?;
+    answer.map_err(|status| anyhow::anyhow!("{}", status.message()))
+}
