@@ -18,7 +18,8 @@ prefix: k8s
 hosts:
   # Install Palisade on the nodes that lack it, and join all into one group.
   setup: true
-  # Where those nodes store the volumes, unless they have /etc/palisade/pools.toml. If empty, they use their thin LVM or ZFS pool.
+  # The directory for the volumes, written to /etc/palisade/pools.toml on those nodes unless that exists.
+  # If empty, they use their thin LVM or ZFS pool.
   pool: /var/lib/palisade-volumes
 
 # The nodes that store and use volumes. The default includes those of the control plane.

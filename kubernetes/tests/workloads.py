@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 import cluster
 from cluster import items, kubectl
-from packaged import NODES, lab, on, passed, wait
-from servers import SHARED, get, until, volumes
+from packaged import NODES, Failed, lab, on, passed, wait
+from servers import POOL, SHARED, get, until, volumes
 
 FAULTS = ("power cut", "partition")
 # Kubernetes alone needs more than five minutes.
@@ -64,12 +64,14 @@ def test() -> None:
     cluster.start()
     cluster.install()
     writer = start_writer()
-    for check in (upgrade, failed_mounts, one_link, failovers):
+    for check in (upgrade, only_tiebreaker, failed_mounts, one_link, failovers):
         check(writer)
     delete_all()
     other_volumes()
     many_claims()
     reinstalled_node()
+    removed_node()
+    bad_values()
 
 
 def start_writer() -> Writer:
@@ -132,6 +134,23 @@ def one_link(writer: Writer) -> None:
     passed("a pod stays if its node loses one link, and keeps quorum")
 
 
+def only_tiebreaker(writer: Writer) -> None:
+    old = writer.next_write().node
+    replicas = [node for node in NODES if on(node, f"ls {POOL}/k8s.*", check=False).stdout]
+    for node in replicas:
+        on(node, "pkill -STOP -x palisade-csi")
+    # A pod on the tiebreaker would leave no driver.
+    assert old in replicas
+    lab("partition", old)
+    until("the eviction", lambda: all(pod["spec"].get("nodeName") != old for pod in items("pods")), FAILOVER_TIMEOUT)
+    for node in replicas:
+        on(node, "pkill -CONT -x palisade-csi")
+    writer.next_write(old)
+    lab("heal")
+    wait_redundant()
+    passed("the tiebreaker evicts a pod while the replicas' drivers hang")
+
+
 def other_volumes() -> None:
     cluster.create(cluster.storage_class("xfs", {"csi.storage.k8s.io/fstype": "xfs", "replicas": "3"}))
     kubectl("cordon alice charlie")
@@ -172,6 +191,29 @@ def reinstalled_node() -> None:
     until("bob to join again", lambda: fingerprints() - old)
     on("bob", "grep edited /etc/palisade/pools.toml")
     passed("a reinstalled node joins again, and keeps its pools")
+
+
+def removed_node() -> None:
+    def is_labelled() -> bool:
+        return "bob" in kubectl("get nodes -l palisade.csi/member")
+
+    on("alice", "palisade node remove bob")
+    until("bob to lose its label", lambda: not is_labelled())
+    kubectl("delete pods -n kube-system --field-selector spec.nodeName=bob")
+    until("bob to join again", lambda: len(get("group")["members"]) == len(NODES) and is_labelled())
+    passed("a removed node gets no pods with a volume, and joins again with a new pod of the driver")
+
+
+def bad_values() -> None:
+    for value, cause in (("prefix=other", "must stay"), ("hosts.pool=/srv", "must stay"), ("eviction.enable=false", "schema"),
+                         ("eviction.afterSeconds=2s", "schema")):
+        try:
+            cluster.helm("upgrade", f"--set {value}")
+        except Failed as error:
+            assert cause in str(error), error
+        else:
+            raise Failed(f"{value} was accepted")
+    passed("invalid values, and changes that would not work, are refused")
 
 
 def delete_all() -> None:

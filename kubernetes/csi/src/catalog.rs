@@ -117,6 +117,7 @@ impl Catalog {
 
     /// As [`Self::get`], but without a majority it uses this node's copy, so that pods still start.
     pub fn known_volume(&self, id: &str) -> Result<Owned> {
+        manager::check_members(2)?;
         let named = manager::send(&call::volumes())?.into_iter().filter(|entry| entry.name == id);
         let found = only(id, named.collect())?.and_then(|entry| self.own(Kind::Volume, entry));
         found.filter(Owned::is_finished).ok_or_else(|| not_found(Kind::Volume, id))

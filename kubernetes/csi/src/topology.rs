@@ -5,7 +5,7 @@ use tonic::Status;
 use crate::Result;
 use crate::proto::{Topology, TopologyRequirement};
 
-const MEMBER: &str = "palisade.csi/member";
+pub const MEMBER: &str = "palisade.csi/member";
 /// Its value is Palisade's name of the node, which may differ from that in Kubernetes.
 pub const NODE: &str = "palisade.csi/node";
 

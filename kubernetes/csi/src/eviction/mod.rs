@@ -1,8 +1,9 @@
 //! Replaces the pods that have lost their volume, long before Kubernetes would.
 //!
-//! Every node does so for the volumes of which it has a current replica, so there is no leader to lose. It deletes a pod of
+//! Every node does so for the volumes that it could serve, so there is no leader to lose. It deletes a pod of
 //! another node only after the roster has fenced that node, and one of its own only after its mount has failed.
 
+mod label;
 mod pods;
 mod taint;
 
@@ -25,7 +26,9 @@ use crate::{engine, node};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Most lost nodes have no pods to evict, so the pause between two checks grows up to this.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(30);
-const TAINT_INTERVAL: Duration = Duration::from_secs(10);
+const NODES_INTERVAL: Duration = Duration::from_secs(10);
+/// A node without a current replica waits this much longer, because two promotions at once delay each other.
+const STANDBY_DELAY: Duration = Duration::from_secs(3);
 /// The connection may lead to an API server on the lost node.
 const PASS_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -34,6 +37,8 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(15);
 struct Loss {
     node: String,
     volume: String,
+    /// This node acts only in case no replica has a running driver.
+    is_standby: bool,
 }
 
 /// When each loss is checked next, and the pause after that.
@@ -48,16 +53,15 @@ pub struct Evictor {
 
 impl Evictor {
     pub async fn maintain(self, delay: Duration) {
-        tokio::spawn(maintain_taint(self.client.clone(), self.catalog.clone()));
+        tokio::spawn(maintain_nodes(self.client.clone(), self.catalog.clone()));
         let mut schedule = Schedule::default();
         loop {
             let mut losses: BTreeSet<Loss> = engines(&self.catalog).await.iter().flat_map(losses).collect();
-            losses.extend(
-                self.local
-                    .broken()
-                    .iter()
-                    .map(|id| Loss { node: palisade_os::hostname(), volume: id.clone() }),
-            );
+            losses.extend(self.local.broken().iter().map(|id| Loss {
+                node: palisade_os::hostname(),
+                volume: id.clone(),
+                is_standby: false,
+            }));
             for (node, volumes) in schedule.due(&losses, Instant::now(), delay) {
                 attempt(&format!("evict the pods of {node}"), self.evict(&node, &volumes)).await;
             }
@@ -83,11 +87,11 @@ impl Evictor {
         if users.is_empty() {
             return Ok(());
         }
-        let (loss, is_remote) =
-            (Loss { node: host.to_owned(), volume: volume.id().to_owned() }, host != palisade_os::hostname());
+        let (node, id, is_remote) =
+            (host.to_owned(), volume.id().to_owned(), host != palisade_os::hostname());
         // The node may have recovered while its pods were listed.
         let is_lost = if is_remote {
-            blocking(move || fence(&loss)).await?
+            blocking(move || fence(&node, &id)).await?
         } else {
             self.local.probe(volume.clone()).await?
         };
@@ -104,19 +108,20 @@ impl Evictor {
     }
 }
 
-fn fence(loss: &Loss) -> crate::Result<bool> {
-    let persists = engine::status(&loss.volume)?.is_some_and(|state| losses(&state).contains(loss));
-    Ok(persists && engine::fence(&loss.volume)?)
+fn fence(node: &str, volume: &str) -> crate::Result<bool> {
+    let persists = engine::status(volume)?.iter().flat_map(losses).any(|loss| loss.node == node);
+    Ok(persists && engine::fence(volume)?)
 }
 
-async fn maintain_taint(client: Client, catalog: Catalog) {
+async fn maintain_nodes(client: Client, catalog: Catalog) {
     loop {
         // One volume that is broken for another reason must not keep all pods away.
         let states = engines(&catalog).await;
         if states.is_empty() || states.iter().any(|state| state.devices.iter().all(|device| device.quorum)) {
             attempt("remove this node's taint", taint::set(&client, &palisade_os::hostname(), false)).await;
         }
-        sleep(TAINT_INTERVAL).await;
+        attempt("update the nodes' labels", label::update(&client)).await;
+        sleep(NODES_INTERVAL).await;
     }
 }
 
@@ -131,11 +136,12 @@ async fn engines(catalog: &Catalog) -> Vec<ResourceStatus> {
     blocking(move || Ok(engine::all(&catalog))).await.unwrap_or_default()
 }
 
-/// The unreachable nodes of a volume that has no Primary, if this node has a current replica and quorum.
+/// The unreachable nodes of a volume that has no Primary, if this node could become that.
 fn losses(state: &ResourceStatus) -> Vec<Loss> {
-    let can_take_over = state.is_guaranteed() && state.may_promote() && state.lost_peers().is_some();
+    let can_take_over = state.is_guaranteed() && state.may_promote();
+    let is_standby = state.lost_peers().is_none();
     let lost = state.connections.iter().filter(|peer| can_take_over && !engine::is_connected(peer));
-    lost.map(|peer| Loss { node: peer.name.clone(), volume: state.name.clone() }).collect()
+    lost.map(|peer| Loss { node: peer.name.clone(), volume: state.name.clone(), is_standby }).collect()
 }
 
 impl Schedule {
@@ -149,6 +155,7 @@ impl Schedule {
         self.0.retain(|loss, _| losses.contains(loss));
         let mut due: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for loss in losses {
+            let delay = if loss.is_standby { delay + STANDBY_DELAY } else { delay };
             let (next, pause) = self.0.entry(loss.clone()).or_insert((now + delay, INTERVAL));
             if *next <= now {
                 (*next, *pause) = (now + *pause, RETRY_INTERVAL_MAX.min(*pause * 2));
@@ -166,7 +173,7 @@ mod tests {
     #[test]
     fn a_node_that_returns_gets_the_whole_delay_again() {
         let (mut schedule, start) = (Schedule::default(), Instant::now());
-        let loss = Loss { node: "bob".to_owned(), volume: "k8s.a".to_owned() };
+        let loss = Loss { node: "bob".to_owned(), volume: "k8s.a".to_owned(), is_standby: false };
         for (second, is_lost, is_due) in [
             (0, true, false),
             (1, false, false),

@@ -2,7 +2,7 @@
 //!
 //! | key | written by | value |
 //! | --- | --- | --- |
-//! | `member.NODE` | that node | its manager's fingerprint. It stays, so that a node that is removed does not rejoin |
+//! | `member.NODE` | that node | its manager's fingerprint |
 //! | `join.NODE` | that node, then a member | empty to ask for an invitation, then its token |
 
 use std::collections::BTreeMap;
@@ -55,19 +55,14 @@ impl Board {
         }
     }
 
-    /// Returns whether there is nothing more to do.
+    /// Returns whether this node has joined.
     async fn ask(&self, entries: &mut Entries) -> Result<bool> {
         let [member, request] = [MEMBER, JOIN].map(|kind| format!("{kind}{}", self.node));
         let group = send(call::known_group()).await?;
-        let own = ByteString(group.fingerprint.clone().into());
         if is_in_group(entries, &self.node, &group) {
             info!("{} has joined", self.node);
             entries.remove(&request);
-            entries.insert(member, own);
-            return Ok(true);
-        }
-        if entries.get(&member) == Some(&own) {
-            warn!("this node has left the group; to add it again, see 'palisade manager invite'");
+            entries.insert(member, ByteString(group.fingerprint.into()));
             return Ok(true);
         }
         // A token works once, so this asks for another one in case it fails.

@@ -38,7 +38,14 @@ pub fn run(Args { secret, pool }: Args) -> Result<()> {
     let _log = crate::start_log();
     ensure!(Path::new("/run/systemd/system").is_dir(), "the host does not run systemd");
     match program::CLI.find() {
-        Ok(own) if !files::is_installed(PREFIX.as_ref()) => info!("using the host's {}", own.display()),
+        Ok(own) if !files::is_installed(PREFIX.as_ref()) => {
+            let own = own.display();
+            ensure!(
+                program::MANAGER.find().is_ok(),
+                "the host has {own}, but no manager; upgrade or remove that installation"
+            );
+            info!("using the host's {own}");
+        }
         _ => {
             install(&payload)?;
             pool.iter().try_for_each(|directory| create_pool(directory))?;
@@ -70,6 +77,7 @@ fn install(payload: &Path) -> Result<()> {
 
 fn create_pool(directory: &Path) -> Result<()> {
     if file::exists(POOLS.as_ref()) {
+        info!("keeping {POOLS}; edit that file to change the pools");
         return Ok(());
     }
     file::create_dirs(directory)?;
