@@ -323,16 +323,13 @@ fn a_restored_only_holder_waits_for_its_peers() {
 }
 
 #[test]
-fn a_restored_only_holder_does_not_trust_a_peer_that_was_down() {
-    let mut story = Story::with_roster(&NODES, &[]);
-    story.must("unchecked; promote a; crash c; run 20s; write a 0 4k fua; detach b; run 20s");
-    story.must(
-        "restart c; detach c; run 20s; write a 0 4k fua; demote a; run 1s; crash c; run 20s; snapshot a",
-    );
-    story.must("attach b; run 30s; promote b; write b 0 4k fua; demote b; run 6s");
-    story.must("crash a; run 20s; restore a; cut b c; cut a b; restart c; restart a; run 1s; heal");
-    assert!(!story.does("promote a"));
-    story.must("wait uptodate; check");
+fn a_restored_only_holder_does_not_trust_a_tiebreaker_that_was_down() {
+    let mut story = Story::with_roster(&NODES, &["c"]);
+    story.must("unchecked; crash b; run 20s; promote a; write a 0 4k fua; demote a; run 1s");
+    story.must("crash c; run 20s; snapshot a");
+    story.must("restart b; run 30s; promote b; write b 0 4k fua; demote b; run 6s");
+    story.must("crash all; restore a; restart c; restart a; run 1s; restart b");
+    story.must("promote a; write a 4k 4k fua; wait uptodate; check");
 }
 
 #[test]
