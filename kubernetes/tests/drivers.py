@@ -31,7 +31,9 @@ def fails(code: str, text: str = "") -> Iterator[None]:
     try:
         yield
     except grpc.RpcError as error:
-        assert error.code().name == code and text in error.details(), (error.code(), error.details())
+        # tonic's own timer races with the client's. The sidecars retry after both codes.
+        found = "DEADLINE_EXCEEDED" if error.details() == "Timeout expired" else error.code().name
+        assert found == code and text in error.details(), (error.code(), error.details())
     else:
         raise AssertionError(f"expected {code}")
 

@@ -50,7 +50,7 @@ def start(stage: str | None) -> None:
         on(node, f"mkfs.xfs -q /dev/vdb && mkdir -p {POOL} && echo '{POOL_UNIT}' >/etc/systemd/system/pool.service")
         on(node, "systemctl enable --now pool")
     for node in ("dave",) if stage else (*NODES, "dave"):
-        on(node, "rm -r /etc/palisade")
+        on(node, "rm /etc/palisade/pools.toml")
     if stage:
         on("alice", "palisade manager add bob charlie dave")
     for node in (*NODES, "dave"):
