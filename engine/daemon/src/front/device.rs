@@ -94,6 +94,8 @@ pub(crate) struct Node {
     looking: bool,
     /// Something was read on a Secondary: users may have it in their cache.
     pub(crate) reads: bool,
+    /// This node was demoted under its users, whose caches are stale from then on.
+    pub(crate) is_revoked: bool,
     fd: Fd,
     serial: u64,
 }
@@ -225,6 +227,7 @@ impl Engine {
 
     /// A node went, or is no longer of use.
     fn node_gone(&mut self, vnr: VolumeNr) {
+        self.fail_held(vnr);
         if self.front.nodes.remove(&vnr).is_some_and(|node| node.reads) {
             self.openers_changed(vnr);
         }
@@ -384,9 +387,11 @@ impl Engine {
             quiet: true,
             looking: false,
             reads: false,
+            is_revoked: false,
             fd,
             serial,
         };
+        self.fail_held(vnr);
         self.front.nodes.insert(vnr, node);
         Ok(())
     }
@@ -502,6 +507,15 @@ impl Engine {
                 node.export.detach(force);
             }
         }
+    }
+
+    /// Fails all further I/O of a device. Removing it takes a moment, in which a write would promote this node again.
+    pub(crate) fn node_revoke(&mut self, vnr: VolumeNr) {
+        if let Some(node) = self.front.nodes.get_mut(&vnr) {
+            // If the removal fails, it is retried after the last close.
+            (node.is_revoked, node.outgrown) = (true, true);
+        }
+        self.fail_held(vnr);
     }
 
     /// The core says that the node must go, whoever uses it.

@@ -141,6 +141,9 @@ impl Engine {
 
     /// Takes a request of a device node.
     pub(crate) fn device_request(&mut self, vnr: VolumeNr, request: BlockRequest) {
+        if self.front.nodes.get(&vnr).is_some_and(|node| node.is_revoked) {
+            return self.front_reply(Origin::Device(vnr), request.id, Reply::Error(Errno::Io));
+        }
         if self.is_primary() && !self.keeps_devices() && self.is_measured(vnr) {
             self.serve_device(vnr, request);
             return;
@@ -160,6 +163,15 @@ impl Engine {
             self.core.as_ref().map_or(Duration::ZERO, |core| core.resource_config().auto_promote_timeout);
         let until = self.now() + patience;
         self.front.openings.held.push(Held { vnr, request, from, until, promotes: false, elects_at: None });
+    }
+
+    /// No request may outlive its device: after the next promotion, it would overwrite what other nodes have written.
+    pub(super) fn fail_held(&mut self, vnr: VolumeNr) {
+        self.front.openings.reads.retain(|(of, _)| *of != vnr);
+        let failed: Vec<Held> = self.front.openings.held.extract_if(.., |held| held.vnr == vnr).collect();
+        for held in failed {
+            self.front_reply(Origin::Device(vnr), held.request.id, Reply::Error(Errno::Io));
+        }
     }
 
     /// A read waits for another Primary to go. If that one is dead, an unanswered ping shows it long before the next
@@ -207,7 +219,8 @@ impl Engine {
     pub(crate) fn device_used(&mut self, vnr: VolumeNr, usage: Usage) {
         let was_probed = self.may_be_probed(vnr);
         let Some(node) = self.front.nodes.get_mut(&vnr) else { return };
-        let writer = usage.users.iter().find(|user| user.writes()).map(ToString::to_string);
+        let writer =
+            usage.users.iter().find(|user| user.writes() && !node.is_revoked).map(ToString::to_string);
         let unused = usage.users.is_empty();
         if !node.used(usage) {
             return;

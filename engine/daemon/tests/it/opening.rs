@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// Two nodes that are Secondary and in sync, each with its own device node.
@@ -517,4 +518,38 @@ fn a_device_is_there_before_its_data() {
     cluster.nodes[1].connect(0);
     assert_eq!(reader.join().unwrap(), ([7; 4096], size * 512));
     assert_eq!(sectors(&cluster.nodes[1]), size);
+}
+
+/// A file system answers an I/O error with more writes, as ext4 does when it aborts its journal.
+#[test]
+fn no_write_outlives_a_forced_demotion() {
+    let mut cluster = patient_cluster(2871);
+    for round in 1..=8 {
+        let (path, has_ended) = (device(&cluster.nodes[0]), std::sync::Arc::new(AtomicBool::new(false)));
+        let writers = [1, 2, 3, 4].map(|n: u64| {
+            let (file, has_ended) = (File::options().write(true).open(&path).unwrap(), has_ended.clone());
+            let write = move || file.write_all_at(&[1; 4096], n << 16).and_then(|()| file.sync_data());
+            until("a write", || write().ok());
+            std::thread::spawn(move || {
+                while !has_ended.load(Relaxed) {
+                    let _ = write();
+                }
+            })
+        });
+        let count = |cluster: &Cluster, text: &str| cluster.nodes[0].log().matches(text).count();
+        let [devices, promotions] =
+            ["device node present", "role( Secondary -> Primary )"].map(|text| (text, count(&cluster, text)));
+        cluster.nodes[0].ok(palisade_control::Command::Secondary { force: true });
+        until("a new device", || (count(&cluster, devices.0) > devices.1).then_some(()));
+        has_ended.store(true, Relaxed);
+        for writer in writers {
+            writer.join().unwrap();
+        }
+        write_first_block(&mut cluster, 1, round);
+        assert_eq!(
+            count(&cluster, promotions.0),
+            promotions.1,
+            "a write of the old device has promoted the node"
+        );
+    }
 }
