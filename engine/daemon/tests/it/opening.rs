@@ -523,8 +523,13 @@ fn a_device_is_there_before_its_data() {
 /// A file system answers an I/O error with more writes, as ext4 does when it aborts its journal.
 #[test]
 fn no_write_outlives_a_forced_demotion() {
-    let mut cluster = patient_cluster(2871);
-    for round in 1..=8 {
+    let mut cluster = three_replicas(2871);
+    let options = support::options(&[
+        ("on-no-quorum", "suspend-io"),
+        ("on-suspended-primary-outdated", "force-secondary"),
+    ]);
+    cluster.nodes[0].ok(palisade_control::Command::ResourceOptions { options, set_defaults: false });
+    for round in 1..=4 {
         let (path, has_ended) = (device(&cluster.nodes[0]), std::sync::Arc::new(AtomicBool::new(false)));
         let writers = [1, 2, 3, 4].map(|n: u64| {
             let (file, has_ended) = (File::options().write(true).open(&path).unwrap(), has_ended.clone());
@@ -539,12 +544,17 @@ fn no_write_outlives_a_forced_demotion() {
         let count = |cluster: &Cluster, text: &str| cluster.nodes[0].log().matches(text).count();
         let [devices, promotions] =
             ["device node present", "role( Secondary -> Primary )"].map(|text| (text, count(&cluster, text)));
-        cluster.nodes[0].ok(palisade_control::Command::Secondary { force: true });
+        for peer in 1..3 {
+            cluster.nodes[peer].ok(palisade_control::Command::Disconnect { peer_node_id: 0, force: true });
+        }
+        write_first_block(&mut cluster, 1, round);
+        (1..3).for_each(|peer| cluster.nodes[peer].connect(0));
         until("a new device", || (count(&cluster, devices.0) > devices.1).then_some(()));
         has_ended.store(true, Relaxed);
         for writer in writers {
             writer.join().unwrap();
         }
+        cluster.in_sync();
         write_first_block(&mut cluster, 1, round);
         assert_eq!(
             count(&cluster, promotions.0),
