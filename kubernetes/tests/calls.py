@@ -289,6 +289,7 @@ def node_down() -> None:
         controller.CreateSnapshot(name="snapshot-2", source_volume_id=volume.id)
     lab("start", "bob")
     until("bob to join and dave to leave", lambda: all(entry["nodes"] == list(NODES) for entry in volumes().values()), 300)
+    drivers.launch("bob")
     late.delete()
     volume.use("dave")
     lab("kill", "dave")
