@@ -197,6 +197,8 @@ def removed_node() -> None:
     def is_labelled() -> bool:
         return "bob" in kubectl("get nodes -l palisade.csi/member")
 
+    # A setup that is still running would join again.
+    kubectl("rollout status -n kube-system daemonset/palisade-node")
     on("alice", "palisade node remove bob")
     until("bob to lose its label", lambda: not is_labelled())
     kubectl("delete pods -n kube-system --field-selector spec.nodeName=bob")
