@@ -1,5 +1,5 @@
 {{- if .Values.hosts.setup }}
-# The nodes fill it. Whoever can change it can get an invitation, and with that root on all of them.
+# The nodes fill it. An account that can change it can get an invitation, and with that root on all of them.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -509,17 +509,13 @@ impl Engine {
         }
     }
 
-    /// Fails all further I/O of a device. Removing it takes a moment, in which a write would promote this node again.
-    pub(crate) fn node_revoke(&mut self, vnr: VolumeNr) {
+    /// Removes a device even if it is in use. Its I/O fails from now on: a write during the removal would promote this node again.
+    pub(crate) fn node_remove(&mut self, vnr: VolumeNr) {
         if let Some(node) = self.front.nodes.get_mut(&vnr) {
             // If the removal fails, it is retried after the last close.
             (node.is_revoked, node.outgrown) = (true, true);
         }
         self.fail_held(vnr);
-    }
-
-    /// The core says that the node must go, whoever uses it.
-    pub(crate) fn node_remove(&mut self, vnr: VolumeNr) {
         if matches!(self.front.nodes.get(&vnr).map(|n| &n.state), Some(NodeState::Failed(_))) {
             self.node_gone(vnr);
         }

@@ -183,7 +183,6 @@ impl Engine {
         if !self.keeps_devices() {
             self.front.guests.invalidate(vnr);
             self.record.due = true;
-            self.node_revoke(vnr);
             self.node_remove(vnr);
         }
     }
