@@ -136,6 +136,16 @@ impl AlignedBuf {
         self.len = self.len.min(len);
     }
 
+    /// Takes the page faults of new memory now. The content is arbitrary afterwards.
+    pub(crate) fn prefault(&mut self) {
+        let Some(memory) = self.memory.as_mut().filter(|memory| !memory.is_prefaulted) else { return };
+        for offset in (0..memory.layout.size()).step_by(ALIGN) {
+            // SAFETY: within the allocation, which `&mut self` borrows exclusively.
+            unsafe { memory.ptr.add(offset).write_volatile(0) };
+        }
+        memory.is_prefaulted = true;
+    }
+
     /// Makes it shared and read-only, without a copy.
     #[must_use]
     pub fn freeze(self) -> Bytes {
@@ -189,6 +199,7 @@ struct Memory {
     ptr: NonNull<u8>,
     layout: Layout,
     page: Option<Arc<HugePage>>,
+    is_prefaulted: bool,
 }
 
 // SAFETY: `Memory` owns its allocation, or its part of a page, exclusively; nothing in it is tied to a thread.
@@ -202,7 +213,7 @@ impl Memory {
         // SAFETY: the size of the layout is not zero.
         let ptr = unsafe { alloc_zeroed(layout) };
         let ptr = NonNull::new(ptr).unwrap_or_else(|| handle_alloc_error(layout));
-        Self { ptr, layout, page: None }
+        Self { ptr, layout, page: None, is_prefaulted: false }
     }
 
     /// The part of a huge page that begins at `start`. It lies within the page, and no other part overlaps it.
@@ -210,7 +221,7 @@ impl Memory {
         debug_assert!(start + size <= huge::LEN);
         // SAFETY: within the page.
         let ptr = unsafe { page.start().add(start) };
-        Self { ptr, layout: layout(size), page: Some(Arc::clone(page)) }
+        Self { ptr, layout: layout(size), page: Some(Arc::clone(page)), is_prefaulted: false }
     }
 }
 

@@ -370,6 +370,37 @@ fn single(name: &str, minor: u32, wait: &'static str) -> Cluster {
     cluster
 }
 
+/// A new engine has touched none of its buffers, and the kernel refuses the page faults of a process that is being killed.
+#[test]
+fn no_request_fails_if_the_engine_dies_while_it_is_copied() {
+    let mut cluster = single("copied", 1994, "120");
+    let node = &mut cluster.nodes[0];
+    node.ok(Command::Primary { force: true });
+    if !outlives(node) {
+        return node.down();
+    }
+    let user =
+        OpenOptions::new().read(true).write(true).custom_flags(libc::O_DIRECT).open(device(node)).unwrap();
+    let mut buffers = [(); 8].map(|()| palisade_export::BufferPool::new(0).copy_from(&vec![1; 1 << 20]));
+    for round in 0..number("PALISADE_KILLS", 20) {
+        std::thread::scope(|scope| {
+            for (index, buffer) in (0..).zip(&mut buffers) {
+                let user = &user;
+                scope.spawn(move || match index % 4 {
+                    3 => user.read_exact_at(buffer, index << 20).unwrap(),
+                    _ => user.write_all_at(buffer, index << 20).unwrap(),
+                });
+            }
+            std::thread::sleep(Duration::from_micros(round % 20 * 100));
+            node.kill();
+            node.spawn_resuming();
+        });
+        user.write_all_at(&Aligned([2; BLOCK]).0, 0).unwrap();
+    }
+    drop(user);
+    node.down();
+}
+
 #[test]
 fn a_request_in_flight_fails_if_no_engine_returns() {
     for wait in ["0", "1", "3600"] {

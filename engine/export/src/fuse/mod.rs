@@ -40,9 +40,9 @@ pub(crate) struct Fuse {
 impl Fuse {
     /// Gives the guard the connection, or dismisses it if the kernel is too old.
     fn entrust(&mut self, number: u32) {
-        match (&self.guard, self.connection.inheritable()) {
-            (Some(guard), Some(fuse)) => guard.keep(Self::KIND, number, &[fuse, self.mount.as_fd()]),
-            _ => self.guard = None,
+        match self.guard.as_ref().and_then(|guard| Some((guard, self.connection.share()?))) {
+            Some((guard, fuse)) => guard.keep(Self::KIND, number, &[fuse, self.mount.as_fd()]),
+            None => self.guard = None,
         }
     }
 }

@@ -81,6 +81,8 @@ pub(super) struct Connection {
     file: FileParams,
     size: AtomicU64,
     can_resend: AtomicBool,
+    /// The connection outlives this engine.
+    is_guarded: AtomicBool,
     pending: Mutex<Pending>,
 }
 
@@ -94,6 +96,7 @@ impl Connection {
             file,
             size: AtomicU64::new(size),
             can_resend: false.into(),
+            is_guarded: false.into(),
             pending,
         })
     }
@@ -103,15 +106,18 @@ impl Connection {
         sys::mount_fuse_detached(self.fuse.as_fd(), proto::IO_MAX)
     }
 
-    /// The descriptor, if another engine could get the requests that this one has read.
-    pub fn inheritable(&self) -> Option<BorrowedFd<'_>> {
-        self.can_resend.load(Ordering::SeqCst).then(|| self.fuse.as_fd())
+    /// Returns the descriptor for the guard, if another engine could get the requests that this one has read.
+    pub fn share(&self) -> Option<BorrowedFd<'_>> {
+        let can_resend = self.can_resend.load(Ordering::SeqCst);
+        self.is_guarded.store(can_resend, Ordering::SeqCst);
+        can_resend.then(|| self.fuse.as_fd())
     }
 
     /// Asks for the requests that a dead engine has not answered. Call it before the first read.
     pub fn resend(&self) -> io::Result<()> {
         rustix::io::write(&self.fuse, &proto::reply_header(0, -proto::NOTIFY_RESEND, 0))?;
         self.can_resend.store(true, Ordering::SeqCst);
+        self.is_guarded.store(true, Ordering::SeqCst);
         Ok(())
     }
 
@@ -212,6 +218,10 @@ impl Connection {
             let mut body = pool.alloc(proto::IO_MAX);
             // As long as the kernel has more, the extra poll is saved.
             while self.pending().may_grow() {
+                if self.is_guarded.load(Ordering::SeqCst) {
+                    // After SIGKILL or `exec`, a page fault in this read would fail the request instead of leaving it pending.
+                    body.prefault();
+                }
                 let len = match sys::read_two(self.fuse.as_fd(), &mut head, &mut body[INLINE_MAX..]) {
                     Ok(len) => len,
                     Err(error) => match error.raw_os_error() {
