@@ -211,6 +211,7 @@ impl Core {
         let rank = self.usable_holders(v, newest).iter().position(|n| n == self.me);
         let due = rank.is_some_and(|rank| rank == 0 || !away)
             && !self.present(&self.st, v).iter().any(busy)
+            && !self.awaits_witness(v)
             && self.needs_steward(v, newest, &self.situation(v));
         let now = self.now;
         let since = self.update_agreement(v, |a| {

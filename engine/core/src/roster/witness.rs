@@ -31,7 +31,7 @@ impl Core {
             && self.seat(n, v).is_some_and(|seat| seat.ignored.is_none())
     }
 
-    /// Whether a promotion or a read has to wait for the peers' reports. A node that is its own quorum would otherwise serve a restored
+    /// Whether a promotion, a read or a steward has to wait for the peers' reports. A node that is its own quorum would otherwise serve a restored
     /// disk just before its peers can tell it so. A disk below a device that is still in use cannot have been restored.
     pub(crate) fn awaits_witness(&self, v: VolumeNr) -> bool {
         let is_alone = |roster: Roster| roster.is_quorum(self.me.mask(), None);

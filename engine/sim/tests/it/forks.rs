@@ -332,6 +332,19 @@ fn a_restored_only_holder_does_not_trust_a_tiebreaker_that_was_down() {
     story.must("promote a; write a 4k 4k fua; wait uptodate; check");
 }
 
+/// With a second holder, it would no longer count as alone.
+#[test]
+fn a_restored_only_holder_does_not_refill_a_replica_that_was_down() {
+    let mut story = Story::with_roster(&NODES, &[]);
+    story.must("unchecked; promote a; crash c; run 20s; write a 0 4k fua; detach b; run 20s");
+    story.must(
+        "restart c; detach c; run 20s; write a 0 4k fua; demote a; run 1s; crash c; run 20s; snapshot a",
+    );
+    story.must("attach b; run 30s; promote b; write b 0 4k fua; demote b; run 6s");
+    story.must("crash a; run 20s; restore a; crash b; restart c; restart a; run 1s; restart b");
+    story.must("promote a; write a 4k 4k fua; wait uptodate; run 1s; check");
+}
+
 #[test]
 fn an_only_holder_is_promoted_without_its_peers() {
     restored_only_holder().must("crash b; crash c; restart a; promote a; write a 0 4k fua");
