@@ -15,9 +15,10 @@ use crate::manage::errors::Errors;
 use crate::manage::notice;
 use crate::manage::remote::nodes::{Nodes, is_local};
 use crate::manage::volume::restore::{self, Check, Kind, NEW_VOLUME, Options, Request, Source, new_volume};
+use crate::manage::volume::view::View;
 use crate::manage::volume::{digest, load_layout};
 
-/// Restore a backup: in place, as a new volume, or single files
+/// Restore a backup: in place, into another volume, as a new one, or single files
 ///
 /// In place, it replaces the data of the volume on all replicas, and the volume must not be in use. If the command is
 /// interrupted, no node serves the volume until you have repeated it.
@@ -29,6 +30,9 @@ pub struct Args {
     pub id: String,
     #[command(flatten)]
     pub options: Options,
+    /// Replace the data of this existing volume instead
+    #[arg(long, value_name = "VOLUME", conflicts_with_all = NEW_VOLUME, conflicts_with_all = ["file", "to"])]
+    pub into: Option<String>,
     /// Copy only this file or directory, given from the root of the volume's file system; may be repeated
     #[arg(long, value_name = "PATH", requires = "to", conflicts_with_all = NEW_VOLUME, conflicts_with_all = ["abandon", "yes"])]
     pub file: Vec<PathBuf>,
@@ -42,13 +46,30 @@ pub struct Args {
     pub repository: repository::Options,
 }
 
+impl Args {
+    /// The volume that a restore in place overwrites.
+    fn target(&self) -> &str {
+        self.into.as_ref().unwrap_or(&self.name)
+    }
+
+    /// The volume whose settings name the repository. The original may no longer exist.
+    fn configured(&self) -> Result<&str> {
+        let uses_target = self.into.is_some() && settings::read(&self.name)?.is_none();
+        Ok(if uses_target { self.target() } else { &self.name })
+    }
+
+    fn confirm(&self, request: &Request<'_>) -> Result<View> {
+        restore::confirm(request, self.target(), &lock_holder("restore", self.target()))
+    }
+}
+
 pub fn run(args: &Args) -> Result<Finished> {
-    let (name, options, holder) = (&args.name, &args.options, lock_holder("restore", &args.name));
+    let (name, options) = (&args.name, &args.options);
     let request = Request { name, kind: Kind::Backup, label: &args.id, typed: &args.id, options };
     if options.abandon {
-        return restore::abandon(&request, &restore::confirm(&request, &holder)?).map(|()| Finished::Fully);
+        return restore::abandon(&request, &args.confirm(&request)?).map(|()| Finished::Fully);
     }
-    let repository = args.repository.or_of(name)?;
+    let repository = args.repository.or_of(args.configured()?)?;
     let peers = Peers::of(name, &repository, &options.on)?;
     let catalog = peers.catalog(&repository)?;
     let backup = peers.owner.find(&catalog, &args.id)?;
@@ -86,12 +107,12 @@ fn restore_volume(
     repository: &Repository,
     backup: &Backup,
 ) -> Result<RangeSet<u64>> {
-    let (name, options, holder) = (&args.name, &args.options, lock_holder("restore", &args.name));
-    let original = load_layout(name);
+    let (options, holder) = (&args.options, lock_holder("restore", &args.name));
+    let original = load_layout(args.target());
     let Some(new) = &options.new else {
-        let hint = || anyhow!("to create it from the backup, add --as {name} --on NODE,NODE");
+        let hint = || anyhow!("to create it from the backup, add --as {} --on NODE,NODE", args.target());
         original.map_err(|why| Errors::from(why).and(hint()))?;
-        let view = restore::confirm(request, &holder)?;
+        let view = args.confirm(request)?;
         let hosts = view.replicas().names();
         return restore::in_place(request, &view, |check| source(args, repository, backup, &hosts, check));
     };
@@ -114,7 +135,7 @@ fn source(
     hosts: &BTreeSet<String>,
     check: Check<'_>,
 ) -> Result<Source> {
-    let settings = if args.repository.is_given() { None } else { settings::read(&args.name)? };
+    let settings = if args.repository.is_given() { None } else { settings::read(args.configured()?)? };
     let has_access = |host: &str| {
         is_local(host)
             || settings.as_ref().map_or(repository.directory().is_none(), |settings| settings.is_on(host))

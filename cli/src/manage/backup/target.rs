@@ -22,7 +22,8 @@ struct Target {
 
 pub fn find(name: &str) -> Result<Options> {
     let file = || format!("{FILE} on {}", palisade_os::hostname());
-    let text = read_text(Path::new(FILE), FILE_BYTES_MAX).with_context(file)?;
+    let text = read_text(Path::new(FILE), FILE_BYTES_MAX)
+        .with_context(|| format!("backup target '{}' must be defined in {}", name.escape_debug(), file()))?;
     // The full error quotes the line, which could be a misplaced password.
     let mut targets: BTreeMap<String, Target> =
         toml::from_str(&text).map_err(|error| anyhow::anyhow!("{}: {}", file(), error.message()))?;

@@ -147,12 +147,14 @@ impl Request<'_> {
     }
 }
 
-/// Asks for confirmation of a restore in place, and locks the volume.
-pub fn confirm(request: &Request<'_>, holder: &Holder) -> Result<View> {
-    let Request { name, kind, label, options, .. } = *request;
+/// Asks for confirmation of a restore that overwrites volume `name`, and locks that.
+pub fn confirm(request: &Request<'_>, name: &str, holder: &Holder) -> Result<View> {
+    let Request { name: origin, kind, label, options, .. } = *request;
     find_layout(name, &[])?;
     let risk = if options.abandon {
         format!("'{name}' may be a mix of its own data and {kind} '{label}'")
+    } else if name != origin {
+        format!("This destroys all data of '{name}', on all nodes")
     } else {
         format!("This destroys everything written to '{name}' since {kind} '{label}', on all nodes")
     };
@@ -168,10 +170,11 @@ pub fn in_place(
     view: &View,
     choose: impl FnOnce(Check<'_>) -> Result<Source>,
 ) -> Result<RangeSet<u64>> {
-    let Request { name, kind, .. } = *request;
+    let (name, kind) = (view.name(), request.kind);
     // An earlier attempt may have finished, or not begun. Either way, the volume may have been written since.
-    let is_guarded =
-        |facts: &Facts| facts.restore.as_ref().is_some_and(|begun| begun.is_from(name, request.label));
+    let is_guarded = |facts: &Facts| {
+        facts.restore.as_ref().is_some_and(|begun| begun.is_from(request.name, request.label))
+    };
     if attempt::is_retry() && !view.facts.iter().all(|(_, facts)| facts.volume.is_none() || is_guarded(facts))
     {
         attempt::give_up();
@@ -207,7 +210,7 @@ pub fn in_place(
     let damaged = overwrite(view, &record, &source, None, false)?;
     if source.bytes < size {
         notice(&format!(
-            "The volume has grown since the {kind}. To grow its file system again, mount it and run 'palisade volume grow {name} {}M'.",
+            "The volume is larger than the {kind}. To grow its file system, mount it and run 'palisade volume grow {name} {}M'.",
             size as f64 / f64::from(1 << 20)
         ));
     }
@@ -215,7 +218,7 @@ pub fn in_place(
 }
 
 pub fn abandon(request: &Request<'_>, view: &View) -> Result<()> {
-    let Request { name, label, .. } = *request;
+    let (name, label) = (view.name(), request.label);
     ensure!(
         view.restore().is_none_or(|begun| begun.kind != Kind::Clone),
         "'{name}' is an unfinished clone; to give up, run 'palisade volume delete {name}'"

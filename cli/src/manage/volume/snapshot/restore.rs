@@ -32,7 +32,7 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(new) = &args.options.new {
         return as_new(args, &request, new);
     }
-    let view = restore::confirm(&request, &lock_holder(&format!("snapshots restore {name}"), name))?;
+    let view = restore::confirm(&request, name, &lock_holder(&format!("snapshots restore {name}"), name))?;
     if args.options.abandon {
         return restore::abandon(&request, &view);
     }
