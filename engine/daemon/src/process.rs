@@ -8,6 +8,7 @@ use palisade_sandbox::Profile;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Makes the runtime directory and takes the lock of the resource, which lasts as long as the file is open. `None`:
@@ -16,7 +17,8 @@ pub(crate) fn claim(runtime: &Path, resource: &str) -> io::Result<Option<File>> 
     make_runtime_dir(runtime)?;
     let path = runtime.join(format!("{resource}.lock"));
     let file = open_lock_file(&path)?;
-    Ok(if sys::lock_file(file.as_fd())? { Some(file) } else { None })
+    // Deleting a volume removes the file under its lock.
+    Ok((sys::lock_file(file.as_fd())? && file.metadata()?.nlink() > 0).then_some(file))
 }
 
 /// Whether the name can be part of a file name.

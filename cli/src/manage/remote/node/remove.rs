@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use palisade_conf::{Config, HostIdentity, HostKind, Resource};
 use palisade_metadata::note;
 use palisade_os::file;
+use palisade_os::lock::Lock;
 
 use super::{holders, intent, inventory, tasks, tool};
 use crate::manage::backup;
@@ -92,6 +94,7 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
                 .filter(|_| !record.is_committed)
                 .try_for_each(|seed| seed.delete_copies(disk))?;
             disk.remove()?;
+            note::LocationHint::of(None, Some(record.layout.minor)).remove();
         }
         None if !runs => drop(tool::reload_tiebreaker()?),
         None => {}
@@ -102,9 +105,20 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
         let _ = file::remove(&file_of(record.layout.minor));
     }
     let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));
+    remove_locks(name);
     holders::release(name)?;
     forget_records(name)?;
     intent::remove(name)
+}
+
+/// Platforms never reuse a name, so these would pile up until the next boot.
+fn remove_locks(name: &str) {
+    palisade_control::restart::forget(name);
+    let path = palisade_control::socket_path(name).with_extension("lock");
+    // The engine may still be exiting.
+    if let Ok(_locked) = Lock::take(&path, Duration::from_secs(1)) {
+        let _ = file::remove(&path);
+    }
 }
 
 /// What there is to remove; `None` if there is nothing.
