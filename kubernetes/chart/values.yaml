@@ -10,7 +10,7 @@ sidecars:
   provisioner: csi-provisioner:v5.3.0
   resizer: csi-resizer:v1.14.0
   # It runs only if the cluster has the VolumeSnapshot API.
-  snapshotter: csi-snapshotter:v8.2.0
+  snapshotter: csi-snapshotter:v8.3.0
 
 # Start of the volumes' names. Each Kubernetes cluster of a Palisade group needs its own, and must keep it.
 prefix: k8s

@@ -271,8 +271,23 @@ def backups() -> None:
     assert not volumes()
     volume = Volume("saved", mounted(), parameters=parameters, accessibility_requirements=ON_BOB)
     wait("bob", f"palisade backup list {volume.id} | grep 'schedule.*good'", 240)
-    volume.delete()
     passed("the parameters schedule backups")
+    with volume.used("bob") as path:
+        on("bob", f"echo saved >{path}/file")
+    wait("bob", f"palisade backup create {volume.id}")
+    volume.delete()
+    successor = Volume("successor", mounted(), parameters=parameters, accessibility_requirements=ON_BOB)
+    restore = f"palisade backup restore {volume.id} latest --into {successor.id}"
+    with successor.used("bob") as path:
+        on("bob", f"echo other >{path}/file && ! {restore} --yes")
+    on("bob", f"! echo {volume.id} | {restore}")
+    with successor.used("bob") as path:
+        on("bob", f"grep other {path}/file")
+    on("bob", f"{restore} --yes")
+    with successor.used("alice") as path:
+        on("alice", f"grep saved {path}/file")
+    successor.delete()
+    passed("the backup of a deleted volume overwrites another one, but only if that is named and unused")
 
 
 def node_down() -> None:

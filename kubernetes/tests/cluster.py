@@ -33,8 +33,8 @@ def install() -> None:
 
 def helm(verb: str, options: str = "") -> None:
     stand_ins = ",".join(f"sidecars.{name}={name}" for name in ("registrar", "provisioner", "resizer"))
-    on("dave", f"helm {verb} palisade /srv/sources/kubernetes/chart --namespace kube-system --wait --set hosts.pool={servers.POOL} {options}"
-               f" --set image=localhost/palisade-csi,sidecars.repository=localhost,imagePullPolicy=Never,controller.replicas=1,{stand_ins}")
+    on("dave", f"helm {verb} palisade /srv/sources/kubernetes/chart --namespace kube-system --wait --set hosts.pool={servers.POOL}"
+               f" --set image=localhost/palisade-csi,sidecars.repository=localhost,imagePullPolicy=Never,controller.replicas=1,{stand_ins} {options}")
 
 
 def wait_ready() -> None:

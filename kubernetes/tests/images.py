@@ -25,12 +25,20 @@ def build() -> None:
     with tempfile.TemporaryDirectory() as work:
         podman = ("podman", "--root", f"{work}/store", "--runroot", f"{work}/run", "--storage-driver", "vfs", "--events-backend", "none")
         run(TOP / "kubernetes/build-image", PROGRAMS, "localhost/palisade-csi", ARCHIVES / "driver.tar", *podman)
+        run(TOP / "kubernetes/build-image", next_release(Path(work)), "localhost/palisade-csi:next", ARCHIVES / "next.tar", *podman)
         copy_python(Path(work, "root"))
         run("tar", "-C", f"{work}/root", "-cf", f"{work}/root.tar", ".")
         for name, command in ENTRY_POINTS.items():
             run(*podman, "import", "--change", f"ENTRYPOINT {json.dumps(command)}", f"{work}/root.tar", f"localhost/{name}")
         run(*podman, "save", "--multi-image-archive", "--output", f"{work}/tests.tar", *(f"localhost/{name}" for name in ENTRY_POINTS))
         shutil.move(f"{work}/tests.tar", ARCHIVES / "tests.tar")
+
+
+def next_release(directory: Path) -> Path:
+    """The same programs, in files that differ."""
+    for name in ("palisade-csi", "palisade", "palisaded", "palisade-manager"):
+        run("objcopy", "--strip-all", "--add-section", f".next-release={TOP}/LICENSE", PROGRAMS / name, directory / name)
+    return directory
 
 
 def copy_python(root: Path) -> None:

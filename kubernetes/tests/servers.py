@@ -78,6 +78,7 @@ def until(what: str, check: Callable[[], Any], seconds: float = 180) -> Any:
 def assert_empty() -> None:
     assert not volumes(), volumes()
     for node in (*NODES, "dave"):
-        left = on(node, f"find {POOL} /etc/drbd.d/*.res -maxdepth 1 -type f; grep ^/dev/drbd /proc/mounts", check=False).stdout
+        left = on(node, f"find {POOL} /etc/drbd.d/*.res -maxdepth 1 -type f; grep ^/dev/drbd /proc/mounts;"
+                        " find /run/palisade /var/lib/drbd -maxdepth 1 -name 'k8s.*' -o -name '*.lkbd'", check=False).stdout
         assert not left, (node, left)
-    passed("no volume, disk or mount is left")
+    passed("no volume, disk, mount or state file is left")

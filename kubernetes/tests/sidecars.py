@@ -52,7 +52,8 @@ def registrar() -> None:
 
 def provision(claim: Any) -> None:
     metadata, spec = claim["metadata"], claim["spec"]
-    parameters = api(f"apis/storage.k8s.io/v1/storageclasses/{spec['storageClassName']}").get("parameters", {})
+    storage_class = api(f"apis/storage.k8s.io/v1/storageclasses/{spec['storageClassName']}")
+    parameters = storage_class.get("parameters", {})
     kind, preferred = parameters.pop("csi.storage.k8s.io/fstype", ""), []
     if node := metadata["annotations"].get("volume.kubernetes.io/selected-node"):
         labels = api(f"api/v1/nodes/{node}")["metadata"]["labels"]
@@ -70,12 +71,14 @@ def provision(claim: Any) -> None:
             "claimRef": {key: metadata[key] for key in ("namespace", "name", "uid")},
             "csi": {"driver": name, "volumeHandle": volume.volume_id, "fsType": kind},
             "nodeAffinity": {"required": {"nodeSelectorTerms": terms}},
-            "persistentVolumeReclaimPolicy": "Delete",
+            "persistentVolumeReclaimPolicy": storage_class["reclaimPolicy"],
         },
     })
 
 
 def delete(volume: Any) -> None:
+    if volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain":
+        return
     driver.DeleteVolume(volume_id=volume["spec"]["csi"]["volumeHandle"])
     api(f"{VOLUMES}/{volume['metadata']['name']}", "DELETE")
 

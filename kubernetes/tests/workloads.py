@@ -64,14 +64,14 @@ def test() -> None:
     cluster.start()
     cluster.install()
     writer = start_writer()
-    for check in (upgrade, only_tiebreaker, failed_mounts, one_link, failovers):
+    bad_values()
+    for check in (upgrade, only_tiebreaker, failed_mounts, one_link, failovers, shutdown, reinstalled_node):
         check(writer)
     delete_all()
     other_volumes()
     many_claims()
-    reinstalled_node()
     removed_node()
-    bad_values()
+    own_installation()
 
 
 def start_writer() -> Writer:
@@ -102,14 +102,29 @@ def failovers(writer: Writer) -> None:
     passed(f"{len(seconds)} failovers: {min(seconds):.1f} to {max(seconds):.1f} s, median {statistics.median(seconds):.1f} s")
 
 
+def shutdown(writer: Writer) -> None:
+    old = writer.next_write().node
+    # As with the cgroupfs driver, no unit stops the lab's containers.
+    on(old, "systemd-run --on-active=1 systemctl poweroff")
+    writer.next_write(old, 2 * FAILOVER_TIMEOUT)
+    lab("kill", old)
+    lab("start", old)
+    wait_redundant()
+    passed("a pod moves if its node shuts down without a drain")
+
+
 def upgrade(writer: Writer) -> None:
     starts, old = writer.starts(), {pod["metadata"]["uid"] for pod in items("pods -n kube-system")}
-    cluster.helm("upgrade", r"--set 'nodeSelector.kubernetes\.io/os=linux'")
+    cluster.helm("upgrade", "--set image=localhost/palisade-csi:next")
     until("new pods of the driver", lambda: old.isdisjoint(pod["metadata"]["uid"] for pod in items("pods -n kube-system")))
     kubectl("rollout status -n kube-system daemonset/palisade-node")
+    on("alice", "palisade upgrade")
+    for node in NODES:
+        for unit in ("palisade-manager", "'palisaded@*'"):
+            wait(node, f"grep -qF .next-release /proc/$(systemctl show --value -p MainPID {unit})/exe")
     writer.next_write()
     assert writer.starts() == starts
-    passed("an upgrade replaces all pods of the driver, and the application has no error")
+    passed("an upgrade to another image replaces all drivers, managers and engines, and the application has no error")
 
 
 def failed_mounts(writer: Writer) -> None:
@@ -134,16 +149,19 @@ def one_link(writer: Writer) -> None:
     passed("a pod stays if its node loses one link, and keeps quorum")
 
 
+def replicas() -> list[str]:
+    return [node for node in NODES if on(node, f"ls {POOL}/k8s.*", check=False).stdout]
+
+
 def only_tiebreaker(writer: Writer) -> None:
     old = writer.next_write().node
-    replicas = [node for node in NODES if on(node, f"ls {POOL}/k8s.*", check=False).stdout]
-    for node in replicas:
+    for node in replicas():
         on(node, "pkill -STOP -x palisade-csi")
     # A pod on the tiebreaker would leave no driver.
-    assert old in replicas
+    assert old in replicas()
     lab("partition", old)
     until("the eviction", lambda: all(pod["spec"].get("nodeName") != old for pod in items("pods")), FAILOVER_TIMEOUT)
-    for node in replicas:
+    for node in replicas():
         on(node, "pkill -CONT -x palisade-csi")
     writer.next_write(old)
     lab("heal")
@@ -180,17 +198,27 @@ def many_claims(count: int = 100) -> None:
     delete_all()
 
 
-def reinstalled_node() -> None:
-    def fingerprints() -> set[str]:
-        return {member["fingerprint"] for member in get("group")["members"] if not member["error"]}
+def restart_driver(node: str) -> None:
+    kubectl(f"delete pods -n kube-system --field-selector spec.nodeName={node}")
+    kubectl("rollout status -n kube-system daemonset/palisade-node --timeout 3m")
 
-    old = fingerprints()
-    on("bob", "systemctl stop palisade-manager && xargs rm </usr/local/lib/palisade/installed-files && rm -r /var/lib/palisade")
-    on("bob", "echo '# edited' >>/etc/palisade/pools.toml")
-    kubectl("delete pods -n kube-system --field-selector spec.nodeName=bob")
-    until("bob to join again", lambda: fingerprints() - old)
-    on("bob", "grep edited /etc/palisade/pools.toml")
-    passed("a reinstalled node joins again, and keeps its pools")
+
+def reinstalled_node(writer: Writer) -> None:
+    node = min(set(replicas()) - {writer.next_write().node})
+    on(node, "systemctl stop palisade-manager 'palisaded@*' && xargs rm </usr/local/lib/palisade/installed-files")
+    on(node, f"rm -r /var/lib/palisade /var/lib/drbd/* /etc/drbd.d/*.res {POOL}/k8s.* && echo '# edited' >>/etc/palisade/pools.toml")
+    restart_driver(node)
+    until("its new replica", lambda: node in replicas())
+    wait_redundant()
+    on(node, "grep edited /etc/palisade/pools.toml")
+    passed("a reinstalled node joins again, keeps its pools, and gets its replica back")
+
+
+def own_installation() -> None:
+    on("bob", "cd /usr/local/sbin && (cat palisade; echo mine) >/tmp/palisade && install /tmp/palisade .")
+    restart_driver("bob")
+    on("bob", "cmp /tmp/palisade /usr/local/sbin/palisade && ! ls /usr/local/lib/palisade/installed-files")
+    passed("programs that the administrator has installed are kept")
 
 
 def removed_node() -> None:
@@ -201,14 +229,14 @@ def removed_node() -> None:
     kubectl("rollout status -n kube-system daemonset/palisade-node")
     on("alice", "palisade node remove bob")
     until("bob to lose its label", lambda: not is_labelled())
-    kubectl("delete pods -n kube-system --field-selector spec.nodeName=bob")
+    restart_driver("bob")
     until("bob to join again", lambda: len(get("group")["members"]) == len(NODES) and is_labelled())
     passed("a removed node gets no pods with a volume, and joins again with a new pod of the driver")
 
 
 def bad_values() -> None:
     for value, cause in (("prefix=other", "must stay"), ("hosts.pool=/srv", "must stay"), ("eviction.enable=false", "schema"),
-                         ("eviction.afterSeconds=2s", "schema")):
+                         ("eviction.afterSeconds=2s", "schema"), ("storageClass.parameters.replica=3", "schema")):
         try:
             cluster.helm("upgrade", f"--set {value}")
         except Failed as error:

@@ -8,10 +8,11 @@ imagePullPolicy: {{ .Values.imagePullPolicy }}
 resources: {requests: {cpu: 10m, memory: 32Mi}}
 {{- end }}
 
-{{/* Only root can use the sockets. */}}
+{{/* Only root can use the sockets, and SELinux denies them to ordinary containers. */}}
 {{- define "palisade.confined" -}}
 securityContext:
   runAsUser: 0
+  seLinuxOptions: {type: spc_t}
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}

@@ -1,8 +1,14 @@
-{{- $installed := lookup "storage.k8s.io/v1" "CSIDriver" "" "palisade.csi" | dig "metadata" "annotations" dict }}
-{{- $prefix := get $installed "palisade.csi/prefix" | default .Values.prefix }}
-{{- if ne $prefix .Values.prefix }}
-{{- printf "'prefix' must stay '%s', or the driver would not find its volumes" $prefix | fail }}
+{{- /* They outlive a release, so this also checks a new installation. */}}
+{{- $used := list }}
+{{- range lookup "v1" "PersistentVolume" "" "" | dig "items" list }}
+{{- if eq (dig "csi" "driver" "" .spec) "palisade.csi" }}
+{{- $used = splitList "." .spec.csi.volumeHandle | first | append $used | uniq }}
 {{- end }}
+{{- end }}
+{{- if and $used (not (has .Values.prefix $used)) }}
+{{- printf "'prefix' must stay '%s', or the driver would not find its volumes" (first $used) | fail }}
+{{- end }}
+{{- $installed := lookup "storage.k8s.io/v1" "CSIDriver" "" "palisade.csi" | dig "metadata" "annotations" dict }}
 {{- $pool := get $installed "palisade.csi/pool" | default .Values.hosts.pool }}
 {{- if and .Values.hosts.pool (ne $pool .Values.hosts.pool) }}
 {{- printf "'hosts.pool' must stay '%s', or be empty; to change a node's pool, edit its /etc/palisade/pools.toml" $pool | fail }}
@@ -12,7 +18,6 @@ kind: CSIDriver
 metadata:
   name: palisade.csi
   annotations:
-    palisade.csi/prefix: {{ .Values.prefix | quote }}
     palisade.csi/pool: {{ .Values.hosts.pool | quote }}
 spec:
   # A node attaches what it stages, and the roster allows only one writer.
@@ -30,6 +35,9 @@ metadata:
 provisioner: palisade.csi
 allowVolumeExpansion: true
 volumeBindingMode: WaitForFirstConsumer
+# Otherwise the scheduler could choose a node without the driver, and the claim would wait for it.
+allowedTopologies:
+  - matchLabelExpressions: [{key: palisade.csi/member, values: ["true"]}]
 {{- with .parameters }}
 parameters:
   {{- range $key, $value := . }}

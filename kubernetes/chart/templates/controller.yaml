@@ -1,5 +1,5 @@
 {{- $labels := dict "app.kubernetes.io/instance" .Release.Name "app.kubernetes.io/name" "palisade-controller" | toJson }}
-{{- $sidecars := dict "provisioner" (list "--worker-threads=8") "resizer" (list "--handle-volume-inuse-error=false") }}
+{{- $sidecars := dict "provisioner" (list "--worker-threads=8" "--strict-topology") "resizer" (list "--handle-volume-inuse-error=false") }}
 {{- if include "palisade.snapshots" . }}{{ $_ := set $sidecars "snapshotter" list }}{{ end }}
 apiVersion: apps/v1
 kind: Deployment

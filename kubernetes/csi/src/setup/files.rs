@@ -1,48 +1,68 @@
-//! Copies a tree of files below a prefix. It replaces only those that its manifest lists.
+//! Copies a tree of files below a prefix. It replaces only those that it has written itself.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 use palisade_os::file::{self, failed};
+use sha2::{Digest, Sha256};
 use walkdir::{DirEntry, WalkDir};
 
 /// One absolute path on each line.
 const MANIFEST: &str = "lib/palisade/installed-files";
+/// Every version of those files, in the format of sha256sum.
+const DIGESTS: &str = "lib/palisade/installed-digests";
 
-pub fn is_installed(prefix: &Path) -> bool {
-    file::exists(&prefix.join(MANIFEST))
+/// Whether a file is as [`install`] has written it.
+pub fn is_own(prefix: &Path, path: &Path) -> Result<bool> {
+    Ok(read_lines(&prefix.join(DIGESTS))?.contains(&digest(path, path)?))
+}
+
+/// Removes the list of files to uninstall, because they belong to another installation now.
+pub fn disown(prefix: &Path) -> Result<()> {
+    Ok(file::remove(&prefix.join(MANIFEST))?)
 }
 
 /// Returns how many files it has written.
 pub fn install(tree: &Path, prefix: &Path) -> Result<usize> {
-    let manifest = prefix.join(MANIFEST);
-    let mut own = BTreeSet::from([manifest.clone()]);
-    if is_installed(prefix) {
-        own.extend(
-            fs::read_to_string(&manifest).map_err(failed("read", &manifest))?.lines().map(PathBuf::from),
-        );
-    }
+    let lists = [MANIFEST, DIGESTS].map(|name| prefix.join(name));
+    let (mut paths, mut digests) = (read_lines(&lists[0])?, read_lines(&lists[1])?);
+    paths.extend(lists.iter().map(|path| path.display().to_string()));
     let mut copies = Vec::new();
     for source in WalkDir::new(tree).min_depth(1) {
         let source = source?;
         let target = prefix.join(source.path().strip_prefix(tree)?);
         if !source.file_type().is_dir() {
-            let is_new = own.insert(target.clone());
             ensure!(
-                !is_new || !file::exists(&target),
-                "{} was not installed by this chart; move it away, or install Palisade's package",
+                !file::exists(&target) || digests.contains(&digest(&target, &target)?),
+                "{} was not installed by this chart, or has changed; move it away, or install Palisade's package",
                 target.display()
             );
+            paths.insert(target.display().to_string());
+            digests.insert(digest(source.path(), &target)?);
             copies.push((source, target));
         }
     }
     // First, so that the next attempt recognises the files of an interrupted one.
-    let lines: Vec<_> = own.iter().map(|path| path.to_string_lossy()).collect();
-    write(&manifest, (lines.join("\n") + "\n").as_bytes(), file::PUBLIC)?;
+    for (list, lines) in lists.iter().zip([paths, digests]) {
+        write(list, (Vec::from_iter(lines).join("\n") + "\n").as_bytes(), file::PUBLIC)?;
+    }
     copies.iter().map(|(source, target)| copy(source, target).map(usize::from)).sum()
+}
+
+fn read_lines(path: &Path) -> Result<BTreeSet<String>> {
+    let text =
+        file::exists(path).then(|| fs::read_to_string(path)).transpose().map_err(failed("read", path))?;
+    Ok(text.unwrap_or_default().lines().map(str::to_owned).collect())
+}
+
+/// The line of [`DIGESTS`] for a file or link that is installed as `target`.
+fn digest(path: &Path, target: &Path) -> Result<String> {
+    let link = path.read_link().map(|link| link.into_os_string().into_encoded_bytes());
+    let contents = link.or_else(|_| fs::read(path)).map_err(failed("read", path))?;
+    Ok(format!("{:x}  {}", Sha256::digest(contents), target.display()))
 }
 
 fn copy(source: &DirEntry, target: &Path) -> Result<bool> {
@@ -92,5 +112,11 @@ mod tests {
         fs::remove_file(prefix.join("sbin/b")).unwrap();
         assert_eq!(install(&tree, &prefix).unwrap(), 2);
         assert_eq!(["sbin/link", "sbin/b"].map(read), ["2", "2"]);
+
+        assert!(is_own(&prefix, &prefix.join("sbin/a")).unwrap());
+        put(&prefix, "sbin/a", "make install");
+        assert!(!is_own(&prefix, &prefix.join("sbin/a")).unwrap());
+        install(&tree, &prefix).unwrap_err();
+        assert_eq!(read("sbin/a"), "make install");
     }
 }

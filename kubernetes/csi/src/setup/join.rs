@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | `member.NODE` | that node | its manager's fingerprint |
 //! | `join.NODE` | that node, then a member | empty to ask for an invitation, then its token |
+//! | `reinstalled.NODE` | that node | empty; a member removes it, and gives the node its volumes back |
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,6 +15,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PostParams;
 use kube::{Api, Client};
+use palisade_api::action::Action;
 use palisade_api::call::{self, Call};
 use palisade_api::client;
 use palisade_api::types::{self, Group, Invite};
@@ -21,8 +23,12 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::calls::blocking;
+use crate::manager::{self, field};
+
 const MEMBER: &str = "member.";
 const JOIN: &str = "join.";
+const REINSTALLED: &str = "reinstalled.";
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 const INVITE_INTERVAL: Duration = Duration::from_secs(5);
 const TOKEN_SECONDS: u32 = 300;
@@ -50,7 +56,13 @@ impl Board {
     /// Answers the other nodes for as long as the driver runs.
     pub async fn invite(self, address: IpAddr) {
         loop {
-            self.update(async |entries| self.answer(entries, address).await).await;
+            let claim = async |entries: &mut Entries| {
+                self.answer(entries, address).await?;
+                Ok(self.claim_reinstalled(entries))
+            };
+            if let Some(node) = self.update(claim).await.flatten() {
+                tokio::spawn(restore(node));
+            }
             sleep(INVITE_INTERVAL).await;
         }
     }
@@ -62,7 +74,10 @@ impl Board {
         if is_in_group(entries, &self.node, &group) {
             info!("{} has joined", self.node);
             entries.remove(&request);
-            entries.insert(member, ByteString(group.fingerprint.into()));
+            let fingerprint = ByteString(group.fingerprint.into());
+            if entries.insert(member, fingerprint.clone()).is_some_and(|old| old != fingerprint) {
+                entries.insert(format!("{REINSTALLED}{}", self.node), ByteString::default());
+            }
             return Ok(true);
         }
         // A token works once, so this asks for another one in case it fails.
@@ -105,6 +120,11 @@ impl Board {
         Ok(())
     }
 
+    fn claim_reinstalled(&self, entries: &mut Entries) -> Option<String> {
+        let node = of_kind(entries, REINSTALLED).find(|(node, _)| *node != self.node)?.0.to_owned();
+        entries.remove(&format!("{REINSTALLED}{node}")).map(|_| node)
+    }
+
     /// `None` if it has to be retried.
     async fn update<T>(&self, change: impl AsyncFnOnce(&mut Entries) -> Result<T>) -> Option<T> {
         let attempt = async {
@@ -126,6 +146,26 @@ impl Board {
     }
 }
 
+/// If this fails, the managers still rebuild each volume after its delay.
+async fn restore(node: String) {
+    let old = node.clone();
+    let replace = move || {
+        if !manager::send(&call::volumes())?.iter().any(|volume| volume.nodes.contains(&old)) {
+            return Ok(());
+        }
+        manager::run(&Action::ReplaceNode {
+            old: field(old)?,
+            new: None,
+            pool: None,
+            network: None,
+            force: false,
+        })
+    };
+    if let Err(why) = blocking(replace).await {
+        warn!("cannot give {node} its volumes back: {}; run 'palisade node replace {node}'", why.message());
+    }
+}
+
 /// Whether a node is the first one, or shares its group with another one that is listed.
 fn is_in_group(entries: &Entries, node: &str, group: &Group) -> bool {
     let mut others = of_kind(entries, MEMBER).filter(|(name, _)| *name != node).peekable();
@@ -139,6 +179,6 @@ fn of_kind<'e>(entries: &'e Entries, kind: &'e str) -> impl Iterator<Item = (&'e
 }
 
 async fn send<T: DeserializeOwned + Send + 'static>(call: Call<T>) -> Result<T> {
-    let answer = tokio::task::spawn_blocking(move || crate::manager::send(&call)).await?;
+    let answer = blocking(move || manager::send(&call)).await;
     answer.map_err(|status| anyhow::anyhow!("{}", status.message()))
 }

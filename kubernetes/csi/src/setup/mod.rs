@@ -37,8 +37,13 @@ pub fn run(Args { secret, pool }: Args) -> Result<()> {
     host::enter()?;
     let _log = crate::start_log();
     ensure!(Path::new("/run/systemd/system").is_dir(), "the host does not run systemd");
-    match program::CLI.find() {
-        Ok(own) if !files::is_installed(PREFIX.as_ref()) => {
+    // That comes first for systemd and for the administrator's shell.
+    let local = Some(Path::new(PREFIX).join("sbin/palisade")).filter(|path| path.exists());
+    match local.or_else(|| program::CLI.find().ok()) {
+        Some(own) if !files::is_own(PREFIX.as_ref(), &own)? => {
+            if own.starts_with(PREFIX) {
+                files::disown(PREFIX.as_ref())?;
+            }
             let own = own.display();
             ensure!(
                 program::MANAGER.find().is_ok(),
