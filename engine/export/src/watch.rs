@@ -222,6 +222,10 @@ impl<'a> Watcher<'a> {
         let interval = match usage.users.as_slice() {
             [] => None,
             _ if unseen => Some(self.patience),
+            // Otherwise a probe would stay listed for as long as any other user does.
+            users if users.iter().any(|user| matches!(user, User::Open { .. }) && !announced(user)) => {
+                Some(POLL_INTERVAL)
+            }
             users if users.iter().any(announced) => None,
             _ => Some(POLL_INTERVAL),
         };

@@ -129,7 +129,14 @@ fn it_tells_who_opens_and_who_has_let_go() {
     };
     engine.attach(&params).unwrap();
     until("nobody", &|users| users.is_empty());
+    // udev probes the kernel's own node, whose close nothing announces.
+    let alias = dir.path().join("alias");
+    run("cp", &["-a", text(&node), text(&alias)]);
+    let mut probe =
+        Command::new("cat").stdin(Stdio::piped()).stdout(File::open(&alias).unwrap()).spawn().unwrap();
     let reader = File::open(&node).unwrap();
+    until("two readers", &|users| users.len() == 2);
+    probe.wait().unwrap();
     until("a reader", &|users| matches!(users, [User::Open { path, writes: false, .. }] if *path == node));
     let writer = File::options().write(true).open(&node).unwrap();
     until("a writer", &|users| users.iter().any(User::writes));
