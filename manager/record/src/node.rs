@@ -87,12 +87,20 @@ pub fn admit(
     let is_new = |other: &Node| {
         other.fingerprint != node.fingerprint && ours.get::<Node>(&other.fingerprint).is_none()
     };
-    let clashes =
-        |other: &Node| named(ours, &other.name).any(|own| theirs.get::<Node>(&own.fingerprint).is_none());
+    let is_other_group = token.is_some() && ours.get::<Node>(&node.fingerprint).is_none();
+    let clashes = |other: &Node| {
+        named(ours, &other.name).any(|own| is_other_group || theirs.get::<Node>(&own.fingerprint).is_none())
+    };
     if let Some(other) = members(theirs).filter(is_new).find(clashes).filter(|_| token.is_some()) {
         return Err(Refusal::NameClash(other.name));
     }
     merge(draft, theirs);
+    if is_other_group {
+        // That group may once have removed our members, which would then discard this record. By joining, it trusts them again.
+        members(ours)
+            .filter(|own| theirs.get::<Node>(&own.fingerprint).is_some())
+            .for_each(|own| draft.put(&own));
+    }
     if token.is_some() {
         mark_removed(draft, &node.name);
     }

@@ -38,6 +38,23 @@ fn a_removed_leader_loses_the_record_and_can_join_again() {
 }
 
 #[test]
+fn a_group_can_join_nodes_that_it_has_removed() {
+    let nodes = group(&["alice", "bob", "carol", "dave"]);
+    for node in &nodes[2..] {
+        assert!(nodes[0].call(&call::remove_node(&node.name)).unwrap());
+        Wait::seconds(60).until(
+            "it to be alone",
+            || matches!(&node.group().members[..], [only] if only.name == node.name),
+        );
+    }
+    nodes[3].join(&nodes[2]);
+    nodes[0].create("ours").unwrap();
+    nodes[2].create("theirs").unwrap();
+    nodes[0].join(&nodes[2]);
+    assert_eq!(converged(&nodes), ["ours", "theirs"]);
+}
+
+#[test]
 fn a_reinstalled_node_locks_out_its_predecessor() {
     let mut nodes = group(&["alice", "bob"]);
     let mut old = std::mem::replace(&mut nodes[1], Node::new("bob"));
