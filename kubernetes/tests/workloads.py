@@ -65,7 +65,7 @@ def test() -> None:
     cluster.install()
     writer = start_writer()
     bad_values()
-    for check in (upgrade, only_tiebreaker, failed_mounts, one_link, failovers, shutdown, reinstalled_node):
+    for check in (upgrade, only_tiebreaker, failed_mounts, one_link, reinstalled_node, shutdown, failovers):
         check(writer)
     delete_all()
     other_volumes()
@@ -207,11 +207,14 @@ def reinstalled_node(writer: Writer) -> None:
     node = min(set(replicas()) - {writer.next_write().node})
     on(node, "systemctl stop palisade-manager 'palisaded@*' && xargs rm </usr/local/lib/palisade/installed-files")
     on(node, f"rm -r /var/lib/palisade /var/lib/drbd/* /etc/drbd.d/*.res {POOL}/k8s.* && echo '# edited' >>/etc/palisade/pools.toml")
+    on(node, f"sed -i.good s,{POOL},/dev/null/pool, /etc/palisade/pools.toml")
     restart_driver(node)
+    until("a failed attempt", lambda: any(job["state"] == "failed" and "node replace" in job["command"] for job in get("jobs")))
+    on(node, "mv /etc/palisade/pools.toml.good /etc/palisade/pools.toml")
     until("its new replica", lambda: node in replicas())
     wait_redundant()
     on(node, "grep edited /etc/palisade/pools.toml")
-    passed("a reinstalled node joins again, keeps its pools, and gets its replica back")
+    passed("a reinstalled node joins again, keeps its pools, and gets its replica back once they work")
 
 
 def own_installation() -> None:

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `member.NODE` | that node | its manager's fingerprint |
 //! | `join.NODE` | that node, then a member | empty to ask for an invitation, then its token |
-//! | `reinstalled.NODE` | that node | empty; a member removes it, and gives the node its volumes back |
+//! | `reinstalled.NODE` | that node | empty; a member removes it once the node has its volumes back |
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,6 +20,7 @@ use palisade_api::call::{self, Call};
 use palisade_api::client;
 use palisade_api::types::{self, Group, Invite};
 use serde::de::DeserializeOwned;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -31,10 +32,13 @@ const JOIN: &str = "join.";
 const REINSTALLED: &str = "reinstalled.";
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
 const INVITE_INTERVAL: Duration = Duration::from_secs(5);
+const REFILL_DELAY_MIN: Duration = Duration::from_secs(30);
+const REFILL_DELAY_MAX: Duration = Duration::from_secs(600);
 const TOKEN_SECONDS: u32 = 300;
 
 type Entries = BTreeMap<String, ByteString>;
 
+#[derive(Clone)]
 pub struct Board {
     api: Api<Secret>,
     name: String,
@@ -55,13 +59,16 @@ impl Board {
 
     /// Answers the other nodes for as long as the driver runs.
     pub async fn invite(self, address: IpAddr) {
+        let mut refills: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
         loop {
-            let claim = async |entries: &mut Entries| {
-                self.answer(entries, address).await?;
-                Ok(self.claim_reinstalled(entries))
-            };
-            if let Some(node) = self.update(claim).await.flatten() {
-                tokio::spawn(restore(node));
+            refills.retain(|_, task| !task.is_finished());
+            let answer =
+                async |entries: &mut Entries| self.answer(entries, address).await.map(|()| entries.clone());
+            let entries = self.update(answer).await.unwrap_or_default();
+            for (node, _) in of_kind(&entries, REINSTALLED).filter(|(node, _)| *node != self.node) {
+                refills
+                    .entry(node.to_owned())
+                    .or_insert_with(|| tokio::spawn(self.clone().refill(node.to_owned())));
             }
             sleep(INVITE_INTERVAL).await;
         }
@@ -120,9 +127,23 @@ impl Board {
         Ok(())
     }
 
-    fn claim_reinstalled(&self, entries: &mut Entries) -> Option<String> {
-        let node = of_kind(entries, REINSTALLED).find(|(node, _)| *node != self.node)?.0.to_owned();
-        entries.remove(&format!("{REINSTALLED}{node}")).map(|_| node)
+    /// Gives a reinstalled node its volumes back, until this or another driver has succeeded.
+    async fn refill(self, node: String) {
+        let (key, mut delay) = (format!("{REINSTALLED}{node}"), REFILL_DELAY_MIN);
+        while self.update(async |entries| Ok(entries.contains_key(&key))).await == Some(true) {
+            let name = node.clone();
+            let Err(why) = blocking(move || replace(name)).await else {
+                self.update(async |entries| Ok(entries.remove(&key))).await;
+                return;
+            };
+            warn!(
+                "cannot give {node} its volumes back, retrying in {} s: {}",
+                delay.as_secs(),
+                why.message()
+            );
+            sleep(delay).await;
+            delay = REFILL_DELAY_MAX.min(delay * 2);
+        }
     }
 
     /// `None` if it has to be retried.
@@ -146,24 +167,17 @@ impl Board {
     }
 }
 
-/// If this fails, the managers still rebuild each volume after its delay.
-async fn restore(node: String) {
-    let old = node.clone();
-    let replace = move || {
-        if !manager::send(&call::volumes())?.iter().any(|volume| volume.nodes.contains(&old)) {
-            return Ok(());
-        }
-        manager::run(&Action::ReplaceNode {
-            old: field(old)?,
-            new: None,
-            pool: None,
-            network: None,
-            force: false,
-        })
-    };
-    if let Err(why) = blocking(replace).await {
-        warn!("cannot give {node} its volumes back: {}; run 'palisade node replace {node}'", why.message());
+fn replace(node: String) -> crate::Result<()> {
+    if !manager::send(&call::volumes())?.iter().any(|volume| volume.nodes.contains(&node)) {
+        return Ok(());
     }
+    manager::run(&Action::ReplaceNode {
+        old: field(node)?,
+        new: None,
+        pool: None,
+        network: None,
+        force: false,
+    })
 }
 
 /// Whether a node is the first one, or shares its group with another one that is listed.
