@@ -262,11 +262,15 @@ impl Store {
         if is_diverged { Err(diverged()) } else { self.execute(request).await }
     }
 
-    /// Whether the sender has an entry of a later leader in the place of one that was applied here.
+    /// Whether the sender's log cannot contain the last entry that was applied here.
     fn rewrites_history(&self, append: &AppendEntriesRequest<Types>) -> io::Result<bool> {
         let Some(last) = self.machine.applied()?.last_log_id else { return Ok(false) };
         let mut ids = append.entries.iter().map(|entry| entry.log_id).chain(append.prev_log_id);
-        Ok(ids.any(|id| id.index <= last.index && id > last))
+        // A deposed leader has older entries too, and Raft has to tell it of the newer vote.
+        let is_deposed = append.vote.leader_id < last.leader_id;
+        Ok(ids.any(|id| {
+            id.index <= last.index && id > last || !is_deposed && id.index >= last.index && id < last
+        }))
     }
 
     async fn execute(&self, request: Request) -> io::Result<Value> {
