@@ -210,10 +210,10 @@ def reinstalled_node(writer: Writer) -> None:
     on(node, f"sed -i.good s,{POOL},/dev/null/pool, /etc/palisade/pools.toml")
     restart_driver(node)
     until("a failed attempt", lambda: any(job["state"] == "failed" and "node replace" in job["command"] for job in get("jobs")))
+    on(node, "grep edited /etc/palisade/pools.toml")
     on(node, "mv /etc/palisade/pools.toml.good /etc/palisade/pools.toml")
     until("its new replica", lambda: node in replicas())
     wait_redundant()
-    on(node, "grep edited /etc/palisade/pools.toml")
     passed("a reinstalled node joins again, keeps its pools, and gets its replica back once they work")
 
 

@@ -1,4 +1,4 @@
-{{- /* They outlive a release, so this also checks a new installation. */}}
+{{- /* Volumes outlive a release, so this also checks a new installation. */}}
 {{- $used := list }}
 {{- range lookup "v1" "PersistentVolume" "" "" | dig "items" list }}
 {{- if eq (dig "csi" "driver" "" .spec) "palisade.csi" }}
