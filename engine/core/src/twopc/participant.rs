@@ -42,6 +42,7 @@ impl Core {
         if self.finished_tids.contains(&(r.initiator, r.tid)) {
             return;
         }
+        let wanted = Wanted::of(&r.body);
         // An initiator sends its PREPARE to its neighbours itself. If it comes through a third node, the initiator has
         // lost the connection to this one, or has ended it and the verdict about that is still on its way.
         let leaves =
@@ -50,13 +51,17 @@ impl Core {
         if through_third && self.transaction.as_ref().is_some_and(leaves) {
             self.ping(initiator);
         } else if through_third && self.st.connected(initiator) && !self.speaks_84(initiator) {
+            // When nodes start together, an abandoned connect can be older than this connection. The ping tells which.
+            if wanted.connects() && self.is_engine(initiator) {
+                self.ping(initiator);
+                return self.try_later(from, volume, initiator, r.tid);
+            }
             let why = "the peer closed the connection, according to a third node";
             self.drop_link(initiator, ConnState::NetworkFailure, why);
         }
         if !self.has_room_for(from, volume, initiator, r.tid) {
             return;
         }
-        let wanted = Wanted::of(&r.body);
         let target = r.target.and_then(NodeId::new);
         let vnr = volume.map(VolumeNr);
         let forward = self.st.connected_mask().and(NodeMask(r.nodes_to_reach)).without(from).without(self.me);

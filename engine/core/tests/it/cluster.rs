@@ -301,3 +301,24 @@ fn a_read_that_comes_too_early_after_a_lost_primary_is_no_error() {
     c.wait("the disks are current", |c| c.disk(1) == DiskState::UpToDate);
     c.read(1, 0);
 }
+
+/// Node 1 gives up its connect to node 2 for that of node 0, and node 2 forwards the request only afterwards.
+#[test]
+fn a_late_connect_request_does_not_end_a_newer_connection() {
+    let mut c = Cluster::new(3, QuorumOption::Off);
+    c.cut_links(&[(0, 1), (1, 2)]);
+    c.advance(Duration::from_secs(2));
+    c.hold(|from, to, packet| {
+        (from, to) == (1, 2) && matches!(packet, Packet::TwopcPrepare(_) | Packet::TwopcAbort(_))
+    });
+    c.mend(1, 2);
+    c.wait("the request", |c| c.held_packets() > 0);
+    c.mend(0, 1);
+    c.wait("the newer connection", |c| c.connected(0, 1) && c.connected(1, 0));
+    c.lose(|from, to, packet| {
+        assert!(from + to != 1 || !matches!(packet, Packet::ConnectionFeatures(_)), "they reconnected");
+        false
+    });
+    c.deliver();
+    c.wait_connected();
+}
