@@ -40,7 +40,7 @@ mod view;
 mod votes;
 
 use palisade_control::{ENGINE_TAKEN, EngineRecord, runtime_dir};
-use palisade_export::{GUARD_DEVICE, guard_device};
+use palisade_export::{GUARD_DEVICE, GUARD_NAME, guard_device};
 use palisade_host::options;
 use palisade_os::log;
 use palisade_os::systemd::Watchdog;
@@ -109,7 +109,9 @@ fn main() -> ExitCode {
         },
         Call::Guard(arguments) => {
             start_log();
-            guard_device(&arguments).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+            sys::set_name(GUARD_NAME)
+                .and_then(|()| guard_device(&arguments))
+                .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
         }
         Call::Launch(engine) => {
             launcher::server::serve(engine).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)

@@ -272,6 +272,11 @@ pub fn lock_memory() -> io::Result<()> {
     Ok(mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT)?)
 }
 
+/// Names the process, which is otherwise "exe" if it was started as `/proc/self/exe`.
+pub fn set_name(name: &str) -> io::Result<()> {
+    Ok(rustix::thread::set_name(&std::ffi::CString::new(name)?)?)
+}
+
 /// Sets the file mode mask and returns the old one.
 pub fn set_umask(mask: u32) -> u32 {
     process::umask(Mode::from_raw_mode(mask)).bits()

@@ -54,4 +54,4 @@ pub use reserved::{is_node_free, reserve_node, unreserve_node};
 pub use stale_views::remove_stale_views;
 pub use sys::{MODPROBE_TIMEOUT, keep_in_all_threads, load_modules_with, modprobe, set_io_flusher};
 pub use ublk::Pages;
-pub use users::LAUNCHER_NAME;
+pub use users::{GUARD_NAME, LAUNCHER_NAME};

@@ -22,6 +22,8 @@ const ENGINE: &str = "palisaded";
 const MOUNT: &str = "mount";
 /// The process name of an engine's launcher, which never opens a device.
 pub const LAUNCHER_NAME: &str = "palisade-launch";
+/// The process name of a device's guard, which never opens it either.
+pub const GUARD_NAME: &str = "palisade-guard";
 
 /// All users of a device, in a stable order.
 pub(crate) fn users_of(dev: DevNumber) -> io::Result<Vec<User>> {
@@ -106,10 +108,10 @@ fn offset_of_recent() -> Option<u64> {
     last.checked_sub(RECENT_IDS)
 }
 
-/// Launchers count too, because there is one for each engine.
+/// Launchers and guards count too, because each engine has its own.
 fn is_engine(pid: u32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/comm"))
-        .is_ok_and(|name| [ENGINE, LAUNCHER_NAME].contains(&name.trim_end()))
+        .is_ok_and(|name| [ENGINE, LAUNCHER_NAME, GUARD_NAME].contains(&name.trim_end()))
 }
 
 /// The engines among some that may have a device open under one of these names. An engine locks each device below it, and

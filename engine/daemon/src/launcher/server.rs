@@ -11,7 +11,6 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
 use rustix::process::Pid;
 use std::collections::BTreeMap;
-use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -33,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 pub(crate) fn serve(engine: u32) -> io::Result<()> {
     // A signal to all processes is for the engine, which may need handlers until it is down.
     drop(sys::signal_fd(&[sys::TERMINATE, sys::INTERRUPT, sys::HANG_UP])?);
-    rustix::thread::set_name(&CString::new(LAUNCHER_NAME)?)?;
+    sys::set_name(LAUNCHER_NAME)?;
     let configured = Arc::new(Mutex::new(Configured::new(launcher::receive(io::stdin())?)));
     let listener = UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
     listener.set_nonblocking(true)?;

@@ -15,11 +15,12 @@ mod process;
 
 use crate::node::system;
 use crate::owner::{Label, Owner, owner_of};
-use crate::{BackendKind, DeviceError, DeviceParams};
+use crate::{BackendKind, DeviceError, DeviceParams, GUARD_NAME};
 use message::{Channel, Message};
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -32,7 +33,7 @@ pub const GUARD_DEVICE: &str = "--guard-device";
 /// Starts a guard, which takes the end of `engine` for the end of this engine.
 pub(crate) fn spawn(arguments: &[&OsStr], engine: OwnedFd) -> io::Result<()> {
     let mut command = Command::new("/proc/self/exe");
-    command.arg(GUARD_DEVICE).args(arguments).current_dir("/");
+    command.arg0(GUARD_NAME).arg(GUARD_DEVICE).args(arguments).current_dir("/");
     let status = command.stdin(Stdio::from(engine)).stdout(Stdio::null()).stderr(Stdio::null()).status()?;
     status
         .success()
