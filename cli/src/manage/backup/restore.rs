@@ -110,7 +110,8 @@ fn restore_volume(
     let (options, holder) = (&args.options, lock_holder("restore", &args.name));
     let original = load_layout(args.target());
     let Some(new) = &options.new else {
-        let hint = || anyhow!("to create it from the backup, add --as {} --on NODE,NODE", args.target());
+        let change = if args.into.is_some() { "replace --into with" } else { "add" };
+        let hint = || anyhow!("to create it from the backup, {change} --as {} --on NODE,NODE", args.target());
         original.map_err(|why| Errors::from(why).and(hint()))?;
         let view = args.confirm(request)?;
         let hosts = view.replicas().names();
