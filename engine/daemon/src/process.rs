@@ -1,9 +1,10 @@
 //! The process itself: one per resource.
 
+use crate::control::socket_in;
 use crate::front::device;
 use crate::launcher::Launcher;
 use crate::sys;
-use palisade_control::{make_runtime_dir, open_lock_file};
+use palisade_control::{lock_path, make_runtime_dir, open_lock_file};
 use palisade_sandbox::Profile;
 use std::fs::File;
 use std::io;
@@ -15,8 +16,7 @@ use std::path::Path;
 /// another engine serves the resource.
 pub(crate) fn claim(runtime: &Path, resource: &str) -> io::Result<Option<File>> {
     make_runtime_dir(runtime)?;
-    let path = runtime.join(format!("{resource}.lock"));
-    let file = open_lock_file(&path)?;
+    let file = open_lock_file(&lock_path(&socket_in(runtime, resource)))?;
     // Deleting a volume removes the file under its lock.
     Ok((sys::lock_file(file.as_fd())? && file.metadata()?.nlink() > 0).then_some(file))
 }

@@ -11,7 +11,7 @@ use crate::votes::Votes;
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use palisade_control::Settings;
-use palisade_control::tiebreaker::{Answer, Request, Shown, lock_path};
+use palisade_control::tiebreaker::{Answer, Request, Shown};
 use palisade_core::types::Time;
 use palisade_host::system;
 use palisade_os::systemd::{self, Watchdog};
@@ -105,7 +105,7 @@ impl Control {
         if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
             DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
         }
-        let lock = palisade_control::open_lock_file(&lock_path(path)).map_err(failed)?;
+        let lock = palisade_control::open_lock_file(&palisade_control::lock_path(path)).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(std::fs::TryLockError::WouldBlock) => return Err(Error::Running(path.to_owned())),

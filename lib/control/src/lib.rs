@@ -56,7 +56,7 @@ pub use kernel_text::ParseError;
 pub use options::Options;
 pub use protocol::{
     ClientMessage, Differences, ENGINE_TAKEN, EventBatch, PROTOCOL_VERSION, Payload, Reply, ServerMessage,
-    TimeoutType, make_runtime_dir, open_lock_file, runtime_dir, socket_path,
+    TimeoutType, lock_path, make_runtime_dir, open_lock_file, runtime_dir, socket_path,
 };
 pub use record::EngineRecord;
 pub use refusal::{Refusal, code, exit_code, text_of};

@@ -206,6 +206,12 @@ pub fn open_lock_file(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
+/// The file that the server of a socket keeps locked while it runs.
+#[must_use]
+pub fn lock_path(socket: &Path) -> PathBuf {
+    socket.with_extension("lock")
+}
+
 /// The exit status of an engine that finds another one with its resource.
 pub const ENGINE_TAKEN: u8 = 2;
 

@@ -91,18 +91,12 @@ pub enum Error {
     Refused(String),
 }
 
-/// The file that a process holds locked as long as it runs.
-#[must_use]
-pub fn lock_path(socket: &Path) -> PathBuf {
-    socket.with_extension("lock")
-}
-
 /// Waits until the process that has answered [`Request::Stop`] is gone, so that the next one can have its addresses.
 ///
 /// # Errors
 /// It still runs after a minute, or that cannot be seen.
 pub fn wait_for_end(socket: &Path) -> io::Result<()> {
-    let lock = File::open(lock_path(socket))?;
+    let lock = File::open(crate::lock_path(socket))?;
     let end = Instant::now() + REQUEST_TIMEOUT;
     loop {
         match lock.try_lock() {

@@ -114,7 +114,7 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
 /// Platforms never reuse a name, so these would pile up until the next boot.
 fn remove_locks(name: &str) {
     palisade_control::restart::forget(name);
-    let path = palisade_control::socket_path(name).with_extension("lock");
+    let path = palisade_control::lock_path(&palisade_control::socket_path(name));
     // The engine may still be exiting.
     if let Ok(_locked) = Lock::take(&path, Duration::from_secs(1)) {
         let _ = file::remove(&path);
