@@ -51,8 +51,8 @@ impl Core {
         if through_third && self.transaction.as_ref().is_some_and(leaves) {
             self.ping(initiator);
         } else if through_third && self.st.connected(initiator) && !self.speaks_84(initiator) {
-            // When nodes start together, an abandoned connect can be older than this connection. The ping tells which.
-            if wanted.connects() && self.is_engine(initiator) {
+            if wanted.connects() && self.may_have_just_yielded(initiator) {
+                // The request may be older than the connection. If not, the ping ends that.
                 self.ping(initiator);
                 return self.try_later(from, volume, initiator, r.tid);
             }
@@ -119,6 +119,16 @@ impl Core {
             self.emit(Output::Measure(v));
         }
         self.phase_one();
+    }
+
+    /// Whether an engine may have abandoned a change for the connect of this node, as happens when nodes start together.
+    fn may_have_just_yielded(&self, n: NodeId) -> bool {
+        self.me < n
+            && self.is_engine(n)
+            && self
+                .conns
+                .get(&n)
+                .is_some_and(|c| self.now < c.link.handshake.params_seen + c.net.ping_timeout)
     }
 
     /// No other transaction runs, or this node's own one yields. Otherwise the PREPARE is answered.
