@@ -131,6 +131,13 @@ pub struct AlignedBuf {
 }
 
 impl AlignedBuf {
+    /// A zeroed buffer without a pool, which takes memory only where it is written. The allocator would write all of it.
+    #[must_use]
+    pub fn sparse(len: usize) -> Self {
+        let memory = Memory::mapped(len).unwrap_or_else(|| Memory::new(len));
+        Self { memory: Some(memory), len, home: Weak::new() }
+    }
+
     /// Shortens the buffer; longer lengths change nothing.
     pub fn truncate(&mut self, len: usize) {
         self.len = self.len.min(len);
@@ -194,11 +201,20 @@ impl Drop for AlignedBuf {
     }
 }
 
-/// One allocation, or part of a huge page.
+enum Origin {
+    Heap,
+    Mapping,
+    /// A huge page is freed with its last part.
+    Part {
+        _page: Arc<HugePage>,
+    },
+}
+
+/// One allocation or mapping, or part of a huge page.
 struct Memory {
     ptr: NonNull<u8>,
     layout: Layout,
-    page: Option<Arc<HugePage>>,
+    origin: Origin,
     is_prefaulted: bool,
 }
 
@@ -213,7 +229,12 @@ impl Memory {
         // SAFETY: the size of the layout is not zero.
         let ptr = unsafe { alloc_zeroed(layout) };
         let ptr = NonNull::new(ptr).unwrap_or_else(|| handle_alloc_error(layout));
-        Self { ptr, layout, page: None, is_prefaulted: false }
+        Self { ptr, layout, origin: Origin::Heap, is_prefaulted: false }
+    }
+
+    fn mapped(size: usize) -> Option<Self> {
+        let layout = layout(size);
+        Some(Self { ptr: huge::map(layout.size())?, layout, origin: Origin::Mapping, is_prefaulted: false })
     }
 
     /// The part of a huge page that begins at `start`. It lies within the page, and no other part overlaps it.
@@ -221,7 +242,12 @@ impl Memory {
         debug_assert!(start + size <= huge::LEN);
         // SAFETY: within the page.
         let ptr = unsafe { page.start().add(start) };
-        Self { ptr, layout: layout(size), page: Some(Arc::clone(page)), is_prefaulted: false }
+        Self {
+            ptr,
+            layout: layout(size),
+            origin: Origin::Part { _page: Arc::clone(page) },
+            is_prefaulted: false,
+        }
     }
 }
 
@@ -233,12 +259,15 @@ fn layout(size: usize) -> Layout {
 
 impl Drop for Memory {
     fn drop(&mut self) {
-        // A page goes with its last part.
-        if self.page.is_some() {
-            return;
+        match self.origin {
+            // SAFETY: allocated with this layout in `new` and freed only here.
+            Origin::Heap => unsafe { dealloc(self.ptr.as_ptr(), self.layout) },
+            Origin::Mapping => {
+                // SAFETY: mapped with this size in `mapped` and unmapped only here.
+                unsafe { libc::munmap(self.ptr.as_ptr().cast(), self.layout.size()) };
+            }
+            Origin::Part { .. } => {}
         }
-        // SAFETY: allocated with this layout in `new` and freed only here.
-        unsafe { dealloc(self.ptr.as_ptr(), self.layout) }
     }
 }
 
@@ -260,6 +289,16 @@ mod tests {
         assert_ne!(pool.alloc(8192).as_ptr(), address, "still referenced");
         drop(part);
         assert_eq!(pool.alloc(8000).as_ptr(), address, "reused");
+    }
+
+    #[test]
+    fn a_sparse_buffer_takes_only_the_written_pages() {
+        let mut buf = AlignedBuf::sparse(32 * ALIGN);
+        buf[0] = 1;
+        let mut pages = [0_u8; 32];
+        // SAFETY: `pages` has an entry for each page of the buffer.
+        assert_eq!(unsafe { libc::mincore(buf.as_mut_ptr().cast(), buf.len(), pages.as_mut_ptr()) }, 0);
+        assert_eq!(pages.iter().map(|page| page & 1).sum::<u8>(), 1);
     }
 
     #[test]

@@ -10,6 +10,15 @@ use std::ptr::NonNull;
 /// Bytes of a huge page on the usual machines. Elsewhere the memory is as good as any other.
 pub const LEN: usize = 2 << 20;
 
+/// Maps zeroed memory, which the caller has to unmap.
+pub fn map(len: usize) -> Option<NonNull<u8>> {
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+    // SAFETY: a new mapping, at an address that the kernel chooses.
+    let start = unsafe { libc::mmap(std::ptr::null_mut(), len, access, kind, -1, 0) };
+    NonNull::new(start.cast()).filter(|_| start != libc::MAP_FAILED)
+}
+
 /// Zeroed memory of [`LEN`] bytes, aligned to its length.
 pub struct HugePage {
     ptr: NonNull<u8>,
@@ -23,14 +32,7 @@ unsafe impl Sync for HugePage {}
 impl HugePage {
     /// `None`: the process gets no more memory of this kind.
     pub fn new() -> Option<Self> {
-        let access = libc::PROT_READ | libc::PROT_WRITE;
-        let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-        // SAFETY: a new mapping, at an address that the kernel chooses.
-        let start = unsafe { libc::mmap(std::ptr::null_mut(), 2 * LEN, access, kind, -1, 0) };
-        if start == libc::MAP_FAILED {
-            return None;
-        }
-        let start = start.cast::<u8>();
+        let start = map(2 * LEN)?.as_ptr();
         // Twice the length holds an aligned part. What is around it goes back.
         let before = (start as usize).next_multiple_of(LEN) - start as usize;
         // SAFETY: all three ranges lie in the new mapping, which nobody else knows. An empty range is refused, which

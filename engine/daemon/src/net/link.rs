@@ -91,8 +91,10 @@ pub(super) struct Inbound {
 }
 
 impl Inbound {
-    fn new(pool: &BufferPool) -> Self {
-        Self { staging: Some(pool.alloc(STAGING_LEN)), start: 0, end: 0, partial: None, expects_large: false }
+    fn new() -> Self {
+        // Control streams and idle links use only its first page.
+        let staging = Some(AlignedBuf::sparse(STAGING_LEN));
+        Self { staging, start: 0, end: 0, partial: None, expects_large: false }
     }
 
     /// The next complete packet. One at a time: what a packet changes holds for the next one.
@@ -305,14 +307,14 @@ struct StreamIo {
 }
 
 impl StreamIo {
-    fn new(wire: Wire, pool: &BufferPool) -> Self {
-        Self { inbound: Inbound::new(pool), outbound: Outbound::default(), wire }
+    fn new(wire: Wire) -> Self {
+        Self { inbound: Inbound::new(), outbound: Outbound::default(), wire }
     }
 
     /// A stream with one socket.
     fn alone(fd: Fd, stream: Stream, session: Option<Session>, pool: &BufferPool) -> Self {
         let records = session.map(|session| Box::new(Records::new(session, stream, pool)));
-        Self::new(Wire::Socket(Socket { fd, receiving: false, ended: false, records }), pool)
+        Self::new(Wire::Socket(Socket { fd, receiving: false, ended: false, records }))
     }
 
     fn lanes(&mut self) -> Option<&mut Lanes> {
@@ -504,7 +506,7 @@ impl Link {
 
     /// A link that all paths carry. They join it one by one.
     pub fn balanced(peer: u8, pool: &BufferPool) -> Self {
-        let lanes = |stream| StreamIo::new(Wire::Lanes(Lanes::new(stream, pool.clone())), pool);
+        let lanes = |stream| StreamIo::new(Wire::Lanes(Lanes::new(stream, pool.clone())));
         Self::over(peer, lanes(Stream::Data), lanes(Stream::Control), pool.clone())
     }
 
@@ -820,7 +822,7 @@ mod tests {
         let bytes = stream_of(&sizes);
         let pool = BufferPool::new(1 << 20);
         for step in [1 << 20, 100_000, 4099, 700] {
-            let mut inbound = Inbound::new(&pool);
+            let mut inbound = Inbound::new();
             let (mut at, mut got) = (0, Vec::new());
             while at < bytes.len() || inbound.partial.is_some() {
                 let Some((Buf::Aligned { mut buf, start }, _)) = inbound.take_buffer() else {
@@ -845,7 +847,7 @@ mod tests {
     #[test]
     fn a_hostile_length_is_refused_from_the_header() {
         let pool = BufferPool::new(1 << 20);
-        let mut inbound = Inbound::new(&pool);
+        let mut inbound = Inbound::new();
         let Some((Buf::Aligned { mut buf, start }, _)) = inbound.take_buffer() else { panic!("buffer") };
         let header = [0x86, 0x20, 0xec, 0x20, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0];
         buf.get_mut(start..start + 16).unwrap().copy_from_slice(&header);
