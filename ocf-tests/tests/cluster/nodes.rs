@@ -271,7 +271,13 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     assert_eq!(load.finish().1, "");
     succeeds(&lab, "alice", "umount /srv/web");
     shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
-    interrupt(&lab, "bob", "palisade upgrade >&2", ": in maintenance");
+    // The maintenance ends a moment after this line, so the kill has to come from within the node.
+    succeeds(
+        &lab,
+        "bob",
+        "sh -c 'echo $$; PALISADE_RESUME=no exec palisade upgrade' | \
+         { read -r pid; grep -q ': in maintenance' && kill -KILL $pid; }",
+    );
     shows(&lab, "charlie", "palisade explain disk", "is in maintenance for an upgrade");
     shows(&lab, "bob", "palisade upgrade --dry-run 2>&1", ": to take out of maintenance");
     assert!(succeeds(&lab, "bob", "palisade upgrade").contains("All nodes run version"));
