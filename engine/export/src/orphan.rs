@@ -4,16 +4,16 @@ use crate::sys::{self, Access, DevNumber};
 use crate::{BackendKind, DeviceParams, guard, ublk, users};
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// How long a device waits for another engine before its I/O fails, counted from the death of its engine: ten seconds,
 /// or as many as `PALISADE_DEVICE_WAIT` says, up to an hour.
 #[must_use]
 pub fn takeover_timeout() -> Duration {
-    const USUAL: u64 = 10;
-    const MAX: u64 = 3600;
-    let given = std::env::var("PALISADE_DEVICE_WAIT").ok().and_then(|text| text.parse().ok());
-    Duration::from_secs(given.unwrap_or(USUAL).min(MAX))
+    static SECONDS: LazyLock<u64> =
+        LazyLock::new(|| palisade_os::environment::number("PALISADE_DEVICE_WAIT", 10, 3600));
+    Duration::from_secs(*SECONDS)
 }
 
 /// A device whose engine is dead. Its requests wait, those in flight then included: whoever takes it over gets them.

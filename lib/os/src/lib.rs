@@ -5,6 +5,7 @@
 //! | [`child`] | run a child process with a timeout |
 //! | [`clock`] | read the time since 1970 |
 //! | [`deadline`] | share a timeout among several steps |
+//! | `environment` | read a number from a variable |
 //! | [`error`] | print an error with its causes |
 //! | [`mod@file`] | replace or remove a file atomically; read a bounded one |
 //! | [`human`] | print sizes and durations |
@@ -23,6 +24,8 @@
 pub mod child;
 pub mod clock;
 pub mod deadline;
+#[cfg(feature = "log")]
+pub mod environment;
 pub mod error;
 pub mod file;
 pub mod human;

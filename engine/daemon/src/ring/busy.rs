@@ -22,9 +22,9 @@ pub struct Busy {
 impl Busy {
     /// What the environment says. On one processor nobody looks.
     pub fn new() -> Self {
-        let given = std::env::var("PALISADE_BUSY_POLL").ok().and_then(|text| text.parse().ok());
+        let given = palisade_os::environment::number("PALISADE_BUSY_POLL", 0, MOST);
         let one = std::thread::available_parallelism().is_ok_and(|n| n.get() == 1);
-        let limit = if one { 0 } else { given.unwrap_or(0).min(MOST) };
+        let limit = if one { 0 } else { given };
         Self::with(Duration::from_micros(limit))
     }
 
