@@ -152,11 +152,12 @@ fn await_peers(resource: &str, wanted: usize) -> bool {
 pub fn check_restart(resource: &str) -> anyhow::Result<()> {
     Settings::load()?;
     let Some(status) = connect(resource)?.status(QUERY_TIMEOUT)? else { return Ok(()) };
-    ensure!(!status.suspended_user, "its I/O is suspended, and would resume; run 'drbdadm resume-io' first");
+    // The engines of release 0.2 do not pass these two on.
+    ensure!(!status.suspended_user, "its I/O is suspended; run 'drbdadm resume-io' first");
     let mut resyncs = status.connections.iter().flat_map(|peer| &peer.peer_devices);
     ensure!(
         !resyncs.any(|resync| resync.resync_suspended.user),
-        "its resync is paused, and would resume; run 'drbdadm resume-sync' first"
+        "its resync is paused; run 'drbdadm resume-sync' first"
     );
     let disks = status.devices.into_iter().filter_map(|device| device.backing_dev);
     for disk in disks.filter(|disk| disk.starts_with('/')) {

@@ -622,6 +622,7 @@ impl Engine {
         self.save_tracking(vnr, backing);
         if let Some(volume) = self.local.volumes.get_mut(&vnr.0) {
             volume.backing = None;
+            self.record.due = true;
             let minor = volume.minor;
             self.ends_resync_after(minor);
         }

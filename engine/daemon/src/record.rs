@@ -204,7 +204,10 @@ impl Engine {
             }));
         }
         commands.extend(local.volumes.iter().filter_map(|(volume, v)| {
-            let backing = v.backing.clone()?;
+            // A forced detach is acknowledged before the disk is closed.
+            let disk = self.core.as_ref().map(|core| core.state().disk(crate::core_api::VolumeNr(*volume)));
+            let is_leaving = matches!(disk, Some(DiskState::Detaching | DiskState::Failed));
+            let backing = v.backing.clone().filter(|_| !is_leaving)?;
             let mut options: Options = backing.options.iter().filter(|(name, _)| *name != "size").collect();
             if let Some(size) = self.size_option(crate::core_api::VolumeNr(*volume)) {
                 options.set("size", size);
@@ -219,13 +222,28 @@ impl Engine {
         }));
         // The next engine declines a fenced peer again, and so knows whom to connect when the fence is lifted.
         let connects = |id: &&u8| {
-            self.connection_state(**id) != ConnectionState::StandAlone || self.failures.fenced.contains(*id)
+            !matches!(
+                self.connection_state(**id),
+                ConnectionState::StandAlone | ConnectionState::Disconnecting
+            ) || self.failures.fenced.contains(*id)
         };
+        commands.extend(self.manual_pauses());
         commands.extend(local.peers.keys().filter(connects).map(|id| Command::Connect {
             peer_node_id: *id,
             discard_my_data: false,
             tentative: false,
         }));
         commands
+    }
+
+    /// The `suspend-io` and `pause-sync` that are in effect. Somebody may be copying the disks meanwhile.
+    fn manual_pauses(&self) -> Vec<Command> {
+        let Some(state) = self.core.as_ref().map(palisade_core::Core::state) else { return Vec::new() };
+        let suspended = self.local.volumes.values().next().filter(|_| state.susp_user);
+        let paused = state.pds.iter().filter(|(_, peer)| peer.pause.user);
+        paused
+            .map(|((peer, vnr), _)| Command::PauseSync { peer_node_id: peer.get(), volume: vnr.0 })
+            .chain(suspended.map(|volume| Command::SuspendIo { minor: volume.minor }))
+            .collect()
     }
 }

@@ -4,16 +4,17 @@
 //! (`front/takeover.rs`). So it is refused where that would hurt somebody.
 
 use crate::control::ReplyTo;
-use crate::core_api::{NodeId, Time, VolumeNr};
+use crate::core_api::{Command as CoreCommand, NodeId, Time, VolumeNr};
 use crate::engine::{Engine, Token};
 use crate::front::device::NodeState;
 use crate::launcher::USES_LAUNCHER;
 use crate::processors;
 use crate::ring::Op;
-use palisade_control::{EngineRecord, PLAIN_LINK, Refusal, Reply, code};
+use palisade_control::{ConnectionState, EngineRecord, PLAIN_LINK, Refusal, Reply, code};
 use palisade_core::tables::quorum::QuorumOption;
 use palisade_export::{BackendKind, takeover_timeout};
 use palisade_wire::enums::{DiskState, Role};
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -40,7 +41,28 @@ pub(crate) struct Successor {
 
 impl Engine {
     /// Carries out `replace-engine`.
-    pub(crate) fn begin_replace(&mut self, to: ReplyTo, program: String) -> Result<(), Refusal> {
+    pub(crate) fn begin_replace(&mut self, to: ReplyTo, program: String) {
+        // A peer may have died unnoticed. The next engine would wait for it in vain, and then fail the devices.
+        let connected = self.connected_peers();
+        self.admin(CoreCommand::AskPeers, move |engine, _| {
+            let asked = if engine.connected_peers().is_superset(&connected) {
+                engine.ask_successor(to, program)
+            } else {
+                Err(Refusal::new(code::NOT_SUPPORTED)
+                    .with_info("A peer has just stopped responding; check the status, and retry."))
+            };
+            if let Err(refusal) = asked {
+                engine.reply(to, Reply::Refused(refusal));
+            }
+        });
+    }
+
+    fn connected_peers(&self) -> BTreeSet<u8> {
+        let is_connected = |id: &u8| self.connection_state(*id) == ConnectionState::Connected;
+        self.local.peers.keys().copied().filter(is_connected).collect()
+    }
+
+    fn ask_successor(&mut self, to: ReplyTo, program: String) -> Result<(), Refusal> {
         if let Some(why) = self.irreplaceable() {
             return Err(Refusal::new(code::NOT_SUPPORTED).with_info(why));
         }

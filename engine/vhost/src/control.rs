@@ -134,6 +134,7 @@ impl VhostUserBackendReqHandlerMut for Control {
     }
 
     fn set_protocol_features(&mut self, features: u64) -> Result<()> {
+        self.shared.lock().has_handshake = true;
         let has_inflight = features & Protocol::INFLIGHT_SHMFD.bits() != 0;
         has_inflight.then_some(()).ok_or_else(|| failed("its hypervisor does not track requests in flight"))
     }

@@ -36,6 +36,7 @@ impl Shared {
             pool,
             bell: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?.into(),
             phase: Phase::Connected,
+            has_handshake: false,
             features: 0,
             memory: Memory::default(),
             queues: Vec::new(),
@@ -98,6 +99,8 @@ pub(crate) struct Device {
     pub disk: Disk,
     pub phase: Phase,
     pub id: Option<u64>,
+    /// The hypervisor has negotiated the protocol's features.
+    pub has_handshake: bool,
     /// What the guest has accepted.
     pub features: u64,
     pub memory: Memory,

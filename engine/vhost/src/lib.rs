@@ -92,6 +92,12 @@ impl Guest {
         device.id.filter(|_| device.phase < Phase::Stale)
     }
 
+    /// Whether the hypervisor has begun the protocol. QEMU 7.2 does not, if it reconnects while its guest is paused.
+    #[must_use]
+    pub fn has_handshake(&self) -> bool {
+        self.shared.lock().has_handshake
+    }
+
     /// Whether the guest is paused, or has no driver at the moment.
     #[must_use]
     pub fn is_stopped(&self) -> bool {

@@ -181,7 +181,10 @@ impl Engine {
                 self.begin_down(Some(to));
                 Ok(())
             }
-            Command::ReplaceEngine { program } => self.begin_replace(to, program),
+            Command::ReplaceEngine { program } => {
+                self.begin_replace(to, program);
+                Ok(())
+            }
             Command::DelResource => self.del_resource(to),
             Command::CreateView(request) => self.create_view(to, request),
             Command::DeleteView { name, force } => self.delete_view(to, name, force),

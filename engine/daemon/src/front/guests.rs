@@ -29,6 +29,8 @@ pub(crate) struct Guests {
     connections: BTreeMap<VolumeNr, Connection>,
     /// The ID of the previous engine's guest, and until when it may reconnect.
     expected: BTreeMap<VolumeNr, (u64, Time)>,
+    /// The process that has connected in that time, until it makes a handshake.
+    reconnecting: BTreeMap<VolumeNr, i32>,
     refusal_logged: Option<Time>,
 }
 
@@ -73,7 +75,12 @@ impl Guests {
 
     /// See [`palisade_control::Obstacles::stale_guests`].
     pub(crate) fn stale(&self) -> Vec<i32> {
-        self.connections.values().filter(|c| c.guest.phase() == Phase::Stale).map(|c| c.pid).collect()
+        let is_stuck = |vnr, pid| self.reconnecting.get(vnr) == Some(pid) && !self.expected.contains_key(vnr);
+        let stale = self
+            .connections
+            .iter()
+            .filter(|(vnr, c)| c.guest.phase() == Phase::Stale || is_stuck(*vnr, &c.pid));
+        stale.map(|(_, c)| c.pid).collect()
     }
 
     /// Names the guest in a message.
@@ -190,7 +197,9 @@ impl Engine {
         let poll = self.ring.push(Token::Guest(vnr), Op::Poll { fd: Rc::clone(&events) });
         let connection =
             Connection { guest, pid, events, poll, is_ready: true, promoted_in: None, reported: None };
-        self.front.guests.expected.remove(&vnr);
+        if self.front.guests.expected.contains_key(&vnr) {
+            self.front.guests.reconnecting.insert(vnr, pid);
+        }
         self.front.guests.connections.insert(vnr, connection);
         tracing::info!("{}/{vnr}: a guest has connected (pid {pid})", self.name);
         Ok(())
@@ -230,8 +239,14 @@ impl Engine {
             return self.guest_changed(vnr);
         }
         let phase = connection.guest.phase();
+        let has_returned =
+            self.front.guests.reconnecting.contains_key(&vnr) && connection.guest.has_handshake();
+        if has_returned {
+            self.front.guests.reconnecting.remove(&vnr);
+            self.front.guests.expected.remove(&vnr);
+        }
         let state = Some((phase, connection.guest.id(), is_open));
-        if std::mem::replace(&mut connection.reported, state) != state {
+        if std::mem::replace(&mut connection.reported, state) != state || has_returned {
             self.guest_changed(vnr);
         }
         if phase >= Phase::Stale || is_open && !self.keeps_devices() && !self.net.is_congested() {
@@ -269,7 +284,7 @@ impl Engine {
     }
 
     fn guest_changed(&mut self, vnr: VolumeNr) {
-        self.record.due = true;
+        (self.record.due, self.status_changed) = (true, true);
         self.openers_changed(vnr);
     }
 }

@@ -4,6 +4,7 @@ use crate::support::{Cluster, Node, Setup, engine, options, until};
 use crate::takeover::{Aligned, guaranteed, outlives, primary_of, write_on_the_peer};
 use palisade_control::{Command, Role};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Command as Process};
 
@@ -107,6 +108,28 @@ fn a_guest_fails_when_another_node_was_primary_meanwhile() {
     assert_eq!(cluster.nodes[0].status().obstacles.stale_guests, [machine.process.id() as i32]);
     cluster.in_sync();
     until("the role", || (cluster.nodes[0].status().role == Role::Secondary).then_some(()));
+    cluster.down_equal();
+}
+
+/// The socket stands in for QEMU 7.2, which reconnects like this while its guest is paused.
+#[test]
+fn a_guest_that_reconnects_without_a_handshake_is_reported() {
+    let (mut cluster, machine) = running(1956);
+    let node = &mut cluster.nodes[0];
+    let waits = outlives(node);
+    node.kill();
+    drop(machine);
+    node.environment.push(("PALISADE_DEVICE_WAIT", "15"));
+    node.spawn_resuming();
+    if waits {
+        let _silent =
+            until("the socket", || UnixStream::connect(node.nbd_path().with_extension("vhost")).ok());
+        until("the report", || {
+            (node.status().obstacles.stale_guests == [std::process::id() as i32]).then_some(())
+        });
+    }
+    until("the demotion", || (node.status().role == Role::Secondary).then_some(()));
+    cluster.in_sync();
     cluster.down_equal();
 }
 

@@ -5,7 +5,9 @@
 //! and leaves it to this one again.
 
 use crate::support::{Cluster, Leftovers, Node, Setup, engine, until};
-use palisade_control::{Command, Reply, Role};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use palisade_control::{Command, ConnectionState, DiskState, Reply, Role};
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -359,6 +361,80 @@ fn fails_after(mut cluster: Cluster, why: &str, meanwhile: fn(&mut Cluster)) {
     cluster.in_sync();
     until("the role", || (cluster.nodes[0].status().role == Role::Secondary).then_some(()));
     cluster.down_equal();
+}
+
+/// Without quorum, the new engine would wait for that peer.
+#[test]
+fn an_upgrade_first_notices_that_the_peer_has_died() {
+    let mut cluster = primary("unnoticed", 1996, "C");
+    let (waits, user) = (outlives(&cluster.nodes[0]), user_of(&cluster.nodes[0]));
+    let peer = Pid::from_raw(cluster.nodes[1].pid() as i32);
+    kill(peer, Signal::SIGSTOP).unwrap();
+    let node = &mut cluster.nodes[0];
+    let upgrade = || Command::ReplaceEngine { program: engine().display().to_string() };
+    assert!(node.refused(upgrade()).info.concat().contains("stopped responding"));
+    commit(&user, 2).unwrap();
+    if waits {
+        node.ok(upgrade());
+        node.reach();
+        commit(&user, 3).unwrap();
+    }
+    drop(user);
+    kill(peer, Signal::SIGCONT).unwrap();
+    cluster.connected();
+    cluster.in_sync();
+    cluster.down_equal();
+}
+
+#[test]
+fn a_crash_undoes_no_command() {
+    let mut cluster = primary("commands", 1998, "C");
+    let crash = |node: &mut Node, command| {
+        node.ok(command);
+        node.kill();
+        node.spawn_resuming();
+        node.status()
+    };
+    let node = &mut cluster.nodes[0];
+    let (waits, user, minor) = (outlives(node), user_of(node), node.minor);
+    assert!(crash(node, Command::SuspendIo { minor }).suspended_user);
+    let writer = std::thread::spawn(move || commit(&user, 9));
+    if waits {
+        until("the role", || (node.status().role == Role::Primary).then_some(()));
+        assert!(!writer.is_finished());
+    }
+    node.ok(Command::ResumeIo { minor });
+    assert_eq!(writer.join().unwrap().is_ok(), waits);
+    cluster.connected();
+    cluster.in_sync();
+
+    let (node, peer_node_id, volume) = (&mut cluster.nodes[1], 0, 0);
+    let status = crash(node, Command::PauseSync { peer_node_id, volume });
+    assert!(status.connections[0].peer_devices[0].resync_suspended.user);
+    node.ok(Command::ResumeSync { peer_node_id, volume });
+    cluster.connected();
+    let node = &mut cluster.nodes[1];
+    let status = crash(node, Command::Disconnect { peer_node_id, force: false });
+    assert_eq!(status.connections[0].connection_state, ConnectionState::StandAlone);
+    let status = crash(node, Command::Detach { minor: node.minor, force: true, diskless: false });
+    assert_eq!(status.devices[0].disk_state, DiskState::Diskless);
+    node.apply_al();
+    node.attach();
+    node.connect(peer_node_id);
+    cluster.connected();
+    cluster.in_sync();
+    cluster.down_equal();
+}
+
+#[test]
+fn an_invalid_wait_is_logged() {
+    let mut cluster = single("typo", 1959, "30s");
+    let node = &mut cluster.nodes[0];
+    node.ok(Command::Primary { force: true });
+    assert!(
+        node.log().contains("invalid PALISADE_DEVICE_WAIT '30s': expected a number from 0 to 3600; using 10")
+    );
+    node.down();
 }
 
 /// One node whose device waits for so many seconds.

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
-use palisade_control::{DeviceStatus, DiskState};
+use palisade_control::{DeviceStatus, DiskState, restart};
+use palisade_os::Deadline;
 use palisade_os::file::{self, PRIVATE};
 
 use super::{filesystem, intent, inventory, remove, tool};
@@ -15,7 +16,7 @@ use crate::manage::storage::Disk;
 use crate::manage::tls;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::{Layout, Member, disk_bytes};
-use crate::manage::volume::{is_up_to_date, seed};
+use crate::manage::volume::{POLL_INTERVAL, is_up_to_date, seed};
 
 /// The data generation of new metadata.
 const JUST_CREATED: &str = "0000000000000004:";
@@ -241,7 +242,14 @@ pub fn is_attached(name: &str) -> Result<bool> {
 }
 
 pub fn resume(name: &str) -> Result<()> {
-    tool::drbdadm(&["resume-io", name]).map(drop)
+    // If the engine has just crashed, the next one starts suspended.
+    let deadline = Deadline::after(palisade_export::takeover_timeout());
+    loop {
+        match tool::drbdadm(&["resume-io", name]) {
+            Err(_) if restart::is_possible(name) && !deadline.is_over() => deadline.sleep(POLL_INTERVAL),
+            result => return result.map(drop),
+        }
+    }
 }
 
 /// Fails if anything has the name of the snapshot, or if a resource is configured to use it as a disk.
