@@ -128,6 +128,14 @@ fn explain_and_doctor_name_an_interrupted_create() {
         assert!(said.contains("'palisade volume create' was interrupted"), "{said}");
     }
     assert!(!explained.success);
+    // As while another command waits for a resync.
+    for (reserved, is_reported) in [("other", true), ("web", false)] {
+        let line = format!(
+            r#"cd /run/palisade/volume && mkdir -p reserved && cd reserved && flock job sh -c \
+               'echo "$0" >job; palisade explain web' '{{"holder": "job", "volumes": ["{reserved}"]}}'"#
+        );
+        assert_eq!(shell(&site.0, "alice", &line).out.contains("was interrupted"), is_reported, "{reserved}");
+    }
     site.run("alice", explained.out.lines().nth(1).unwrap());
     until("nothing to explain", || shell(&site.0, "alice", "palisade explain web").success);
 }
@@ -150,6 +158,22 @@ fn a_repeated_create_formats_no_volume_that_has_data() {
         shell(&site.0, "alice", &format!("palisade {create}")).err.contains("it contains data")
     });
     assert_eq!(site.run("bob", "head -c 2 /var/lib/volumes/web"), "y");
+}
+
+#[test]
+fn a_volume_whose_device_waits_for_an_engine_is_not_deleted() {
+    let _turn = Turn::take().unwrap();
+    let site = PoolServers::new();
+    site.run("alice", "systemctl set-environment PALISADE_DEVICE_WAIT=120");
+    site.volume(&format!("create web {THREE} --mkfs ext4 --mount /srv/web"));
+    site.run(
+        "alice",
+        "mkdir /run/systemd/system/palisaded@web.service.d && \
+         printf '[Service]\\nRestartSec=120\\n' >/run/systemd/system/palisaded@web.service.d/slow.conf && \
+         systemctl daemon-reload && systemctl kill --kill-whom=main -s KILL palisaded@web",
+    );
+    site.refused("volume delete web --yes", "waits for a new engine");
+    site.run("alice", "systemctl restart palisaded@web && echo kept >/srv/web/file && sync /srv/web/file");
 }
 
 #[test]

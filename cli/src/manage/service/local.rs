@@ -136,7 +136,7 @@ pub fn interrupted() -> Vec<Interrupted> {
             remedy: std::iter::once(command).chain(undo).collect(),
         }
     };
-    abandoned(|| INTENTS.all()).into_iter().map(of).collect()
+    abandoned(|| INTENTS.all(), |intent: &Intent| &intent.name).into_iter().map(of).collect()
 }
 
 pub fn damaged_records() -> Vec<Damaged> {

@@ -20,10 +20,10 @@ pub struct Interrupted {
     pub remedy: Vec<String>,
 }
 
-/// All of them. Empty while a command runs, and for users other than root, who cannot read the notes.
+/// All that belong to no running command. Empty for users other than root, who cannot read the notes.
 #[must_use]
 pub fn interrupted() -> Vec<Interrupted> {
-    let restores = node::abandoned(record::all);
+    let restores = node::abandoned(record::all, |restore| &restore.volume);
     // A restore also finishes the volume that it creates.
     let mut records = node::abandoned_records();
     records.retain(|record| restores.iter().all(|restore| restore.volume != record.layout.name));
@@ -36,7 +36,7 @@ pub fn interrupted() -> Vec<Interrupted> {
         name: restore.volume,
         remedy: vec![restore.command],
     });
-    let merges = node::abandoned(merge::record::all).into_iter().map(|merge| {
+    let merges = node::abandoned(merge::record::all, |merge| &merge.resource).into_iter().map(|merge| {
         let command = format!("palisade volume split-brain merge {}", merge.resource);
         let undo = format!("{command} --abort   # only to undo it instead");
         Interrupted {
@@ -45,13 +45,14 @@ pub fn interrupted() -> Vec<Interrupted> {
             remedy: vec![command, undo],
         }
     });
-    let recoveries = node::abandoned(recover::unfinished).into_iter().map(|name| Interrupted {
-        what: "'palisade backup recover'",
-        remedy: vec![format!(
-            "palisade backup recover {name}   # on this node, with the same options as before"
-        )],
-        name,
-    });
+    let recoveries =
+        node::abandoned(recover::unfinished, String::as_str).into_iter().map(|name| Interrupted {
+            what: "'palisade backup recover'",
+            remedy: vec![format!(
+                "palisade backup recover {name}   # on this node, with the same options as before"
+            )],
+            name,
+        });
     records
         .iter()
         .map(|record| Interrupted::of(&palisade_os::hostname(), record))

@@ -81,11 +81,14 @@ impl Held {
     }
 }
 
-pub fn is_command_running() -> bool {
-    match Lock::take(&directory().join("lock"), Duration::ZERO) {
-        Ok(_lock) => reservations().next().is_some(),
-        Err(error) => matches!(error, LockError::Held { .. }),
-    }
+/// Returns a test for whether a running command may be about a volume.
+pub fn busy_volumes() -> impl Fn(&str) -> bool {
+    let reserved: Option<BTreeSet<String>> = match Lock::take(&directory().join("lock"), Duration::ZERO) {
+        Ok(_lock) => Some(reservations().flat_map(|one| one.volumes).collect()),
+        Err(LockError::Held { .. }) => None,
+        Err(_) => Some(BTreeSet::new()),
+    };
+    move |name| reserved.as_ref().is_none_or(|volumes| volumes.contains(name))
 }
 
 /// Also removes those whose session has ended. The caller holds the node's lock.

@@ -48,25 +48,30 @@ pub fn interrupted_layout(name: &str) -> Option<Layout> {
     intent::read(name).ok().flatten().map(|record| record.layout)
 }
 
-/// The intent records on this node, unless a command is running: then they may be its own.
+/// The intent records on this node that belong to no running command.
 pub fn abandoned_records() -> Vec<IntentRecord> {
-    abandoned(intent::all)
+    abandoned(intent::all, |record| &record.layout.name)
 }
 
 /// The volumes that a running command is creating, and that cannot hold data yet.
 pub fn being_created() -> BTreeSet<String> {
     let begun = intent::all().into_iter().filter(|one| one.change == Change::Create && !one.is_committed);
-    let names: BTreeSet<String> = begun.map(|record| record.layout.name).collect();
-    if !names.is_empty() && lock::is_command_running() { names } else { BTreeSet::new() }
+    let mut names: BTreeSet<String> = begun.map(|record| record.layout.name).collect();
+    if !names.is_empty() {
+        let is_busy = lock::busy_volumes();
+        names.retain(|name| is_busy(name));
+    }
+    names
 }
 
-/// The records that `read` returns, unless a command is running.
-pub fn abandoned<T>(read: fn() -> Vec<T>) -> Vec<T> {
+/// The records that `read` returns, unless a running command may be about their `volume`.
+pub fn abandoned<T>(read: fn() -> Vec<T>, volume: fn(&T) -> &str) -> Vec<T> {
     // Without notes the lock file is not created.
     if read().is_empty() {
         return Vec::new();
     }
-    if lock::is_command_running() { Vec::new() } else { read() }
+    let is_busy = lock::busy_volumes();
+    read().into_iter().filter(|record| !is_busy(volume(record))).collect()
 }
 
 /// What this session holds.

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 use palisade_conf::{Config, HostIdentity, HostKind, Resource};
+use palisade_export::Orphan;
 use palisade_metadata::note;
 use palisade_os::file;
 use palisade_os::lock::Lock;
@@ -27,6 +28,11 @@ pub fn check(name: &str) -> Result<Option<PathBuf>> {
     let config = inventory::configuration()?;
     let Some(record) = plan(name, true, config.as_ref())? else { return Ok(None) };
     check_others(&record, config.as_ref())?;
+    // Without an engine, no status shows the device's users.
+    ensure!(
+        !Orphan::find(record.layout.minor).is_some_and(|device| device.is_used()),
+        "'{name}' is in use, and its device waits for a new engine; stop its users, and retry"
+    );
     match &record.disk {
         Some(disk) => disk.check_remove().map(|()| None),
         None => Ok(tasks::own_path(&record.layout)),
