@@ -19,6 +19,7 @@ use blocks::Unmap;
 #[cfg(test)]
 pub use blocks::tests as test_support;
 use bytes::Bytes;
+pub use device::Identity;
 use device::{Claim, DATA, Device, META, refuse};
 use palisade_control::{MetaIndex, Refusal, code};
 use palisade_core::{ReadGrant, is_as_others};
@@ -30,7 +31,7 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -146,9 +147,7 @@ pub fn open(
             Kind::Internal | Kind::FlexExternal => Claim::Whole,
         };
         let path = Path::new(meta_disk);
-        let same = std::fs::metadata(path)
-            .is_ok_and(|f| data.number == if data.is_block { (f.rdev(), 0) } else { (f.dev(), f.ino()) });
-        if same {
+        if data.identity.is_at(path) {
             let why = format!("{meta_disk} is the backing device itself; use 'internal' instead.");
             return Err(refuse(code::MD_IDX_INVALID, why));
         }
@@ -299,6 +298,13 @@ impl Backing {
     /// Whether the metadata is on the data device.
     pub fn has_internal_metadata(&self) -> bool {
         self.kind.is_internal()
+    }
+
+    /// Of the data device, and then of an external metadata device.
+    pub fn identities(&self) -> impl Iterator<Item = Identity> {
+        std::iter::once(&self.data)
+            .chain(self.meta.as_ref().map(|(meta, _)| meta))
+            .map(|device| device.identity)
     }
 
     /// The devices, unless an operation on them is still in flight.

@@ -5,6 +5,7 @@
 
 use crate::control::ReplyTo;
 use crate::core_api::{Command as CoreCommand, NodeId, Time, VolumeNr};
+use crate::disk::{Backing, Identity};
 use crate::engine::{Engine, Token};
 use crate::front::device::NodeState;
 use crate::launcher::USES_LAUNCHER;
@@ -19,6 +20,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Asks a program whether it can go on with what a file says.
@@ -30,6 +32,8 @@ const WITHOUT_LAUNCHER: u32 = 1;
 /// Succeeds if a program can take over more than the ublk device of a node with a disk, and the result otherwise.
 pub(crate) const TAKES_ANY_DEVICE: &str = "--takes-any-device";
 const ONLY_UBLK: u32 = 2;
+/// The result if a disk's name leads elsewhere.
+const DISK_MOVED: u32 = 3;
 /// Requests that take longer, as while I/O is suspended, are sent again as after a crash.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -77,7 +81,12 @@ impl Engine {
         let is_ublk_on_disk = self.front.nodes.values().all(|node| node.export.kind() == BackendKind::Ublk)
             && self.local.volumes.values().all(|volume| volume.backing.is_some());
         let needs_any_device = self.is_primary() && !(is_ublk_on_disk && self.served_guests().is_empty());
+        let disks = self.open_disks();
         let ask = Op::call(move || {
+            // The next engine opens them by name.
+            if !disks.iter().all(|(name, disk)| disk.is_at(name.as_ref())) {
+                return Ok(DISK_MOVED);
+            }
             let succeeds = |arguments: &[&OsStr]| {
                 let mut command = Command::new(&path);
                 command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -95,6 +104,15 @@ impl Engine {
         Ok(())
     }
 
+    /// The open disks, with the names that they were attached by.
+    fn open_disks(&self) -> Vec<(String, Identity)> {
+        let of = |(vnr, backing): (&VolumeNr, &Rc<Backing>)| {
+            let names = self.local.volumes.get(&vnr.0)?.backing.clone()?;
+            Some([names.disk, names.meta_disk].into_iter().zip(backing.identities()).collect::<Vec<_>>())
+        };
+        self.backings.iter().filter_map(of).flatten().collect()
+    }
+
     /// The new program has said whether it can go on.
     pub(crate) fn successor_answered(&mut self, to: ReplyTo, program: String, result: io::Result<u32>) {
         let why = match result {
@@ -105,6 +123,10 @@ impl Engine {
             Ok(ONLY_UBLK) => Some(format!(
                 "{program} is an older version, which cannot take over the devices; demote this node first."
             )),
+            Ok(DISK_MOVED) => {
+                let names: Vec<String> = self.open_disks().into_iter().map(|(name, _)| name).collect();
+                Some(format!("The disk is no longer at {}; restore that name.", names.join(" or ")))
+            }
             Ok(_) => self.irreplaceable(),
             Err(e) if e.kind() == io::ErrorKind::Unsupported => {
                 Some(format!("{program} cannot read the saved configuration of the running engine."))

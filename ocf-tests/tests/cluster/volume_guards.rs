@@ -174,6 +174,15 @@ fn a_volume_whose_device_waits_for_an_engine_is_not_deleted() {
     );
     site.refused("volume delete web --yes", "waits for a new engine");
     site.run("alice", "systemctl restart palisaded@web && echo kept >/srv/web/file && sync /srv/web/file");
+
+    // systemd's restart keeps what the administrator has done.
+    site.run(
+        "bob",
+        "palisade drbdadm disconnect web:charlie && systemctl kill --kill-whom=main -s KILL palisaded@web",
+    );
+    let unit = "systemctl show palisaded@web --value -p NRestarts -p SubState | sort | xargs";
+    until("the restart", || site.run("bob", unit) == "1 running");
+    assert_eq!(site.run("bob", "palisade drbdadm cstate web:charlie"), "StandAlone");
 }
 
 #[test]

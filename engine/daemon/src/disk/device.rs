@@ -27,7 +27,28 @@ pub struct Device {
     pub direct: bool,
     pub logical: u32,
     pub physical: u32,
-    pub number: (u64, u64),
+    pub identity: Identity,
+}
+
+/// Tells a device or a file from all others, under any name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Identity {
+    pub device: u64,
+    inode: u64,
+}
+
+impl Identity {
+    fn of(facts: &std::fs::Metadata) -> Self {
+        if facts.file_type().is_block_device() {
+            Self { device: facts.rdev(), inode: 0 }
+        } else {
+            Self { device: facts.dev(), inode: facts.ino() }
+        }
+    }
+
+    pub fn is_at(self, path: &Path) -> bool {
+        std::fs::metadata(path).is_ok_and(|facts| Self::of(&facts) == self)
+    }
 }
 
 /// How a device is claimed.
@@ -133,9 +154,8 @@ impl Device {
             file = open_alone(path, claim, exclusive).map_err(|e| failed(&e))?.ok_or_else(claimed)?;
             (direct, logical) = (false, 512);
         }
-        let number = if is_block { (facts.rdev(), 0) } else { (facts.dev(), facts.ino()) };
-        let bytes = Cell::new(bytes);
-        Ok(Self { file: Arc::new(file), bytes, is_block, direct, logical, physical, number })
+        let (bytes, identity) = (Cell::new(bytes), Identity::of(&facts));
+        Ok(Self { file: Arc::new(file), bytes, is_block, direct, logical, physical, identity })
     }
 
     /// How large it is now.
@@ -156,7 +176,7 @@ impl Device {
             let holes = sys::punch_hole(self.file.as_fd(), beyond, FILE_BLOCK.into()).is_ok();
             return if holes { Unmap::Zeroes { granularity: FILE_BLOCK } } else { Unmap::Never };
         }
-        let base = sys_path(self.number.0);
+        let base = sys_path(self.identity.device);
         // A partition's queue is that of its disk.
         let limit =
             |name: &str| number_in(&[base.join("queue").join(name), base.join("../queue").join(name)]);

@@ -119,7 +119,7 @@ fn write_history(device: &Device) -> io::Result<String> {
         let file = device.file.metadata()?;
         return Ok(format!("file {} {size} {}.{}", file.ino(), file.ctime(), file.ctime_nsec()));
     }
-    let dir = sys_path(device.number.0);
+    let dir = sys_path(device.identity.device);
     let stat = fs::read_to_string(dir.join("stat"))?;
     let fields: Vec<&str> = stat.split_whitespace().collect();
     let boot = palisade_os::boot_id();

@@ -387,6 +387,18 @@ fn an_upgrade_first_notices_that_the_peer_has_died() {
 }
 
 #[test]
+fn an_upgrade_is_refused_if_another_file_has_the_name_of_the_disk() {
+    let mut cluster = single("renamed", 1955, "120");
+    let node = &mut cluster.nodes[0];
+    let aside = node.dir.join("aside");
+    std::fs::rename(&node.disk, &aside).unwrap();
+    std::fs::write(&node.disk, "mine").unwrap();
+    let refusal = node.refused(Command::ReplaceEngine { program: engine().display().to_string() });
+    assert!(refusal.info.concat().contains("The disk is no longer at"), "{refusal:?}");
+    node.down();
+}
+
+#[test]
 fn a_crash_undoes_no_command() {
     let mut cluster = primary("commands", 1998, "C");
     let crash = |node: &mut Node, command| {
