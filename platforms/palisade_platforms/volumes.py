@@ -85,6 +85,8 @@ class Volumes:
         node = _node(host, [member["name"] for member in self._api.get("group")["members"]])
         if node is None:
             raise Error(f"host {host!r} is not a Palisade node; join it with 'palisade manager add'")
+        if not self.exists(key):
+            raise Error(f"volume '{self.name(key)}' not found")
         self._run("attach-volume", key, node=node)
         return self.device(key)
 
@@ -106,9 +108,14 @@ class Volumes:
             raise JobFailed("; ".join(failures))
 
     def snapshots(self, key: str) -> list[str]:
-        """Leaves out those of a schedule or an administrator."""
+        """Leaves out those of a schedule or an administrator, and those that only an absent replica has."""
         labels = (snapshot["label"].partition("-") for snapshot in self._snapshots(key))
         return [snapshot for prefix, _, snapshot in labels if prefix == self.settings.prefix and snapshot]
+
+    def absent_replicas(self, key: str) -> list[str]:
+        down = {member["name"] for member in self._api.get("group")["members"] if member["error"]}
+        members = (member for volume in self._status(key) for member in volume["members"]) if down else ()
+        return [member["node"] for member in members if member["has-disk"] and member["node"] in down]
 
     def create_snapshot(self, key: str, snapshot: str) -> None:
         label = self._label(snapshot)
@@ -121,7 +128,7 @@ class Volumes:
         self._run("restore-snapshot", key, label=self._label(snapshot))
 
     def delete_snapshot(self, key: str, snapshot: str) -> None:
-        if self.exists(key) and snapshot in self.snapshots(key):
+        if self.exists(key) and (snapshot in self.snapshots(key) or self.absent_replicas(key)):
             self._run("delete-snapshot", key, label=self._label(snapshot))
 
     def capacity(self) -> Capacity | None:
@@ -161,8 +168,10 @@ class Volumes:
         return volume["clients"] if volume else []
 
     def _users(self, key: str) -> list[str]:
-        volumes = self._api.get("status")["volumes"]
-        return [node for volume in volumes if volume["name"] == self.name(key) for node in volume["in-use-on"]]
+        return [node for volume in self._status(key) for node in volume["in-use-on"]]
+
+    def _status(self, key: str) -> list[Any]:
+        return [volume for volume in self._api.get("status")["volumes"] if volume["name"] == self.name(key)]
 
 
 def _checked(key: str) -> str:

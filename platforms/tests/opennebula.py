@@ -6,7 +6,7 @@ import shlex
 
 import guest
 from packaged import lab, on, passed, wait
-from servers import assert_filled, device, example, fill, labels, size, volumes, write
+from servers import POOL, assert_filled, device, example, fill, labels, size, volumes, write
 
 REMOTES = "/var/lib/one/remotes"
 DIRECTORY = "/var/lib/one/datastores/0/7"
@@ -84,6 +84,7 @@ def test() -> None:
     bad_input(image)
     stale_snapshot(image)
     lost_host(image)
+    hidden_snapshot()
     datastore("rm", 1, SOURCE=image)
 
 
@@ -166,6 +167,10 @@ def bad_input(image: str) -> None:
     define_vm("dave", image, CLONE="YES", SIZE=100000, ORIGINAL_SIZE=8)
     tm("clone", image, f"dave:{LINK}", error="free")
     tm("delete", f"dave:{DIRECTORY}", error="system datastores")
+    staging = "/var/tmp/palisade-one.image-5-1700000000"
+    on("dave", f"install -d -o oneadmin {staging}.killed {staging}0.other && mkdir {staging}.foreign")
+    datastore("rm", 5)
+    assert on("dave", f"echo {staging}*").stdout.split() == [f"{staging}.foreign", f"{staging}0.other"]
     on("dave", f"test ! -L {LINK} && echo mine >{LINK}")
     define_vm("dave", image, CLONE="NO", SIZE=8)
     tm("ln", image, f"dave:{LINK}", error="File exists")
@@ -203,3 +208,18 @@ def lost_host(image: str) -> None:
     lab("start", "charlie")
     wait("charlie", f"test ! -e /etc/drbd.d/{image}-vm-7-0.res", 180)
     passed("a guest restarts elsewhere after a power cut")
+
+
+def hidden_snapshot() -> None:
+    image = datastore("mkfs", 6, SIZE=8)
+    on("alice", f"palisade volume snapshot {image} one-0")
+    # As if bob had been down.
+    on("bob", f"rm {POOL}/{image}.one-0")
+    lab("partition", "alice")
+    wait("dave", "palisade status | grep '^alice.*down'")
+    datastore("snap_flatten", 6, SOURCE=image, TARGET_SNAPSHOT=0, error="while alice is down")
+    datastore("snap_delete", 6, SOURCE=image, TARGET_SNAPSHOT=0)
+    datastore("rm", 6, SOURCE=image)
+    lab("heal")
+    wait("alice", f"! ls {POOL}/{image}*", 180)
+    passed("a snapshot that only an absent replica has is not flattened, and is deleted when that returns")

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import guest
 from packaged import lab, on, passed, wait
-from servers import assert_filled, device, example, fill, labels, size, volumes, write
+from servers import POOL, assert_filled, device, example, fill, labels, size, volumes, write
 
 DISK, OTHER = str(uuid.uuid4()), str(uuid.uuid4())
 NAME = f"ovirt.{DISK}"
@@ -89,6 +89,7 @@ def test() -> None:
     copies(snapshot)
     bad_input()
     foreign_volumes()
+    half_broken_nodes()
     lost_node()
 
 
@@ -183,6 +184,21 @@ def foreign_volumes() -> None:
     assert set(volumes()) == {NAME, OTHER} and labels(NAME) == [OTHER]
     on("bob", f"palisade volume delete --yes {OTHER} && palisade volume snapshots delete --yes {NAME} {OTHER}")
     passed("other volumes and snapshots stay")
+
+
+def half_broken_nodes() -> None:
+    on("bob", f"mount -t tmpfs empty {POOL}")
+    adapter("create_volume", OTHER, "1", error="is empty, but should have the disk")
+    on("bob", f"umount {POOL}")
+    # charlie would be the tiebreaker.
+    on("dave", "palisade node set dave --placement on")
+    lab("partition", "charlie", "--net", "repl")
+    adapter("create_volume", OTHER, "1", network="10.43.71.0/24")
+    assert volumes()[f"ovirt.{OTHER}"]["nodes"] == ["alice", "bob", "dave"]
+    lab("heal")
+    on("dave", "palisade node set dave --placement off")
+    adapter("delete_volume", OTHER)
+    passed("placement avoids a pool that is not mounted, and a node without its replication network")
 
 
 def lost_node() -> None:

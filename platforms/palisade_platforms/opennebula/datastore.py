@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import copy
 import json
+import os
+import shutil
 import socket
 import sys
 import tempfile
@@ -25,7 +27,8 @@ def stat(_volumes: Volumes, request: Element) -> str:
 def cp(volumes: Volumes, request: Element) -> str:
     key = new_key(child(request, "IMAGE"))
     if not volumes.exists(key):
-        with tempfile.TemporaryDirectory(dir=request.findtext("DATASTORE/TEMPLATE/STAGING_DIR") or "/var/tmp") as staging:
+        parent, prefix = _clear_staging(volumes, request, key)
+        with tempfile.TemporaryDirectory(dir=parent, prefix=prefix) as staging:
             child(request, "DATASTORE/BASE_PATH").text = staging
             file, _, file_format = _file_driver("cp", request).rpartition(" ")
             _import(volumes, key, file, file_format)
@@ -53,6 +56,7 @@ def clone(volumes: Volumes, request: Element) -> str:
 
 def rm(volumes: Volumes, request: Element) -> None:
     key = _own_key(volumes, request)
+    _clear_staging(volumes, request, key)
     volumes.delete(_partial(key))
     volumes.delete(key)
 
@@ -72,6 +76,8 @@ def snap_revert(volumes: Volumes, request: Element) -> None:
 
 def snap_flatten(volumes: Volumes, request: Element) -> None:
     key, target = _own_key(volumes, request), _snapshot(request)
+    if absent := volumes.absent_replicas(key):
+        raise Error(f"cannot flatten while {', '.join(absent)} is down, because it may have snapshots that the other replicas lack")
     if snapshots := volumes.snapshots(key):
         volumes.restore_snapshot(key, target)
         # The target goes last, so that an interrupted call can be repeated.
@@ -96,6 +102,15 @@ def _snapshot(request: Element) -> str:
 
 def _partial(key: str) -> str:
     return f"{key}-partial"
+
+
+def _clear_staging(volumes: Volumes, request: Element, key: str) -> tuple[Path, str]:
+    """Removes what a killed cp of this image has downloaded. Returns the parent and the prefix of its directories."""
+    parent, prefix = Path(request.findtext("DATASTORE/TEMPLATE/STAGING_DIR") or "/var/tmp"), f"palisade-{volumes.name(key)}."
+    for old in parent.glob(f"{prefix}*"):
+        if not old.is_symlink() and old.is_dir() and old.stat().st_uid == os.geteuid():
+            shutil.rmtree(old)
+    return parent, prefix
 
 
 def _file_driver(action: str, request: Element) -> str:

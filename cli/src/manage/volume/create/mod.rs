@@ -93,6 +93,9 @@ pub struct Args {
     /// On the nodes that were not chosen.
     #[arg(skip)]
     taken: Taken,
+    /// A node that placement must not choose.
+    #[arg(skip)]
+    isolated: Option<String>,
     /// The nodes that are down, and were taken out of `on` and `tiebreaker`.
     #[arg(skip)]
     late: Vec<Newcomer>,
@@ -132,6 +135,7 @@ impl Args {
             mkfs: None,
             mount: None,
             allow_degraded: false,
+            isolated: None,
             late: Vec::new(),
             for_containers: false,
             uses_tls: false,
@@ -205,6 +209,14 @@ impl Args {
     }
 }
 
+/// Placement has chosen a node whose replication network has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{reasons}")]
+struct Isolated {
+    node: String,
+    reasons: Errors,
+}
+
 /// A volume that can be created.
 pub struct Plan {
     pub layout: Layout,
@@ -217,6 +229,17 @@ pub struct Plan {
 
 pub fn run(args: &Args) -> Result<()> {
     args.errors().check()?;
+    match create(args).map_err(anyhow::Error::downcast) {
+        Err(Ok(Isolated { node, reasons })) => {
+            notice(&format!("{node} reaches none of the other chosen nodes; retrying without it"));
+            create(&Args { isolated: Some(node), ..args.clone() }).map_err(|why| reasons.and(why).into())
+        }
+        Err(Err(why)) => Err(why),
+        Ok(()) => Ok(()),
+    }
+}
+
+fn create(args: &Args) -> Result<()> {
     let holder = lock_holder(&format!("create {}", args.name), &args.name);
     let (nodes, reasons, args) = if let Some(policy) = args.policy() {
         let (nodes, chosen) = placed::choose(args, &policy, &holder)?;
@@ -297,7 +320,7 @@ pub fn plan(nodes: &Nodes, args: &Args, mut reasons: Errors) -> Result<Plan> {
         Err(why) => bail!(reasons.and(why)),
     };
     if is_new {
-        check_ports(nodes, &layout)?;
+        check_ports(nodes, &layout, args.replicas.is_some())?;
     }
     Ok(Plan { layout, facts, is_new, policy: args.policy(), tags: args.platform.tags() })
 }
@@ -319,7 +342,7 @@ pub fn claim(nodes: &Nodes, plan: &Plan) -> Result<()> {
 }
 
 /// Fails if two nodes cannot reach each other's port in either direction. One direction is enough for a connection.
-fn check_ports(nodes: &Nodes, layout: &Layout) -> Result<()> {
+fn check_ports(nodes: &Nodes, layout: &Layout, is_placed: bool) -> Result<()> {
     let others = |node: &Node| {
         layout.members.iter().filter(|member| member.host != node.name).map(Member::endpoint).collect()
     };
@@ -345,7 +368,14 @@ fn check_ports(nodes: &Nodes, layout: &Layout) -> Result<()> {
             }
         }
     }
-    reasons.check()
+    let is_isolated = |one: &&Member| {
+        let mut others = layout.members.iter().filter(|other| other.id != one.id);
+        others.all(|other| error(one, other).and(error(other, one)).is_some())
+    };
+    match layout.members.iter().filter(is_isolated).collect::<Vec<_>>()[..] {
+        [member] if is_placed => Err(Isolated { node: member.host.clone(), reasons }.into()),
+        _ => reasons.check(),
+    }
 }
 
 /// Asks all nodes; they answer in the order in which they were named.

@@ -42,11 +42,12 @@ pub fn choose(args: &Args, policy: &Policy, holder: &Holder) -> Result<(Nodes, A
 }
 
 fn new_choice(args: &Args, policy: &Policy, group: &Group, facts: &[(String, Facts)]) -> Result<Placement> {
-    let (candidates, reasons) = group.candidates(facts, args.network, |node, facts| {
+    let (mut candidates, reasons) = group.candidates(facts, args.network, |node, facts| {
         let free = super::planned_disk(args, node, facts)?.free;
         // Placement ranks the nodes by their free space.
         Ok(if args.prefer.as_deref() == Some(node) { u64::MAX } else { free })
     });
+    candidates.retain(|candidate| Some(&candidate.name) != args.isolated.as_ref());
     let mut placed = match place(policy.replicas, &candidates, &group.domains()) {
         Ok(placed) => placed,
         Err(shortage) => bail!(reasons.and(anyhow!("{shortage}; see 'palisade manager status'"))),

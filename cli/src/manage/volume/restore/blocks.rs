@@ -64,7 +64,7 @@ impl Original for Image {
 pub struct Blocks {
     source: Box<dyn Original>,
     volume: File,
-    /// Of the source. What a volume that has grown has beyond them stays, except for its end.
+    /// Of the source. A volume that has grown gets zeroes beyond them.
     bytes: u64,
     /// The start and the end of the volume.
     ends: [Range<u64>; 2],
@@ -86,7 +86,7 @@ impl Blocks {
         let size = volume.seek(SeekFrom::End(0)).context("cannot get the size of the volume")?;
         ensure!((1..=size).contains(&bytes), "{bytes} bytes do not fit a volume of {size}");
         let end = MARKER_BYTES.min(size / 2);
-        let (ends, body) = ([0..end, size - end..size], end..bytes.min(size - end));
+        let (ends, body) = ([0..end, size - end..size], end..size - end);
         Ok(Self {
             source,
             volume,
@@ -120,7 +120,7 @@ impl Blocks {
                 self.drop_caches();
             }
         }
-        Ok(self.position(chunk.end, chunk.is_empty()))
+        Ok(self.position(chunk.end.min(self.bytes), chunk.is_empty()))
     }
 
     /// Instead of the first pass, for a new volume.
@@ -206,7 +206,9 @@ impl Blocks {
     fn read_source(&mut self, range: &Range<u64>) -> Result<Vec<u8>> {
         let mut data = vec![0; length(range)];
         let within = length(&(range.start..range.end.min(self.bytes)));
-        self.source.read(&mut data[..within], range.start)?;
+        if within > 0 {
+            self.source.read(&mut data[..within], range.start)?;
+        }
         for part in self.kept(range) {
             data[length(&(range.start..part.start))..][..length(&part)]
                 .copy_from_slice(&self.read_volume(&part)?);
@@ -290,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_has_grown_gets_neither_the_metadata_nor_keeps_the_marker() {
+    fn a_volume_that_has_grown_gets_zeroes_beyond_the_snapshot() {
         for (bytes, size) in
             [(4096, 4096), (4096, 8192), (MIB / 2, 4 * MIB), (3 * MIB + 4096, 4 * MIB), (2 * MIB, 6 * MIB)]
         {
@@ -298,7 +300,7 @@ mod tests {
             assert!(restore(&snapshot, &volume, bytes, 100));
             let found = contents(&volume);
             assert!(found[..bytes].iter().all(|byte| *byte == 1), "{bytes} of {size}");
-            assert!(found[bytes..].iter().all(|byte| matches!(byte, 0 | 2)), "{bytes} of {size}");
+            assert!(found[bytes..].iter().all(|byte| *byte == 0), "{bytes} of {size}");
         }
     }
 

@@ -8,6 +8,7 @@ use crate::manage::confirmed;
 use crate::manage::dry_run;
 use crate::manage::errors::Errors;
 use crate::manage::remote::catalog;
+use crate::manage::volume::layout::check_name;
 use crate::manage::volume::view::{View, find_layout, report_pending};
 
 /// Delete a snapshot from all replicas
@@ -42,16 +43,16 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{name}: snapshot '{label}' is already deleted");
         return Ok(());
     }
-    let copies = copies(&view, label)?;
+    let absent = view.absent_replicas();
+    // It may have been taken while the other replicas were down.
+    let is_unseen = is_gone && !absent.is_empty() && check_name(label).is_ok();
+    let copies = if is_unseen { Vec::new() } else { copies(&view, label)? };
     let mounted =
         copies.iter().flat_map(|(node, copy)| copy.mounts.iter().map(move |at| (node, at.display())));
     let hint = format!("run 'palisade snapshots unmount {name} {label}' there");
     mounted.map(|(node, at)| anyhow!("{node}: it is mounted at {at}; {hint}")).collect::<Errors>().check()?;
     dry_run::stop(|| {
-        let later = view
-            .absent_replicas()
-            .into_iter()
-            .map(|node| format!("{node}: would delete its copy when it returns"));
+        let later = absent.iter().map(|node| format!("{node}: would delete its copy when it returns"));
         copies.iter().map(|(node, copy)| format!("{node}: would delete {}", copy.name)).chain(later)
     })?;
     view.claim()?;
@@ -62,9 +63,11 @@ pub fn run(args: &Args) -> Result<()> {
     for (node, copy) in &copies {
         println!("{node}: deleted {}", copy.name);
     }
+    if is_unseen {
+        println!("{name}: no reachable replica has a snapshot '{label}'");
+    }
     let tags = copies.into_iter().map(|(_, copy)| copy.tag).collect();
-    let change = Change::Delete { label: label.clone(), tags };
-    let absent = view.absent_replicas();
+    let change = Change::Delete { label: label.clone(), tags, has_any_tag: is_unseen };
     publish(&view, &format!("delete snapshot {label} of {name}"), change, absent.clone())?;
     report_pending(&absent);
     Ok(())

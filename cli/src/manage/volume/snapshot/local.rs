@@ -71,6 +71,9 @@ pub enum Change {
     Delete {
         label: String,
         tags: Vec<Option<Tag>>,
+        /// No reachable node had it, so its tag is unknown.
+        #[serde(default)]
+        has_any_tag: bool,
     },
     Schedule(Option<Schedule>),
 }
@@ -89,7 +92,9 @@ pub fn execute(task: Task) -> Result<Value> {
             Ok(Value::Array(Vec::new()))
         }
         Task::List { name } => serde_json::to_value(list(&name)?.1),
-        Task::Delete { name, label, tag } => serde_json::to_value(delete(&name, &label, &[tag])?),
+        Task::Delete { name, label, tag } => {
+            serde_json::to_value(delete(&name, &label, |found| *found == tag)?)
+        }
         Task::Mount { name, label, at } => serde_json::to_value(mount::mount_here(&name, &label, &at)?),
         Task::Unmount { name, label } => serde_json::to_value(mount::unmount_here(&name, &label)?),
         Task::Attach { name, label } => serde_json::to_value(attach::attach_here(&name, &label)?),
@@ -104,9 +109,10 @@ pub fn execute(task: Task) -> Result<Value> {
 pub fn apply(name: &str, change: &Change) -> Result<Option<String>> {
     match change {
         // An error would hold up all later changes of the volume, for the sake of some disk space.
-        Change::Delete { label, tags } => Ok(delete(name, label, tags)
-            .err()
-            .map(|why| format!("snapshot '{label}' of '{name}' was kept: {}", report(&*why)))),
+        Change::Delete { label, tags, has_any_tag } => {
+            let deleted = delete(name, label, |tag| tags.contains(tag) || *has_any_tag && tag.is_some());
+            Ok(deleted.err().map(|why| format!("snapshot '{label}' of '{name}' was kept: {}", report(&*why))))
+        }
         Change::Schedule(schedule) => schedule::store(name, schedule.as_ref()),
     }
 }
@@ -159,10 +165,10 @@ pub fn find_valid(name: &str, label: &str) -> Result<(Disk, Snapshot)> {
         .with_context(|| format!("snapshot '{label}' has overflowed, and its data is lost"))
 }
 
-fn delete(name: &str, label: &str, tags: &[Option<Tag>]) -> Result<()> {
+fn delete(name: &str, label: &str, is_meant: impl Fn(&Option<Tag>) -> bool) -> Result<()> {
     let (disk, snapshots) = list(name)?;
     let Some(snapshot) = snapshots.iter().find(|snapshot| snapshot.label == label) else { return Ok(()) };
-    anyhow::ensure!(tags.contains(&snapshot.tag), "{} is of another point in time", snapshot.name);
+    anyhow::ensure!(is_meant(&snapshot.tag), "{} is of another point in time", snapshot.name);
     if snapshot.mounts.is_empty() {
         attach::release(&disk, name, label)?;
     }
