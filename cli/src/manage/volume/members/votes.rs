@@ -1,7 +1,7 @@
 //! Checks that a volume has quorum after a node has joined, and keeps a running node in it while the others need its vote.
 //!
-//! The engines retire a voter only after it has left the configuration, and that decision needs a majority of the voters that
-//! still include it. Without one, the volume would stop.
+//! The engines retire a voter only after it has left the configuration, and that decision needs all holders, or a majority of
+//! the voters that still include it. Without either, the volume would stop.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,6 @@ use palisade_os::Deadline;
 use palisade_roster::{NodeId, NodeMask, Roster};
 
 use crate::manage::cluster::listed;
-use crate::manage::volume::layout::Member;
 use crate::manage::volume::view::View;
 use crate::manage::volume::{POLL_INTERVAL, is_connected, state};
 
@@ -44,6 +43,13 @@ pub fn check_planned(view: &View, leaver: &str, added: Option<(&str, bool)>) -> 
     if !view.is_seen(leaver) || !view.states.iter().any(|(_, state)| state.is_guaranteed()) {
         return Ok(());
     }
+    // An absent replica that has missed writes is no holder.
+    let others = votes(view, |host| host != leaver && view.is_seen(host));
+    let known: Vec<Roster> = view.states.iter().flat_map(|(_, state)| rosters(state)).collect();
+    let suffice = |roster: &Roster| roster.decided && others.contains(roster.holders);
+    if added.is_none() && !known.is_empty() && known.iter().all(suffice) {
+        return Ok(());
+    }
     let site = view.layout.main_site();
     let mut voters: BTreeSet<&str> = site.replicas().map(|member| member.host.as_str()).collect();
     voters.extend(added.filter(|(_, has_disk)| *has_disk).map(|(host, _)| host));
@@ -64,23 +70,12 @@ pub fn check_planned(view: &View, leaver: &str, added: Option<(&str, bool)>) -> 
     Ok(())
 }
 
-/// Waits until the other voters that `source` reaches are a majority.
+/// Waits until the other voters that `source` reaches have quorum.
 pub fn wait_dispensable(view: &View, source: &str, leaver: &str) -> Result<()> {
     let deadline = Deadline::after(ADMISSION_TIMEOUT);
     let is_needed = |state: &ResourceStatus| {
-        let stays = |member: &&Member| {
-            member.host != leaver && (member.host == source || is_connected(state, &member.host))
-        };
-        let ids = view
-            .layout
-            .members
-            .iter()
-            .filter(stays)
-            .filter_map(|member| NodeId::new(member.id.try_into().ok()?));
-        let votes: NodeMask = ids.collect();
-        let mut rosters =
-            state.obstacles.rosters.values().filter_map(|status| status.record.map(Roster::from));
-        is_connected(state, leaver) && rosters.any(|roster| !can_go_on(roster, votes))
+        let votes = votes(view, |host| host != leaver && (host == source || is_connected(state, host)));
+        is_connected(state, leaver) && rosters(state).any(|roster| !can_go_on(roster, votes))
     };
     let is_hopeless = check_planned(view, leaver, None).is_err();
     while state(view.nodes.get(source)?, view.name())?.as_ref().is_some_and(is_needed) {
@@ -90,6 +85,15 @@ pub fn wait_dispensable(view: &View, source: &str, leaver: &str) -> Result<()> {
         deadline.sleep(POLL_INTERVAL);
     }
     Ok(())
+}
+
+fn votes(view: &View, counts: impl Fn(&str) -> bool) -> NodeMask {
+    let members = view.layout.members.iter().filter(|member| counts(&member.host));
+    members.filter_map(|member| NodeId::new(member.id.try_into().ok()?)).collect()
+}
+
+fn rosters(state: &ResourceStatus) -> impl Iterator<Item = Roster> {
+    state.obstacles.rosters.values().filter_map(|status| status.record.map(Roster::from))
 }
 
 /// An undecided roster may still give way to the one before it.
