@@ -24,7 +24,10 @@ use device::{Claim, DATA, Device, META, refuse};
 use palisade_control::{MetaIndex, Refusal, code};
 use palisade_core::{ReadGrant, is_as_others};
 use palisade_export::{BufferPool, Grant, Pages};
-use palisade_metadata::image::{BlockIo, Extent, ImageError, apply_al, read_metadata};
+use palisade_metadata::image::{
+    BlockIo, Extent, Fill, ImageError, apply_al, move_internal, read_metadata, read_moved, read_superblock,
+};
+use palisade_metadata::note::{LocationHint, Seen};
 use palisade_metadata::{DriverCheck, DriverError, INDEXED_SECTORS, Kind, SECTOR_SIZE, md_offset};
 pub use stamp::{Evidence, Idle};
 use std::cell::Cell;
@@ -103,13 +106,25 @@ impl From<MetaIndexKind> for Kind {
 
 struct MetaIndexKind(MetaIndex);
 
-/// Applies the activity log of a disk that is about to be attached, as `drbdmeta apply-al` does.
+/// Applies the activity log of a disk that is about to be attached, as `drbdmeta apply-al` does. If the disk has grown under the
+/// previous engine, its metadata is moved first, as by `drbdmeta check-resize`.
 ///
 /// # Errors
 /// The metadata cannot be read or written, or is none.
-pub fn apply_log(meta_disk: &str, index: MetaIndex) -> io::Result<()> {
+pub fn apply_log(minor: u32, meta_disk: &str, index: MetaIndex) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(meta_disk)?;
-    apply_al(&file, Kind::from(MetaIndexKind(index)), None).map(drop).map_err(io::Error::other)
+    let kind = Kind::from(MetaIndexKind(index));
+    let is_own = |seen: &Seen| {
+        read_moved(&file, seen.bytes, Extent::Exact)
+            .is_ok_and(|found| seen.uuid.is_none_or(|uuid| uuid == found.superblock.device_uuid))
+    };
+    if kind == Kind::Internal
+        && matches!(read_superblock(&file, kind, None), Err(ImageError::NoMetadata(_)))
+        && let Some(seen) = LocationHint::of(None, Some(minor)).read().filter(is_own)
+    {
+        move_internal(&file, seen.bytes, Fill::Zeros).map_err(io::Error::other)?;
+    }
+    apply_al(&file, kind, None).map(drop).map_err(io::Error::other)
 }
 
 /// The devices of a volume, open, and what their metadata says.

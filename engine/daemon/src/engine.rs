@@ -358,6 +358,7 @@ impl Engine {
             self.openings_deadline(),
             self.settling_deadline(),
             self.takeover_deadline(),
+            self.front.catch_up.as_ref().and_then(|catch_up| catch_up.deadline),
             self.successor.as_ref().map(|next| next.drain_until),
             self.front.bypasses.deadline(),
             self.front.guests.deadline(),
@@ -408,6 +409,7 @@ impl Engine {
         self.resume_continues();
         self.flow_continues();
         self.openings_continue();
+        self.continue_catch_up();
         self.takeover_continues();
         self.front_resume();
         self.feed();

@@ -83,9 +83,9 @@ impl Engine {
                 return;
             };
             self.record.busy = true;
-            if let Command::Attach { meta_device, meta_index, .. } = &command {
-                let (disk, index) = (meta_device.clone(), *meta_index);
-                let apply = Op::call(move || disk::apply_log(&disk, index).map(|()| 0));
+            if let Command::Attach { minor, meta_device, meta_index, .. } = &command {
+                let (minor, disk, index) = (*minor, meta_device.clone(), *meta_index);
+                let apply = Op::call(move || disk::apply_log(minor, &disk, index).map(|()| 0));
                 self.ring.push(Token::LogApplied(Box::new(command)), apply);
             } else {
                 self.command(ReplyTo::RECORD, command);

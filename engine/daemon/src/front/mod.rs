@@ -2,6 +2,7 @@
 //!
 //! - [`nbd`]: listeners and connections;
 //! - [`bypass`]: reads that do not pass the core;
+//! - [`catch_up`]: the resync after a takeover;
 //! - [`device`]: device nodes;
 //! - [`extents`]: block status;
 //! - [`guests`]: virtual machines, by vhost-user-blk;
@@ -14,6 +15,7 @@
 //! - here: requests of all, cut to the sizes the core takes and put together again.
 
 mod bypass;
+mod catch_up;
 pub mod device;
 pub mod extents;
 mod guests;
@@ -127,6 +129,7 @@ pub(crate) struct Front {
     pub(crate) openings: Openings,
     pub(crate) settling: Vec<Settling>,
     pub(crate) takeover: Takeover,
+    pub(crate) catch_up: Option<catch_up::CatchUp>,
     /// Volumes that are being deleted: they get no new nodes. Who wants it waits until the old node is gone.
     pub(crate) removing: BTreeMap<VolumeNr, Option<ReplyTo>>,
 }

@@ -334,7 +334,12 @@ impl Engine {
                     self.node_remove_dead(vnr);
                     continue;
                 }
-                None => known &= waiting.found + USER_SCAN_TIMEOUT <= now,
+                // The loss of an unused device is not worth an error in the log.
+                None if now < waiting.found + USER_SCAN_TIMEOUT => {
+                    known = false;
+                    continue;
+                }
+                None => {}
             }
             match self.verdict(vnr) {
                 Verdict::GoesOn => {}

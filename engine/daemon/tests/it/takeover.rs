@@ -4,7 +4,7 @@
 //! `PALISADE_OTHER` names the engine of another release, which takes every device over once in a while
 //! and leaves it to this one again.
 
-use crate::support::{Cluster, Leftovers, Node, Setup, engine, until};
+use crate::support::{Cluster, Leftovers, Node, Setup, engine, options, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use palisade_control::{Command, ConnectionState, DiskState, Reply, Role};
@@ -383,6 +383,60 @@ fn an_upgrade_first_notices_that_the_peer_has_died() {
     kill(peer, Signal::SIGCONT).unwrap();
     cluster.connected();
     cluster.in_sync();
+    cluster.down_equal();
+}
+
+#[test]
+fn a_primary_that_is_resynced_after_a_takeover_waits_for_its_peer() {
+    let mut cluster = primary("behind-peer", 1952, "C");
+    let (waits, user) = (outlives(&cluster.nodes[0]), user_of(&cluster.nodes[0]));
+    let [node, peer] = &mut cluster.nodes[..] else { unreachable!() };
+    let (peer_node_id, volume) = (1, 0);
+    let options = options(&[("on-no-data-accessible", "io-error")]);
+    node.ok(Command::ResourceOptions { options, set_defaults: false });
+    node.ok(Command::PauseSync { peer_node_id, volume });
+    node.environment.push(("PALISADE_DEVICE_WAIT", "15"));
+    node.kill();
+    node.spawn_resuming();
+    assert_eq!(commit(&user, 2).is_ok(), waits);
+    for returns in [true, false].into_iter().filter(|_| waits) {
+        assert_eq!(node.status().devices[0].disk_state, DiskState::Inconsistent);
+        peer.kill();
+        until("the suspension", || node.status().suspended_no_data.then_some(()));
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| commit(&user, 3));
+            if returns {
+                peer.spawn_resuming();
+            }
+            assert_eq!(writer.join().unwrap().is_ok(), returns);
+        });
+        if !returns {
+            peer.spawn_resuming();
+        }
+    }
+    drop(user);
+    node.ok(Command::ResumeSync { peer_node_id, volume });
+    cluster.connected();
+    cluster.in_sync();
+    cluster.down_equal();
+}
+
+#[test]
+fn a_device_outlives_its_engine_after_the_disks_have_grown() {
+    let mut cluster = guaranteed("grown", 1948, &[2]);
+    let (waits, user) = (outlives(&cluster.nodes[0]), user_of(&cluster.nodes[0]));
+    cluster.nodes[..2].iter().for_each(|node| node.grow(LARGE));
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.spawn_resuming();
+    assert_eq!(commit(&user, 2).is_ok(), waits);
+    drop(user);
+    cluster.connected();
+    cluster.in_sync();
+    let resize = cluster.nodes[0].resize_command();
+    cluster.nodes[0].ok(resize);
+    cluster.in_sync();
+    assert!(cluster.nodes[0].size_kib() << 10 > SMALL);
     cluster.down_equal();
 }
 

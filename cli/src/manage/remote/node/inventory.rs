@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 use palisade_conf::model::Body;
@@ -25,7 +25,7 @@ use crate::manage::remote::COMPATIBLE_VERSION;
 use crate::manage::remote::message::{DiskRequest, Facts, PlannedDisk, for_wire};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::split_brain::merge;
-use crate::manage::storage::{self, Disk, Pool};
+use crate::manage::storage::{self, Disk};
 use crate::manage::volume::layout::Layout;
 use crate::manage::volume::placement::Network;
 use crate::manage::volume::restore;
@@ -240,30 +240,11 @@ fn plan_disk(
     })?;
     let (free, is_zeroed) = (pool.space()?.free, pool.is_zeroed()?);
     ensure!(!pool.is_read_only(), "pool {pool} is on a read-only file system");
-    // A volume that this node has already may be getting its lost disk back.
-    if let Some(config) = config.filter(|config| config.resource(name).is_none()) {
-        check_not_vanished(&pool, config)?;
-    }
     let disk = Disk { pool, name: name.to_owned() };
     disk.check_name()?;
     let users = users(config, &disk.path());
     let is_taken = disk.exists()? || users.iter().any(|user| *user != name);
     Ok(PlannedDisk { disk, free, is_zeroed, is_taken, user: users.first().map(ToString::to_string) })
-}
-
-/// Fails if a directory is empty although it should have disks: a file system that `/etc/fstab` does not list is not mounted.
-fn check_not_vanished(pool: &Pool, config: &Config) -> Result<()> {
-    let Pool::Files { directory } = pool else { return Ok(()) };
-    if std::fs::read_dir(directory).is_ok_and(|mut files| files.next().is_some()) {
-        return Ok(());
-    }
-    let mut names = config.resources().iter().map(|resource| resource.name.as_str());
-    match names.find(|name| !users(Some(config), &directory.join(name)).is_empty()) {
-        Some(name) => bail!(
-            "pool {pool} is empty, but should have the disk of '{name}'; mount it, or see 'palisade explain {name}'"
-        ),
-        None => Ok(()),
-    }
 }
 
 /// The addresses to which no TCP connection can be opened, each with the error.
