@@ -15,7 +15,7 @@ from oslo_config import cfg
 
 from . import Error
 from .settings import DESCRIPTIONS, Settings
-from .volumes import GIB, Volumes
+from .volumes import GIB, Volumes, is_same_host
 
 OPTIONS = [cfg.StrOpt(f"palisade_{key}", help=text) for key, text in DESCRIPTIONS.items()]
 cfg.CONF.register_opts(OPTIONS, group=configuration.SHARED_CONF_GROUP)
@@ -52,7 +52,8 @@ class PalisadeDriver(driver.VolumeDriver):
 
     @_cinder_errors()
     def _update_volume_stats(self) -> None:
-        capacity, is_sparse = self._volumes.capacity(), self._volumes.settings.sparse
+        # The scheduler would subtract all volumes from the pools that remain, and refuse even snapshots.
+        capacity, is_sparse = self._volumes.capacity(is_partial_ok=False), self._volumes.settings.sparse
         self._stats = {
             "volume_backend_name": self.configuration.safe_get("volume_backend_name") or "palisade",
             "vendor_name": "Palisade",
@@ -120,7 +121,7 @@ class PalisadeDriver(driver.VolumeDriver):
         if connector in others:
             others.remove(connector)
         host = str(connector.get("host", ""))
-        if all(other.get("host") != host for other in others):
+        if not any(is_same_host(str(other.get("host", "")), host) for other in others):
             self._volumes.detach(volume.name_id, host)
 
     def create_export(self, context: Any, volume: Any, connector: Any) -> None:

@@ -131,11 +131,11 @@ class Volumes:
         if self.exists(key) and (snapshot in self.snapshots(key) or self.absent_replicas(key)):
             self._run("delete-snapshot", key, label=self._label(snapshot))
 
-    def capacity(self) -> Capacity | None:
-        """Returns None if no node has a usable pool."""
+    def capacity(self, is_partial_ok: bool = True) -> Capacity | None:
+        """Returns None if no node has a usable pool. It is partial if fewer nodes have one than a new volume needs."""
         name = self.settings.pool
         pools = [pool for pool in self._api.get("pools") if pool["zeroed"] and (pool["name"] == name if name else pool["default"])]
-        if not pools:
+        if len(pools) < (1 if is_partial_ok else self.settings.replicas):
             return None
         return Capacity(*(sum(pool[field] for pool in pools) // self.settings.replicas for field in ("size", "free")))
 
@@ -185,9 +185,14 @@ def _size(size: int) -> str:
     return f"{(size + MIB - 1) // MIB}M"
 
 
+def is_same_host(one: str, other: str) -> bool:
+    """One of the two names may lack the domain."""
+    return one == other or one.startswith(f"{other}.") or other.startswith(f"{one}.")
+
+
 def _node(host: str, nodes: list[str]) -> str | None:
-    """Returns the node that a platform calls `host`. One of the two names may lack the domain."""
+    """Returns the node that a platform calls `host`."""
     if host in nodes:
         return host
-    similar = [node for node in nodes if node.startswith(f"{host}.") or host.startswith(f"{node}.")]
+    similar = [node for node in nodes if is_same_host(node, host)]
     return similar[0] if len(similar) == 1 else None

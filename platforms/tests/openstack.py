@@ -8,8 +8,8 @@ from typing import Any
 import guest
 import openstack_services
 from openstack_services import CINDER, GLANCE, PROJECT
-from packaged import on, passed, wait
-from servers import assert_filled, device, example, fill, labels, size, volumes
+from packaged import lab, on, passed, wait
+from servers import POOL, assert_filled, device, example, fill, labels, size, volumes
 
 CURL = f"curl -sS --fail-with-body --noproxy '*' -H 'X-Auth-Token: admin:{PROJECT}' -H 'OpenStack-API-Version: volume 3.66'"
 # The test acts as Nova. For any other caller, Cinder asks Nova before it deletes an attachment.
@@ -64,6 +64,7 @@ def test() -> None:
     copies(first["id"])
     instance()
     bad_input()
+    lost_node()
 
 
 def copies(volume: str) -> None:
@@ -95,8 +96,9 @@ def instance() -> None:
     name = f"cinder.{volume}"
     assert not volumes()[name]["clients"]
     # Neither a resize in place nor an upload may take the device from an instance that is shut off.
-    old, attachment = attach(volume, "dave"), attach(volume, "dave")
+    old, attachment = attach(volume, "dave.example.org"), attach(volume, "dave")
     delete(old)
+    assert volumes()[name]["clients"] == ["dave"]
     [upload] = act(volume, "os-volume_upload_image", "in-use", image_name="copy", disk_format="qcow2", force=True).values()
     on("dave", f"{CURL} -o /tmp/copy {GLANCE}/images/{upload['image_id']}/file && qemu-img compare /tmp/copy {guest.IMAGE}")
     passed("a volume is copied from and to an image")
@@ -125,3 +127,16 @@ def bad_input() -> None:
         delete(f"volumes/{volume}")
     on("bob", "rm /var/lib/volumes/filler")
     passed("an unknown parameter and a full pool are reported, and leave nothing")
+
+
+def lost_node() -> None:
+    volume = create(size=7)
+    lab("partition", "alice")
+    wait("dave", f"{CURL} '{CINDER}/scheduler-stats/get_pools?detail=true' | grep '\"total_capacity_gb\": \"unknown'", 300)
+    snapshot = request("snapshots", {"snapshot": {"volume_id": volume}})["snapshot"]["id"]
+    settle(f"snapshots/{snapshot}")
+    lab("heal")
+    delete(f"snapshots/{snapshot}")
+    delete(f"volumes/{volume}")
+    wait("alice", f"! ls {POOL}/cinder*", 180)
+    passed("a backend that is half full takes a snapshot while a replica is unreachable")

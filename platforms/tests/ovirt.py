@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import guest
 from packaged import lab, on, passed, wait
-from servers import POOL, assert_filled, device, example, fill, labels, size, volumes, write
+from servers import POOL, assert_filled, device, example, fill, get, labels, size, volumes, write
 
 DISK, OTHER = str(uuid.uuid4()), str(uuid.uuid4())
 NAME = f"ovirt.{DISK}"
@@ -187,18 +187,33 @@ def foreign_volumes() -> None:
 
 
 def half_broken_nodes() -> None:
-    on("bob", f"mount -t tmpfs empty {POOL}")
-    adapter("create_volume", OTHER, "1", error="is empty, but should have the disk")
-    on("bob", f"umount {POOL}")
+    snapshot = adapter("create_snapshot", DISK)
+    on("bob", f"umount --lazy {POOL}")
+    unmounted = f"{POOL} is not mounted"
+    adapter("create_volume", OTHER, "1", error=unmounted)
+    adapter("remove_snapshot", snapshot, DISK, error=unmounted)
+    assert [pool["node"] for pool in get("pools")] == ["alice"]
+    on("bob", f"mount /dev/vdb {POOL}")
+    wait("bob", f"! ls {POOL}/*{snapshot}", 180)
     # charlie would be the tiebreaker.
     on("dave", "palisade node set dave --placement on")
     lab("partition", "charlie", "--net", "repl")
     adapter("create_volume", OTHER, "1", network="10.43.71.0/24")
     assert volumes()[f"ovirt.{OTHER}"]["nodes"] == ["alice", "bob", "dave"]
     lab("heal")
+    lab("partition", "bob", "--net", "repl")
+    wait("bob", f"palisade drbdsetup status ovirt.{OTHER} | grep quorum:no")
+    adapter("connect_volume", OTHER, json.dumps({"host": "bob"}), error="is unavailable on bob")
+    adapter("connect_volume", OTHER, json.dumps({"host": "charlie"}))
+    on("charlie", f"qemu-io -f raw -t none -c 'write 0 4k' {device(f'ovirt.{OTHER}')}")
+    adapter("disconnect_volume", OTHER)
+    lab("heal")
     on("dave", "palisade node set dave --placement off")
+    on("bob", f"umount --lazy {POOL}")
+    adapter("delete_volume", OTHER, error=unmounted)
+    on("bob", f"mount /dev/vdb {POOL}")
     adapter("delete_volume", OTHER)
-    passed("placement avoids a pool that is not mounted, and a node without its replication network")
+    passed("a pool that is not mounted and a node without its replication network are avoided or reported")
 
 
 def lost_node() -> None:

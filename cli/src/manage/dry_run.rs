@@ -112,6 +112,7 @@ fn is_harmless(task: &Task) -> bool {
         | Task::LintEdits { .. }
         | Task::CheckFilesystem { .. }
         | Task::CheckMounted { .. }
+        | Task::CheckPool { .. }
         | Task::CheckRemove { .. }
         | Task::CheckRename { .. }
         | Task::CheckSnapshot { .. }

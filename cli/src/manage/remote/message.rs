@@ -126,6 +126,11 @@ pub enum Task {
         /// Also if it may hold data. Without that, only what was begun and holds none goes.
         data: bool,
     },
+    /// Fails if the pool of the volume's disk is not mounted.
+    CheckPool {
+        /// The volume.
+        name: String,
+    },
     /// Fails if [`Task::Remove`] would, or if it would break something else. Changes nothing. Answer: the path of a
     /// disk that would not be removed, if any.
     CheckRemove {

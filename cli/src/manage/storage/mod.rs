@@ -2,7 +2,7 @@
 //!
 //! `palisade_storage` runs the tools. The names, tags, snapshot sizes and guards of `palisade volume` are here.
 
-pub mod fstab;
+pub mod pool_mounts;
 mod pools;
 pub mod seed;
 pub mod snapshots;
@@ -84,7 +84,7 @@ impl Pool {
             Self::Lvm { group, thin } => lvm()?.space(group, thin.as_deref())?,
             Self::Zfs { dataset } => zfs()?.space(dataset)?,
             Self::Files { directory } => {
-                fstab::check_mounted(directory)?;
+                pool_mounts::check_mounted(directory)?;
                 files::space(directory)?
             }
         })
@@ -260,7 +260,8 @@ impl Disk {
             // A power cut may have left it empty.
             Pool::Files { .. } if self.bytes()? >= Some(bytes) => {}
             Pool::Files { directory } => {
-                fstab::check_mounted(directory)?;
+                pool_mounts::check_mounted(directory)?;
+                pool_mounts::remember(directory);
                 files::create(&self.path(), bytes)?;
             }
         }

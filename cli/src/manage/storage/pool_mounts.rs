@@ -5,9 +5,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use palisade_os::mounts;
+use palisade_os::{file, mounts};
 
-/// Fails if `path` is on a file system of `/etc/fstab` that is not mounted.
+use crate::manage::remote::node::{inventory, tasks};
+use crate::manage::volume::layout::Layout;
+
+/// The mount points below which disks were created, one on each line. A unit or an administrator may have mounted them.
+const SEEN: &str = "/var/lib/palisade/pool-mounts";
+const SEEN_BYTES_MAX: u64 = 1 << 20;
+
+/// Fails if the file system of `path` is not mounted.
 pub fn check_mounted(path: &Path) -> Result<()> {
     let mounted = mounts::current()?;
     let is_mounted = |point: &PathBuf| {
@@ -15,10 +22,39 @@ pub fn check_mounted(path: &Path) -> Result<()> {
         mounted.iter().any(|mount| mount.mount_point == point)
     };
     let fstab = fs::read("/etc/fstab").unwrap_or_default();
-    match mount_points_above(&fstab, path).find(|point| !is_mounted(point)) {
-        Some(point) => bail!("{} is not mounted; mount it, or remove it from /etc/fstab", point.display()),
-        None => Ok(()),
+    if let Some(point) = mount_points_above(&fstab, path).find(|point| !is_mounted(point)) {
+        bail!("{} is not mounted; mount it, or remove it from /etc/fstab", point.display());
     }
+    let has_vanished = |point: &PathBuf| path.starts_with(point) && !is_mounted(point) && lacks_disks(point);
+    if let Some(point) = seen().lines().map(PathBuf::from).find(has_vanished) {
+        bail!("{} is not mounted; mount it, or remove it from {SEEN}", point.display());
+    }
+    Ok(())
+}
+
+/// Records the mount point of a directory in which a disk is created. If that fails, the next disk does it.
+pub fn remember(directory: &Path) {
+    let points = mounts::current().unwrap_or_default().into_iter().map(|mount| mount.mount_point);
+    let nearest = points.filter(|point| point.parent().is_some() && directory.starts_with(point)).max();
+    let (Some(point), seen) = (nearest.as_deref().and_then(Path::to_str), seen()) else { return };
+    if !seen.lines().any(|line| line == point) {
+        let lines = Vec::from_iter(seen.lines().chain([point]));
+        let _ = file::replace(SEEN.as_ref(), lines.join("\n") + "\n", file::PUBLIC);
+    }
+}
+
+fn seen() -> String {
+    file::read_text(SEEN.as_ref(), SEEN_BYTES_MAX).unwrap_or_default()
+}
+
+/// Whether a directory is empty although disks are configured below it. Otherwise, its file system was retired on purpose.
+fn lacks_disks(point: &Path) -> bool {
+    if fs::read_dir(point).is_ok_and(|mut files| files.next().is_some()) {
+        return false;
+    }
+    let Ok(Some(config)) = inventory::configuration() else { return false };
+    let layouts = config.resources().iter().filter_map(|resource| Layout::of(resource).ok());
+    layouts.filter_map(|layout| tasks::own_path(&layout)).any(|disk| disk.starts_with(point))
 }
 
 /// Without the root, which a chroot does not list as mounted.

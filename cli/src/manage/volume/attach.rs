@@ -1,14 +1,19 @@
 //! `palisade volume attach` and `palisade volume detach`. A client is a diskless node that the record marks as one.
 
-use anyhow::{Result, ensure};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
 use palisade_record::volume::Edit;
 
-use super::check_unused;
 use super::members::{self, Newcomer, Plan, Request};
 use super::placement::Network;
-use super::view::{View, find_layout};
+use super::view::{View, find_layout, is_cut_off};
+use super::{check_unused, wait};
 use crate::manage::check_spelling;
 use crate::manage::remote::{attempt, catalog};
+
+/// A node that has just started needs a moment to connect.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Make a volume available on a node that has no copy of it
 ///
@@ -55,6 +60,10 @@ pub fn attach(AttachArgs { target, network }: &AttachArgs) -> Result<()> {
             view.state(&node).is_some(),
             "{node} is a node of '{name}', but runs no engine for it; see 'palisade explain {name}' there"
         );
+        wait(view.nodes.get(&node)?, name, "quorum", Some(QUORUM_TIMEOUT), |state| !is_cut_off(state))
+            .with_context(|| {
+                format!("'{name}' is unavailable on {node} (see 'palisade explain {name}' there)")
+            })?;
     } else {
         ensure!(
             view.facts.iter().all(|(_, facts)| !facts.is_in_cluster),

@@ -37,7 +37,7 @@ pub struct Args {
     /// that was replaced, its own name deletes only its old copy
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
     pub on: Vec<String>,
-    /// Refuse unless the volume has this ID, as the API lists it
+    /// Refuse unless the volume has this ID, as the API lists it, and its pools are mounted
     #[arg(long)]
     pub id: Option<String>,
     /// Keep the volume if a container engine of another node has it.
@@ -155,6 +155,8 @@ pub fn run(args: &Args) -> Result<()> {
     }
     if let Some((id, layout)) = args.id.as_ref().zip(layout.as_ref()) {
         ensure!(catalog::find(layout)?.id == *id, "'{name}' does not have the ID {id}; nothing was removed");
+        // A program would not see the warning about the disk that stays.
+        nodes.chosen::<()>(|node| names.contains(node), &Task::CheckPool { name: name.clone() })?;
     }
     check(&nodes, name, |node| names.contains(node))?;
     check_unused(&nodes.only(|node| names.contains(node)), name)?;

@@ -1,6 +1,7 @@
 //! `palisade volume grow`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use palisade_control::{DeviceStatus, DiskState};
@@ -10,7 +11,7 @@ use super::edit::{self, Edit};
 use super::placement::thin_bytes;
 use super::size::parse;
 use super::view::View;
-use super::{all_connected, lock_holder, notice};
+use super::{all_connected, lock_holder, notice, wait};
 use crate::manage::dry_run;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{DiskSpace, Task};
@@ -20,6 +21,7 @@ use crate::manage::volume::layout::disk_bytes;
 
 /// Largest step in which a pool makes disks.
 const STEP_MAX: u64 = 64 << 20;
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Grow a volume and, if it is mounted, its file system
 ///
@@ -108,6 +110,11 @@ pub fn run(args: &Args) -> Result<()> {
             human::size(first_space.volume_bytes),
             human::size(bytes)
         )]
+    })?;
+    // The engine would refuse the resize only after the disks have grown.
+    wait(nodes.get(first)?, name, "the end of the resync", Some(RESYNC_TIMEOUT), |state| {
+        let mut peers = state.connections.iter().flat_map(|peer| &peer.peer_devices);
+        !peers.any(|peer| peer.replication_state.is_syncing())
     })?;
     view.claim()?;
     notice("growing the backing disks");

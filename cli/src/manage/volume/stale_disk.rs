@@ -19,7 +19,7 @@ use crate::manage::remote::catalog;
 use crate::manage::remote::node::inventory;
 use crate::manage::remote::pending::{self, Action};
 use crate::manage::storage::snapshots::{Snapshot, Tag};
-use crate::manage::storage::{Disk, fstab};
+use crate::manage::storage::{Disk, pool_mounts};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StaleDisk {
@@ -91,7 +91,7 @@ pub fn discard(view: &View, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
 impl StaleDisk {
     /// Runs on the old node. It fails if the disk has to stay, so that `palisade status` shows that.
     pub fn apply(&self) -> Result<()> {
-        fstab::check_mounted(&self.path)?;
+        pool_mounts::check_mounted(&self.path)?;
         let is_unused = inventory::users(inventory::configuration()?.as_ref(), &self.path).is_empty();
         let Some(disk) = Disk::at(&self.path).ok().filter(|_| is_unused) else { return Ok(()) };
         self.delete(&disk).map_err(|why| {

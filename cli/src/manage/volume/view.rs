@@ -477,6 +477,11 @@ fn check_not_left_behind(nodes: &Nodes, layout: &Layout) -> Result<()> {
     }
 }
 
+/// Whether a node of the main site has no quorum.
+pub fn is_cut_off(state: &ResourceStatus) -> bool {
+    !state.is_asynchronous() && !has_quorum(state)
+}
+
 /// An asynchronous replica only shows that of another site.
 fn has_quorum(state: &ResourceStatus) -> bool {
     !state.is_asynchronous() && state.devices.iter().all(|device| device.quorum)

@@ -64,6 +64,7 @@ pub fn unstage(catalog: &Catalog, id: &str, path: &Path) -> Result<()> {
     let state = engine::status(id)?;
     // Without quorum, unmounting would wait. What was not flushed is lost, as in a power cut.
     if state.as_ref().is_some_and(engine::is_stuck) {
+        warn!("'{id}' has no quorum or no data; discarding the writes that were not flushed");
         engine::demote(id, true)?;
     }
     mounts::release(id, path)?;

@@ -157,6 +157,7 @@ impl Session {
             }
             Task::Inspect { name, disk } => serde_json::to_value(inventory::facts(&name, disk.as_ref())),
             Task::Status { name } => serde_json::to_value(tool::state(&name)?),
+            Task::CheckPool { name } => serde_json::to_value(tasks::check_pool(&name)?),
             Task::CheckRemove { name } => serde_json::to_value(remove::check(&name)?),
             Task::CheckRename { name, new } => serde_json::to_value(rename::check_here(&name, &new)?),
             Task::PoolSpace { name } => serde_json::to_value(tasks::disk_space(&name)?),

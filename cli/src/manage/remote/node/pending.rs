@@ -14,7 +14,6 @@ use super::{generations, inventory, manager, remove, tasks, tool};
 use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::remote::pending::{self, Action, Listing, Pending, Update};
-use crate::manage::storage::fstab;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::is_in_use;
 use crate::manage::volume::layout::disk_bytes;
@@ -129,9 +128,7 @@ fn apply_once(change: &Pending) -> Result<Option<String>> {
         return Ok(None);
     }
     // At boot, a pool may be mounted later than this runs.
-    if let Some(disk) = change.action.volume().and_then(|volume| tasks::own_disk_path(volume).ok()?) {
-        fstab::check_mounted(&disk)?;
-    }
+    change.action.volume().map(tasks::check_pool).transpose()?;
     let remark = match &change.action {
         // A later volume of this name must not inherit them.
         Action::Snapshots { volume, .. }

@@ -12,7 +12,7 @@ use super::{filesystem, intent, inventory, remove, tool};
 use crate::manage::remote::message::{Change, DiskSpace, IntentRecord, Task};
 use crate::manage::remote::nodes::is_local;
 use crate::manage::split_brain::side;
-use crate::manage::storage::Disk;
+use crate::manage::storage::{Disk, pool_mounts};
 use crate::manage::tls;
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::{Layout, Member, disk_bytes};
@@ -215,6 +215,11 @@ pub fn own_disk_path(name: &str) -> Result<Option<PathBuf>> {
     let config = inventory::configuration()?;
     let resource = config.as_ref().and_then(|config| config.resource(name));
     Ok(own_path(&Layout::of(resource.with_context(|| format!("resource '{name}' is not configured"))?)?))
+}
+
+/// Fails if this node has a disk of the volume, and its pool is not mounted.
+pub fn check_pool(name: &str) -> Result<()> {
+    own_disk_path(name).ok().flatten().map_or(Ok(()), |disk| pool_mounts::check_mounted(&disk))
 }
 
 /// The disk of this node, as the configuration has it.

@@ -22,7 +22,7 @@ use palisade_control::Role;
 use super::edit::{self, Edit};
 use super::layout::Layout;
 use super::snapshot::{last_copy, schedule};
-use super::view::View;
+use super::view::{View, is_cut_off};
 use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
 use crate::manage::backup;
 use crate::manage::dry_run;
@@ -141,9 +141,11 @@ pub fn complete(plans: &[Plan]) -> Result<()> {
     Errors::try_collect(plans.iter().map(finish)).map(drop)
 }
 
-/// Waits until a new node is connected to the members that are running.
+/// Waits until a new node is connected to the members that are running. Without a disk, it needs only those with quorum.
 fn wait_joined(view: &View, layout: &Layout, host: &str) -> Result<()> {
-    let (new, is_running) = (view.nodes.get(host)?, |member: &str| view.state(member).is_some());
+    let new = view.nodes.get(host)?;
+    let is_running =
+        |member: &str| view.state(member).is_some_and(|state| layout.is_replica(host) || !is_cut_off(state));
     if layout.is_replica(host) || state(new, view.name())?.is_some() {
         return wait_connected(new, layout, is_running);
     }

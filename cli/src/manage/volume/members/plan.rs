@@ -24,7 +24,7 @@ use crate::manage::volume::layout::{Layout, Member, PEERS_MAX, THIN_RESYNC_BYTES
 use crate::manage::volume::placement::{self, Network};
 use crate::manage::volume::seed::Seed;
 use crate::manage::volume::snapshot::last_copy;
-use crate::manage::volume::view::View;
+use crate::manage::volume::view::{View, is_cut_off};
 use crate::manage::volume::{all_connected, delete, device_bytes, interrupted, is_connected};
 use crate::manage::{notice, service, tls};
 
@@ -307,6 +307,9 @@ impl Join {
         let source = view.current_replica(&[host, ousts.or(leaver.filter(|_| is_async)).unwrap_or(host)])?;
         let mut replicas = view.replica_states();
         replicas.retain(|(_, state)| !state.is_asynchronous());
+        // A replica whose link has failed must not keep a guest from starting.
+        let is_client = !newcomer.has_disk && leaver.is_none();
+        replicas.retain(|(_, state)| !(is_client && is_cut_off(state)));
         all_connected(&name, &replicas)?;
         let (volume_bytes, allocated) = size_on(view, source)?;
         let (facts, mut reasons) = inspect(view, newcomer, leaver)?;

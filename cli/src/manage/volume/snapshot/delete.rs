@@ -3,11 +3,12 @@
 use anyhow::{Result, anyhow, bail};
 
 use super::local::{Change, Task};
-use super::{Named, copies, publish, survey};
+use super::{Named, copies, publish};
 use crate::manage::confirmed;
 use crate::manage::dry_run;
 use crate::manage::errors::Errors;
 use crate::manage::remote::catalog;
+use crate::manage::storage::snapshots::Snapshot;
 use crate::manage::volume::layout::check_name;
 use crate::manage::volume::view::{View, find_layout, report_pending};
 
@@ -36,9 +37,10 @@ pub fn run(args: &Args) -> Result<()> {
     if let Some(restore) = view.restore().filter(|restore| restore.is_from(name, label)) {
         return Err(restore.refusal());
     }
-    let mut reasons = Errors::default();
-    let is_gone = survey(&view.replicas(), name, &mut reasons).iter().all(|(_, one)| one.label != *label)
-        && reasons.is_empty();
+    let lists = view.replicas().results::<Vec<Snapshot>>(&Task::List { name: name.clone() }.into());
+    let is_gone = lists
+        .iter()
+        .all(|(_, list)| list.as_ref().is_ok_and(|all| all.iter().all(|one| one.label != *label)));
     if is_gone && catalog::was_last(&format!("volume snapshots delete {name} {label}"), name) {
         println!("{name}: snapshot '{label}' is already deleted");
         return Ok(());
@@ -67,8 +69,10 @@ pub fn run(args: &Args) -> Result<()> {
         println!("{name}: no reachable replica has a snapshot '{label}'");
     }
     let tags = copies.into_iter().map(|(_, copy)| copy.tag).collect();
+    // Their pools may be mounted later.
+    let unlisted = lists.into_iter().filter(|(_, list)| list.is_err()).map(|(node, _)| node).collect();
     let change = Change::Delete { label: label.clone(), tags, has_any_tag: is_unseen };
-    publish(&view, &format!("delete snapshot {label} of {name}"), change, absent.clone())?;
+    publish(&view, &format!("delete snapshot {label} of {name}"), change, &absent | &unlisted)?;
     report_pending(&absent);
     Ok(())
 }
