@@ -11,6 +11,7 @@ from .settings import Settings
 
 MIB = 1 << 20
 GIB = 1 << 30
+UUID = "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 
 
 class Capacity(NamedTuple):
@@ -23,8 +24,10 @@ class Capacity(NamedTuple):
 class Volumes:
     """A `key` is the platform's name for a volume, and a `snapshot` its name for a snapshot. Sizes are in bytes."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, snapshot_pattern: str = UUID) -> None:
+        """The pattern matches the platform's names for snapshots."""
         self.settings = settings
+        self._snapshot_pattern = snapshot_pattern
         self._api = Client(settings)
 
     def name(self, key: str) -> str:
@@ -110,7 +113,7 @@ class Volumes:
     def snapshots(self, key: str) -> list[str]:
         """Leaves out those of a schedule or an administrator, and those that only an absent replica has."""
         labels = (snapshot["label"].partition("-") for snapshot in self._snapshots(key))
-        return [snapshot for prefix, _, snapshot in labels if prefix == self.settings.prefix and snapshot]
+        return [snapshot for prefix, _, snapshot in labels if prefix == self.settings.prefix and re.fullmatch(self._snapshot_pattern, snapshot)]
 
     def absent_replicas(self, key: str) -> list[str]:
         down = {member["name"] for member in self._api.get("group")["members"] if member["error"]}

@@ -182,6 +182,11 @@ def foreign_volumes() -> None:
     adapter("delete_volume", DISK, prefix="second")
     adapter("remove_snapshot", OTHER, DISK)
     assert set(volumes()) == {NAME, OTHER} and labels(NAME) == [OTHER]
+    adapter("create_volume", OTHER, "1")
+    on("bob", f"palisade volume snapshot ovirt.{OTHER} ovirt-2027")
+    adapter("delete_volume", OTHER)
+    on("bob", f"rm {POOL}/ovirt.{OTHER}.ovirt-2027")
+    on("alice", f"rm {POOL}/ovirt.{OTHER}.ovirt-2027")
     on("bob", f"palisade volume delete --yes {OTHER} && palisade volume snapshots delete --yes {NAME} {OTHER}")
     passed("other volumes and snapshots stay")
 

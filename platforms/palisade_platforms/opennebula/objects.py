@@ -39,7 +39,7 @@ def integer(parent: Element, path: str) -> int:
 def volumes_of(datastore: Element) -> Volumes:
     values = {attribute.tag.removeprefix("PALISADE_").lower(): attribute.text or ""
               for attribute in child(datastore, "TEMPLATE") if attribute.tag.startswith("PALISADE_")}
-    return Volumes(Settings.parse(values, "one"))
+    return Volumes(Settings.parse(values, "one"), snapshot_pattern="[0-9]+")
 
 
 def new_key(image: Element) -> str:

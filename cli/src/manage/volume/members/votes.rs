@@ -12,7 +12,7 @@ use palisade_os::Deadline;
 use palisade_roster::{NodeId, NodeMask, Roster};
 
 use crate::manage::cluster::listed;
-use crate::manage::volume::view::View;
+use crate::manage::volume::view::{View, is_cut_off};
 use crate::manage::volume::{POLL_INTERVAL, is_connected, state};
 
 /// How long the voters may take to change. Without a Primary, they first wait for a lost one to return.
@@ -45,7 +45,8 @@ pub fn check_planned(view: &View, leaver: &str, added: Option<(&str, bool)>) -> 
     }
     // An absent replica that has missed writes is no holder.
     let others = votes(view, |host| host != leaver && view.is_seen(host));
-    let known: Vec<Roster> = view.states.iter().flat_map(|(_, state)| rosters(state)).collect();
+    let informed = view.states.iter().filter(|(_, state)| !is_cut_off(state));
+    let known: Vec<Roster> = informed.flat_map(|(_, state)| rosters(state)).collect();
     let suffice = |roster: &Roster| roster.decided && others.contains(roster.holders);
     if added.is_none() && !known.is_empty() && known.iter().all(suffice) {
         return Ok(());
