@@ -63,8 +63,8 @@ def test() -> None:
     passed("the commands of the manual create a volume")
     copies(first["id"])
     instance()
-    bad_input()
     lost_node()
+    bad_input()
 
 
 def copies(volume: str) -> None:
@@ -116,19 +116,6 @@ def instance() -> None:
     delete(f"volumes/{volume}")
 
 
-def bad_input() -> None:
-    request("types", {"volume_type": {"name": "odd", "extra_specs": {"palisade:colour": "red"}}})
-    # One full pool leaves enough capacity for the scheduler to pass the request on.
-    on("bob", "fallocate -l 11400M /var/lib/volumes/filler")
-    for volume_type, cause in (("odd", "unknown extra spec"), ("replicated", "bob.*free")):
-        volume = create("error", volume_type=volume_type)
-        on("dave", f"journalctl -u cinder-volume | grep 'VolumeBackendAPIException.*{cause}'")
-        assert not volumes()
-        delete(f"volumes/{volume}")
-    on("bob", "rm /var/lib/volumes/filler")
-    passed("an unknown parameter and a full pool are reported, and leave nothing")
-
-
 def lost_node() -> None:
     volume = create(size=7)
     lab("partition", "alice")
@@ -140,3 +127,16 @@ def lost_node() -> None:
     delete(f"volumes/{volume}")
     wait("alice", f"! ls {POOL}/cinder*", 180)
     passed("a backend that is half full takes a snapshot while a replica is unreachable")
+
+
+def bad_input() -> None:
+    request("types", {"volume_type": {"name": "odd", "extra_specs": {"palisade:colour": "red"}}})
+    # One full pool leaves enough capacity for the scheduler to pass the request on.
+    on("bob", "fallocate -l 11400M /var/lib/volumes/filler")
+    for volume_type, cause in (("odd", "unknown extra spec"), ("replicated", "bob.*free")):
+        volume = create("error", volume_type=volume_type)
+        on("dave", f"journalctl -u cinder-volume | grep 'VolumeBackendAPIException.*{cause}'")
+        assert not volumes()
+        delete(f"volumes/{volume}")
+    on("bob", "rm /var/lib/volumes/filler")
+    passed("an unknown parameter and a full pool are reported, and leave nothing")

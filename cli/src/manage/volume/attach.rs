@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use palisade_control::{DiskState, ResourceStatus};
 use palisade_record::volume::Edit;
 
 use super::members::{self, Newcomer, Plan, Request};
@@ -60,7 +61,7 @@ pub fn attach(AttachArgs { target, network }: &AttachArgs) -> Result<()> {
             view.state(&node).is_some(),
             "{node} is a node of '{name}', but runs no engine for it; see 'palisade explain {name}' there"
         );
-        wait(view.nodes.get(&node)?, name, "quorum", Some(QUORUM_TIMEOUT), |state| !is_cut_off(state))
+        wait(view.nodes.get(&node)?, name, "quorum and current data", Some(QUORUM_TIMEOUT), can_serve)
             .with_context(|| {
                 format!("'{name}' is unavailable on {node} (see 'palisade explain {name}' there)")
             })?;
@@ -88,6 +89,13 @@ pub fn attach(AttachArgs { target, network }: &AttachArgs) -> Result<()> {
     }
     println!("{name}: /dev/drbd{minor} on {node}");
     Ok(())
+}
+
+/// After the loss of a Primary, the current disks are only Consistent until a node is promoted.
+fn can_serve(state: &ResourceStatus) -> bool {
+    let peers = state.connections.iter().flat_map(|peer| &peer.peer_devices).map(|peer| peer.peer_disk_state);
+    let mut disks = state.devices.iter().map(|device| device.disk_state).chain(peers);
+    !is_cut_off(state) && disks.any(|disk| matches!(disk, DiskState::UpToDate | DiskState::Consistent))
 }
 
 pub fn detach(target: &Target) -> Result<()> {

@@ -115,7 +115,8 @@ pub fn run(args: &Args) -> Result<()> {
     wait(nodes.get(first)?, name, "the end of the resync", Some(RESYNC_TIMEOUT), |state| {
         let mut peers = state.connections.iter().flat_map(|peer| &peer.peer_devices);
         !peers.any(|peer| peer.replication_state.is_syncing())
-    })?;
+    })
+    .map_err(|why| Errors::from(why).and(anyhow!("nothing was changed; retry when the resync has ended")))?;
     view.claim()?;
     notice("growing the backing disks");
     nodes.chosen::<()>(replicas, &Task::GrowDisk { name: name.clone(), bytes })?;
