@@ -183,6 +183,14 @@ fn a_volume_whose_device_waits_for_an_engine_is_not_deleted() {
     let unit = "systemctl show palisaded@web --value -p NRestarts -p SubState | sort | xargs";
     until("the restart", || site.run("bob", unit) == "1 running");
     assert_eq!(site.run("bob", "palisade drbdadm cstate web:charlie"), "StandAlone");
+
+    // The sockets of a killed engine are deleted, but not those of a volume with a longer name.
+    site.volume(&format!("create web.0 {THREE}"));
+    site.run("alice", "umount /srv/web && palisade drbdadm primary web && test -S /run/palisade/web.0.nbd");
+    site.run("alice", "systemctl kill --kill-whom=main -s KILL palisaded@web");
+    until("the deletion", || shell(&site.0, "alice", "palisade volume delete web --yes").success);
+    let sockets = site.run("alice", "cd /run/palisade && ls | grep -E '^web.*(nbd|sock|vhost)$' | xargs");
+    assert_eq!(sockets, "web.0.0.vhost web.0.sock");
 }
 
 #[test]

@@ -107,20 +107,31 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
         let _ = file::remove(&file_of(record.layout.minor));
     }
     let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));
-    remove_locks(name);
+    remove_runtime_files(name);
     holders::release(name)?;
     forget_records(name)?;
     intent::remove(name)
 }
 
 /// Platforms never reuse a name, so these would pile up until the next boot.
-fn remove_locks(name: &str) {
+fn remove_runtime_files(name: &str) {
     palisade_control::restart::forget(name);
-    let path = palisade_control::lock_path(&palisade_control::socket_path(name));
-    // The engine may still be exiting.
-    if let Ok(_locked) = Lock::take(&path, Duration::from_secs(1)) {
-        let _ = file::remove(&path);
+    let socket = palisade_control::socket_path(name);
+    let lock = palisade_control::lock_path(&socket);
+    // The engine may still be exiting. One that was killed has left its sockets.
+    if let Ok(_locked) = Lock::take(&lock, Duration::from_secs(1)) {
+        let files = fs::read_dir(palisade_control::runtime_dir()).into_iter().flatten().flatten();
+        let exports = files.filter(|file| is_export_socket(name, &file.file_name().to_string_lossy()));
+        for path in exports.map(|file| file.path()).chain([socket, lock]) {
+            let _ = file::remove(&path);
+        }
     }
+}
+
+/// `web.0.nbd` belongs to `web`, and `web.0.0.nbd` to `web.0`.
+fn is_export_socket(name: &str, file: &str) -> bool {
+    let rest = file.strip_prefix(name).and_then(|rest| rest.strip_prefix('.')?.split_once('.'));
+    matches!(rest, Some((volume, "nbd" | "vhost")) if volume.parse::<u16>().is_ok())
 }
 
 /// What there is to remove; `None` if there is nothing.
