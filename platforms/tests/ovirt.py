@@ -185,8 +185,9 @@ def foreign_volumes() -> None:
     adapter("create_volume", OTHER, "1")
     on("bob", f"palisade volume snapshot ovirt.{OTHER} ovirt-2027")
     adapter("delete_volume", OTHER)
-    on("bob", f"rm {POOL}/ovirt.{OTHER}.ovirt-2027")
-    on("alice", f"rm {POOL}/ovirt.{OTHER}.ovirt-2027")
+    # rm fails if the driver has deleted the snapshot.
+    for node in ("bob", "alice"):
+        on(node, f"rm {POOL}/ovirt.{OTHER}.ovirt-2027")
     on("bob", f"palisade volume delete --yes {OTHER} && palisade volume snapshots delete --yes {NAME} {OTHER}")
     passed("other volumes and snapshots stay")
 
