@@ -118,7 +118,11 @@ impl Hosts {
 
     fn enter(&mut self, phase: Phase) {
         match phase {
-            Phase::Prepared => self.start_qemu(self.idle, &format!("-incoming tcp:{}:4444", self.idle)),
+            Phase::Prepared => {
+                self.start_qemu(self.idle, &format!("-incoming tcp:{}:4444", self.idle));
+                // QEMU prints its prompt before it listens, and the source does not retry.
+                shows(&self.lab, self.idle, "ss -Hltn sport 4444", "LISTEN");
+            }
             Phase::Copying => {
                 self.monitor(self.active, "migrate_set_parameter max-bandwidth 1k");
                 self.monitor(self.active, &format!("migrate -d tcp:{}:4444", self.idle));
