@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use palisade_control::{
-    ClientError, Command, ConnectionState, Reply, Role, Settings, render::plain, restart, running_resources,
+    Client, ClientError, Command, ConnectionState, Reply, Role, Settings, code, render::plain, restart,
+    running_resources,
 };
 use palisade_os::program::ENGINE;
 use palisade_os::{Deadline, file};
@@ -17,6 +18,8 @@ use crate::progress::{Progress, Work};
 
 /// How long the new engine may take to reach the old one's role.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long other nodes may take with their upgrades.
+const TURN_TIMEOUT: Duration = Duration::from_mins(1);
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -166,6 +169,23 @@ pub fn check_restart(resource: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Requests the replacement, and retries while the engine of another node restarts. Returns the last reply, and when it was requested.
+fn request_in_turn(client: &mut Client, program: &Path) -> (Result<Reply, ClientError>, Instant) {
+    let deadline = Deadline::after(TURN_TIMEOUT);
+    loop {
+        let (program, began) = (program.to_string_lossy().into_owned(), Instant::now());
+        let reply = client.call(Command::ReplaceEngine { program }, CHANGE_TIMEOUT);
+        let must_wait =
+            matches!(&reply, Ok(Reply::Refused(refused)) if refused.code == code::CONCURRENT_ST_CHG);
+        if !must_wait || deadline.is_over() {
+            return (reply, began);
+        }
+        // Two nodes that ask at the same moment may both be refused.
+        let [jitter] = palisade_os::random_bytes().unwrap_or_default();
+        deadline.sleep(POLL_INTERVAL + Duration::from_millis(jitter.into()));
+    }
+}
+
 /// Replaces one engine, and says how that went.
 pub fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
     let skipped = |e: ClientError| UpgradeError::Skipped(format!("{e}."));
@@ -176,10 +196,8 @@ pub fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
     check_restart(resource).map_err(|why| UpgradeError::Skipped(format!("{why:#}.")))?;
     let connected = peers(resource);
     let announced = restart::begin(resource).map_err(|e| UpgradeError::Skipped(format!("{e}.")))?;
-    let mut client = connect(resource).map_err(skipped)?;
-    let program = program.to_string_lossy().into_owned();
-    let began = Instant::now();
-    match client.call(Command::ReplaceEngine { program }, CHANGE_TIMEOUT) {
+    let (reply, began) = request_in_turn(&mut connect(resource).map_err(skipped)?, program);
+    match reply {
         Ok(Reply::Ok { .. }) => {}
         Ok(Reply::Refused(refused)) => return Err(UpgradeError::Skipped(refused.info.join(" "))),
         // An engine that does not know the command closes the connection.

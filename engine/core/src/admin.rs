@@ -38,6 +38,10 @@ impl Core {
                 self.expects_takeover = expected;
                 Some(Ok(()))
             }
+            Command::PlanRestart(is_planned) => {
+                self.plan_restart(is_planned);
+                Some(Ok(()))
+            }
             Command::NewVolume { vnr, minor } => Some(self.new_volume(vnr, minor)),
             Command::DelVolume(v) => Some(self.del_volume(v)),
             Command::NewPeer(spec) => Some(self.new_peer(spec)),

@@ -255,6 +255,7 @@ pub(crate) struct Link {
     pub annex: bool,
     /// Both sides have offered scrubs.
     pub scrub: bool,
+    pub restart: crate::restart::RestartLink,
     /// What the peer has to sign.
     pub challenge: Bytes,
     pub handshake: Handshake,
@@ -347,6 +348,8 @@ pub(crate) struct Connection {
     /// fence-peer and unfence-peer.
     pub calls: PeerCalls,
     pub peer_role_hint: Role,
+    /// When the restart that the peer has announced last should be over.
+    pub restart_deadline: Option<Time>,
 }
 
 /// Who has the lower node id asks for a sign of life earlier, by this part of `ping-int`. Two nodes that ask at the same

@@ -54,6 +54,8 @@ pub struct Core {
     pub(crate) roster_awaits_log: bool,
     /// See [`crate::io::Command::ExpectTakeover`].
     pub(crate) expects_takeover: bool,
+    /// See [`crate::io::Command::PlanRestart`].
+    pub(crate) plans_restart: bool,
     pub(crate) me: NodeId,
     pub(crate) now: Time,
     pub(crate) out: VecDeque<Output>,
@@ -137,6 +139,7 @@ impl Core {
             scrub_chunk: None,
             roster_awaits_log: false,
             expects_takeover: false,
+            plans_restart: false,
             me,
             now: Time(0),
             out: VecDeque::new(),

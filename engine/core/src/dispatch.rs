@@ -75,6 +75,7 @@ impl Core {
             Packet::FlushRequests(f) => self.got_flush_requests(n, f.flush_sequence),
             Packet::FlushForward(f) => self.got_flush_forward(n, f.flush_sequence, f.initiator_node_id),
             Packet::FlushRequestsAck(f) => self.got_flush_ack(n, f.flush_sequence, f.primary_node_id),
+            Packet::Restart(r) => self.got_restart(n, r.step),
             Packet::Scrub(s) => self.got_scrub(n, volume, s, Bytes::new()),
             Packet::ScrubData(s) => {
                 if self.digest_ok(n, &tail.digest, &tail.data) {

@@ -163,6 +163,7 @@ impl Core {
         conn_flags.set(ConnFlags::DRY_RUN, c.tentative);
         conn_flags.set(ConnFlags::ROSTER | ConnFlags::ROSTER_ANNEX, self.offers_roster && c.alike);
         conn_flags.set(ConnFlags::SCRUB, self.scrub_chunk.is_some() && c.alike);
+        conn_flags.set(ConnFlags::RESTART, c.alike);
         Some(Protocol {
             protocol: c.net.protocol,
             after_sb_0p: c.net.after_sb_0pri,
@@ -229,6 +230,7 @@ impl Core {
         c.spoke_9 |= c.apv >= APV_V9 && c.net.auth.is_some();
         c.link.features_deadline = None;
         c.link.scrub = (mine.conn_flags & p.conn_flags).contains(ConnFlags::SCRUB);
+        c.link.restart.is_agreed = (mine.conn_flags & p.conn_flags).contains(ConnFlags::RESTART);
         c.link.roster = (mine.conn_flags & p.conn_flags).contains(ConnFlags::ROSTER);
         c.link.annex = (mine.conn_flags & p.conn_flags).contains(ConnFlags::ROSTER_ANNEX);
         if c.link.roster {

@@ -44,6 +44,7 @@ mod regime;
 mod replica;
 mod report;
 mod resize;
+mod restart;
 mod resync;
 mod roster;
 mod rule;

@@ -98,7 +98,9 @@ impl Engine {
         if let Some(core) =
             self.core.as_ref().filter(|_| self.past.history.peers.values().any(|peer| peer.together))
         {
-            let step = self.status_of(&core.status_in(states));
+            let mut step = core.status_in(states);
+            step.connections.retain(|connection| !core.is_restarting(connection.peer));
+            let step = self.status_of(&step);
             self.past.history.note_failures(&step, unix_seconds());
         }
     }

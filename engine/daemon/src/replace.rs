@@ -4,7 +4,7 @@
 //! (`front/takeover.rs`). So it is refused where that would hurt somebody.
 
 use crate::control::ReplyTo;
-use crate::core_api::{Command as CoreCommand, NodeId, Time, VolumeNr};
+use crate::core_api::{Command as CoreCommand, Core, NodeId, Time, VolumeNr};
 use crate::disk::{Backing, Identity};
 use crate::engine::{Engine, Token};
 use crate::front::device::NodeState;
@@ -46,18 +46,28 @@ pub(crate) struct Successor {
 impl Engine {
     /// Carries out `replace-engine`.
     pub(crate) fn begin_replace(&mut self, to: ReplyTo, program: String) {
+        self.admin(CoreCommand::PlanRestart(true), |_, _| {});
         // A peer may have died unnoticed. The next engine would wait for it in vain, and then fail the devices.
         let connected = self.connected_peers();
         self.admin(CoreCommand::AskPeers, move |engine, _| {
-            let asked = if engine.connected_peers().is_superset(&connected) {
+            let asked = if !engine.core.as_ref().is_none_or(Core::may_restart) {
+                Err(Refusal::new(code::CONCURRENT_ST_CHG)
+                    .with_info("The engine of another node is restarting; retry when it has reconnected."))
+            } else if engine.connected_peers().is_superset(&connected) {
                 engine.ask_successor(to, program)
             } else {
                 Err(Refusal::new(code::NOT_SUPPORTED)
                     .with_info("A peer has just stopped responding; check the status, and retry."))
             };
             if let Err(refusal) = asked {
-                engine.reply(to, Reply::Refused(refusal));
+                engine.refuse_replace(to, refusal);
             }
+        });
+    }
+
+    fn refuse_replace(&mut self, to: ReplyTo, refusal: Refusal) {
+        self.admin(CoreCommand::PlanRestart(false), move |engine, _| {
+            engine.reply(to, Reply::Refused(refusal));
         });
     }
 
@@ -134,8 +144,7 @@ impl Engine {
             Err(e) => Some(format!("Cannot start {program}: {e}.")),
         };
         if let Some(why) = why {
-            self.reply(to, Reply::Refused(Refusal::new(code::NOT_SUPPORTED).with_info(why)));
-            return;
+            return self.refuse_replace(to, Refusal::new(code::NOT_SUPPORTED).with_info(why));
         }
         if let Err(e) = self.write_record(self.is_primary()) {
             tracing::warn!(

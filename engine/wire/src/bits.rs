@@ -115,6 +115,8 @@ bitflags! {
         const SCRUB = 1 << 30;
         /// With `ROSTER`: orders and reports have an annex.
         const ROSTER_ANNEX = 1 << 29;
+        /// Like `ROSTER`, for P_RESTART.
+        const RESTART = 1 << 28;
         const _ = !0;
     }
 

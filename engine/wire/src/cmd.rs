@@ -12,8 +12,8 @@ use crate::packets::{
     Uuids, Uuids110, VerifyResult,
 };
 use crate::{
-    Annexed, DecodeCtx, Features, Forward, RosterOrder, RosterReport, RosterWitness, Scrub, StateReply,
-    StateWord, TwopcReply, TwopcRequest, WireError,
+    Annexed, DecodeCtx, Features, Forward, Restart, RosterOrder, RosterReport, RosterWitness, Scrub,
+    StateReply, StateWord, TwopcReply, TwopcRequest, WireError,
 };
 
 /// One of the two TCP streams of a connection (§2).
@@ -364,6 +364,8 @@ packets! {
     0x7008 Forward(Forward), "P_FORWARD", Data, since(124), NONE, Nothing;
     /// Palisade's own: the same with data.
     0x7009 ForwardData(Forward), "P_FORWARD_DATA", Data, since(124), NONE, Block;
+    /// Palisade's own: a planned restart. It keeps its position among pings and their answers.
+    0x700a Restart(Restart), "P_RESTART", Control, since(124), NONE, Nothing;
     /// First packet of a control stream.
     0xfff1 InitialMeta, "P_INITIAL_META", Control, ANY, NONE, Nothing;
     /// First packet of a data stream.

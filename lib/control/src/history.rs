@@ -48,7 +48,7 @@ pub struct PeerHistory {
     pub since: u64,
     /// The last verify of each volume.
     pub verified: BTreeMap<u16, Verified>,
-    /// When the connection has failed recently. A disconnect by either node is no failure.
+    /// When the connection has failed recently. A disconnect by either node is no failure, nor is an upgrade.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<u64>,
 }

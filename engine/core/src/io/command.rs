@@ -48,6 +48,8 @@ pub enum Command {
     /// Whether users of a dead engine's device wait for this node to become Primary again. Where a roster is in force, no other
     /// node leads meanwhile unless it is promoted, and this Primary fails its I/O if one has.
     ExpectTakeover(bool),
+    /// Tells the peers that this engine is about to restart, or that it is not after all. See [`crate::Core::may_restart`].
+    PlanRestart(bool),
     /// Start connecting.
     Connect {
         /// Peer.

@@ -14,6 +14,7 @@ mod reads;
 mod recorded84;
 mod regressions;
 mod resize;
+mod restarts;
 mod rules;
 mod tracking;
 mod verify;

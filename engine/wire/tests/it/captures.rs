@@ -153,6 +153,7 @@ const NEVER_RECORDED: &[&str] = &[
     "P_ANNEXED_REPORT",
     "P_FORWARD",
     "P_FORWARD_DATA",
+    "P_RESTART",
 ];
 
 /// Packets in all recordings; an independent dissector counts the same.

@@ -293,6 +293,9 @@ fn sample(cmd: Cmd, ctx: &DecodeCtx, n: &mut Numbers) -> Packet {
         Cmd::AnnexedReport => Packet::AnnexedReport(Box::new((report(n), annex(n)))),
         Cmd::Forward => Packet::Forward(forward(n)),
         Cmd::ForwardData => Packet::ForwardData(forward(n)),
+        Cmd::Restart => Packet::Restart(Restart {
+            step: RestartStep::ALL[n.below(RestartStep::ALL.len() as u64) as usize],
+        }),
         Cmd::InitialMeta => Packet::InitialMeta,
         Cmd::InitialData => Packet::InitialData,
         Cmd::ConnectionFeatures => Packet::ConnectionFeatures(ConnectionFeatures {
