@@ -115,8 +115,7 @@ pub fn apply_log(minor: u32, meta_disk: &str, index: MetaIndex) -> io::Result<()
     let file = File::options().read(true).write(true).open(meta_disk)?;
     let kind = Kind::from(MetaIndexKind(index));
     let is_own = |seen: &Seen| {
-        read_moved(&file, seen.bytes, Extent::Exact)
-            .is_ok_and(|found| seen.uuid.is_none_or(|uuid| uuid == found.superblock.device_uuid))
+        read_moved(&file, seen.bytes, Extent::Exact).is_ok_and(|found| seen.matches(&found.superblock))
     };
     if kind == Kind::Internal
         && matches!(read_superblock(&file, kind, None), Err(ImageError::NoMetadata(_)))

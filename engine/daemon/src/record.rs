@@ -5,7 +5,7 @@ use crate::control::ReplyTo;
 use crate::disk;
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
-use palisade_control::{Command, ConnectionState, EngineRecord, Options, Reply};
+use palisade_control::{Command, ConnectionState, EngineRecord, Options, Reply, RosterSettings};
 use palisade_wire::enums::DiskState;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -22,6 +22,8 @@ pub(crate) struct Record {
     tenures: BTreeMap<u16, palisade_core::Tenure>,
     /// [`EngineRecord::automatic`] in the last turn.
     automatic: bool,
+    /// See [`EngineRecord::settings`].
+    pub(crate) settings: Option<RosterSettings>,
     left: VecDeque<Command>,
     /// A command of the record is being carried out.
     busy: bool,
@@ -58,10 +60,11 @@ impl Engine {
         });
         match record {
             Ok((Some(record), resumes)) => {
-                self.front.takeover.follows(&record);
+                self.front.takeover.follows(&record, resumes);
                 if resumes {
                     tracing::info!("{}: resuming from the previous engine's state", self.name);
                     self.record.left = record.commands.into();
+                    self.record.settings = record.settings;
                     self.record.resumes = true;
                     self.record.announcement = palisade_control::restart::try_begin(&self.name);
                 }
@@ -151,6 +154,7 @@ impl Engine {
         record.generations = self.served_generations();
         record.tenures = self.served_tenures();
         record.guests = self.served_guests();
+        record.settings = self.record.settings;
         if self.record.written.as_ref() != Some(&record) {
             record.write(&EngineRecord::path(self.control.path()))?;
             self.record.written = Some(record);

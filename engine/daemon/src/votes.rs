@@ -4,7 +4,7 @@ use crate::core_api::{Command, Core, Input, IoError, IoId, VolumeNr};
 use crate::engine::{Engine, Token};
 use crate::ring::Op;
 use bytes::Bytes;
-use palisade_control::{Refusal, Settings, code};
+use palisade_control::{Refusal, RosterSettings, Settings, code};
 use palisade_core::io::Ledger;
 use palisade_metadata::vote_file::{self, VoteFile};
 use std::io;
@@ -12,10 +12,20 @@ use std::io;
 impl Engine {
     /// Gives a new core the roster and opens the file, if the settings enable that. Otherwise removes the file.
     pub(crate) fn set_up_roster(&mut self, core: Core) -> Result<Core, Refusal> {
-        let invalid = |why: String| Refusal::new(code::INVALID_REQUEST).with_info(why);
-        let settings = Settings::load().map_err(|e| invalid(e.to_string()))?;
+        let settings = match (Settings::load(), self.record.settings.filter(|_| self.record.resumes)) {
+            (Ok(all), _) => RosterSettings {
+                roster: all.has_roster(&self.name),
+                read_leases: all.has_read_leases(&self.name),
+            },
+            (Err(e), Some(previous)) => {
+                tracing::warn!("{}: using the previous engine's settings: {e}", self.name);
+                previous
+            }
+            (Err(e), None) => return Err(Refusal::new(code::INVALID_REQUEST).with_info(e.to_string())),
+        };
+        self.record.settings = Some(settings);
         let path = vote_file::path_of(&self.name);
-        if !settings.has_roster(&self.name) {
+        if !settings.roster {
             if let Err(e) = vote_file::remove(&path) {
                 tracing::warn!("{}: cannot remove {}: {e}", self.name, path.display());
             }
@@ -28,7 +38,7 @@ impl Engine {
         }
         self.votes = Some(file);
         let core = core.with_roster();
-        Ok(if settings.has_read_leases(&self.name) { core } else { core.without_leases() })
+        Ok(if settings.read_leases { core } else { core.without_leases() })
     }
 
     /// Gives the core what the file has of a new volume.

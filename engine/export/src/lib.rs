@@ -50,6 +50,7 @@ pub use guard::{GUARD_DEVICE, guard_device};
 pub use health::{DeviceFault, device_faults};
 pub use node::{check_unused, link_node};
 pub use orphan::{Orphan, takeover_timeout};
+pub use owner::is_stopped;
 pub use reserved::{is_node_free, reserve_node, unreserve_node};
 pub use stale_views::remove_stale_views;
 pub use sys::{MODPROBE_TIMEOUT, keep_in_all_threads, load_modules_with, modprobe, set_io_flusher};

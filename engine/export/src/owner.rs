@@ -64,13 +64,23 @@ fn namespace() -> io::Result<u64> {
     number.map_err(|_| io::Error::other(format!("/proc/self/ns/pid is {text}")))
 }
 
-/// Start time of a process in clock ticks since boot, and whether it still runs.
-fn started(pid: u32) -> Option<(u64, bool)> {
+/// The state of a process as a letter of proc(5), and its start time in clock ticks since boot.
+fn stat(pid: u32) -> Option<(char, u64)> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name, in parentheses, may contain anything: fields count from its end.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let alive = !matches!(*fields.first()?, "Z" | "X");
-    Some((fields.get(19)?.parse().ok()?, alive))
+    Some((fields.first()?.parse().ok()?, fields.get(19)?.parse().ok()?))
+}
+
+/// Start time of a process, and whether it still runs.
+fn started(pid: u32) -> Option<(u64, bool)> {
+    stat(pid).map(|(state, at)| (at, !matches!(state, 'Z' | 'X')))
+}
+
+/// Whether a signal has stopped a process.
+#[must_use]
+pub fn is_stopped(pid: u32) -> bool {
+    stat(pid).is_some_and(|(state, _)| state == 'T')
 }
 
 /// Whether a process runs.

@@ -17,6 +17,14 @@ pub struct Seen {
     pub uuid: Option<u64>,
 }
 
+impl Seen {
+    /// Whether a superblock that lies there belongs to the same device.
+    #[must_use]
+    pub fn matches(&self, found: &crate::Superblock) -> bool {
+        self.uuid.is_none_or(|uuid| uuid == found.device_uuid)
+    }
+}
+
 /// The file that records where the metadata of one minor was last seen (`drbd-minor-N.lkbd`).
 #[derive(Debug)]
 pub struct LocationHint(PathBuf);

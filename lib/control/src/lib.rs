@@ -64,7 +64,7 @@ pub use running::{
     RunningBacking, RunningConnection, RunningPath, RunningPeerDevice, RunningResource, RunningVolume,
 };
 pub use scrub::{SCRUB_CHUNK, ScrubAction, ScrubPass, ScrubProgress, ScrubRepairs, ScrubState, ScrubStatus};
-pub use settings::{Engine, ResourceSettings, Settings, SettingsError};
+pub use settings::{Engine, ResourceSettings, RosterSettings, Settings, SettingsError};
 pub use state::{ConnectionState, DiskState, ReplicationState, Role, UnknownState, WriteOrdering};
 pub use status::{
     ConnectionStatus, DeviceStatistics, DeviceStatus, Guarantee, LagStatus, Obstacles, PathStatus,

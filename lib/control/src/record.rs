@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use palisade_os::file;
 use serde::{Deserialize, Serialize};
 
-use crate::{Command, PROTOCOL_VERSION};
+use crate::{Command, PROTOCOL_VERSION, RosterSettings};
 
 /// How an engine was configured.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,9 @@ pub struct EngineRecord {
     /// By volume: the ID of the virtual machine that uses it by vhost-user.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub guests: BTreeMap<u16, u64>,
+    /// What applied to the engine. The next one falls back on it if `palisade.toml` has become invalid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<RosterSettings>,
     /// What a new engine is to be told, in this order.
     pub commands: Vec<Command>,
 }
@@ -51,6 +54,7 @@ impl EngineRecord {
             generations: BTreeMap::new(),
             tenures: BTreeMap::new(),
             guests: BTreeMap::new(),
+            settings: None,
             commands,
         }
     }

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::text;
@@ -68,6 +68,16 @@ pub struct ResourceSettings {
     /// Whether its reads rely on leases, and so on the clock.
     #[serde(default, rename = "read-leases")]
     pub read_leases: Option<bool>,
+}
+
+/// The settings that an engine uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct RosterSettings {
+    /// See [`Settings::has_roster`].
+    pub roster: bool,
+    /// See [`Settings::has_read_leases`].
+    pub read_leases: bool,
 }
 
 /// Why the settings could not be read.

@@ -138,7 +138,7 @@ impl Job {
         let seen = self.note.read().filter(|seen| seen.bytes < self.device.bytes)?;
         let _shown = self.progress(self.superblock_of(seen.bytes).map_or(0, |found| bitmap_bytes_of(&found)));
         let found = image::read_moved(&self.device.file, seen.bytes, Extent::Exact).ok()?.superblock;
-        let same = seen.uuid.is_none_or(|u| u == found.device_uuid) || self.question.force;
+        let same = seen.matches(&found) || self.question.force;
         (same && found.version == self.version).then_some(seen.bytes)
     }
 

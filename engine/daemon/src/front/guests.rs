@@ -70,7 +70,10 @@ impl Guests {
     }
 
     pub(crate) fn is_stopped(&self, vnr: VolumeNr) -> bool {
-        self.connections.get(&vnr).is_some_and(|c| c.guest.phase() < Phase::Stale && c.guest.is_stopped())
+        self.connections.get(&vnr).is_some_and(|c| {
+            c.guest.phase() < Phase::Stale
+                && (c.guest.is_stopped() || c.pid.try_into().is_ok_and(palisade_export::is_stopped))
+        })
     }
 
     /// See [`palisade_control::Obstacles::stale_guests`].

@@ -76,6 +76,8 @@ pub(crate) struct Takeover {
     guests: BTreeMap<u16, u64>,
     /// The devices go on also if nobody uses them.
     unused_too: bool,
+    /// `suspend-io` was in effect, and no record that is resumed restores it.
+    suspends: bool,
     /// Some device was taken over.
     has_succeeded: bool,
     /// A peer that was seen as Primary since this engine runs.
@@ -94,7 +96,9 @@ impl Takeover {
     }
 
     /// Takes over what the dead engine has recorded.
-    pub(crate) fn follows(&mut self, record: &EngineRecord) {
+    pub(crate) fn follows(&mut self, record: &EngineRecord, resumes: bool) {
+        self.suspends = !resumes
+            && record.commands.iter().any(|command| matches!(command, RecordedCommand::SuspendIo { .. }));
         self.automatic = Some(record.automatic);
         self.unused_too = record.primary || !record.guests.is_empty();
         self.guests.clone_from(&record.guests);
@@ -312,6 +316,11 @@ impl Engine {
         let due = self.front.takeover.ask_at.is_some_and(|at| at <= now);
         if known && due && self.front.takeover.is_busy() && self.flow.is_none() && !self.front.present {
             self.front.takeover.ask_at = None;
+            if std::mem::take(&mut self.front.takeover.suspends)
+                && let Some(vnr) = self.front.takeover.waiting.keys().next().copied()
+            {
+                self.admin(Command::SuspendIo(vnr), |_, _| {});
+            }
             self.admin(Command::Promote { force: false }, Self::promoted_again);
             self.feed();
         }

@@ -2,6 +2,8 @@
 
 use crate::support::{Cluster, Node, Setup, engine, options, until};
 use crate::takeover::{Aligned, guaranteed, outlives, primary_of, write_on_the_peer};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use palisade_control::{Command, Role};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::os::unix::net::UnixStream;
@@ -82,6 +84,12 @@ fn a_guest_keeps_its_volume_through_crashes_and_upgrades() {
     assert!(node.refused(Command::Secondary { force: false }).info.concat().contains("virtual machine"));
     assert!(!Machine::start(node, "second", &[]).process.wait().unwrap().success());
     if outlives(node) {
+        let qemu = Pid::from_raw(machine.process.id() as i32);
+        kill(qemu, Signal::SIGSTOP).unwrap();
+        until("QEMU to stop", || palisade_export::is_stopped(machine.process.id()).then_some(()));
+        let refusal = node.refused(Command::ReplaceEngine { program: engine().display().to_string() });
+        assert!(refusal.info.concat().contains("paused"), "{refusal:?}");
+        kill(qemu, Signal::SIGCONT).unwrap();
         for _ in 0..2 {
             node.kill();
             node.spawn_resuming();

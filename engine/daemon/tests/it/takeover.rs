@@ -493,6 +493,72 @@ fn a_crash_undoes_no_command() {
 }
 
 #[test]
+fn a_device_stays_suspended_when_the_administrator_starts_the_next_engine() {
+    let mut cluster = single("suspended", 1946, "120");
+    let node = &mut cluster.nodes[0];
+    node.ok(Command::Primary { force: true });
+    let (waits, user, minor) = (outlives(node), user_of(node), node.minor);
+    node.ok(Command::SuspendIo { minor });
+    node.kill();
+    node.apply_al();
+    cluster.up(0);
+    let node = &mut cluster.nodes[0];
+    if waits {
+        until("the role", || (node.status().role == Role::Primary).then_some(()));
+        assert!(node.status().suspended_user);
+        node.ok(Command::ResumeIo { minor });
+    }
+    assert_eq!(commit(&user, 2).is_ok(), waits);
+    drop(user);
+    node.down();
+}
+
+#[test]
+fn a_device_outlives_its_engine_although_the_settings_have_become_invalid() {
+    let mut cluster = single("settings", 1947, "120");
+    let node = &mut cluster.nodes[0];
+    node.ok(Command::Primary { force: true });
+    let (waits, user) = (outlives(node), user_of(node));
+    node.environment.push(("PALISADE_CONFIG", "/proc/version"));
+    node.kill();
+    node.spawn_resuming();
+    assert_eq!(commit(&user, 2).is_ok(), waits);
+    assert!(node.log().contains("using the previous engine's settings"));
+    drop(user);
+    node.down();
+}
+
+#[test]
+fn secondaries_that_are_upgraded_at_once_take_turns() {
+    let mut cluster = guaranteed("turns", 1943, &[2]);
+    let (node, secondaries) = cluster.nodes.split_first_mut().unwrap();
+    let options = options(&[("on-no-quorum", "io-error"), ("on-no-data-accessible", "io-error")]);
+    node.ok(Command::ResourceOptions { options, set_defaults: false });
+    let (user, barrier) = (user_of(node), std::sync::Barrier::new(secondaries.len()));
+    for _ in 0..6 {
+        std::thread::scope(|scope| {
+            let upgrade = |node: &mut Node| {
+                barrier.wait();
+                let command = || Command::ReplaceEngine { program: engine().display().to_string() };
+                until("its turn", || matches!(node.call(command()), Reply::Ok { .. }).then_some(()));
+                node.reach();
+            };
+            let upgrades: Vec<_> =
+                secondaries.iter_mut().map(|node| scope.spawn(move || upgrade(node))).collect();
+            while !upgrades.iter().all(std::thread::ScopedJoinHandle::is_finished) {
+                commit(&user, 2).unwrap();
+            }
+        });
+    }
+    drop(user);
+    cluster.connected();
+    cluster.in_sync();
+    let peers = cluster.nodes[0].status().history.unwrap().peers;
+    assert!(peers.values().all(|peer| peer.failures.is_empty()), "{peers:?}");
+    cluster.down_equal();
+}
+
+#[test]
 fn an_invalid_wait_is_logged() {
     let mut cluster = single("typo", 1959, "30s");
     let node = &mut cluster.nodes[0];
