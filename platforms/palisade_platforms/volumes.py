@@ -132,7 +132,7 @@ class Volumes:
 
     def delete_snapshot(self, key: str, snapshot: str) -> None:
         if self.exists(key) and (snapshot in self.snapshots(key) or self.absent_replicas(key)):
-            self._run("delete-snapshot", key, label=self._label(snapshot))
+            self._run("delete-snapshot", key, label=self._label(snapshot), unseen=True)
 
     def capacity(self, is_partial_ok: bool = True) -> Capacity | None:
         """Returns None if no node has a usable pool. It is partial if fewer nodes have one than a new volume needs."""

@@ -106,7 +106,8 @@ impl Roster {
     }
 
     /// A roster that follows a decided one is recorded by one of its holders first, so together they know of it.
-    pub(crate) fn is_unanimous(&self, votes: NodeMask) -> bool {
+    #[must_use]
+    pub fn is_unanimous(&self, votes: NodeMask) -> bool {
         Condition::ElectAloneOnlyIfDecided.met(self.decided)
             && Condition::ElectAloneOnlyByAllHolders.met(votes.contains(self.holders))
     }

@@ -81,7 +81,7 @@ actions! {
     /// `palisade snapshots restore`, in place
     RestoreSnapshot: "volume snapshots restore --yes" (name: Name, label: Name) { from: Option<Name> }
     /// `palisade snapshots delete`
-    DeleteSnapshot: "volume snapshots delete --yes" (name: Name, label: Name) {}
+    DeleteSnapshot: "volume snapshots delete --yes" (name: Name, label: Name) { unseen: bool }
     /// `palisade snapshots schedule`
     ScheduleSnapshots: "volume snapshots schedule" (name: Name) {
         every: Option<Text>, keep: Option<Count>, keep_daily: Option<Count>, keep_weekly: Option<Count>, keep_monthly: Option<Count>, off: bool

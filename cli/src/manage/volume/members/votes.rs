@@ -47,8 +47,7 @@ pub fn check_planned(view: &View, leaver: &str, added: Option<(&str, bool)>) -> 
     let others = votes(view, |host| host != leaver && view.is_seen(host));
     let informed = view.states.iter().filter(|(_, state)| !is_cut_off(state));
     let known: Vec<Roster> = informed.flat_map(|(_, state)| rosters(state)).collect();
-    let suffice = |roster: &Roster| roster.decided && others.contains(roster.holders);
-    if added.is_none() && !known.is_empty() && known.iter().all(suffice) {
+    if added.is_none() && !known.is_empty() && known.iter().all(|roster| roster.is_unanimous(others)) {
         return Ok(());
     }
     let site = view.layout.main_site();

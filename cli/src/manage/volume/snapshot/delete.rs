@@ -22,6 +22,9 @@ pub struct Args {
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
+    /// While a replica is down, accept a label that no reachable replica has
+    #[arg(long)]
+    unseen: bool,
 }
 
 pub fn run(args: &Args) -> Result<()> {
@@ -47,7 +50,7 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let absent = view.absent_replicas();
     // It may have been taken while the other replicas were down.
-    let is_unseen = is_gone && !absent.is_empty() && check_name(label).is_ok();
+    let is_unseen = args.unseen && is_gone && !absent.is_empty() && check_name(label).is_ok();
     let copies = if is_unseen { Vec::new() } else { copies(&view, label)? };
     let mounted =
         copies.iter().flat_map(|(node, copy)| copy.mounts.iter().map(move |at| (node, at.display())));
