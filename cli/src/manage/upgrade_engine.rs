@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use palisade_control::{
-    Client, ClientError, Command, ConnectionState, Reply, Role, Settings, code, render::plain, restart,
-    running_resources,
+    Client, ClientError, Command, ConnectionState, DeviceStatus, DiskState, Reply, ResourceStatus, Role,
+    Settings, code, render::plain, restart, running_resources,
 };
 use palisade_os::program::ENGINE;
 use palisade_os::{Deadline, file};
@@ -129,10 +129,20 @@ fn role(resource: &str) -> Result<(Option<Role>, String), ClientError> {
     Ok((role, client.engine_version().to_owned()))
 }
 
+fn status(resource: &str) -> Option<ResourceStatus> {
+    connect(resource).and_then(|mut client| client.status(QUERY_TIMEOUT)).ok().flatten()
+}
+
+fn depends_on_peer(resource: &str) -> bool {
+    let is_behind =
+        |device: &DeviceStatus| matches!(device.disk_state, DiskState::Inconsistent | DiskState::Outdated);
+    status(resource)
+        .is_some_and(|status| status.role == Role::Primary && status.devices.iter().any(is_behind))
+}
+
 /// How many peers are connected.
 fn peers(resource: &str) -> usize {
-    let status = connect(resource).and_then(|mut client| client.status(QUERY_TIMEOUT)).ok().flatten();
-    status
+    status(resource)
         .iter()
         .flat_map(|status| &status.connections)
         .filter(|peer| peer.connection_state == ConnectionState::Connected)
@@ -222,7 +232,14 @@ pub fn replace(resource: &str, program: &Path) -> Result<String, UpgradeError> {
                 drop(announced);
                 let missing =
                     if await_peers(resource, connected) { "" } else { " A peer has not reconnected yet." };
-                return Ok(format!("upgraded from version {old} to {new} in {took:.1} s.{paused}{missing}"));
+                let resync = if depends_on_peer(resource) {
+                    " Until its disk is resynced, this Primary depends on a peer."
+                } else {
+                    ""
+                };
+                return Ok(format!(
+                    "upgraded from version {old} to {new} in {took:.1} s.{paused}{missing}{resync}"
+                ));
             }
             _ if began.elapsed() > TAKEOVER_TIMEOUT => {
                 let role = before.map_or_else(String::new, |role| role.to_string());

@@ -2,6 +2,7 @@
 
 use crate::config::{DiskConfig, Fencing, NetConfig};
 use crate::connection::Connection;
+use crate::connection::pending::Asker;
 use crate::core::admin_error::{Answer, unknown_peer, unknown_volume};
 use crate::core::tags::Todo;
 use crate::core::{AdminError, Core};
@@ -38,8 +39,12 @@ impl Core {
                 self.expects_takeover = expected;
                 Some(Ok(()))
             }
-            Command::PlanRestart(is_planned) => {
-                self.plan_restart(is_planned);
+            Command::PlanRestart => {
+                self.plan_restart(id);
+                None
+            }
+            Command::CancelRestart => {
+                self.cancel_restart();
                 Some(Ok(()))
             }
             Command::NewVolume { vnr, minor } => Some(self.new_volume(vnr, minor)),
@@ -74,7 +79,7 @@ impl Core {
                 self.new_current_uuid(id, vnr, clear_bitmap, force_resync)
             }
             Command::AskPeers => {
-                self.ask_peers(id);
+                self.ask_peers(Asker::Admin(id));
                 None
             }
             Command::SuspendIo(_) => {

@@ -55,7 +55,7 @@ pub struct Core {
     /// See [`crate::io::Command::ExpectTakeover`].
     pub(crate) expects_takeover: bool,
     /// See [`crate::io::Command::PlanRestart`].
-    pub(crate) plans_restart: bool,
+    pub(crate) restart_plan: Option<crate::restart::Plan>,
     pub(crate) me: NodeId,
     pub(crate) now: Time,
     pub(crate) out: VecDeque<Output>,
@@ -139,7 +139,7 @@ impl Core {
             scrub_chunk: None,
             roster_awaits_log: false,
             expects_takeover: false,
-            plans_restart: false,
+            restart_plan: None,
             me,
             now: Time(0),
             out: VecDeque::new(),
@@ -297,6 +297,7 @@ impl Core {
         }
         self.answer_suspended();
         self.answer_asking();
+        self.answer_restart();
         self.unfence_whole();
         while let Some(e) = self.events.pop_first() {
             self.out.push_back(Output::Event(e));

@@ -1,12 +1,12 @@
 //! A link to a peer: features, authentication, pings, and who gets which packet
 //! (`spec/wire-protocol.md` §4).
 
-use crate::connection::pending::Asking;
+use crate::connection::pending::{Asker, Asking};
 use crate::connection::{Connection, Handshake, Link, Phase, Veto, VolumeHandshake, VolumeLink};
 use crate::core::Core;
 use crate::core::tags::Todo;
 use crate::disk_event::DiskEvent;
-use crate::io::{AdminId, CodecCtx, LinkError, Output, Stream};
+use crate::io::{CodecCtx, LinkError, Output, Stream};
 use crate::rule::Rule;
 use crate::tables::refusal::Refusal;
 use crate::tables::split_brain::RrConflict;
@@ -388,13 +388,13 @@ impl Core {
         }
     }
 
-    pub(crate) fn ask_peers(&mut self, id: AdminId) {
+    pub(crate) fn ask_peers(&mut self, asker: Asker) {
         let mut pings = BTreeMap::new();
         for n in self.st.connected_mask().iter() {
             let connects = self.conns.get(&n).map_or(0, |c| c.connects);
             pings.insert(n, (connects, self.ask_whether_there(n)));
         }
-        self.asking.push(Asking { id, pings });
+        self.asking.push(Asking { asker, pings });
     }
 
     pub(crate) fn answer_asking(&mut self) {
@@ -410,7 +410,10 @@ impl Core {
             asking.into_iter().partition(|a| a.pings.iter().any(awaited));
         self.asking = open;
         for a in answered {
-            self.answer(Some(a.id), Ok(()));
+            match a.asker {
+                Asker::Admin(id) => self.answer(Some(id), Ok(())),
+                Asker::Restart(n) => self.judge_restart(n),
+            }
         }
     }
 

@@ -4,9 +4,10 @@
 //! (`front/takeover.rs`). So it is refused where that would hurt somebody.
 
 use crate::control::ReplyTo;
-use crate::core_api::{Command as CoreCommand, Core, NodeId, Time, VolumeNr};
+use crate::core_api::{Command as CoreCommand, NodeId, Time, VolumeNr};
 use crate::disk::{Backing, Identity};
 use crate::engine::{Engine, Token};
+use crate::flow::refusal;
 use crate::front::device::NodeState;
 use crate::launcher::USES_LAUNCHER;
 use crate::processors;
@@ -46,14 +47,17 @@ pub(crate) struct Successor {
 impl Engine {
     /// Carries out `replace-engine`.
     pub(crate) fn begin_replace(&mut self, to: ReplyTo, program: String) {
-        self.admin(CoreCommand::PlanRestart(true), |_, _| {});
-        // A peer may have died unnoticed. The next engine would wait for it in vain, and then fail the devices.
         let connected = self.connected_peers();
+        self.admin(CoreCommand::PlanRestart, move |engine, result| match result {
+            Ok(()) => engine.check_peers(to, program, connected),
+            Err(refused) => engine.reply(to, Reply::Refused(refusal(refused))),
+        });
+    }
+
+    /// A peer may have died unnoticed. The next engine would wait for it in vain, and then fail the devices.
+    fn check_peers(&mut self, to: ReplyTo, program: String, connected: BTreeSet<u8>) {
         self.admin(CoreCommand::AskPeers, move |engine, _| {
-            let asked = if !engine.core.as_ref().is_none_or(Core::may_restart) {
-                Err(Refusal::new(code::CONCURRENT_ST_CHG)
-                    .with_info("The engine of another node is restarting; retry when it has reconnected."))
-            } else if engine.connected_peers().is_superset(&connected) {
+            let asked = if engine.connected_peers().is_superset(&connected) {
                 engine.ask_successor(to, program)
             } else {
                 Err(Refusal::new(code::NOT_SUPPORTED)
@@ -66,7 +70,7 @@ impl Engine {
     }
 
     fn refuse_replace(&mut self, to: ReplyTo, refusal: Refusal) {
-        self.admin(CoreCommand::PlanRestart(false), move |engine, _| {
+        self.admin(CoreCommand::CancelRestart, move |engine, _| {
             engine.reply(to, Reply::Refused(refusal));
         });
     }
@@ -187,7 +191,7 @@ impl Engine {
         for (vnr, volume) in volumes() {
             if self.front.guests.is_stopped(vnr) {
                 return Some(format!(
-                    "The guest on volume {vnr} is paused or booting, and may not reconnect; retry when it runs."
+                    "The guest on volume {vnr} is paused, booting or disconnected, and may not reconnect; retry when it runs."
                 ));
             }
             match self.nbd_openers(vnr) {

@@ -364,7 +364,7 @@ packets! {
     0x7008 Forward(Forward), "P_FORWARD", Data, since(124), NONE, Nothing;
     /// Palisade's own: the same with data.
     0x7009 ForwardData(Forward), "P_FORWARD_DATA", Data, since(124), NONE, Block;
-    /// Palisade's own: a planned restart. It keeps its position among pings and their answers.
+    /// Palisade's own: a planned restart.
     0x700a Restart(Restart), "P_RESTART", Control, since(124), NONE, Nothing;
     /// First packet of a control stream.
     0xfff1 InitialMeta, "P_INITIAL_META", Control, ANY, NONE, Nothing;

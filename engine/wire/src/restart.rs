@@ -9,18 +9,22 @@ use crate::body::{any, layout, numbered_field};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u32)]
 pub enum RestartStep {
-    /// The sender is about to restart.
+    /// The sender wants to restart, and waits for one of the three verdicts.
     #[default]
     Planned,
     /// The sender keeps running after all.
     Cancelled,
-    /// The receiver must not restart now. A peer that agrees sends nothing.
-    Denied,
+    /// The receiver may restart.
+    Granted,
+    /// It has to wait for the restart of another node.
+    Busy,
+    /// The sender is Primary, and cannot do without the receiver.
+    Needed,
 }
 
 impl RestartStep {
     /// Every step, by its number.
-    pub const ALL: [Self; 3] = [Self::Planned, Self::Cancelled, Self::Denied];
+    pub const ALL: [Self; 5] = [Self::Planned, Self::Cancelled, Self::Granted, Self::Busy, Self::Needed];
 }
 
 numbered_field!(RestartStep);

@@ -104,10 +104,19 @@ pub(crate) struct PeerCalls {
     pub unfence_due: bool,
 }
 
-/// An administrator or a handler wants to know which peers are there.
+/// Who wants to know which peers are there.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Asker {
+    /// An administrator or a handler.
+    Admin(AdminId),
+    /// This node, before it allows a peer to restart.
+    Restart(NodeId),
+}
+
+/// The pings that are out for an [`Asker`].
 #[derive(Clone, Debug)]
 pub(crate) struct Asking {
-    pub id: AdminId,
+    pub asker: Asker,
     /// Which connection to each peer it is, and the number of the ping that tells.
     pub pings: BTreeMap<NodeId, (u64, u64)>,
 }

@@ -48,8 +48,10 @@ pub enum Command {
     /// Whether users of a dead engine's device wait for this node to become Primary again. Where a roster is in force, no other
     /// node leads meanwhile unless it is promoted, and this Primary fails its I/O if one has.
     ExpectTakeover(bool),
-    /// Tells the peers that this engine is about to restart, or that it is not after all. See [`crate::Core::may_restart`].
-    PlanRestart(bool),
+    /// Asks the peers whether this engine may restart now. After a success, no other one may.
+    PlanRestart,
+    /// This engine keeps running, although it was allowed to restart.
+    CancelRestart,
     /// Start connecting.
     Connect {
         /// Peer.

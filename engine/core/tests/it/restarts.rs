@@ -1,58 +1,61 @@
-//! Only one node at a time may restart its engine.
+//! Only one node at a time may restart its engine, and none that the Primary needs.
 
 use crate::harness::{Cluster, id};
 use palisade_core::io::Command;
+use palisade_core::tables::refusal::Refusal;
 use palisade_wire::Packet;
 use std::time::Duration;
 
-fn may_restart(c: &mut Cluster, node: usize) -> bool {
-    c.ok(node, Command::PlanRestart(true));
-    c.ok(node, Command::AskPeers);
-    let is_allowed = c.nodes[node].core.may_restart();
-    c.ok(node, Command::PlanRestart(is_allowed));
-    c.settle();
-    is_allowed
+fn is_told_to_wait(c: &mut Cluster, node: usize) -> bool {
+    c.admin(node, Command::PlanRestart).is_err_and(|e| e.code == Refusal::ConcurrentChange.code())
 }
 
 #[test]
-fn two_plans_that_cross_are_not_both_allowed() {
+fn two_plans_that_cross_are_not_both_granted() {
     let mut c = Cluster::formed(3);
-    c.hold(|_, _, packet| matches!(packet, Packet::Restart(_) | Packet::Ping));
-    let questions = [1, 2].map(|node| {
-        c.ok(node, Command::PlanRestart(true));
-        (node, c.begin(node, Command::AskPeers))
-    });
+    c.hold(|_, _, packet| matches!(packet, Packet::Restart(_)));
+    let plans = [1, 2].map(|node| (node, c.begin(node, Command::PlanRestart)));
     c.deliver();
-    for (node, question) in questions {
-        assert!(matches!(c.answer(node, question), Some(Ok(()))));
-        assert!(!c.nodes[node].core.may_restart());
-        c.ok(node, Command::PlanRestart(false));
+    for (node, plan) in plans {
+        assert!(matches!(c.answer(node, plan), Some(Err(_))));
     }
-    c.settle();
-    assert!(may_restart(&mut c, 2));
-    assert!(!may_restart(&mut c, 1));
+    c.ok(2, Command::PlanRestart);
+    assert!(is_told_to_wait(&mut c, 1));
+    c.ok(2, Command::CancelRestart);
+    c.ok(1, Command::PlanRestart);
 }
 
 #[test]
 fn a_restart_lasts_until_the_node_has_reached_every_peer() {
     let mut c = Cluster::formed(3);
-    assert!(may_restart(&mut c, 1));
+    c.ok(1, Command::PlanRestart);
     c.cut_link(0, 1);
     c.crash(1);
     c.start(1);
     c.wait("the other Secondary", |c| c.connected(2, 1) && !c.nodes[2].core.is_restarting(id(1)));
-    assert!(!may_restart(&mut c, 2));
+    assert!(is_told_to_wait(&mut c, 2));
     c.heal();
     c.wait("the Primary", Cluster::all_up_to_date);
-    assert!(may_restart(&mut c, 2));
+    c.ok(2, Command::PlanRestart);
 }
 
 #[test]
 fn a_node_that_does_not_return_holds_nobody_up() {
     let mut c = Cluster::formed(3);
-    assert!(may_restart(&mut c, 1));
+    c.ok(1, Command::PlanRestart);
     c.crash(1);
-    assert!(!may_restart(&mut c, 0));
+    assert!(is_told_to_wait(&mut c, 0));
     c.advance(Duration::from_secs(31));
-    assert!(may_restart(&mut c, 0));
+    c.ok(0, Command::PlanRestart);
+}
+
+#[test]
+fn a_primary_that_has_lost_a_peer_unnoticed_keeps_the_other() {
+    let mut c = Cluster::formed_with_quorum();
+    c.lose(|from, to, _| from != 1 && to != 1);
+    let refusal = c.admin(1, Command::PlanRestart).unwrap_err();
+    assert!(refusal.info.concat().contains("depends on this node"), "{refusal}");
+    c.lose_nothing();
+    c.wait("the lost peer", |c| c.connected(0, 2) && c.all_up_to_date());
+    c.ok(1, Command::PlanRestart);
 }

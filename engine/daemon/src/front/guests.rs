@@ -69,11 +69,13 @@ impl Guests {
         self.expected.get(&vnr).map(|(id, _)| *id).or_else(|| self.connections.get(&vnr)?.guest.id())
     }
 
+    /// Whether a guest might not reconnect to the next engine in time.
     pub(crate) fn is_stopped(&self, vnr: VolumeNr) -> bool {
-        self.connections.get(&vnr).is_some_and(|c| {
-            c.guest.phase() < Phase::Stale
-                && (c.guest.is_stopped() || c.pid.try_into().is_ok_and(palisade_export::is_stopped))
-        })
+        self.expected.contains_key(&vnr)
+            || self.connections.get(&vnr).is_some_and(|c| {
+                c.guest.phase() < Phase::Stale
+                    && (c.guest.is_stopped() || c.pid.try_into().is_ok_and(palisade_export::is_stopped))
+            })
     }
 
     /// See [`palisade_control::Obstacles::stale_guests`].
