@@ -175,6 +175,19 @@ fn a_volume_whose_device_waits_for_an_engine_is_not_deleted() {
     site.refused("volume delete web --yes", "waits for a new engine");
     site.run("alice", "systemctl restart palisaded@web && echo kept >/srv/web/file && sync /srv/web/file");
 
+    // A guest does not open the device.
+    site.volume(&format!("create vm {THREE}"));
+    site.run(
+        "alice",
+        "cd /run/systemd/system && cp -r palisaded@web.service.d palisaded@vm.service.d && systemctl daemon-reload && \
+         systemd-run qemu-system-x86_64 -nodefaults -display none -object memory-backend-memfd,id=ram,size=16M \
+         -machine memory-backend=ram -chardev socket,id=disk,path=/run/palisade/vm.0.vhost,reconnect=1 \
+         -device vhost-user-blk-pci,chardev=disk",
+    );
+    until("the guest", || site.run("alice", "cat /run/palisade/vm.record").contains("guests"));
+    site.run("alice", "systemctl kill --kill-whom=main -s KILL palisaded@vm");
+    site.refused("volume delete vm --yes", "waits for a new engine");
+
     // systemd's restart keeps what the administrator has done.
     site.run(
         "bob",

@@ -334,7 +334,7 @@ fn a_half_restored_volume_is_never_served() {
     lab.power_cut("alice").unwrap();
     assert!(snapshots(&lab, "bob", "restore web one --yes").contains("alice: gets the restored data"));
     assert_eq!(succeeds(&lab, "bob", "md5sum </dev/drbd100"), wanted);
-    refused(&lab, "bob", "delete web typo --yes", "has no snapshot");
+    refused(&lab, "bob", "delete web typo --yes", "add --unseen");
     assert!(snapshots(&lab, "bob", "delete web typo --yes --unseen").contains("no reachable replica"));
     snapshots(&lab, "bob", "delete web two --yes");
     power_on(&lab, "alice");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use palisade_conf::{Config, HostIdentity, HostKind, Resource};
+use palisade_control::{EngineRecord, socket_path};
 use palisade_export::Orphan;
 use palisade_metadata::note;
 use palisade_os::file;
@@ -29,8 +30,12 @@ pub fn check(name: &str) -> Result<Option<PathBuf>> {
     let Some(record) = plan(name, true, config.as_ref())? else { return Ok(None) };
     check_others(&record, config.as_ref())?;
     // Without an engine, no status shows the device's users.
+    let has_guest = || {
+        let left = EngineRecord::read(&EngineRecord::path(&socket_path(name)));
+        left.ok().flatten().is_some_and(|left| !left.guests.is_empty())
+    };
     ensure!(
-        !Orphan::find(record.layout.minor).is_some_and(|device| device.is_used()),
+        !Orphan::find(record.layout.minor).is_some_and(|device| device.is_used() || has_guest()),
         "'{name}' is in use, and its device waits for a new engine; stop its users, and retry"
     );
     match &record.disk {

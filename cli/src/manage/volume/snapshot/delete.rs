@@ -50,8 +50,14 @@ pub fn run(args: &Args) -> Result<()> {
     }
     let absent = view.absent_replicas();
     // It may have been taken while the other replicas were down.
-    let is_unseen = args.unseen && is_gone && !absent.is_empty() && check_name(label).is_ok();
-    let copies = if is_unseen { Vec::new() } else { copies(&view, label)? };
+    let is_unseen = is_gone && !absent.is_empty() && check_name(label).is_ok();
+    let copies = match copies(&view, label) {
+        Err(_) if is_unseen && args.unseen => Vec::new(),
+        Err(why) if is_unseen => {
+            bail!(Errors::from(why).and(anyhow!("if a replica that is down has it, add --unseen")))
+        }
+        found => found?,
+    };
     let mounted =
         copies.iter().flat_map(|(node, copy)| copy.mounts.iter().map(move |at| (node, at.display())));
     let hint = format!("run 'palisade snapshots unmount {name} {label}' there");
