@@ -35,13 +35,19 @@ pub(crate) struct RestartLink {
 }
 
 impl Core {
-    /// Whether a peer has announced a restart, and does not replicate again yet.
+    /// Whether a peer has announced a restart, and has not caught up again yet.
     #[must_use]
     pub fn is_restarting(&self, n: NodeId) -> bool {
         self.conns.get(&n).is_some_and(|c| {
             c.link.restart.is_announced
-                || c.restart_deadline.is_some_and(|deadline| self.now < deadline) && !self.replicates_with(n)
+                || c.restart_deadline.is_some_and(|deadline| self.now < deadline) && !self.is_in_sync_with(n)
         })
+    }
+
+    fn is_in_sync_with(&self, n: NodeId) -> bool {
+        let mut volumes = self.st.pds.iter().filter(|((peer, _), _)| *peer == n);
+        self.replicates_with(n)
+            && volumes.all(|(_, states)| matches!(states.pdsk, DiskState::UpToDate | DiskState::Diskless))
     }
 
     fn replicates_with(&self, n: NodeId) -> bool {

@@ -1,6 +1,6 @@
 //! Only one node at a time may restart its engine, and none that the Primary needs.
 
-use crate::harness::{Cluster, id};
+use crate::harness::{Cluster, V, id};
 use palisade_core::io::Command;
 use palisade_core::tables::refusal::Refusal;
 use palisade_wire::Packet;
@@ -32,10 +32,28 @@ fn a_restart_lasts_until_the_node_has_reached_every_peer() {
     c.cut_link(0, 1);
     c.crash(1);
     c.start(1);
+    // With nothing to catch up on, only the Primary knows that the restart is not over.
+    c.ok(1, Command::Detach { vnr: V, force: false });
     c.wait("the other Secondary", |c| c.connected(2, 1) && !c.nodes[2].core.is_restarting(id(1)));
     assert!(is_told_to_wait(&mut c, 2));
     c.heal();
-    c.wait("the Primary", Cluster::all_up_to_date);
+    c.wait("the Primary", |c| !c.nodes[0].core.is_restarting(id(1)) && c.connected(0, 1));
+    c.ok(2, Command::PlanRestart);
+}
+
+#[test]
+fn a_restart_lasts_until_the_node_has_caught_up() {
+    let mut c = Cluster::formed(3);
+    c.ok(1, Command::PlanRestart);
+    c.crash(1);
+    c.wait("the loss", |c| !c.connected(0, 1));
+    c.write(0, 0, 4096, 7);
+    c.hold(|_, _, packet| matches!(packet, Packet::RsDataReply(_)));
+    c.start(1);
+    c.wait("the resync", |c| c.held_packets() > 0 && c.connected(0, 1) && c.connected(2, 1));
+    assert!(is_told_to_wait(&mut c, 2));
+    c.deliver();
+    c.wait("its end", Cluster::all_up_to_date);
     c.ok(2, Command::PlanRestart);
 }
 
