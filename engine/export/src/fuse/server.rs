@@ -216,9 +216,10 @@ impl Connection {
             }
             // It goes back to the pool before the next wait, which may be long.
             let mut body = pool.alloc(proto::IO_MAX);
-            // As long as the kernel has more, the extra poll is saved.
-            while self.pending().may_grow() {
-                if self.is_guarded.load(Ordering::SeqCst) {
+            let is_guarded = self.is_guarded.load(Ordering::SeqCst);
+            // As long as the kernel has more, the extra poll is saved. A new device polls first: it may never need the buffer.
+            while self.pending().may_grow() && is_guarded == self.is_guarded.load(Ordering::SeqCst) {
+                if is_guarded {
                     // After SIGKILL or `exec`, a page fault in this read would fail the request instead of leaving it pending.
                     body.prefault();
                 }
