@@ -10,8 +10,11 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
-/// Submission queue entries; the kernel's completion queue has twice as many and keeps what overflows.
-const ENTRIES: u32 = 1024;
+/// A full submission queue is submitted early. Every engine pays for its entries in memory.
+const SUBMISSIONS: u32 = 256;
+
+/// The kernel keeps the completions that overflow.
+const COMPLETIONS: u32 = 2048;
 
 /// The kernel's ring.
 pub struct Uring {
@@ -27,9 +30,10 @@ impl Uring {
     /// # Errors
     /// The kernel has no io_uring or forbids it.
     pub fn new(bell: BorrowedFd<'_>) -> io::Result<Self> {
-        let mut best = IoUring::builder();
+        let mut plain = IoUring::builder();
+        let mut best = plain.setup_cqsize(COMPLETIONS).clone();
         best.setup_single_issuer().setup_coop_taskrun().setup_defer_taskrun().setup_taskrun_flag();
-        let ring = best.build(ENTRIES).or_else(|_| IoUring::new(ENTRIES))?;
+        let ring = best.build(SUBMISSIONS).or_else(|_| plain.build(SUBMISSIONS))?;
         check(ring.params().is_feature_ext_arg())?;
         let mut uring = Self { ring, busy: Busy::new(), places: BufferSlots::default() };
         uring.listen(bell, &mut VecDeque::new());
