@@ -262,7 +262,7 @@ impl Engine {
             let missing = state.conns.keys().find(|id| !state.connected(**id));
             if let Some(missing) = missing.filter(|_| core.resource_config().quorum != QuorumOption::Off) {
                 return Some(format!(
-                    "{} is Primary and needs this node for quorum, because {} is disconnected.",
+                    "{} is Primary and may need this node for quorum, because this node is not connected to {}.",
                     name(primary),
                     name(*missing)
                 ));

@@ -26,15 +26,37 @@ pub enum DeviceFault {
 #[must_use]
 pub fn device_faults(volumes: &[DeviceParams]) -> Vec<(u32, DeviceFault)> {
     let volumes = BTreeMap::from_iter(volumes.iter().map(|volume| (volume.label().to_string(), volume)));
-    let of = |driver, number, tag: Option<String>| {
-        let volume = volumes.get(label_of(&tag?)?)?;
+    let of = |(driver, number, label)| {
+        let volume = volumes.get(&label)?;
         Some((volume.minor, fault(driver, number, volume)?))
     };
-    let loops = sys::disk_numbers("loop").filter_map(|number| of("loop", number, fuse::backing_name(number)));
+    labelled_devices().filter_map(of).collect()
+}
+
+/// The users of the device that a minor still has although its engine is dead.
+#[must_use]
+pub fn users_of_dead(minor: u32) -> Vec<User> {
+    let volume = DeviceParams::new(minor, 0);
+    // The number may belong to another device by now. A removed ublk device keeps it while it is in use.
+    let is_ours = |dev: &DevNumber| {
+        fs::metadata(format!("/sys/dev/block/{dev}")).is_err()
+            || labelled_devices().any(|(driver, number, label)| {
+                label == volume.label().to_string()
+                    && DevNumber::of_disk(driver, number).is_ok_and(|found| found == *dev)
+            })
+    };
+    let dev = sys::block_device_of(&volume.node()).filter(is_ours);
+    dev.and_then(|dev| users::users_of(dev).ok()).unwrap_or_default()
+}
+
+/// The driver, number and label of each nbd and loop device that an engine has created.
+fn labelled_devices() -> impl Iterator<Item = (&'static str, u32, String)> {
+    let of = |driver, number, tag: Option<String>| Some((driver, number, label_of(&tag?)?.to_owned()));
+    let loops =
+        sys::disk_numbers("loop").filter_map(move |number| of("loop", number, fuse::backing_name(number)));
     sys::disk_numbers("nbd")
-        .filter_map(|number| of("nbd", number, kernel_nbd::backend(number)))
+        .filter_map(move |number| of("nbd", number, kernel_nbd::backend(number)))
         .chain(loops)
-        .collect()
 }
 
 fn fault(driver: &str, number: u32, volume: &DeviceParams) -> Option<DeviceFault> {

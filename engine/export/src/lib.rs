@@ -47,7 +47,7 @@ pub use device::{
     BackendKind, DeviceError, DeviceEvent, DeviceExport, DeviceParams, NodeOwner, RingCommand, Usage, User,
 };
 pub use guard::{GUARD_DEVICE, guard_device};
-pub use health::{DeviceFault, device_faults};
+pub use health::{DeviceFault, device_faults, users_of_dead};
 pub use node::{check_unused, link_node};
 pub use orphan::{Orphan, takeover_timeout};
 pub use owner::is_stopped;

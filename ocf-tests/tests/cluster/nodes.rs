@@ -286,6 +286,16 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
         fails(&lab, "bob", "palisade upgrade engine web", &["not upgraded", cause]);
         succeeds(&lab, "bob", repair);
     }
+    succeeds(&lab, "bob", "echo 'roster = fals' >/etc/palisade/palisade.toml");
+    fails(&lab, "alice", "palisade status >&2", &["bob: palisade.toml is invalid"]);
+    succeeds(&lab, "bob", "rm /etc/palisade/palisade.toml && palisade drbdadm disconnect web:charlie");
+    succeeds(
+        &lab,
+        "bob",
+        "sh -c 'echo $$; PALISADE_RESUME=no exec palisade upgrade 2>&1' | \
+         { read -r pid; grep -q \"waiting: 'web' is\" && kill -KILL $pid; }",
+    );
+    succeeds(&lab, "bob", "palisade drbdadm connect web:charlie");
     succeeds(&lab, "bob", "install /bin/false /usr/sbin/palisaded");
     fails(&lab, "alice", "palisade upgrade", &["bob: the installed engine does not run"]);
     succeeds(&lab, "bob", "ln -f /root/engine /usr/sbin/palisaded");

@@ -179,12 +179,9 @@ fn a_volume_whose_device_waits_for_an_engine_is_not_deleted() {
     site.volume(&format!("create vm {THREE}"));
     site.run(
         "alice",
-        "cd /run/systemd/system && cp -r palisaded@web.service.d palisaded@vm.service.d && systemctl daemon-reload && \
-         systemd-run qemu-system-x86_64 -nodefaults -display none -object memory-backend-memfd,id=ram,size=16M \
-         -machine memory-backend=ram -chardev socket,id=disk,path=/run/palisade/vm.0.vhost,reconnect=1 \
-         -device vhost-user-blk-pci,chardev=disk",
+        "cd /run/systemd/system && cp -r palisaded@web.service.d palisaded@vm.service.d && systemctl daemon-reload",
     );
-    until("the guest", || site.run("alice", "cat /run/palisade/vm.record").contains("guests"));
+    start_guest(&site);
     site.run("alice", "systemctl kill --kill-whom=main -s KILL palisaded@vm");
     site.refused("volume delete vm --yes", "waits for a new engine");
 
@@ -204,6 +201,46 @@ fn a_volume_whose_device_waits_for_an_engine_is_not_deleted() {
     until("the deletion", || shell(&site.0, "alice", "palisade volume delete web --yes").success);
     let sockets = site.run("alice", "cd /run/palisade && ls | grep -E '^web.*(nbd|sock|vhost)$' | xargs");
     assert_eq!(sockets, "web.0.0.vhost web.0.sock");
+}
+
+#[test]
+fn a_volume_whose_users_have_lost_their_engine_is_not_deleted() {
+    let _turn = Turn::take().unwrap();
+    let site = PoolServers::new();
+    site.run(
+        "alice",
+        "systemctl set-environment PALISADE_DEVICE_WAIT=0 && mkdir /run/systemd/system/palisaded@.service.d && \
+         printf '[Service]\\nRestart=no\\n' >/run/systemd/system/palisaded@.service.d/once.conf && systemctl daemon-reload",
+    );
+    let kill = |name: &str| {
+        site.run("alice", &format!("systemctl kill --kill-whom=main -s KILL palisaded@{name}"));
+        until("the engine's end", || {
+            !shell(&site.0, "alice", &format!("systemctl is-active palisaded@{name}")).success
+        });
+    };
+    site.volume(&format!("create web {THREE} --mkfs ext4 --mount /srv/web"));
+    kill("web");
+    site.refused("volume delete web --yes", "/srv/web");
+    site.run("alice", "umount /srv/web");
+    site.volume("delete web --yes");
+
+    site.volume(&format!("create vm {THREE}"));
+    start_guest(&site);
+    kill("vm");
+    site.refused("volume delete vm --yes", "died under a guest");
+    site.run("alice", "systemctl stop guest && palisade drbdadm up vm");
+    site.volume("delete vm --yes");
+}
+
+/// Starts a guest on alice that uses the volume `vm` by vhost-user.
+fn start_guest(site: &PoolServers) {
+    site.run(
+        "alice",
+        "systemd-run --unit guest qemu-system-x86_64 -nodefaults -display none -machine memory-backend=ram \
+         -object memory-backend-memfd,id=ram,size=16M -chardev socket,id=disk,path=/run/palisade/vm.0.vhost,reconnect=1 \
+         -device vhost-user-blk-pci,chardev=disk",
+    );
+    until("the guest", || site.run("alice", "cat /run/palisade/vm.record").contains("guests"));
 }
 
 #[test]

@@ -193,6 +193,15 @@ pub fn invalid_configuration() -> Problem {
     problem(Level::Bad, "drbd.conf", "invalid configuration", text, vec!["palisade config lint".to_owned()])
 }
 
+/// A `palisade.toml` that cannot be loaded. Running engines keep their settings, so only the next start would show it.
+#[must_use]
+pub fn invalid_settings() -> Problem {
+    let text =
+        "palisade.toml is invalid, so no resource can start there; run 'palisade doctor' on that node."
+            .to_owned();
+    problem(Level::Bad, "palisade.toml", "invalid configuration", text, vec!["palisade doctor".to_owned()])
+}
+
 /// An engine that cannot be asked, and why: the words of whoever tried. `process` is its number, if that is known.
 #[must_use]
 pub fn silent(name: &str, why: &str, process: Option<i32>) -> Problem {

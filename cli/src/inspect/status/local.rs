@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use palisade_conf::{Config, HostView};
-use palisade_control::{ConnectionState, ResourceStatus, all_status, tiebreaker};
+use palisade_control::{ConnectionState, ResourceStatus, Settings, all_status, tiebreaker};
 use palisade_os::Deadline;
 use palisade_pacemaker::cib::Cib;
 use palisade_pacemaker::status::Failure;
@@ -190,6 +190,7 @@ pub fn report(timeout: Duration) -> Report {
         Ok(config) => (config, Vec::new()),
         Err(_) => (None, vec![problem::invalid_configuration()]),
     };
+    problems.extend(Settings::load().is_err().then(problem::invalid_settings));
     let (this, new) = (this_host(), being_created());
     // They would count as unavailable.
     let finished = config.iter().flat_map(Config::resources).filter(|one| !new.contains(one.name.as_str()));

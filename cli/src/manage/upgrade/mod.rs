@@ -24,6 +24,8 @@ use local::{Engine, Facts};
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that has just restarted its engines may be busy.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(30);
+/// A short wait after a step is normal, and is not reported.
+const QUIET_WAIT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Switch all nodes to the installed version, one node at a time
@@ -159,6 +161,7 @@ fn step<T: serde::de::DeserializeOwned>(node: &Node, task: local::Task) -> Resul
 /// Waits until every volume has all its copies and votes, and every service runs.
 fn redundant() -> Result<Status> {
     let mut deadline = Deadline::after(RECOVERY_TIMEOUT);
+    let mut quiet = Some(Deadline::after(QUIET_WAIT));
     loop {
         let status = status::gather(Some(STATUS_TIMEOUT));
         let volumes = status.volumes.iter().filter(|volume| !volume.is_whole());
@@ -180,6 +183,9 @@ fn redundant() -> Result<Status> {
         reasons.extend(standby.map(|node| {
             anyhow!("{0} is in maintenance; run 'palisade node maintenance {0} off'", node.name)
         }));
+        if quiet.take_if(|quiet| quiet.is_over()).is_some() {
+            reasons.messages().iter().for_each(|why| notice(&format!("waiting: {why}")));
+        }
         if status.volumes.iter().any(|volume| !volume.resyncs.is_empty()) {
             deadline = Deadline::after(RECOVERY_TIMEOUT);
         } else if deadline.is_over() {

@@ -7,13 +7,14 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail, ensure};
 use palisade_conf::{Config, HostIdentity, HostKind, Resource};
 use palisade_control::{EngineRecord, socket_path};
-use palisade_export::Orphan;
+use palisade_export::{Orphan, users_of_dead};
 use palisade_metadata::note;
 use palisade_os::file;
 use palisade_os::lock::Lock;
 
 use super::{holders, intent, inventory, tasks, tool};
 use crate::manage::backup;
+use crate::manage::cluster::listed;
 use crate::manage::remote::message::{Change, IntentRecord};
 use crate::manage::split_brain::merge;
 use crate::manage::storage::Disk;
@@ -29,19 +30,35 @@ pub fn check(name: &str) -> Result<Option<PathBuf>> {
     let config = inventory::configuration()?;
     let Some(record) = plan(name, true, config.as_ref())? else { return Ok(None) };
     check_others(&record, config.as_ref())?;
-    // Without an engine, no status shows the device's users.
-    let has_guest = || {
-        let left = EngineRecord::read(&EngineRecord::path(&socket_path(name)));
-        left.ok().flatten().is_some_and(|left| !left.guests.is_empty())
-    };
-    ensure!(
-        !Orphan::find(record.layout.minor).is_some_and(|device| device.is_used() || has_guest()),
-        "'{name}' is in use, and its device waits for a new engine; stop its users, and retry"
-    );
+    check_users_without_engine(name, record.layout.minor)?;
     match &record.disk {
         Some(disk) => disk.check_remove().map(|()| None),
         None => Ok(tasks::own_path(&record.layout)),
     }
+}
+
+/// Fails if the engine has died and the volume still has users. No status shows those.
+fn check_users_without_engine(name: &str, minor: u32) -> Result<()> {
+    let left = EngineRecord::read(&EngineRecord::path(&socket_path(name)));
+    let has_guest = left.ok().flatten().is_some_and(|left| !left.guests.is_empty());
+    ensure!(
+        !Orphan::find(minor).is_some_and(|device| has_guest || device.is_used()),
+        "'{name}' is in use, and its device waits for a new engine; stop its users, and retry"
+    );
+    if tool::state(name)?.is_some() {
+        return Ok(());
+    }
+    let users = users_of_dead(minor);
+    ensure!(
+        users.is_empty(),
+        "the engine of '{name}' has died, but its device is still in use: {}; stop those users, and retry",
+        listed(users.iter().map(ToString::to_string))
+    );
+    ensure!(
+        !has_guest,
+        "the engine of '{name}' died under a guest; stop the guest, run 'palisade drbdadm up {name}', and retry"
+    );
+    Ok(())
 }
 
 /// Removes what there is of the volume. Without `data`, only a volume that was begun and holds none.
