@@ -43,6 +43,10 @@ impl Core {
                 self.plan_restart(id);
                 None
             }
+            Command::Quiesce => {
+                self.quiesce(id);
+                None
+            }
             Command::CancelRestart => {
                 self.cancel_restart();
                 Some(Ok(()))

@@ -56,6 +56,7 @@ pub struct Core {
     pub(crate) expects_takeover: bool,
     /// See [`crate::io::Command::PlanRestart`].
     pub(crate) restart_plan: Option<crate::restart::Plan>,
+    pub(crate) quiescing: Option<crate::quiesce::Quiescing>,
     pub(crate) me: NodeId,
     pub(crate) now: Time,
     pub(crate) out: VecDeque<Output>,
@@ -140,6 +141,7 @@ impl Core {
             roster_awaits_log: false,
             expects_takeover: false,
             restart_plan: None,
+            quiescing: None,
             me,
             now: Time(0),
             out: VecDeque::new(),
@@ -286,6 +288,7 @@ impl Core {
             } else if !self.go_on_with_84()
                 && !self.run_operations()
                 && !self.close_due_epoch()
+                && !self.continue_quiescing()
                 && !self.newest_is_current()
                 && !self.judge_replicas()
             {

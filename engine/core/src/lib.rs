@@ -38,6 +38,7 @@ mod ldev;
 mod link;
 mod meta;
 mod params;
+mod quiesce;
 mod read;
 mod read_grant;
 mod regime;

@@ -198,7 +198,7 @@ pub struct Engine {
     tick: Tick,
     signal: Fd,
     /// After a signal: when to try again to take the resource down.
-    end_again: Option<Time>,
+    pub(crate) end_again: Option<Time>,
     pub(crate) watchdog: Watchdog,
     /// Nobody else serves a resource of this name while it is held.
     pub(crate) lock: File,
@@ -283,7 +283,7 @@ impl Engine {
         } else {
             self.serve();
         }
-        while !((self.exit || self.drain_for_successor())
+        while !((self.exit || self.is_ready_for_successor())
             && self.control.is_flushed()
             && self.past.is_kept()
             && self.views.is_idle()
@@ -359,7 +359,7 @@ impl Engine {
             self.settling_deadline(),
             self.takeover_deadline(),
             self.front.catch_up.as_ref().and_then(|catch_up| catch_up.deadline),
-            self.successor.as_ref().map(|next| next.drain_until),
+            self.successor.as_ref().map(|next| next.deadline),
             self.front.bypasses.deadline(),
             self.front.guests.deadline(),
             self.control_deadline(),
@@ -411,6 +411,7 @@ impl Engine {
         self.openings_continue();
         self.continue_catch_up();
         self.takeover_continues();
+        self.continue_replace();
         self.front_resume();
         self.feed();
         self.continue_guests();

@@ -1,7 +1,7 @@
 //! Another version of this program takes the engine's place: the same process goes on with it.
 //!
-//! For everybody else that is the crash of an engine which is back at once. Users of its devices wait meanwhile
-//! (`front/takeover.rs`). So it is refused where that would hurt somebody.
+//! For everybody else that is the crash of an engine which is back at once, although a Primary first empties its activity log.
+//! Users of its devices wait meanwhile (`front/takeover.rs`). So it is refused where that would hurt somebody.
 
 use crate::control::ReplyTo;
 use crate::core_api::{Command as CoreCommand, NodeId, Time, VolumeNr};
@@ -41,7 +41,19 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The program that takes this engine's place.
 pub(crate) struct Successor {
     pub program: String,
-    pub drain_until: Time,
+    /// When the current step is abandoned.
+    pub deadline: Time,
+    step: Step,
+}
+
+/// What the engine waits for before its successor starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// The requests that the devices have taken.
+    Drain,
+    /// [`CoreCommand::Quiesce`].
+    Quiesce,
+    Ready,
 }
 
 impl Engine {
@@ -158,19 +170,49 @@ impl Engine {
         }
         tracing::info!("{}: replacing this engine with {program}", self.name);
         self.reply(to, Reply::done());
-        self.successor = Some(Successor { program, drain_until: self.now() + DRAIN_TIMEOUT });
+        self.successor = Some(Successor { program, deadline: self.now() + DRAIN_TIMEOUT, step: Step::Drain });
     }
 
-    /// Whether there is a successor, and the devices are ready for it.
-    pub(crate) fn drain_for_successor(&mut self) -> bool {
-        let Some(until) = self.successor.as_ref().map(|next| next.drain_until) else { return false };
+    /// Prepares the devices and the disks for a successor; called once per turn.
+    pub(crate) fn continue_replace(&mut self) {
+        let Some((step, deadline)) = self.successor.as_ref().map(|next| (next.step, next.deadline)) else {
+            return;
+        };
+        let now = self.now();
         let busy =
             self.front.nodes.values_mut().map(|node| node.export.drain()).filter(|is_drained| !is_drained);
-        busy.count() == 0 || until <= self.now()
+        let is_drained = busy.count() == 0;
+        if step == Step::Drain && is_drained && self.is_primary() {
+            // I/O is paused meanwhile, and giving up costs only a resync.
+            self.enter_step(Step::Quiesce, now + takeover_timeout() / 20);
+            self.admin(CoreCommand::Quiesce, |engine, _| {
+                // A peer discards what it has not read when the link ends.
+                engine.admin(CoreCommand::AskPeers, |engine, _| engine.enter_step(Step::Ready, engine.now()));
+            });
+        } else if step == Step::Drain && is_drained || deadline <= now {
+            self.enter_step(Step::Ready, now);
+        }
+    }
+
+    fn enter_step(&mut self, step: Step, deadline: Time) {
+        if let Some(next) = &mut self.successor {
+            (next.step, next.deadline) = (step, deadline);
+        }
+    }
+
+    /// Whether there is a successor, and it may start.
+    pub(crate) fn is_ready_for_successor(&self) -> bool {
+        self.successor.as_ref().is_some_and(|next| next.step == Step::Ready)
     }
 
     /// Why this engine cannot be replaced now.
     fn irreplaceable(&self) -> Option<String> {
+        // The next engine would not know of the signal, and systemd would kill it when its timeout expires.
+        if self.end_again.is_some() {
+            return Some(
+                "The engine was asked to stop, and waits for the users of its devices; stop those.".into(),
+            );
+        }
         if self.flow.is_some() || self.record.resumes || self.front.takeover.is_busy() {
             return Some("A role change or takeover is in progress; retry when it finishes.".into());
         }

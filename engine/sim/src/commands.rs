@@ -382,6 +382,7 @@ impl Runner {
             "outdate" => Command::Outdate(vnr),
             "down" => Command::Down,
             "expect-takeover" => Command::ExpectTakeover(true),
+            "quiesce" => Command::Quiesce,
             "resize" => Command::Resize(Resize {
                 vnr,
                 size_sectors: match rest.first().filter(|w| w.starts_with(|c: char| c.is_ascii_digit())) {

@@ -79,6 +79,8 @@ bitflags! {
         const OVERRIDES = 1 << 25;
         /// The disk is new or was invalidated, so it has no data to keep.
         const EMPTY = 1 << 26;
+        /// The node is a Primary that writes no more, and it has stored its serial after its last write.
+        const QUIESCED = 1 << 27;
     }
 }
 

@@ -52,6 +52,8 @@ pub enum Command {
     PlanRestart,
     /// This engine keeps running, although it was allowed to restart.
     CancelRestart,
+    /// This engine is about to be replaced, and starts no request from now on. Succeeds when the next one will have nothing to resync.
+    Quiesce,
     /// Start connecting.
     Connect {
         /// Peer.

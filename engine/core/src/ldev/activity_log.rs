@@ -114,6 +114,14 @@ impl ActivityLog {
         self.cut();
     }
 
+    /// Removes every extent that no write holds.
+    pub fn evict_idle(&mut self) {
+        for extent in std::mem::take(&mut self.idle).into_values() {
+            self.free.extend(self.extents.get(&extent).map(|x| x.slot));
+            self.leave(extent);
+        }
+    }
+
     /// An extent gives its slot to nobody.
     fn leave(&mut self, extent: u32) {
         if let Some(x) = self.extents.remove(&extent) {

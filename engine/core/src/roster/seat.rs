@@ -221,6 +221,9 @@ impl Core {
         let mut flags = self.own_flags(v);
         flags.set(ReportFlags::DISCARDS, self.discards_for(to));
         flags.set(ReportFlags::OVERRIDES, self.seat(to, v).is_some_and(|seat| seat.is_overridden));
+        if self.is_quiesced(v) {
+            flags.set(ReportFlags::QUIESCED, self.conns.get(&to).is_some_and(|c| c.link.restart.is_agreed));
+        }
         if self.remote().has(to) {
             flags.set(ReportFlags::VIABLE, self.site_is_viable());
             flags.set(ReportFlags::APPLIES, self.applies());

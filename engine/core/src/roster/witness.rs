@@ -78,6 +78,8 @@ impl Core {
             if let Some((l, seat)) = self.attached(v).zip(self.seat(n, v))
                 && self.is_witness(n, v)
                 && !self.is_client(n, v)
+                // Every copy that lacks a write then has an older serial.
+                && !self.reports(n, v, ReportFlags::QUIESCED)
             {
                 let last = (self.report_of(n, v).incarnation, l.al.written_since(seat.joined_at).collect());
                 self.update_agreement(v, |a| _ = a.witness.last_extents.entry(n).or_insert(last));
@@ -182,7 +184,7 @@ impl Core {
     pub(super) fn tend_serials(&mut self, v: VolumeNr) {
         self.tend_wait_for_witness(v);
         self.accept_rollback(v);
-        let Some((d, mut ledger)) = self.devs.get(&v).zip(self.ledger(v)) else { return };
+        let Some((d, ledger)) = self.devs.get(&v).zip(self.ledger(v)) else { return };
         let (witness, sectors) = (&d.agreement.witness, d.written_sectors);
         let in_file = self.vote(v).is_some_and(|vote| vote.in_file);
         let in_use = !in_file && (self.is_primary() || !self.st.primary_peers().is_empty());
@@ -197,12 +199,30 @@ impl Core {
         }
         self.update_agreement(v, |a| (a.witness.due, a.witness.written) = (None, sectors));
         if written {
-            ledger.advance();
-            self.write_ledger(v, Some(ledger));
+            self.advance_serial(v);
         } else {
             self.store_what_was_seen(v);
         }
         self.roster_due(v);
+    }
+
+    /// Makes every earlier copy of this disk recognisable.
+    pub(crate) fn advance_serial(&mut self, v: VolumeNr) {
+        if let Some(mut ledger) = self.ledger(v) {
+            ledger.advance();
+            self.write_ledger(v, Some(ledger));
+        }
+    }
+
+    pub(crate) fn serial_is_stored(&self, v: VolumeNr) -> bool {
+        self.vote(v).is_none_or(|vote| vote.ledger.is_none_or(|ledger| ledger.serial == vote.stored.serial))
+    }
+
+    /// Whether every connected peer has seen this node's latest serial.
+    pub(crate) fn serial_is_witnessed(&self, v: VolumeNr) -> bool {
+        let serial = self.ledger(v).map_or(0, |ledger| ledger.serial);
+        let mut witnesses = self.st.connected_mask().iter().filter(|n| self.is_witness(*n, v));
+        self.serial_is_stored(v) && witnesses.all(|n| self.report_of(n, v).seen >= serial)
     }
 
     pub(super) fn store_what_was_seen(&mut self, v: VolumeNr) {

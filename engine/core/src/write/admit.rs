@@ -163,6 +163,9 @@ impl Core {
             let Some(id) = self.devs.get_mut(&v).and_then(|d| d.ready.pop_front()) else { break };
             self.submit(id);
         }
+        if self.quiescing.is_some() {
+            return;
+        }
         let mut blocked: Vec<(u64, u64)> = Vec::new();
         let mut unsafe_read = None;
         let mut i = 0;

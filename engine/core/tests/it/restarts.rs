@@ -1,6 +1,6 @@
 //! Only one node at a time may restart its engine, and none that the Primary needs.
 
-use crate::harness::{Cluster, V, id};
+use crate::harness::{Cluster, Slow, V, id};
 use palisade_core::io::Command;
 use palisade_core::tables::refusal::Refusal;
 use palisade_wire::Packet;
@@ -76,4 +76,41 @@ fn a_primary_that_has_lost_a_peer_unnoticed_keeps_the_other() {
     c.lose_nothing();
     c.wait("the lost peer", |c| c.connected(0, 2) && c.all_up_to_date());
     c.ok(1, Command::PlanRestart);
+}
+
+#[test]
+fn a_primary_that_has_quiesced_returns_without_a_resync() {
+    for quiesces in [false, true] {
+        let mut c = Cluster::formed_with_quorum();
+        c.write(0, 0, 4096, 1);
+        if quiesces {
+            c.ok(0, Command::Quiesce);
+        }
+        c.crash(0);
+        c.hold(|_, _, packet| matches!(packet, Packet::RsDataReply(_)));
+        c.start(0);
+        c.advance(Duration::from_secs(2));
+        assert_eq!(c.all_up_to_date(), quiesces);
+        c.deliver();
+        c.assert_heals();
+    }
+}
+
+#[test]
+fn quiescing_holds_new_writes_and_waits_for_earlier_ones() {
+    for (node, slow) in [(0, Slow::Write), (0, Slow::Meta), (1, Slow::Write), (1, Slow::Flush)] {
+        let mut c = Cluster::formed_with_quorum();
+        c.write(0, 0, 4096, 1);
+        c.slow(node, slow);
+        c.submit_write(0, 8, 2);
+        let quiesce = c.begin(0, Command::Quiesce);
+        let late = c.submit_write(0, 16, 3);
+        assert!(c.answer(0, quiesce).is_none(), "{slow:?}");
+        // The engine may end at any step.
+        c.crash(0);
+        c.release();
+        c.start(0);
+        c.assert_heals();
+        assert_eq!((c.result(0, late), c.byte(1, 0), c.byte(1, 16)), (None, 1, 0));
+    }
 }

@@ -60,6 +60,13 @@ struct Waiting {
     left: Option<AttachState>,
 }
 
+impl Waiting {
+    /// Until when an upgrade waits for its replicas although it has quorum.
+    fn peers_until(&self) -> Time {
+        self.found + takeover_timeout() / 10
+    }
+}
+
 /// All that wait.
 #[derive(Default)]
 pub(crate) struct Takeover {
@@ -76,6 +83,8 @@ pub(crate) struct Takeover {
     guests: BTreeMap<u16, u64>,
     /// The devices go on also if nobody uses them.
     unused_too: bool,
+    /// The previous engine was replaced, and has not crashed.
+    is_planned: bool,
     /// `suspend-io` was in effect, and no record that is resumed restores it.
     suspends: bool,
     /// Some device was taken over.
@@ -101,6 +110,7 @@ impl Takeover {
             && record.commands.iter().any(|command| matches!(command, RecordedCommand::SuspendIo { .. }));
         self.automatic = Some(record.automatic);
         self.unused_too = record.primary || !record.guests.is_empty();
+        self.is_planned = record.primary;
         self.guests.clone_from(&record.guests);
         self.served.clone_from(&record.commands);
         self.generations.clone_from(&record.generations);
@@ -312,7 +322,7 @@ impl Engine {
             return;
         }
         let now = self.now();
-        let known = self.decide(now);
+        let known = self.decide(now) && !self.awaits_replica(now);
         let due = self.front.takeover.ask_at.is_some_and(|at| at <= now);
         if known && due && self.front.takeover.is_busy() && self.flow.is_none() && !self.front.present {
             self.front.takeover.ask_at = None;
@@ -325,8 +335,21 @@ impl Engine {
             self.feed();
         }
         let takeover = &mut self.front.takeover;
-        let times = takeover.waiting.values().flat_map(|w| [w.until, w.found + USER_SCAN_TIMEOUT]);
+        let times =
+            takeover.waiting.values().flat_map(|w| [w.until, w.found + USER_SCAN_TIMEOUT, w.peers_until()]);
         takeover.next = times.chain(takeover.ask_at).filter(|at| *at > now).min();
+    }
+
+    /// Whether an upgrade still waits for a replica to reconnect. Quorum would allow the promotion, but that would leave the
+    /// replica behind, and this disk as the only copy until a resync ends.
+    fn awaits_replica(&self, now: Time) -> bool {
+        let (Some(core), takeover) = (&self.core, &self.front.takeover) else { return false };
+        let state = core.state();
+        let awaits = |(vnr, waiting): (&VolumeNr, &Waiting)| {
+            let mut rivals = waiting.left.map_or(NodeMask::EMPTY, |left| left.rivals).iter();
+            now < waiting.peers_until() && rivals.any(|peer| state.repl(peer, *vnr) < ReplState::Established)
+        };
+        takeover.is_planned && takeover.waiting.iter().any(awaits)
     }
 
     /// Gives up the devices that cannot go on, or that nobody uses; true if all others can.

@@ -387,6 +387,27 @@ fn an_upgrade_first_notices_that_the_peer_has_died() {
 }
 
 #[test]
+fn the_upgrade_of_a_primary_needs_no_resync() {
+    for mut cluster in [primary("settled", 1920, "C"), guaranteed("quiesced", 1922, &[2])] {
+        let (waits, user) = (outlives(&cluster.nodes[0]), user_of(&cluster.nodes[0]));
+        if waits {
+            let node = &mut cluster.nodes[0];
+            node.ok(Command::ReplaceEngine { program: engine().display().to_string() });
+            node.reach();
+            until("the role", || (node.status().role == Role::Primary).then_some(()));
+            cluster.connected();
+            cluster.in_sync();
+            let log = cluster.nodes[0].log();
+            let mut resyncs = log.lines().filter(|line| line.contains("Began resync"));
+            assert!(resyncs.all(|line| line.contains("will sync 0 KB")), "{log}");
+            commit(&user, 2).unwrap();
+        }
+        drop(user);
+        cluster.down_equal();
+    }
+}
+
+#[test]
 fn a_primary_that_is_resynced_after_a_takeover_waits_for_its_peer() {
     let mut cluster = primary("behind-peer", 1952, "C");
     let (waits, user) = (outlives(&cluster.nodes[0]), user_of(&cluster.nodes[0]));
@@ -450,6 +471,20 @@ fn an_upgrade_is_refused_if_another_file_has_the_name_of_the_disk() {
     let refusal = node.refused(Command::ReplaceEngine { program: engine().display().to_string() });
     assert!(refusal.info.concat().contains("The disk is no longer at"), "{refusal:?}");
     node.down();
+}
+
+#[test]
+fn an_upgrade_is_refused_while_the_engine_waits_to_stop() {
+    let mut cluster = single("stopping", 1925, "120");
+    let node = &mut cluster.nodes[0];
+    node.ok(Command::Primary { force: true });
+    let user = user_of(node);
+    kill(Pid::from_raw(node.pid() as i32), Signal::SIGTERM).unwrap();
+    until("the signal", || node.log().contains("once it is no longer in use").then_some(()));
+    let refusal = node.refused(Command::ReplaceEngine { program: engine().display().to_string() });
+    assert!(refusal.info.concat().contains("asked to stop"), "{refusal:?}");
+    drop(user);
+    until("the end of the device", || (!device(node).exists()).then_some(()));
 }
 
 #[test]

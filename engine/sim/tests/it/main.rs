@@ -8,6 +8,7 @@ mod lineage;
 mod link_graphs;
 mod oracle;
 mod plans;
+mod quiescing;
 mod rules;
 mod scenarios;
 mod scrub;

@@ -1,0 +1,21 @@
+//! A Primary may end at any step of its preparation for an upgrade.
+
+use crate::story::Story;
+
+#[test]
+fn an_end_while_quiescing_loses_nothing() {
+    let ends = [
+        "kill a; restart a",
+        "crash a; restart a",
+        "crash a b; restart a b",
+        "crash a; restore a; restart a",
+    ];
+    for (clients, end) in [&["c"][..], &[]].into_iter().flat_map(|clients| ends.map(|end| (clients, end))) {
+        for micros in (0..20).map(|step| step * step * 50) {
+            let mut story = Story::with_roster_and_size(&["a", "b", "c"], clients, "16M");
+            story.must("promote a; write a 0 4k fua; run 6s; snapshot a; write a 9M 4k fua; write a 13M 4k");
+            story.must(&format!("write a 5M 64k &; quiesce a &; write a 1M 4k &; run {micros}us; {end}"));
+            story.must("wait uptodate; check; promote a; read a 9M 4k");
+        }
+    }
+}
