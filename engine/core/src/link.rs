@@ -25,6 +25,8 @@ pub const APV_MAX: u32 = 124;
 /// Peers that are to be asked for a sign of life within this part of `ping-int` are asked together, which wakes the process
 /// once.
 const TOGETHER: u32 = 32;
+/// Replaces `ping-int` while a device waits for this node.
+const TAKEOVER_PING_INTERVAL: Duration = Duration::from_secs(1);
 impl Core {
     pub(crate) fn send_data(&mut self, n: NodeId, v: Option<VolumeNr>, packet: Packet) {
         self.send_data_vol(n, v.map(|v| v.0), packet);
@@ -437,6 +439,11 @@ impl Core {
         self.request_of_84_timer();
     }
 
+    /// A peer that stops during its handshake holds up those of the others, and a device cannot wait for `ping-int`.
+    fn ping_due(&self, c: &Connection) -> Time {
+        if self.expects_takeover { c.ping_due.min(c.heard + TAKEOVER_PING_INTERVAL) } else { c.ping_due }
+    }
+
     fn connection_timer(&mut self, n: NodeId) {
         let Some(c) = self.conns.get(&n) else { return };
         if !c.link.is_up() {
@@ -457,7 +464,7 @@ impl Core {
             if self.now >= sent + c.net.ping_timeout {
                 return self.drop_link(n, ConnState::NetworkFailure, "PingAck did not arrive in time.");
             }
-        } else if self.now + c.net.ping_int / TOGETHER >= c.ping_due {
+        } else if self.now + c.net.ping_int / TOGETHER >= c.ping_due || self.now >= self.ping_due(c) {
             self.ping(n);
         }
         let Some(c) = self.conns.get(&n) else { return };
@@ -474,7 +481,7 @@ impl Core {
     pub fn next_timeout(&self) -> Option<Time> {
         let of_links = self.conns.values().filter(|c| c.link.is_up()).filter_map(|c| {
             let held = c.link.handshake.held_until.filter(|t| c.link.handshake.params_held && *t > self.now);
-            let ping = c.link.ping_sent.map_or(c.ping_due, |t| t + c.net.ping_timeout);
+            let ping = c.link.ping_sent.map_or(self.ping_due(c), |t| t + c.net.ping_timeout);
             Time::earliest([Some(ping), c.link.features_deadline, ko_deadline(c), c.drain_deadline(), held])
         });
         // Most of the time neither a resync nor a handshake is under way, which is quicker to tell than their deadlines.

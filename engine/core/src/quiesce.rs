@@ -6,6 +6,7 @@
 
 use crate::core::Core;
 use crate::io::AdminId;
+use crate::ldev::Ldev;
 use crate::tables::refusal::Refusal;
 use crate::types::VolumeNr;
 
@@ -14,7 +15,7 @@ use crate::types::VolumeNr;
 pub(crate) enum Quiescing {
     /// Some writes are not settled yet.
     Writes(AdminId),
-    /// The empty logs are being stored.
+    /// The empty logs and the bitmaps are being stored.
     Logs(AdminId),
     /// The new serials are being stored and reported.
     Serials(AdminId),
@@ -38,7 +39,7 @@ impl Core {
 
     /// Takes the next step if it is due, and returns whether it has.
     pub(crate) fn continue_quiescing(&mut self) -> bool {
-        let changes_log = |v: &VolumeNr| self.attached(*v).is_some_and(|l| l.al.is_changing());
+        let writes_metadata = |v: &VolumeNr| self.attached(*v).is_some_and(Ldev::is_writing);
         let next = match self.quiescing {
             Some(Quiescing::Writes(_)) if self.epoch_deadline().is_some() => {
                 self.close_epoch();
@@ -48,11 +49,13 @@ impl Core {
                 self.flush_peer_acks();
                 for v in self.vnrs() {
                     self.update_disk(v, |l| l.al.evict_idle());
+                    // The next engine compares what the seal of the bitmap does not cover.
+                    self.write_bitmap(v);
                     self.meta_next(v);
                 }
                 Quiescing::Logs(id)
             }
-            Some(Quiescing::Logs(id)) if !self.devs.keys().any(changes_log) => {
+            Some(Quiescing::Logs(id)) if !self.devs.keys().any(writes_metadata) => {
                 self.vnrs().into_iter().for_each(|v| self.advance_serial(v));
                 Quiescing::Serials(id)
             }

@@ -173,6 +173,9 @@ impl Engine {
     }
 
     pub(crate) fn begin_demote(&mut self, force: bool, reply: ReplyTo) {
+        if !force && self.front.takeover.defers_demotion() {
+            return self.front.takeover.defer(move |engine| engine.begin_demote(force, reply));
+        }
         let primary = self.is_primary();
         if !self.begin(Goal::Demote { force }, Stage::Vanish, Some(reply)) {
             return;
@@ -190,6 +193,9 @@ impl Engine {
             self.answer(reply, Reply::done());
             self.exit = true;
             return;
+        }
+        if self.front.takeover.defers_demotion() {
+            return self.front.takeover.defer(move |engine| engine.begin_down(reply));
         }
         if self.begin(Goal::Down, Stage::Vanish, reply) {
             self.vanish(false);

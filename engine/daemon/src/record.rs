@@ -151,6 +151,9 @@ impl Engine {
     pub(crate) fn write_record(&mut self, primary: bool) -> io::Result<()> {
         let mut record = EngineRecord::new(self.is_promoted_automatically(), self.commands_to_here());
         record.primary = primary;
+        if primary {
+            record.peers = self.connected_peers();
+        }
         record.generations = self.served_generations();
         record.tenures = self.served_tenures();
         record.guests = self.served_guests();

@@ -87,7 +87,7 @@ impl Engine {
         });
     }
 
-    fn connected_peers(&self) -> BTreeSet<u8> {
+    pub(crate) fn connected_peers(&self) -> BTreeSet<u8> {
         let is_connected = |id: &u8| self.connection_state(*id) == ConnectionState::Connected;
         self.local.peers.keys().copied().filter(is_connected).collect()
     }

@@ -4,7 +4,7 @@
 //! it ends as it should, so that what is there was left by one that was killed or replaced. It counts until the next
 //! boot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{read_to_string, remove_file};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -26,6 +26,9 @@ pub struct EngineRecord {
     pub automatic: bool,
     /// The node is to be Primary again even if nobody uses its devices: the engine is being replaced.
     pub primary: bool,
+    /// With `primary`: the peers that were connected.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub peers: BTreeSet<u8>,
     /// By volume: the generation of the data that a Primary serves while its own disk is not UpToDate.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub generations: BTreeMap<u16, u64>,
@@ -51,6 +54,7 @@ impl EngineRecord {
             boot: palisade_os::boot_id(),
             automatic,
             primary: false,
+            peers: BTreeSet::new(),
             generations: BTreeMap::new(),
             tenures: BTreeMap::new(),
             guests: BTreeMap::new(),

@@ -165,6 +165,11 @@ impl Ldev {
         self.bitmap.dirty_count() > 0 || self.sb.vote.is_some() && self.seal.is_open()
     }
 
+    /// Some metadata is being written.
+    pub fn is_writing(&self) -> bool {
+        self.jobs.are_running()
+    }
+
     /// All of the bitmap is on disk.
     pub fn bitmap_is_stored(&self) -> bool {
         self.bitmap.dirty_count() == 0 && self.bitmap_changes.are_stored()

@@ -114,3 +114,19 @@ fn quiescing_holds_new_writes_and_waits_for_earlier_ones() {
         assert_eq!((c.result(0, late), c.byte(1, 0), c.byte(1, 16)), (None, 1, 0));
     }
 }
+
+#[test]
+fn a_peer_that_stops_while_connecting_does_not_hold_up_a_takeover() {
+    let mut c = Cluster::formed_with_quorum();
+    c.crash(0);
+    c.cut_link(0, 2);
+    c.hold(|from, to, packet| (from, to) == (1, 0) && matches!(packet, Packet::TwopcYes(_)));
+    c.start(0);
+    c.ok(0, Command::ExpectTakeover(true));
+    c.advance(Duration::from_millis(500));
+    assert!(c.linked(0, 1) && !c.connected(0, 1));
+    c.hold(|from, _, _| from == 1);
+    c.mend(0, 2);
+    c.advance(Duration::from_secs(4));
+    assert!(c.connected(0, 2));
+}

@@ -15,7 +15,7 @@ use palisade_core::tables::quorum::QuorumOption;
 use palisade_export::{Orphan, takeover_timeout};
 use palisade_metadata::{DeviceFlags, PeerFlags, Superblock};
 use palisade_wire::enums::{DiskState, ReplState, Role, WireProtocol};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -61,11 +61,13 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Until when an upgrade waits for its replicas although it has quorum.
+    /// Until when an upgrade waits for its peers although it has quorum.
     fn peers_until(&self) -> Time {
         self.found + takeover_timeout() / 10
     }
 }
+
+type Deferred = Box<dyn FnOnce(&mut Engine)>;
 
 /// All that wait.
 #[derive(Default)]
@@ -83,8 +85,12 @@ pub(crate) struct Takeover {
     guests: BTreeMap<u16, u64>,
     /// The devices go on also if nobody uses them.
     unused_too: bool,
+    /// See [`EngineRecord::peers`].
+    peers: BTreeSet<u8>,
     /// The previous engine was replaced, and has not crashed.
     is_planned: bool,
+    /// Demotions that wait for the end of a planned takeover.
+    deferred: Vec<Deferred>,
     /// `suspend-io` was in effect, and no record that is resumed restores it.
     suspends: bool,
     /// Some device was taken over.
@@ -104,6 +110,15 @@ impl Takeover {
         !self.waiting.is_empty()
     }
 
+    /// Whether a demotion has to wait. It would fail a device that the previous engine had defended as being in use.
+    pub(crate) fn defers_demotion(&self) -> bool {
+        self.is_planned && self.is_busy()
+    }
+
+    pub(crate) fn defer(&mut self, demotion: impl FnOnce(&mut Engine) + 'static) {
+        self.deferred.push(Box::new(demotion));
+    }
+
     /// Takes over what the dead engine has recorded.
     pub(crate) fn follows(&mut self, record: &EngineRecord, resumes: bool) {
         self.suspends = !resumes
@@ -111,6 +126,7 @@ impl Takeover {
         self.automatic = Some(record.automatic);
         self.unused_too = record.primary || !record.guests.is_empty();
         self.is_planned = record.primary;
+        self.peers.clone_from(&record.peers);
         self.guests.clone_from(&record.guests);
         self.served.clone_from(&record.commands);
         self.generations.clone_from(&record.generations);
@@ -317,12 +333,15 @@ impl Engine {
             self.admin(Command::ExpectTakeover(expected), |_, _| {});
             self.feed();
         }
+        if !expected {
+            std::mem::take(&mut self.front.takeover.deferred).into_iter().for_each(|demotion| demotion(self));
+        }
         if self.front.takeover.waiting.is_empty() || self.is_vanishing() || self.exit {
             self.front.takeover.next = None;
             return;
         }
         let now = self.now();
-        let known = self.decide(now) && !self.awaits_replica(now);
+        let known = self.decide(now) && !self.awaits_peers(now);
         let due = self.front.takeover.ask_at.is_some_and(|at| at <= now);
         if known && due && self.front.takeover.is_busy() && self.flow.is_none() && !self.front.present {
             self.front.takeover.ask_at = None;
@@ -340,16 +359,12 @@ impl Engine {
         takeover.next = times.chain(takeover.ask_at).filter(|at| *at > now).min();
     }
 
-    /// Whether an upgrade still waits for a replica to reconnect. Quorum would allow the promotion, but that would leave the
-    /// replica behind, and this disk as the only copy until a resync ends.
-    fn awaits_replica(&self, now: Time) -> bool {
-        let (Some(core), takeover) = (&self.core, &self.front.takeover) else { return false };
-        let state = core.state();
-        let awaits = |(vnr, waiting): (&VolumeNr, &Waiting)| {
-            let mut rivals = waiting.left.map_or(NodeMask::EMPTY, |left| left.rivals).iter();
-            now < waiting.peers_until() && rivals.any(|peer| state.repl(peer, *vnr) < ReplState::Established)
-        };
-        takeover.is_planned && takeover.waiting.iter().any(awaits)
+    /// Whether an upgrade still waits for a peer to reconnect. Quorum would allow the promotion, but a replica would be left behind,
+    /// or the loss of one more node would fail the I/O.
+    fn awaits_peers(&self, now: Time) -> bool {
+        let takeover = &self.front.takeover;
+        takeover.waiting.values().any(|waiting| now < waiting.peers_until())
+            && !takeover.peers.is_subset(&self.connected_peers())
     }
 
     /// Gives up the devices that cannot go on, or that nobody uses; true if all others can.

@@ -7,7 +7,7 @@
 use crate::support::{Cluster, Leftovers, Node, Setup, engine, options, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use palisade_control::{Command, ConnectionState, DiskState, Reply, Role};
+use palisade_control::{Command, ConnectionState, DiskState, Reply, Role, code};
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -400,6 +400,13 @@ fn the_upgrade_of_a_primary_needs_no_resync() {
             let log = cluster.nodes[0].log();
             let mut resyncs = log.lines().filter(|line| line.contains("Began resync"));
             assert!(resyncs.all(|line| line.contains("will sync 0 KB")), "{log}");
+            let (_, resumed) = log.rsplit_once("resuming from").unwrap();
+            let (before, _) = resumed.split_once("role( Secondary -> Primary )").unwrap();
+            assert_eq!(
+                before.matches("conn( Connecting -> Connected )").count(),
+                cluster.nodes.len() - 1,
+                "{log}"
+            );
             commit(&user, 2).unwrap();
         }
         drop(user);
@@ -485,6 +492,22 @@ fn an_upgrade_is_refused_while_the_engine_waits_to_stop() {
     assert!(refusal.info.concat().contains("asked to stop"), "{refusal:?}");
     drop(user);
     until("the end of the device", || (!device(node).exists()).then_some(()));
+}
+
+#[test]
+fn a_demotion_during_an_upgrade_is_refused_while_the_device_is_in_use() {
+    let mut cluster = primary("defended", 1926, "C");
+    let (waits, user) = (outlives(&cluster.nodes[0]), user_of(&cluster.nodes[0]));
+    for demotion in [Command::Secondary { force: false }, Command::Down].into_iter().filter(|_| waits) {
+        let node = &mut cluster.nodes[0];
+        node.ok(Command::ReplaceEngine { program: engine().display().to_string() });
+        node.reach();
+        assert_eq!(node.refused(demotion).code, code::DEVICE_IN_USE);
+        commit(&user, 2).unwrap();
+        cluster.in_sync();
+    }
+    drop(user);
+    cluster.down_equal();
 }
 
 #[test]

@@ -19,3 +19,18 @@ fn an_end_while_quiescing_loses_nothing() {
         }
     }
 }
+
+#[test]
+fn the_next_engine_stays_up_to_date() {
+    for before in ["run 1s", "crash c; run 15s"] {
+        let mut story = Story::with_roster_and_size(&["a", "b", "c"], &[], "16M");
+        story.must(&format!("promote a; write a 0 4k fua; {before}; write a 9M 4k fua; write a 5M 4k"));
+        story.must("quiesce a; kill a; restart a; expect-takeover a; run 2s; promote a");
+        for _ in 0..1000 {
+            if story.runner.status().contains("Inconsistent") {
+                story.fail("a disk is being resynced");
+            }
+            story.must("run 100us");
+        }
+    }
+}
