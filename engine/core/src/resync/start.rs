@@ -121,6 +121,8 @@ impl Core {
             let text = format!("Began resync as {role} (will sync {} KB [{bits} bits set]).", bits * 4);
             self.info((n, v), text);
             if target {
+                // The source is about to clear its marks, so nothing else would show what an earlier copy of this disk lacks.
+                self.advance_serial(v);
                 self.request_flushes(n, v);
             }
         }

@@ -232,3 +232,20 @@ fn the_volume_returns_to_a_main_site_whose_last_holder_stays_down() {
     story.must("disconnect a d force; disconnect c d force; connect a d discard-my-data; connect c d discard-my-data");
     within(&mut story, 20 * SECOND, "run 15s; promote a; write a 8k 4k fua");
 }
+
+/// The source clears its marks as the resync proceeds, and only a holder's vote changes at its end.
+#[test]
+fn a_disk_restored_around_a_resync_is_completed() {
+    for node in ["b", "d"] {
+        for (copied, crashed) in
+            (0..8).flat_map(|copied| (0..8).map(move |crashed| (copied * 15, crashed * 20)))
+        {
+            let mut story = two_sites("option all ping-timeout 5");
+            story.must(&format!("promote a; write a 0 4k fua; run 15s; crash {node}; run 15s"));
+            story
+                .must(&format!("write a 0 1M fua; run 15s; restart {node}; run {copied}ms; snapshot {node}"));
+            story.must(&format!("run {crashed}ms; crash {node}; restore {node}; restart {node}"));
+            story.must("wait uptodate; run 5s; check");
+        }
+    }
+}
