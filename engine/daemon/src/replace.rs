@@ -1,7 +1,7 @@
 //! Another version of this program takes the engine's place: the same process goes on with it.
 //!
 //! For everybody else that is the crash of an engine which is back at once, although a Primary first empties its activity log.
-//! Users of its devices wait meanwhile (`front/takeover.rs`). So it is refused where that would hurt somebody.
+//! Users of its devices wait meanwhile (`front/takeover.rs`). So it is refused if I/O could fail.
 
 use crate::control::ReplyTo;
 use crate::core_api::{Command as CoreCommand, NodeId, Time, VolumeNr};
