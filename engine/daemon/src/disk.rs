@@ -660,7 +660,9 @@ mod tests {
         for mut ring in [Ring::new().unwrap(), Ring::plain().unwrap()] {
             run(&mut ring, backing.write(id, 0, data.clone(), false)).unwrap();
             // A file knows none of the driver's commands.
-            let pages = Arc::new(Pages::new(Arc::new(tempfile::tempfile().unwrap()), 0, 65536));
+            let buffer =
+                palisade_export::UblkBuffer { file: Arc::new(tempfile::tempfile().unwrap()), tag: 0 };
+            let pages = Arc::new(Pages::new(palisade_export::Target::Ublk(buffer), 65536));
             for _ in 0..2 {
                 let job = backing.read(id, 0, 65536, Some(Arc::clone(&pages)));
                 assert!(matches!(job.1, Op::Fill { .. }));

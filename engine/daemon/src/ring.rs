@@ -11,6 +11,7 @@
 
 mod buffer_slots;
 mod busy;
+mod held_sockets;
 mod plain;
 pub mod threads;
 mod uring;

@@ -10,7 +10,6 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::mem::{MaybeUninit, take};
-use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,7 +31,6 @@ const UNSUPPORTED: Error = Error::InvalidOperation("the feature was not offered"
 
 pub(crate) fn serve(socket: &UnixStream, shared: &Arc<Shared>) {
     let Err(error) = answer_messages(socket, shared);
-    let _ = socket.shutdown(Shutdown::Both);
     let mut device = shared.lock();
     match error {
         Error::Disconnected | Error::SocketBroken(_) => {
@@ -49,7 +47,7 @@ pub(crate) fn serve(socket: &UnixStream, shared: &Arc<Shared>) {
         }
         error => tracing::error!("{}: disconnected the guest: {error}", device.disk.name),
     }
-    device.phase = Phase::Closed;
+    device.close();
     device.queues.clear();
     device.wake();
     // Freeing the memory of a large guest takes too long for the lock.

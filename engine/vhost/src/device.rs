@@ -6,19 +6,38 @@ use crate::memory::Memory;
 use crate::queue::{Queue, signal};
 use crate::request::{Disk, Request, Task};
 use foldhash::HashMap;
-use palisade_export::{BlockRequest, BufferPool, Errno, Op, Reply};
+use palisade_export::{
+    BlockRequest, BufferPool, Connection, Errno, Loans, Op, Pages, Reply, Settled, Target,
+};
 use rustix::event::{EventfdFlags, Timespec, epoll, eventfd};
 use rustix::net::SendFlags;
 use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
-use std::os::fd::OwnedFd;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::net::Shutdown;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use vhost::vhost_user::message::BackendReq;
 
 /// More requests stay in the guest's queues.
 const REQUESTS_MAX: usize = 256;
 const BYTES_MAX: usize = 64 << 20;
+
+/// Dropping it disconnects the hypervisor, although the control thread has a descriptor too.
+pub(crate) struct Socket(pub UnixStream);
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
+}
 
 pub(crate) struct Shared {
     device: Mutex<Device>,
@@ -29,7 +48,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub fn new(disk: Disk, id: Option<u64>, pool: BufferPool) -> io::Result<Self> {
+    pub fn new(socket: Socket, disk: Disk, id: Option<u64>, pool: BufferPool) -> io::Result<Self> {
         let device = Device {
             disk,
             id,
@@ -44,6 +63,8 @@ impl Shared {
             hypervisor: None,
             is_draining: false,
             is_dirty: false,
+            connection: Some(Arc::new(socket)),
+            loans: Loans::default(),
             pending: HashMap::default(),
             pending_bytes: 0,
             last_request: 0,
@@ -110,6 +131,9 @@ pub(crate) struct Device {
     pub hypervisor: Option<OwnedFd>,
     /// The control thread waits for [`Self::is_drained`].
     pub is_draining: bool,
+    pub loans: Loans,
+    /// Lent pages share it.
+    connection: Option<Connection>,
     /// There was a request since the last drain.
     is_dirty: bool,
     /// Wakes the engine's loop.
@@ -124,6 +148,11 @@ pub(crate) struct Device {
 impl Device {
     pub fn wake(&self) {
         signal(Some(&self.bell));
+    }
+
+    /// Disconnects as soon as no disk has pages of the guest.
+    pub fn close(&mut self) {
+        (self.phase, self.connection) = (Phase::Closed, None);
     }
 
     pub fn is_idle(&self) -> bool {
@@ -167,7 +196,7 @@ impl Device {
                         self.issue(Pending::Guest { queue, head, request, bytes: op.payload_len() }, op),
                     );
                 }
-                Task::Reply(reply) => self.answer(queue, head, &request, &reply),
+                Task::Reply(reply) => self.answer(queue, head, &request, &Settled::Reply(reply)),
             }
         }
         // A guest that repeats invalid requests must not keep the loop here.
@@ -199,18 +228,27 @@ impl Device {
         BlockRequest { id: self.last_request, op }
     }
 
-    pub fn complete(&mut self, id: u64, reply: &Reply) {
+    pub fn pages(&mut self, id: u64) -> Option<Arc<Pages>> {
+        let Pending::Guest { request, bytes, .. } = self.pending.get(&id)? else { return None };
+        let connection = self.connection.as_ref()?;
+        self.loans.lend(id, *bytes, || request.lend(&self.memory, connection).map(Target::Mapped))
+    }
+
+    pub fn complete(&mut self, id: u64, reply: Reply) {
+        let Some(reply) = self.loans.settle(id, reply) else { return };
         match self.pending.remove(&id) {
             Some(Pending::Guest { queue, head, request, bytes }) => {
                 self.pending_bytes -= bytes;
-                self.answer(queue, head, &request, reply);
+                self.answer(queue, head, &request, &reply);
             }
-            Some(Pending::Drain) if *reply != Reply::Done => self.invalidate("cannot flush its writes"),
+            Some(Pending::Drain) if reply != Settled::Reply(Reply::Done) => {
+                self.invalidate("cannot flush its writes");
+            }
             _ => {}
         }
     }
 
-    fn answer(&mut self, index: usize, head: u16, request: &Request, reply: &Reply) {
+    fn answer(&mut self, index: usize, head: u16, request: &Request, reply: &Settled) {
         let Some(queue) = self.queues.get_mut(index) else { return };
         // Without a status, the guest could take a completion for a success.
         let len = request.answer(&self.memory, reply).ok_or(virtio_queue::Error::InvalidChain);

@@ -23,10 +23,9 @@ mod tests;
 
 pub use request::Disk;
 
-use device::Shared;
-use palisade_export::{BlockRequest, BufferPool, Reply};
+use device::{Shared, Socket};
+use palisade_export::{BlockRequest, BufferPool, Loans, Pages, Reply};
 use std::io;
-use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -47,7 +46,6 @@ pub enum Phase {
 /// The connection of one virtual machine. Dropping it disconnects.
 pub struct Guest {
     shared: Arc<Shared>,
-    socket: UnixStream,
 }
 
 impl Guest {
@@ -61,11 +59,12 @@ impl Guest {
         expected: Option<u64>,
         pool: BufferPool,
     ) -> io::Result<Self> {
-        let shared = Arc::new(Shared::new(disk, expected, pool)?);
-        let (stream, device) = (socket.try_clone()?, Arc::clone(&shared));
+        let stream = socket.try_clone()?;
+        let shared = Arc::new(Shared::new(Socket(socket), disk, expected, pool)?);
+        let device = Arc::clone(&shared);
         stream.set_nonblocking(false)?;
         std::thread::Builder::new().name("vhost".into()).spawn(move || control::serve(&stream, &device))?;
-        Ok(Self { shared, socket })
+        Ok(Self { shared })
     }
 
     /// Readable when there may be a request, or another phase or ID, until [`Self::clear_event`].
@@ -117,8 +116,14 @@ impl Guest {
         self.shared.lock().next_request()
     }
 
+    /// The guest's memory for a read, which a disk may fill.
+    #[must_use]
+    pub fn pages(&self, id: u64) -> Option<Arc<Pages>> {
+        self.shared.lock().pages(id)
+    }
+
     /// Completes a request. The guest may not notice before [`Self::notify`].
-    pub fn complete(&self, id: u64, reply: &Reply) {
+    pub fn complete(&self, id: u64, reply: Reply) {
         let mut device = self.shared.lock();
         device.complete(id, reply);
         if device.is_draining {
@@ -126,9 +131,16 @@ impl Guest {
         }
     }
 
-    /// Interrupts the guest if it waits for what was completed.
+    /// Interrupts the guest if it waits for what was completed. Call it also after [`Pages`] were dropped.
     pub fn notify(&self) {
-        self.shared.lock().notify();
+        let mut device = self.shared.lock();
+        while let Some((id, reply)) = device.loans.next_due() {
+            device.complete(id, reply);
+            // That makes room for a request, or ends a drain.
+            device.wake();
+            self.shared.drained.notify_all();
+        }
+        device.notify();
     }
 
     /// Tells the guest the size of its disk, in bytes.
@@ -149,8 +161,9 @@ impl Guest {
 
 impl Drop for Guest {
     fn drop(&mut self) {
-        self.shared.lock().phase = Phase::Closed;
+        let mut device = self.shared.lock();
+        device.close();
+        device.loans = Loans::default();
         self.shared.drained.notify_all();
-        let _ = self.socket.shutdown(Shutdown::Both);
     }
 }

@@ -1,11 +1,12 @@
 //! The formats of virtio-blk (Virtio 1.2, section 5.2). The guest can change its memory at any time, so everything is read once.
 
 use crate::memory::Memory;
-use palisade_export::{BufferPool, Errno, Op, Reply};
+use palisade_export::{BufferPool, Connection, Errno, Mapped, Op, Reply, Settled};
 use smallvec::SmallVec;
 use std::mem::offset_of;
+use std::sync::Arc;
 use virtio_bindings::virtio_blk::{self as blk, virtio_blk_config as Config};
-use vm_memory::{Bytes, GuestAddress};
+use vm_memory::{Bytes, GuestAddress, GuestMemoryBackend};
 
 const SECTOR: u64 = 512;
 /// With the header and the status, a request fits into QEMU's default queue.
@@ -179,14 +180,42 @@ impl Request {
         })
     }
 
+    /// The memory for the data of a read, if direct I/O can use it.
+    #[allow(unsafe_code)]
+    pub fn lend(&self, memory: &Memory, connection: &Connection) -> Option<Mapped> {
+        (self.readable.len() == HEADER_BYTES).then_some(())?;
+        let mut ranges = Vec::with_capacity(self.writable.0.len());
+        self.writable.visit(0, self.data_len(), |address, part| {
+            let start = memory.guest.get_slice(address, part.len()).ok()?.ptr_guard_mut().as_ptr();
+            ranges.push((start, part.len()));
+            (start.addr() | part.len()).is_multiple_of(SECTOR as usize).then_some(())
+        })?;
+        // SAFETY: the clone shares the mappings of the ranges, and all access to them is volatile.
+        Some(unsafe { Mapped::new(&ranges, Box::new(memory.guest.clone()), Arc::clone(connection)) })
+    }
+
+    /// The last writable byte is the status.
+    fn data_len(&self) -> usize {
+        self.writable.len().saturating_sub(1)
+    }
+
     /// Stores the data and the status, and returns their bytes. `None`: the status has no valid place.
-    pub fn answer(&self, memory: &Memory, reply: &Reply) -> Option<u32> {
+    pub fn answer(&self, memory: &Memory, reply: &Settled) -> Option<u32> {
         let (status, len) = match reply {
-            Reply::Done => (blk::VIRTIO_BLK_S_OK, 0),
-            Reply::Data(data) if self.writable.write(memory, 0, data).is_some() => {
+            Settled::Filled => {
+                self.writable.visit(0, self.data_len(), |address, part| {
+                    memory.mark_dirty(address, part.len());
+                    Some(())
+                })?;
+                (blk::VIRTIO_BLK_S_OK, self.data_len())
+            }
+            Settled::Reply(Reply::Done) => (blk::VIRTIO_BLK_S_OK, 0),
+            Settled::Reply(Reply::Data(data))
+                if !data.is_empty() && self.writable.write(memory, 0, data).is_some() =>
+            {
                 (blk::VIRTIO_BLK_S_OK, data.len())
             }
-            Reply::Error(Errno::NotSupported) => (blk::VIRTIO_BLK_S_UNSUPP, 0),
+            Settled::Reply(Reply::Error(Errno::NotSupported)) => (blk::VIRTIO_BLK_S_UNSUPP, 0),
             _ => (blk::VIRTIO_BLK_S_IOERR, 0),
         };
         self.writable.write(memory, self.writable.len().checked_sub(1)?, &[status as u8])?;

@@ -22,7 +22,9 @@ const USED: u64 = 0x2000;
 const HEADER: u64 = 0x3000;
 const STATUS: u64 = 0x4000;
 const DATA: u64 = 0x5000;
-const MEMORY: u64 = 0x6000;
+/// The size of a read that a disk may carry out in the guest's memory.
+const LARGE: u32 = 128 << 10;
+const MEMORY: u64 = DATA + LARGE as u64;
 const SIZE: u16 = 64;
 /// Flags of a descriptor.
 const NEXT: u16 = 1;
@@ -43,6 +45,18 @@ fn until<T>(guest: &Guest, mut found: impl FnMut() -> Option<T>) -> T {
             return value;
         }
         poll(&mut [PollFd::new(&guest.event_fd(), PollFlags::IN)], None).unwrap();
+    }
+}
+
+/// Starts the log of a migration. The closure returns the addresses of the pages in it.
+fn log_pages(front: &Frontend) -> impl Fn() -> Vec<u64> + use<> {
+    let log = memfd(8, SealFlags::SHRINK);
+    let region = VhostUserDirtyLogRegion { mmap_size: 8, mmap_offset: 0, mmap_handle: log.as_raw_fd() };
+    front.set_log_base(0, Some(region)).unwrap();
+    move || {
+        let mut bits = [0; 8];
+        log.read_exact_at(&mut bits, 0).unwrap();
+        (0..64).filter(|page| u64::from_le_bytes(bits) >> page & 1 != 0).map(|page| page << 12).collect()
     }
 }
 
@@ -126,7 +140,7 @@ fn an_invalid_request_fails_and_the_next_one_works() {
         (WRITE, 2048, (DATA, 512), 1),
         (WRITE, u64::MAX, (DATA, 512), 1),
         (WRITE, 0, (DATA, 100), 1),
-        (WRITE, 0, (DATA, 8192), 1),
+        (WRITE, 0, (MEMORY - 4096, 8192), 1),
         (WRITE, 0, (u64::MAX, 512), 1),
         (READ, 0, (DATA, 0), 1),
         (READ, 0, (DATA, 1 << 31), 1),
@@ -137,7 +151,7 @@ fn an_invalid_request_fails_and_the_next_one_works() {
     }
     for (address, status) in [(MEMORY, 1), (DATA, 0)] {
         machine.offer(READ, 2047, (address, 512));
-        guest.complete(guest.next_request().unwrap().id, &Reply::Data(vec![7; 512].into()));
+        guest.complete(guest.next_request().unwrap().id, Reply::Data(vec![7; 512].into()));
         assert_eq!(machine.byte(STATUS), status);
     }
     assert_eq!((machine.byte(DATA + 511), machine.byte(USED + 2)), (7, 10));
@@ -182,11 +196,11 @@ fn only_an_expected_guest_has_its_unanswered_requests_repeated() {
         let (old, front) = machine.connect(None).unwrap();
         (0..2).for_each(|sector| machine.offer(READ, sector, (DATA, 512)));
         let (id, first, second) = (old.id(), old.next_request().unwrap(), old.next_request().unwrap());
-        old.complete(second.id, &Reply::Data(vec![1; 512].into()));
+        old.complete(second.id, Reply::Data(vec![1; 512].into()));
         drop(front);
         until(&old, || (old.phase() == Phase::Closed).then_some(()));
         assert!(!old.is_finished());
-        old.complete(first.id, &Reply::Data(vec![2; 512].into()));
+        old.complete(first.id, Reply::Data(vec![2; 512].into()));
         assert_eq!((old.is_finished(), machine.byte(DATA)), (true, 1));
 
         machine.offer(READ, 2, (DATA, 512));
@@ -204,24 +218,68 @@ fn only_an_expected_guest_has_its_unanswered_requests_repeated() {
 fn a_migration_gets_the_changed_pages_and_waits_for_a_flush() {
     let mut machine = Machine::new();
     let (guest, front) = machine.connect(None).unwrap();
-    let log = memfd(1, SealFlags::SHRINK);
-    front
-        .set_log_base(
-            0,
-            Some(VhostUserDirtyLogRegion { mmap_size: 1, mmap_offset: 0, mmap_handle: log.as_raw_fd() }),
-        )
-        .unwrap();
+    let dirty_pages = log_pages(&front);
     machine.offer(READ, 0, (DATA, 512));
     let read = guest.next_request().unwrap();
     let stop = std::thread::spawn(move || front.get_vring_base(0).unwrap());
-    guest.complete(read.id, &Reply::Data(vec![1; 512].into()));
+    guest.complete(read.id, Reply::Data(vec![1; 512].into()));
     let flush = until(&guest, || guest.next_request());
     assert_eq!((flush.op, stop.is_finished()), (Op::Flush, false));
-    guest.complete(flush.id, &Reply::Done);
+    guest.complete(flush.id, Reply::Done);
     assert_eq!(stop.join().unwrap(), 1);
-    let mut pages = [0];
-    log.read_exact_at(&mut pages, 0).unwrap();
-    assert_eq!(pages[0], [USED, STATUS, DATA].map(|address| 1 << (address >> 12)).iter().sum::<u8>());
+    assert_eq!(dirty_pages(), [USED, STATUS, DATA]);
+}
+
+#[test]
+fn a_migration_gets_the_pages_that_a_disk_has_filled() {
+    let mut machine = Machine::new();
+    let (guest, front) = machine.connect(None).unwrap();
+    let dirty_pages = log_pages(&front);
+    machine.offer(READ, 0, (DATA, LARGE));
+    let read = guest.next_request().unwrap();
+    guest.pages(read.id).unwrap().set_filled();
+    guest.complete(read.id, Reply::Data(Vec::new().into()));
+    assert_eq!(machine.byte(STATUS), 0);
+    assert!(dirty_pages().into_iter().eq([USED].into_iter().chain((STATUS..MEMORY).step_by(4096))));
+}
+
+#[test]
+fn only_large_reads_into_valid_memory_are_lent_and_must_then_be_filled() {
+    let mut machine = Machine::new();
+    let (guest, _front) = machine.connect(None).unwrap();
+    for (kind, data, is_lent) in [
+        (READ, (DATA, LARGE - 512), false),
+        (READ, (DATA - 1, LARGE), false),
+        (READ, (DATA + 512, LARGE), false),
+        (WRITE, (DATA, LARGE), false),
+        (READ, (DATA, LARGE), true),
+    ] {
+        machine.offer(kind, 0, data);
+        let id = guest.next_request().unwrap().id;
+        assert_eq!(guest.pages(id).is_some(), is_lent, "{kind} {data:?}");
+        guest.complete(id, Reply::Data(Vec::new().into()));
+        assert_eq!(machine.byte(STATUS), 1);
+    }
+}
+
+#[test]
+fn the_reply_and_the_disconnect_wait_for_a_disk_that_may_still_write() {
+    let mut machine = Machine::new();
+    let (guest, front) = machine.connect(None).unwrap();
+    (0..2).for_each(|sector| machine.offer(READ, sector, (DATA, LARGE)));
+    let ids = [(); 2].map(|()| guest.next_request().unwrap().id);
+    let [first, second] = ids.map(|id| guest.pages(id).unwrap());
+    guest.complete(ids[0], Reply::Data(vec![7; LARGE as usize].into()));
+    guest.notify();
+    assert_eq!(machine.byte(USED + 2), 0);
+    drop(first);
+    guest.notify();
+    assert_eq!((machine.byte(USED + 2), machine.byte(STATUS), machine.byte(MEMORY - 1)), (1, 0, 7));
+
+    drop(guest);
+    assert!(front.get_features().is_ok());
+    drop(second);
+    assert!(front.get_features().is_err());
 }
 
 #[test]
@@ -230,7 +288,7 @@ fn a_guest_that_has_migrated_from_a_dead_engine_repeats_no_request() {
     let (source, _front) = machine.connect(None).unwrap();
     (0..2).for_each(|sector| machine.offer(WRITE, sector, (DATA, 512)));
     let (_, second) = (source.next_request(), source.next_request().unwrap());
-    source.complete(second.id, &Reply::Done);
+    source.complete(second.id, Reply::Done);
     machine.inflight = None;
     let (target, _front) = machine.connect(None).unwrap();
     assert_eq!((target.next_request(), target.phase(), machine.byte(USED + 2)), (None, Phase::Stale, 1));

@@ -1,6 +1,6 @@
 //! Reads that do not pass the core, while it grants that.
 //!
-//! The loop starts those of ublk and of NBD clients here. The threads of the other devices read the disk themselves.
+//! The loop starts those of ublk, guests and NBD clients here. The threads of the other devices read the disk themselves.
 
 use super::limits::{Kind, largest_piece};
 use super::{Origin, SECTOR};
@@ -67,8 +67,7 @@ impl Engine {
         let ticket = self.front.bypasses.grants.get(&vnr)?.start(offset, len)?;
         let (key, deadline) = (self.id(), self.now() + Bypass::TIMEOUT);
         let backing = self.backings.get(&vnr)?;
-        let node = self.front.nodes.get_mut(&vnr).filter(|_| origin == Origin::Device(vnr));
-        let pages = node.and_then(|node| node.export.pages(request.id));
+        let pages = self.front.pages(origin, request.id);
         let (job, op) = backing.read(IoId(key), offset / SECTOR, len, pages);
         self.ring.push(Token::Bypass(job), op);
         self.front

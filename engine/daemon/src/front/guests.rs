@@ -10,13 +10,14 @@ use crate::engine::{Engine, Token};
 use crate::ring::{Fd, Key, Op};
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use palisade_control::vhost;
-use palisade_export::{Reply, takeover_timeout};
+use palisade_export::{Pages, Reply, takeover_timeout};
 use palisade_vhost::{Disk, Guest, Phase};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Any user can connect, and must not be able to flood the log.
@@ -100,7 +101,11 @@ impl Guests {
         self.expected.insert(vnr, (id, now + takeover_timeout()));
     }
 
-    pub(super) fn complete(&mut self, vnr: VolumeNr, id: u64, reply: &Reply) {
+    pub(super) fn pages(&self, vnr: VolumeNr, id: u64) -> Option<Arc<Pages>> {
+        self.connections.get(&vnr)?.guest.pages(id)
+    }
+
+    pub(super) fn complete(&mut self, vnr: VolumeNr, id: u64, reply: Reply) {
         if let Some(connection) = self.connections.get_mut(&vnr) {
             connection.guest.complete(id, reply);
             connection.is_ready = true;

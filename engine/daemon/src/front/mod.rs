@@ -298,7 +298,7 @@ impl Engine {
                     client.session.complete(id, reply);
                 }
             }
-            Origin::Guest(vnr) => self.front.guests.complete(vnr, id, &reply),
+            Origin::Guest(vnr) => self.front.guests.complete(vnr, id, reply),
             Origin::Device(vnr) => {
                 if let Some(node) = self.front.nodes.get_mut(&vnr) {
                     node.export.complete(id, reply);

@@ -2,9 +2,10 @@
 
 use super::buffer_slots::{self, BufferSlots};
 use super::busy::Busy;
+use super::held_sockets::HeldSockets;
 use super::{BELL, Ended, Fd, Op, len32};
 use io_uring::{IoUring, opcode, squeue, types};
-use palisade_export::Pages;
+use palisade_export::{Pages, Target};
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -22,6 +23,7 @@ pub struct Uring {
     busy: Busy,
     /// The ring's table of buffers.
     places: BufferSlots,
+    sockets: HeldSockets,
 }
 
 impl Uring {
@@ -35,7 +37,8 @@ impl Uring {
         best.setup_single_issuer().setup_coop_taskrun().setup_defer_taskrun().setup_taskrun_flag();
         let ring = best.build(SUBMISSIONS).or_else(|_| plain.build(SUBMISSIONS))?;
         check(ring.params().is_feature_ext_arg())?;
-        let mut uring = Self { ring, busy: Busy::new(), places: BufferSlots::default() };
+        let mut uring =
+            Self { ring, busy: Busy::new(), places: BufferSlots::default(), sockets: HeldSockets::default() };
         uring.listen(bell, &mut VecDeque::new());
         Ok(uring)
     }
@@ -56,13 +59,23 @@ impl Uring {
         }
     }
 
-    /// Reads into memory that has to be in the table of buffers for that.
+    /// Reads into the memory of another process.
     fn fill(&mut self, key: u64, fd: &Fd, pos: u64, pages: &Pages, ended: &mut VecDeque<Ended>) {
-        let Some(place) = self.places.take(&self.ring, pages.file()) else {
+        let buffer = match pages.target() {
+            Target::Ublk(buffer) => buffer,
+            Target::Mapped(mapped) if self.sockets.hold(&self.ring, mapped.connection()) => {
+                let vectors = mapped.vectors();
+                let read =
+                    opcode::Readv::new(types::Fd(fd.as_raw_fd()), vectors.as_ptr(), len32(vectors.len()));
+                return self.push(&[read.offset(pos).build().user_data(key)], ended);
+            }
+            Target::Mapped(_) => return ended.push_back((key, -libc::ENOBUFS)),
+        };
+        let Some(place) = self.places.take(&self.ring, &buffer.file) else {
             return ended.push_back((key, -libc::ENOBUFS));
         };
         let command = |(operation, argument): (u32, [u8; 16])| {
-            opcode::UringCmd16::new(types::Fd(pages.file().as_raw_fd()), operation).cmd(argument).build()
+            opcode::UringCmd16::new(types::Fd(buffer.file.as_raw_fd()), operation).cmd(argument).build()
         };
         // One after the other, whatever becomes of the one before: the place is always emptied. An address is a position
         // in the buffer.
@@ -70,11 +83,11 @@ impl Uring {
             opcode::ReadFixed::new(types::Fd(fd.as_raw_fd()), std::ptr::null_mut(), pages.bytes(), place);
         let linked = squeue::Flags::IO_HARDLINK;
         let entries = [
-            command(pages.register(place))
+            command(buffer.register(place))
                 .flags(linked | squeue::Flags::SKIP_SUCCESS)
                 .user_data(buffer_slots::REGISTERED),
             read.offset(pos).build().flags(linked).user_data(key),
-            command(pages.unregister(place)).user_data(buffer_slots::emptied(place)),
+            command(buffer.unregister(place)).user_data(buffer_slots::emptied(place)),
         ];
         self.push(&entries, ended);
     }

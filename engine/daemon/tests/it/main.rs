@@ -9,6 +9,7 @@ mod bypass;
 mod changes;
 mod checkpoints;
 mod fencing;
+mod guest_reads;
 mod guests;
 mod history;
 mod large;

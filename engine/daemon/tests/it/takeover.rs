@@ -28,12 +28,12 @@ fn number(variable: &str, otherwise: u64) -> u64 {
     std::env::var(variable).map_or(otherwise, |text| text.parse().unwrap())
 }
 
-fn device(node: &Node) -> PathBuf {
+pub fn device(node: &Node) -> PathBuf {
     PathBuf::from(format!("/dev/drbd{}", node.minor))
 }
 
 /// What the kernel shows of the disk behind a node.
-fn disk(device: &Path) -> PathBuf {
+pub fn disk(device: &Path) -> PathBuf {
     let number = std::fs::metadata(device).unwrap().rdev();
     std::fs::canonicalize(format!("/sys/dev/block/{}:{}", libc::major(number), libc::minor(number))).unwrap()
 }

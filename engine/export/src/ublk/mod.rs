@@ -3,11 +3,11 @@
 //! The engine's own io_uring fetches requests and answers them ([`queue`]): no thread and no socket is in between.
 //! Whole devices are made and removed by commands that wait ([`control`]), on threads as with the other backends.
 
+mod buffer;
 mod control;
 pub(crate) mod guard;
 mod kernels;
 mod memory;
-mod pages;
 mod proto;
 mod queue;
 
@@ -35,7 +35,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-pub use pages::Pages;
+use crate::Pages;
+pub use buffer::UblkBuffer;
 
 /// Requests at a time.
 const DEPTH: u16 = 128;

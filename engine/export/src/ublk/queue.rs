@@ -3,23 +3,20 @@
 //! Each tag has one command at the kernel, or a request at the engine. Payloads are copied from and to the request
 //! when the engine takes and answers it, but for reads that a disk carries out in the request's own [`Pages`].
 
+use super::buffer::UblkBuffer;
 use super::memory::Descriptions;
-use super::pages::Pages;
 use super::proto::{
     COMMIT_AND_FETCH, FETCH, IO_FUA, IO_NO_UNMAP, IoCommand, IoDescription, OP_DISCARD, OP_FLUSH, OP_READ,
     OP_WRITE, OP_WRITE_ZEROES, payload_position,
 };
-use crate::{BlockRequest, BufferPool, Errno, Op, Reply, RingCommand};
-use std::collections::{BTreeMap, VecDeque};
+use crate::{BlockRequest, BufferPool, Errno, Loans, Op, Pages, Reply, RingCommand, Settled, Target};
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 const SECTOR: u64 = 512;
-
-/// Bytes from which on a read is given its pages. To copy less than that costs less than the commands for them.
-const LENT_MIN: u32 = 128 << 10;
 
 /// The current owner of a tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,10 +45,7 @@ pub(super) struct Queue {
     commands: VecDeque<RingCommand>,
     /// The driver lets this device's pages be registered.
     lends: bool,
-    /// Pages that a disk was given, by tag.
-    lent: BTreeMap<u16, Arc<Pages>>,
-    /// Answers that came before the disk was done with the pages.
-    early: BTreeMap<u16, Reply>,
+    loans: Loans,
     /// Every request fails.
     failing: bool,
 }
@@ -68,8 +62,7 @@ impl Queue {
             tag_states,
             commands: VecDeque::new(),
             lends,
-            lent: BTreeMap::new(),
-            early: BTreeMap::new(),
+            loans: Loans::default(),
             failing: false,
         };
         (0..depth).for_each(|tag| queue.push(FETCH, tag, 0));
@@ -77,9 +70,8 @@ impl Queue {
     }
 
     pub fn next_command(&mut self) -> Option<RingCommand> {
-        if self.commands.is_empty() && !self.early.is_empty() {
-            let early = std::mem::take(&mut self.early);
-            early.into_iter().for_each(|(tag, reply)| self.complete(tag.into(), reply));
+        while let Some((id, reply)) = self.loans.next_due() {
+            self.complete(id, reply);
         }
         self.commands.pop_front()
     }
@@ -88,17 +80,9 @@ impl Queue {
     pub fn pages(&mut self, id: u64) -> Option<Arc<Pages>> {
         let tag = u16::try_from(id).ok()?;
         let TagState::Engine { payload } = *self.tag_states.get(usize::from(tag))? else { return None };
-        if !self.lends || payload < LENT_MIN || self.is_lent(tag) {
-            return None;
-        }
-        let pages = Arc::new(Pages::new(Arc::clone(&self.open.as_ref()?.file), tag, payload));
-        self.lent.insert(tag, Arc::clone(&pages));
-        Some(pages)
-    }
-
-    /// Whether a disk may still write into the pages of a request.
-    fn is_lent(&self, tag: u16) -> bool {
-        self.lent.get(&tag).is_some_and(|pages| Arc::strong_count(pages) > 1)
+        let file = &self.open.as_ref().filter(|_| self.lends)?.file;
+        self.loans
+            .lend(id, payload as usize, || Some(Target::Ublk(UblkBuffer { file: Arc::clone(file), tag })))
     }
 
     /// Whether the kernel has let go of the device.
@@ -150,14 +134,12 @@ impl Queue {
         let Some(TagState::Engine { payload }) = self.tag_states.get(usize::from(tag)).copied() else {
             return;
         };
-        if self.is_lent(tag) {
-            // What the disk brings late must not replace the answer.
-            self.early.insert(tag, reply);
-            return;
-        }
-        let filled = self.lent.remove(&tag).is_some_and(|pages| pages.is_filled());
+        let reply = match self.loans.settle(id, reply) {
+            None => return,
+            Some(Settled::Filled) => Reply::Done,
+            Some(Settled::Reply(reply)) => reply,
+        };
         let result = match reply {
-            Reply::Data(data) if data.is_empty() && filled => payload as i32,
             Reply::Data(data) if data.len() == payload as usize => match &self.open {
                 Some(open) => match open.file.write_all_at(&data, payload_position(tag)) {
                     Ok(()) => payload as i32,
@@ -205,6 +187,7 @@ fn take(open: &Open, pool: &BufferPool, tag: u16, described: IoDescription) -> R
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::pages::BYTES_MIN;
     use bytes::Bytes;
 
     const BYTES: u32 = 256 << 10;
@@ -262,8 +245,8 @@ mod tests {
 
     #[test]
     fn what_is_small_or_cannot_be_registered_is_copied() {
-        assert!(reading(LENT_MIN - 512, true).1.pages(0).is_none());
-        assert!(reading(LENT_MIN, true).1.pages(0).is_some());
+        assert!(reading(BYTES_MIN as u32 - 512, true).1.pages(0).is_none());
+        assert!(reading(BYTES_MIN as u32, true).1.pages(0).is_some());
         assert!(reading(BYTES, false).1.pages(0).is_none());
     }
 }

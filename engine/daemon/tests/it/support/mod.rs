@@ -113,7 +113,7 @@ pub fn options(pairs: &[(&str, &str)]) -> Options {
     pairs.iter().copied().collect()
 }
 
-fn create_disk(path: &Path, bytes: u64) {
+pub fn create_disk(path: &Path, bytes: u64) {
     let file = File::options().read(true).write(true).create(true).truncate(true).open(path).unwrap();
     file.set_len(bytes).unwrap();
     let layout = Layout::compute(Kind::Internal, bytes, None, Geometry::new(4)).unwrap();

@@ -1,4 +1,4 @@
-//! A virtio-blk driver without a virtual machine, for `bench/kernel --guest`. It prints its requests per second.
+//! A minimal virtio-blk driver, which the engine's tests use too.
 //!
 //! It shares a queue with a vhost-user server and signals by eventfds, as a guest does under KVM.
 
@@ -7,11 +7,10 @@ use std::error::Error;
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{Ordering, fence};
-use std::time::{Duration, Instant};
 use vhost::vhost_user::message::VhostUserInflight;
 use vhost::vhost_user::{Frontend, VhostUserFrontend, VhostUserProtocolFeatures, VhostUserVirtioFeatures};
 use vhost::{VhostBackend, VhostUserMemoryRegionInfo, VringConfigData};
-use virtio_bindings::virtio_blk::{VIRTIO_BLK_F_FLUSH, VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT};
+use virtio_bindings::virtio_blk::{VIRTIO_BLK_F_FLUSH, VIRTIO_BLK_T_IN};
 use virtio_bindings::virtio_config::VIRTIO_F_VERSION_1;
 use virtio_bindings::virtio_ring::{VIRTIO_RING_F_EVENT_IDX, VRING_DESC_F_NEXT, VRING_DESC_F_WRITE};
 use virtio_queue::desc::split::Descriptor;
@@ -19,25 +18,24 @@ use vm_memory::{ByteValued, Bytes, FileOffset, GuestAddress, GuestMemoryMmap};
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 use vmm_sys_util::poll::PollContext;
 
-const USAGE: &str = "usage: load SOCKET read|write REQUEST_BYTES DEPTH DISK_BYTES SECONDS";
 /// Each request has three descriptors.
-const QUEUE_SIZE: u16 = 128;
+pub const QUEUE_SIZE: u16 = 128;
 /// Addresses in the shared memory. The descriptors are at 0.
 const AVAILABLE: u64 = 0x1000;
 const USED: u64 = 0x2000;
 const HEADERS: u64 = 0x3000;
 const STATUSES: u64 = 0x4000;
-const DATA: u64 = 0x5000;
+pub const DATA: u64 = 0x5000;
 const USED_EVENT: u64 = AVAILABLE + 4 + 2 * QUEUE_SIZE as u64;
 const AVAILABLE_EVENT: u64 = USED + 4 + 8 * QUEUE_SIZE as u64;
-/// Requests are not counted at first, while an emulator translates the server's code.
-const RAMP_TIME: Duration = Duration::from_secs(1);
 
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
+pub type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-struct Driver {
-    _connection: Frontend,
-    memory: GuestMemoryMmap,
+pub struct Driver {
+    /// Only the tests read it.
+    #[allow(dead_code)]
+    pub connection: Frontend,
+    pub memory: GuestMemoryMmap,
     kick: EventFd,
     call: EventFd,
     interrupts: PollContext<u32>,
@@ -47,7 +45,7 @@ struct Driver {
 }
 
 impl Driver {
-    fn connect(socket: &str, data_bytes: u64) -> Result<Self> {
+    pub fn connect(socket: &str, data_bytes: u64) -> Result<Self> {
         let (file, bytes) =
             (File::from(memfd_create("guest", MemfdFlags::ALLOW_SEALING)?), DATA + data_bytes);
         file.set_len(bytes)?;
@@ -85,7 +83,7 @@ impl Driver {
         let memory = GuestMemoryMmap::from_ranges_with_files([region])?;
         // A server might treat zeros specially.
         memory.write_slice(&vec![0x5a; data_bytes as usize], GuestAddress(DATA))?;
-        Ok(Self { _connection: front, memory, kick, call, interrupts, offered: 0, completed: 0 })
+        Ok(Self { connection: front, memory, kick, call, interrupts, offered: 0, completed: 0 })
     }
 
     fn put(&self, address: u64, value: impl ByteValued) -> Result<()> {
@@ -96,7 +94,7 @@ impl Driver {
         Ok(self.memory.load(GuestAddress(address), Ordering::Acquire)?)
     }
 
-    fn submit(&mut self, slot: u16, kind: u32, offset: u64, len: u32) -> Result<()> {
+    pub fn submit(&mut self, slot: u16, kind: u32, offset: u64, len: u32) -> Result<()> {
         let (number, head) = (u64::from(slot), 3 * slot);
         let (next, writable) = (VRING_DESC_F_NEXT as u16, VRING_DESC_F_WRITE as u16);
         let data_flags = if kind == VIRTIO_BLK_T_IN { next | writable } else { next };
@@ -120,7 +118,7 @@ impl Driver {
     }
 
     /// Waits for a request, and returns its slot.
-    fn complete(&mut self) -> Result<u16> {
+    pub fn complete(&mut self) -> Result<u16> {
         while self.index(USED + 2)? == self.completed {
             self.put(USED_EVENT, self.completed)?;
             fence(Ordering::SeqCst);
@@ -136,36 +134,4 @@ impl Driver {
             status => Err(format!("a request has failed with status {status}").into()),
         }
     }
-}
-
-fn main() -> Result<()> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [socket, verb, len, depth, disk_bytes, seconds] = &arguments[..] else { return Err(USAGE.into()) };
-    let (len, depth, disk_bytes): (u32, u16, u64) = (len.parse()?, depth.parse()?, disk_bytes.parse()?);
-    let duration = Duration::from_secs(seconds.parse()?);
-    let kind = match verb.as_str() {
-        "read" => VIRTIO_BLK_T_IN,
-        "write" => VIRTIO_BLK_T_OUT,
-        _ => return Err(USAGE.into()),
-    };
-    let blocks = disk_bytes.checked_div(len.into()).filter(|blocks| *blocks > 0).ok_or(USAGE)?;
-    if !(1..=QUEUE_SIZE / 3).contains(&depth) {
-        return Err(format!("invalid depth {depth}: expected 1 to {}", QUEUE_SIZE / 3).into());
-    }
-    let mut driver = Driver::connect(socket, u64::from(depth) * u64::from(len))?;
-    // A prime stride visits every block once, each far from the previous one.
-    let mut block = 0;
-    let mut submit = |driver: &mut Driver, slot| {
-        block = (block + 1_000_003) % blocks;
-        driver.submit(slot, kind, block * u64::from(len), len)
-    };
-    (0..depth).try_for_each(|slot| submit(&mut driver, slot))?;
-    let (start, mut count) = (Instant::now() + RAMP_TIME, 0_u32);
-    while start.elapsed() < duration {
-        let slot = driver.complete()?;
-        count += u32::from(Instant::now() >= start);
-        submit(&mut driver, slot)?;
-    }
-    println!("{}", f64::from(count) / start.elapsed().as_secs_f64());
-    (0..depth).try_for_each(|_| driver.complete().map(drop))
 }
