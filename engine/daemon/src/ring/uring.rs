@@ -17,6 +17,9 @@ const SUBMISSIONS: u32 = 256;
 /// The kernel keeps the completions that overflow.
 const COMPLETIONS: u32 = 2048;
 
+/// A disk often takes only 128 ordinary pages at once. io_uring would pin more, give up, and start again on a worker thread.
+const INLINE_BYTES_MAX: u32 = 512 << 10;
+
 /// The kernel's ring.
 pub struct Uring {
     ring: IoUring,
@@ -67,7 +70,12 @@ impl Uring {
                 let vectors = mapped.vectors();
                 let read =
                     opcode::Readv::new(types::Fd(fd.as_raw_fd()), vectors.as_ptr(), len32(vectors.len()));
-                return self.push(&[read.offset(pos).build().user_data(key)], ended);
+                let flags = if pages.bytes() > INLINE_BYTES_MAX {
+                    squeue::Flags::ASYNC
+                } else {
+                    squeue::Flags::empty()
+                };
+                return self.push(&[read.offset(pos).build().flags(flags).user_data(key)], ended);
             }
             Target::Mapped(_) => return ended.push_back((key, -libc::ENOBUFS)),
         };
