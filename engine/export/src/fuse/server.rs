@@ -190,6 +190,7 @@ impl Connection {
     /// Serves until [`Self::kill`] or the end of the file system; gives the reason of the latter.
     pub fn serve(&self, pool: &BufferPool, requests: &mut Requests) -> Option<String> {
         let mut head = [0u8; proto::HEAD_LEN + INLINE_MAX];
+        let mut has_io = false;
         loop {
             while let Some((id, data)) = requests.next() {
                 self.complete(id, Reply::Data(data));
@@ -243,6 +244,7 @@ impl Connection {
                     self.answer(header.unique, 0, &[]);
                     return Some("the file system was unmounted".into());
                 }
+                has_io |= matches!(header.opcode, proto::READ | proto::WRITE);
                 let payload_len = len.saturating_sub(proto::HEAD_LEN);
                 let inline = &head[proto::HEAD_LEN..];
                 if payload_len > INLINE_MAX {
@@ -260,6 +262,11 @@ impl Connection {
                     let arguments = head.get(proto::HEADER_LEN..len.min(head.len())).unwrap_or_default();
                     self.dispatch(header, arguments, requests);
                 }
+            }
+            // A node may start hundreds of devices that nobody uses, and each would keep a huge page for seconds.
+            if is_guarded && !has_io {
+                drop(body);
+                pool.release();
             }
         }
     }
