@@ -61,7 +61,8 @@ fn what_the_file_says_reaches_the_disks_and_old_monitors() {
             assert!(Instant::now() < end);
         }
         must("alice", "touch /run/enough");
-        assert!((2..=4).contains(&most), "{most} writes at a time");
+        // A probe of the device may read meanwhile, and reads have a limit of their own.
+        assert!((2..=2 * 4).contains(&most), "{most} requests at a time");
     });
 
     let seen = must("alice", MONITOR);

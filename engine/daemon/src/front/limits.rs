@@ -46,14 +46,18 @@ impl Depth {
         }
     }
 
+    fn enter(&mut self, max: u32, kind: Option<Kind>) -> bool {
+        let Some(count) = kind.map(|kind| self.count(kind)) else { return true };
+        let has_room = *count < max;
+        *count += u32::from(has_room);
+        has_room
+    }
+
     /// Takes a request if there is room for it. Otherwise it waits here.
     fn admit(&mut self, max: u32, origin: Origin, request: BlockRequest) -> Option<BlockRequest> {
-        if let Some(kind) = Kind::of(&request.op) {
-            if *self.count(kind) >= max {
-                self.waiting.push_back((origin, request));
-                return None;
-            }
-            *self.count(kind) += 1;
+        if !self.enter(max, Kind::of(&request.op)) {
+            self.waiting.push_back((origin, request));
+            return None;
         }
         Some(request)
     }
@@ -95,7 +99,13 @@ impl Front {
         self.depths.entry(vnr).or_default().admit(self.depth_max.unwrap_or(u32::MAX), origin, request)
     }
 
-    /// A request has ended.
+    /// Counts a further piece of a request, if the volume has room for it.
+    pub(super) fn admit_piece(&mut self, vnr: VolumeNr, kind: Option<Kind>) -> bool {
+        let max = self.depth_max.unwrap_or(u32::MAX);
+        self.depths.entry(vnr).or_default().enter(max, kind)
+    }
+
+    /// A request has ended, or one of several pieces.
     pub(super) fn leave(&mut self, vnr: VolumeNr, kind: Option<Kind>) {
         if let (Some(kind), Some(depth)) = (kind, self.depths.get_mut(&vnr)) {
             let count = depth.count(kind);

@@ -248,8 +248,14 @@ impl Engine {
             let Some(r) = self.front.requests.get_mut(&key) else { return };
             let stop = r.error.is_some();
             if r.next < r.end && !stop && r.running < PIECES_MAX {
-                let (at, op) = r.next_piece();
-                let vnr = r.vnr;
+                let (vnr, kind) = (r.vnr, r.kind);
+                // The first piece has the place of its request.
+                if r.running > 0 && !self.front.admit_piece(vnr, kind) {
+                    return;
+                }
+                let Some((at, op)) = self.front.requests.get_mut(&key).map(Request::next_piece) else {
+                    return;
+                };
                 self.front_piece(key, at, vnr, op);
             } else if r.running > 0 {
                 return;
@@ -287,6 +293,8 @@ impl Engine {
         let Some((key, at)) = self.front.pieces.remove(&id.0) else { return };
         if let Some(r) = self.front.requests.get_mut(&key) {
             r.piece_done(at, result);
+            let (vnr, further) = (r.vnr, r.kind.filter(|_| r.running > 0));
+            self.front.leave(vnr, further);
             self.front_advance(key);
         }
     }

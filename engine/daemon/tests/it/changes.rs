@@ -132,6 +132,10 @@ fn writes_at_a_time(resource: &[(&str, &str)], device: &[(&str, &str)], sizes: &
 #[test]
 fn writes_beyond_max_io_depth_wait() {
     assert_eq!(writes_at_a_time(&[("max-io-depth", "4")], &[], &[4096; 10]), 4);
+    assert_eq!(
+        writes_at_a_time(&[("max-io-depth", "4")], &[("max-bio-size", "4096")], &[4096, 65536, 4096]),
+        4
+    );
 }
 
 #[test]
