@@ -113,7 +113,8 @@ fn a_job_can_be_cancelled_and_outlives_its_terminal() {
     assert_eq!(post(&lab, "bob", &add)["id"], id);
     assert_eq!(post(&lab, "bob", &json!({"action": "delete-volume", "name": "web"}))["code"], "conflict");
     shows(&lab, "dave", "palisade drbdadm status web", "SyncTarget");
-    assert!(succeeds(&lab, "charlie", &format!("palisade job cancel {id}")).contains("cancelled"));
+    let cancelled = succeeds(&lab, "charlie", &format!("palisade job cancel {id} 2>&1"));
+    assert!(cancelled.contains("rolled back") && cancelled.ends_with("cancelled\n"), "{cancelled}");
     succeeds(&lab, "dave", "test ! -e /var/lib/volumes/web && test ! -e /etc/drbd.d/web.res");
 
     for (signal, state) in [("TERM", "Attempt:  1, on alice"), ("HUP", "Attempt:  2, on alice")] {
