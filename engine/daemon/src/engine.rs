@@ -488,7 +488,7 @@ impl Engine {
         self.ring.push(Token::Signal, Op::Poll { fd: Rc::clone(&self.signal) });
         while let Some(signal) = sys::take_signal(self.signal.as_fd()) {
             tracing::info!("signal {signal}: taking the resource down once it is no longer in use");
-            self.end_again = Some(self.now() + END_INTERVAL);
+            (self.end_again, self.status_changed) = (Some(self.now() + END_INTERVAL), true);
             self.terminate();
         }
     }

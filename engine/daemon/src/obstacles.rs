@@ -83,6 +83,7 @@ impl Engine {
             fenced: self.failures.fenced.iter().map(|id| i32::from(*id)).collect(),
             undo: self.undo_status(),
             stale_guests: self.front.guests.stale(),
+            is_stopping: self.end_again.is_some(),
             attach_due: self
                 .failures
                 .unwritable

@@ -91,6 +91,9 @@ pub struct Obstacles {
     /// The process IDs of the virtual machines whose I/O fails until they are restarted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stale_guests: Vec<i32>,
+    /// The engine was signalled to stop, and waits until the resource is no longer in use.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopping: bool,
 }
 
 /// The undo log of a volume.

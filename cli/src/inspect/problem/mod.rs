@@ -87,6 +87,7 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
         diagnosis.forked_roster(),
         diagnosis.unrelated_data(),
         diagnosis.pending_discard(),
+        diagnosis.pending_stop(),
     ];
     let mut found: Vec<Problem> = causes.into_iter().flatten().collect();
     let blocked = diagnosis.blocked_at_site().map_or_else(|| diagnosis.blocked_by_roster(), |one| vec![one]);

@@ -12,6 +12,18 @@ impl Diagnosis<'_> {
         self.0.suspended_user.then(|| problem(Level::Bad, name, "I/O suspended manually", text, remedy))
     }
 
+    pub(super) fn pending_stop(&self) -> Option<Problem> {
+        let name = &self.0.name;
+        let text = "The engine was signalled to stop. It takes the resource down as soon as nothing uses it, \
+                    and that cannot be cancelled.";
+        let remedy =
+            vec![format!("palisade drbdadm up {name}   # after its users and the engine have stopped")];
+        self.0
+            .obstacles
+            .is_stopping
+            .then(|| problem(Level::Bad, name, "engine is stopping", text.to_owned(), remedy))
+    }
+
     pub(super) fn stale_guest(&self) -> Option<Problem> {
         let pid = self.0.obstacles.stale_guests.first()?;
         let text = format!(

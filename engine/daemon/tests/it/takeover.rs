@@ -487,7 +487,7 @@ fn an_upgrade_is_refused_while_the_engine_waits_to_stop() {
     node.ok(Command::Primary { force: true });
     let user = user_of(node);
     kill(Pid::from_raw(node.pid() as i32), Signal::SIGTERM).unwrap();
-    until("the signal", || node.log().contains("once it is no longer in use").then_some(()));
+    until("the signal", || node.status().obstacles.is_stopping.then_some(()));
     let refusal = node.refused(Command::ReplaceEngine { program: engine().display().to_string() });
     assert!(refusal.info.concat().contains("asked to stop"), "{refusal:?}");
     drop(user);
