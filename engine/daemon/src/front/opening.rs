@@ -85,6 +85,7 @@ impl Held {
 fn passes(refused: &AdminError) -> bool {
     [
         Refusal::TwoPrimaries,
+        Refusal::NoQuorum,
         Refusal::NoUpToDateData,
         Refusal::RefusedByPeer,
         Refusal::InTransientState,

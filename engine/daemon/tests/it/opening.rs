@@ -386,6 +386,21 @@ fn the_last_close_demotes_a_node_without_quorum() {
 }
 
 #[test]
+fn a_writer_waits_for_quorum() {
+    let mut cluster =
+        cluster_with(&Setup { device: true, minor: 1905, quorum: "majority", ..Setup::default() }, 300);
+    let node = &mut cluster.nodes[0];
+    node.ok(palisade_control::Command::Disconnect { peer_node_id: 1, force: false });
+    let mut writer = File::options().write(true).open(device(node)).unwrap();
+    std::thread::scope(|scope| {
+        let write = scope.spawn(move || writer.write_all(&[7; 4096]).and_then(|()| writer.sync_all()));
+        until("a refused promotion", || node.log().contains("No quorum").then_some(()));
+        node.connect(1);
+        write.join().unwrap().unwrap();
+    });
+}
+
+#[test]
 fn a_device_goes_with_its_volume_and_comes_with_the_next() {
     use palisade_control::{Command, Options};
     let mut cluster = cluster(919);
