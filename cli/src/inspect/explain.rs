@@ -217,6 +217,8 @@ fn services(is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Option<Row>, Vec<P
     host::cib().iter().flat_map(Service::all).filter(|service| is_wanted(&service.name)).map(of).collect()
 }
 
+const POOLS_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Adds to the problems of each resource what causes them on this host, or follows from them.
 fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     let states: Vec<&ResourceStatus> = explained.iter().filter_map(|one| one.state.as_ref()).collect();
@@ -247,8 +249,11 @@ fn add_causes(views: &[HostView], explained: &mut [Explained]) {
     let has_lost_disk = |state: &&ResourceStatus| {
         state.devices.iter().any(|one| one.disk_state <= DiskState::Failed && !one.client)
     };
+    let disks = running.iter().any(has_lost_disk).then(|| pools::disks(&views));
+    // LVM waits for the very disk that hangs.
     let usage =
-        if running.iter().any(has_lost_disk) { pools::usage(&pools::disks(&views)) } else { Vec::new() };
+        status::local::in_background(move || disks.map(|disks| pools::usage(&disks)).unwrap_or_default());
+    let usage = usage.recv_timeout(POOLS_TIMEOUT).unwrap_or_default();
     let pacemaker = host::pacemaker::Configuration::load();
     for one in explained.iter_mut().filter(|one| is_troubled(one)) {
         let own: Vec<_> = usage.iter().filter(|pool| pool.volumes.contains(&one.name)).cloned().collect();

@@ -26,16 +26,13 @@ impl Diagnosis<'_> {
 
     pub(super) fn stale_guest(&self) -> Option<Problem> {
         let pid = self.0.obstacles.stale_guests.first()?;
-        let text = format!(
-            "The virtual machine with pid {pid} has lost this disk. Its I/O fails until it is restarted."
-        );
-        Some(problem(
-            Level::Bad,
-            &self.0.name,
-            "guest has lost its disk",
-            text,
-            vec![format!("kill {pid}   # then start it again")],
-        ))
+        let (which, remedy) = match pid {
+            0 => ("in another PID namespace".to_owned(), Vec::new()),
+            _ => (format!("with pid {pid}"), vec![format!("kill {pid}   # then start it again")]),
+        };
+        let text =
+            format!("The virtual machine {which} has lost this disk. Its I/O fails until it is restarted.");
+        Some(problem(Level::Bad, &self.0.name, "guest has lost its disk", text, remedy))
     }
 
     pub(super) fn fencing(&self) -> Option<Problem> {

@@ -113,7 +113,7 @@ fn a_problem_does_not_date_from_the_start_of_a_client() {
 #[test]
 fn each_problem_names_what_ends_it() {
     type Case = (fn(&mut ResourceStatus), Level, &'static str, &'static [&'static str]);
-    let cases: [Case; 29] = [
+    let cases: [Case; 30] = [
         (
             |r| r.connections[0].peer_devices[0].replication_state = palisade_control::ReplicationState::Off,
             Level::Weak,
@@ -130,6 +130,7 @@ fn each_problem_names_what_ends_it() {
             &["palisade drbdadm detach --force r0/0   # only if it does not recover"],
         ),
         (|r| r.suspended_user = true, Level::Bad, "suspended manually", &["palisade drbdadm resume-io r0"]),
+        (|r| r.obstacles.stale_guests = vec![0], Level::Bad, "in another PID namespace", &[]),
         (|r| r.obstacles.is_stopping = true, Level::Bad, "signalled to stop", &["palisade drbdadm up r0"]),
         (
             |r| r.force_io_failures = true,

@@ -303,7 +303,7 @@ pub fn report(timeout: Duration) -> Report {
 }
 
 /// The thread is not joined, so that work which hangs holds up nobody.
-fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> mpsc::Receiver<T> {
+pub fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> mpsc::Receiver<T> {
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || sender.send(work()));
     receiver
