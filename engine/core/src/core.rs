@@ -70,8 +70,6 @@ pub struct Core {
     pub(crate) ios: BTreeMap<u64, Io>,
     /// The data of those that compute a digest.
     pub(crate) digesting: BTreeMap<u64, bytes::Bytes>,
-    /// Ids of reads that must not be aborted; those that have completed are removed lazily.
-    pub(crate) pinned_reads: BTreeSet<u64>,
     /// When the progress of resyncs is written next.
     pub(crate) next_checkpoint: Time,
     pub(crate) handlers: BTreeMap<u64, AfterHandler>,
@@ -154,7 +152,6 @@ impl Core {
             next_id: 1,
             ios: BTreeMap::new(),
             digesting: BTreeMap::new(),
-            pinned_reads: BTreeSet::new(),
             next_checkpoint: Time(0),
             handlers: BTreeMap::new(),
             calls: Vec::new(),

@@ -27,19 +27,7 @@ impl Core {
         self.devs.get(&v).map_or(Duration::ZERO, |d| d.cfg.timeout)
     }
 
-    /// Exempts a read from being aborted: the disk fills the application's own memory ([`Self::reads_for`]), and would
-    /// overwrite it after the read had been answered from a peer.
-    pub fn pin_read(&mut self, id: IoId) {
-        self.pinned_reads.retain(|id| self.ios.contains_key(id));
-        self.pinned_reads.insert(id.0);
-    }
-
-    /// The pending requests of a volume that can be aborted, oldest first, with the time of their submission.
-    fn abortable(&self, v: VolumeNr) -> impl Iterator<Item = (u64, Time)> {
-        self.disk_requests(v).filter(|(id, _)| !self.pinned_reads.contains(id)).map(|(id, io)| (id, io.since))
-    }
-
-    /// When the oldest request that can be aborted times out.
+    /// When the oldest request times out.
     fn disk_times_out(&self, v: VolumeNr) -> Option<Time> {
         let configured = Some(self.devs.get(&v)?.cfg.timeout).filter(|timeout| !timeout.is_zero());
         let timeout = match self.st.disk(v) {
@@ -47,7 +35,7 @@ impl Core {
             DiskState::Failed => configured.map_or(FAILED_DISK_TIMEOUT, |t| t.min(FAILED_DISK_TIMEOUT)),
             _ => configured?,
         };
-        self.abortable(v).next().map(|(_, since)| since + timeout)
+        self.disk_requests(v).next().map(|(_, io)| io.since + timeout)
     }
 
     pub(crate) fn disk_deadline(&self) -> Option<Time> {
@@ -89,7 +77,7 @@ impl Core {
     /// All that the disk owes counts as failed. It may answer later: the host keeps the memory of each request until then,
     /// and attaches the disk to nobody before.
     fn give_up_requests(&mut self, v: VolumeNr) {
-        let owed: Vec<u64> = self.abortable(v).map(|(id, _)| id).collect();
+        let owed: Vec<u64> = self.disk_requests(v).map(|(id, _)| id).collect();
         for id in owed {
             self.io_done(IoId(id), Err(IoError));
         }
@@ -100,7 +88,7 @@ impl Core {
 mod tests {
     use super::*;
     use crate::config::{CoreConfig, ResourceConfig};
-    use crate::core::tags::{Io, IoTag};
+    use crate::core::tags::IoTag;
     use crate::io::{AdminId, Command, Input};
     use crate::types::NodeId;
 
@@ -119,15 +107,5 @@ mod tests {
         core.st.devs.get_mut(&vnr).unwrap().disk = DiskState::Failed;
         core.disk_gone(vnr);
         assert_eq!(core.st.disk(vnr), DiskState::Diskless);
-    }
-
-    #[test]
-    fn a_pinned_read_is_never_aborted() {
-        let (mut core, vnr) = (core(), VolumeNr(0));
-        for id in [1, 2] {
-            core.ios.insert(id, Io { vnr, tag: IoTag::AppRead(id), since: Time(id) });
-        }
-        core.pin_read(IoId(1));
-        assert_eq!(core.abortable(vnr).collect::<Vec<_>>(), [(2, Time(2))]);
     }
 }

@@ -115,7 +115,7 @@ impl BlockOp {
 pub enum BlockResult {
     /// Done (no data).
     Done,
-    /// Data of a read; empty if it stayed outside ([`crate::Core::reads_for`]).
+    /// Data of a read.
     Data(Bytes),
     /// I/O error: no replica could serve it, or policy says to fail.
     IoError,
@@ -243,8 +243,7 @@ pub enum Input {
     IoDone {
         /// From the output.
         id: IoId,
-        /// `Ok(data)` for reads, `Ok(bytes)` for digests, `Ok(empty)` otherwise. Data of a read may stay outside:
-        /// [`crate::Core::reads_for`].
+        /// `Ok(data)` for reads, `Ok(bytes)` for digests, `Ok(empty)` otherwise.
         result: Result<Bytes, IoError>,
     },
     /// The answer to [`Output::Measure`].

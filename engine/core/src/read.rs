@@ -72,15 +72,10 @@ impl Core {
         self.route_read(id);
     }
 
-    /// The front-end request for which a [`DiskRead`](Output::DiskRead) is, if its data may stay outside of the core:
-    /// then [`Input::IoDone`] brings none, and so does the answer.
-    ///
-    /// With `disk-timeout` it may not: a disk that is given up would go on writing to where the data of a peer is.
+    /// The front-end request for which a [`DiskRead`](Output::DiskRead) is.
     pub fn reads_for(&self, id: IoId) -> Option<BlockId> {
-        let io = self.ios.get(&id.0)?;
-        let IoTag::AppRead(read) = io.tag else { return None };
-        let patient = self.devs.get(&io.vnr)?.cfg.timeout.is_zero();
-        Some(self.reads.get(&read)?.block).filter(|block| patient && !crate::roster::is_of_guest(*block))
+        let IoTag::AppRead(read) = self.ios.get(&id.0)?.tag else { return None };
+        Some(self.reads.get(&read)?.block).filter(|block| !crate::roster::is_of_guest(*block))
     }
 
     /// Finds somebody to read from.
@@ -330,10 +325,9 @@ mod tests {
     use crate::core::tags::Io;
     use crate::io::{AdminId, Command, Input};
     use crate::types::Time;
-    use std::time::Duration;
 
     #[test]
-    fn only_data_for_a_front_end_stays_outside_and_only_while_its_disk_has_time() {
+    fn only_an_applications_read_has_a_request() {
         let me = NodeId::new(0).unwrap();
         let resource = ResourceConfig::default();
         let mut core = Core::new(CoreConfig { name: "r".into(), node_id: me, resource, seed: [0; 32] });
@@ -356,7 +350,5 @@ mod tests {
         core.ios.insert(2, Io { vnr, tag: IoTag::PeerRead { peer: me, id: 7 }, since });
         let found = |core: &Core| [1, 2, 3].map(|id| core.reads_for(IoId(id)));
         assert_eq!(found(&core), [Some(block), None, None]);
-        core.update_device(vnr, |d| d.cfg.timeout = Duration::from_secs(1));
-        assert_eq!(found(&core), [None; 3]);
     }
 }

@@ -452,6 +452,11 @@ impl Backing {
 }
 
 impl Job {
+    /// Whether it runs on this disk.
+    pub fn is_on(&self, backing: &Rc<Backing>) -> bool {
+        Rc::ptr_eq(&self.backing, backing)
+    }
+
     /// Whether it changes the data area.
     pub fn writes_data(&self) -> bool {
         matches!(self.kind, JobKind::Write { .. } | JobKind::Call(_))

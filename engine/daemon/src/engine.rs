@@ -527,13 +527,10 @@ impl Engine {
                 self.tick.note_request();
                 self.write_data(Write::new(id, vnr, sector, Content::Data { data, fua }));
             }
-            Output::DiskRead { id, vnr, sector, len } => {
-                let pages = self.reader_pages(id);
-                match self.backings.get(&vnr) {
-                    Some(b) => self.start_disk(b.read(id, sector, len, pages)),
-                    None => self.disk_done(Backing::missing(id)),
-                }
-            }
+            Output::DiskRead { id, vnr, sector, len } => match self.backings.get(&vnr) {
+                Some(b) => self.start_disk(b.read(id, sector, len, None)),
+                None => self.disk_done(Backing::missing(id)),
+            },
             Output::DiskFlush { id, vnr } => match self.backings.get(&vnr) {
                 Some(b) => self.start_disk(b.flush(id)),
                 None => self.disk_done(Backing::missing(id)),

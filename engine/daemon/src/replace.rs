@@ -213,6 +213,13 @@ impl Engine {
                 "The engine was asked to stop, and waits for the users of its devices; stop those.".into(),
             );
         }
+        // `exec` would wait for the disk, longer than the devices wait for the next engine.
+        if self.has_hung_io() {
+            return Some(
+                "A disk has not completed its requests; retry when it responds, or move the service first."
+                    .into(),
+            );
+        }
         if self.flow.is_some() || self.record.resumes || self.front.takeover.is_busy() {
             return Some("A role change or takeover is in progress; retry when it finishes.".into());
         }

@@ -2,7 +2,9 @@
 //! `disk-timeout` the engine waits for it, and the administrator has to learn why I/O stands still.
 
 use crate::core_api::{Time, VolumeNr};
-use crate::engine::Engine;
+use crate::disk::Job;
+use crate::engine::{Engine, Token};
+use palisade_wire::enums::DiskState;
 use std::time::Duration;
 
 /// Age at which a pending request counts as stalled.
@@ -18,6 +20,20 @@ impl Engine {
     pub(crate) fn stall_deadline(&self) -> Option<Time> {
         let healthy = self.backings.keys().filter(|vnr| !self.stalled.contains(vnr));
         healthy.filter_map(|vnr| self.stalls_at(*vnr)).min()
+    }
+
+    /// Whether a disk is stalled, or has requests although it has failed or was detached.
+    pub(crate) fn has_hung_io(&self) -> bool {
+        let is_usable = |vnr: &VolumeNr| {
+            self.core.as_ref().is_some_and(|core| core.state().disk(*vnr) != DiskState::Failed)
+        };
+        let is_abandoned =
+            |job: &Job| !self.backings.iter().any(|(vnr, backing)| job.is_on(backing) && is_usable(vnr));
+        !self.stalled.is_empty()
+            || self
+                .ring
+                .tokens()
+                .any(|token| matches!(token, Token::Disk(job) | Token::Bypass(job) if is_abandoned(job)))
     }
 
     /// Reports the stalls that have begun or ended.

@@ -67,7 +67,14 @@ impl Engine {
         let ticket = self.front.bypasses.grants.get(&vnr)?.start(offset, len)?;
         let (key, deadline) = (self.id(), self.now() + Bypass::TIMEOUT);
         let backing = self.backings.get(&vnr)?;
-        let pages = self.front.pages(origin, request.id);
+        // Only here: such a read cannot be aborted, so in the core it would keep a hung disk from being detached.
+        let pages = match origin {
+            Origin::Device(_) => {
+                self.front.nodes.get_mut(&vnr).and_then(|node| node.export.pages(request.id))
+            }
+            Origin::Guest(_) => self.front.guests.pages(vnr, request.id),
+            Origin::Nbd(_) => None,
+        };
         let (job, op) = backing.read(IoId(key), offset / SECTOR, len, pages);
         self.ring.push(Token::Bypass(job), op);
         self.front

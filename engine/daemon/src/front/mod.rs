@@ -9,7 +9,6 @@
 //! - [`limits`]: how many requests at a time, and how large;
 //! - [`offer`]: block size and discards, as the disks have them;
 //! - [`opening`]: promotion and demotion by who opens a device;
-//! - [`pages`]: reads that a disk carries out in their reader's memory;
 //! - [`settling`]: commands that wait for a device;
 //! - [`takeover`]: devices that outlived their engine;
 //! - here: requests of all, cut to the sizes the core takes and put together again.
@@ -23,7 +22,6 @@ mod limits;
 pub mod nbd;
 pub mod offer;
 pub mod opening;
-pub mod pages;
 pub mod settling;
 pub mod takeover;
 
