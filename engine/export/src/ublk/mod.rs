@@ -17,7 +17,8 @@ use crate::node::{Node, system, warn_of_users};
 use crate::owner;
 use crate::sys::{self, DevNumber};
 use crate::{
-    BackendKind, BlockRequest, BufferPool, DeviceError, DeviceParams, NodeOwner, Orphan, Reply, RingCommand,
+    BackendKind, BlockRequest, BufferPool, DeviceError, DeviceParams, NodeOwner, Orphan, Pages, Reply,
+    RingCommand,
 };
 use control::ControlHandle;
 use palisade_os::Deadline;
@@ -35,7 +36,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use crate::Pages;
 pub use buffer::UblkBuffer;
 
 /// Requests at a time.
