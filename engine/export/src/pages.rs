@@ -1,4 +1,4 @@
-//! Zero-copy reads: the disk fills the memory of whoever waits for the data.
+//! Zero-copy reads: the disk fills the reader's memory.
 #![allow(unsafe_code)]
 
 use crate::{Reply, UblkBuffer};

@@ -31,7 +31,7 @@ fn received(driver: &Driver) -> Vec<u8> {
 /// Waits for the engine's end of the socket to close.
 #[allow(unsafe_code)]
 fn is_closed(driver: &Driver, timeout_ms: i32) -> bool {
-    let mut socket = libc::pollfd { fd: driver.connection.as_raw_fd(), events: 0, revents: 0 };
+    let mut socket = libc::pollfd { fd: driver.as_raw_fd(), events: 0, revents: 0 };
     // SAFETY: one valid entry.
     unsafe { libc::poll(&raw mut socket, 1, timeout_ms) == 1 }
 }

@@ -5,7 +5,7 @@
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use std::error::Error;
 use std::fs::File;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{Ordering, fence};
 use vhost::vhost_user::message::VhostUserInflight;
 use vhost::vhost_user::{Frontend, VhostUserFrontend, VhostUserProtocolFeatures, VhostUserVirtioFeatures};
@@ -32,9 +32,7 @@ const AVAILABLE_EVENT: u64 = USED + 4 + 8 * QUEUE_SIZE as u64;
 pub type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 pub struct Driver {
-    /// Only the tests read it.
-    #[allow(dead_code)]
-    pub connection: Frontend,
+    connection: Frontend,
     pub memory: GuestMemoryMmap,
     kick: EventFd,
     call: EventFd,
@@ -42,6 +40,13 @@ pub struct Driver {
     /// Positions in the two rings.
     offered: u16,
     completed: u16,
+}
+
+impl AsRawFd for Driver {
+    /// The socket to the server.
+    fn as_raw_fd(&self) -> RawFd {
+        self.connection.as_raw_fd()
+    }
 }
 
 impl Driver {
