@@ -199,11 +199,11 @@ sed -i 's|/usr/lib/python3/dist-packages|%{python3_sitelib}|' %{lists}/palisade-
 # SELinux labels programs in /usr/lib as libraries, which neither enter a service's domain nor may be run by udev. Links keep
 # their paths working.
 install -d %{buildroot}/usr/libexec/palisade
-for name in $(find %{buildroot}/usr/lib/palisade -type f -perm /111 -printf '%%P\n'); do
+for name in $(find %{buildroot}/usr/lib/palisade %{buildroot}/usr/lib/ocf -type f -perm /111 | sed 's|^%{buildroot}||'); do
     program=/usr/libexec/palisade/${name##*/}
-    mv %{buildroot}/usr/lib/palisade/$name %{buildroot}$program
-    ln -sr %{buildroot}$program %{buildroot}/usr/lib/palisade/$name
-    echo $program >> "$(grep -lxF /usr/lib/palisade/$name %{lists}/*)"
+    mv %{buildroot}$name %{buildroot}$program
+    ln -sr %{buildroot}$program %{buildroot}$name
+    echo $program >> "$(grep -lxF $name %{lists}/*)"
 done
 install -D -m 644 packaging/selinux/palisade-device.cil %{buildroot}%{selinux_module}
 
