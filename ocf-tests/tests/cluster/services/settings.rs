@@ -140,7 +140,7 @@ fn block_exports_authenticate_their_clients_after_a_power_cut() {
         &lab,
         "charlie",
         "palisade service set disk --tls-ca /root/tls/client-cert.pem",
-        &["alice: qemu-img", "--tls-ca"],
+        &["alice: The certificate --tls-ca"],
     );
     succeeds(
         &lab,
