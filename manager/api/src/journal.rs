@@ -17,8 +17,12 @@ use palisade_record::job::{Attempt, Ticket};
 pub const VARIABLE: &str = "PALISADE_JOURNAL";
 /// The mark of [`Attempt::Stopped`], which a signal handler writes.
 pub const STOPPED: &str = "\n\0stopped\n";
-const MARKS: [(Attempt, &str); 3] =
-    [(Attempt::Done, "\n\0done\n"), (Attempt::Failed, "\n\0failed\n"), (Attempt::Stopped, STOPPED)];
+const MARKS: [(Attempt, &str); 4] = [
+    (Attempt::Done, "\n\0done\n"),
+    (Attempt::Failed, "\n\0failed\n"),
+    (Attempt::Stopped, STOPPED),
+    (Attempt::Stuck, "\n\0stuck\n"),
+];
 const TAIL_BYTES: u64 = 4096;
 const TAIL_LINES: usize = 16;
 /// The manager holds the lock for a moment when it tests it.

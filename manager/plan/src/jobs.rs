@@ -90,6 +90,7 @@ fn state_after(job: &Job, attempt: Attempt) -> State {
         Attempt::Running => State::Running,
         Attempt::Done => State::Done,
         Attempt::Stopped => State::Cancelled,
+        Attempt::Stuck => State::Failed,
         _ if job.status.cancelling => State::Cancelled,
         Attempt::Failed => State::Failed,
         _ if job.is_overtaken => State::Superseded,

@@ -133,6 +133,8 @@ pub enum Attempt {
     Failed,
     /// It got SIGINT or SIGTERM from its user.
     Stopped,
+    /// It was cancelled, and its rollback has failed.
+    Stuck,
     /// It was killed, or has failed in a way that may pass.
     Interrupted,
 }

@@ -148,6 +148,19 @@ fn a_job_can_be_cancelled_and_outlives_its_terminal() {
 }
 
 #[test]
+fn cancelling_fails_if_the_new_replica_is_in_use() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    run_with_slow_resync(&lab);
+    let id =
+        post(&lab, "dave", &json!({"action": "add-replica", "name": "web", "node": "dave"}))["id"].clone();
+    shows(&lab, "dave", "palisade drbdadm status web", "SyncTarget");
+    succeeds(&lab, "dave", "palisade drbdadm primary web");
+    fails(&lab, "charlie", &format!("palisade job cancel {id}"), &["dave is in use", "was not rolled back"]);
+    shows(&lab, "dave", "palisade drbdadm status web", "role:Primary");
+}
+
+#[test]
 #[ignore = "waits for the takeover: part of ocf-tests/soak"]
 fn a_job_outlives_its_node() {
     let _turn = Turn::take().unwrap();

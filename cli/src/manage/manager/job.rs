@@ -87,7 +87,14 @@ fn execute(command: &Command) -> Result<()> {
             ensure!(job.state == State::Done, "{id}: {}", job.state);
             println!("{id}: done");
         }
-        Command::Cancel { id } => println!("{id}: {}", follow(manager::send(&call::cancel_job(id))?)?.state),
+        Command::Cancel { id } => {
+            let job = follow(manager::send(&call::cancel_job(id))?)?;
+            ensure!(
+                !job.cancelling || job.state != State::Failed,
+                "{id} has stopped, but was not rolled back; see 'palisade status'"
+            );
+            println!("{id}: {}", job.state);
+        }
     }
     Ok(())
 }

@@ -28,6 +28,8 @@ static CURRENT: OnceLock<Current> = OnceLock::new();
 static RESUME: OnceLock<Resume> = OnceLock::new();
 static HAS_CLAIMED: AtomicBool = AtomicBool::new(false);
 static HAS_GIVEN_UP: AtomicBool = AtomicBool::new(false);
+static IS_CANCELLED: AtomicBool = AtomicBool::new(false);
+static IS_STUCK: AtomicBool = AtomicBool::new(false);
 static HAS_LOST_NODE: AtomicBool = AtomicBool::new(false);
 
 struct Current {
@@ -162,8 +164,14 @@ pub fn check_cancelled() -> Result<()> {
     };
     let jobs = manager::peek(&call::known_jobs()).unwrap_or_default();
     *next = Some(Deadline::after(CANCEL_INTERVAL));
-    ensure!(!jobs.iter().any(|job| job.id == ticket.job && job.cancelling), Cancelled);
+    IS_CANCELLED.fetch_or(jobs.iter().any(|job| job.id == ticket.job && job.cancelling), Relaxed);
+    ensure!(!is_cancelled(), Cancelled);
     Ok(())
+}
+
+/// Whether [`check_cancelled`] has failed.
+pub fn is_cancelled() -> bool {
+    IS_CANCELLED.load(Relaxed)
 }
 
 /// Notes that a session has broken. If the command had begun and now fails, that is worth a retry.
@@ -176,11 +184,17 @@ pub fn give_up() {
     HAS_GIVEN_UP.store(true, Relaxed);
 }
 
+/// Notes that cancelled work could not be rolled back.
+pub fn stuck() {
+    IS_STUCK.store(true, Relaxed);
+}
+
 /// Records the exit status.
 pub fn end(status: i32) {
     let Some(current) = CURRENT.get() else { return };
     current.journal.end(match status {
         0 => Attempt::Done,
+        _ if IS_STUCK.load(Relaxed) => Attempt::Stuck,
         _ if !current.is_unattended || HAS_GIVEN_UP.load(Relaxed) => Attempt::Failed,
         // A retry may find the nodes still booting or reconnecting.
         _ if is_retry() || HAS_LOST_NODE.load(Relaxed) => Attempt::Interrupted,

@@ -27,7 +27,7 @@ use super::{is_in_use, is_up_to_date, notice, state, wait_connected};
 use crate::manage::backup;
 use crate::manage::dry_run;
 use crate::manage::errors::Errors;
-use crate::manage::remote::attempt::Cancelled;
+use crate::manage::remote::attempt::{self, Cancelled};
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::pending::Task as Step;
@@ -266,10 +266,16 @@ fn roll_back(view: &View, join: &Join, why: anyhow::Error) -> anyhow::Error {
         }
         view.nodes.get(host)?.request::<()>(&Task::Remove { name: name.to_owned(), data: false })
     };
+    let is_cancelled = attempt::is_cancelled();
     let last = match join.can_roll_back.then(undo) {
         Some(Ok(())) => anyhow!("rolled back; {host} was not added to '{name}'"),
-        Some(Err(why)) => anyhow!("rollback failed: {why:#}; repeat the command to continue"),
-        None if why.is::<Cancelled>() => anyhow!(
+        Some(Err(obstacle)) => {
+            if is_cancelled {
+                attempt::stuck();
+            }
+            anyhow!("rollback failed: {obstacle:#}; repeat the command to continue")
+        }
+        None if is_cancelled => anyhow!(
             "{host} keeps its new disk, and a resync that has begun continues; repeat the command to finish, or see 'palisade volume remove-replica'"
         ),
         None => anyhow!("{RESUMABLE}"),
