@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use palisade_conf::HostView;
-use palisade_control::{DiskState, ResourceStatus, Role, render::plain, running_resources, tiebreaker};
+use palisade_control::{
+    DiskState, ResourceStatus, Role, Settings, render::plain, running_resources, tiebreaker,
+};
 use palisade_os::clock::unix_time;
 use palisade_os::error::report;
 use palisade_os::human;
@@ -65,6 +67,8 @@ struct Explained {
 /// that is not known. `interrupted` are the problems made by [`problem::interrupted`].
 #[must_use]
 pub fn run(args: &Args, configured: Result<Vec<HostView>>, interrupted: Vec<Problem>) -> i32 {
+    let mut of_node = Vec::from_iter(configured.is_err().then(problem::invalid_configuration));
+    of_node.extend(Settings::load().is_err().then(problem::invalid_settings));
     let configured = configured.unwrap_or_else(|why| {
         eprintln!(
             "palisade explain: cannot determine which resources are configured for this node: {}",
@@ -72,7 +76,7 @@ pub fn run(args: &Args, configured: Result<Vec<HostView>>, interrupted: Vec<Prob
         );
         Vec::new()
     });
-    let explained = match explain(args.resource.as_deref(), &configured, interrupted) {
+    let mut explained = match explain(args.resource.as_deref(), &configured, interrupted) {
         Ok(explained) => explained,
         Err(why) => {
             eprintln!("palisade explain: {}.", report(&*why));
@@ -83,6 +87,7 @@ pub fn run(args: &Args, configured: Result<Vec<HostView>>, interrupted: Vec<Prob
         eprintln!("palisade explain: '{name}' is neither running nor configured on this node.");
         return EXIT_UNKNOWN;
     }
+    explained.iter_mut().for_each(|one| one.problems.extend(of_node.iter().cloned()));
     if args.json {
         // Texts only: this cannot fail.
         println!("{}", serde_json::to_string_pretty(&explained).unwrap_or_default());

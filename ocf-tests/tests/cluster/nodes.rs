@@ -288,6 +288,7 @@ fn an_upgrade_takes_one_node_at_a_time_and_stops_at_a_problem() {
     }
     succeeds(&lab, "bob", "echo 'roster = fals' >/etc/palisade/palisade.toml");
     fails(&lab, "alice", "palisade status >&2", &["bob: palisade.toml is invalid"]);
+    fails(&lab, "bob", "palisade explain web >&2", &["palisade.toml is invalid"]);
     succeeds(&lab, "bob", "rm /etc/palisade/palisade.toml && palisade drbdadm disconnect web:charlie");
     succeeds(
         &lab,
