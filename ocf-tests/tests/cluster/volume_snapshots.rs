@@ -122,6 +122,29 @@ fn a_snapshot_is_taken_mounted_restored_and_deleted() {
     damaged(&lab);
 }
 
+#[test]
+fn a_snapshot_skips_a_broken_replica_and_never_has_stale_data() {
+    let _turn = Turn::take().unwrap();
+    let lab = &pools(3);
+    succeeds(lab, "alice", &format!("{CREATE} && {SHORT_TIMEOUTS}"));
+    guaranteed(lab, "bob");
+    lab.partition(&["bob"]).unwrap();
+    let write = "dd if=/dev/urandom of=/dev/drbd100 bs=4K count=1 conv=fsync,nocreat";
+    until("a write", || shell(lab, "alice", write).success);
+    refused(lab, "bob", "create web stale", "has a current copy of 'web' and quorum");
+    lab.order("heal", &[]).unwrap();
+    guaranteed(lab, "bob");
+
+    succeeds(lab, "bob", "palisade drbdadm down web && mv /var/lib/volumes/web /var/lib/volumes/hidden");
+    assert!(snapshots(lab, "alice", "create web one").contains("bob: no snapshot taken"));
+    succeeds(lab, "bob", "mv /var/lib/volumes/hidden /var/lib/volumes/web && palisade drbdadm up web");
+    guaranteed(lab, "bob");
+
+    succeeds(lab, "bob", "systemctl mask --now palisade-manager ssh");
+    assert!(snapshots(lab, "alice", "create web two").contains("bob: no snapshot taken"));
+    assert_eq!(labels(lab, "alice"), ["one:alice", "two:alice"]);
+}
+
 fn damaged(lab: &Lab) {
     succeeds(
         lab,

@@ -33,7 +33,7 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<Finished> {
     let (name, other, start) = (&args.name, args.repository.given()?, Instant::now());
-    let view = View::lock_as(name, &[], &lock_holder("create", name))?;
+    let view = View::lock_to_read(name, &lock_holder("create", name))?;
     let survey = Survey::of(&view);
     if let Some(node) = &survey.running {
         bail!("a backup of '{name}' is already running on {node}");

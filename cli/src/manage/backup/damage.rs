@@ -15,6 +15,7 @@ use super::catalog::{Backup, State};
 use super::record::{self, Record};
 use super::repository::Repository;
 use super::{identity, restic, runtime_dir, settings};
+use crate::manage::errors::Errors;
 use crate::manage::remote::node::intent::{Damaged, Store};
 
 /// By the ID of the repository. It outlives the volumes, as their backups do.
@@ -160,6 +161,11 @@ pub fn read(repository_id: &str) -> Damage {
 /// Changes this node's copy. [`super::survey::share_damage`] passes it on.
 pub fn update(repository: &Repository, change: impl FnOnce(&mut Damage)) -> Result<()> {
     edit(&repository.id()?, |damage| damage.revise(unix_millis(), change))
+}
+
+/// Records damage that a read has met. It only warns of a failure, because a full system disk must not prevent a restore.
+pub fn discover(repository: &Repository, backup: &Backup) {
+    Errors::from_iter(update(repository, |damage| damage.discover(backup)).err()).warn();
 }
 
 /// Adopts another node's copy if it is newer.

@@ -111,6 +111,9 @@ fn start_copy(root: &Path, paths: &[PathBuf], to: &Path) -> Result<child::Runnin
     if paths.iter().any(|path| path.as_os_str().is_empty()) {
         paths = entries(root)?;
     }
+    // cp fails if it meets a directory that it has already created.
+    paths.sort();
+    paths.dedup_by(|path, earlier| path.starts_with(earlier));
     // The volume's root directory may have kept others out, and is not copied.
     DirBuilder::new().recursive(true).mode(0o700).create(to).map_err(failed("create", to))?;
     let words = ["--archive", "--parents", "--target-directory"].map(OsStr::new);

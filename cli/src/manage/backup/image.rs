@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::ops::Range;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use rangemap::RangeSet;
 
 use super::catalog::Backup;
@@ -12,7 +12,6 @@ use super::damage;
 use super::mount::{Mount, Outcome, Part, Pending};
 use super::pieces::Pieces;
 use super::repository::Repository;
-use crate::manage::errors::Errors;
 
 /// The unit of reading, unless the pieces are smaller. Both are powers of two.
 const BLOCK_BYTES: u64 = 4 << 20;
@@ -66,6 +65,18 @@ impl Image {
         Ok(())
     }
 
+    /// Fails if the definition beside the image is damaged.
+    pub fn check_manifest(mut self) -> Result<()> {
+        if self.mount.is_manifest_intact(&self.backup)? {
+            return Ok(());
+        }
+        damage::discover(&self.repository, &self.backup);
+        bail!(
+            "the definition in {} is damaged; 'palisade backup recover' needs it, but 'restore' does not",
+            self.backup.describe()
+        )
+    }
+
     fn block_bytes(&self) -> u64 {
         BLOCK_BYTES.min(self.pieces.piece_bytes)
     }
@@ -87,9 +98,7 @@ impl Image {
                 Outcome::Data(data) => return Ok(data),
                 Outcome::Damaged(range) => self.damaged.insert(range),
             }
-            // A full system disk must not prevent a restore.
-            Errors::from_iter(damage::update(&self.repository, |damage| damage.discover(&self.backup)).err())
-                .warn();
+            damage::discover(&self.repository, &self.backup);
         }
         ensure!(
             self.allows_damage,

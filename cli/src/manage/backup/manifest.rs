@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::Backup;
 use super::repository::Repository;
-use super::restic;
+use super::{damage, restic};
 use crate::manage::apply::observe::{self, Descriptions};
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
@@ -96,7 +96,11 @@ impl Manifest {
             }
             Ok(serde_json::from_slice(&URL_SAFE.decode(Vec::from_iter(links.into_values().flatten()))?)?)
         };
-        read().with_context(|| format!("cannot read the definition in backup {}", backup.id))
+        let manifest: Result<Self> = read();
+        if manifest.as_ref().is_err_and(|why| restic::has_lost_data(&why.to_string())) {
+            damage::discover(repository, backup);
+        }
+        manifest.with_context(|| format!("cannot read the definition in backup {}", backup.id))
     }
 }
 

@@ -22,10 +22,10 @@ use palisade_os::{Deadline, human};
 
 use super::catalog::Backup;
 use super::damage::{self, Stage};
-use super::fuse;
 use super::pieces::{self, PER_DIRECTORY, Pieces};
 use super::repository::Repository;
 use super::restic::{self, Purpose};
+use super::{fuse, manifest};
 use crate::manage::remote::node::filesystem::is_mount_point;
 
 /// Ubuntu's AppArmor profile for fusermount3 denies mounts below `/run/palisade`, also to root.
@@ -50,6 +50,7 @@ pub struct Mount {
 #[derive(Clone)]
 pub struct Part {
     id: String,
+    /// Or the directory of the manifest.
     volume: String,
     pieces: Pieces,
     bytes: Range<u64>,
@@ -85,8 +86,12 @@ impl Part {
 
     fn read(&self, root: &File) -> Result<Vec<u8>, Fault> {
         let (top, range) = (directory(root, &self.id, &self.volume), self.pieces.range(self.piece()));
-        let path = top.join(pieces::path(self.piece()));
         let is_listed = |path: &Path| fs::read_dir(path).is_ok_and(|mut all| all.all(|entry| entry.is_ok()));
+        if self.volume == manifest::DIRECTORY {
+            // Its links are stored in the directory itself.
+            return if is_listed(&top) { Ok(Vec::new()) } else { Err(Fault::Backup) };
+        }
+        let path = top.join(pieces::path(self.piece()));
         match fs::metadata(&path) {
             Ok(found) if found.len() == range.end - range.start => {}
             _ if !is_listed(&top) => return Err(Fault::Backup),
@@ -145,7 +150,19 @@ impl Mount {
                 return Ok(false);
             }
         }
-        Ok(true)
+        self.is_manifest_intact(backup)
+    }
+
+    /// Also true if the backup has none.
+    pub fn is_manifest_intact(&mut self, backup: &Backup) -> Result<bool> {
+        if !backup.has_manifest {
+            return Ok(true);
+        }
+        let part = Part {
+            volume: manifest::DIRECTORY.to_owned(),
+            ..Part::new(backup, Pieces::of(backup.size), 0..0)
+        };
+        Ok(matches!(self.finish(self.request(part)?, || ())?, Outcome::Data(_)))
     }
 
     pub fn request(&self, part: Part) -> Result<Pending> {

@@ -81,7 +81,7 @@ fn run_one(name: &str) -> Result<Finished> {
         return Ok(Finished::Fully);
     }
     // Taking the locks also delivers what this node missed while it was down.
-    let view = View::lock_as(name, &[], &lock_holder("run", name))?;
+    let view = View::lock_to_read(name, &lock_holder("run", name))?;
     let survey = Survey::of(&view);
     let Survey { stored: Some((settings, known)), running: None, .. } = &survey else {
         return Ok(Finished::Fully);

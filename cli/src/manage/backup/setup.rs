@@ -157,7 +157,7 @@ pub fn run(args: &Args) -> Result<()> {
 }
 
 pub fn show(ShowArgs { name, json }: &ShowArgs) -> Result<()> {
-    let view = View::lock_via(name, &[], &[], &lock_holder("show", name))?;
+    let view = View::lock_to_read(name, &lock_holder("show", name))?;
     let settings = Survey::of(&view).stored.map(|(settings, _)| settings);
     if *json {
         // The settings themselves contain the password.

@@ -158,7 +158,7 @@ pub fn amend(name: &str, repository: &Repository, command: &str, change: impl Fn
     if settings::using(name, repository).is_none() {
         return;
     }
-    match View::lock_as(name, &[], &lock_holder(command, name)) {
+    match View::lock_to_read(name, &lock_holder(command, name)) {
         Ok(view) => {
             if let Some((_, mut record)) = Survey::of(&view).stored {
                 change(&mut record);

@@ -71,6 +71,7 @@ fn read(repository: &Repository, backup: &Backup) -> Result<Finished> {
         print_damage(name, &image.damaged);
         return Err(anyhow!("{} is damaged in {}", backup.describe(), digest::describe(&image.damaged)));
     }
+    image.check_manifest()?;
     if backup.state >= State::Unchecked {
         damage::update(repository, |damage| damage.enter(backup, true))?;
         // It may be the last good one now.
@@ -92,8 +93,6 @@ fn check_all(repository: &Repository, name: &str, unreadable: &[String]) -> Resu
     ensure!(unreadable.is_empty(), "{}", unreadable.join("; "));
     let named = catalog.named(name);
     println!("{name}: the repository is intact, and every backup is complete ({} checked)", named.len());
-    for backup in named.iter().filter(|backup| !backup.state.is_sound()) {
-        warn_of_state(backup);
-    }
-    Ok(Finished::Fully)
+    let doubtful = named.iter().filter(|backup| !backup.state.is_sound());
+    Ok(doubtful.map(|backup| warn_of_state(backup)).max().unwrap_or(Finished::Fully))
 }

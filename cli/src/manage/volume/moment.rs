@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use palisade_conf::hostnames_equal;
 use palisade_control::{DiskState, ResourceStatus, Role};
 
-use super::view::View;
+use super::view::{View, has_quorum};
 use super::{all_connected, volume_bytes, wait_replicated};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
@@ -78,7 +78,7 @@ fn is_stuck(state: &ResourceStatus) -> bool {
     state.role == Role::Primary && state.suspended()
 }
 
-/// Whether a node's disk is UpToDate, in its own view and in that of every other Primary.
+/// Whether a node's disk is UpToDate, in its own view and in that of every other Primary. Without quorum, it may be stale even so.
 fn has_all_writes(host: &str, states: &[(String, ResourceStatus)]) -> bool {
     let is_good = |disk: DiskState| disk == DiskState::UpToDate;
     let vouches = |primary: &ResourceStatus| {
@@ -87,7 +87,9 @@ fn has_all_writes(host: &str, states: &[(String, ResourceStatus)]) -> bool {
     };
     let own = states.iter().find(|(node, _)| node == host);
     own.is_some_and(|(_, state)| state.devices.iter().all(|device| is_good(device.disk_state)))
-        && own.is_some_and(|(_, own)| !own.is_asynchronous() || has_no_lag(own.node_id, states))
+        && own.is_some_and(|(_, own)| {
+            if own.is_asynchronous() { has_no_lag(own.node_id, states) } else { has_quorum(own) }
+        })
         && states.iter().all(|(_, state)| state.role != Role::Primary || vouches(state))
 }
 

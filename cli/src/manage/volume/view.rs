@@ -28,11 +28,20 @@ use crate::manage::remote::pending::{self, Action, Update};
 /// With the default `ping-int`, an engine notices within this time that a peer has died.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The nodes that a command has to reach, unless they are down.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Required {
+    /// Also every replica, which a change must not leave behind.
+    Replicas,
+    Primaries,
+}
+
 /// A snapshot of the volume. After a change, [`View::again`] gives the new one.
 pub struct View {
     /// The sessions, which may include nodes that are not members.
     pub nodes: Nodes,
     unreachable: Absent,
+    required: Required,
     pub layout: Layout,
     /// The file of the first node that has the finished volume.
     pub text: String,
@@ -57,6 +66,21 @@ impl View {
 
     /// The same for a volume of this node or of one of the nodes `via`.
     pub fn lock_via(name: &str, via: &[String], more: &[&str], holder: &Holder) -> Result<Self> {
+        Self::lock_requiring(Required::Replicas, name, via, more, holder)
+    }
+
+    /// Locks the nodes for a command that only reads the volume, and can skip a Secondary that it cannot reach.
+    pub fn lock_to_read(name: &str, holder: &Holder) -> Result<Self> {
+        Self::lock_requiring(Required::Primaries, name, &[], &[], holder)
+    }
+
+    fn lock_requiring(
+        required: Required,
+        name: &str,
+        via: &[String],
+        more: &[&str],
+        holder: &Holder,
+    ) -> Result<Self> {
         let mut hosts = find_layout(name, via)?.hosts();
         loop {
             let names = hosts.iter().cloned().chain(more.iter().map(|host| (*host).to_owned())).collect();
@@ -68,7 +92,7 @@ impl View {
             let layout = find_layout(name, via)?;
             if layout.hosts().is_subset(&hosts) {
                 check_not_left_behind(&nodes, &layout)?;
-                let view = Self::of(&nodes, &absent, &layout)?;
+                let view = Self::read(required, &nodes, &absent, &layout)?;
                 view.absent().for_each(|member| notice(&view.why_absent(&member.host)));
                 return Ok(view);
             }
@@ -78,6 +102,10 @@ impl View {
 
     /// Reads the volume from the members of `layout` that are among the locked `nodes`.
     pub fn of(nodes: &Nodes, unreachable: &Absent, layout: &Layout) -> Result<Self> {
+        Self::read(Required::Replicas, nodes, unreachable, layout)
+    }
+
+    fn read(required: Required, nodes: &Nodes, unreachable: &Absent, layout: &Layout) -> Result<Self> {
         let name = &layout.name;
         let is_member = |host: &str| layout.member(host).is_some();
         let mut facts =
@@ -98,7 +126,7 @@ impl View {
         files.retain(|(node, _)| !is_joining(node));
         let layout = edit::read(name, &text).unwrap_or_else(|_| layout.clone());
         let (nodes, unreachable) = (nodes.only(|_| true), unreachable.clone());
-        let mut view = Self { nodes, unreachable, layout, text, files, facts, states: Vec::new() };
+        let mut view = Self { nodes, unreachable, required, layout, text, files, facts, states: Vec::new() };
         view.await_losses()?;
         Ok(view)
     }
@@ -108,26 +136,34 @@ impl View {
         let task = Task::Inspect { name: self.name().to_owned(), disk: None };
         let mut layouts = first
             .filter_map(|(node, _)| self.nodes.get(node).ok()?.request::<Facts>(&task).ok()?.volume?.ok());
-        Self::of(&self.nodes, &self.unreachable, &layouts.next().unwrap_or_else(|| self.layout.clone()))
+        Self::read(
+            self.required,
+            &self.nodes,
+            &self.unreachable,
+            &layouts.next().unwrap_or_else(|| self.layout.clone()),
+        )
     }
 
-    /// Reads the states. Fails if a node that stores or uses the data is unreachable for commands but still replicates.
+    /// Reads the states. Fails if a required node is unreachable for commands but still replicates.
     fn await_losses(&mut self) -> Result<()> {
         let deadline = Deadline::after(LOSS_TIMEOUT);
         loop {
-            let task = Task::Status { name: self.name().to_owned() };
+            let (task, is_over) = (Task::Status { name: self.name().to_owned() }, deadline.is_over());
             let states = self.nodes.chosen::<Option<ResourceStatus>>(|host| self.has_volume(host), &task)?;
             self.states = states.into_iter().filter_map(|(node, state)| Some((node, state?))).collect();
             let is_primary = |host: &str| {
                 let mut peers = self.states.iter().flat_map(|(_, state)| &state.connections);
                 peers.any(|peer| peer.name == host && peer.peer_role == Role::Primary)
             };
-            let is_needed = |member: &&Member| member.disk.is_some() || is_primary(&member.host);
+            // Until then, a replica may have died, and would hold up the writes.
+            let awaits_replicas = self.required == Required::Replicas || !is_over;
+            let is_needed =
+                |member: &&Member| awaits_replicas && member.disk.is_some() || is_primary(&member.host);
             let Some(alive) = self.absent().filter(is_needed).find(|member| self.is_seen(&member.host))
             else {
                 return Ok(());
             };
-            if deadline.is_over() {
+            if is_over {
                 bail!(
                     "{}, but it is up and replicates '{}'; start its manager, or fix ssh",
                     self.why_absent(&alive.host),
@@ -483,6 +519,6 @@ pub fn is_cut_off(state: &ResourceStatus) -> bool {
 }
 
 /// An asynchronous replica only shows that of another site.
-fn has_quorum(state: &ResourceStatus) -> bool {
+pub(super) fn has_quorum(state: &ResourceStatus) -> bool {
     !state.is_asynchronous() && state.devices.iter().all(|device| device.quorum)
 }

@@ -73,7 +73,9 @@ fn restore_files(lab: &Lab, id: &str) {
         succeeds(lab, "alice", "cd /srv/old && cat a*/file && readlink out && ls"),
         "first\n/etc\na $b\nout\n"
     );
-    for (path, to) in [("'a $b/file'", "/srv/one"), ("/", "/srv/all")] {
+    for (path, to) in
+        [("'a $b/file'", "/srv/one"), ("/", "/srv/all"), ("'a $b/file' --file 'a $b'", "/srv/both")]
+    {
         backup(lab, "alice", &restore(path, to));
         assert_eq!(succeeds(lab, "alice", &format!("stat -c %a {to} && cat {to}/a*/file")), "700\nfirst\n");
     }

@@ -86,6 +86,28 @@ fn damage_is_listed_skipped_and_repaired() {
 }
 
 #[test]
+fn a_backup_with_a_damaged_definition_is_damaged() {
+    let _turn = Turn::take().unwrap();
+    let lab = &configured();
+    let id = create(lab, "alice", "web").id;
+    // The smaller pack has the directories, and that of the definition comes first.
+    corrupt(lab, "$(ls -Sr /srv/backups/data/*/* | head -n 1)");
+    refused(lab, "bob", "verify web", "the definition in");
+    assert_eq!(listed(lab, "alice", "state"), ["damaged"]);
+    refused(lab, "alice", "verify web --all", &id);
+    backup(lab, "bob", &format!("restore web {id} --as copy"));
+    assert_eq!(on_disk(lab, "alice", "copy", 32), on_disk(lab, "alice", "web", 32));
+
+    let output = shell(lab, "alice", "palisade backup create web 2>&1").out;
+    let files = output.lines().find_map(|line| line.split_once("out of the repository: ")).unwrap().1;
+    succeeds(lab, "charlie", &format!("cd /srv/backups && mv {files} /root"));
+    let output = backup(lab, "alice", "create web 2>&1");
+    let delete = output.split('\'').find(|text| text.starts_with("palisade backup delete")).unwrap();
+    succeeds(lab, "bob", &format!("{delete} --yes"));
+    healthy(lab, "charlie");
+}
+
+#[test]
 #[ignore = "needs programs from conda-forge: part of ocf-tests/soak"]
 fn a_new_restic_repairs_packs_without_an_administrator() {
     let _turn = Turn::take().unwrap();

@@ -16,10 +16,10 @@ use super::damage::{self, Damage};
 use super::locks::{self, Claim};
 use super::repository::Repository;
 pub use messages::{
-    LOCKED, RETRYING, cannot_lock, corrupt_snapshots, failure, is_index_damaged, is_loading_in_vain,
-    is_locked, is_saving_in_vain, is_unreachable,
+    LOCKED, RETRYING, cannot_lock, corrupt_snapshots, failure, has_lost_data, is_index_damaged,
+    is_loading_in_vain, is_locked, is_saving_in_vain, is_unreachable,
 };
-use messages::{has_lost_data, is_missing, unreadable_snapshots};
+use messages::{is_missing, unreadable_snapshots};
 
 const VERSION_MIN: (u32, u32) = (0, 14);
 

@@ -67,8 +67,6 @@ impl Schedule {
         if !self.is_due(snapshots.iter().map(|(_, snapshot)| snapshot)) {
             return Ok(false);
         }
-        // A node that is cut off may have old data.
-        view.current_replica(&[])?;
         let label = jiff::Timestamp::now().strftime("auto-%Y%m%d-%H%M%SZ").to_string();
         take(view, &label, Some(&self.rules.id)).map(|()| true)
     }
@@ -176,7 +174,7 @@ fn run_one(schedule: &Schedule) -> Result<()> {
         return Ok(());
     }
     if schedule.is_due(local::list(name)?.1.iter()) {
-        let view = View::lock(name, &[], "snapshots run")?;
+        let view = View::lock_to_read(name, &lock_holder("snapshots run", name))?;
         // Taking the locks has delivered what this node missed while it was down.
         if let Some(schedule) = read(name)?
             && schedule.take_if_due(&view)?

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
+use palisade_control::DiskState;
 use palisade_os::clock::unix_millis;
 
 use crate::manage::dry_run;
@@ -11,7 +12,7 @@ use crate::manage::remote::message::Task;
 use crate::manage::storage::snapshots::Tag;
 use crate::manage::volume::layout::check_name;
 use crate::manage::volume::view::View;
-use crate::manage::volume::{load_layout, moment};
+use crate::manage::volume::{load_layout, lock_holder, moment};
 
 /// Take a snapshot of a volume on every node that has a disk
 ///
@@ -36,14 +37,20 @@ pub fn run(args: &Args) -> Result<()> {
     {
         bail!(Errors::from(why).and(anyhow!("did you mean 'palisade snapshots {name}'?")));
     }
-    take(&View::lock(name, &[], &format!("snapshot {name}"))?, &label, None)
+    take(&View::lock_to_read(name, &lock_holder(&format!("snapshot {name}"), name))?, &label, None)
 }
 
 /// Fails unless the replicas can get a snapshot with this label.
 pub fn check(view: &View, label: &str) -> Result<()> {
     view.check_not_half_written()?;
+    // A node that is cut off may have old data.
+    view.current_replica(&[])?;
+    let has_disk = |host: &str| {
+        view.state(host)
+            .is_some_and(|state| state.devices.iter().all(|device| device.disk_state > DiskState::Failed))
+    };
     let task = Task::CheckSnapshot { name: view.name().to_owned(), label: label.to_owned() };
-    view.nodes.chosen::<()>(|host| view.layout.is_replica(host), &task).map(drop)
+    view.nodes.chosen::<()>(has_disk, &task).map(drop)
 }
 
 /// Takes a snapshot on every current replica, and prints their names. `schedule` is the ID of the one that asks for it.
@@ -55,7 +62,7 @@ pub fn take(view: &View, label: &str, schedule: Option<&str>) -> Result<()> {
     let (created, resumed) = moment::hold(view, label, |moment| {
         for member in layout.replicas().filter(|member| !moment.has(&member.host)) {
             notice(&format!(
-                "{}: no snapshot taken: the replica is down, disconnected or not UpToDate",
+                "{}: no snapshot taken: the replica is unreachable, disconnected or not UpToDate",
                 member.host
             ));
         }
