@@ -4,8 +4,11 @@ use crate::core::Core;
 use crate::core::tags::Todo;
 use crate::tables::uuid::{NewCurrent, is_generation, is_just_created, same};
 use crate::types::{NODES_MAX, NodeId, VolumeNr};
-use palisade_roster::{Roster, Version};
+use palisade_roster::{Owner, Roster, Version};
 use palisade_wire::enums::DiskState;
+
+/// Each takes the place of an older generation in the history.
+const SKIPPED_MAX: usize = 4;
 
 /// The current UUID of the holders of a roster.
 fn generation(version: Version) -> u64 {
@@ -42,9 +45,23 @@ impl Core {
         });
         roster.holders.iter().for_each(|n| set.clear_slot(self.me.get(), n.get()));
         set.push_history(self.me.get(), former);
+        // A removed holder may have named a proposal that this disk has skipped.
+        let Version { term, number } = roster.version;
+        let earlier = (0..number).rev().take(SKIPPED_MAX).map(|number| generation(Version { term, number }));
+        for skipped in Vec::from_iter(earlier.take_while(|uuid| !set.knows(*uuid))).into_iter().rev() {
+            set.push_history(self.me.get(), skipped);
+        }
         // Not written on its own: the record follows at once.
         self.update_disk(v, |l| crate::params::name_generations(&mut l.sb, &set));
         self.todo(Todo::SendUuids { vnr: v, except: None, got_stable: false });
+    }
+
+    /// The roster ends before the owner's proposal is decided. The holders that have named it would look newer than the Primary.
+    pub(super) fn adopt_proposed_generation(&mut self, v: VolumeNr) {
+        let is_sent = |roster: &Roster| !roster.holders.and(self.st.connected_mask()).is_empty();
+        if let Some(roster) = self.owner(v).map(Owner::roster).filter(is_sent) {
+            self.adopt_generation(v, roster);
+        }
     }
 
     /// A learner keeps the generation of the last roster in which it was a holder. After a switch of sites, that can be a proposal

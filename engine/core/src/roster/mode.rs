@@ -342,6 +342,7 @@ impl Core {
             return;
         }
         self.stop_shunning(v);
+        self.adopt_proposed_generation(v);
         let was_in_force = self.roster_in_force(v);
         let pause_until = self.now + if was_in_force { FOUNDING_PAUSE } else { Duration::ZERO };
         self.update_agreement(v, |a| {
