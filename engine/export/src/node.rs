@@ -205,7 +205,9 @@ impl Node {
                 return Ok(());
             }
             if deadline.is_over() || !users.iter().all(is_udev) {
-                return Err(self.in_use(self.users().unwrap_or(users)));
+                // They may have left since the last search.
+                let users = self.users().unwrap_or(users);
+                return if users.is_empty() { Ok(()) } else { Err(self.in_use(users)) };
             }
             // Searching all processes again would take the CPU from the probes.
             while !deadline.is_over() && users.iter().any(|user| users::has_open(user, self.dev)) {
