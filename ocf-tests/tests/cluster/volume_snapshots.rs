@@ -143,6 +143,11 @@ fn a_snapshot_skips_a_broken_replica_and_never_has_stale_data() {
     succeeds(lab, "bob", "systemctl mask --now palisade-manager ssh");
     assert!(snapshots(lab, "alice", "create web two").contains("bob: no snapshot taken"));
     assert_eq!(labels(lab, "alice"), ["one:alice", "two:alice"]);
+
+    succeeds(lab, "bob", "systemctl unmask palisade-manager ssh && systemctl start palisade-manager ssh");
+    succeeds(lab, "alice", "palisade volume create pair --size 12M --on alice,bob");
+    lab.order("kill", &["bob"]).unwrap();
+    assert!(snapshots(lab, "alice", "create pair one").contains("warning: bob may have newer data"));
 }
 
 fn damaged(lab: &Lab) {

@@ -5,7 +5,7 @@ use palisade_conf::hostnames_equal;
 use palisade_control::{DiskState, ResourceStatus, Role};
 
 use super::view::{View, has_quorum};
-use super::{all_connected, volume_bytes, wait_replicated};
+use super::{all_connected, notice, volume_bytes, wait_replicated};
 use crate::manage::remote::message::Task;
 use crate::manage::remote::nodes::Nodes;
 
@@ -59,6 +59,12 @@ fn stop_writes(View { nodes, layout, .. }: &View, label: &str) -> Result<Moment>
     };
     // Replicas that are apart and both UpToDate may be in a split brain.
     all_connected(name, &replicas)?;
+    // Two nodes have no quorum that would tell.
+    if layout.members.len() == 2 && states.iter().all(|(_, state)| state.role != Role::Primary) {
+        for peer in layout.replicas().filter(|member| !nodes.has(&member.host)) {
+            notice(&format!("warning: {} may have newer data of '{name}'", peer.host));
+        }
+    }
     Ok(Moment { replicas, bytes })
 }
 

@@ -110,7 +110,7 @@ pub fn failure(repository: &Repository, stderr: &str) -> Error {
     let fatal = lines().find_map(|line| line.strip_prefix("Fatal: "));
     // The first line has the cause, such as ssh's error or a full disk, and the fatal one its effect.
     let first = lines().next().filter(|line| !line.starts_with("Fatal: "));
-    let reasons: Vec<&str> = first.into_iter().chain(fatal).collect();
+    let reasons: Vec<&str> = first.map(|line| line.trim_end_matches(':')).into_iter().chain(fatal).collect();
     let hint = match () {
         () if text.contains("wrong password") => "; check --password-file",
         () if text.contains(LOCKED) && text.contains(INFIX) => {
@@ -125,6 +125,7 @@ pub fn failure(repository: &Repository, stderr: &str) -> Error {
             "; restic needs the package 'fuse3', and permission to mount below /tmp"
         }
         () if text.contains("packet too long") => "; the login shell on that server must not print anything",
+        () if text.contains("sftp session") && text.contains("timed out") => "; the server does not respond",
         () if text.contains("sftp session") => "; root has to log in there by ssh without a prompt",
         () if is_missing(&text) => "; is the repository mounted and reachable?",
         () => "",
