@@ -111,10 +111,12 @@ pub fn parse_interval(text: &str) -> Result<Duration> {
     Ok(Duration::from_secs(text.parse::<Interval>()?.0))
 }
 
-/// Enables or disables the timer that runs `palisade COMMAND`. Without systemd, returns what to do instead.
+/// Enables or disables the timer that runs `palisade COMMAND`. Without systemd or the timer, returns what to do instead.
 pub fn switch_timer(timer: &str, command: &str, is_needed: bool) -> Result<Option<String>> {
-    if !tool::has_systemd() {
-        return Ok(Some(format!("systemd is not running; have cron run 'palisade {command}' every minute")));
+    if !tool::has_units() {
+        return Ok(Some(format!(
+            "systemd does not run {timer}; have cron run 'palisade {command}' every minute"
+        )));
     }
     let (link, job) = if is_needed { ("enable", "start") } else { ("disable", "stop") };
     tool::change_units(link, &[timer])?;

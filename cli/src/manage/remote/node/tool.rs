@@ -100,7 +100,7 @@ pub fn state(name: &str) -> Result<Option<ResourceStatus>> {
 
 /// Has systemd do something with the units of a volume, where it runs.
 pub fn systemctl(verb: &str, name: &str) -> Result<()> {
-    if !has_systemd() {
+    if !has_units() {
         return Ok(());
     }
     change_units(verb, &[&target(name)])
@@ -112,7 +112,7 @@ fn target(name: &str) -> String {
 
 /// Has systemd start the engine of a volume at boot, unless `palisade-tiebreaker` takes its place.
 pub fn start_at_boot(name: &str) -> Result<()> {
-    if !has_systemd() || tiebreaker_serves(name) {
+    if !has_units() || tiebreaker_serves(name) {
         return Ok(());
     }
     // Only the next boot needs the links, and a reload takes longer with every unit. With --root, systemctl creates them
@@ -122,12 +122,12 @@ pub fn start_at_boot(name: &str) -> Result<()> {
 
 /// Undoes [`start_at_boot`] for a volume that is being removed, also without a reload.
 pub fn remove_boot_links(name: &str) -> Result<()> {
-    if has_systemd() { change_units("disable", &["--root=/", &target(name)]) } else { Ok(()) }
+    if has_units() { change_units("disable", &["--root=/", &target(name)]) } else { Ok(()) }
 }
 
 /// Has systemd start or stop a volume, without waiting. It has planned a boot before any change is applied.
 pub fn queue_job(verb: &str, name: &str) -> Result<()> {
-    if !has_systemd() {
+    if !has_units() {
         return Ok(());
     }
     let units = ["target", "service"].map(|kind| format!("palisade@{}.{kind}", systemd_escape(name)));
@@ -157,6 +157,12 @@ pub fn take_down(name: &str) -> Result<bool> {
 
 pub fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
+}
+
+/// Whether systemd runs, and has Palisade's units. `cargo install` installs none.
+pub fn has_units() -> bool {
+    let has_target = |top| Path::new(top).join("systemd/system/palisade@.target").exists();
+    has_systemd() && ["/lib", "/usr/lib", "/usr/local/lib", "/etc", "/run"].into_iter().any(has_target)
 }
 
 /// Whether `systemctl QUESTION UNIT` succeeds, as for `is-active`.
