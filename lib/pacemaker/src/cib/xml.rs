@@ -64,6 +64,9 @@ impl Element {
                 Event::DocType(_) => return Err(ParseError::Structure("unexpected DOCTYPE declaration")),
                 _ => continue,
             };
+            if !is_name(&element.name) {
+                return Err(ParseError::Structure("invalid element name"));
+            }
             count += 1;
             if open.len() >= DEPTH_MAX || count > 2 * ELEMENTS_MAX {
                 return Err(ParseError::Structure("nesting too deep or too many elements"));
@@ -143,6 +146,11 @@ impl Element {
     }
 }
 
+/// The parser accepts any, even one that would be written as a closing tag.
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "_-.:".contains(c))
+}
+
 fn read_start(start: &BytesStart<'_>) -> Result<Element, ParseError> {
     let text = |bytes: &[u8]| start.decoder().decode(bytes).map(std::borrow::Cow::into_owned);
     let mut element = Element { name: text(start.name().as_ref())?, ..Element::default() };
@@ -188,5 +196,11 @@ mod tests {
         }
         assert!(Element::parse("<!DOCTYPE a [<!ENTITY e \"x\">]><a/>").is_err());
         assert!(Element::parse("<a x='&e;'/>").is_err());
+    }
+
+    #[test]
+    fn an_element_needs_a_name() {
+        assert!(Element::parse("< />").is_err() && Element::parse("<a/ />").is_err());
+        assert!(Element::parse("<xsi:rsc_op-1 />").is_ok());
     }
 }
