@@ -57,12 +57,11 @@ impl Core {
         }
         let due = |p: &PeerDevice| p.link.awaited.filter(|a| a.until <= self.now);
         let due: Vec<_> = self.pds.iter().filter_map(|(k, p)| Some((*k, due(p)?))).collect();
-        for ((n, v), Awaited { what, patience, .. }) in due {
-            let again = patience > what.patience();
+        for ((n, v), awaited @ Awaited { what, patience, .. }) in due {
             let patience = (patience * 2).min(LONGEST.max(patience));
             let next = Awaited { what, patience, until: self.now + patience };
             self.update_peer_device(n, v, |p| p.link.awaited = Some(next));
-            self.move_on(n, v, what, again);
+            self.move_on(n, v, what, awaited.is_overdue());
         }
     }
 

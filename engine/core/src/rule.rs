@@ -102,6 +102,9 @@ pub enum Rule {
     /// Without a Primary, who has just filled a peer does not do so again for a second. Two replicas that do not reach
     /// each other could fill a third one in turns.
     NotFilledInTurns,
+    /// Without a Primary, a node that is about to receive blocks does so before it resyncs a peer again. Two versions of a
+    /// block could chase each other around three replicas forever.
+    ReceiveBeforePassingOn,
     /// A diskless Primary that a connect gives access to data says so before the verdict, so that who cannot reach it
     /// is Outdated from then on. It writes at once, and the others would look current.
     ConnectingPrimaryNamesWhoIsLeft,
@@ -398,6 +401,9 @@ pub enum Rule {
     ResyncedSourceLetsWait,
     /// The end of a resync does not end those from sources that have gone on from its source. They have newer blocks.
     NewerSourcesGoOn,
+    /// A resync from an UpToDate source ends those from Inconsistent ones. They are paused for good, and would keep the disk
+    /// Inconsistent.
+    CurrentSourceEndsIncompleteOnes,
 
     // ----- fencing -----
     /// A frozen Primary whose own disk fails stays frozen while UpToDate data can be reached elsewhere. Its writes

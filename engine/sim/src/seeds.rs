@@ -115,6 +115,8 @@ struct Run<'a> {
     /// The last Primary, if it was stopped as one.
     stopped: Option<usize>,
     administrator: bool,
+    /// The disk that was forced after another had failed.
+    forced: Option<(usize, VolumeNr)>,
     loads: Vec<Load>,
     /// When the manager and the readers act next.
     tick: u64,
@@ -169,6 +171,7 @@ impl<'a> Run<'a> {
             demoting: None,
             stopped: None,
             administrator: false,
+            forced: None,
             loads: Vec::new(),
             tick: 0,
             closing: BTreeSet::new(),

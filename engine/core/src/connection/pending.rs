@@ -60,6 +60,13 @@ pub(crate) struct Awaited {
     pub until: Time,
 }
 
+impl Awaited {
+    /// Whether the time has run out at least once.
+    pub fn is_overdue(self) -> bool {
+        self.patience > self.what.patience()
+    }
+}
+
 /// Numbers of one peer's packets about one volume. Acknowledgements and writes are numbered together and travel on two
 /// streams: what the peer had acknowledged before it sent a write can arrive after it (`spec/wire-protocol.md` §9.6).
 #[derive(Clone, Copy, Debug, Default)]

@@ -5,6 +5,7 @@
 use super::equal::{self, Copy, EqualBits, Writer};
 use super::state::Crash;
 use crate::connection::Follows;
+use crate::connection::pending::Awaited;
 use crate::core::Core;
 use crate::rule::Rule;
 use crate::tables::uuid::same;
@@ -32,7 +33,7 @@ impl Core {
             EqualBits::Unknown => {}
             bits if self.speaks_84(n) => self.level_with_84(n, v, bits),
             EqualBits::TheirsToSend => {}
-            EqualBits::MineToSend if self.recheck(n, v) => {}
+            EqualBits::MineToSend if self.recheck(n, v) || self.receives_first(n, v) => {}
             // Both know of the bits by the identifiers' packets; the source asks.
             EqualBits::MineToSend => {
                 let change =
@@ -40,6 +41,23 @@ impl Core {
                 self.queue_operation(change, None, false);
             }
         }
+    }
+
+    /// Whether another resync of this peer waits for one that is about to change this disk. Only a lower node ID is waited for,
+    /// so no cycle waits for itself.
+    fn receives_first(&self, n: NodeId, v: VolumeNr) -> bool {
+        let is_repeated = self
+            .pds
+            .get(&(n, v))
+            .is_some_and(|p| p.resync_done_sectors > 0 && !p.link.awaited.is_some_and(Awaited::is_overdue));
+        let is_current = |m| self.st.rests_beside(m, v, DiskState::UpToDate);
+        let is_due = |m| self.is_engine(m) && self.bits_between_equals(m, v) == EqualBits::TheirsToSend;
+        is_repeated
+            && is_current(n)
+            && !self.is_primary()
+            && self.st.primary_peers().is_empty()
+            && self.peers().into_iter().any(|m| m < self.me && is_current(m) && is_due(m))
+            && self.follows(Rule::ReceiveBeforePassingOn)
     }
 
     /// An Outdated peer stays so while it believes that it lacks blocks of this disk. It got them from another one.

@@ -191,7 +191,12 @@ impl Core {
         let newer = |m: NodeId| {
             !theirs.set.knows(self.their_generation(m, v)) && self.follows(Rule::NewerSourcesGoOn)
         };
-        let better = |m: NodeId| spared(m) || alone(m) || newer(m);
+        let useless = |m: NodeId| {
+            self.st.pdsk(m, v) == DiskState::Inconsistent
+                && self.st.pdsk(source, v) == DiskState::UpToDate
+                && self.follows(Rule::CurrentSourceEndsIncompleteOnes)
+        };
+        let better = |m: NodeId| spared(m) || alone(m) || newer(m) && !useless(m);
         self.peers().into_iter().filter(|m| *m != source && !better(*m)).collect()
     }
 

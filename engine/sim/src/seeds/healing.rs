@@ -156,6 +156,7 @@ impl Run<'_> {
 
     /// What a cluster without the guarantee may need from an administrator.
     fn intervene(&mut self) {
+        self.discard_unfinished_copies();
         self.choose_a_side();
         self.demote_kernels_without_data();
         self.demote_whom_others_wait_for();
@@ -244,6 +245,23 @@ impl Run<'_> {
                 if apart(&self.w, n, m) {
                     self.w.connect(n, m, !joined);
                 }
+            }
+        }
+    }
+
+    /// The unfinished copy of a disk that has failed can be unrelated to the older data that was forced in its place. The
+    /// administrator creates new metadata on it (`docs/operate.md`).
+    fn discard_unfinished_copies(&mut self) {
+        let Some((keep, vnr)) = self.forced else { return };
+        let refuses = |w: &World, n: usize, m: usize| {
+            w.core(n).is_some_and(|c| c.status().connections.iter().any(|c| c.peer == id(m) && c.unrelated))
+        };
+        for n in 0..self.count() {
+            let is_unrelated = refuses(&self.w, n, keep) || refuses(&self.w, keep, n);
+            if is_unrelated && self.w.nodes[n].disk(vnr) == DiskState::Inconsistent {
+                self.w.command(n, Command::Detach { vnr, force: false });
+                self.w.run_for(SECOND);
+                self.w.replace_disk(n, vnr);
             }
         }
     }
@@ -370,7 +388,7 @@ impl Run<'_> {
         if complete(keep) {
             self.w.tally.failure(Known::NoReplicaTrusted);
         }
-        self.administrator = true;
+        (self.administrator, self.forced) = (true, Some((keep, v)));
         self.w.start_volume_over(keep, v);
         self.w.command(keep, Command::Promote { force: true });
     }
