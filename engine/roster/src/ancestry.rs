@@ -179,6 +179,13 @@ impl Ancestry {
         self.written.number != 0
     }
 
+    /// Identifies the data: it changes with each step of a Primary, and with no other.
+    #[must_use]
+    pub fn last_write(&self) -> u64 {
+        let step = u64::from(self.written.term) << 32 | u64::from(self.written.number);
+        step ^ (u64::from(self.origin) << 32 | u64::from(self.epoch)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    }
+
     /// Confirms the last step. Either its proposal is decided, or all `holders` have stored it.
     pub fn confirm(&mut self, holders: NodeMask) {
         (self.confirmed, self.confirmed_holders) = (self.latest(), holders);
@@ -301,6 +308,15 @@ mod tests {
         for (one, other) in line.iter().flat_map(|one| line.iter().map(move |other| (one, other))) {
             assert_eq!(one.fork(other), None);
         }
+    }
+
+    #[test]
+    fn only_a_primary_changes_the_last_write() {
+        let last_write = |branch: Branch| branch.ancestry.last_write();
+        assert_eq!(last_write(founded().steward(A | B)), last_write(founded()));
+        assert_ne!(last_write(founded().writes()), last_write(founded()));
+        assert_ne!(last_write(founded().primary(A | B)), last_write(founded().primary(A | C)));
+        assert_ne!(Ancestry::new(7).last_write(), Ancestry::new(8).last_write());
     }
 
     #[test]

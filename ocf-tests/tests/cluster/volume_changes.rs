@@ -242,6 +242,39 @@ for node in bob charlie; do ssh $node 'cat >/etc/drbd.conf' </etc/drbd.conf; don
 }
 
 #[test]
+fn an_interrupted_delete_tells_a_repair_from_a_write() {
+    let _turn = Turn::take().unwrap();
+    let lab = servers();
+    let (nodes, records) = (["alice", "bob", "charlie"], "/var/lib/palisade/volumes");
+    let volumes = [("repaired", "/dev/drbd100"), ("written", "/dev/drbd101")];
+    for (name, device) in volumes {
+        create(&lab, name, "");
+        shows(&lab, "alice", &format!("palisade explain {name}"), "has the guarantee");
+        succeeds(&lab, "alice", &format!("echo old | dd of={device} conv=fsync"));
+    }
+    for node in nodes {
+        succeeds(&lab, node, &format!("mount --bind -o ro {records} {records}"));
+    }
+    for (name, _) in volumes {
+        shows(&lab, "bob", &format!("palisade drbdadm status {name} | grep -c Primary || true"), "0");
+        refused(&lab, &format!("delete {name} --yes"), &["Read-only file system"]);
+    }
+    let generation = "palisade drbdadm get-gi repaired/0 | head -c 15";
+    let before = succeeds(&lab, "alice", generation);
+    succeeds(&lab, "bob", "palisade drbdadm invalidate repaired");
+    shows(&lab, "alice", &format!("test $({generation}) != {before} && echo new"), "new");
+    succeeds(&lab, "alice", "echo new | dd of=/dev/drbd101 conv=fsync");
+    for node in nodes {
+        succeeds(&lab, node, &format!("umount {records}"));
+    }
+    for node in ["alice", "bob"] {
+        shows(&lab, node, "palisade node catch-up 2>&1", "'written' may have been written here");
+        let left = "cd /var/lib/volumes; ls; head -n 1 written";
+        assert_eq!(succeeds(&lab, node, left), "written\nnew\n");
+    }
+}
+
+#[test]
 fn one_side_of_a_partition_does_not_delete_what_the_other_writes() {
     let _turn = Turn::take().unwrap();
     let lab = servers();

@@ -7,11 +7,13 @@ mod pools;
 pub mod seed;
 pub mod snapshots;
 
+use std::fs::File;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::statvfs::{FsFlags, statvfs};
+use palisade_metadata::{Kind, Superblock, image};
 use palisade_os::deadline::{DURATION_MAX, Deadline};
 use palisade_os::{file, human};
 use palisade_storage::lvm::{Lvm, SnapshotSize};
@@ -34,6 +36,11 @@ const LVM_INFIXES: [&str; 17] = [
     "_cdata", "_cmeta", "_corig", "_cpool", "_cvol", "_imeta", "_iorig", "_mimage", "_mlog", "_pmspare",
     "_rimage", "_rmeta", "_tdata", "_tmeta", "_vdata", "_vorigin", "_wcorig",
 ];
+
+/// The superblock of a disk with internal metadata.
+pub fn superblock(path: &Path) -> Option<Superblock> {
+    Some(image::read_superblock(&File::open(path).ok()?, Kind::Internal, None).ok()?.0)
+}
 
 /// Each command has its own timeout, so there is no overall deadline.
 fn lvm() -> Result<Lvm> {

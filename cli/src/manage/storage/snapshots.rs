@@ -14,14 +14,13 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, bail, ensure};
-use palisade_metadata::{Kind, image};
 use palisade_os::file::failed;
 use palisade_os::{human, mounts};
 use palisade_storage::files;
 use palisade_storage::lvm::{LogicalVolume, NewSnapshot, SnapshotSize};
 use serde::{Deserialize, Serialize};
 
-use super::{CLAIM_TAG, Disk, Pool, SNAPSHOT_BYTES_MIN, lvm, zfs};
+use super::{CLAIM_TAG, Disk, Pool, SNAPSHOT_BYTES_MIN, lvm, superblock, zfs};
 
 /// Part of a volume that may change before its thick snapshot overflows, in percent.
 const SNAPSHOT_PERCENT: u32 = 20;
@@ -227,8 +226,7 @@ impl Disk {
 
     /// The random number that `create-md` gave the disk's internal metadata.
     fn device_uuid(&self) -> Option<u64> {
-        let disk = fs::File::open(self.path()).ok()?;
-        Some(image::read_superblock(&disk, Kind::Internal, None).ok()?.0.device_uuid)
+        Some(superblock(&self.path())?.device_uuid)
     }
 
     fn found(&self, label: &str, tag: Option<&str>, created_ms: Option<u64>) -> Snapshot {

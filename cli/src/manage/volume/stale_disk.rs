@@ -2,11 +2,10 @@
 //! full of old disks. A disk stays if it has anything that the volume lacks.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use palisade_metadata::{DeviceFlags, Kind, Superblock, image};
+use palisade_metadata::DeviceFlags;
 use palisade_record::volume::{Edit, OldDisk};
 use palisade_roster::Roster;
 use serde::{Deserialize, Serialize};
@@ -16,10 +15,10 @@ use super::snapshot::local::Task;
 use super::view::View;
 use crate::manage::errors::Errors;
 use crate::manage::remote::catalog;
-use crate::manage::remote::node::inventory;
+use crate::manage::remote::node::{generations, inventory};
 use crate::manage::remote::pending::{self, Action};
 use crate::manage::storage::snapshots::{Snapshot, Tag};
-use crate::manage::storage::{Disk, pool_mounts};
+use crate::manage::storage::{Disk, pool_mounts, superblock};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StaleDisk {
@@ -107,7 +106,8 @@ impl StaleDisk {
         let superblock = superblock(&self.path).context("it has no readable metadata")?;
         let lineage = superblock.vote.and_then(|vote| vote.voter().roster()).map(|roster| roster.lineage);
         ensure!(
-            self.has_data_of(superblock.current_uuid, superblock.flags, lineage),
+            generations::is_known(&superblock, &self.generations)
+                || self.is_unfinished_copy(superblock.flags, lineage),
             "it may have data that '{}' lacks",
             self.volume
         );
@@ -123,10 +123,8 @@ impl StaleDisk {
     }
 
     /// The target of an unfinished resync has nothing of its own, but it may be another volume's.
-    fn has_data_of(&self, generation: u64, flags: DeviceFlags, lineage: Option<u64>) -> bool {
-        // The lowest bit is the role.
-        self.generations.contains(&(generation & !1))
-            || !flags.contains(DeviceFlags::CONSISTENT) && lineage.is_some() && lineage == self.lineage
+    fn is_unfinished_copy(&self, flags: DeviceFlags, lineage: Option<u64>) -> bool {
+        !flags.contains(DeviceFlags::CONSISTENT) && lineage.is_some() && lineage == self.lineage
     }
 
     /// Whether the volume has this snapshot elsewhere, or its schedule has replaced it there.
@@ -141,10 +139,6 @@ impl StaleDisk {
 /// Whether a disk has a whole point in time, unlike the target of an unfinished resync.
 pub fn is_complete(path: &Path) -> bool {
     superblock(path).is_some_and(|found| found.flags.contains(DeviceFlags::CONSISTENT))
-}
-
-fn superblock(path: &Path) -> Option<Superblock> {
-    Some(image::read_superblock(&File::open(path).ok()?, Kind::Internal, None).ok()?.0)
 }
 
 #[cfg(test)]
@@ -174,7 +168,7 @@ mod tests {
     #[test]
     fn an_inconsistent_disk_of_another_volume_stays() {
         let found = [Some(1), Some(2), None]
-            .map(|lineage| stale(Vec::new()).has_data_of(4, DeviceFlags::empty(), lineage));
+            .map(|lineage| stale(Vec::new()).is_unfinished_copy(DeviceFlags::empty(), lineage));
         assert_eq!(found, [true, false, false]);
     }
 

@@ -5,7 +5,7 @@
 //! merged, a backup) ends with the session, and so does a discard that has not taken effect.
 
 pub mod filesystem;
-mod generations;
+pub mod generations;
 pub mod holders;
 pub mod intent;
 pub mod inventory;
