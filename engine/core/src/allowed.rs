@@ -61,7 +61,7 @@ pub(crate) fn check_soft(old: &State, new: &State, f: &Facts<'_>, o: Options) ->
         may_verify_with(old, new, *n, *v, x)?;
         may_attach_at_peer(old, new, *n, *v, x)?;
     }
-    new.devs.keys().try_for_each(|v| may_be_outdated(old, new, *v))
+    new.devs.keys().try_for_each(|v| may_be_outdated(old, new, f, *v))
 }
 
 fn promotes(old: &State, new: &State) -> bool {
@@ -201,19 +201,21 @@ fn may_attach_at_peer(old: &State, new: &State, n: NodeId, v: VolumeNr, x: &PdFa
 }
 
 /// 19: Outdated while connected (§3.4).
-fn may_be_outdated(old: &State, new: &State, v: VolumeNr) -> Result<(), Refusal> {
+fn may_be_outdated(old: &State, new: &State, f: &Facts<'_>, v: VolumeNr) -> Result<(), Refusal> {
     use DiskState as D;
     use ReplState as R;
     if new.disk(v) != D::Outdated || old.disk(v) <= D::Outdated {
         return Ok(());
     }
     let has_no_disk = |n: NodeId| new.pdsk(n, v) == D::Diskless && old.repl(n, v) < R::Established;
+    // Under a roster, the resync begins only after the connection is made.
+    let resyncs_later = |n: NodeId| !old.connected(n) && (f.judge_by_roster)(&mut new.clone(), v);
     let ok = if new.role == Role::Primary {
         new.peers_of(v).any(|(_, p)| p.pdsk == D::UpToDate && p.repl == R::WFBitMapT)
     } else {
         new.primary_peers().is_empty()
             || new.peers_of(v).any(|(_, p)| is_target(p.repl) || p.repl == R::Behind)
-            || new.primary_peers().iter().any(has_no_disk)
+            || new.primary_peers().iter().any(|n| has_no_disk(n) || resyncs_later(n))
     };
     if ok { Ok(()) } else { Err(Refusal::ConnectedOutdates) }
 }

@@ -122,7 +122,9 @@ pub(crate) struct Device {
     /// The node whose write was accepted last.
     pub last_writer: Option<NodeId>,
     /// The requests of guests that are in progress here, by their [`BlockId`].
-    pub hosted: BTreeMap<u64, (NodeId, palisade_wire::Forward)>,
+    pub hosted: BTreeMap<u64, Hosted>,
+    /// A guest, and a ping to it since which nobody else has written.
+    pub sole_guest: Option<(NodeId, u64)>,
     pub scrub: crate::scrub::state::Scrubber,
 }
 
@@ -174,6 +176,15 @@ impl Device {
 
 /// Volume number to device.
 pub(crate) type Devices = Map<VolumeNr, Device>;
+
+/// A guest's request on its host.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hosted {
+    pub guest: NodeId,
+    pub head: palisade_wire::Forward,
+    /// It does not start before the guest has answered this ping.
+    pub ping: u64,
+}
 
 /// A node's state as a guest. It outlasts the roster, because requests do.
 #[derive(Clone, Debug, Default)]

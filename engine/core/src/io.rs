@@ -98,6 +98,11 @@ pub enum BlockOp {
 }
 
 impl BlockOp {
+    /// Whether it changes data.
+    pub(crate) fn is_write(&self) -> bool {
+        !matches!(self, Self::Flush | Self::Read { .. })
+    }
+
     /// First sector and bytes; a flush has none.
     pub(crate) fn range(&self) -> (u64, u64) {
         match self {

@@ -387,6 +387,9 @@ impl Core {
                 self.todo(Todo::NewGeneration(v));
                 self.todo(Todo::Kick(v));
             }
+            if self.devs.get(&v).is_some_and(|d| !d.hosted.is_empty()) {
+                self.todo(Todo::Kick(v));
+            }
         }
     }
 

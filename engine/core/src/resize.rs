@@ -9,6 +9,7 @@ use crate::core::tags::AfterHandler;
 use crate::core::{AdminError, Core};
 use crate::io::{AdminId, Measured, Output, Resize};
 use crate::ldev::relayout::{Due, layout_for};
+use crate::params::has_data;
 use crate::resync::state::Grown;
 use crate::rule::Rule;
 use crate::tables::refusal::{ConfigError, Refusal};
@@ -136,8 +137,7 @@ impl Core {
     pub(crate) fn offer_room(&mut self, v: VolumeNr) {
         let Some(d) = self.devs.get(&v) else { return };
         let Some(l) = d.ldev.as_ref().filter(|l| l.sb.effective_size_sectors > 0) else { return };
-        let diskful = self.conns.values().filter(|c| c.diskful);
-        let others = diskful.fold(self.seen_with_disk(v), |all, c| all.with(c.peer));
+        let others = self.may_have_disk(v);
         let capped = d.cfg.size_sectors > 0 || d.resize.is_some() || l.layout.usable_sectors <= d.size;
         let queued = self.operations.iter().any(|o| matches!(o.change, Change::Resize(r) if r.vnr == v));
         let together = self.st.disk(v) == DiskState::UpToDate
@@ -162,6 +162,11 @@ impl Core {
     fn seen_with_disk(&self, v: VolumeNr) -> NodeMask {
         let seen = self.nodes_in_metadata(v, |p| p.flags.contains(PeerFlags::DEVICE_SEEN));
         NodeMask(seen).without(self.me)
+    }
+
+    /// The same, and those that are configured with one. A new disk has seen nobody.
+    fn may_have_disk(&self, v: VolumeNr) -> NodeMask {
+        self.conns.values().filter(|c| c.diskful).fold(self.seen_with_disk(v), |all, c| all.with(c.peer))
     }
 
     /// Sectors this node's disk has room for.
@@ -206,9 +211,17 @@ impl Core {
         let d = self.devs.get(&v).ok_or(ConfigError::MinorUnknown)?;
         let l = d.ldev.as_ref().ok_or(ConfigError::NoDiskConfig)?;
         let mut size = l.layout.usable_sectors.min(c.possible);
-        let absent = !self.seen_with_disk(v).and(reachable.not()).is_empty();
-        if absent && !r.assume_peer_has_space && l.sb.effective_size_sectors > 0 {
-            size = size.min(l.sb.effective_size_sectors);
+        let is_cautious = self.regime(v).has_owner() || self.st.disk(v) == DiskState::Inconsistent;
+        let replicas = if is_cautious { self.may_have_disk(v) } else { self.seen_with_disk(v) };
+        let absent = !reachable.contains(replicas);
+        // A new disk has no size of its own, but its peers may have one.
+        let peer_has_data = self.st.peers_of(v).any(|(n, p)| self.st.connected(n) && has_data(p.pdsk));
+        let agreed = Some(l.sb.effective_size_sectors).filter(|sectors| *sectors > 0);
+        if let Some(agreed) = agreed.or(peer_has_data.then_some(d.size))
+            && absent
+            && !r.assume_peer_has_space
+        {
+            size = size.min(agreed);
         }
         if r.size_sectors > size {
             return Err(ConfigError::DiskTooSmall.into());
@@ -297,6 +310,12 @@ impl Core {
             for n in others.iter() {
                 self.send_sizes(n, v);
             }
+        }
+        // What these have said about their disks may precede the resize, and would be refused as too small.
+        let linked: NodeMask = self.conns.values().filter(|c| c.link.is_up()).map(|c| c.peer).collect();
+        let connecting = linked.and(self.st.connected_mask().not());
+        for n in connecting.filter(|_| self.regime(v).has_owner()).iter() {
+            self.connect_anew(n, "the volume was resized during the handshake");
         }
         if size > change.before && change.before > 0 && !change.flags.contains(DdsFlags::NO_RESYNC) {
             self.resync_grown(t, v, primaries, change.before);

@@ -85,7 +85,8 @@ pub fn apply_al(
     }
     applied.marked_bytes = applied.marked_bits.saturating_mul(u64::from(bitmap.bytes_per_bit()));
     seal.iter_mut().for_each(|seal| seal.update(bitmap));
-    superblock.seal = seal;
+    // An open seal still shows damage to the superblock.
+    superblock.seal = superblock.vote.map(|_| seal.unwrap_or_default());
     superblock.mark_clean();
     Ok(applied)
 }

@@ -117,6 +117,8 @@ struct Run<'a> {
     administrator: bool,
     /// The disk that was forced after another had failed.
     forced: Option<(usize, VolumeNr)>,
+    /// The disks that were detached so that their new size is found.
+    reattached: BTreeSet<(usize, VolumeNr)>,
     loads: Vec<Load>,
     /// When the manager and the readers act next.
     tick: u64,
@@ -172,6 +174,7 @@ impl<'a> Run<'a> {
             stopped: None,
             administrator: false,
             forced: None,
+            reattached: BTreeSet::new(),
             loads: Vec::new(),
             tick: 0,
             closing: BTreeSet::new(),

@@ -152,6 +152,10 @@ impl Core {
     ///
     /// Writes of later epochs are not looked at: with protocol A thousands may wait, and this runs for each of them.
     pub(crate) fn kick_peers(&mut self, v: VolumeNr) {
+        // Writes that follow a failed one would leave a gap in the image.
+        if self.st.disk(v) == DiskState::Failed && self.is_learner(self.me, v) {
+            return self.meta_next(v);
+        }
         let mut blocked = Intervals::default();
         let mut al_full = None;
         let mut i = 0;

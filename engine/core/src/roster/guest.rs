@@ -71,11 +71,14 @@ impl Core {
             && self.owner(v).is_none()
             && !self.is_in_office(self.me, v, newest)
             && !self.could_be_elected(v, newest);
+        // Whoever is Primary beside a partner shares the volume too, even if this node's users are idle.
+        let partners = if partner_leads { partners.or(self.st.primary_peers()) } else { partners };
         let Some(d) = self.devs.get_mut(&v) else { return false };
         if partner_leads {
             d.agreement.continues = d.agreement.continues.map(|_| newest.version.term.promotion);
         }
         d.guest.partners = partners.filter(|_| primary);
+        d.sole_guest.take_if(|_| !primary || host.is_some());
         // An election would depose a host that is only cut off, and with it the machine that is still running there.
         let is_lost = std::mem::replace(&mut d.guest.host, host).is_some_and(|n| !connected.has(n));
         let until = if is_lost { Some(self.now + PRIMARY_RETURN) } else { d.guest.awaits_host };
@@ -180,11 +183,14 @@ impl Core {
         lost.into_iter().rev().for_each(|(_, (_, request))| self.repeat_forwarded(v, request));
     }
 
-    /// Fails the unanswered requests. The host may still carry them out.
+    /// Fails the unanswered requests. The link ends, or the host could carry out a write long after it has failed.
     pub(crate) fn fail_forwarded(&mut self, v: VolumeNr) {
         let forwarded = self.devs.get_mut(&v).map(|d| std::mem::take(&mut d.guest.forwarded));
-        for (_, request) in forwarded.unwrap_or_default().into_values() {
+        let mut hosts = NodeMask::EMPTY;
+        for (host, request) in forwarded.unwrap_or_default().into_values() {
+            hosts = if request.op.is_write() { hosts.with(host) } else { hosts };
             self.finish_block(v, request.id, BlockResult::IoError);
         }
+        hosts.iter().for_each(|n| self.connect_anew(n, "a forwarded write was given up"));
     }
 }

@@ -1,8 +1,12 @@
 //! The owner's side of a live migration: it carries out the requests of [guests](super::guest) like those of its own front end.
+//!
+//! A write can be held up in the network until its guest has died or failed it, and others have written the same block. So after
+//! another node's write, a guest has to answer a ping before its next one starts.
 
 use super::guest::FORWARDED_MAX;
 use crate::core::Core;
 use crate::core::tags::Todo;
+use crate::device::Hosted;
 use crate::io::{BlockId, BlockOp, BlockResult};
 use crate::types::{NodeId, VolumeNr};
 use bytes::Bytes;
@@ -42,15 +46,29 @@ impl Core {
             }
         };
         let pending =
-            self.devs.get(&v).map_or(0, |d| d.hosted.values().filter(|(guest, _)| *guest == n).count());
+            self.devs.get(&v).map_or(0, |d| d.hosted.values().filter(|hosted| hosted.guest == n).count());
         if !self.hosts(v) || pending >= FORWARDED_MAX {
             return self.return_to_guest(n, v, head);
         }
         // If the guest takes over and repeats the request, this copy must never run.
         self.note_use(v);
         let id = self.id() | OF_GUEST;
-        self.update_device(v, |d| d.hosted.insert(id, (n, head)));
+        let ping = if op.is_write() { self.confirm_guest(n, v) } else { 0 };
+        self.update_device(v, |d| d.hosted.insert(id, Hosted { guest: n, head, ping }));
         self.block_request(BlockId(id), v, op);
+    }
+
+    /// The ping whose answer shows that the guest has outlived every write of other nodes.
+    fn confirm_guest(&mut self, n: NodeId, v: VolumeNr) -> u64 {
+        let sole = self.devs.get(&v).and_then(|d| d.sole_guest).filter(|(guest, _)| *guest == n);
+        let ping = sole.map_or_else(|| self.ask_whether_there(n), |(_, ping)| ping);
+        self.update_device(v, |d| d.sole_guest = Some((n, ping)));
+        ping
+    }
+
+    pub(crate) fn awaits_guest(&self, v: VolumeNr, id: BlockId) -> bool {
+        let hosted = self.devs.get(&v).and_then(|d| d.hosted.get(&id.0));
+        hosted.is_some_and(|hosted| !self.has_answered(hosted.guest, hosted.ping))
     }
 
     /// The report comes first, or the guest would send the request again at once.
@@ -79,10 +97,11 @@ impl Core {
     /// A guest's request has ended here.
     pub(crate) fn answer_guest(&mut self, v: VolumeNr, id: BlockId, result: BlockResult) {
         let Some(d) = self.devs.get_mut(&v) else { return };
-        let Some((n, head)) = d.hosted.remove(&id.0) else { return };
+        let Some(hosted @ Hosted { guest: n, head, .. }) = d.hosted.remove(&id.0) else { return };
         let (kind, data) = match result {
             BlockResult::Done if !matches!(head.kind, ForwardKind::Write | ForwardKind::Flush) => {
-                d.hosted.insert(id.0, (n, Forward { kind: ForwardKind::Flush, ..head }));
+                d.hosted
+                    .insert(id.0, Hosted { head: Forward { kind: ForwardKind::Flush, ..head }, ..hosted });
                 d.app_pending += 1;
                 self.requeue(v, id, BlockOp::Flush);
                 return self.todo(Todo::Kick(v));
@@ -98,7 +117,9 @@ impl Core {
     /// A lost guest repeats its requests, so those that have not started are dropped, and none is answered.
     pub(crate) fn host_lost_peer(&mut self, n: NodeId, v: VolumeNr) {
         let Some(d) = self.devs.get_mut(&v) else { return };
-        let lost: Vec<u64> = d.hosted.extract_if(.., |_, (guest, _)| *guest == n).map(|(id, _)| id).collect();
+        d.sole_guest.take_if(|(guest, _)| *guest == n);
+        let lost: Vec<u64> =
+            d.hosted.extract_if(.., |_, hosted| hosted.guest == n).map(|(id, _)| id).collect();
         self.end_waiting_of_guests(v, |id| lost.contains(&id.0));
     }
 }

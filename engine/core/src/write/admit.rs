@@ -15,6 +15,7 @@ impl Core {
             return self.answer_block_request(v, id, refusal);
         }
         if let Some(d) = self.devs.get_mut(&v) {
+            d.sole_guest.take_if(|_| op.is_write() && !is_of_guest(id));
             d.app_pending += 1;
             d.waiting.push_back(Waiting { id, op, arrival: self.next_id });
         }
@@ -172,7 +173,7 @@ impl Core {
         while let Some(w) = self.devs.get(&v).and_then(|d| d.waiting.get(i)) {
             let (sector, len) = w.op.range();
             let end = sector + len / SECTOR;
-            let writes = !matches!(w.op, BlockOp::Flush | BlockOp::Read { .. });
+            let writes = w.op.is_write();
             let overtakes = !blocked.iter().any(|(s, e)| sector < *e && *s < end);
             if overtakes && self.start(v, i, &mut unsafe_read) {
                 continue;
@@ -196,6 +197,9 @@ impl Core {
         let Some(w) = self.devs.get(&v).and_then(|d| d.waiting.get(i)) else { return false };
         let (sector, len) = w.op.range();
         let (id, len, arrival) = (w.id, len as u32, w.arrival);
+        if is_of_guest(id) && self.awaits_guest(v, id) {
+            return false;
+        }
         let op = w.op.clone();
         // Without data the request fails below, whatever the roster says.
         if self.st.data_accessible(v) {

@@ -144,8 +144,12 @@ impl Run<'_> {
                 if s.cstate(id(m)) == ConnState::StandAlone {
                     self.check_disconnected_by_plan(n, m);
                     // It was attached before it had room for what the others use.
-                    if self.in_use(n) < self.in_use(m) && s.disk(VOLUME) >= DiskState::Inconsistent {
-                        self.w.command(n, Command::Detach { vnr: VOLUME, force: false });
+                    for vnr in self.w.volumes() {
+                        let is_small = self.in_use(n, vnr) < self.in_use(m, vnr)
+                            && s.disk(vnr) >= DiskState::Inconsistent;
+                        if is_small && self.reattached.insert((n, vnr)) {
+                            self.w.command(n, Command::Detach { vnr, force: false });
+                        }
                     }
                     self.w.connect(n, m, false);
                 }
@@ -188,8 +192,8 @@ impl Run<'_> {
     }
 
     /// Size of the volume as a node has it, in KiB.
-    fn in_use(&self, n: usize) -> u64 {
-        self.w.core(n).and_then(|c| c.status().devices.first().map(|d| d.size_kib)).unwrap_or(0)
+    fn in_use(&self, n: usize, v: VolumeNr) -> u64 {
+        self.w.core(n).and_then(|c| c.status().devices.get(usize::from(v.0)).map(|d| d.size_kib)).unwrap_or(0)
     }
 
     /// What is left to an administrator: connections that are refused because both sides have data of their own. One
