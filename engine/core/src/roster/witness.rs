@@ -94,10 +94,11 @@ impl Core {
         let last = self.update_agreement(v, |a| a.witness.last_extents.remove(&n)).flatten();
         let Some((incarnation, extents)) = last.filter(|(_, extents)| !extents.is_empty()) else { return };
         // A peer that has become current without this node no longer says whether it had crashed.
-        let has_continued = report
-            .voter
-            .roster()
-            .is_some_and(|r| r.holders.has(n) && r.voters.and(r.holders.not()).has(self.me));
+        // Its report can be older than this node's return, and no order would clear the marks then.
+        let newest =
+            report.voter.roster().map(|theirs| self.roster(v).map_or(theirs, |own| own.newer(theirs)));
+        let has_continued =
+            newest.is_some_and(|r| r.holders.has(n) && r.voters.and(r.holders.not()).has(self.me));
         if report.incarnation == incarnation || !has_continued && !report.flags.contains(ReportFlags::CRASHED)
         {
             return;
