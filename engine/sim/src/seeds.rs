@@ -695,6 +695,8 @@ impl Run<'_> {
         if self.difference().is_some() {
             // Two replicas may have connected with marks, and resync these some seconds later.
             self.w.run_for(15 * SECOND);
+            // They also grow the volume by themselves when all have room, and that resync takes longer.
+            self.until(60 * SECOND, "the added space is not resynced", World::all_up_to_date);
         }
         self.w.dirty = true;
         self.w.compare_replicas();

@@ -58,11 +58,8 @@ impl Core {
             (self.find_host(v, newest), self.st.connected_mask(), self.is_primary());
         let partners = self.devs.get(&v).map_or(NodeMask::EMPTY, |d| d.guest.partners).and(connected);
         // A third node may report a partner's roster before the partner says that it is in office.
-        let has_ordered = |n| {
-            self.seat(n, v)
-                .and_then(|seat| seat.obeyed)
-                .is_some_and(|order| order.term == newest.version.term)
-        };
+        let has_ordered =
+            |n| self.seat(n, v).is_some_and(|seat| seat.ordered_in == Some(newest.version.term));
         let partner_leads = partners
             .iter()
             .any(|n| self.is_in_office(n, v, newest) || self.st.primary_peers().has(n) && has_ordered(n));

@@ -16,7 +16,10 @@ impl Core {
     /// An order has arrived.
     pub(super) fn take_order(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder, annex: &RosterAnnex) {
         let backlog = Backlog { seconds: annex.backlog_seconds, bytes: annex.backlog_bytes };
-        self.update_seat(n, v, |seat| (seat.inbox, seat.told_backlog) = (Some((*order, *annex)), backlog));
+        self.update_seat(n, v, |seat| {
+            (seat.inbox, seat.told_backlog) = (Some((*order, *annex)), backlog);
+            seat.ordered_in = Some(order.term).filter(|_| order.incarnation != 0);
+        });
         self.roster_due(v);
         // Now, not when the order is carried out: a peer-ack that follows it may set bits that must stay.
         let applies = self.is_addressed(v, order) && self.voter(v).accepts(order.term);
