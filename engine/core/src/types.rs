@@ -55,6 +55,12 @@ impl Time {
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
+
+    /// The next moment that is a whole number of intervals from the origin.
+    pub(crate) fn next_multiple_of(self, interval: Duration) -> Self {
+        let past = self.0.checked_rem((Self::default() + interval).0).unwrap_or(0);
+        Self(self.0 - past) + interval
+    }
 }
 
 impl Add<Duration> for Time {

@@ -11,12 +11,10 @@ use palisade_wire::enums::DiskState;
 use palisade_wire::{Packet, ReportFlags, RosterReport, RosterWitness};
 use std::time::Duration;
 
-/// How often a disk that is being written advances its serial.
+/// How often a disk that is being written advances its serial, and how often its witnesses store that.
 pub(super) const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The same while writes reach new extents, each of which costs a write of metadata anyway.
 const NEW_EXTENT_DELAY: Duration = Duration::from_millis(250);
-/// How often a state file is rewritten only for the serials of others.
-const FILE_INTERVAL: Duration = Duration::from_secs(60);
 /// A node that needs no other vote gives its peers so many steps to connect. A pause of the node, in which they cannot, counts as one.
 const WAIT_STEPS: u32 = 12;
 const WAIT_STEP: Duration = Duration::from_millis(250);
@@ -193,7 +191,9 @@ impl Core {
         if !in_use && !written && witness.added_to(ledger, self.me) == ledger {
             return;
         }
-        let next = self.now + if in_file { FILE_INTERVAL } else { SERIAL_INTERVAL };
+        // A state file has many volumes, so that one write serves all that are due at the same time.
+        let next =
+            if in_file { self.now.next_multiple_of(SERIAL_INTERVAL) } else { self.now + SERIAL_INTERVAL };
         let due = self.update_agreement(v, |a| *a.witness.due.get_or_insert(next)).unwrap_or(next);
         if !self.has_come(v, due) {
             return;
