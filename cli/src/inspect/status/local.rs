@@ -66,6 +66,9 @@ pub struct Resource {
     pub hosts: Vec<Host>,
     /// The option `quorum`, unless it is off.
     pub quorum: Option<String>,
+    /// Whether `allow-two-primaries` is set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_two_primaries: bool,
     /// Unless it is down here.
     pub state: Option<ResourceStatus>,
     pub problems: Vec<Problem>,
@@ -169,6 +172,10 @@ impl Resource {
             name: view.resource.clone(),
             hosts: std::iter::once(own).chain(peers).collect(),
             quorum: view.options.value("quorum").filter(|quorum| *quorum != "off").map(str::to_owned),
+            has_two_primaries: view
+                .peers
+                .iter()
+                .any(|peer| peer.net.value("allow-two-primaries") == Some("yes")),
             problems: state.iter().flat_map(problem::of).collect(),
             state,
             backup: None,

@@ -449,6 +449,13 @@ impl Volume {
             None => State::Unavailable,
             Some(_) if reports.iter().any(|report| report.is_half_written) => State::Unavailable,
             Some(_) if serving.is_empty() && !primaries.is_empty() => State::Unavailable,
+            // After a live migration, the machine may run on either.
+            Some(_)
+                if serving.len() < primaries.len()
+                    && reports.iter().any(|report| report.has_two_primaries) =>
+            {
+                State::Unavailable
+            }
             Some(_)
                 if current.len() < copies
                     || trails
@@ -486,9 +493,12 @@ impl Volume {
             &name,
             settled.filter_map(|report| Some((own(report), report.schedules.as_ref()?))),
         );
+        // They differ for a while during a change of members. Between two running nodes, they may be why a link is down.
+        let is_running = |node: &String| evidence.state(node).is_some();
+        let are_apart = links.iter().any(|link| !link.connected && link.nodes.iter().all(is_running));
         let checksums = reports
             .iter()
-            .filter(|_| state == State::Ok)
+            .filter(|_| state == State::Ok || are_apart)
             .filter_map(|report| Some((own(report), report.checksum?)));
         let differing = differing.into_iter().chain(files::difference(&name, checksums));
         problems.extend(differing.map(|(node, problem)| NodeProblem { node: node.to_owned(), problem }));
@@ -560,6 +570,7 @@ mod tests {
         Resource {
             backup: None,
             is_half_written: false,
+            has_two_primaries: false,
             schedules: None,
             checksum: None,
             name: "web".to_owned(),
@@ -727,6 +738,29 @@ mod tests {
         });
         assert_eq!((state, current), (State::Degraded, 1));
         assert!(needed.contains(&"bob".to_owned()), "{needed:?}");
+    }
+
+    #[test]
+    fn a_second_primary_that_cannot_write_counts_only_with_live_migration() {
+        for (has_two_primaries, expected) in [(false, State::Degraded), (true, State::Unavailable)] {
+            let mut reports = [0, 1, 2].map(|id| Resource { has_two_primaries, ..healthy(id) });
+            for id in [0, 1] {
+                let state = reports[id].state.as_mut().unwrap();
+                (state.role, state.devices[0].quorum) = (Role::Primary, id == 0);
+                lose(state, 1 - id as i32);
+            }
+            assert_eq!(Volume::of(&reports.each_ref(), &NAMES.into()).unwrap().state, expected);
+        }
+    }
+
+    #[test]
+    fn different_files_are_reported_when_they_may_keep_two_nodes_apart() {
+        let mut reports = [0, 1].map(|id| Resource { checksum: Some(id as u32), ..healthy(id) });
+        for id in [0, 1] {
+            lose(reports[id].state.as_mut().unwrap(), 1 - id as i32);
+        }
+        let volume = Volume::of(&reports.each_ref(), &["alice", "bob"].into()).unwrap();
+        assert!(volume.problems.iter().any(|one| one.problem.text.contains("differs between alice and bob")));
     }
 
     #[test]

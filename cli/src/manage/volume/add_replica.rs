@@ -45,21 +45,31 @@ pub struct Args {
 
 /// The command that resumes the addition of a node.
 pub fn command_line(name: &str, newcomer: &Newcomer) -> String {
-    let option = if newcomer.is_async {
+    format!("palisade volume add-replica {name} {}{}", newcomer.host, role_option(newcomer))
+}
+
+fn role_option(newcomer: &Newcomer) -> &'static str {
+    if newcomer.is_async {
         " --async"
     } else if newcomer.has_disk {
         ""
     } else {
         " --tiebreaker"
-    };
-    format!("palisade volume add-replica {name} {}{option}", newcomer.host)
+    }
 }
 
 pub fn run(args: &Args) -> Result<()> {
     let Args { name, node, tiebreaker, .. } = args;
     check_spelling([node], &find_layout(name, &args.via)?.hosts())?;
-    let view =
-        View::lock_via(name, &args.via, &[node], &lock_holder(&format!("add-replica {name} {node}"), name))?;
+    let newcomer = Newcomer {
+        host: node.clone(),
+        has_disk: !tiebreaker,
+        pool: args.pool.clone(),
+        network: args.network,
+        is_async: args.is_async,
+    };
+    let holder = lock_holder(&format!("add-replica {name} {node}{}", role_option(&newcomer)), name);
+    let view = View::lock_via(name, &args.via, &[node], &holder)?;
     if let Some(role) = present_role(&view, args)? {
         dry_run::stop(|| [format!("{name}: {node} is already {role}")])?;
         // An earlier command that was cut off must not roll this node back.
@@ -70,13 +80,8 @@ pub fn run(args: &Args) -> Result<()> {
         }
         return Ok(());
     }
-    let newcomer = Newcomer {
-        host: node.clone(),
-        has_disk: !tiebreaker,
-        pool: args.pool.clone(),
-        network: args.network,
-        is_async: args.is_async,
-    };
+    // An asynchronous replica that is completed or created again stays one.
+    let is_async = args.is_async || view.layout.is_async(node);
     let command = command_line(name, &newcomer) + if args.with_snapshots { " --with-snapshots" } else { "" };
     members::execute(Plan::new(
         view,
@@ -92,7 +97,7 @@ pub fn run(args: &Args) -> Result<()> {
         "{name}: {node} {}",
         if *tiebreaker {
             "is a tiebreaker"
-        } else if args.is_async {
+        } else if is_async {
             "is an asynchronous replica"
         } else {
             "has a current copy"
