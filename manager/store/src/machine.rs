@@ -1,13 +1,14 @@
 //! Raft's state machine. It is on disk before anyone sees it, so it is also its own snapshot.
 
 use std::io;
+use std::sync::Arc;
 
 use futures_util::{Stream, TryStreamExt};
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, StoredMembership};
 use palisade_record::Record;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, MutexGuard, watch};
 
 use crate::Types;
 use crate::disk::{APPLIED, Disk, Image, OBJECTS, POSITION, encode, get, put};
@@ -16,9 +17,25 @@ use crate::disk::{APPLIED, Disk, Image, OBJECTS, POSITION, encode, get, put};
 pub(crate) struct Machine {
     pub disk: Disk,
     pub record: watch::Sender<Record>,
+    /// Locked while the record changes.
+    is_stopped: Arc<Mutex<bool>>,
 }
 
 impl Machine {
+    pub fn new(disk: Disk, record: watch::Sender<Record>) -> Self {
+        Self { disk, record, is_stopped: Arc::default() }
+    }
+
+    /// Waits for a change in progress, and refuses all later ones. Raft's shutdown does not wait for its state machine.
+    pub async fn stop(&self) {
+        *self.is_stopped.lock().await = true;
+    }
+
+    async fn begin_change(&self) -> io::Result<MutexGuard<'_, bool>> {
+        let is_stopped = self.is_stopped.lock().await;
+        if *is_stopped { Err(io::Error::other("the store has stopped")) } else { Ok(is_stopped) }
+    }
+
     pub fn applied(&self) -> io::Result<SnapshotMetaOf<Types>> {
         Ok(self.disk.read(|from| get(from, APPLIED))?.unwrap_or_default())
     }
@@ -45,6 +62,7 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
+        let _changing = self.begin_change().await?;
         let mut applied = self.applied()?;
         let mut position = self.record.borrow().position.clone();
         let (mut accepted, mut responders) = (Vec::new(), Vec::new());
@@ -84,6 +102,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 
     async fn install_snapshot(&mut self, applied: &SnapshotMetaOf<Types>, record: Record) -> io::Result<()> {
+        let _changing = self.begin_change().await?;
         let image = Image { applied: applied.clone(), record };
         self.record.send_replace(self.disk.write(move |to| image.write(to).map(|()| image.record)).await?);
         Ok(())
@@ -112,7 +131,7 @@ mod tests {
             crate::create(&path, Seat { epoch: Epoch { number: 1, founder: 1 }, id: 1 }, &Image::default())
                 .unwrap();
             let disk = Disk::open(&path).unwrap();
-            Ok((directory, disk.clone(), Machine { disk, record: watch::Sender::default() }))
+            Ok((directory, disk.clone(), Machine::new(disk, watch::Sender::default())))
         }
     }
 

@@ -86,7 +86,7 @@ impl Store {
             ..Config::default()
         };
         let network = Network { transport, record: record.subscribe() };
-        let machine = Machine { disk: disk.clone(), record };
+        let machine = Machine::new(disk.clone(), record);
         let raft = Raft::new(seat.id, Arc::new(config), network.clone(), disk, machine.clone())
             .await
             .map_err(io::Error::other)?;
@@ -104,10 +104,11 @@ impl Store {
         Ok(Self { seat, raft, machine, network, version: Mutex::new(version) })
     }
 
-    /// Stops Raft. The file stays locked until the store is dropped.
+    /// Stops Raft, after which the record no longer changes. The file stays locked until the store is dropped.
     pub async fn stop(&self) {
         // It fails only if Raft has stopped already.
         let _ = self.raft.shutdown().await;
+        self.machine.stop().await;
     }
 
     /// Returns what a joining node starts from.
@@ -303,4 +304,54 @@ fn has_caught_up(metrics: &RaftMetrics<Types>, id: u64) -> bool {
 
 fn diverged() -> io::Error {
     io::Error::other("the leader lacks changes that this node has")
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::BoxFuture;
+    use palisade_record::epoch::Epoch;
+    use palisade_record::node::Node;
+
+    use super::*;
+
+    struct Alone;
+
+    impl Transport for Alone {
+        fn call<'t>(&'t self, _: &'t str, _: Message) -> BoxFuture<'t, io::Result<Value>> {
+            Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })
+        }
+    }
+
+    /// A node takes that record into the next epoch, so a later change would be confirmed and lost.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_record_of_a_stopped_store_does_not_change() {
+        for round in 0..20 {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("store");
+            let seat = Seat { epoch: Epoch { number: 1, founder: 1 }, id: 1 };
+            crate::create(&path, seat, &Image::default()).unwrap();
+            let record = watch::Sender::<Record>::default();
+            let store = Store::open(&path, "a", record.clone(), Arc::new(Alone)).await.unwrap();
+            let write = async {
+                for n in 0.. {
+                    let add = |draft: &mut Draft<'_>| {
+                        draft.put(&Node { fingerprint: n.to_string(), ..Node::default() });
+                        Ok(())
+                    };
+                    if store.transact(CONTACT_TIMEOUT, add).await.is_err() {
+                        break;
+                    }
+                }
+            };
+            let stop = async {
+                record.subscribe().wait_for(|record| !record.objects.is_empty()).await.map(drop).unwrap();
+                // Varies the moment of the stop.
+                sleep(Duration::from_millis(round)).await;
+                store.stop().await;
+                record.borrow().clone()
+            };
+            let ((), last) = tokio::join!(write, stop);
+            assert_eq!(record.borrow().objects.len(), last.objects.len(), "round {round}");
+        }
+    }
 }
