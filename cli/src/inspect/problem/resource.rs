@@ -147,7 +147,8 @@ impl Diagnosis<'_> {
         let (name, who) = (&self.0.name, &self.peer(self.0.obstacles.promotion_declined_by?)?.name);
         let text = format!(
             "{who} declined the last promotion of this node. The usual cause is a process reading the device \
-             on that node, or a read-only mount. Stop the reader, then retry the promotion."
+             on that node, or a read-only mount; another is that it still reaches a Primary. Stop the reader or demote \
+             that Primary, then retry the promotion."
         );
         let remedy = vec![format!("{who}# palisade explain {name}   # shows the reader")];
         let short = format!("{who} declined the promotion");

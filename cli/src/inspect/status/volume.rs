@@ -14,7 +14,7 @@ use super::Health;
 use super::local::{Host, Report, Resource};
 use crate::inspect::host::{files, schedules};
 use crate::inspect::lag::has_image;
-use crate::inspect::problem::{Level, Problem};
+use crate::inspect::problem::{Level, Problem, problem};
 use crate::inspect::scrub::Summary;
 use crate::manage::backup::record;
 use crate::manage::volume::is_up_to_date;
@@ -396,6 +396,18 @@ fn can_serve(state: &ResourceStatus) -> bool {
     state.devices.iter().all(|device| device.quorum) && !state.suspended() && !is_deposed
 }
 
+/// After a switch to a site of one node, which a mere mount there can cause.
+fn lone_site(name: &str, members: &[Member]) -> Option<NodeProblem> {
+    let (asynchronous, others): (Vec<_>, Vec<_>) =
+        members.iter().filter(|member| member.has_disk).partition(|member| member.lag.is_some());
+    let ([only], [back, _, ..]) = (&others[..], &asynchronous[..]) else { return None };
+    let text =
+        format!("A write is only on {} until it reaches the others, as after a switch of sites.", only.node);
+    let remedy = vec![format!("palisade volume promote {name} {}   # switches sites", back.node)];
+    let problem = problem(Level::Weak, name, "has the only synchronous copy", text, remedy);
+    Some(NodeProblem { node: only.node.clone(), problem })
+}
+
 /// Only replicas vote. Diskless nodes break a tie.
 fn has_drbd_quorum(quorum: &str, all: &[&Host], left: &[&Host]) -> bool {
     let count = |hosts: &[&Host], has_disk| hosts.iter().filter(|host| host.has_disk == has_disk).count();
@@ -502,6 +514,7 @@ impl Volume {
             .filter_map(|report| Some((own(report), report.checksum?)));
         let differing = differing.into_iter().chain(files::difference(&name, checksums));
         problems.extend(differing.map(|(node, problem)| NodeProblem { node: node.to_owned(), problem }));
+        problems.extend(lone_site(&name, &members).filter(|_| matches!(state, State::Ok | State::Degraded)));
         problems.sort_by_key(|one| std::cmp::Reverse(one.problem.level));
         let sizes = evidence.running().map(|(_, state)| {
             state.devices.iter().filter_map(|device| device.statistics).map(|one| one.size * 1024).sum()
