@@ -26,7 +26,7 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     succeeds(&lab, "alice", "palisade volume add-replica web charlie --tiebreaker");
     shows(&lab, "alice", "palisade explain web", "has the guarantee");
     succeeds(&lab, "alice", &format!("{add} && {SHORT_TIMEOUTS} && palisade lint"));
-    shows(&lab, "alice", "palisade job list", "add-replica web dave --async");
+    assert!(succeeds(&lab, "alice", "palisade config history").contains("add-replica web dave --async"));
     let first = fill(&lab, "alice");
     let volume = &healthy(&lab, "bob")["volumes"][0];
     assert_eq!((&volume["guaranteed"], &volume["copies"]), (&true.into(), &2.into()), "{volume}");
