@@ -35,6 +35,7 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     succeeds(&lab, "bob", "palisade volume promote web dave");
     assert_eq!(checksum(&lab, "dave"), first);
     shows(&lab, "alice", "palisade status", "dave: web: has the only synchronous copy");
+    shows(&lab, "dave", "palisade explain web", "palisade volume promote web alice");
     fails(&lab, "alice", "palisade volume remove-replica web dave", &["switch sites first"]);
     let image = fill(&lab, "dave");
     succeeds(&lab, "dave", "palisade volume promote web alice");

@@ -114,6 +114,7 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
     if found.is_empty() {
         found.extend(resource.devices.iter().filter_map(|device| diagnosis.settling(device)));
     }
+    found.extend(diagnosis.only_copy());
     found.sort_by_key(|problem| std::cmp::Reverse(problem.level));
     // They matter least.
     found.extend(diagnosis.readers());

@@ -13,6 +13,18 @@ impl Diagnosis<'_> {
         self.main_site_lost().or_else(|| self.undo_failure())
     }
 
+    /// After a switch to a site of one node, which a mere mount there can cause.
+    pub(super) fn only_copy(&self) -> Option<Problem> {
+        let name = &self.0.name;
+        let roster = Roster::from(self.0.obstacles.rosters.values().next()?.record?);
+        let learners = self.peers(|peer| self.0.lags().any(|lag| lag.node == peer.peer_node_id));
+        let [back, _, ..] = learners[..] else { return None };
+        let text = "A write is only on this node until it reaches the others, as after a switch of sites.";
+        let remedy = vec![format!("palisade volume promote {name} {}   # switches sites", back.name)];
+        (roster.voters.len() == 1 && !self.0.is_asynchronous())
+            .then(|| problem(Level::Weak, name, "has the only synchronous copy", text.to_owned(), remedy))
+    }
+
     /// Nothing says whether a stale disk or an asynchronous replica has the newer data.
     pub(super) fn mention_other_site(&self, problems: &mut [Problem]) {
         if self.0.is_asynchronous() {

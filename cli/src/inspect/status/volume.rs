@@ -14,7 +14,7 @@ use super::Health;
 use super::local::{Host, Report, Resource};
 use crate::inspect::host::{files, schedules};
 use crate::inspect::lag::has_image;
-use crate::inspect::problem::{Level, Problem, problem};
+use crate::inspect::problem::{Level, Problem};
 use crate::inspect::scrub::Summary;
 use crate::manage::backup::record;
 use crate::manage::volume::is_up_to_date;
@@ -396,18 +396,6 @@ fn can_serve(state: &ResourceStatus) -> bool {
     state.devices.iter().all(|device| device.quorum) && !state.suspended() && !is_deposed
 }
 
-/// After a switch to a site of one node, which a mere mount there can cause.
-fn lone_site(name: &str, members: &[Member]) -> Option<NodeProblem> {
-    let (asynchronous, others): (Vec<_>, Vec<_>) =
-        members.iter().filter(|member| member.has_disk).partition(|member| member.lag.is_some());
-    let ([only], [back, _, ..]) = (&others[..], &asynchronous[..]) else { return None };
-    let text =
-        format!("A write is only on {} until it reaches the others, as after a switch of sites.", only.node);
-    let remedy = vec![format!("palisade volume promote {name} {}   # switches sites", back.node)];
-    let problem = problem(Level::Weak, name, "has the only synchronous copy", text, remedy);
-    Some(NodeProblem { node: only.node.clone(), problem })
-}
-
 /// Only replicas vote. Diskless nodes break a tie.
 fn has_drbd_quorum(quorum: &str, all: &[&Host], left: &[&Host]) -> bool {
     let count = |hosts: &[&Host], has_disk| hosts.iter().filter(|host| host.has_disk == has_disk).count();
@@ -434,18 +422,16 @@ impl Volume {
             members.iter().any(|member| member.lag.is_some() && member.disk != DiskState::UpToDate.as_str());
         let primaries: Vec<&Host> =
             evidence.hosts.iter().copied().filter(|host| evidence.is_primary(host)).collect();
-        let serving: Vec<&Host> = primaries
-            .iter()
-            .copied()
-            .filter(|host| {
-                evidence
-                    .state(&host.name)
-                    .is_none_or(|state| can_serve(state) && evidence.current_copies(host) > 0)
-            })
-            .collect();
         let has_own_data =
             |(host, state): &(&Host, &ResourceStatus)| can_serve(state) && evidence.current_copies(host) > 0;
         let usable = || evidence.running().filter(has_own_data);
+        // With the guarantee, a Primary that does not answer cannot write unless it reaches the one that does.
+        let owner = usable().find(|(_, state)| state.role == Role::Primary && state.is_guaranteed());
+        let serves = |host: &&Host| match evidence.state(&host.name) {
+            Some(state) => has_own_data(&(host, state)),
+            None => owner.is_none_or(|(owner, _)| evidence.reaches(owner, host)),
+        };
+        let serving: Vec<&Host> = primaries.iter().copied().filter(serves).collect();
         let refuses = |state: &ResourceStatus, host: &Host| {
             state.obstacles.unrelated.iter().any(|id| i64::from(*id) == i64::from(host.id))
         };
@@ -514,7 +500,6 @@ impl Volume {
             .filter_map(|report| Some((own(report), report.checksum?)));
         let differing = differing.into_iter().chain(files::difference(&name, checksums));
         problems.extend(differing.map(|(node, problem)| NodeProblem { node: node.to_owned(), problem }));
-        problems.extend(lone_site(&name, &members).filter(|_| matches!(state, State::Ok | State::Degraded)));
         problems.sort_by_key(|one| std::cmp::Reverse(one.problem.level));
         let sizes = evidence.running().map(|(_, state)| {
             state.devices.iter().filter_map(|device| device.statistics).map(|one| one.size * 1024).sum()
@@ -764,6 +749,17 @@ mod tests {
             }
             assert_eq!(Volume::of(&reports.each_ref(), &NAMES.into()).unwrap().state, expected);
         }
+    }
+
+    #[test]
+    fn a_primary_that_is_cut_off_from_the_owner_is_no_split_brain() {
+        let mut reports = [0, 2].map(|id| Resource { has_two_primaries: true, ..healthy(id) });
+        let alice = reports[0].state.as_mut().unwrap();
+        alice.devices[0].guarantee = Some(palisade_control::Guarantee::InForce);
+        lose(alice, 1);
+        reports[1].state.as_mut().unwrap().connections[1].peer_role = Role::Primary;
+        let volume = Volume::of(&reports.each_ref(), &["alice", "charlie"].into()).unwrap();
+        assert_eq!(volume.state, State::Unavailable);
     }
 
     #[test]
