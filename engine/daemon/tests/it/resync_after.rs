@@ -30,6 +30,8 @@ fn a_resync_waits_while_the_one_before_is_paused_and_no_longer() {
     waits.nodes[0].ok(command);
 
     before.nodes[0].ok(Command::PauseSync { peer_node_id: 1, volume: 0 });
+    // Otherwise a fast resync could end before the engine looks at the other volume.
+    becomes(&mut waits.nodes[0], 1, ["Established", "dependency"]);
     waits.nodes[0].ok(Command::InvalidateRemote { peer_node_id: 1, volume: 0, reset_bitmap: true });
     becomes(&mut waits.nodes[0], 1, ["PausedSyncS", "dependency"]);
     becomes(&mut waits.nodes[1], 0, ["PausedSyncT", "peer"]);
@@ -42,6 +44,7 @@ fn a_resync_waits_while_the_one_before_is_paused_and_no_longer() {
 
     // Nobody waits for an engine that is gone.
     before.nodes[0].ok(Command::PauseSync { peer_node_id: 1, volume: 0 });
+    becomes(&mut waits.nodes[0], 1, ["Established", "dependency"]);
     waits.nodes[0].ok(Command::InvalidateRemote { peer_node_id: 1, volume: 0, reset_bitmap: true });
     becomes(&mut waits.nodes[0], 1, ["PausedSyncS", "dependency"]);
     before.nodes[0].kill();
