@@ -11,7 +11,7 @@ use palisade_wire::enums::DiskState;
 use palisade_wire::{Packet, ReportFlags, RosterReport, RosterWitness};
 use std::time::Duration;
 
-/// How often a disk that is being written advances its serial, and how often its witnesses store that.
+/// How often a disk that is being written advances its serial, and how often a state file is rewritten for that.
 pub(super) const SERIAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The same while writes reach new extents, each of which costs a write of metadata anyway.
 const NEW_EXTENT_DELAY: Duration = Duration::from_millis(250);
@@ -183,6 +183,10 @@ impl Core {
     pub(super) fn tend_serials(&mut self, v: VolumeNr) {
         self.tend_wait_for_witness(v);
         self.accept_rollback(v);
+        // A superblock is cheap to write, and a crash must not take what reveals a peer's older copy.
+        if self.vote(v).is_some_and(|vote| !vote.in_file) {
+            self.store_what_was_seen(v);
+        }
         let Some((d, ledger)) = self.devs.get(&v).zip(self.ledger(v)) else { return };
         let (witness, sectors) = (&d.agreement.witness, d.written_sectors);
         let in_file = self.vote(v).is_some_and(|vote| vote.in_file);

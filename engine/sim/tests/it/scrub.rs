@@ -5,9 +5,10 @@ use palisade_sim::seeds;
 
 #[test]
 fn repairs_hold_the_invariants() {
-    // Each fails without one of the guards: the lock of a repair, and the watch for writes of a failed read and of a scrub.
+    // The first three have failed without one of the guards: the lock of a repair, and the watch for writes of a failed read
+    // and of a scrub. The last has many failed reads.
     let (mut equal, mut repaired, mut rewritten) = (0, 0, 0);
-    for seed in [2, 23, 26] {
+    for seed in [2, 23, 26, 19] {
         let outcome = seeds::run_caught(&Family::Roster.plan(seed).with_scrub());
         assert_eq!(outcome.new_failure(), None, "palisade-sim replay {seed} --roster --scrub");
         equal += outcome.scrubs.equal;
