@@ -68,7 +68,7 @@ impl Core {
             && self.owner(v).is_none()
             && !self.is_in_office(self.me, v, newest)
             && !self.could_be_elected(v, newest);
-        // Whoever is Primary beside a partner shares the volume too, even if this node's users are idle.
+        // Every Primary beside a partner shares the volume too, even if this node's users are idle.
         let partners = if partner_leads { partners.or(self.st.primary_peers()) } else { partners };
         let Some(d) = self.devs.get_mut(&v) else { return false };
         if partner_leads {
