@@ -169,6 +169,10 @@ fn may_resync(old: &State, new: &State, n: NodeId, v: VolumeNr) -> Result<(), Re
     if to > R::Established && new.pdsk(n, v) < DiskState::Inconsistent {
         return Err(Refusal::NoRemoteDisk);
     }
+    // A resync would end the negotiation with the other peers, and leave a whole disk Inconsistent.
+    if from == R::Established && to > from && old.disk(v) == DiskState::Negotiating {
+        return Err(Refusal::InTransientState);
+    }
     let begins = matches!(to, R::StartingSyncS | R::StartingSyncT) && from != to;
     if begins && from > R::Established {
         return Err(Refusal::ResyncRunning);

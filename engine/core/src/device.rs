@@ -195,6 +195,10 @@ pub(crate) struct Guest {
     pub partners: NodeMask,
     /// The host was lost. Unless this node has a request, it leaves the volume to the host until then.
     pub awaits_host: Option<Time>,
+    /// Since when it has waited to learn whether the newest roster is a partner's.
+    pub awaits_partner: Option<Time>,
+    /// Since when it has left this volume to the owner of the first one.
+    pub awaits_first_volume: Option<Time>,
     /// It was outbid in an election, and does not stand before this time.
     pub backs_off_until: Time,
     /// The unanswered requests, and where each was sent.

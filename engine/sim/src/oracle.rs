@@ -59,6 +59,8 @@ impl World {
         } else if self.nodes[n].front_end && !self.first_answers.contains_key(&req.era) {
             self.first_answers.insert(req.era, self.now);
             self.volumes().for_each(|v| self.note_failover(v));
+        } else if self.nodes[n].front_end && self.is_first_answer_of_owner(n, req.vnr) {
+            self.note_failover(req.vnr);
         }
         if ok && req.kind != RequestKind::Flush {
             self.check_reader_continues(n, &req);

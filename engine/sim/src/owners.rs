@@ -18,6 +18,8 @@ pub(crate) struct Owners {
     /// By request: the term in which it was last sent, and the highest one that had completed a write by then.
     sent: BTreeMap<u64, (Term, Term)>,
     completed: Term,
+    /// The promotion in which a request has last succeeded.
+    answered: u64,
 }
 
 impl Owners {
@@ -61,6 +63,14 @@ impl World {
         if term < completed && self.is_guaranteed() {
             self.fail(format!("{}: two owners complete writes at the same time", self.name(n)));
         }
+    }
+
+    /// A guest that takes over is a new Primary, although it has completed requests before.
+    pub(crate) fn is_first_answer_of_owner(&mut self, n: usize, v: VolumeNr) -> bool {
+        let roster = self.core(n).filter(|_| self.migrates()).and_then(|c| c.roster(v));
+        roster.map(|roster| roster.version.term.promotion).is_some_and(|promotion| {
+            std::mem::replace(&mut self.owners.entry(v).or_default().answered, promotion) != promotion
+        })
     }
 
     /// A holder fetches only the space that a resize has added.

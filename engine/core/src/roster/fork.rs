@@ -201,11 +201,14 @@ impl Core {
     }
 
     /// This node's branch may be the one to continue. Serials that it had on the other must not make it blank then.
-    fn overtake_witness(&mut self, n: NodeId, v: VolumeNr) {
-        let seen = self.report_of(n, v).seen;
-        if let Some(ledger) = self.ledger(v).filter(|ledger| ledger.serial < seen && !ledger.restored) {
-            self.store_ledger(v, Some(Ledger { serial: seen, ..ledger }));
+    pub(super) fn overtake_witness(&mut self, n: NodeId, v: VolumeNr) {
+        if let Some(ledger) = self.ledger(v).filter(|_| self.is_behind_witness(n, v)) {
+            self.store_ledger(v, Some(Ledger { serial: self.report_of(n, v).seen, ..ledger }));
         }
+    }
+
+    pub(super) fn is_behind_witness(&self, n: NodeId, v: VolumeNr) -> bool {
+        self.ledger(v).is_some_and(|ledger| ledger.serial < self.report_of(n, v).seen && !ledger.restored)
     }
 
     fn yield_branch(&mut self, n: NodeId, v: VolumeNr) {

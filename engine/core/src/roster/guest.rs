@@ -7,9 +7,9 @@
 use super::lead::PRIMARY_RETURN;
 use crate::core::Core;
 use crate::core::tags::Todo;
-use crate::device::Waiting;
+use crate::device::{Device, Guest, Waiting};
 use crate::io::{BlockOp, BlockResult, Stream};
-use crate::types::{NodeId, NodeMask, VolumeNr};
+use crate::types::{NodeId, NodeMask, Time, VolumeNr};
 use bytes::Bytes;
 use palisade_roster::{Leader, Roster};
 use palisade_wire::enums::ConnState;
@@ -20,6 +20,8 @@ use std::time::Duration;
 pub(super) const FORWARDED_MAX: usize = 64;
 /// The shortest pause of a candidate that was outbid.
 const BACKOFF: Duration = Duration::from_millis(50);
+/// Longer than an election with a few such pauses.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 impl Core {
     /// Whether another node may use the volume beside a Primary.
@@ -57,12 +59,7 @@ impl Core {
         let (host, connected, primary) =
             (self.find_host(v, newest), self.st.connected_mask(), self.is_primary());
         let partners = self.devs.get(&v).map_or(NodeMask::EMPTY, |d| d.guest.partners).and(connected);
-        // A third node may report a partner's roster before the partner says that it is in office.
-        let has_ordered =
-            |n| self.seat(n, v).is_some_and(|seat| seat.ordered_in == Some(newest.version.term));
-        let partner_leads = partners
-            .iter()
-            .any(|n| self.is_in_office(n, v, newest) || self.st.primary_peers().has(n) && has_ordered(n));
+        let partner_leads = partners.iter().any(|n| self.is_in_office(n, v, newest));
         // A candidate without a quorum must not keep another Primary from standing.
         let withdraws = self.allows_guests()
             && self.owner(v).is_none()
@@ -83,7 +80,47 @@ impl Core {
             until.filter(|until| primary && host.is_none() && d.waiting.is_empty() && self.now < *until);
         d.guest.awaits_host = until;
         let until = until.unwrap_or_default().max(d.guest.backs_off_until);
-        primary && (host.is_some() || withdraws || !self.has_come(v, until))
+        let defers = primary && (host.is_some() || withdraws || !self.has_come(v, until));
+        self.awaits_first_volume(v, primary && !defers) || defers
+    }
+
+    /// Two candidates could each win a volume, and a link cut would then stall both. So the owner of the first volume has a
+    /// head start for the others.
+    fn awaits_first_volume(&mut self, v: VolumeNr, would_stand: bool) -> bool {
+        let lacks = |first: &VolumeNr| {
+            *first != v && self.roster(*first).is_some_and(|r| !self.is_in_office(self.me, *first, r))
+        };
+        let waits = would_stand
+            && self.allows_guests()
+            && self.leadership(v).is_none()
+            && self.devs.keys().next().is_some_and(lacks);
+        self.waits_at_most(v, HEAD_START, waits, |guest| &mut guest.awaits_first_volume)
+    }
+
+    /// A third node may report a partner's roster before the partner says that it is in office. Until then, the roster must
+    /// not count as a stranger's.
+    pub(super) fn awaits_partner(&mut self, v: VolumeNr, newest: Roster) -> bool {
+        let (primaries, promotion) = (self.st.primary_peers(), newest.version.term.promotion);
+        let may_be_of_partner = |d: &Device| {
+            !d.guest.partners.and(primaries).is_empty()
+                && d.agreement.continues.is_some_and(|known| known != promotion)
+        };
+        let waits = self.devs.get(&v).is_some_and(may_be_of_partner)
+            && !primaries.with(self.me).iter().any(|n| self.is_in_office(n, v, newest));
+        self.waits_at_most(v, self.answer_timeout(), waits, |guest| &mut guest.awaits_partner)
+    }
+
+    /// Whether `waits` holds, and has for less than `limit`. `since` keeps the time.
+    fn waits_at_most(
+        &mut self,
+        v: VolumeNr,
+        limit: Duration,
+        waits: bool,
+        since: fn(&mut Guest) -> &mut Option<Time>,
+    ) -> bool {
+        let Some(since) = self.devs.get_mut(&v).map(|d| since(&mut d.guest)) else { return false };
+        *since = waits.then(|| since.unwrap_or(self.now));
+        since.is_some_and(|since| !self.has_come(v, since + limit))
     }
 
     /// Two Primaries that do not reach each other can each hold some votes, and would outbid each other for ever. So a candidate

@@ -33,7 +33,10 @@ impl Core {
         self.note_losses(v);
         let Some(newest) = self.newest_roster(v) else { return };
         let defers = self.tend_guest(v, newest);
-        self.check_takeover(v, newest);
+        let is_unsure = self.awaits_partner(v, newest);
+        if !is_unsure {
+            self.check_takeover(v, newest);
+        }
         self.check_rival(v, newest);
         let (primary, used) = (self.is_primary(), self.agreement(v).is_some_and(|a| a.used));
         if !primary {
@@ -49,7 +52,7 @@ impl Core {
         {
             self.end_term(v, why);
         }
-        if self.is_deposed(v) || defers {
+        if self.is_deposed(v) || defers || is_unsure {
             self.update_agreement(v, |a| a.lead = None);
             return;
         }

@@ -292,8 +292,7 @@ impl Core {
         let due = self.has_come(v, pause_until);
         let generation = |n| self.report_of(n, v).generation;
         let due = due
-            && (self.is_primary() || first)
-            && self.site_is_viable()
+            && (self.is_primary() || first && self.site_is_viable())
             && !holders.is_empty()
             && self.peers().into_iter().all(|n| self.reports(n, v, ReportFlags::READY))
             && self.is_ready_for_roster(v)
@@ -344,6 +343,8 @@ impl Core {
         self.stop_shunning(v);
         self.adopt_proposed_generation(v);
         let was_in_force = self.roster_in_force(v);
+        let has_begun =
+            self.roster_decides(v) || self.voter(v).roster().is_some_and(|r| r.version.term.round > 0);
         let pause_until = self.now + if was_in_force { FOUNDING_PAUSE } else { Duration::ZERO };
         self.update_agreement(v, |a| {
             let (vote, file, used, deposed) = (a.vote.take(), a.file, a.used, a.deposed);
@@ -363,7 +364,7 @@ impl Core {
         self.gate_writes_on_superblock(v);
         self.restart_handshakes(v);
         // A learner keeps an old generation, which only a handshake compares.
-        for n in self.remote().and(self.st.connected_mask()).iter() {
+        for n in self.remote().and(self.st.connected_mask()).iter().filter(|_| has_begun) {
             self.connect_anew(n, "the roster is no longer in force");
         }
         if self.is_primary() {

@@ -1,7 +1,7 @@
 //! What the agreement keeps of one peer.
 
 use crate::types::{NodeId, NodeMask, Time};
-use palisade_roster::{Branch, Request, Roster, Term};
+use palisade_roster::{Branch, Request, Roster};
 use palisade_wire::{RosterAnnex, RosterOrder, RosterReport};
 
 /// An order that this node has sent.
@@ -42,8 +42,6 @@ pub(crate) struct Seat {
 
     /// The node's last order, until it can be carried out.
     pub(super) inbox: Option<(RosterOrder, RosterAnnex)>,
-    /// The term of its last order, obeyed or not.
-    pub(super) ordered_in: Option<Term>,
     /// The order that this node obeys.
     pub(super) obeyed: Option<RosterOrder>,
     /// What the node's last order has said of the learners.

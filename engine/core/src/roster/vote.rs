@@ -18,7 +18,6 @@ impl Core {
         let backlog = Backlog { seconds: annex.backlog_seconds, bytes: annex.backlog_bytes };
         self.update_seat(n, v, |seat| {
             (seat.inbox, seat.told_backlog) = (Some((*order, *annex)), backlog);
-            seat.ordered_in = Some(order.term).filter(|_| order.incarnation != 0);
         });
         self.roster_due(v);
         // Now, not when the order is carried out: a peer-ack that follows it may set bits that must stay.

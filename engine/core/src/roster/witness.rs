@@ -61,6 +61,11 @@ impl Core {
     /// A peer has sent a report.
     pub(super) fn witness_report(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
         if self.is_witness(n, v) {
+            // An administrator has chosen this disk since, restored or not.
+            if self.is_only_holder(v) && self.has_later_epoch(self.me, n, v) && self.is_behind_witness(n, v) {
+                self.distrust_marks(v);
+                self.overtake_witness(n, v);
+            }
             self.update_agreement(v, |a| {
                 a.witness.memory.witness(n, report.serial);
                 a.witness.own = a.witness.own.max(report.seen);
@@ -162,7 +167,6 @@ impl Core {
         if !ledger.confront(serial) {
             return;
         }
-        let on_disk = !vote.in_file;
         // The disk stays suspect until it has that serial, wherever the ledger moves.
         ledger.witness(me, serial);
         vote.disk_serial = serial;
@@ -171,12 +175,18 @@ impl Core {
             self.warn(v, format!("{RESTORED}: this node will not vote or serve data until they readmit it"));
         }
         self.reincarnate(v);
-        if on_disk && !self.devs.get(&v).is_some_and(Device::is_blank) {
-            // The superblock that has the new serial also demands the marks.
+        // The superblock that has the new serial also demands the marks.
+        self.distrust_marks(v);
+        self.store_ledger(v, Some(ledger));
+    }
+
+    /// Has a restored disk compared in full.
+    pub(super) fn distrust_marks(&mut self, v: VolumeNr) {
+        if self.vote(v).is_some_and(|vote| !vote.in_file) && !self.devs.get(&v).is_some_and(Device::is_blank)
+        {
             self.update_disk(v, |l| l.unverified = true);
             self.set_all_bits(v, None);
         }
-        self.store_ledger(v, Some(ledger));
     }
 
     /// Advances the serial of a disk that is being written, and stores the serials of others.

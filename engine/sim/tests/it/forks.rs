@@ -141,13 +141,16 @@ fn restore(seed: u64) -> bool {
     let status = run.story.runner.status();
     let is_split = status.contains("StandAlone");
     // Nothing says what a restored node had while it was the only holder.
-    let needs_force = !status.contains("UpToDate") && !status.contains("Connecting");
+    let needs_force = !status.contains("UpToDate") && (promoted || !status.contains("Connecting"));
     if is_split && !promoted && !is_old {
         run.story
             .fail(&format!("seed {seed}: a split brain, although nothing was written since the restore"));
     } else if is_split {
         run.resolve();
-    } else if !needs_force {
+    } else {
+        if needs_force {
+            run.story.must(&format!("promote {restored} force"));
+        }
         run.story.must("wait uptodate; check");
     }
     is_split
@@ -261,6 +264,17 @@ fn a_holder_that_misses_a_force_and_loses_its_record_keeps_its_data() {
             assert_eq!(first_blocks_written(&mut story), [kept; 2]);
         }
     }
+}
+
+/// `b` is stale, and learns from the tiebreaker which serial `a` has had.
+#[test]
+fn a_forced_copy_is_not_deposed_for_its_old_serial() {
+    let mut story = Story::with_roster(&NODES, &["c"]);
+    story.must("unchecked; snapshot a; crash b; run 12s; promote a");
+    (0..8).for_each(|_| story.must("write a 0 4k fua; run 6s"));
+    story.must("crash a; restart b; run 12s; crash b c; restore a; restart a; run 15s");
+    story.must("promote a force; write a 4k 4k fua; restart b; run 15s; write a 8k 4k fua");
+    story.must("restart c; wait uptodate; check; write a 8k 4k fua");
 }
 
 #[test]
