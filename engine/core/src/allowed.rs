@@ -131,7 +131,9 @@ fn may_change_disk(old: &State, new: &State, f: &Facts<'_>, o: Options, v: Volum
     if no_data(new) && !no_data(old) || is_read && loses_data {
         return Err(Refusal::NoUpToDateData);
     }
-    let had_quorum = old.devs.get(&v).is_none_or(|x| x.quorum);
+    // A Primary without data may learn from a new peer that it cannot continue. It has to connect to find that out.
+    let learns = no_data(old) && !old.connected_mask().contains(new.connected_mask());
+    let had_quorum = old.devs.get(&v).is_none_or(|x| x.quorum) && !learns;
     if new.role == Role::Primary && !new.quorum(v) && (promotes(old, new) || had_quorum) {
         return Err(Refusal::NoQuorum);
     }

@@ -5,7 +5,7 @@ use crate::{
     BLOCK_SIZE, BYTES_PER_BIT_MIN, Block, DeviceFlags, HISTORY_LEN, PEERS_MAX, PeerFlags, SECTOR_SIZE, Seal,
     UUID_JUST_CREATED, be32, be64, put, vote,
 };
-use palisade_roster::{Ledger, Roster};
+use palisade_roster::Ledger;
 
 /// v07 magic, recognised only to be refused or reported.
 pub(crate) const MAGIC_V07: u32 = 0x8374_026a;
@@ -283,20 +283,14 @@ impl Superblock {
                 }
                 sb.vote = vote::read(block, sb.device_uuid);
                 sb.seal = sb.vote.and_then(|_| Seal::read(block));
-                if sb.seal.is_none() && Seal::is_in(block) && sb.may_be_of_learner() {
-                    // Only this flag says whether its image is whole, and the flag may be what is damaged.
+                if sb.seal.is_none() && Seal::is_in(block) && vote::has_gaps(block) {
+                    // The flag may be what is damaged.
                     sb.flags.remove(DeviceFlags::CONSISTENT);
                 }
                 sb.roster_dissolved = sb.vote.is_none() && vote::is_dissolved(block);
             }
         }
         Ok(sb)
-    }
-
-    /// Whether the record is blank, or its roster gives this disk's node no vote.
-    fn may_be_of_learner(&self) -> bool {
-        let has_vote = |roster: Roster| roster.voters.iter().any(|n| i32::from(n.get()) == self.node_id);
-        self.vote.is_some_and(|ledger| !ledger.voter.roster().is_some_and(has_vote))
     }
 
     /// The block to write; unused bytes are zero.
@@ -346,6 +340,9 @@ impl Superblock {
                 }
                 if let Some(ledger) = &self.vote {
                     vote::write(&mut block, ledger, self.device_uuid);
+                    if !self.flags.contains(DeviceFlags::CONSISTENT) {
+                        vote::write_gaps(&mut block);
+                    }
                     self.seal.inspect(|seal| seal.write(&mut block));
                 } else if self.roster_dissolved {
                     vote::write_dissolved(&mut block);

@@ -11,6 +11,7 @@
 //! | 212 | 4 | CRC-32C of the above |
 //! | 216 | 256 | the ledger's annex |
 //! | 472 | 4 | CRC-32C of the annex, continued from the first. Version 0.2 writes zeroes from 216 on |
+//! | 476 | 8 | a magic if the disk is Inconsistent, else zero. It counts if the superblock's own flags are damaged |
 //!
 //! The record is not tied to the current UUID. That is in another sector, so a torn write would void the record.
 //!
@@ -22,6 +23,7 @@ use palisade_roster::{Encoded, Ledger};
 const COPIES: [usize; 2] = [0xc00, 0xe00];
 const MAGIC: &[u8; 8] = b"PalVote2";
 const DISSOLVED: &[u8; 8] = b"PalGone1";
+const GAPS: &[u8; 8] = b"PalGaps1";
 const CHECKED: usize = MAGIC.len() + u64::LEN + Ledger::LEN;
 const LEN: usize = CHECKED + u32::LEN + Ledger::ANNEX_LEN + u32::LEN;
 
@@ -45,6 +47,16 @@ pub(crate) fn read(block: &Block, device_uuid: u64) -> Option<Ledger> {
     let copies = || COPIES.into_iter().filter_map(|at| block.get(at..at + LEN));
     let newest = copies().filter_map(|bytes| decode(bytes, device_uuid)).max_by_key(|ledger| ledger.serial);
     newest.or_else(|| copies().any(|bytes| bytes.starts_with(MAGIC)).then(Ledger::default))
+}
+
+pub(crate) fn write_gaps(block: &mut Block) {
+    for at in COPIES {
+        put(block, at + LEN, GAPS);
+    }
+}
+
+pub(crate) fn has_gaps(block: &Block) -> bool {
+    COPIES.into_iter().filter_map(|at| block.get(at + LEN..)).any(|bytes| bytes.starts_with(GAPS))
 }
 
 pub(crate) fn write_dissolved(block: &mut Block) {

@@ -95,7 +95,9 @@ impl World {
         self.histories[usize::from(v.0)].complete(id, (req.sector, req.count), self.now, how, held);
         self.counts.0 += 1;
         // A replica may have acknowledged it from a cache that is gone by now.
-        if self.is_guaranteed() && reached.iter().any(|m| self.core(m.idx()).is_none()) {
+        let is_gone = reached.iter().any(|m| self.core(m.idx()).is_none())
+            || self.nodes.iter().all(|m| m.disk(v) != DiskState::UpToDate);
+        if self.is_guaranteed() && is_gone {
             self.lost_a_copy(NodeMask::EMPTY);
         }
         if fua {

@@ -89,7 +89,8 @@ impl PartialOrd for Event {
 }
 impl Ord for Event {
     fn cmp(&self, o: &Self) -> std::cmp::Ordering {
-        (self.at, self.order).cmp(&(o.at, o.order))
+        let key = |e: &Self| (e.at, !matches!(e.what, What::Plan(_)), e.order);
+        key(self).cmp(&key(o))
     }
 }
 
@@ -297,7 +298,7 @@ impl World {
         }
     }
 
-    /// Has the runner woken at that time with the step's number in `due`.
+    /// Has the runner woken at that time with the step's number in `due`. It precedes other events of that time, whenever it was planned.
     pub fn plan(&mut self, at: u64, step: usize) {
         self.schedule(at, What::Plan(step));
     }

@@ -59,7 +59,10 @@ impl Core {
         let (host, connected, primary) =
             (self.find_host(v, newest), self.st.connected_mask(), self.is_primary());
         let partners = self.devs.get(&v).map_or(NodeMask::EMPTY, |d| d.guest.partners).and(connected);
-        let partner_leads = partners.iter().any(|n| self.is_in_office(n, v, newest));
+        // A partner's roster can also arrive after its demotion.
+        let has_led =
+            |n| self.seat(n, v).is_some_and(|s| s.promoted_as == Some(newest.version.term.promotion));
+        let partner_leads = partners.iter().any(|n| self.is_in_office(n, v, newest) || has_led(n));
         // A candidate without a quorum must not keep another Primary from standing.
         let withdraws = self.allows_guests()
             && self.owner(v).is_none()
@@ -97,8 +100,8 @@ impl Core {
         self.waits_at_most(v, HEAD_START, waits, |guest| &mut guest.awaits_first_volume)
     }
 
-    /// A third node may report a partner's roster before the partner says that it is in office. Until then, the roster must
-    /// not count as a stranger's.
+    /// A third node may report a partner's roster before that partner's order arrives. Until then, the roster must not count as a
+    /// stranger's.
     pub(super) fn awaits_partner(&mut self, v: VolumeNr, newest: Roster) -> bool {
         let (primaries, promotion) = (self.st.primary_peers(), newest.version.term.promotion);
         let may_be_of_partner = |d: &Device| {

@@ -19,6 +19,11 @@ impl Core {
             && !self.owner(v).is_some_and(|owner| owner.recipients().has(n))
     }
 
+    /// Whether this node is a learner whose position in the owner's stream includes writes that it was not sent.
+    pub(crate) fn misses_writes(&self, v: VolumeNr) -> bool {
+        self.is_learner(self.me, v) && self.leader(v).is_some_and(|(_, order)| !order.current.has(self.me))
+    }
+
     /// Stops feeding these nodes, as far as they are learners.
     pub(crate) fn release_learners(&mut self, v: VolumeNr, nodes: NodeMask) {
         let learners = nodes.and(self.remote());

@@ -42,6 +42,8 @@ pub(crate) struct Seat {
 
     /// The node's last order, until it can be carried out.
     pub(super) inbox: Option<(RosterOrder, RosterAnnex)>,
+    /// The promotion in which it has last given an order as a Primary, obeyed or not.
+    pub(super) promoted_as: Option<u64>,
     /// The order that this node obeys.
     pub(super) obeyed: Option<RosterOrder>,
     /// What the node's last order has said of the learners.

@@ -16,8 +16,10 @@ impl Core {
     /// An order has arrived.
     pub(super) fn take_order(&mut self, n: NodeId, v: VolumeNr, order: &RosterOrder, annex: &RosterAnnex) {
         let backlog = Backlog { seconds: annex.backlog_seconds, bytes: annex.backlog_bytes };
+        let promotion = (order.incarnation != 0 && self.is_primary_node(n)).then_some(order.term.promotion);
         self.update_seat(n, v, |seat| {
             (seat.inbox, seat.told_backlog) = (Some((*order, *annex)), backlog);
+            seat.promoted_as = promotion.or(seat.promoted_as);
         });
         self.roster_due(v);
         // Now, not when the order is carried out: a peer-ack that follows it may set bits that must stay.

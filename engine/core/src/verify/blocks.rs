@@ -178,7 +178,7 @@ impl Core {
             && node != self.me
             && !self.st.connected(node)
             && self.conns.get(&node).is_none_or(|c| c.received.dagtag < dagtag);
-        if lacks || written || being_written {
+        if lacks || self.misses_writes(v) || written || being_written {
             return self.conclude_block(n, v, sector, None);
         }
         if let Some(b) = self.block(n, v, sector) {
