@@ -68,7 +68,7 @@ impl Core {
     }
 
     /// The newest record among the present nodes. If there is none, that of this restored node, or one that it remembers.
-    fn overridden(&self, v: VolumeNr) -> Option<(Roster, Ancestry)> {
+    pub(super) fn overridden(&self, v: VolumeNr) -> Option<(Roster, Ancestry)> {
         let record = |n| Some((self.voter_of(n, v).roster()?, self.ancestry_of(n, v)));
         let records: Vec<_> = self.present(&self.st, v).iter().filter_map(record).collect();
         if records.is_empty() {

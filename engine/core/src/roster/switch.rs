@@ -51,9 +51,7 @@ impl Core {
             return has_time;
         }
         let can_force = |v: &VolumeNr| {
-            self.has_disk(&self.st, self.me, *v)
-                && self.is_unused(*v)
-                && self.ancestry_of(self.me, *v).is_some()
+            self.has_disk(&self.st, self.me, *v) && self.is_unused(*v) && self.overridden(*v).is_some()
         };
         op.force && (has_begun || volumes.iter().all(can_force)) && self.force_switch(&volumes)
     }

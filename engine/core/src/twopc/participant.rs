@@ -97,7 +97,7 @@ impl Core {
                 Err(Refusal::InTransientState) => true,
                 Err(Refusal::PrimaryReader) if self.reader_may_go() => true,
                 // A connection between two others changes nothing here, and a No would leave it StandAlone.
-                Err(Refusal::PrimaryNeedsFencing) if wanted.connects() => false,
+                Err(_) if wanted.connects() => false,
                 Err(why) => {
                     let text = format!("Declining remote state change {}: {why} ({})", r.tid, why.code());
                     self.info((from, vnr), text);
