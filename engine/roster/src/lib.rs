@@ -12,6 +12,8 @@
 //! | [`Owner`] | the Primary of a term: decides rosters, and says when a request may complete |
 //! | [`Leader`] | drives the two: chooses whom to admit, compare, remove and resync |
 //!
+//! [`Mode`] says how the first roster is founded, and how a roster ends.
+//!
 //! A voter that was restored from an older copy breaks the agreement. [`Ledger`] and [`Ancestry`] reveal that.
 //!
 //! A Secondary has no term, so it reads only when [the holders agree](Roster::holders_agree).
@@ -34,6 +36,7 @@ mod candidate;
 mod condition;
 mod leader;
 mod ledger;
+mod mode;
 #[cfg(test)]
 mod model;
 mod nodes;
@@ -46,6 +49,7 @@ pub use bytes::Encoded;
 pub use candidate::{Candidate, NotElected};
 pub use leader::{Action, Answer, Effects, Leader, Member, Order, Outcome, Situation, Unfit, wanted_voters};
 pub use ledger::Ledger;
+pub use mode::{Cause, Mode, Progress, Stance, Transition};
 pub use nodes::{NODES_MAX, NodeId, NodeMask};
 pub use owner::{Owner, Refused};
 pub use roster::{Roster, Term, Version};

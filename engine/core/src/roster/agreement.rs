@@ -4,7 +4,7 @@ use super::peer::Seat;
 use crate::ldev::Changes;
 use crate::state::Map;
 use crate::types::{NodeId, NodeMask, Time};
-use palisade_roster::{Leader, Ledger, Roster, Term, Version};
+use palisade_roster::{Leader, Ledger, Mode, Roster, Term, Version};
 use std::collections::BTreeMap;
 
 /// A volume's part in the agreement.
@@ -68,6 +68,8 @@ pub(crate) struct Agreement {
     pub(super) pause_until: Time,
     /// A peer was deleted, and its successor may be configured until then.
     pub(super) awaits_successor: Time,
+    /// When the founding is given up.
+    pub(super) founding_deadline: Time,
     /// A founding has failed here, and none is accepted before this time.
     pub(super) unready_until: Time,
     /// See [`palisade_wire::ReportFlags::INCONSISTENT`].
@@ -83,26 +85,9 @@ pub(crate) struct Agreement {
     pub(super) wake: Option<Time>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Mode {
-    /// Neither the disk nor a state file tells. The node acts as if off, and follows the first peer that knows.
-    #[default]
-    Unknown,
-    Off,
-    /// Off, and this Primary holds back requests until it can found a roster.
-    Draining,
-    /// It has the first roster, but some node may not. Requests wait, and the states stay as they were.
-    Founding {
-        /// It is the node that has proposed it.
-        founder: bool,
-        since: Time,
-    },
-    InForce,
-}
-
 impl Agreement {
     pub(crate) fn is_in_force(&self) -> bool {
-        matches!(self.mode, Mode::Founding { .. } | Mode::InForce)
+        self.mode.has_roster()
     }
 }
 

@@ -1,13 +1,13 @@
 //! The commands that take a holder's disk away or overwrite it. Each has the owner remove that holder first.
 
-use super::agreement::{Mode, OVERRIDDEN};
+use super::agreement::OVERRIDDEN;
 use crate::core::Core;
 use crate::core::admin_error::{Answer, only_holder};
 use crate::state::{is_target, is_verify};
 use crate::tables::refusal::Refusal;
 use crate::twopc::state::{Change, Operation, Stage};
 use crate::types::{NodeId, NodeMask, VolumeNr};
-use palisade_roster::{Ledger, Roster};
+use palisade_roster::{Ledger, Mode, Roster};
 use palisade_wire::ReportFlags;
 use palisade_wire::enums::{ReplState, Role};
 use std::time::Duration;

@@ -7,9 +7,8 @@ use crate::core::Core;
 use crate::tables::uuid::{UuidSet, is_generation, is_just_created};
 use crate::types::{NodeId, VolumeNr};
 use palisade_metadata::Superblock;
+use palisade_roster::{Cause, Transition};
 use palisade_wire::ReportFlags;
-
-pub(super) const OTHER_LINEAGE: &str = "a node has a roster from before the last dissolution";
 
 /// Whether the two disks have a generation in common.
 fn are_related(sb: &Superblock, theirs: &UuidSet) -> bool {
@@ -48,7 +47,7 @@ impl Core {
             }
         };
         if dissolves {
-            self.dissolve_roster(v, OTHER_LINEAGE);
+            self.dissolve_roster(v, Cause::OtherLineage);
         }
         Veto::Retry
     }
@@ -63,9 +62,6 @@ impl Core {
 
     /// Rosters of different lineages must never meet.
     pub(super) fn check_lineage(&mut self, v: VolumeNr) {
-        let lineage = self.newest_roster(v).map(|roster| roster.lineage);
-        if self.known_rosters(v).any(|roster| Some(roster.lineage) != lineage) {
-            self.dissolve_roster(v, OTHER_LINEAGE);
-        }
+        self.change_mode(v, Transition::among(self.known_rosters(v).map(|roster| roster.lineage)), None);
     }
 }

@@ -1,13 +1,12 @@
-//! Whether a volume has a roster.
+//! Founds and dissolves the roster, as [`Mode`] says.
 //!
 //! A roster is founded when all nodes are connected, and either equal or being filled from the only copy. It is dissolved when
-//! one of them cannot keep it: a kernel or an older engine, or options that rule it out. A node that has been without the roster may
-//! have data that the roster knows nothing of, so **off always wins** when two nodes meet, and the generation identifiers
+//! one of them cannot keep it: a kernel or an older engine, or options that rule it out. The generation identifiers then
 //! decide until all are equal again. Until then the disk remembers the dissolution, because it may hold flushed writes that
 //! a forced replica lacks: quorum does not resolve a split brain against either of them.
 
 use super::RosterView;
-use super::agreement::{Agreement, Mode};
+use super::agreement::Agreement;
 use super::learners::DRAIN_TIMEOUT;
 use crate::config::QuorumOption;
 use crate::connection::Connection;
@@ -18,9 +17,12 @@ use crate::tables::uuid::same;
 use crate::twopc::state::Change;
 use crate::types::{NodeId, NodeMask, VolumeNr};
 use palisade_metadata::Version;
-use palisade_roster::{Ancestry, Roster, Term, Voter, wanted_voters};
+use palisade_roster::{
+    Ancestry, Cause, Mode, Progress, Roster, Stance, Term, Transition, Voter, wanted_voters,
+};
 use palisade_wire::enums::{DiskState, ReplState};
 use palisade_wire::{ReportFlags, RosterAnnex, RosterReport};
+use std::fmt::Display;
 use std::time::Duration;
 
 /// Begins the log line that says why a roster was dissolved.
@@ -47,6 +49,30 @@ pub enum RosterState {
     UnsuitablePeer(NodeId),
     /// It is founded when all nodes are connected and all replicas are equal.
     Waiting,
+}
+
+fn flags_of(stance: Stance) -> ReportFlags {
+    match stance {
+        Stance::Unknown => ReportFlags::empty(),
+        Stance::Off { ready: false } => ReportFlags::OFF,
+        Stance::Off { ready: true } => ReportFlags::OFF | ReportFlags::READY,
+        Stance::Dissolves => ReportFlags::OFF | ReportFlags::DISSOLVES,
+        Stance::InForce { founds: false } => ReportFlags::IN_FORCE,
+        Stance::InForce { founds: true } => ReportFlags::IN_FORCE | ReportFlags::FOUNDS,
+    }
+}
+
+fn stance_of(flags: ReportFlags) -> Stance {
+    let has = |flag| flags.contains(flag);
+    if has(ReportFlags::OFF | ReportFlags::DISSOLVES) {
+        Stance::Dissolves
+    } else if has(ReportFlags::OFF) {
+        Stance::Off { ready: has(ReportFlags::READY) }
+    } else if has(ReportFlags::IN_FORCE) {
+        Stance::InForce { founds: has(ReportFlags::FOUNDS) }
+    } else {
+        Stance::Unknown
+    }
 }
 
 impl Core {
@@ -93,61 +119,41 @@ impl Core {
 
     /// What a report says of the mode.
     pub(super) fn mode_flags(&self, v: VolumeNr) -> ReportFlags {
-        let stored = self.stored_voter(v).0.is_some();
-        match self.mode(v) {
-            Mode::Unknown => ReportFlags::empty(),
-            Mode::Founding { founder: true, .. } if stored => ReportFlags::IN_FORCE | ReportFlags::FOUNDS,
-            Mode::Founding { .. } if stored => ReportFlags::IN_FORCE,
-            Mode::InForce => ReportFlags::IN_FORCE,
-            Mode::Off | Mode::Draining if self.is_ready_for_roster(v) => {
-                ReportFlags::OFF | ReportFlags::READY
-            }
-            Mode::Off | Mode::Draining | Mode::Founding { .. } => ReportFlags::OFF,
-        }
+        flags_of(self.mode(v).stance(self.stored_voter(v).0.is_some(), || self.is_ready_for_roster(v)))
     }
 
     /// A disk or a state file was opened. `has_data`: without a record, it has been used without a roster.
     pub(super) fn mode_from_store(&mut self, v: VolumeNr, has_record: bool, has_data: bool) {
-        if has_record && self.mode(v) == Mode::Unknown {
-            self.set_mode(v, Mode::InForce);
-        } else if !has_record && has_data {
-            self.dissolve_roster(v, "the disk was used without a roster");
-        }
+        self.change_mode(v, self.mode(v).after_opening(has_record, has_data), None);
         self.check_lineage(v);
     }
 
     /// What a peer's report means for the mode.
     pub(super) fn mode_from_report(&mut self, n: NodeId, v: VolumeNr, report: &RosterReport) {
-        let has = |flag| report.flags.contains(flag);
-        // On an established link, a plain `OFF` is from before the founding.
-        let connects = self.st.repl(n, v) < ReplState::Established;
-        match self.mode(v) {
-            Mode::Unknown if has(ReportFlags::IN_FORCE) => self.set_mode(v, Mode::InForce),
-            Mode::Off | Mode::Draining => {
-                let first = report.voter.roster().filter(|_| has(ReportFlags::FOUNDS) && !connects);
-                match first {
-                    Some(first)
-                        if self.is_ready_for_roster(v)
-                            && self
-                                .first_holders(v)
-                                .is_some_and(|holders| holders.and(first.voters) == first.holders)
-                            && !self.is_primary() =>
-                    {
-                        self.found_roster(v, first, false);
-                    }
-                    Some(_) => self.announce_dissolution(v),
-                    None => {}
-                }
+        let (connects, first) = (self.st.repl(n, v) < ReplState::Established, report.voter.roster());
+        let fits = |(first, holders): (Roster, NodeMask)| holders.and(first.voters) == first.holders;
+        let accepts = || {
+            !self.is_primary()
+                && self.is_ready_for_roster(v)
+                && first.zip(self.first_holders(v)).is_some_and(fits)
+        };
+        let transition = self.mode(v).after_report(stance_of(report.flags), connects, accepts);
+        if transition.is_some() && self.roster_decides(v) && !connects {
+            self.disclaim_generation(n, v);
+        }
+        self.change_mode(v, transition, first);
+    }
+
+    /// `first`: the roster that a peer offers.
+    pub(super) fn change_mode(&mut self, v: VolumeNr, transition: Option<Transition>, first: Option<Roster>) {
+        match transition {
+            None => {}
+            Some(Transition::Join) => self.set_mode(v, Mode::InForce),
+            Some(Transition::Accept) => {
+                first.into_iter().for_each(|first| self.found_roster(v, first, false))
             }
-            mode if has(ReportFlags::OFF)
-                && (connects || mode == Mode::Unknown || has(ReportFlags::DISSOLVES)) =>
-            {
-                if mode == Mode::InForce && !connects {
-                    self.disclaim_generation(n, v);
-                }
-                self.dissolve_roster(v, "a peer is running without a roster");
-            }
-            Mode::Unknown | Mode::Founding { .. } | Mode::InForce => {}
+            Some(Transition::Decline) => self.announce_dissolution(v),
+            Some(Transition::Dissolve(cause)) => self.dissolve_roster(v, cause),
         }
     }
 
@@ -155,8 +161,7 @@ impl Core {
     pub(super) fn choose_mode(&mut self, v: VolumeNr) {
         let has_data = self.devs.get(&v).is_some_and(|d| d.ldev.is_some() && !d.is_blank());
         match self.mode(v) {
-            Mode::Unknown if has_data => self.dissolve_roster(v, "the disk was used without a roster"),
-            Mode::Unknown => {}
+            Mode::Unknown => self.change_mode(v, Mode::Unknown.after_opening(false, has_data), None),
             Mode::Off | Mode::Draining => {
                 self.forget_dissolution_if_in_sync(v);
                 self.found_if_due(v);
@@ -169,23 +174,28 @@ impl Core {
                     self.dissolve_roster(v, "the configured options do not allow it");
                 }
             }
-            Mode::Founding { .. } if !self.is_whole_for_roster(v) => {
-                self.dissolve_roster(v, "roster creation was interrupted");
-            }
-            Mode::Founding { since, .. } => {
-                let stored = self.stored_voter(v).0.is_some();
-                if stored && self.peers().into_iter().all(|n| self.reports(n, v, ReportFlags::IN_FORCE)) {
-                    self.set_mode(v, Mode::InForce);
-                    self.info(v, "the roster is in force");
-                } else if self.own_incarnation(v) == 0 {
-                    self.dissolve_roster(v, "this node cannot store it");
-                    let retry = self.now + FOUNDING_RETRY;
-                    self.update_agreement(v, |a| a.unready_until = retry);
-                } else if self.has_come(v, since + FOUNDING_TIMEOUT) {
-                    self.dissolve_roster(v, "roster creation timed out");
-                }
-            }
+            Mode::Founding { .. } => self.tend_founding(v),
             Mode::InForce => {}
+        }
+    }
+
+    fn tend_founding(&mut self, v: VolumeNr) {
+        let (now, deadline) = (self.now, self.agreement(v).map_or(self.now, |a| a.founding_deadline));
+        let progress = Progress {
+            is_whole: self.is_whole_for_roster(v),
+            is_stored: self.stored_voter(v).0.is_some(),
+            peers_have_stored: self.peers().into_iter().all(|n| self.reports(n, v, ReportFlags::IN_FORCE)),
+            can_store: self.own_incarnation(v) != 0,
+            is_overdue: now >= deadline,
+        };
+        self.change_mode(v, progress.outcome(), None);
+        match progress.outcome() {
+            None => _ = self.has_come(v, deadline),
+            Some(Transition::Join) => self.info(v, "the roster is in force"),
+            Some(Transition::Dissolve(Cause::CannotStore)) => {
+                self.update_agreement(v, |a| a.unready_until = now + FOUNDING_RETRY);
+            }
+            Some(_) => {}
         }
     }
 
@@ -320,7 +330,8 @@ impl Core {
             d.new_uuid_needed = false;
             d.asked_for_new_uuid.clear();
             d.unproven.clear();
-            (d.agreement.mode, d.agreement.used) = (Mode::Founding { founder, since }, primary);
+            (d.agreement.mode, d.agreement.used) = (Mode::Founding { founder }, primary);
+            d.agreement.founding_deadline = since + FOUNDING_TIMEOUT;
             d.agreement.awaits_first_order = since + FOUNDING_PAUSE;
         });
         // Without a roster, two targets clear their marks for each other on the word of their source.
@@ -336,7 +347,7 @@ impl Core {
     }
 
     /// Leaves the volume to its generation identifiers, here and on every node that this one meets.
-    pub(crate) fn dissolve_roster(&mut self, v: VolumeNr, why: &str) {
+    pub(crate) fn dissolve_roster(&mut self, v: VolumeNr, why: impl Display) {
         if !self.offers_roster || matches!(self.mode(v), Mode::Off | Mode::Draining) {
             return;
         }
@@ -381,7 +392,7 @@ impl Core {
     }
 
     fn announce_dissolution(&mut self, v: VolumeNr) {
-        let flags = ReportFlags::OFF | ReportFlags::DISSOLVES;
+        let flags = flags_of(Stance::Dissolves);
         for n in self.listeners().iter() {
             self.send_report(n, v, RosterReport { flags, ..RosterReport::default() }, RosterAnnex::default());
         }

@@ -3,12 +3,11 @@
 //! A request that cannot complete when all of its answers are in goes back to the queue, and restarts under the next roster.
 //! So a request never depends on what a node confirmed before it was lost.
 
-use super::agreement::Mode;
 use super::peer::{Seat, Sent};
 use super::vote::LEASE;
 use crate::core::Core;
 use crate::types::{NodeId, NodeMask, Time, VolumeNr};
-use palisade_roster::{Leader, Owner};
+use palisade_roster::{Leader, Mode, Owner};
 use palisade_wire::OrderFlags;
 use std::time::Duration;
 

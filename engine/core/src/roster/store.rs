@@ -3,7 +3,7 @@
 //! Only one of the two counts. The ledger moves to the file when the disk fails or is detached. It returns at the next attach,
 //! and the node answers again when the file is empty. So a node that starts without its disk votes only if the file has a record.
 
-use super::agreement::{Mode, StateFile, Vote};
+use super::agreement::{StateFile, Vote};
 use super::vote::LEASE;
 use crate::core::Core;
 use crate::core::admin_error::{Answer, unknown_volume};
@@ -13,7 +13,7 @@ use crate::io::Output;
 use crate::ldev::add_bits;
 use crate::types::VolumeNr;
 use palisade_metadata::{DeviceFlags, PeerSlot};
-use palisade_roster::{Ancestry, Ledger, Roster, Voter};
+use palisade_roster::{Ancestry, Cause, Ledger, Mode, Roster, Voter};
 use palisade_wire::enums::DiskState;
 use std::time::Duration;
 
@@ -128,7 +128,7 @@ impl Core {
         if !empty && (on_disk.voter().0.is_none() || on_disk.serial < in_file.seen(self.me)) {
             self.confront(v, in_file.serial);
         } else if lineage(&on_disk).zip(lineage(&in_file)).is_some_and(|(one, other)| one != other) {
-            self.dissolve_roster(v, super::lineage::OTHER_LINEAGE);
+            self.dissolve_roster(v, Cause::OtherLineage);
         } else if on_disk.serial < in_file.serial {
             self.vote_mut(v).into_iter().for_each(|vote| vote.stored = stored);
             // The disk may have been outdated while it was detached.

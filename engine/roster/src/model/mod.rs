@@ -3,6 +3,7 @@
 mod batches;
 mod checks;
 mod forks;
+mod founding;
 mod policy;
 mod state;
 mod steps;
