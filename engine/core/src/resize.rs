@@ -438,7 +438,9 @@ impl Core {
     }
 
     fn begin_grown(&mut self, n: NodeId, v: VolumeNr, source: bool) {
-        let idle = self.st.repl(n, v) == ReplState::Established;
+        // Either disk may have failed while the handler ran.
+        let idle = self.st.repl(n, v) == ReplState::Established
+            && self.st.disk(v).min(self.st.pdsk(n, v)) >= DiskState::Inconsistent;
         let Some(p) = self.pds.get_mut(&(n, v)) else { return };
         let waited = std::mem::replace(&mut p.link.grown, (idle && source).then_some(Grown::Begun));
         if !idle {

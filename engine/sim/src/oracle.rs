@@ -281,7 +281,11 @@ impl World {
         if self.stale_in(n, v).is_some() {
             self.tally.excuse(self.writers_excused.unwrap_or(Excuse::DiscardedByAdministrator));
         }
-        self.histories[usize::from(v.0)].start_over(&self.nodes[n].drive(v).data.current, self.now);
+        // A learner that is forced during a resync returns to its image.
+        let drive = self.nodes[n].drive(v);
+        let image = drive.image.as_ref().filter(|_| self.nodes[n].disk(v) == DiskState::Inconsistent);
+        let data = image.map_or(&drive.data.current, |(_, image)| image);
+        self.histories[usize::from(v.0)].start_over(data, self.now);
         // An Inconsistent disk may have returned to the size from before a resize.
         if self.nodes[n].disk(v) == DiskState::Inconsistent {
             self.histories[usize::from(v.0)].truncate(self.nodes[n].drive(v).size / 512);

@@ -385,6 +385,8 @@ impl Core {
             self.request_flushes(n, v);
         }
         self.recalc("roster");
+        // The peers have judged this disk by the roster, not by its own word.
+        self.st.connected_mask().iter().for_each(|n| self.send_state(n, v));
     }
 
     pub(crate) fn dissolve_rosters(&mut self, why: &str) {
