@@ -52,7 +52,10 @@ pub fn run(args: &Args) -> Result<()> {
     // What is at the path of a detached disk may be anything.
     let is_detached = |device: &DeviceStatus| device.disk_state == DiskState::Diskless;
     if let Some((node, _)) = states.iter().find(|(_, state)| state.devices.iter().any(is_detached)) {
-        bail!("{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node");
+        bail!(
+            "{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node. If that finds \
+             the disk too small, first extend it to the size of the other replicas' disks, as with lvextend"
+        );
     }
     let is_stopped = |host: &&String| view.nodes.has(host) && view.state(host).is_none();
     if let Some(node) = view.layout.replicas().map(|member| &member.host).find(is_stopped) {
