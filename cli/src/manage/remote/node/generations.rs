@@ -52,3 +52,41 @@ pub fn check_known(volume: &str, known: &BTreeSet<u64>) -> Result<()> {
     );
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use palisade_metadata::{Geometry, Kind, Layout, Version};
+    use palisade_roster::{Ancestry, Ledger, NodeMask, Roster, Term, Voter};
+
+    /// A disk of that lineage after some terms, each with or without a write.
+    fn disk(lineage: u64, terms: &[bool]) -> Superblock {
+        let (roster, mut ancestry) = (Roster::first(NodeMask(7), NodeMask(3)), Ancestry::new(lineage));
+        for (round, writes) in (1..).zip(terms) {
+            ancestry.advance(Term { round, promotion: round }, roster.holders);
+            if *writes {
+                ancestry.mark_written();
+            }
+        }
+        let layout = Layout::compute(Kind::Internal, 1 << 30, None, Geometry::new(2)).unwrap();
+        Superblock {
+            current_uuid: (lineage << 8) + 2 * terms.len() as u64,
+            vote: Some(Ledger { voter: Voter::new(roster), ancestry: Some(ancestry), ..Ledger::default() }),
+            ..Superblock::fresh(Version::V09, &layout)
+        }
+    }
+
+    #[test]
+    fn only_a_disk_without_other_writes_is_known() {
+        let seen = disk(1, &[true]);
+        let known = BTreeSet::from([seen.current_uuid, last_write(&seen).unwrap()]);
+        let mut restored = disk(1, &[true, false]);
+        restored.vote.as_mut().unwrap().restored = true;
+
+        assert!(is_known(&seen, &known));
+        assert!(is_known(&disk(1, &[true, false]), &known), "repaired");
+        assert!(!is_known(&disk(1, &[true, true]), &known), "written since");
+        assert!(!is_known(&disk(2, &[true]), &known), "of another volume");
+        assert!(!is_known(&restored, &known), "its record says nothing of its data");
+    }
+}
