@@ -150,7 +150,9 @@ impl Core {
             None => {}
             Some(Transition::Join) => self.set_mode(v, Mode::InForce),
             Some(Transition::Accept) => {
-                first.into_iter().for_each(|first| self.found_roster(v, first, false))
+                if let Some(first) = first {
+                    self.found_roster(v, first, false);
+                }
             }
             Some(Transition::Decline) => self.announce_dissolution(v),
             Some(Transition::Dissolve(cause)) => self.dissolve_roster(v, cause),
