@@ -91,10 +91,14 @@ impl Core {
         self.is_client(n, v) || self.reports(n, v, ReportFlags::EMPTY)
     }
 
-    /// A node without data follows `n` once every holder of its roster has yielded, has lost its record or is on another branch.
+    /// A node without data follows `n` once every holder of its roster has yielded, has lost its record or its data, or is on
+    /// another branch.
     fn has_lost_its_holders(&self, n: NodeId, v: VolumeNr) -> bool {
         let diverged = self.agreement(v).map_or(NodeMask::EMPTY, |a| a.diverged).with(n);
-        let is_blank = |m| self.incarnation(&self.st, m, v) != 0 && self.report_of(m, v).voter.0.is_none();
+        let is_blank = |m| {
+            self.incarnation(&self.st, m, v) != 0
+                && (self.report_of(m, v).voter.0.is_none() || self.reports(m, v, ReportFlags::EMPTY))
+        };
         let has_left = |m| {
             m == self.me
                 || !self.conns.contains_key(&m) && !self.report_of(n, v).configured.has(m)
