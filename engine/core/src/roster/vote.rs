@@ -98,9 +98,15 @@ impl Core {
         if n == self.me { self.is_primary() } else { self.st.peer_role(n) == Role::Primary }
     }
 
-    /// A leader that is still connected keeps this vote, except that a steward yields to a Primary.
+    /// A leader that is still connected keeps this vote, except that a steward yields to a Primary, and any leader to one that
+    /// was elected without this node.
     fn is_loyal_to_another(&self, n: NodeId, v: VolumeNr) -> bool {
-        self.leader(v).is_some_and(|(m, _)| m != n && (self.is_primary_node(m) || !self.is_primary_node(n)))
+        let has_won_since = |term| {
+            self.voter_of(n, v).roster().is_some_and(|roster| roster.decided && roster.version.term > term)
+        };
+        self.leader(v).is_some_and(|(m, order)| {
+            m != n && (self.is_primary_node(m) || !self.is_primary_node(n)) && !has_won_since(order.term)
+        })
     }
 
     fn is_leased_to_another(&mut self, n: NodeId, v: VolumeNr) -> bool {

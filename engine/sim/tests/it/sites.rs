@@ -56,6 +56,27 @@ fn the_main_site_never_waits_for_a_round_trip() {
     assert_eq!(data(&mut story, 0), data(&mut story, LEARNER));
 }
 
+#[test]
+fn a_learner_leaves_a_replaced_primary_that_it_still_reaches() {
+    for policy in ["io-error", "suspend-io"] {
+        for (two_primaries, failover) in [
+            ("no", "cut a b; cut a c; run 20s; promote b"),
+            ("no", "cut a b; cut a c; write a 64k 8k &; run 20s; promote b"),
+            ("yes", "promote b; cut a b; cut a c; write a 64k 8k &; run 20s"),
+            ("yes", "promote b; detach a; run 1s; cut a b; run 20s"),
+        ] {
+            let mut story = two_sites(&format!(
+                "option all on-no-quorum {policy}; option all allow-two-primaries {two_primaries}"
+            ));
+            story.must(&format!("promote a; write a 0 8k fua; {failover}"));
+            story.must("write b 0 4k fua; run 20s; write b 8k 4k fua; run 5s");
+            if data(&mut story, 1) != data(&mut story, LEARNER) {
+                story.fail(&format!("{policy}, {failover}: the learner does not follow"));
+            }
+        }
+    }
+}
+
 /// `b` is lost for good, and `a` is Primary if `promote` says so.
 fn without_b(promote: bool) -> Story {
     let mut story = two_sites("option all on-no-quorum io-error");
