@@ -190,8 +190,13 @@ impl World {
     /// Whether a node that replicates with `n` has current data.
     #[must_use]
     pub fn another_current(&self, n: usize) -> bool {
-        self.core(n).is_some_and(|c| {
-            (0..self.nodes.len()).any(|m| {
+        self.current_peers(n).next().is_some()
+    }
+
+    /// The peers that make [`Self::another_current`] true.
+    pub fn current_peers(&self, n: usize) -> impl Iterator<Item = usize> {
+        (0..self.nodes.len()).filter(move |&m| {
+            self.core(n).is_some_and(|c| {
                 m != n
                     && c.state().connected(id(m))
                     && c.state().repl(id(m), VOLUME) == ReplState::Established

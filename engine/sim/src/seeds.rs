@@ -470,6 +470,9 @@ impl Run<'_> {
                 w.command(n, Command::Outdate(vnr));
             }
             Op::Invalidate(n) => {
+                // A learner cannot replace the last copy of a site without an administrator.
+                let is_last = w.current_peers(n).all(|m| w.is_learner(m, vnr));
+                w.nodes[n].drive_mut(vnr).was_tampered_with |= is_last;
                 w.command(n, Command::Invalidate { vnr, from: None, reset_bitmap: true });
             }
             Op::InvalidateRemote(_, m) if !w.another_current(m) => w.tally.excuse(Excuse::LastCopySpared),
