@@ -140,6 +140,8 @@ impl Core {
         let whole = b.superblock.flags.contains(DeviceFlags::CONSISTENT);
         let foreign = b.superblock.node_id >= 0 && b.superblock.node_id != i32::from(self.me.get());
         let too_small = disk.size_sectors > usable || (d.size > 0 && usable < d.size);
+        // Nobody should be told to extend such a disk.
+        let is_of_other_volume = self.is_foreign_disk(v, &b.superblock);
         let peer_data =
             self.st.peers_of(v).any(|(n, p)| self.st.connected(n) && p.pdsk == DiskState::UpToDate);
         let other_data =
@@ -148,12 +150,12 @@ impl Core {
             (d.ldev.is_some() || self.st.disk(v) != DiskState::Diskless, ConfigError::HasDisk),
             (!b.superblock.is_clean(), ConfigError::MetadataUnclean),
             (foreign, ConfigError::NoMetadata),
-            (too_small, ConfigError::DiskTooSmall),
+            (too_small && !is_of_other_volume, ConfigError::DiskTooSmall),
             (whole && used > usable, ConfigError::ImplicitShrink),
             (other_data && !peer_data && self.regime(v).compares_generations(), ConfigError::DataNotCurrent),
         ];
         match objections.into_iter().find(|(applies, _)| *applies) {
-            None if self.is_foreign_disk(v, &b.superblock) => Err(AdminError::from(
+            None if is_of_other_volume => Err(AdminError::from(
                 ConfigError::DataNotCurrent,
             )
             .because(
@@ -162,7 +164,7 @@ impl Core {
             )),
             None => Ok(()),
             Some((_, why @ ConfigError::DiskTooSmall)) => Err(AdminError::from(why).because(format!(
-                "The disk has space for {} KiB of data, but the volume has {} KiB; extend the disk.",
+                "The disk has space for {} KiB of data beside its metadata, but the volume has {} KiB; extend the disk.",
                 usable / 2,
                 d.size.max(disk.size_sectors) / 2
             ))),

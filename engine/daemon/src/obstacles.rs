@@ -20,10 +20,21 @@ pub(crate) struct Failures {
     pub(crate) split_at_attach: BTreeMap<VolumeNr, NodeId>,
     /// Volumes whose disk was detached because it was full or read-only, and when.
     pub(crate) unwritable: BTreeMap<VolumeNr, Time>,
+    /// Volumes whose last attach found the disk too small, and the bytes that their `size` option asked for.
+    pub(crate) outgrown: BTreeMap<VolumeNr, u64>,
     /// The peer that declined the last promotion, and when.
     declined: Option<(NodeId, Time)>,
     /// The peers whose last `connect` was declined because they are fenced.
     pub(crate) fenced: BTreeSet<u8>,
+}
+
+impl Failures {
+    /// Forgets why the volume has no disk.
+    pub(crate) fn forget_disk(&mut self, vnr: VolumeNr) {
+        self.split_at_attach.remove(&vnr);
+        self.unwritable.remove(&vnr);
+        self.outgrown.remove(&vnr);
+    }
 }
 
 impl Engine {
@@ -76,7 +87,12 @@ impl Engine {
     pub(crate) fn obstacles(&self, status: &ResourceStatus) -> Obstacles {
         let splits = self.failures.split_at_attach.iter();
         let declined = self.failures.declined.filter(|(_, at)| self.now().since(*at) < DECLINED_REPORTED_FOR);
+        let outgrown = self.failures.outgrown.iter().map(|(vnr, asked)| {
+            let statistics = status.device(vnr.0).and_then(|device| device.statistics);
+            (vnr.0, statistics.map_or(0, |statistics| statistics.size * 1024).max(*asked))
+        });
         Obstacles {
+            outgrown: outgrown.collect(),
             split_brain_at_attach: splits.map(|(vnr, peer)| (vnr.0, peer.get().into())).collect(),
             readers: if self.readers_block_peers(status) { self.readers() } else { BTreeMap::new() },
             promotion_declined_by: declined.map(|(peer, _)| peer.get().into()),

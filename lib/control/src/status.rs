@@ -88,6 +88,9 @@ pub struct Obstacles {
     /// The volumes whose disk was detached a while ago because it was full or read-only. It is worth another attach.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub attach_due: Vec<u16>,
+    /// By volume: its size in bytes, if the last attach found a disk with valid metadata that is too small for it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outgrown: BTreeMap<u16, u64>,
     /// The process IDs of the virtual machines whose I/O fails until they are restarted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stale_guests: Vec<i32>,

@@ -1,6 +1,7 @@
 //! Problems of a local disk.
 
 use palisade_control::{ConnectionStatus, DeviceStatus, DiskState, PeerDeviceStatus, ReplicationState, Role};
+use palisade_os::human;
 
 use super::{Diagnosis, Level, Problem, is_given_up, is_paused, names, problem};
 
@@ -29,6 +30,22 @@ impl Diagnosis<'_> {
         Some(problem(Level::Bad, &about, &format!("split brain with {who}"), text, remedy))
     }
 
+    /// A disk that was not attached, because the volume has grown without it.
+    fn outgrown(&self, device: &DeviceStatus) -> Option<Problem> {
+        let (name, bytes) = (&self.0.name, *self.0.obstacles.outgrown.get(&device.volume)?);
+        let text = format!(
+            "The local disk is too small for the volume's {}, as after a restore from before it was grown.",
+            human::size(bytes)
+        );
+        let remedy = vec![
+            format!("palisade volume grow {name} {}K   # extends the disk and attaches it", bytes / 1024),
+            format!(
+                "palisade drbdadm adjust {name}   # only if you extend it yourself, to the size of the other disks"
+            ),
+        ];
+        Some(problem(Level::Bad, &format!("{name}/{}", device.volume), "disk too small", text, remedy))
+    }
+
     /// What gives a node its disk back.
     pub(super) fn attach(&self, volume: u16, on: &str) -> Vec<String> {
         let name = &self.0.name;
@@ -42,8 +59,8 @@ impl Diagnosis<'_> {
     }
 
     pub(super) fn disk(&self, device: &DeviceStatus) -> Option<Problem> {
-        if let Some(split) = self.split_brain_at_attach(device) {
-            return Some(split);
+        if let Some(refused) = self.split_brain_at_attach(device).or_else(|| self.outgrown(device)) {
+            return Some(refused);
         }
         let (name, volume) = (&self.0.name, device.volume);
         let about = format!("{name}/{volume}");

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
-use palisade_control::{DeviceStatus, DiskState};
+use anyhow::{Result, anyhow, bail, ensure};
+use palisade_control::{DeviceStatus, DiskState, ResourceStatus};
 use palisade_os::human;
 
 use super::edit::{self, Edit};
 use super::placement::thin_bytes;
 use super::size::parse;
 use super::view::View;
-use super::{all_connected, lock_holder, notice, wait};
+use super::{all_connected, lock_holder, notice, volume_bytes, wait, wait_connected};
 use crate::manage::dry_run;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::{DiskSpace, Task};
@@ -26,7 +26,8 @@ const RESYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// Grow a volume and, if it is mounted, its file system
 ///
 /// If it fails or is interrupted, nothing is rolled back: the volume may have grown without its file system. Repeat
-/// the command to resume. A node that is down grows its disk when it returns.
+/// the command to resume. A node that is down grows its disk when it returns. A disk that was restored from before an
+/// earlier growth is extended and attached again.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Name of the volume
@@ -49,13 +50,16 @@ pub fn run(args: &Args) -> Result<()> {
     view.check_finished()?;
     view.check_may_change()?;
     let (nodes, states) = (&view.nodes, view.replica_states());
-    // What is at the path of a detached disk may be anything.
     let is_detached = |device: &DeviceStatus| device.disk_state == DiskState::Diskless;
-    if let Some((node, _)) = states.iter().find(|(_, state)| state.devices.iter().any(is_detached)) {
-        bail!(
-            "{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node. If that finds \
-             the disk too small, first extend it to the size of the other replicas' disks, as with lvextend"
-        );
+    if let Some((node, state)) = states.iter().find(|(_, state)| state.devices.iter().any(is_detached)) {
+        // What is at the path of a detached disk may be anything, unless the engine has just recognised it.
+        let Some(size) = state.obstacles.outgrown.values().next() else {
+            bail!("{node}: the disk of '{name}' is not attached; run 'drbdadm adjust {name}' on that node");
+        };
+        ensure!(bytes >= *size, "'{name}' is already {}; shrinking is not supported", human::size(*size));
+        attach_outgrown(&view, node, *size)?;
+        drop(view);
+        return run(args);
     }
     let is_stopped = |host: &&String| view.nodes.has(host) && view.state(host).is_none();
     if let Some(node) = view.layout.replicas().map(|member| &member.host).find(is_stopped) {
@@ -137,6 +141,22 @@ pub fn run(args: &Args) -> Result<()> {
     })?;
     println!("{name}: {}", human::size(bytes));
     grow_filesystem(nodes, name)
+}
+
+/// Extends a disk that has missed the growth of the volume to `bytes`, and attaches it.
+fn attach_outgrown(view: &View, host: &str, bytes: u64) -> Result<()> {
+    let (name, node) = (view.name().to_owned(), view.nodes.get(host)?);
+    dry_run::stop(|| [format!("{name}: would extend the disk on {host}, and attach it")])?;
+    view.claim()?;
+    node.request::<()>(&Task::GrowDisk { name: name.clone(), bytes })?;
+    let (_, text): (String, String) = node.request(&Task::ReadConfig { name: name.clone() })?;
+    node.request::<()>(&Task::Adjust { name: name.clone(), text })?;
+    wait_connected(node, &view.layout, |peer| view.state(peer).is_some())?;
+    let is_attached =
+        |state: &ResourceStatus| volume_bytes(state) >= bytes && state.obstacles.outgrown.is_empty();
+    wait(node, &name, "the disk", Some(RESYNC_TIMEOUT), is_attached)?;
+    println!("{name}: the disk on {host} was extended and attached");
+    Ok(())
 }
 
 fn grow_filesystem(nodes: &Nodes, name: &str) -> Result<()> {

@@ -222,8 +222,7 @@ impl Engine {
         }
         self.front.sizes.remove(&vnr);
         self.scrubs.forget(vnr);
-        self.failures.split_at_attach.remove(&vnr);
-        self.failures.unwritable.remove(&vnr);
+        self.failures.forget_disk(vnr);
         for peer in self.local.peers.values_mut() {
             peer.peer_devices.remove(&vnr.0);
         }
@@ -372,24 +371,24 @@ impl Engine {
         });
     }
 
-    /// As [`Self::ask_warning`], answered when the device of a volume is there.
-    fn ask_for_device(
+    /// Passes on a refusal of the core at once, and a success when the device of the volume is there.
+    fn answer_for_device(
         &mut self,
         to: ReplyTo,
         vnr: VolumeNr,
-        command: CoreCommand,
+        result: Result<(), AdminError>,
         warnings: Vec<String>,
-        then: impl FnOnce(&mut Self) + 'static,
+        then: impl FnOnce(&mut Self),
     ) {
-        self.admin(command, move |engine, result| match result {
+        match result {
             Ok(()) => {
-                then(engine);
-                engine.status_changed = true;
-                let warnings = engine.logged(warnings);
-                engine.reply_when_present(to, vnr, warnings);
+                then(self);
+                self.status_changed = true;
+                let warnings = self.logged(warnings);
+                self.reply_when_present(to, vnr, warnings);
             }
-            Err(refused) => engine.reply(to, Reply::Refused(refusal(refused))),
-        });
+            Err(refused) => self.reply(to, Reply::Refused(refusal(refused))),
+        }
     }
 
     /// What a client is told stands in the log as well.
@@ -483,13 +482,15 @@ impl Engine {
         }
         let vnr = VolumeNr(volume);
         let lacking = options::lacking(Class::Device, &Options::new(), &options);
-        self.ask_for_device(to, vnr, CoreCommand::NewVolume { vnr, minor }, lacking, move |e| {
-            e.local.volumes.insert(volume, LocalVolume::new(minor, options));
-            e.restore_vote(vnr);
-            if client {
-                e.set_client(vnr);
-            }
-            e.node_clean_up(vnr);
+        self.admin(CoreCommand::NewVolume { vnr, minor }, move |e, result| {
+            e.answer_for_device(to, vnr, result, lacking, |e| {
+                e.local.volumes.insert(volume, LocalVolume::new(minor, options));
+                e.restore_vote(vnr);
+                if client {
+                    e.set_client(vnr);
+                }
+                e.node_clean_up(vnr);
+            });
         });
         Ok(())
     }
@@ -740,11 +741,11 @@ impl Engine {
         self.checkpoints.restore(vnr, checkpoints);
         self.restore_scrub(vnr, scrub);
         self.open_undo(vnr, minor);
-        self.failures.split_at_attach.remove(&vnr);
-        self.failures.unwritable.remove(&vnr);
+        self.failures.forget_disk(vnr);
         self.orphan_has_disk(vnr, &local.disk, &core.superblock);
         let (were_away, metadata_end) = (were_away(&core.superblock), core.layout.area_end());
         core.newer = Newer::read(minor);
+        let asked_bytes = config.size_sectors.saturating_mul(512);
         let command = CoreCommand::Attach { vnr, backing: core, disk: config };
         let lacking = options::lacking(Class::Attach, &Options::new(), &local.options);
         // Set before the core answers, because outputs on the way need it. A refusal comes with `DropBacking`, which
@@ -753,11 +754,17 @@ impl Engine {
             volume.backing = Some(local);
             volume.were_away = were_away;
         }
-        self.ask_for_device(to, vnr, command, lacking, move |e| {
-            if let Some(volume) = e.local.volumes.get_mut(&vnr.0) {
-                volume.client = false;
+        self.admin(command, move |e, result| {
+            if result.as_ref().is_err_and(|refused| refused.code == code::DISK_TOO_SMALL) {
+                e.failures.outgrown.insert(vnr, asked_bytes);
+                e.status_changed = true;
             }
-            e.note_metadata(vnr, metadata_end);
+            e.answer_for_device(to, vnr, result, lacking, |e| {
+                if let Some(volume) = e.local.volumes.get_mut(&vnr.0) {
+                    volume.client = false;
+                }
+                e.note_metadata(vnr, metadata_end);
+            });
         });
         Ok(())
     }
