@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
+use palisade_control::ResourceStatus;
 
 use crate::manage::errors::Errors;
 use crate::manage::remote::discover::Overview;
@@ -12,6 +13,7 @@ use crate::manage::remote::node::pending as stored;
 use crate::manage::remote::nodes::{Node, Nodes};
 use crate::manage::remote::pending::{self, Action, Pending, Topic, Update};
 use crate::manage::volume::edit::{self, Edit};
+use crate::manage::volume::layout::Layout;
 use crate::manage::volume::size;
 use crate::manage::volume::snapshot::local as snapshot;
 use crate::manage::volume::snapshot::schedule::Schedule;
@@ -46,6 +48,7 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     })?;
     let (layout, keeper) = (edit::read(name, text)?, nodes.get(keep)?);
     ensure!(layout.is_replica(keep), "{keep} has no replica of '{name}'; keep a node that has one");
+    check_has_holder(&nodes, &layout, keep)?;
     let parties = Parties::of_volume(&layout);
     let mut topics: BTreeSet<Topic> =
         changes.iter().filter(|one| one.rival.is_some()).filter_map(|one| one.action.topic()).collect();
@@ -103,6 +106,21 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
             "{node} has deleted its copy; restore it with 'palisade volume add-replica {name} {node}'"
         ));
     }
+    Ok(())
+}
+
+/// A file from before a replica was added would leave the volume without its data, if only that replica is current.
+fn check_has_holder(nodes: &Nodes, layout: &Layout, keep: &str) -> Result<()> {
+    let name = &layout.name;
+    let is_member = |id: &i32| layout.members.iter().any(|member| i64::from(member.id) == i64::from(*id));
+    let states: Vec<(String, Option<ResourceStatus>)> =
+        nodes.survey(&Task::Status { name: name.clone() }, &mut Errors::default());
+    let mut rosters =
+        states.iter().flat_map(|(_, state)| state).flat_map(|state| state.obstacles.rosters.values());
+    ensure!(
+        rosters.all(|roster| roster.holders.is_empty() || roster.holders.iter().any(is_member)),
+        "'{name}' on {keep} does not include the nodes that have its current data; keep another node"
+    );
     Ok(())
 }
 
