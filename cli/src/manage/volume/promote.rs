@@ -66,6 +66,11 @@ pub fn run(args: &Args) -> Result<()> {
         view.current_replica(&[]).with_context(|| {
             format!("{node} is not an asynchronous replica; see 'palisade explain {name}' there")
         })?;
+        // An interrupted switch leaves it Primary.
+        if member.is_async && !stays_primary && state.role == Role::Primary && !is_open(state) {
+            dry_run::stop(|| [format!("{name}: {node} would be demoted")])?;
+            session.request::<()>(&Task::Demote { name: name.clone() })?;
+        }
         println!("{name}: {node} is not an asynchronous replica; its site has the volume already");
         return Ok(());
     }
