@@ -1,12 +1,13 @@
 //! `palisade explain`: why a resource does not serve, is not current, not connected, or stands.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use palisade_conf::HostView;
 use palisade_control::{
-    DiskState, ResourceStatus, Role, Settings, render::plain, running_resources, tiebreaker,
+    ConnectionState, DiskState, ResourceStatus, Role, Settings, render::plain, running_resources, tiebreaker,
 };
 use palisade_os::clock::unix_time;
 use palisade_os::error::report;
@@ -15,7 +16,7 @@ use serde::Serialize;
 
 use crate::inspect::engines::{Answer, Engines, of_kernel};
 use crate::inspect::guarantee::{self, Missing};
-use crate::inspect::host::{self, boot, devices, exports, links, pools, schedules, space};
+use crate::inspect::host::{self, boot, devices, exports, files, links, pools, schedules, space};
 use crate::inspect::problem::{self, Level, Problem};
 use crate::inspect::status::{self, forecast::Risk};
 use crate::manage::remote::nodes::is_local;
@@ -163,7 +164,9 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
         }
     }
     add_causes(views, &mut explained);
-    for (name, service, problems) in services(is_wanted) {
+    let status: Cluster = LazyCell::new(status::gather_patiently);
+    explained.iter_mut().for_each(|one| add_differing_files(&status, one));
+    for (name, service, problems) in services(&status, is_wanted) {
         if explained.iter().all(|one| one.name != name) {
             // This node is none of its volume's.
             explained
@@ -180,9 +183,24 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
     Ok(explained)
 }
 
-/// The wanted services, with what other nodes know of them. Those are asked only if there is one.
-fn services(is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Option<Row>, Vec<Problem>)> {
-    let status = std::cell::LazyCell::new(status::gather_patiently);
+/// What the other nodes know. They are asked only if that is needed.
+type Cluster = LazyCell<status::Status>;
+
+/// Nodes with different resource files refuse or ignore each other, and neither learns why.
+fn add_differing_files(status: &Cluster, one: &mut Explained) {
+    let may_differ = |state: &ResourceStatus| {
+        state.connections.iter().any(|peer| peer.connection_state == ConnectionState::StandAlone)
+            || state.obstacles.rosters.values().any(|roster| !roster.unconfigured.is_empty())
+    };
+    if one.state.as_ref().is_some_and(may_differ) {
+        let volumes = status.volumes.iter().filter(|volume| volume.name == one.name);
+        let problems = volumes.flat_map(|volume| &volume.problems).map(|found| &found.problem);
+        one.problems.splice(..0, problems.filter(|problem| problem.short == files::DIFFER).cloned());
+    }
+}
+
+/// The wanted services, with what other nodes know of them.
+fn services(status: &Cluster, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Option<Row>, Vec<Problem>)> {
     let of = |Service { name, nodes, .. }| {
         let row = status.services.iter().find(|row| row.name == name).cloned();
         let risks = match row {

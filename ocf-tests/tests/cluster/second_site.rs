@@ -25,6 +25,7 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     fails(&lab, "alice", add, &["add a tiebreaker first"]);
     succeeds(&lab, "alice", "palisade volume add-replica web charlie --tiebreaker");
     shows(&lab, "alice", "palisade explain web", "has the guarantee");
+    succeeds(&lab, "bob", "cp /etc/drbd.d/web.res /root");
     succeeds(&lab, "alice", &format!("{add} && {SHORT_TIMEOUTS} && palisade lint"));
     assert!(succeeds(&lab, "alice", "palisade config history").contains("add-replica web dave --async"));
     let first = fill(&lab, "alice");
@@ -36,7 +37,17 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     assert_eq!(checksum(&lab, "dave"), first);
     shows(&lab, "alice", "palisade status", "dave: web: has the only synchronous copy");
     shows(&lab, "dave", "palisade explain web", "palisade volume promote web alice");
+    shows(&lab, "charlie", "palisade explain web", "has the guarantee");
     fails(&lab, "alice", "palisade volume remove-replica web dave", &["switch sites first"]);
+    // As an interrupted switch leaves it.
+    succeeds(&lab, "dave", "palisade drbdadm primary web && palisade volume promote web dave");
+    shows(&lab, "dave", "palisade drbdadm role web", "Secondary");
+
+    succeeds(&lab, "bob", "cp /root/web.res /etc/drbd.d && palisade drbdadm adjust web");
+    shows(&lab, "bob", "palisade explain web", "palisade manager resolve web --keep alice");
+    fails(&lab, "bob", "palisade manager resolve web --keep bob", &["current data"]);
+    fails(&lab, "dave", "palisade volume promote web alice", &["but on alice it does"]);
+    succeeds(&lab, "bob", "palisade manager resolve web --keep alice");
     let image = fill(&lab, "dave");
     succeeds(&lab, "dave", "palisade volume promote web alice");
     assert_eq!(checksum(&lab, "bob"), image);

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::servers::{NODES, servers, shell, until};
+use crate::servers::{NODES, servers, shell, shows, until};
 use palisade_ocf_tests::{Lab, Turn};
 
 const THREE: &str = "--size 8M --on alice,bob --tiebreaker charlie";
@@ -241,6 +241,40 @@ fn start_guest(site: &PoolServers) {
          -device vhost-user-blk-pci,chardev=disk",
     );
     until("the guest", || site.run("alice", "cat /run/palisade/vm.record").contains("guests"));
+}
+
+#[test]
+fn a_node_that_is_restored_from_before_a_growth_rejoins_as_explain_says() {
+    let _turn = Turn::take().unwrap();
+    let site = PoolServers::new();
+    let is_healthy = || shell(&site.0, "bob", "palisade explain web").out.contains("has the guarantee");
+    let restore = |files| format!("palisade drbdadm down web && tar -C / -xf /root/old.tar {files}");
+    let data = "dd if=/var/lib/volumes/web bs=1M count=16 status=none | md5sum";
+    site.volume(&format!("create web {THREE}"));
+    until("the guarantee", is_healthy);
+    site.run(
+        "bob",
+        "palisade drbdadm down web && tar -C / -cf /root/old.tar var/lib/volumes var/lib/drbd etc/drbd.d && \
+         palisade drbdadm up web",
+    );
+    until("the guarantee", is_healthy);
+    site.volume("grow web 16M");
+    site.run("alice", "dd if=/dev/urandom of=/dev/drbd100 bs=1M count=16 iflag=fullblock conv=fsync");
+    let written = site.run("alice", data);
+
+    site.run("bob", &restore("var"));
+    shell(&site.0, "bob", "palisade drbdadm up web; palisade drbdadm adjust web");
+    shows(&site.0, "bob", "palisade explain web", "palisade volume grow web 16384K");
+    site.refused("volume grow web 8M", "shrinking is not supported");
+    assert!(site.volume("grow web 16384K").contains("the disk on bob was extended"));
+    until("the resync", is_healthy);
+    assert_eq!(site.run("bob", data), written);
+
+    site.run("bob", &format!("{} && palisade drbdadm up web", restore("var etc")));
+    shows(&site.0, "bob", "palisade explain web", "palisade manager resolve web --keep");
+    site.run("bob", "palisade manager resolve web --keep alice");
+    until("the resync", is_healthy);
+    assert_eq!(site.run("bob", data), written);
 }
 
 #[test]

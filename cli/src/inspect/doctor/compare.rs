@@ -154,7 +154,7 @@ fn judge(peer: &str, host: &str, answer: &Response, begun: u64, ended: u64) -> V
         let about = format!("{resource}:{peer}");
         let copy = format!(
             "use the same drbd.conf on both nodes, then run on the node you changed: palisade \
-                 drbdadm adjust {resource}"
+                 drbdadm adjust {resource}; or, after a restore, palisade manager resolve {resource} --keep NODE"
         );
         let Some(differences) = differences else {
             let text = format!("{peer} does not have this resource configured for host {host}.");

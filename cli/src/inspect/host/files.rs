@@ -8,6 +8,9 @@ use crate::inspect::problem::{Level, Problem, problem};
 use crate::manage::remote::node::inventory;
 use crate::manage::volume::edit;
 
+/// [`Problem::short`] of a [`difference`].
+pub const DIFFER: &str = "resource files differ; see 'palisade manager resolve'";
+
 static CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
 
 /// The checksum of each such resource, without its comments and layout.
@@ -24,17 +27,20 @@ pub fn checksums(config: &Config) -> BTreeMap<String, u32> {
     config.resources().iter().filter_map(of).collect()
 }
 
-/// Finds a node that disagrees with the first one.
-pub fn difference<'r>(
-    name: &str,
-    mut nodes: impl Iterator<Item = (&'r str, u32)>,
-) -> Option<(&'r str, Problem)> {
-    let (first, expected) = nodes.next()?;
-    let (node, _) = nodes.find(|(_, found)| *found != expected)?;
-    let text = format!("{} differs between {first} and {node}.", inventory::file_of(name).display());
-    let remedy = vec![format!("palisade manager resolve {name} --keep NODE")];
-    Some((
-        node,
-        problem(Level::Weak, name, "resource files differ; see 'palisade manager resolve'", text, remedy),
-    ))
+/// Finds a node whose file is not the most common one.
+pub fn difference<'r>(name: &str, nodes: impl Iterator<Item = (&'r str, u32)>) -> Option<(&'r str, Problem)> {
+    let nodes = Vec::from_iter(nodes);
+    let count = |checksum| nodes.iter().filter(|(_, other)| *other == checksum).count();
+    let (first, expected) = *nodes.iter().rev().max_by_key(|(_, checksum)| count(*checksum))?;
+    let (node, _) = *nodes.iter().find(|(_, found)| *found != expected)?;
+    let text = format!(
+        "{} differs between {first} and {node}, which can keep them from connecting.",
+        inventory::file_of(name).display()
+    );
+    let keep = match count(expected) * 2 > nodes.len() {
+        true => format!("{first}   # most nodes have its file"),
+        false => "NODE   # one whose file was neither restored nor edited by mistake".to_owned(),
+    };
+    let remedy = vec![format!("palisade manager resolve {name} --keep {keep}")];
+    Some((node, problem(Level::Weak, name, DIFFER, text, remedy)))
 }

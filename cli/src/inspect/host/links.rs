@@ -79,7 +79,7 @@ pub fn flapping(running: &[&ResourceStatus]) -> Vec<Problem> {
             problem(
                 Level::Weak,
                 &format!("{name}:{who}"),
-                &format!("link to {who} is flapping"),
+                &format!("link to {who} is flapping; see 'palisade doctor'"),
                 text,
                 remedy,
             )

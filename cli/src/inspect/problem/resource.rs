@@ -102,9 +102,11 @@ impl Diagnosis<'_> {
         let name = &self.0.name;
         let unrelated = self.peers(|peer| self.0.obstacles.unrelated.contains(&peer.peer_node_id));
         let who = &unrelated.first()?.name;
+        let is_majority = self.0.is_guaranteed() && self.has_quorum();
+        let quorum = if is_majority { " This node's side has quorum." } else { "" };
         let text = format!(
             "The data on {} is unrelated to this node's: one side was initialized again, or has the disk of \
-             another volume. Choose the side to discard. If several nodes have its data, stop the resource on all \
+             another volume.{quorum} Choose the side to discard. If several nodes have its data, stop the resource on all \
              of them first.",
             names(&unrelated)
         );
@@ -116,6 +118,7 @@ impl Diagnosis<'_> {
                 .iter()
                 .map(|peer| format!("{0}# {discard}   # only to discard the data on {0}", peer.name)),
         );
+        remedy.rotate_left(usize::from(is_majority));
         remedy.extend(self.meet(&unrelated));
         Some(problem(Level::Bad, &format!("{name}:{who}"), &format!("unrelated data on {who}"), text, remedy))
     }

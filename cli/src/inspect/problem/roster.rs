@@ -2,7 +2,7 @@
 
 use palisade_control::{ConnectionStatus, DeviceStatus, DiskState, Role, RosterStatus};
 
-use super::{Diagnosis, Level, Problem, is_connected, names, problem};
+use super::{Diagnosis, Level, Problem, is_connected, is_given_up, names, problem};
 
 /// A volume with a roster.
 struct Volume<'l, 'r> {
@@ -192,6 +192,8 @@ impl<'r> Volume<'_, 'r> {
         }
         let why = |id: &i32| {
             let why = match self.disk(*id) {
+                None if self.diagnosis.peer(*id).is_some_and(is_given_up) => "is disconnected",
+                None if self.roster.unconfigured.contains(id) => "is missing from this node's resource file",
                 None => "is unreachable",
                 _ if self.lacks_disk(*id) => "has no disk attached",
                 _ if restored.contains(id) => "was restored from an older copy",
@@ -203,8 +205,16 @@ impl<'r> Volume<'_, 'r> {
             };
             format!("{} {why}", self.name(*id))
         };
+        let resource = self.diagnosis.0;
+        let effect = match resource.role {
+            Role::Primary if resource.suspended() => "I/O on this node is suspended",
+            Role::Primary => "I/O on this node fails",
+            _ => "This node cannot use the volume",
+        };
+        let elsewhere =
+            if away.is_empty() { "" } else { " The volume may be in use there; see 'palisade status'." };
         let text = format!(
-            "The volume is unavailable because no replica with all writes is accessible: {}.",
+            "{effect} because it reaches no replica with all writes: {}.{elsewhere}",
             holders.iter().map(why).collect::<Vec<_>>().join("; ")
         );
         let mut remedy = self.diagnosis.meet(&away);
@@ -330,6 +340,16 @@ mod tests {
             let expected = format!("{prompt}palisade drbdadm primary --force r0");
             assert!(matches!(&forced[..], [only] if only.starts_with(&expected)), "{forced:?}");
         }
+    }
+
+    #[test]
+    fn a_second_primary_that_is_cut_off_from_the_holder_speaks_only_for_itself() {
+        let roster = RosterStatus { holders: vec![2], newest: Some(1), ..RosterStatus::default() };
+        let mut resource = resource(["Outdated"; 2], true, roster);
+        (resource.role, resource.suspended_no_data) = (Role::Primary, true);
+        resource.connections.push(unreachable_carol(&resource));
+        let text = crate::inspect::problem::of(&resource).remove(0).text;
+        assert!(text.starts_with("I/O on this node is suspended") && text.contains("in use there"), "{text}");
     }
 
     #[test]

@@ -21,7 +21,9 @@ impl Diagnosis<'_> {
         let [back, _, ..] = learners[..] else { return None };
         let text = "A write is only on this node until it reaches the others, as after a switch of sites.";
         let remedy = vec![format!("palisade volume promote {name} {}   # switches sites", back.name)];
-        (roster.voters.len() == 1 && !self.0.is_asynchronous())
+        let voters = roster.voters.iter().map(|n| i32::from(n.get()));
+        voters
+            .eq([self.0.node_id])
             .then(|| problem(Level::Weak, name, "has the only synchronous copy", text.to_owned(), remedy))
     }
 
@@ -40,7 +42,7 @@ impl Diagnosis<'_> {
                 remedy.insert(
                     at,
                     format!(
-                        "palisade volume promote {} {name}   # only if they are lost: says what {name} has",
+                        "palisade volume promote {} {name}   # only if the current data is lost: first says what {name} has",
                         self.0.name
                     ),
                 );
@@ -98,7 +100,8 @@ impl Diagnosis<'_> {
         for why in self.0.obstacles.undo.values().filter_map(|undo| undo.failure.as_ref()) {
             text += &format!(" Its undo log has failed: {why}. Do not delete the log.");
         }
-        Some(problem(Level::Weak, name, "main site unreachable", text, remedy))
+        let short = if self.away().is_empty() { "main site unavailable" } else { "main site unreachable" };
+        Some(problem(Level::Weak, name, short, text, remedy))
     }
 
     pub(super) fn is_asynchronous(&self, peer: &ConnectionStatus) -> bool {

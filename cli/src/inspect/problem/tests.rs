@@ -62,6 +62,16 @@ fn unrelated_data_and_a_pending_discard_replace_the_advice_to_reconnect() {
 }
 
 #[test]
+fn the_side_with_quorum_is_the_last_to_be_discarded() {
+    let found = told(|r| {
+        r.devices[0].guarantee = Some(palisade_control::Guarantee::InForce);
+        r.connections[0].connection_state = ConnectionState::StandAlone;
+        r.obstacles.unrelated = vec![1];
+    });
+    assert!(found[0].remedy[0].starts_with("bob# ") && found[0].text.contains("has quorum"), "{found:?}");
+}
+
+#[test]
 fn marks_are_not_attributed_to_a_verify_that_never_ran() {
     let found = told(|r| {
         r.connections[0].peer_devices[0].out_of_sync = 16;

@@ -14,7 +14,7 @@ use super::Health;
 use super::local::{Host, Report, Resource};
 use crate::inspect::host::{files, schedules};
 use crate::inspect::lag::has_image;
-use crate::inspect::problem::{Level, Problem};
+use crate::inspect::problem::{INTERRUPTED, Level, Problem};
 use crate::inspect::scrub::Summary;
 use crate::manage::backup::record;
 use crate::manage::volume::is_up_to_date;
@@ -238,8 +238,13 @@ impl<'r> Evidence<'r> {
 
     /// The node whose view counts: the Primary, or else the one that reaches most copies. It can serve the volume.
     fn leader(&self) -> Option<&'r Host> {
-        let candidates =
-            self.running().filter(|(host, state)| can_serve(state) && self.current_copies(host) > 0);
+        // An asynchronous replica serves nothing. It only speaks for the nodes that have not answered.
+        let speaks = |host: &Host, state: &ResourceStatus| {
+            !state.is_asynchronous() || self.current(host).iter().any(|copy| self.state(&copy.name).is_none())
+        };
+        let candidates = self
+            .running()
+            .filter(|(host, state)| can_serve(state) && self.current_copies(host) > 0 && speaks(host, state));
         let rank = |(host, state): &(&Host, &ResourceStatus)| {
             // Without quorum, two disconnected copies are both UpToDate. The newer one has writes to send.
             let mut peers = state.connections.iter().flat_map(|peer| &peer.peer_devices);
@@ -494,9 +499,14 @@ impl Volume {
         // They differ for a while during a change of members. Between two running nodes, they may be why a link is down.
         let is_running = |node: &String| evidence.state(node).is_some();
         let are_apart = links.iter().any(|link| !link.connected && link.nodes.iter().all(is_running));
+        let omits = |report: &&Resource| {
+            evidence.hosts.iter().any(|host| report.hosts.iter().all(|known| known.id != host.id))
+        };
+        let is_unfinished = problems.iter().any(|one| one.problem.short == INTERRUPTED);
+        let has_old_members = !is_unfinished && reports.iter().filter(|one| one.state.is_some()).any(omits);
         let checksums = reports
             .iter()
-            .filter(|_| state == State::Ok || are_apart)
+            .filter(|_| state == State::Ok || are_apart || has_old_members)
             .filter_map(|report| Some((own(report), report.checksum?)));
         let differing = differing.into_iter().chain(files::difference(&name, checksums));
         problems.extend(differing.map(|(node, problem)| NodeProblem { node: node.to_owned(), problem }));
@@ -770,6 +780,33 @@ mod tests {
         }
         let volume = Volume::of(&reports.each_ref(), &["alice", "bob"].into()).unwrap();
         assert!(volume.problems.iter().any(|one| one.problem.text.contains("differs between alice and bob")));
+    }
+
+    #[test]
+    fn a_file_from_before_a_node_was_added_is_reported_on_the_node_that_has_it() {
+        let mut reports = [0, 1, 2].map(|id| Resource { checksum: Some(u32::from(id == 0)), ..healthy(id) });
+        reports[0].hosts.retain(|host| host.id != 2);
+        reports[0].state.as_mut().unwrap().connections.retain(|peer| peer.peer_node_id != 2);
+        reports[1].state.as_mut().unwrap().devices[0].disk_state = DiskState::Outdated;
+        let volume = Volume::of(&reports.each_ref(), &NAMES.into()).unwrap();
+        let found = volume.problems.iter().find(|one| one.problem.short == files::DIFFER).unwrap();
+        assert!(
+            found.node == "alice" && found.problem.remedy[0].contains("--keep bob"),
+            "{:?}",
+            found.problem
+        );
+    }
+
+    #[test]
+    fn an_asynchronous_replica_does_not_make_a_volume_without_quorum_available() {
+        let without_quorum = |id, state: &mut ResourceStatus| {
+            let lags = vec![LagStatus { node: 2, ..LagStatus::default() }];
+            state.obstacles.rosters.insert(0, palisade_control::RosterStatus { lags, ..Default::default() });
+            (state.role, state.devices[0].quorum) = (Role::Secondary, id == 2);
+            state.connections.iter_mut().for_each(|peer| peer.peer_role = Role::Secondary);
+        };
+        assert_eq!(judged(&[0, 1, 2], without_quorum).0, State::Unavailable);
+        assert_ne!(judged(&[2], without_quorum).0, State::Unavailable);
     }
 
     #[test]

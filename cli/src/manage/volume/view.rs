@@ -505,11 +505,18 @@ fn check_not_left_behind(nodes: &Nodes, layout: &Layout) -> Result<()> {
     let facts = nodes.chosen::<Facts>(|host| layout.member(host).is_some(), &task)?;
     placement::check_same_volume(layout, &facts)?;
     let is_member = facts.iter().any(|(node, facts)| is_local(node) && facts.unfinished.is_none());
-    match facts.iter().find(|(_, facts)| is_member && delete::excludes_this_node(facts)) {
-        Some((node, _)) => bail!(
+    let includes = |(node, facts): &&(String, Facts)| {
+        !is_local(node) && matches!(facts.volume, Some(Ok(_))) && !delete::excludes_this_node(facts)
+    };
+    let excluding = facts.iter().find(|(_, facts)| is_member && delete::excludes_this_node(facts));
+    match (excluding, facts.iter().find(includes)) {
+        (Some((node, _)), Some((other, _))) => bail!(
+            "'{name}' on {node} does not include this node, but on {other} it does; see 'palisade status'"
+        ),
+        (Some((node, _)), None) => bail!(
             "'{name}' on {node} does not include this node; run the command there. 'palisade volume delete {name}' here removes only the local copy"
         ),
-        None => Ok(()),
+        (None, _) => Ok(()),
     }
 }
 
