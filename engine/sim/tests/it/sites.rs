@@ -270,3 +270,57 @@ fn a_disk_restored_around_a_resync_is_completed() {
         }
     }
 }
+
+/// The sites are switched back and forth, while nodes are restored from any earlier time. Returns the number of restores.
+fn switches_and_restores(seed: u64) -> usize {
+    const NODES: [&str; 4] = ["a", "b", "c", "d"];
+    const REPLICAS: [usize; 3] = [0, 1, LEARNER];
+    let mut rng = Rng::new(seed);
+    let mut story = two_sites("option all on-no-quorum io-error");
+    NODES.iter().for_each(|node| story.must(&format!("snapshot {node}")));
+    let (mut primary, mut restores) = (0, 0);
+    let mut expected = data(&mut story, primary);
+    story.must("promote a");
+    for _ in 0..25 {
+        let n = rng.below(4) as usize;
+        let node = NODES[n];
+        match rng.below(5) {
+            0 => story.must(&format!("snapshot {node}")),
+            1 if n != primary => {
+                // Otherwise the node could be the last holder.
+                story.must(&format!("wait uptodate; run {}ms", rng.below(3) * rng.below(3000)));
+                story.must(&format!("{} {node}", ["crash", "kill", "down"][rng.below(3) as usize]));
+                story.must(&format!(
+                    "crash {node}; restore {node}; snapshot {node}; run {}s",
+                    rng.below(3) * 10
+                ));
+                story.must(&format!("restart {node}; run {}ms", rng.below(3) * rng.below(3000)));
+                restores += 1;
+            }
+            2 if node != "c" => {
+                story.must(&format!("demote {}", NODES[primary]));
+                if !story.does(&format!("promote {node}")) {
+                    story.must(&format!("wait uptodate; run 5s; promote {node}"));
+                }
+                primary = n;
+                story.must(&format!("read {node} 0 1M"));
+            }
+            _ => {
+                let sector = rng.below(2048) as usize;
+                story.must(&format!("wait connected; write {} {} 512 fua", NODES[primary], sector * 512));
+                // A Primary that is being resynced may leave the write to its peer. Stamps only grow.
+                expected[sector] = REPLICAS.map(|n| data(&mut story, n)[sector]).into_iter().max().unwrap();
+            }
+        }
+    }
+    story.must("wait uptodate; run 5s");
+    if REPLICAS.into_iter().any(|n| data(&mut story, n) != expected) {
+        story.fail(&format!("seed {seed}: a replica lacks a write"));
+    }
+    restores
+}
+
+#[test]
+fn a_planned_switch_to_a_restored_replica_loses_nothing() {
+    assert!((0..30).map(switches_and_restores).sum::<usize>() > 60, "too few nodes were restored");
+}
