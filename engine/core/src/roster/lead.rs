@@ -320,7 +320,13 @@ impl Core {
         let Some(lead) = self.leadership(v).filter(|_| order.incarnation != 0) else {
             return RosterAnnex::default();
         };
-        let ancestry = order.roster.and_then(|_| lead.ancestry());
+        // An earlier roster is repeated while the latest is withheld. With later steps, it would seem to be on another branch.
+        let is_latest =
+            |roster: Roster| lead.owner().is_some_and(|owner| owner.roster().version == roster.version);
+        let ancestry = order.roster.and_then(|roster| match is_latest(roster) {
+            true => lead.ancestry(),
+            false => self.seat(n, v)?.sent_annex.ancestry,
+        });
         let backlog = self.seat(n, v).map(|seat| seat.backlog).unwrap_or_default();
         RosterAnnex {
             ancestry,
