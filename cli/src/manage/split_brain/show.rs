@@ -106,7 +106,7 @@ pub fn side(side: &SideChanges, other: &str) -> String {
         text += "    Its disk is Inconsistent, as after an interrupted resync.\n";
     }
     if side.forked {
-        text += "    If a node was restored from an older copy or promoted by force, the changes are unknown, and all blocks may count as changed.\n";
+        text += "    If a node was restored from an older copy or promoted by force, the sizes below can be wrong on both sides.\n";
     }
     if side.primary.is_empty() {
         text += "    No record of when it was Primary.\n";

@@ -133,7 +133,11 @@ impl Core {
                     self.report_split_brain(n, v);
                 }
             }
-            if matches!(self.fork_with_peer(n, v), Some(Fork::Prevails | Fork::Diverged)) {
+            if let Some(fork @ (Fork::Prevails | Fork::Diverged)) = self.fork_with_peer(n, v) {
+                // The next peer learns only from this that the disk was restored.
+                if fork == Fork::Diverged && self.is_only_holder(v) && self.is_behind_witness(n, v) {
+                    self.distrust_marks(v);
+                }
                 self.overtake_witness(n, v);
             }
             if ignored.is_some_and(|why| why != Ignored::Yields) && self.st.connected(n) {
@@ -303,8 +307,10 @@ impl Core {
         self.error((n, v), "Split-Brain detected but unresolved, dropping connection!");
         // The bitmap lacks what a restored peer has lost, and `split-brain merge` relies on it.
         let was_forced = self.has_later_epoch(self.me, n, v) || self.has_later_epoch(n, self.me, v);
-        let has_valid_marks = self.fence_is_a_vote() || self.remote().has(n) || was_forced;
-        if !has_valid_marks || self.is_older_than_seen(n, v, &self.report_of(n, v)) {
+        let was_restored = self.is_older_than_seen(n, v, &self.report_of(n, v))
+            || self.flags_of(n, v).intersects(ReportFlags::RESTORED | ReportFlags::UNVERIFIED);
+        // Only a restore explains any other fork.
+        if was_restored || !(was_forced || self.fence_is_a_vote() && !self.remote().has(n)) {
             self.set_all_bits(v, Some(n));
         }
         for handler in ["initial-split-brain", "split-brain"] {
