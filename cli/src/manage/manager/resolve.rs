@@ -10,7 +10,7 @@ use crate::manage::remote::discover::Overview;
 use crate::manage::remote::enrol::Parties;
 use crate::manage::remote::message::Task;
 use crate::manage::remote::node::pending as stored;
-use crate::manage::remote::nodes::{Node, Nodes};
+use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Node, Nodes};
 use crate::manage::remote::pending::{self, Action, Pending, Topic, Update};
 use crate::manage::volume::edit::{self, Edit};
 use crate::manage::volume::layout::Layout;
@@ -38,10 +38,13 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
     names.extend(stored::all().into_iter().filter(is_about).flat_map(|change| change.participants));
     names.extend([keep.clone(), palisade_os::hostname()]);
     let holder = lock_holder(&format!("manager resolve {name} --keep {keep}")).of(&[name]);
+    let read = Task::ReadConfig { name: name.clone() };
+    // This node's file may be the old one, and lack a member.
+    let kept = Node::connect(keep, CONNECT_TIMEOUT).and_then(|node| node.request::<(String, String)>(&read));
+    names.extend(kept.and_then(|(_, text)| edit::read(name, &text)).iter().flat_map(Layout::hosts));
     let nodes = Nodes::connect(&names, &holder)?;
     let changes: Vec<Pending> = pending::collect(&nodes).into_iter().filter(is_about).collect();
-    let files =
-        nodes.survey::<(String, String)>(&Task::ReadConfig { name: name.clone() }, &mut Errors::default());
+    let files = nodes.survey::<(String, String)>(&read, &mut Errors::default());
     let files: BTreeMap<String, String> = files.into_iter().map(|(node, (_, text))| (node, text)).collect();
     let text = files.get(keep).with_context(|| {
         format!("{keep} does not have '{name}'; keep another node, then delete the volume if you want to")

@@ -163,6 +163,13 @@ impl View {
             else {
                 return Ok(());
             };
+            if is_over && !self.unreachable.contains_key(&alive.host) {
+                bail!(
+                    "{} replicates '{}', but is not in this node's resource file; see 'palisade status'",
+                    alive.host,
+                    self.name()
+                );
+            }
             if is_over {
                 bail!(
                     "{}, but it is up and replicates '{}'; start its manager, or fix ssh",
