@@ -8,6 +8,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use palisade_conf::{Config, HostIdentity, HostKind, Resource};
 use palisade_control::{EngineRecord, socket_path};
 use palisade_export::{Orphan, users_of_dead};
+use palisade_metadata::newer::Newer;
 use palisade_metadata::note;
 use palisade_os::file;
 use palisade_os::lock::Lock;
@@ -128,6 +129,7 @@ fn execute(record: &IntentRecord, config: Option<Config>) -> Result<()> {
     for file_of in [note::checkpoints_of, note::scrub_of, note::digests_of, note::undo_of] {
         let _ = file::remove(&file_of(record.layout.minor));
     }
+    let _ = Newer::write(record.layout.minor, None);
     let _ = palisade_metadata::vote_file::remove(&palisade_metadata::vote_file::path_of(name));
     remove_runtime_files(name);
     holders::release(name)?;
