@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use palisade_conf::hostnames_equal;
 use palisade_control::{ConnectionState, ConnectionStatus, DiskState, Role};
+use palisade_os::Deadline;
 
 use super::divergence::{Divergence, SideChanges, Sides, hosts};
 use super::side::Side;
@@ -15,6 +17,10 @@ use crate::manage::errors::Errors;
 use crate::manage::notice;
 use crate::manage::remote::message::Task;
 use crate::manage::service::placement::demote_if_managed;
+
+/// With the default `connect-int`, two nodes that can reach each other connect within this time.
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(15);
+const DETECTION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keep one node's data and discard the diverging changes on the others
 ///
@@ -52,7 +58,7 @@ impl Loser<'_> {
 
 pub fn run(args: &Args) -> Result<()> {
     let (name, keep) = (&args.name, &args.keep);
-    let sides = Sides::collect(name, "resolve")?;
+    let sides = await_detection(name, keep)?;
     if sides.is_merging() {
         return Err(merge::record::refusal(name));
     }
@@ -74,7 +80,11 @@ pub fn run(args: &Args) -> Result<()> {
                 !state.devices.iter().all(|device| device.client),
                 "{name}: {keep} has no disk; name a replica of its side"
             );
-            ensure!(state.obstacles.unrelated.is_empty(), sides.nothing_detected(name));
+            let is_connected = state.connections.iter().all(|peer| sides.are_connected(keep, &peer.name));
+            if !state.obstacles.unrelated.is_empty() || !is_connected && others.is_empty() {
+                let why = anyhow!(sides.nothing_detected(name));
+                bail!(sides.errors.and(why));
+            }
         }
         bail!(sides.errors.and(anyhow!(
             "{name}: {keep} is not in a split brain; see 'palisade volume split-brain show {name}'"
@@ -118,6 +128,29 @@ pub fn run(args: &Args) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// Nodes detect a split brain when they connect, as they do just after a forced promotion or a boot.
+fn await_detection(name: &str, keep: &str) -> Result<Sides> {
+    let deadline = Deadline::after(DETECTION_TIMEOUT);
+    loop {
+        let sides = Sides::collect(name, "resolve")?;
+        let is_connecting = |node: &str, peer: &str| {
+            let connection = sides.report(node).and_then(|side| side.towards(peer));
+            connection.is_some_and(|connection| {
+                !matches!(
+                    connection.connection_state,
+                    ConnectionState::Connected | ConnectionState::StandAlone
+                )
+            })
+        };
+        let may_meet =
+            sides.reports.iter().any(|(node, _)| is_connecting(keep, node) && is_connecting(node, keep));
+        if !may_meet || !sides.divergences().is_empty() || deadline.is_over() {
+            return Ok(sides);
+        }
+        deadline.sleep(DETECTION_INTERVAL);
+    }
 }
 
 /// A diskless node follows by itself only when every holder of its side has. One that is down must not keep its vote.
