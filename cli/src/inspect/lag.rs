@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use palisade_control::{DeviceStatus, DiskState, LagStatus, ResourceStatus};
+use palisade_control::{ConnectionState, DeviceStatus, DiskState, LagStatus, ResourceStatus};
 use palisade_os::clock::unix_seconds;
 use palisade_os::human;
 
@@ -10,6 +10,27 @@ use palisade_os::human;
 pub fn has_image(resource: &ResourceStatus, device: &DeviceStatus) -> bool {
     device.disk_state > DiskState::Inconsistent
         || resource.obstacles.undo.get(&device.volume).is_some_and(|undo| undo.has_image)
+}
+
+/// What an asynchronous replica says of itself. The others cannot know that it was restored.
+pub fn own(resource: &ResourceStatus) -> Option<&LagStatus> {
+    let own = resource.lags().filter(|lag| lag.node == resource.node_id);
+    own.min_by_key(|lag| (!lag.restored, lag.complete_at))
+}
+
+/// Whether two sites each claim the volume. `stray` was restored or promoted by force, and `holder`, which counts it as
+/// asynchronous, is not connected to it.
+pub fn are_rivals(holder: &ResourceStatus, stray: &ResourceStatus) -> bool {
+    let claims = |state: &ResourceStatus| {
+        let serves = |device: &DeviceStatus| device.quorum && device.disk_state == DiskState::UpToDate;
+        state.is_guaranteed() && !state.is_asynchronous() && state.devices.iter().all(serves)
+    };
+    let mut connected =
+        holder.connections.iter().filter(|peer| peer.connection_state == ConnectionState::Connected);
+    claims(holder)
+        && claims(stray)
+        && holder.lags().any(|lag| lag.node == stray.node_id)
+        && !connected.any(|peer| peer.peer_node_id == stray.node_id)
 }
 
 /// What a forced promotion of `node` gives up.
@@ -20,6 +41,9 @@ pub fn loss(node: &str, lag: Option<&LagStatus>) -> String {
     };
     let mut text = match lag.and_then(|lag| lag.complete_at).and_then(time) {
         Some(time) => format!("{node} has all writes up to {time}; later ones may be lost."),
+        None if lag.is_some_and(|lag| lag.restored) => format!(
+            "{node} was restored from an older copy, or has begun to discard its data; any later write may be lost."
+        ),
         None => format!("{node} may lack writes, and there is no record of when it last had them all."),
     };
     if let Some(bytes) = lag.and_then(|lag| lag.bytes).filter(|bytes| *bytes > 0) {

@@ -109,7 +109,8 @@ impl Engine {
         let core = self.core.as_ref().filter(|core| core.has_sites() && !self.exit);
         self.past.next_sample = core.map(|_| now + LAG_SAMPLED);
         let Some(status) = core.map(|core| self.status_of(&core.status())) else { return };
-        self.past.history.note_lags(&status);
+        let urgency = self.past.history.note_lags(&status);
+        self.past.lacks(urgency, now);
         self.past.due.get_or_insert((Urgency::Soon, now + LAG_STORED));
     }
 

@@ -89,6 +89,7 @@ fn lag(lag: &core::Lag) -> palisade_control::LagStatus {
         bytes: lag.bytes,
         seconds: lag.age.map(|age| age.as_secs()),
         complete_at: lag.age.map(|age| palisade_os::clock::unix_seconds().saturating_sub(before(age))),
+        restored: lag.restored,
     }
 }
 

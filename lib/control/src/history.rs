@@ -175,13 +175,20 @@ impl History {
         urgency
     }
 
-    /// Remembers the lags of this moment.
-    pub fn note_lags(&mut self, status: &ResourceStatus) {
+    /// Remembers the lags of this moment. It is urgent that a replica has got its first time, or has lost it.
+    pub fn note_lags(&mut self, status: &ResourceStatus) -> Urgency {
+        let mut urgency = Urgency::None;
         for (volume, roster) in &status.obstacles.rosters {
             let known = self.lags.entry(*volume).or_default();
             known.retain(|node, _| !roster.holders.contains(node));
-            known.extend(roster.lags.iter().map(|lag| (lag.node, *lag)));
+            for lag in &roster.lags {
+                let has_time = |lag: &LagStatus| lag.complete_at.is_some();
+                if known.insert(lag.node, *lag).is_none_or(|old| has_time(&old) != has_time(lag)) {
+                    urgency = Urgency::Soon;
+                }
+            }
         }
+        urgency
     }
 
     /// Fills in what only the past can tell: since when a replica has lacked writes.
@@ -191,6 +198,10 @@ impl History {
                 let Some(known) = self.lags.get(volume).and_then(|known| known.get(&lag.node)) else {
                     continue;
                 };
+                lag.restored |= known.restored && lag.complete_at.is_none();
+                if lag.restored {
+                    continue;
+                }
                 // That it once lacked nothing says nothing about now.
                 lag.bytes = lag.bytes.or(known.bytes.filter(|bytes| *bytes > 0));
                 lag.complete_at = lag.complete_at.or(known.complete_at);
@@ -287,6 +298,24 @@ mod tests {
         assert_eq!((history.peers[&1].together, history.peers[&1].since), (false, 100));
         history.pass(&status("Secondary", "Connecting", "Off"), 101);
         assert_eq!((history.role_since, history.primary.len()), (100, 1));
+    }
+
+    #[test]
+    fn a_restored_replica_forgets_its_time_until_it_is_current() {
+        let (mut history, mut status) = (History::default(), status("Secondary", "Connecting", "Off"));
+        for (complete_at, restored, expected) in [
+            (Some(10), false, (Some(10), false, Urgency::Soon)),
+            (None, false, (Some(10), false, Urgency::None)),
+            (None, true, (None, true, Urgency::Soon)),
+            (None, false, (None, true, Urgency::None)),
+            (Some(20), false, (Some(20), false, Urgency::Soon)),
+        ] {
+            let lags = vec![LagStatus { complete_at, restored, ..LagStatus::default() }];
+            status.obstacles.rosters.insert(0, crate::RosterStatus { lags, ..Default::default() });
+            history.complete_lags(&mut status, 30);
+            let lag = *status.lags().next().unwrap();
+            assert_eq!((lag.complete_at, lag.restored, history.note_lags(&status)), expected);
+        }
     }
 
     #[test]

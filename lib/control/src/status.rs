@@ -121,6 +121,9 @@ pub struct LagStatus {
     pub seconds: Option<u64>,
     /// That image has all writes up to this time, in seconds since 1970.
     pub complete_at: Option<u64>,
+    /// It was restored from an older copy, which only that node reports.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restored: bool,
 }
 
 /// What a volume's roster says of the nodes. The numbers are node ids, this node's included.

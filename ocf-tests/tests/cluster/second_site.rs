@@ -16,6 +16,10 @@ fn checksum(lab: &Lab, node: &str) -> String {
     succeeds(lab, node, "dd if=/dev/drbd100 bs=1M count=8 iflag=direct status=none | md5sum")
 }
 
+fn while_down(command: &str) -> String {
+    format!("palisade drbdadm down web && {command} && palisade drbdadm up web")
+}
+
 #[test]
 fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     let _turn = Turn::take().unwrap();
@@ -47,10 +51,25 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     shows(&lab, "bob", "palisade explain web", "palisade manager resolve web --keep alice");
     fails(&lab, "bob", "palisade manager resolve web --keep bob", &["current data"]);
     fails(&lab, "dave", "palisade volume promote web alice", &["but on alice it does"]);
-    succeeds(&lab, "bob", "palisade manager resolve web --keep alice");
+    succeeds(
+        &lab,
+        "bob",
+        "palisade manager resolve web --keep alice >/root/said 2>&1 && ! grep deleted /root/said",
+    );
+    succeeds(&lab, "dave", &while_down("cp /var/lib/volumes/web /root/old"));
     let image = fill(&lab, "dave");
-    succeeds(&lab, "dave", "palisade volume promote web alice");
+    shows(&lab, "dave", "palisade volume promote web alice", "alice has taken over");
     assert_eq!(checksum(&lab, "bob"), image);
+
+    succeeds(&lab, "alice", "palisade drbdadm primary web && palisade volume promote web alice");
+    shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
+
+    let on_main_site = |command| MAIN_SITE.map(|node| succeeds(&lab, node, command));
+    on_main_site("palisade drbdadm disconnect web:dave");
+    succeeds(&lab, "dave", &while_down("cp /root/old /var/lib/volumes/web"));
+    shows(&lab, "alice", "palisade status", "dave: web: two sites serve it");
+    fails(&lab, "dave", "palisade volume promote web dave", &["also serves 'web'", "restored"]);
+    on_main_site("palisade drbdadm adjust web");
 
     healthy(&lab, "alice");
     succeeds(&lab, "alice", "palisade volume set web c-plan-ahead=0 resync-rate=100K --force");

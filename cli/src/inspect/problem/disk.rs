@@ -31,7 +31,7 @@ impl Diagnosis<'_> {
     }
 
     /// A disk that was not attached, because the volume has grown without it.
-    fn outgrown(&self, device: &DeviceStatus) -> Option<Problem> {
+    pub(super) fn outgrown(&self, device: &DeviceStatus) -> Option<Problem> {
         let (name, bytes) = (&self.0.name, *self.0.obstacles.outgrown.get(&device.volume)?);
         let text = format!(
             "The local disk is too small for the volume's {}, as after a restore from before it was grown.",

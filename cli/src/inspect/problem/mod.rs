@@ -99,6 +99,8 @@ pub fn of(resource: &ResourceStatus) -> Vec<Problem> {
         found.extend(diagnosis.declined_promotion());
         found.extend(resource.connections.iter().flat_map(|peer| diagnosis.connection(peer)));
         found.extend(resource.devices.iter().filter_map(|device| diagnosis.disk(device)));
+    } else {
+        found.extend(resource.devices.iter().filter_map(|device| diagnosis.outgrown(device)));
     }
     found.iter_mut().for_each(|problem| problem.since = began(resource, problem));
     // Not before: the age of a disk's state is not the age of these.
@@ -184,6 +186,16 @@ pub const INTERRUPTED: &str = "command interrupted";
 pub fn interrupted(name: &str, what: &str, remedy: Vec<String>) -> Problem {
     let text = format!("{what} was interrupted. Run the command again before you change anything else.");
     problem(Level::Bad, name, INTERRUPTED, text, remedy)
+}
+
+/// A node that serves a volume while `holder`, at another site, does too.
+#[must_use]
+pub fn rival_site(name: &str, holder: &str) -> Problem {
+    let text = format!(
+        "{holder} also serves this volume, and the two are not connected. This node was restored from an older copy, or a \
+         site was promoted by force. Connect them before you use the volume here."
+    );
+    problem(Level::Bad, name, "two sites serve it", text, vec![format!("palisade drbdadm adjust {name}")])
 }
 
 /// A `drbd.conf` that cannot be loaded. The error may quote a secret, so only `palisade config lint` shows it.

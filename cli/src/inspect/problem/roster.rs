@@ -119,7 +119,9 @@ impl<'r> Volume<'_, 'r> {
     /// A new disk would not help: it has neither the data nor the record.
     fn reattach(&self, ids: &[i32]) -> Vec<String> {
         let name = &self.diagnosis.0.name;
-        let lost = ids.iter().filter(|id| self.has_lost_disk(**id));
+        let is_outgrown =
+            |id| id == self.diagnosis.0.node_id && self.diagnosis.outgrown(self.device).is_some();
+        let lost = ids.iter().filter(|id| self.has_lost_disk(**id) && !is_outgrown(**id));
         lost.map(|id| format!("{}palisade drbdadm adjust {name}   # with its old disk", self.on(*id)))
             .collect()
     }

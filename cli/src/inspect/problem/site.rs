@@ -71,7 +71,7 @@ impl Diagnosis<'_> {
         }
         let mut remedy = self.meet(&self.away());
         let mut text = "The site that has the volume is unreachable or unavailable.".to_owned();
-        if let Some(own) = self.0.lags().find(|lag| lag.node == self.0.node_id) {
+        if let Some(own) = lag::own(self.0) {
             text += " This is an asynchronous replica. ";
             if self.0.devices.iter().any(|device| device.disk_state < DiskState::Inconsistent) {
                 text += "Its disk is detached.";

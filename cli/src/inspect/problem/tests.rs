@@ -594,7 +594,7 @@ fn no_side_of_a_fork_is_offered_for_discarding() {
 fn the_last_image_is_not_offered_for_deletion() {
     let advice = |usable: &[i32]| {
         let found = told(|r| {
-            let lags = vec![LagStatus { node: r.node_id, bytes: None, seconds: None, complete_at: None }];
+            let lags = vec![LagStatus { node: r.node_id, ..LagStatus::default() }];
             r.obstacles
                 .rosters
                 .insert(0, RosterStatus { lags, usable: usable.to_vec(), ..Default::default() });
@@ -606,4 +606,16 @@ fn the_last_image_is_not_offered_for_deletion() {
     };
     assert!(advice(&[1]).contains("If you delete"));
     assert!(advice(&[]).contains("Do not delete"));
+}
+
+#[test]
+fn the_only_holder_is_told_to_extend_an_outgrown_disk() {
+    let found = told(|r| {
+        (r.role, r.devices[0].disk_state) = (Role::Secondary, DiskState::Diskless);
+        r.connections[0].peer_devices[0].peer_disk_state = DiskState::Outdated;
+        r.obstacles.rosters.insert(0, RosterStatus { holders: vec![0], ..RosterStatus::default() });
+        r.obstacles.outgrown.insert(0, 1 << 20);
+    });
+    assert!(found[0].remedy[0].starts_with("palisade volume grow r0 1024K"), "{found:?}");
+    assert!(!format!("{found:?}").contains("with its old disk"), "{found:?}");
 }

@@ -13,8 +13,8 @@ use serde::Serialize;
 use super::Health;
 use super::local::{Host, Report, Resource};
 use crate::inspect::host::{files, schedules};
-use crate::inspect::lag::has_image;
-use crate::inspect::problem::{INTERRUPTED, Level, Problem};
+use crate::inspect::lag::{self, are_rivals, has_image};
+use crate::inspect::problem::{self, INTERRUPTED, Level, Problem};
 use crate::inspect::scrub::Summary;
 use crate::manage::backup::record;
 use crate::manage::volume::is_up_to_date;
@@ -174,9 +174,12 @@ impl<'r> Evidence<'r> {
         let lags = self.state(&from.name)?.lags().filter(|lag| i64::from(lag.node) == i64::from(host.id));
         let worst = *lags.max_by_key(|lag| (lag.seconds.is_none(), lag.seconds, lag.bytes))?;
         let has_image = |state: &ResourceStatus| state.devices.iter().all(|device| has_image(state, device));
-        Some(match self.state(&host.name).is_none_or(has_image) {
-            true => worst,
-            false => LagStatus { seconds: None, complete_at: None, ..worst },
+        Some(match self.state(&host.name) {
+            Some(state) if lag::own(state).is_some_and(|own| own.restored) => {
+                LagStatus { node: worst.node, restored: true, ..LagStatus::default() }
+            }
+            Some(state) if !has_image(state) => LagStatus { seconds: None, complete_at: None, ..worst },
+            _ => worst,
         })
     }
 
@@ -258,6 +261,15 @@ impl<'r> Evidence<'r> {
             )
         };
         candidates.max_by_key(rank).map(|(host, _)| host)
+    }
+
+    /// See [`are_rivals`].
+    fn rivals(&self) -> Option<(&'r Host, &'r Host)> {
+        self.pairs().find(|(one, other)| {
+            self.state(&one.name)
+                .zip(self.state(&other.name))
+                .is_some_and(|(one, other)| are_rivals(one, other))
+        })
     }
 
     fn is_primary(&self, host: &Host) -> bool {
@@ -440,7 +452,9 @@ impl Volume {
         let refuses = |state: &ResourceStatus, host: &Host| {
             state.obstacles.unrelated.iter().any(|id| i64::from(*id) == i64::from(host.id))
         };
-        let is_split = usable().any(|(_, state)| usable().any(|(other, _)| refuses(state, other)))
+        let rivals = evidence.rivals();
+        let is_split = rivals.is_some()
+            || usable().any(|(_, state)| usable().any(|(other, _)| refuses(state, other)))
             || evidence.running().any(|(_, state)| state.connections.iter().any(|peer| peer.split_brain))
             || serving.iter().any(|one| serving.iter().any(|other| !evidence.reaches(one, other)));
         let abstains = evidence
@@ -477,6 +491,10 @@ impl Volume {
                 .map(|problem| NodeProblem { node: own(report).to_owned(), problem: problem.clone() })
         });
         let mut problems: Vec<NodeProblem> = problems.collect();
+        problems.extend(rivals.map(|(holder, stray)| NodeProblem {
+            node: stray.name.clone(),
+            problem: problem::rival_site(&name, &holder.name),
+        }));
         // A node that was down has missed the later attempts.
         let backups = reports.iter().filter_map(|report| Some((own(report), report.backup.as_ref()?)));
         let backup = backups

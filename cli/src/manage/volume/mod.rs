@@ -223,14 +223,19 @@ fn check_unused(nodes: &Nodes, name: &str) -> Result<()> {
 fn wait_connected(node: &Node, layout: &Layout, is_chosen: impl Fn(&str) -> bool) -> Result<()> {
     let peers = layout.members.iter().filter(|member| member.host != node.name && is_chosen(&member.host));
     let peers: Vec<&Member> = peers.collect();
-    let mut missing = peers.clone();
+    let (mut missing, mut is_split) = (peers.clone(), false);
     let waited = wait(node, &layout.name, "its peers to connect", Some(CONNECT_TIMEOUT), |state| {
         let connected =
             state.connections.iter().filter(|peer| peer.connection_state == ConnectionState::Connected);
         missing.clone_from(&peers);
         missing.retain(|member| !connected.clone().any(|peer| hostnames_equal(&peer.name, &member.host)));
-        missing.is_empty()
+        let is_missing = |name: &str| missing.iter().any(|member| hostnames_equal(name, &member.host));
+        is_split = state.connections.iter().any(|peer| peer.split_brain && is_missing(&peer.name));
+        missing.is_empty() || is_split
     });
+    if is_split {
+        return Err(split_brain_error(&layout.name));
+    }
     waited.map_err(|why| {
         let hint = |member: &Member| {
             let Member { host, address, port, .. } = member;
@@ -241,6 +246,10 @@ fn wait_connected(node: &Node, layout: &Layout, is_chosen: impl Fn(&str) -> bool
         };
         std::iter::once(why).chain(missing.into_iter().map(hint)).collect::<Errors>().into()
     })
+}
+
+fn split_brain_error(name: &str) -> anyhow::Error {
+    anyhow!("'{name}' has a split brain; see 'palisade volume split-brain show {name}'")
 }
 
 /// Waits until the peers have all writes of a Primary. With protocols A and B, a write completes before they do.

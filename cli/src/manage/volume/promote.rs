@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use palisade_control::{DiskState, ResourceStatus, Role};
+use palisade_control::{DiskState, LagStatus, ResourceStatus, Role};
 use palisade_roster::{NodeMask, Roster};
 
 use super::members::wait_synced;
 use super::view::View;
-use super::{check_unused, edit, is_connected, is_open, wait, wait_unused};
+use super::{check_unused, edit, is_connected, is_open, split_brain_error, wait, wait_unused};
 use crate::inspect::lag;
 use crate::manage::dry_run;
 use crate::manage::example::volume::Volume;
@@ -50,13 +50,25 @@ pub fn run(args: &Args) -> Result<()> {
         state.is_guaranteed(),
         "{node}: '{name}' does not have the guarantee; see 'palisade explain {name}' there"
     );
+    let auto_promotes =
+        !Volume::of_text(name, edit::section(name, &view.text)?)?.has("options", "auto-promote", "no");
     // No Pacemaker promotes it there.
-    let stays_primary = member.is_async
-        && Volume::of_text(name, edit::section(name, &view.text)?)?.has("options", "auto-promote", "no");
+    let stays_primary = member.is_async && !auto_promotes;
     let session = view.nodes.get(node)?;
     if !state.is_asynchronous() {
         let is_forked = state.obstacles.rosters.values().any(|roster| !roster.diverged.is_empty());
-        ensure!(!is_forked, "'{name}' has a split brain; see 'palisade volume split-brain show {name}'");
+        ensure!(!is_forked, split_brain_error(name));
+        if let Some((rival, _)) = view.states.iter().find(|(_, other)| lag::are_rivals(other, state)) {
+            let warning = format!(
+                "{rival} also serves '{name}', and is not connected to {node}, which was restored from an older copy or \
+                 promoted by force"
+            );
+            ensure!(
+                args.force,
+                "{warning}; connect them, or use --force to continue with the data on {node}"
+            );
+            notice(&warning);
+        }
         if stays_primary && state.role != Role::Primary {
             dry_run::stop(|| [format!("{name}: {node} would be Primary again")])?;
             session.request::<()>(&Task::Promote { name: name.clone(), force: false })?;
@@ -67,7 +79,7 @@ pub fn run(args: &Args) -> Result<()> {
             format!("{node} is not an asynchronous replica; see 'palisade explain {name}' there")
         })?;
         // An interrupted switch leaves it Primary.
-        if member.is_async && !stays_primary && state.role == Role::Primary && !is_open(state) {
+        if auto_promotes && state.lags().next().is_some() && state.role == Role::Primary && !is_open(state) {
             dry_run::stop(|| [format!("{name}: {node} would be demoted")])?;
             session.request::<()>(&Task::Demote { name: name.clone() })?;
         }
@@ -139,14 +151,14 @@ fn confirm_loss(args: &Args, view: &View, state: &ResourceStatus, serving: Optio
         state.devices.iter().all(|device| lag::has_image(state, device)),
         "{node} has no consistent image of '{name}', because it has never been fully synced or its image was given up; restore a backup"
     );
-    let states = serving.and_then(|holder| view.state(holder)).into_iter().chain([state]);
-    let known = states.flat_map(ResourceStatus::lags).find(|lag| lag.node == state.node_id);
-    notice(&format!("{name}: {}", lag::loss(node, known)));
+    let told = serving.and_then(|holder| view.state(holder)?.lags().find(|lag| lag.node == state.node_id));
+    let known = lag::own(state).map(|own| LagStatus { bytes: told.unwrap_or(own).bytes, ..*own });
+    notice(&format!("{name}: {}", lag::loss(node, known.as_ref())));
     let others = view.states.iter().filter(|(other, state)| {
         other != node && state.devices.iter().all(|device| lag::has_image(state, device))
     });
     for (other, state) in others {
-        if let Some(own) = state.lags().find(|lag| lag.node == state.node_id) {
+        if let Some(own) = lag::own(state) {
             notice(&format!(
                 "You could also promote {other}: {} Otherwise it keeps its image until you run 'palisade volume split-brain resolve \
                  {name} --keep {node}'.",

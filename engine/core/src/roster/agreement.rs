@@ -142,6 +142,8 @@ pub(crate) struct Witness {
     pub(super) last_extents: BTreeMap<NodeId, (u64, Vec<u32>)>,
     /// Every replica was restored, and this one has resumed voting.
     pub rolled_back: bool,
+    /// This disk was restored, and has not been current since. That outlasts its readmission.
+    pub is_stale: bool,
 }
 
 impl Witness {

@@ -20,6 +20,8 @@ pub struct Lag {
     pub age: Option<Duration>,
     /// How old this knowledge may be.
     pub silence: Duration,
+    /// It is this node, and was restored from an older copy: it may lack writes that it once had.
+    pub restored: bool,
 }
 
 impl Core {
@@ -74,7 +76,9 @@ impl Core {
                 false => (holds || is_current).then(|| self.lacking_bytes(node, v)),
             };
             let age = self.backlog_age(node).max(Duration::from_secs(told.seconds.into()));
-            Lag { node, bytes, age: is_current.then_some(age), silence }
+            let restored =
+                node == self.me && !is_current && self.agreement(v).is_some_and(|a| a.witness.is_stale);
+            Lag { node, bytes, age: is_current.then_some(age), silence, restored }
         };
         self.learners_of(roster).iter().filter(|n| !self.is_client(*n, v)).map(lag).collect()
     }

@@ -44,6 +44,7 @@ impl Core {
             }
             self.update_peer_device(n, v, |p| (p.lost_writes, p.left) = (false, None));
         }
+        self.update_agreement(v, |a| a.witness.is_stale = false);
         self.update_disk(v, |l| l.unverified &= NodeId::all().any(|n| l.bits_towards(n) > 0));
         if self.vote_mut(v).is_some_and(|vote| std::mem::take(&mut vote.crashed)) {
             self.update_device(v, |d| d.crash = Crash::None);

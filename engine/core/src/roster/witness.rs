@@ -175,6 +175,7 @@ impl Core {
             self.warn(v, format!("{RESTORED}: this node will not vote or serve data until they readmit it"));
         }
         self.reincarnate(v);
+        self.update_agreement(v, |a| a.witness.is_stale = true);
         // The superblock that has the new serial also demands the marks.
         self.distrust_marks(v);
         self.store_ledger(v, Some(ledger));

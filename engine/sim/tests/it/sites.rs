@@ -8,12 +8,18 @@ use palisade_sim::world::{MS, SECOND};
 const LEARNER: usize = 3;
 
 fn two_sites(options: &str) -> Story {
+    let mut story = two_sites_without_oracle(options);
+    story.must("guarantee");
+    story
+}
+
+fn two_sites_without_oracle(options: &str) -> Story {
     let mut story = Story::new();
     story.must(
         "nodes a b c d; size all 1M; diskless c; second-site d; roster all; option all quorum majority",
     );
     story.must(options);
-    story.must("up; wait connected; new-current-uuid a clear-bitmap; wait uptodate; run 15s; guarantee");
+    story.must("up; wait connected; new-current-uuid a clear-bitmap; wait uptodate; run 15s");
     assert!(story.runner.world().all_have_rosters());
     story
 }
@@ -156,6 +162,18 @@ fn the_lag_is_known_on_both_sides() {
     assert_eq!([lag(&mut story, 0), lag(&mut story, LEARNER)], [(Some(0), Some(0)); 2]);
     story.must("cut d; run 20s; write a 0 8k");
     assert_eq!([lag(&mut story, 0), lag(&mut story, LEARNER)], [(Some(8 << 10), None), (None, None)]);
+}
+
+#[test]
+fn a_learner_says_that_it_was_restored_until_it_is_current() {
+    let mut story = two_sites("unchecked");
+    let is_restored =
+        |story: &mut Story| story.runner.world().core(LEARNER).unwrap().status().devices[0].lags[0].restored;
+    story.must("promote a; snapshot d; write a 0 4k fua; run 11s; crash d; restore d");
+    story.must("cut a d; cut b d; restart d; run 20s");
+    assert!(is_restored(&mut story));
+    story.must("heal; wait uptodate; run 1s; cut d; run 20s");
+    assert!(!is_restored(&mut story));
 }
 
 #[test]
@@ -323,4 +341,41 @@ fn switches_and_restores(seed: u64) -> usize {
 #[test]
 fn a_planned_switch_to_a_restored_replica_loses_nothing() {
     assert!((0..30).map(switches_and_restores).sum::<usize>() > 60, "too few nodes were restored");
+}
+
+/// `split-brain merge` takes whatever only one side has marked.
+#[test]
+fn each_replica_marks_what_a_restored_site_has_lost() {
+    for (first, forced, promotions) in
+        [("a", false, 1), ("c", false, 1), ("a", false, 9), ("c", true, 1), ("b", true, 1), ("a", true, 1)]
+    {
+        let mut story = two_sites_without_oracle("unchecked");
+        story.must("promote d; write d 0 4k fua; run 6s; snapshot d; write d 4k 4k fua; run 6s");
+        story.must("demote d; run 1s; promote d; write d 4k 4k fua; run 11s");
+        story.must("crash d; restore d; cut d; restart d; run 15s");
+        if forced {
+            story.must("promote a force; run 20s; connect b a discard-my-data; run 20s");
+        }
+        // Its serial grows with each promotion, until it no longer reveals the restore.
+        (0..promotions).for_each(|_| story.must("promote d; write d 8k 4k fua; run 6s; demote d"));
+        story.must(&format!("heal {first} d; run 30s; heal; run 30s"));
+        let status = story.runner.status();
+        let marked = |line: &&str| line.starts_with("  d StandAlone") && line.contains("oos:1024");
+        if status.lines().filter(marked).count() != 2 {
+            story.fail("the marks lack a write");
+        }
+    }
+}
+
+/// The only holder decides several rosters by itself, while the others are still told to record the first.
+#[test]
+fn an_order_that_overtakes_reports_is_no_fork() {
+    for delay in 125..140 {
+        let mut story = two_sites("option all on-no-quorum io-error");
+        story.must("snapshot b; promote a; write a 0 4k fua; demote a; run 1s; down b; crash b; restore b");
+        story.must("slow-metadata a 15ms; slow-metadata b 10ms; stall a d AnnexedReport 100ms");
+        story.must(&format!("promote d &; run {delay}ms; restart b; run 16ms"));
+        story.does("promote d");
+        story.must("run 20s; promote d");
+    }
 }
