@@ -48,6 +48,12 @@ impl Core {
         }
     }
 
+    /// After several collisions, the pause before the next attempt can outlast the timeout of a command that waits for it.
+    fn hurry_lost_peer(&mut self) {
+        let paused = |o: &&mut Operation| o.change == Change::LostPeer && matches!(o.stage, Stage::Later(_));
+        self.operations.iter_mut().filter(paused).for_each(|o| (o.stage, o.tries) = (Stage::Begin, 0));
+    }
+
     /// Starts what can start. Returns whether something was done.
     pub(crate) fn run_operations(&mut self) -> bool {
         if self.transaction.is_some() {
@@ -185,6 +191,9 @@ impl Core {
         }
         // The loss of a peer is still to be told. The peer becomes Outdated when it hears of a Primary that it cannot
         // reach, so this node has to be one until then.
+        if op.stage == Stage::Begin {
+            self.hurry_lost_peer();
+        }
         let tells_loss = self.operations.iter().any(|o| o.change == Change::LostPeer);
         let busy = tells_loss
             || !force
