@@ -6,6 +6,7 @@ use anyhow::{Result, anyhow, bail};
 use palisade_control::ConnectionState;
 use palisade_os::Deadline;
 
+use super::divergence::Sides;
 use super::side::Side;
 use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
@@ -63,6 +64,22 @@ pub fn take_data(loser: &Node, keeper: &Node, name: &str) -> Result<()> {
         "{}: connected to {} and resyncing from it; see 'palisade monitor top' for progress.",
         loser.name, keeper.name
     );
+    Ok(())
+}
+
+/// The first node that rejoins may find a split brain with the next, which has yet to discard its data.
+pub fn reconnect_losers(
+    sides: &Sides,
+    name: &str,
+    losers: &[&str],
+    were_connected: impl Fn(&str, &str) -> bool,
+) -> Result<()> {
+    for node in losers {
+        for peer in losers.iter().filter(|peer| were_connected(node, peer)) {
+            let reconnect = Task::Reconnect { name: name.to_owned(), peer: (*peer).to_owned() };
+            sides.node(node)?.request::<()>(&reconnect)?;
+        }
+    }
     Ok(())
 }
 

@@ -115,7 +115,8 @@ pub fn run(args: &Args) -> Result<()> {
         }
     }
     failures.extend(others.iter().filter_map(|divergence| rejoin(&sides, divergence, &rejoined, args).err()));
-    failures.extend(reconnect_losers(&sides, &rejoined, name).err());
+    let were_connected = |node: &str, peer: &str| sides.are_connected(node, peer);
+    failures.extend(recovery::reconnect_losers(&sides, name, &rejoined, were_connected).err());
     failures.extend(move_votes(&sides, args).err());
     if !failures.is_empty() {
         bail!(failures.into_iter().fold(sides.errors, Errors::and));
@@ -161,18 +162,6 @@ fn move_votes(sides: &Sides, args: &Args) -> Result<()> {
             && state.obstacles.rosters.values().any(|roster| roster.diverged.contains(&kept.state.node_id))
         {
             recovery::connect_discarding(sides.node(node)?, sides.node(&args.keep)?, &args.name)?;
-        }
-    }
-    Ok(())
-}
-
-/// The first node that rejoins may find a split brain with the next, which has yet to discard its data.
-fn reconnect_losers(sides: &Sides, rejoined: &[&str], name: &str) -> Result<()> {
-    for node in rejoined {
-        for peer in rejoined.iter().filter(|peer| sides.are_connected(node, peer)) {
-            sides
-                .node(node)?
-                .request::<()>(&Task::Reconnect { name: name.to_owned(), peer: (*peer).to_owned() })?;
         }
     }
     Ok(())

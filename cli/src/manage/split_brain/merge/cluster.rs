@@ -13,6 +13,7 @@ use crate::manage::errors::Errors;
 use crate::manage::remote::message::Task;
 use crate::manage::split_brain::divergence::Sides;
 use crate::manage::split_brain::side::Side;
+use crate::progress::Counter;
 
 pub struct Cluster {
     pub name: String,
@@ -118,11 +119,36 @@ impl Cluster {
     }
 
     pub fn units(&self, nodes: [&str; 2]) -> Result<Vec<Unit>> {
-        plan::units(&self.survey(nodes)?, |sectors| self.differ(nodes, sectors))
+        plan::units(&self.survey(nodes)?, |sectors| self.differ(nodes, sectors, drop))
     }
 
-    fn differ(&self, nodes: [&str; 2], sectors: &Sectors) -> Result<bool> {
+    /// Two sides of a roster write only after a forced promotion or a restore, and the former can hide the latter.
+    pub fn may_hide_restore(&self) -> bool {
+        self.sides.reports.iter().any(|(_, side)| !side.state.obstacles.rosters.is_empty())
+    }
+
+    /// Fails if the sides differ where neither has marked a change. The plan could take the older data then.
+    pub fn check_unmarked(&self, nodes: [&str; 2]) -> Result<()> {
+        let (name, surveys) = (&self.name, self.survey(nodes)?);
+        let mut unmarked = blocks::sectors(&surveys[0].volumes);
+        surveys.iter().flat_map(|side| side.marked.iter()).for_each(|extent| unmarked.remove(extent.clone()));
+        let counter =
+            Counter::start(format!("{name}: comparing the unchanged blocks"), blocks::bytes(unmarked.iter()));
+        ensure!(
+            !self.differ(nodes, &unmarked, |done| counter.set(done))?,
+            "{} differ in blocks that neither has recorded as changed, as after a restore from an older copy; keep one \
+             side with 'palisade volume split-brain resolve {name} --keep NODE'",
+            nodes.join(" and ")
+        );
+        Ok(())
+    }
+
+    /// `progress` gets the bytes compared so far.
+    fn differ(&self, nodes: [&str; 2], sectors: &Sectors, progress: impl Fn(u64)) -> Result<bool> {
+        let mut done = 0;
         for batch in blocks::batches(sectors) {
+            progress(done);
+            done += blocks::bytes(&batch);
             let task = Task::Merge { name: self.name.clone(), step: Step::Digest(batch) };
             let digests = self.sides.nodes.chosen::<String>(|node| nodes.contains(&node), &task)?;
             if !matches!(&digests[..], [(_, one), (_, other)] if one == other) {

@@ -152,6 +152,8 @@ pub fn finish(cluster: &Cluster, job: &Job, guarded: &[String]) -> Result<()> {
             recovery::take_data(cluster.sides.node(source)?, cluster.sides.node(keeper)?, name)?;
         }
     }
+    let sources = Vec::from_iter(job.sources.iter().map(String::as_str));
+    recovery::reconnect_losers(&cluster.sides, name, &sources, |node, peer| node != peer)?;
     let others = cluster.nodes().filter(|node| *node != target);
     others.map(String::as_str).chain([target]).try_for_each(|node| cluster.set_record(node, None))?;
     println!("{name}: merged. {target} has the result and can be used at once.");

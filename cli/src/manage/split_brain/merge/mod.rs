@@ -92,10 +92,18 @@ fn start(cluster: &Cluster, args: &Args) -> Result<()> {
         );
     }
     if args.dry_run {
+        if cluster.may_hide_restore() {
+            notice(
+                "The merge first compares all other blocks, and refuses if a side was restored from an older copy.",
+            );
+        }
         return Ok(());
     }
     let nodes = plan.nodes();
     check_ready(cluster, if args.no_copy { &[] } else { &nodes })?;
+    if cluster.may_hide_restore() {
+        cluster.check_unmarked(nodes)?;
+    }
     let is_decided = !plan.choices.contains(&None);
     plan.decide(!args.yes)?;
     if !is_decided {
