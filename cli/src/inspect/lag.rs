@@ -18,6 +18,15 @@ pub fn own(resource: &ResourceStatus) -> Option<&LagStatus> {
     own.min_by_key(|lag| (!lag.restored, lag.complete_at))
 }
 
+/// Combines what a holder has `told` with what the disconnected replica knows. Neither notices a restore until they connect,
+/// but the replica's own time is restored with its image.
+pub fn while_apart(told: LagStatus, own: Option<&LagStatus>) -> LagStatus {
+    match own.filter(|own| own.complete_at < told.complete_at) {
+        Some(own) => LagStatus { bytes: told.bytes.filter(|bytes| *bytes > 0), ..*own },
+        None => told,
+    }
+}
+
 /// Whether two sites each claim the volume. `stray` was restored or promoted by force, and `holder`, which counts it as
 /// asynchronous, is not connected to it.
 pub fn are_rivals(holder: &ResourceStatus, stray: &ResourceStatus) -> bool {

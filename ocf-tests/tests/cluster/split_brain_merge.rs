@@ -7,6 +7,7 @@ use crate::servers::{fails, power_on, shell, shows, some_servers, succeeds};
 use palisade_ocf_tests::{Lab, Turn};
 
 const MERGE: &str = "palisade volume split-brain merge pve";
+const MAIN_SITE: [&str; 3] = ["alice", "bob", "charlie"];
 
 /// MiB from the start of the volume.
 const A: u32 = 1;
@@ -78,6 +79,52 @@ fn interrupt(lab: &Lab, options: &str) {
     );
     assert!(shell(lab, "alice", &line).success, "{}", succeeds(lab, "alice", "cat /tmp/said"));
     shows(lab, "alice", "palisade drbdadm role pve", "Secondary");
+}
+
+/// alice and bob replicate to dave, who has then been cut off, promoted by force, and has written to `vg/b`. alice has written to
+/// `vg/a`: before dave was restored from an older copy, or else after the cut.
+fn forced_second_site(is_restored: bool) -> Lab {
+    let lab = some_servers(4);
+    succeeds(&lab, "alice", "palisade volume create pve --size 100M --on alice,bob --tiebreaker charlie");
+    succeeds(&lab, "alice", "palisade volume add-replica pve dave --async && palisade drbdadm primary pve");
+    lvm(&lab, "alice", "vgcreate vg /dev/drbd100");
+    for name in ["a", "b", "shared"] {
+        lvm(&lab, "alice", &format!("lvcreate -an -Zn -L 8M -n {name} vg"));
+    }
+    let arrives = |text: &str| {
+        write(&lab, "alice", A, "1M", text);
+        shows(
+            &lab,
+            "dave",
+            &format!("dd if={} bs=1M skip={A} count=1 | tail -n 1", disk(&lab, "dave")),
+            text,
+        );
+    };
+    let while_down = |command: &str| {
+        succeeds(&lab, "dave", &format!("palisade drbdadm down pve && {command} && palisade drbdadm up pve"));
+    };
+    arrives("old");
+    if is_restored {
+        while_down("tar -cPf /root/old.tar /var/lib/volumes /var/lib/drbd");
+        shows(&lab, "alice", "palisade status --all", "OK: ");
+        arrives("new");
+    }
+    shows(&lab, "dave", "palisade drbdadm dstate pve | cut -d/ -f1", "UpToDate");
+    MAIN_SITE.iter().for_each(|node| drop(succeeds(&lab, node, "palisade drbdadm disconnect pve:dave")));
+    if is_restored {
+        while_down("tar -xPf /root/old.tar");
+        // The main site has written nothing since it lost dave.
+        shows(&lab, "alice", "palisade status | grep -A1 ^ASYNC", "unknown");
+    }
+    write(&lab, "alice", if is_restored { SHARED } else { A }, "1M", "new");
+    succeeds(&lab, "alice", "palisade drbdadm secondary pve");
+    succeeds(&lab, "dave", "palisade volume promote pve dave --force --yes");
+    write(&lab, "dave", B, "4M", "dave");
+    MAIN_SITE.iter().for_each(|node| drop(succeeds(&lab, node, "palisade drbdadm adjust pve")));
+    for node in ["alice", "bob"] {
+        shows(&lab, node, "palisade explain pve", "palisade volume split-brain show pve");
+    }
+    lab
 }
 
 #[test]
@@ -224,4 +271,24 @@ fn only_the_result_is_kept_after_an_interrupted_resync() {
     succeeds(&lab, "bob", &format!("{resolve} alice --yes"));
     until_equal(&lab, &["bob"]);
     assert_eq!([A + 6, B].map(|mib| word_at(&lab, "bob", &disk(&lab, "bob"), mib)), ["alice", "bob"]);
+}
+
+#[test]
+fn a_restored_side_does_not_bring_back_old_data() {
+    let _turn = Turn::take().unwrap();
+    let lab = forced_second_site(true);
+    let before = ["alice", "dave"].map(|node| checksum(&lab, node));
+    fails(&lab, "alice", &format!("{MERGE} --yes"), &["neither has recorded as changed"]);
+    assert_eq!(["alice", "dave"].map(|node| checksum(&lab, node)), before);
+}
+
+#[test]
+#[ignore = "takes a minute; in ocf-tests/soak"]
+fn two_replicas_of_the_source_stay_connected() {
+    let _turn = Turn::take().unwrap();
+    let lab = forced_second_site(false);
+    succeeds(&lab, "alice", &format!("{MERGE} --yes"));
+    shows(&lab, "dave", "palisade volume promote pve alice", "alice has taken over");
+    until_equal(&lab, &["bob", "dave"]);
+    assert_eq!([A, B].map(|mib| word_at(&lab, "bob", &disk(&lab, "bob"), mib)), ["new", "dave"]);
 }

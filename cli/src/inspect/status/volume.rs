@@ -179,6 +179,7 @@ impl<'r> Evidence<'r> {
                 LagStatus { node: worst.node, restored: true, ..LagStatus::default() }
             }
             Some(state) if !has_image(state) => LagStatus { seconds: None, complete_at: None, ..worst },
+            Some(state) if !self.reaches(from, host) => lag::while_apart(worst, lag::own(state)),
             _ => worst,
         })
     }
