@@ -60,8 +60,8 @@ pub fn run(args: &Args) -> Result<()> {
         ensure!(!is_forked, split_brain_error(name));
         if let Some((rival, _)) = view.states.iter().find(|(_, other)| lag::are_rivals(other, state)) {
             let warning = format!(
-                "{rival} also serves '{name}', and is not connected to {node}, which was restored from an older copy or \
-                 promoted by force"
+                "{rival} also serves '{name}', and is not connected to {node}, so one of them was restored from an older \
+                 copy or promoted by force"
             );
             ensure!(
                 args.force,
@@ -82,6 +82,7 @@ pub fn run(args: &Args) -> Result<()> {
         if auto_promotes && state.lags().next().is_some() && state.role == Role::Primary && !is_open(state) {
             dry_run::stop(|| [format!("{name}: {node} would be demoted")])?;
             session.request::<()>(&Task::Demote { name: name.clone() })?;
+            println!("{name}: demoted {node}, which was Primary and not in use");
         }
         println!("{name}: {node} is not an asynchronous replica; its site has the volume already");
         return Ok(());
