@@ -64,6 +64,13 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     succeeds(&lab, "alice", "palisade drbdadm primary web && palisade volume promote web alice");
     shows(&lab, "alice", "palisade drbdadm role web", "Secondary");
 
+    succeeds(&lab, "bob", "cp /root/web.res /etc/drbd.d && palisade drbdadm adjust web");
+    for node in ["bob", "dave"] {
+        shows(&lab, node, "palisade explain web", "palisade manager resolve web --keep alice");
+    }
+    succeeds(&lab, "bob", "palisade manager resolve web --keep alice");
+    healthy(&lab, "alice");
+
     let on_main_site = |command| MAIN_SITE.map(|node| succeeds(&lab, node, command));
     on_main_site("palisade drbdadm disconnect web:dave");
     succeeds(&lab, "dave", &while_down("cp /root/old /var/lib/volumes/web"));

@@ -13,12 +13,15 @@ pub const DIFFER: &str = "resource files differ; see 'palisade manager resolve'"
 
 static CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
 
+/// The file of a resource, if `palisade volume` wrote it.
+pub fn generated(name: &str) -> Option<String> {
+    std::fs::read_to_string(inventory::file_of(name)).ok().filter(|text| edit::is_generated(text))
+}
+
 /// The checksum of each such resource, without its comments and layout.
 pub fn checksums(config: &Config) -> BTreeMap<String, u32> {
     let of = |resource: &palisade_conf::Resource| {
-        let text = std::fs::read_to_string(inventory::file_of(&resource.name))
-            .ok()
-            .filter(|text| edit::is_generated(text))?;
+        let text = generated(&resource.name)?;
         Some((
             resource.name.to_string(),
             CRC.checksum(edit::words(&resource.name, &text).ok()?.join("\0").as_bytes()),

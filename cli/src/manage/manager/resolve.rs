@@ -109,6 +109,12 @@ pub fn run(Args { name, keep }: &Args) -> Result<()> {
             "{node} has deleted its copy; restore it with 'palisade volume add-replica {name} {node}'"
         ));
     }
+    for node in files.keys().filter(|node| layout.member(node).is_none()) {
+        notice(&format!(
+            "{node} is not a node of '{name}' in these settings, and no longer receives its writes; to change that, \
+             see 'palisade volume add-replica --help'"
+        ));
+    }
     Ok(())
 }
 
