@@ -14,7 +14,7 @@ use crate::types::{NodeId, Time, VolumeNr};
 use crate::write::sent::SentEpochs;
 use bytes::Bytes;
 use palisade_wire::enums::{DiskState, ReplState, Role};
-use palisade_wire::{Features, Packet, StateWord};
+use palisade_wire::{DagtagReq, Features, Packet, StateWord};
 use pending::PeerCalls;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -187,6 +187,8 @@ pub(crate) struct VolumeLink {
     pub source: BTreeMap<u64, SourceRequest>,
     /// Acknowledgements that are outstanding for ranges that are no longer locked, oldest first.
     pub late_acks: Vec<LateAck>,
+    /// Requests that were unacknowledged when their resync ended. The end travels on the other stream, and can come first.
+    pub void_acks: Vec<DagtagReq>,
     /// Counters of the status: own writes that the peer has not acknowledged, and its writes that this node has not.
     pub pending: u32,
     pub unacked: u32,

@@ -219,6 +219,13 @@ impl Core {
         earlier.chain(answered.map(|r| LateAck { asked: r.asked, overwritten: false })).collect()
     }
 
+    /// The resync ends: its outstanding acknowledgements may still arrive during the next.
+    pub(super) fn void_outstanding_acks(&mut self, n: NodeId, v: VolumeNr) {
+        let Some(link) = self.pds.get_mut(&(n, v)).map(|p| &mut p.link) else { return };
+        let answered = link.source.values().filter(|r| r.phase == SourcePhase::Answered).map(|r| r.asked);
+        link.void_acks = answered.chain(link.late_acks.iter().map(|late| late.asked)).collect();
+    }
+
     /// The application writes to this range: resync data that was sent for it is out of date, unless the peer `gets` the write.
     pub(crate) fn late_acks_meet_write(&mut self, v: VolumeNr, range: &Range<u64>, gets: NodeMask) {
         let of_volume = self.pds.iter_mut().filter(|((n, pv), _)| *pv == v && !gets.has(*n));
@@ -256,7 +263,8 @@ impl Core {
         let id = requests.and_then(|all| all.iter().find(|(_, r)| acknowledged(r))).map(|(id, _)| *id);
         let Some(r) = id.and_then(|id| self.source_request_ends(n, v, id)) else {
             // Of a resync that was stopped here.
-            if self.st.repl(n, v) == ReplState::SyncSource {
+            let mut void = self.pds.get(&(n, v)).into_iter().flat_map(|p| &p.link.void_acks);
+            if self.st.repl(n, v) == ReplState::SyncSource && !void.any(|asked| acknowledges(a, asked)) {
                 self.drop_link(n, ConnState::ProtocolError, "unsolicited resync acknowledgement");
             }
             return;

@@ -158,6 +158,7 @@ impl Core {
         let (kib, equal) = (p.resync_done_sectors / 2, p.resync_equal_sectors / 2);
         self.cancel_requests(n, v, true);
         let late_acks = self.acks_outstanding_when_ahead(n, v);
+        self.void_outstanding_acks(n, v);
         self.release_all(n, v);
         self.update_peer_device(n, v, |p| p.link.late_acks = late_acks);
         let (seconds, rate) = (ms / 1000, kib * 1000 / ms);
