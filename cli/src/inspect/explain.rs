@@ -165,7 +165,7 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
     }
     add_causes(views, &mut explained);
     let status: Cluster = LazyCell::new(status::gather_patiently);
-    explained.iter_mut().for_each(|one| add_differing_files(&status, one, wanted.is_some()));
+    explained.iter_mut().for_each(|one| add_differing_files(&status, one));
     for (name, service, problems) in services(&status, is_wanted) {
         if explained.iter().all(|one| one.name != name) {
             // This node is none of its volume's.
@@ -187,13 +187,13 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
 type Cluster = LazyCell<status::Status>;
 
 /// Nodes with different resource files refuse or ignore each other, and neither learns why. A file that lacks an asynchronous
-/// replica leaves no sign at all, so the others are always asked about a volume that `is_named`.
-fn add_differing_files(status: &Cluster, one: &mut Explained, is_named: bool) {
+/// replica leaves no sign at all, so the others are always asked about a file that `palisade volume` wrote.
+fn add_differing_files(status: &Cluster, one: &mut Explained) {
     let may_differ = |state: &ResourceStatus| {
         state.connections.iter().any(|peer| peer.connection_state == ConnectionState::StandAlone)
             || state.obstacles.rosters.values().any(|roster| !roster.unconfigured.is_empty())
     };
-    let is_due = |state| may_differ(state) || is_named && files::generated(&one.name).is_some();
+    let is_due = |state| may_differ(state) || files::generated(&one.name).is_some();
     if one.state.as_ref().is_some_and(is_due) {
         let volumes = status.volumes.iter().filter(|volume| volume.name == one.name);
         let problems = volumes.flat_map(|volume| &volume.problems).map(|found| &found.problem);

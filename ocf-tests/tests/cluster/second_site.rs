@@ -29,7 +29,8 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     fails(&lab, "alice", add, &["add a tiebreaker first"]);
     succeeds(&lab, "alice", "palisade volume add-replica web charlie --tiebreaker");
     shows(&lab, "alice", "palisade explain web", "has the guarantee");
-    succeeds(&lab, "bob", "cp /etc/drbd.d/web.res /root");
+    let on_main_site = |command: &str| MAIN_SITE.map(|node| succeeds(&lab, node, command));
+    on_main_site("cp /etc/drbd.d/web.res /root");
     succeeds(&lab, "alice", &format!("{add} && {SHORT_TIMEOUTS} && palisade lint"));
     assert!(succeeds(&lab, "alice", "palisade config history").contains("add-replica web dave --async"));
     let first = fill(&lab, "alice");
@@ -66,12 +67,13 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
 
     succeeds(&lab, "bob", "cp /root/web.res /etc/drbd.d && palisade drbdadm adjust web");
     for node in ["bob", "dave"] {
-        shows(&lab, node, "palisade explain web", "palisade manager resolve web --keep alice");
+        shows(&lab, node, "palisade explain", "palisade manager resolve web --keep alice");
     }
-    succeeds(&lab, "bob", "palisade manager resolve web --keep alice");
+    on_main_site("cp /root/web.res /etc/drbd.d && palisade drbdadm adjust web");
+    shows(&lab, "dave", "palisade explain web", "palisade manager resolve web --keep dave");
+    succeeds(&lab, "dave", "palisade manager resolve web --keep dave");
     healthy(&lab, "alice");
 
-    let on_main_site = |command| MAIN_SITE.map(|node| succeeds(&lab, node, command));
     on_main_site("palisade drbdadm disconnect web:dave");
     succeeds(&lab, "dave", &while_down("cp /root/old /var/lib/volumes/web"));
     shows(&lab, "alice", "palisade status", "dave: web: two sites serve it");

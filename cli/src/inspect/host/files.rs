@@ -47,3 +47,16 @@ pub fn difference<'r>(name: &str, nodes: impl Iterator<Item = (&'r str, u32)>) -
     let remedy = vec![format!("palisade manager resolve {name} --keep {keep}")];
     Some((node, problem(Level::Weak, name, DIFFER, text, remedy)))
 }
+
+/// The file on `other` does not include `node`, which has the same volume. Only an administrator knows which file is the old one.
+pub fn omission(name: &str, other: &str, node: &str) -> Problem {
+    let text = format!(
+        "{} on {other} does not include {node}, so {node} receives no writes.",
+        inventory::file_of(name).display()
+    );
+    let remedy = vec![
+        format!("palisade manager resolve {name} --keep {node}   # if the file on {other} was restored"),
+        format!("{node}# palisade volume delete {name}   # if {node} was removed from the volume"),
+    ];
+    problem(Level::Weak, name, DIFFER, text, remedy)
+}

@@ -114,7 +114,6 @@ pub fn all(reports: &BTreeMap<&str, &Report>) -> Vec<Volume> {
     let mut groups: BTreeMap<&str, Vec<Vec<&Resource>>> = BTreeMap::new();
     for resource in reports.values().flat_map(|report| &report.resources) {
         // Nodes that do not name each other have different volumes of one name.
-        let names = |one: &Resource, other: &Resource| one.hosts.iter().any(|host| host.name == own(other));
         let same_name = groups.entry(&resource.name).or_default();
         match same_name
             .iter_mut()
@@ -125,7 +124,29 @@ pub fn all(reports: &BTreeMap<&str, &Report>) -> Vec<Volume> {
         }
     }
     let answered: BTreeSet<&str> = reports.keys().copied().collect();
-    groups.into_values().flatten().filter_map(|group| Volume::of(&group, &answered)).collect()
+    let judge = |group: &Vec<&Resource>| {
+        let mut volume = Volume::of(group, &answered)?;
+        volume.problems.splice(..0, exclusion(group, groups.get(&*volume.name)?.iter().flatten().copied()));
+        Some(volume)
+    };
+    groups.values().flatten().filter_map(judge).collect()
+}
+
+fn names(one: &Resource, other: &Resource) -> bool {
+    one.hosts.iter().any(|host| host.name == own(other))
+}
+
+/// Finds a node of `group` that has the same roster as a node outside it, whose file omits it.
+fn exclusion<'r>(group: &[&Resource], namesakes: impl Iterator<Item = &'r Resource>) -> Option<NodeProblem> {
+    let lineage = |report: &Resource| {
+        Some(Roster::from(report.state.as_ref()?.obstacles.rosters.values().next()?.record?).lineage)
+    };
+    namesakes.filter(|other| group.iter().all(|one| own(one) != own(other))).find_map(|other| {
+        let is_omitted =
+            |one: &&&Resource| names(one, other) && lineage(one).is_some_and(|id| Some(id) == lineage(other));
+        let node = own(group.iter().find(is_omitted)?);
+        Some(NodeProblem { node: node.to_owned(), problem: files::omission(&other.name, own(other), node) })
+    })
 }
 
 fn own(resource: &Resource) -> &str {
@@ -347,7 +368,8 @@ impl<'r> Evidence<'r> {
             has_disk: host.has_disk,
             disk: disk.map_or_else(|| unknown.to_owned(), |disk| disk.to_string()),
             current: leader.is_some_and(|leader| self.is_current(leader, host)),
-            lag: self.lag(leader.unwrap_or(host), host),
+            // The leader's file may be from before the replica was added.
+            lag: self.lag(leader.filter(|leader| self.peer(leader, host).is_some()).unwrap_or(host), host),
         }
     }
 
