@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use palisade_api::call;
@@ -22,6 +23,9 @@ use crate::manage::remote::node::{holders, intent, interrupted_layout, manager, 
 use crate::manage::remote::nodes::{CONNECT_TIMEOUT, Nodes, is_local};
 use crate::manage::remote::pending::{self, Action, Pending};
 use crate::manage::volume::layout::Layout;
+
+/// How long a node that is down delays the prompt.
+const PROMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delete a volume and its data from all its nodes
 ///
@@ -91,8 +95,10 @@ pub fn run(args: &Args) -> Result<()> {
         Err(_) if report_if_deleted(name) => return Ok(()),
         found => found?,
     };
-    let question =
-        format!("This destroys all data in '{name}' on all nodes. Type the volume name to confirm");
+    let is_local_only = !args.yes && seems_left_behind(name, &known);
+    let scope =
+        if is_local_only { "on this node, which the others no longer include" } else { "on all nodes" };
+    let question = format!("This destroys all data in '{name}' {scope}. Type the volume name to confirm");
     if !args.yes && !confirmed(&question, name) {
         bail!("aborted; nothing was removed");
     }
@@ -117,6 +123,10 @@ pub fn run(args: &Args) -> Result<()> {
         absent.clear();
         is_leftover = true;
     }
+    ensure!(
+        is_leftover || !is_local_only,
+        "'{name}' has changed on the other nodes, or they no longer answer; nothing was removed"
+    );
     check_no_service(&nodes, name)?;
     let view = match (&layout, absent.first_key_value()) {
         (_, None) => None,
@@ -259,6 +269,15 @@ fn report_if_deleted(name: &str) -> bool {
         println!("{name}: already deleted");
     }
     is_deleted
+}
+
+/// Predicts [`is_left_behind`] for the prompt, which must not hold a lock.
+fn seems_left_behind(name: &str, target: &Target) -> bool {
+    target.noted.is_none() && target.layout.is_some() && target.names.iter().any(|node| is_local(node)) && {
+        let (nodes, _) = Nodes::unlocked(&target.names, PROMPT_TIMEOUT);
+        let inspect = Task::Inspect { name: name.to_owned(), disk: None };
+        nodes.survey(&inspect, &mut Errors::default()).iter().any(|(_, facts)| excludes_this_node(facts))
+    }
 }
 
 /// Whether this node was removed or replaced while it was down. The volume then lives on, and is no longer its to delete.
