@@ -165,7 +165,8 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
     }
     add_causes(views, &mut explained);
     let status: Cluster = LazyCell::new(status::gather_patiently);
-    explained.iter_mut().for_each(|one| add_differing_files(&status, one));
+    let glance: Cluster = LazyCell::new(status::gather_briefly);
+    explained.iter_mut().for_each(|one| add_differing_files(&status, &glance, one));
     for (name, service, problems) in services(&status, is_wanted) {
         if explained.iter().all(|one| one.name != name) {
             // This node is none of its volume's.
@@ -187,18 +188,26 @@ fn explain(wanted: Option<&str>, views: &[HostView], interrupted: Vec<Problem>) 
 type Cluster = LazyCell<status::Status>;
 
 /// Nodes with different resource files refuse or ignore each other, and neither learns why. A file that lacks an asynchronous
-/// replica leaves no sign at all, so the others are always asked about a file that `palisade volume` wrote.
-fn add_differing_files(status: &Cluster, one: &mut Explained) {
+/// replica leaves no sign at all, so each file that `palisade volume` wrote gets a `glance`.
+fn add_differing_files(status: &Cluster, glance: &Cluster, one: &mut Explained) {
     let may_differ = |state: &ResourceStatus| {
         state.connections.iter().any(|peer| peer.connection_state == ConnectionState::StandAlone)
             || state.obstacles.rosters.values().any(|roster| !roster.unconfigured.is_empty())
     };
-    let is_due = |state| may_differ(state) || files::generated(&one.name).is_some();
-    if one.state.as_ref().is_some_and(is_due) {
-        let volumes = status.volumes.iter().filter(|volume| volume.name == one.name);
-        let problems = volumes.flat_map(|volume| &volume.problems).map(|found| &found.problem);
-        one.problems.splice(..0, problems.filter(|problem| problem.short == files::DIFFER).cloned());
+    let status = match &one.state {
+        Some(state) if may_differ(state) => status,
+        Some(_) if files::generated(&one.name).is_some() => glance,
+        _ => return,
+    };
+    let volumes = status.volumes.iter().filter(|volume| volume.name == one.name);
+    let problems = volumes.flat_map(|volume| &volume.problems).map(|found| &found.problem);
+    let found =
+        Vec::from_iter(problems.filter(|problem| [files::DIFFER, files::OMITTED].contains(&&*problem.short)));
+    // That site is up, so a forced promotion would be the wrong advice.
+    if found.iter().any(|problem| problem.short == files::OMITTED) {
+        one.problems.retain(|problem| problem.short != problem::SITE_UNREACHABLE);
     }
+    one.problems.splice(..0, found.into_iter().cloned());
 }
 
 /// The wanted services, with what other nodes know of them.

@@ -71,6 +71,13 @@ fn a_second_site_takes_over_as_planned_and_after_a_disaster_during_a_resync() {
     }
     on_main_site("cp /root/web.res /etc/drbd.d && palisade drbdadm adjust web");
     shows(&lab, "dave", "palisade explain web", "palisade manager resolve web --keep dave");
+    shows(&lab, "dave", "palisade explain web | grep -c -e --keep -e --force", "1");
+    fails(
+        &lab,
+        "dave",
+        "echo no | script -qec 'palisade volume delete web' /dev/null >&2",
+        &["on this node,"],
+    );
     succeeds(&lab, "dave", "palisade manager resolve web --keep dave");
     healthy(&lab, "alice");
 

@@ -11,6 +11,9 @@ use crate::manage::volume::edit;
 /// [`Problem::short`] of a [`difference`].
 pub const DIFFER: &str = "resource files differ; see 'palisade manager resolve'";
 
+/// [`Problem::short`] of an [`omission`].
+pub const OMITTED: &str = "missing from the resource file of the other nodes";
+
 static CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
 
 /// The file of a resource, if `palisade volume` wrote it.
@@ -55,8 +58,9 @@ pub fn omission(name: &str, other: &str, node: &str) -> Problem {
         inventory::file_of(name).display()
     );
     let remedy = vec![
+        format!("palisade config history {name}   # shows whether {node} was added or removed last"),
         format!("palisade manager resolve {name} --keep {node}   # if the file on {other} was restored"),
         format!("{node}# palisade volume delete {name}   # if {node} was removed from the volume"),
     ];
-    problem(Level::Weak, name, DIFFER, text, remedy)
+    problem(Level::Weak, name, OMITTED, text, remedy)
 }

@@ -178,6 +178,9 @@ pub fn of_tiebreaker(resource: &ResourceStatus) -> Vec<Problem> {
 /// The summary of a resource or volume without quorum.
 const NO_QUORUM: &str = "no quorum";
 
+/// The summary on an asynchronous replica that is cut off.
+pub const SITE_UNREACHABLE: &str = "main site unreachable";
+
 /// The summary of [`interrupted`].
 pub const INTERRUPTED: &str = "command interrupted";
 

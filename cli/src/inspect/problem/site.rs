@@ -100,7 +100,7 @@ impl Diagnosis<'_> {
         for why in self.0.obstacles.undo.values().filter_map(|undo| undo.failure.as_ref()) {
             text += &format!(" Its undo log has failed: {why}. Do not delete the log.");
         }
-        let short = if self.away().is_empty() { "main site unavailable" } else { "main site unreachable" };
+        let short = if self.away().is_empty() { "main site unavailable" } else { super::SITE_UNREACHABLE };
         Some(problem(Level::Weak, name, short, text, remedy))
     }
 

@@ -152,6 +152,11 @@ pub fn gather_patiently() -> Status {
     gather_within(&BTreeSet::new(), UNSEEN_TIMEOUT, Some(3 * SEEN_TIMEOUT))
 }
 
+/// The same for a check that is not worth a long wait.
+pub fn gather_briefly() -> Status {
+    gather_within(&BTreeSet::new(), UNSEEN_TIMEOUT, Some(2 * UNSEEN_TIMEOUT))
+}
+
 fn gather_within(others: &BTreeSet<String>, unseen: Duration, timeout: Option<Duration>) -> Status {
     let timeouts = Timeouts {
         unseen,
