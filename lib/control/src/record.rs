@@ -22,7 +22,7 @@ pub struct EngineRecord {
     protocol: u32,
     /// The boot in which it ran.
     boot: String,
-    /// Who opened a device made the node Primary, and the last one who lets go makes it Secondary.
+    /// No command has made the node Primary. If a takeover does, the last user who lets go makes it Secondary.
     pub automatic: bool,
     /// The node is to be Primary again even if nobody uses its devices: the engine is being replaced.
     pub primary: bool,

@@ -288,9 +288,13 @@ impl Engine {
     }
 
     /// See [`EngineRecord::automatic`]. A device that still waits keeps what the dead engine has recorded.
+    /// A Secondary counts: a takeover promotes it if its disk is still marked as that of a crashed Primary.
     pub(crate) fn is_promoted_automatically(&self) -> bool {
         let takeover = &self.front.takeover;
-        takeover.automatic.filter(|_| takeover.is_busy()).unwrap_or(self.front.openings.automatic)
+        takeover
+            .automatic
+            .filter(|_| takeover.is_busy())
+            .unwrap_or(self.front.openings.automatic || !self.is_primary())
     }
 
     /// See [`EngineRecord::tenures`]. A device that still waits keeps what the dead engine has recorded.

@@ -729,3 +729,32 @@ fn an_automatic_promotion_still_ends_with_the_last_user() {
     until("the demotion", || (node.status().role == Role::Secondary).then_some(()));
     node.down();
 }
+
+/// The disk is marked as that of a crashed Primary until it is resynced, so the next engine takes the device over.
+#[test]
+fn a_takeover_does_not_leave_a_secondary_primary() {
+    let mut cluster = primary_of(Setup::default(), "was-secondary", 1932, "C");
+    cluster.nodes[0].ok(Command::ResourceOptions {
+        options: [("auto-promote", "yes")].into_iter().collect(),
+        set_defaults: false,
+    });
+    drop(user_of(&cluster.nodes[0]));
+    cluster.nodes[1].down();
+    let node = &mut cluster.nodes[0];
+    let waits = outlives(node);
+    node.kill();
+    let devices = |node: &Node| node.log().matches("device node present").count();
+    let before = devices(node);
+    node.spawn_resuming();
+    until("a new device", || (devices(node) > before).then_some(()));
+    let reads = |user: &File| user.read_exact_at(&mut Aligned([0; BLOCK]).0, 0).is_ok();
+    let open = || OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(device(node)).ok();
+    let user = until("the device", || open().filter(reads));
+    assert_eq!(node.status().role, Role::Secondary);
+    node.kill();
+    node.spawn_resuming();
+    assert_eq!(reads(&user), waits);
+    drop(user);
+    until("the demotion", || (node.status().role == Role::Secondary).then_some(()));
+    node.down();
+}
