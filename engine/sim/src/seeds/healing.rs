@@ -371,7 +371,13 @@ impl Run<'_> {
         let is_current = |n: &usize| self.w.nodes[*n].disk(v) == DiskState::UpToDate;
         let is_behind = |n: &usize| self.w.nodes[forced].drive(v).descends_from(self.w.nodes[*n].drive(v));
         let peers = (0..self.count()).filter(|n| !is_behind(n));
-        [forced].into_iter().chain(peers).find(is_current).unwrap_or(forced)
+        // An Inconsistent disk also gives way to a peer that only lacks the votes to be UpToDate.
+        let is_whole = |n: &usize| {
+            self.w.nodes[forced].disk(v) == DiskState::Inconsistent
+                && self.w.nodes[*n].disk(v) == DiskState::Consistent
+        };
+        let current = [forced].into_iter().chain(peers.clone()).find(is_current);
+        current.or_else(|| peers.clone().find(is_whole)).unwrap_or(forced)
     }
 
     /// A disk has failed, and no replica of the volume is UpToDate although all are connected. The administrator forces the best.
