@@ -35,6 +35,8 @@ pub(crate) struct Agreement {
     pub(super) inherited: Option<u64>,
     /// The roster on which this node was elected for those users. No other node has led as long as it is the newest.
     pub(super) continued_from: Option<Version>,
+    /// The promotion of that election, until this node starts a request in it.
+    pub(super) unused_promotion: Option<u64>,
     /// This Primary can no longer keep that promise, and fails its I/O until it is demoted.
     pub(super) deposed: bool,
     /// Every voter is to answer an order with at least this serial.

@@ -40,7 +40,13 @@ impl Core {
             true => self.leadership(v).filter(|lead| lead.serves()).map(Leader::term),
             false => self.voter_of(n, v).promised().filter(|_| self.reports(n, v, ReportFlags::IN_OFFICE)),
         };
-        term.is_some_and(|term| term.same_tenure(newest.version.term))
+        // A host that has lost its disk has lost its record too, and only its orders tell its term.
+        let orders_without_record = || {
+            n != self.me
+                && self.reports(n, v, ReportFlags::IN_OFFICE)
+                && self.seat(n, v).is_some_and(|seat| seat.promoted_as == Some(newest.version.term.promotion))
+        };
+        term.map_or_else(orders_without_record, |term| term.same_tenure(newest.version.term))
     }
 
     /// Of two candidates, the one with the lower ID stands.
@@ -70,6 +76,7 @@ impl Core {
             && !self.could_be_elected(v, newest);
         // Every Primary beside a partner shares the volume too, even if this node's users are idle.
         let partners = if partner_leads { partners.or(self.st.primary_peers()) } else { partners };
+        self.review_unused_promotion(v, newest, partner_leads);
         let Some(d) = self.devs.get_mut(&v) else { return false };
         if partner_leads {
             d.agreement.continues = d.agreement.continues.map(|_| newest.version.term.promotion);
@@ -85,6 +92,22 @@ impl Core {
         let until = until.unwrap_or_default().max(d.guest.backs_off_until);
         let defers = primary && (host.is_some() || withdraws || !self.has_come(v, until));
         self.awaits_first_volume(v, primary && !defers) || defers
+    }
+
+    /// A guest that was elected, and outbid by a partner before it served a request, is a guest again. Not after a stranger has led.
+    fn review_unused_promotion(&mut self, v: VolumeNr, newest: Roster, partner_leads: bool) {
+        let (primary, promotion) = (self.is_primary(), newest.version.term.promotion);
+        self.update_agreement(v, |a| {
+            let Some(own) = a.unused_promotion.take().filter(|_| primary && !a.deposed) else { return };
+            if promotion == own
+                || a.continued_from == Some(newest.version)
+                || partner_leads && a.lead.is_some()
+            {
+                a.unused_promotion = Some(own);
+            } else if partner_leads {
+                (a.used, a.continues) = (false, Some(promotion));
+            }
+        });
     }
 
     /// Two candidates could each win a volume, and a link cut would then stall both. So the owner of the first volume has a

@@ -92,6 +92,7 @@ impl Core {
         let next_step = self.update_agreement(v, |a| {
             if outcome == Outcome::Elected && a.continues.take().is_some() {
                 (a.used, a.continued_from) = (true, Some(newest.version));
+                a.unused_promotion = a.lead.as_ref().map(|leader| leader.term().promotion);
             }
             if outcome == Outcome::Elected || now >= a.next_step {
                 a.next_step = now + SERIAL_INTERVAL;

@@ -49,7 +49,7 @@ impl Core {
     /// A request of this Primary starts.
     pub(crate) fn note_use(&mut self, v: VolumeNr) {
         let primary = self.is_primary();
-        self.update_agreement(v, |a| a.used = primary && a.lead.is_some());
+        self.update_agreement(v, |a| (a.used, a.unused_promotion) = (primary && a.lead.is_some(), None));
     }
 
     /// The nodes in `confirmed` have executed the request.
