@@ -19,12 +19,11 @@ pub fn own(resource: &ResourceStatus) -> Option<&LagStatus> {
 }
 
 /// Combines what a holder has `told` with what the disconnected replica knows. Neither notices a restore until they connect,
-/// but the replica's own time is restored with its image.
+/// but the replica's own time is restored with its image. Times are too coarse to rule out a restore, so nobody knows that it
+/// lacks nothing.
 pub fn while_apart(told: LagStatus, own: Option<&LagStatus>) -> LagStatus {
-    match own.filter(|own| own.complete_at < told.complete_at) {
-        Some(own) => LagStatus { bytes: told.bytes.filter(|bytes| *bytes > 0), ..*own },
-        None => told,
-    }
+    let older = own.filter(|own| own.complete_at < told.complete_at).unwrap_or(&told);
+    LagStatus { bytes: told.bytes.filter(|bytes| *bytes > 0), ..*older }
 }
 
 /// Whether two sites each claim the volume. `stray` was restored or promoted by force, and `holder`, which counts it as
@@ -59,4 +58,19 @@ pub fn loss(node: &str, lag: Option<&LagStatus>) -> String {
         text += &format!(" It was last known to lack at least {}.", human::size(bytes));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disconnected_replica_is_never_shown_to_lack_nothing() {
+        let at = |time, bytes| LagStatus { complete_at: Some(time), bytes, ..LagStatus::default() };
+        for (own, expected) in [(90, 90), (100, 100), (110, 100)] {
+            let own = at(own, None);
+            assert_eq!(while_apart(at(100, Some(0)), Some(&own)), at(expected, None));
+            assert_eq!(while_apart(at(100, Some(4096)), Some(&own)), at(expected, Some(4096)));
+        }
+    }
 }
